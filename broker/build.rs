@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The first glibc version that supports packed relocations.
-const PACKED_FROM: (u32, u32) = (2, 36);
+const MIN_GLIBC_FOR_PACKED_RELOCS: (u32, u32) = (2, 36);
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -16,7 +16,7 @@ fn main() {
         return;
     }
 
-    if glibc() >= Some(PACKED_FROM) {
+    if glibc_version() >= Some(MIN_GLIBC_FOR_PACKED_RELOCS) {
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
     if has_lld() == Some(true) {
@@ -30,7 +30,7 @@ fn has_lld() -> Option<bool> {
     Some(Path::new(String::from_utf8(output).ok()?.trim()).with_file_name("bin").join("gcc-ld").is_dir())
 }
 
-fn glibc() -> Option<(u32, u32)> {
+fn glibc_version() -> Option<(u32, u32)> {
     let output = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?.stdout;
     let output = String::from_utf8(output).ok()?;
     let mut numbers = output.trim().strip_prefix("glibc ")?.split('.').map(|number| number.parse().ok());

@@ -47,7 +47,7 @@ pub struct MemoryLimit {
 
 /// A cgroup's memory usage, in bytes.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
-pub struct GroupUsage {
+pub struct CgroupUsage {
     /// Peak usage, including the page cache.
     pub peak: u64,
     /// Current anonymous memory.
@@ -83,7 +83,7 @@ impl MemoryLimit {
 
     /// Wraps `command` in a shell that joins the cgroup and then execs it.
     #[must_use]
-    pub fn wrapped(&self, command: &[String]) -> Vec<String> {
+    pub fn wrap_command(&self, command: &[String]) -> Vec<String> {
         let enter = format!("echo $$ >{}/cgroup.procs && exec \"$@\"", self.directory.display());
         let shell = ["sh", "-c", &enter, "sh"].map(str::to_owned);
         shell.into_iter().chain(command.iter().cloned()).collect()
@@ -94,7 +94,7 @@ impl MemoryLimit {
     /// # Errors
     ///
     /// Fails if the cgroup's files are missing or malformed.
-    pub fn usage(&self) -> anyhow::Result<GroupUsage> {
+    pub fn usage(&self) -> anyhow::Result<CgroupUsage> {
         let read = |name: &str| {
             let path = self.directory.join(name);
             fs::read_to_string(&path).with_context(|| path.display().to_string())
@@ -105,7 +105,7 @@ impl MemoryLimit {
             value.and_then(|value| value.trim().parse::<u64>().ok())
         };
 
-        Ok(GroupUsage {
+        Ok(CgroupUsage {
             // Older kernels do not track the peak.
             peak: read(self.version.peak).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0),
             anonymous: number(&stat, self.version.anonymous).context("memory.stat")?,

@@ -13,42 +13,45 @@ use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
 /// The maximum number of errors printed per client.
-const SHOWN: u32 = 3;
+const MAX_LOGGED_ERRORS: u32 = 3;
 
 /// Prints only a client's first few errors, because librdkafka reports an unreachable broker on every retry.
 #[derive(Debug, Default)]
-pub struct Complaints {
-    who: String,
+pub struct ClientErrorLogger {
+    client_name: String,
     count: AtomicU32,
 }
 
-impl Complaints {
+impl ClientErrorLogger {
     /// Creates a logger that prefixes each error with `client_name`.
     #[must_use]
-    pub fn of(client_name: String) -> Self {
-        Self { who: client_name, count: AtomicU32::new(0) }
+    pub fn new(client_name: String) -> Self {
+        Self { client_name, count: AtomicU32::new(0) }
     }
 
     /// Prints an error, unless the limit has been reached.
-    pub fn say(&self, message: &str) {
+    pub fn log_error(&self, message: &str) {
         let previous_count = self.count.fetch_add(1, Ordering::Relaxed);
-        if previous_count < SHOWN {
-            let suffix =
-                if previous_count + 1 == SHOWN { " (further occurrences are not logged)" } else { "" };
-            eprintln!("{}: {message}{suffix}", self.who);
+        if previous_count < MAX_LOGGED_ERRORS {
+            let suffix = if previous_count + 1 == MAX_LOGGED_ERRORS {
+                " (further occurrences are not logged)"
+            } else {
+                ""
+            };
+            eprintln!("{}: {message}{suffix}", self.client_name);
         }
     }
 }
 
-impl ClientContext for Complaints {
+impl ClientContext for ClientErrorLogger {
     fn error(&self, error: KafkaError, reason: &str) {
         if error.rdkafka_error_code() != Some(RDKafkaErrorCode::PartitionEOF) {
-            self.say(&format!("{error}: {reason}"));
+            self.log_error(&format!("{error}: {reason}"));
         }
     }
 }
 
-impl ConsumerContext for Complaints {}
+impl ConsumerContext for ClientErrorLogger {}
 
 /// Where the cluster is, and what else every client is told (`key=value`).
 #[derive(Debug, Clone, clap::Args)]
@@ -57,7 +60,7 @@ pub struct Target {
     #[arg(long, default_value = "127.0.0.1:9092")]
     pub bootstrap: String,
     /// librdkafka property for every client, as key=value
-    #[arg(long = "client", value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long = "client", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     pub settings: Vec<(String, String)>,
 }
 
@@ -66,7 +69,7 @@ pub struct Target {
 /// # Errors
 ///
 /// Fails if there is no `=`.
-pub fn pair(text: &str) -> Result<(String, String), String> {
+pub fn parse_key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or_else(|| format!("{text}: must be key=value"))?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
@@ -116,12 +119,12 @@ impl Target {
     /// # Errors
     ///
     /// Fails if librdkafka rejects a property.
-    pub fn reader(&self, client_name: &str) -> anyhow::Result<BaseConsumer<Complaints>> {
+    pub fn reader(&self, client_name: &str) -> anyhow::Result<BaseConsumer<ClientErrorLogger>> {
         let mut config = self.config();
         config.set("group.id", format!("{client_name}-unused")).set("enable.auto.commit", "false");
         config.set("enable.partition.eof", "true").set("check.crcs", "true");
         config.set("auto.offset.reset", "error");
-        BaseConsumer::from_config_and_context(&config, Complaints::of(client_name.to_owned()))
+        BaseConsumer::from_config_and_context(&config, ClientErrorLogger::new(client_name.to_owned()))
             .context("consumer")
     }
 
@@ -131,11 +134,11 @@ impl Target {
     /// # Errors
     ///
     /// Times out after a minute.
-    pub fn topic(&self, topic: &Topic) -> anyhow::Result<i32> {
+    pub fn ensure_topic(&self, topic: &Topic) -> anyhow::Result<i32> {
         let deadline = Instant::now() + Duration::from_secs(60);
         let mut last_error = anyhow::anyhow!("no response");
         while Instant::now() < deadline {
-            match self.create(topic).and_then(|()| self.partitions(&topic.name)) {
+            match self.create_topic(topic).and_then(|()| self.ready_partition_count(&topic.name)) {
                 Ok(partitions) => return Ok(partitions),
                 Err(error) => last_error = error,
             }
@@ -145,12 +148,12 @@ impl Target {
         Err(last_error.context(format!("topic {}", topic.name)))
     }
 
-    fn admin(&self) -> anyhow::Result<AdminClient<Complaints>> {
-        let logger = Complaints::of("admin".to_owned());
+    fn admin(&self) -> anyhow::Result<AdminClient<ClientErrorLogger>> {
+        let logger = ClientErrorLogger::new("admin".to_owned());
         AdminClient::from_config_and_context(&self.config(), logger).context("admin client")
     }
 
-    fn create(&self, topic: &Topic) -> anyhow::Result<()> {
+    fn create_topic(&self, topic: &Topic) -> anyhow::Result<()> {
         let new_topic = topic.configs.iter().fold(
             NewTopic::new(&topic.name, topic.partitions, TopicReplication::Fixed(topic.replication)),
             |new_topic, (key, value)| new_topic.set(key, value),
@@ -170,7 +173,7 @@ impl Target {
     /// # Errors
     ///
     /// Returns the broker's error.
-    pub fn delete(&self, topic: &str) -> anyhow::Result<()> {
+    pub fn delete_topic(&self, topic: &str) -> anyhow::Result<()> {
         let options = AdminOptions::new().request_timeout(Some(Duration::from_secs(10)));
         let results = futures::executor::block_on(self.admin()?.delete_topics(&[topic], &options))?;
         match results.into_iter().next() {
@@ -179,7 +182,7 @@ impl Target {
         }
     }
 
-    fn partitions(&self, topic: &str) -> anyhow::Result<i32> {
+    fn ready_partition_count(&self, topic: &str) -> anyhow::Result<i32> {
         let metadata = self.admin()?.inner().fetch_metadata(Some(topic), Duration::from_secs(10))?;
         let found =
             metadata.topics().iter().find(|found| found.name() == topic).context("not in the metadata")?;

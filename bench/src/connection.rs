@@ -18,7 +18,7 @@ use crate::client::Target;
 
 /// How long a read from or a write to the socket may block.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-const LONGEST_ANSWER: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// A blocking connection. Responses arrive in request order.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct Connection {
     client_id: Str,
     tls: Option<Box<ClientConnection>>,
     /// Buffers file contents before encryption.
-    plain: Vec<u8>,
+    plaintext_buffer: Vec<u8>,
 }
 
 impl Connection {
@@ -37,7 +37,7 @@ impl Connection {
     ///
     /// Fails if the address is not reachable.
     pub fn open(address: SocketAddr, client_id: &str) -> anyhow::Result<Self> {
-        Self::open_within(address, client_id, REQUEST_TIMEOUT)
+        Self::open_with_timeout(address, client_id, REQUEST_TIMEOUT)
     }
 
     /// Connects to a target with one address, using its TLS settings. `timeout` limits each read and write.
@@ -47,10 +47,10 @@ impl Connection {
     /// The address is not reachable, or the TLS settings are not usable.
     pub fn to(target: &Target, timeout: Duration) -> anyhow::Result<Self> {
         let address = target.bootstrap.to_socket_addrs()?.next().context("the host has no address")?;
-        Self::open_within(address, "bench", timeout)?.encrypted(target.tls()?.as_ref())
+        Self::open_with_timeout(address, "bench", timeout)?.with_tls(target.tls()?.as_ref())
     }
 
-    pub(crate) fn open_within(
+    pub(crate) fn open_with_timeout(
         address: SocketAddr,
         client_id: &str,
         timeout: Duration,
@@ -59,7 +59,7 @@ impl Connection {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(timeout))?;
         socket.set_write_timeout(Some(timeout))?;
-        Ok(Self { socket, client_id: Str::from(client_id), tls: None, plain: Vec::new() })
+        Ok(Self { socket, client_id: Str::from(client_id), tls: None, plaintext_buffer: Vec::new() })
     }
 
     /// Enables TLS if `settings` is given. Call this before the first request.
@@ -67,7 +67,7 @@ impl Connection {
     /// # Errors
     ///
     /// Fails if the settings are invalid.
-    pub fn encrypted(mut self, settings: Option<&Arc<ClientConfig>>) -> anyhow::Result<Self> {
+    pub fn with_tls(mut self, settings: Option<&Arc<ClientConfig>>) -> anyhow::Result<Self> {
         if let Some(settings) = settings {
             let host = self.socket.peer_addr()?.ip().into();
             self.tls = Some(Box::new(ClientConnection::new(Arc::clone(settings), host)?));
@@ -115,9 +115,11 @@ impl Connection {
     /// Fails like [`Connection::send`], or if the file is too short.
     pub fn send_file(&mut self, file: &File, mut position: u64, len: usize) -> anyhow::Result<()> {
         if let Some(tls) = &mut self.tls {
-            self.plain.resize(len, 0);
-            file.read_exact_at(&mut self.plain, position)?;
-            return Stream::new(&mut **tls, &mut self.socket).write_all(&self.plain).context("send");
+            self.plaintext_buffer.resize(len, 0);
+            file.read_exact_at(&mut self.plaintext_buffer, position)?;
+            return Stream::new(&mut **tls, &mut self.socket)
+                .write_all(&self.plaintext_buffer)
+                .context("send");
         }
 
         let end = position + len as u64;
@@ -139,7 +141,7 @@ impl Connection {
         let mut length = [0; 4];
         self.read(&mut length).context("receive")?;
         let length = usize::try_from(i32::from_be_bytes(length))?;
-        anyhow::ensure!(length <= LONGEST_ANSWER, "an answer of {length} bytes");
+        anyhow::ensure!(length <= MAX_RESPONSE_BYTES, "an answer of {length} bytes");
 
         let mut frame = vec![0; length];
         self.read(&mut frame).context("receive")?;

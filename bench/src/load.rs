@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use self::drain::drain;
 pub use self::pour::pour;
 use crate::client::Target;
-use crate::series::{Percentiles, Row};
+use crate::series::{Percentiles, SecondStats};
 
 /// Bytes per decimal megabyte.
 pub const MB: f64 = 1e6;
@@ -34,7 +34,7 @@ pub struct Options {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..))]
     pub replication: i32,
     /// Topic property as key=value, if the topic is created
-    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::client::pair)]
+    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::client::parse_key_value)]
     pub topic_configs: Vec<(String, String)>,
     /// Rate in MB/s; 0 is unlimited
     #[arg(long, default_value_t = 20.0)]
@@ -70,7 +70,7 @@ pub enum Priority {
 
 impl Priority {
     /// Applies the priority to this thread and to the threads that it spawns later.
-    pub(crate) fn take(self) -> anyhow::Result<()> {
+    pub(crate) fn apply(self) -> anyhow::Result<()> {
         match self {
             Self::Normal => {}
             Self::Low => drop(rustix::process::nice(19)?),
@@ -88,14 +88,14 @@ impl Priority {
 
 impl Options {
     /// Returns `None` if the rate is unlimited.
-    fn records(&self) -> Option<f64> {
+    fn records_per_second(&self) -> Option<f64> {
         (self.rate > 0.0).then(|| self.rate * MB / f64::from(self.size))
     }
 }
 
 /// The results of a load.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct LoadOutcome {
     /// Records acknowledged, or read.
     pub records: u64,
     /// The total size of their values.
@@ -110,5 +110,5 @@ pub struct Outcome {
     /// consumers.
     pub latency: Percentiles,
     /// Per-second statistics. Only fixed-rate producers have them.
-    pub rows: Vec<Row>,
+    pub rows: Vec<SecondStats>,
 }

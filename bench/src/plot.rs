@@ -8,7 +8,7 @@ const LEFT: f64 = 80.0;
 const RIGHT: f64 = 150.0;
 const TOP: f64 = 34.0;
 const BOTTOM: f64 = 30.0;
-const COLOURS: [&str; 8] =
+const COLORS: [&str; 8] =
     ["#1f77b4", "#d62728", "#2ca02c", "#ff7f0e", "#9467bd", "#8c564b", "#17becf", "#7f7f7f"];
 
 /// One chart of a page.
@@ -60,13 +60,13 @@ pub fn page(title: &str, panels: &[Panel]) -> String {
 
 impl Panel {
     fn draw(&self, svg: &mut String) {
-        let frame = Frame::around(self);
+        let frame = Frame::fit(self);
         let _ =
             writeln!(svg, "<text x=\"{LEFT}\" y=\"24\" font-weight=\"bold\">{}</text>", escape(&self.title));
-        frame.axes(&self.x, svg);
+        frame.draw_axes(&self.x, svg);
 
-        for (index, (line, color)) in self.lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
-            frame.line(line, color, self.scatter, svg);
+        for (index, (line, color)) in self.lines.iter().zip(COLORS.iter().cycle()).enumerate() {
+            frame.draw_line(line, color, self.scatter, svg);
             let x = WIDTH - RIGHT + 12.0;
             let y = TOP + 10.0 + 18.0 * index as f64;
             let _ = writeln!(
@@ -90,7 +90,7 @@ struct Frame {
 }
 
 impl Frame {
-    fn around(panel: &Panel) -> Self {
+    fn fit(panel: &Panel) -> Self {
         let points = || panel.lines.iter().flat_map(|line| line.points.iter().copied());
         let mut left = f64::INFINITY;
         let mut right = f64::NEG_INFINITY;
@@ -108,7 +108,11 @@ impl Frame {
         let y = if panel.logarithmic {
             (min_y.log10().floor(), max_y.log10().ceil().max(min_y.log10().floor() + 1.0))
         } else {
-            (0.0, step(max_y.max(1e-9) / 4.0) * (max_y.max(1e-9) / step(max_y.max(1e-9) / 4.0)).ceil())
+            (
+                0.0,
+                tick_step(max_y.max(1e-9) / 4.0)
+                    * (max_y.max(1e-9) / tick_step(max_y.max(1e-9) / 4.0)).ceil(),
+            )
         };
         if panel.logarithmic_x {
             (left, right) = (left.floor(), right.ceil());
@@ -122,7 +126,7 @@ impl Frame {
         }
     }
 
-    fn at(&self, x: f64, y: f64) -> (f64, f64) {
+    fn coordinates(&self, x: f64, y: f64) -> (f64, f64) {
         let y = if self.logarithmic { y.log10() } else { y };
         let x = if self.logarithmic_x { x.log10() } else { x };
         let x_fraction = (x - self.x.0) / (self.x.1 - self.x.0);
@@ -130,11 +134,11 @@ impl Frame {
         (LEFT + x_fraction * (WIDTH - LEFT - RIGHT), PANEL - BOTTOM - y_fraction * (PANEL - TOP - BOTTOM))
     }
 
-    fn axes(&self, name: &str, svg: &mut String) {
+    fn draw_axes(&self, name: &str, svg: &mut String) {
         for value in self.ticks() {
-            let (_, y) = self.at(self.x.0, value);
+            let (_, y) = self.coordinates(self.x.0, value);
             let right = WIDTH - RIGHT;
-            let text = short(value);
+            let text = format_tick(value);
             let _ = writeln!(
                 svg,
                 "<line x1=\"{LEFT}\" x2=\"{right}\" y1=\"{y:.1}\" y2=\"{y:.1}\" stroke=\"#ddd\"/>\
@@ -144,7 +148,7 @@ impl Frame {
             );
         }
 
-        let spacing = if self.logarithmic_x { 1.0 } else { step((self.x.1 - self.x.0) / 8.0) };
+        let spacing = if self.logarithmic_x { 1.0 } else { tick_step((self.x.1 - self.x.0) / 8.0) };
         let mut value = (self.x.0 / spacing).ceil() * spacing;
         while value <= self.x.1 {
             let x = LEFT + (value - self.x.0) / (self.x.1 - self.x.0) * (WIDTH - LEFT - RIGHT);
@@ -152,7 +156,7 @@ impl Frame {
                 svg,
                 "<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
                 PANEL - 12.0,
-                short(if self.logarithmic_x { 10f64.powf(value) } else { value })
+                format_tick(if self.logarithmic_x { 10f64.powf(value) } else { value })
             );
             value += spacing;
         }
@@ -175,7 +179,7 @@ impl Frame {
                 exponent += 1.0;
             }
         } else {
-            let spacing = step(self.y.1 / 4.0).max(1e-9);
+            let spacing = tick_step(self.y.1 / 4.0).max(1e-9);
             let mut value = 0.0;
             while value <= self.y.1 + spacing / 2.0 && ticks.len() < 20 {
                 ticks.push(value);
@@ -185,10 +189,10 @@ impl Frame {
         ticks
     }
 
-    fn line(&self, line: &Line, color: &str, scatter: bool, svg: &mut String) {
+    fn draw_line(&self, line: &Line, color: &str, scatter: bool, svg: &mut String) {
         let mut points = String::new();
         for (x, y) in line.points.iter().filter(|(_, y)| !self.logarithmic || *y > 0.0) {
-            let (x, y) = self.at(*x, *y);
+            let (x, y) = self.coordinates(*x, *y);
             let _ = write!(points, "{x:.1},{y:.1} ");
             if self.logarithmic_x || scatter {
                 let _ = writeln!(svg, "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{color}\"/>");
@@ -208,7 +212,7 @@ impl Frame {
 }
 
 /// Rounds `minimum` up to 1, 2 or 5 times a power of ten.
-fn step(minimum: f64) -> f64 {
+fn tick_step(minimum: f64) -> f64 {
     let power = 10f64.powf(minimum.max(1e-9).log10().floor());
     [1.0, 2.0, 5.0, 10.0]
         .into_iter()
@@ -217,7 +221,7 @@ fn step(minimum: f64) -> f64 {
         .unwrap_or(power)
 }
 
-fn short(value: f64) -> String {
+fn format_tick(value: f64) -> String {
     match value.abs() {
         v if v >= 1e6 => format!("{}M", trimmed(value / 1e6)),
         v if v >= 1e3 => format!("{}k", trimmed(value / 1e3)),
@@ -276,7 +280,10 @@ mod tests {
 
     #[test]
     fn ticks_are_abbreviated_and_rounded() {
-        assert_eq!([short(0.5), short(1500.0), short(2e6), short(10.0)], ["0.5", "1.5k", "2M", "10"]);
-        assert_eq!([step(0.3), step(1.0), step(130.0)], [0.5, 1.0, 200.0]);
+        assert_eq!(
+            [format_tick(0.5), format_tick(1500.0), format_tick(2e6), format_tick(10.0)],
+            ["0.5", "1.5k", "2M", "10"]
+        );
+        assert_eq!([tick_step(0.3), tick_step(1.0), tick_step(130.0)], [0.5, 1.0, 200.0]);
     }
 }

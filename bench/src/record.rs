@@ -27,7 +27,7 @@ pub fn write(id: RecordId, size: usize, value: &mut Vec<u8>) {
     value.extend_from_slice(&id.producer.to_be_bytes());
     value.extend_from_slice(&id.number.to_be_bytes());
 
-    let mut random = Random::of(id);
+    let mut random = Random::for_record(id);
     while value.len() < size {
         let word = random.next().to_be_bytes();
         let take = word.len().min(size - value.len());
@@ -49,7 +49,7 @@ pub fn read(value: &[u8]) -> Option<(RecordId, bool)> {
         number: u64::from_be_bytes(*number),
     };
 
-    let mut random = Random::of(id);
+    let mut random = Random::for_record(id);
     let is_intact = padding.chunks(8).all(|chunk| random.next().to_be_bytes().starts_with(chunk));
     Some((id, is_intact))
 }
@@ -65,7 +65,7 @@ impl Random {
         Self(seed)
     }
 
-    fn of(id: RecordId) -> Self {
+    fn for_record(id: RecordId) -> Self {
         let mut mixed = Self(id.run ^ u64::from(id.producer).rotate_left(32));
         Self(mixed.next() ^ id.number.wrapping_mul(0xa076_1d64_78bd_642f))
     }

@@ -35,7 +35,7 @@ impl Schedule {
 
     /// The number of records scheduled within `duration`.
     #[must_use]
-    pub fn within(&self, duration: Duration) -> u64 {
+    pub fn records_within(&self, duration: Duration) -> u64 {
         u64::try_from(duration.as_nanos() * 1024 / u128::from(self.interval)).unwrap_or(u64::MAX)
     }
 }
@@ -48,7 +48,7 @@ mod tests {
     fn the_rate_is_accurate_and_due_times_are_monotonic() {
         for rate in [0.5, 1.0, 7.0, 1000.0, 40_960.0, 1e6] {
             let schedule = Schedule::new(rate);
-            let count = schedule.within(Duration::from_secs(100));
+            let count = schedule.records_within(Duration::from_secs(100));
             assert!((count as f64 - rate * 100.0).abs() <= 1.0 + rate * 0.1, "{rate}: {count}");
             assert!((0..1000).all(|number| schedule.due(number) <= schedule.due(number + 1)));
         }

@@ -6,9 +6,9 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 /// One hour. Longer latencies are clamped to it.
-const LONGEST: u64 = 3_600_000_000;
+const MAX_LATENCY_MICROS: u64 = 3_600_000_000;
 /// The maximum number of per-second buckets. Later events are counted in the last bucket.
-const SECONDS: usize = 24 * 3600;
+const MAX_SECONDS: usize = 24 * 3600;
 
 /// Counts and latencies of a load. Times are nanoseconds since its start.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ struct Second {
 
 /// The statistics of one second. Latencies are in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Row {
+pub struct SecondStats {
     /// Seconds since the start.
     pub second: usize,
     /// Records scheduled in this second.
@@ -86,32 +86,32 @@ impl Series {
     }
 
     /// Counts a record scheduled at `due`.
-    pub fn sent(&mut self, partition: i32, due: u64) {
-        self.second(due).sent += 1;
-        self.gaps.sent(partition, due);
+    pub fn record_send(&mut self, partition: i32, due: u64) {
+        self.bucket_at(due).sent += 1;
+        self.gaps.record_send(partition, due);
     }
 
     /// Counts a record scheduled at `due` and acknowledged at `now`.
-    pub fn acked(&mut self, partition: i32, due: u64, now: u64) {
+    pub fn record_ack(&mut self, partition: i32, due: u64, now: u64) {
         let micros = now.saturating_sub(due) / 1000;
-        self.second(now).acked += 1;
+        self.bucket_at(now).acked += 1;
         // Cannot fail: the histogram grows as needed, and the value is bounded.
-        let _ = self.second(due).latency.record(micros.min(LONGEST));
+        let _ = self.bucket_at(due).latency.record(micros.min(MAX_LATENCY_MICROS));
         if due >= self.measured_from {
             self.acknowledged.saturating_record(micros);
         }
 
-        self.gaps.acked(partition, now);
+        self.gaps.record_ack(partition, now);
     }
 
     /// Counts a failed send.
-    pub fn failed(&mut self, now: u64) {
-        self.second(now).failed += 1;
+    pub fn record_failure(&mut self, now: u64) {
+        self.bucket_at(now).failed += 1;
     }
 
     /// Counts a record scheduled at `due` and delivered to a consumer at `now`.
-    pub fn delivered(&mut self, due: u64, now: u64) {
-        self.second(now).delivered += 1;
+    pub fn record_delivery(&mut self, due: u64, now: u64) {
+        self.bucket_at(now).delivered += 1;
         if due >= self.measured_from {
             self.delivered.saturating_record(now.saturating_sub(due) / 1000);
         }
@@ -137,12 +137,12 @@ impl Series {
 
     /// One row per second.
     #[must_use]
-    pub fn rows(&self) -> Vec<Row> {
+    pub fn rows(&self) -> Vec<SecondStats> {
         self.seconds.iter().enumerate().map(|(second, counts)| counts.row(second)).collect()
     }
 
-    fn second(&mut self, at: u64) -> &mut Second {
-        let second = usize::try_from(at / 1_000_000_000).unwrap_or(SECONDS).min(SECONDS - 1);
+    fn bucket_at(&mut self, at: u64) -> &mut Second {
+        let second = usize::try_from(at / 1_000_000_000).unwrap_or(MAX_SECONDS).min(MAX_SECONDS - 1);
         while self.seconds.len() <= second {
             self.seconds.push(Second {
                 sent: 0,
@@ -158,8 +158,8 @@ impl Series {
 }
 
 impl Second {
-    fn row(&self, second: usize) -> Row {
-        Row {
+    fn row(&self, second: usize) -> SecondStats {
+        SecondStats {
             second,
             sent: self.sent,
             acked: self.acked,
@@ -183,13 +183,13 @@ struct Gaps {
 }
 
 impl Gaps {
-    fn sent(&mut self, partition: i32, due: u64) {
+    fn record_send(&mut self, partition: i32, due: u64) {
         if let Some((since @ None, _)) = self.partition(partition) {
             *since = Some(due);
         }
     }
 
-    fn acked(&mut self, partition: i32, now: u64) {
+    fn record_ack(&mut self, partition: i32, now: u64) {
         self.longest = self.longest.max(now.saturating_sub(self.last));
         self.last = self.last.max(now);
 
@@ -216,7 +216,7 @@ pub fn nanoseconds(duration: Duration) -> u64 {
 }
 
 fn histogram(digits: u8) -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LONGEST, digits).expect("the bounds are right")
+    Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, digits).expect("the bounds are right")
 }
 
 /// A per-second histogram. It has two significant digits and grows on demand, to save memory.
@@ -249,8 +249,8 @@ mod tests {
     #[test]
     fn latency_is_bucketed_by_send_time_and_acks_by_arrival_time() {
         let mut series = Series::new(1, Duration::ZERO);
-        series.sent(0, 900 * MS);
-        series.acked(0, 900 * MS, 1900 * MS);
+        series.record_send(0, 900 * MS);
+        series.record_ack(0, 900 * MS, 1900 * MS);
 
         let rows = series.rows();
         assert_eq!((rows[0].sent, rows[0].acked, rows[1].acked), (1, 0, 1));
@@ -260,8 +260,8 @@ mod tests {
     #[test]
     fn the_warm_up_is_not_in_the_percentiles() {
         let mut series = Series::new(1, Duration::from_secs(1));
-        series.acked(0, 0, 500 * MS);
-        series.acked(0, 1000 * MS, 1002 * MS);
+        series.record_ack(0, 0, 500 * MS);
+        series.record_ack(0, 1000 * MS, 1002 * MS);
         assert!((series.latency().max_ms - 2.0).abs() < 0.1, "{:?}", series.latency());
     }
 
@@ -269,11 +269,11 @@ mod tests {
     fn a_partition_gap_counts_only_while_a_record_is_outstanding() {
         let mut series = Series::new(2, Duration::ZERO);
         for (due, now) in [(0, 10), (10, 20), (20, 320), (320, 330)] {
-            series.sent(0, due * MS);
-            series.acked(0, due * MS, now * MS);
+            series.record_send(0, due * MS);
+            series.record_ack(0, due * MS, now * MS);
         }
-        series.sent(1, 320 * MS);
-        series.acked(1, 320 * MS, 350 * MS);
+        series.record_send(1, 320 * MS);
+        series.record_ack(1, 320 * MS, 350 * MS);
 
         let gaps = series.gaps();
         assert!((gaps.all_ms - 300.0).abs() < 1e-9 && (gaps.partition_ms - 300.0).abs() < 1e-9, "{gaps:?}");

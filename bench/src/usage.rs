@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-const EVERY: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The total user and system CPU-seconds of a process, including all its threads.
 ///
@@ -17,7 +17,7 @@ const EVERY: Duration = Duration::from_millis(100);
 pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let stat =
         std::fs::read_to_string(format!("/proc/{pid}/stat")).with_context(|| format!("process {pid}"))?;
-    ticks_of(&stat).map(seconds).with_context(|| format!("/proc/{pid}/stat: {stat}"))
+    parse_process_ticks(&stat).map(seconds).with_context(|| format!("/proc/{pid}/stat: {stat}"))
 }
 
 /// The sum of [`cpu_seconds`] over several processes.
@@ -30,9 +30,9 @@ pub(crate) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
 /// # Errors
 ///
 /// Fails if `/proc/stat` cannot be read.
-pub fn machine_seconds() -> anyhow::Result<f64> {
+pub fn host_cpu_seconds() -> anyhow::Result<f64> {
     let stat = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
-    busy_of(&stat).map(seconds).context("/proc/stat: no line for all CPUs")
+    parse_busy_ticks(&stat).map(seconds).context("/proc/stat: no line for all CPUs")
 }
 
 /// A process's RSS in bytes, including mapped file pages.
@@ -60,14 +60,14 @@ pub(crate) fn available_memory() -> anyhow::Result<u64> {
 /// Samples the combined RSS of several processes on a background thread, and tracks its peak.
 pub struct MemoryPeak {
     peak: Arc<AtomicU64>,
-    over: Arc<AtomicBool>,
+    stopped: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
 impl MemoryPeak {
     /// Starts sampling these processes.
     #[must_use]
-    pub fn follow(pids: Vec<u32>) -> Self {
+    pub fn start(pids: Vec<u32>) -> Self {
         let peak = Arc::new(AtomicU64::new(0));
         let stopped = Arc::new(AtomicBool::new(false));
 
@@ -77,17 +77,17 @@ impl MemoryPeak {
             while !thread_stopped.load(Ordering::Relaxed) {
                 let total = pids.iter().map(|pid| resident(*pid).unwrap_or(0)).sum();
                 thread_peak.fetch_max(total, Ordering::Relaxed);
-                std::thread::sleep(EVERY);
+                std::thread::sleep(SAMPLE_INTERVAL);
             }
         });
 
-        Self { peak, over: stopped, thread }
+        Self { peak, stopped, thread }
     }
 
     /// Stops sampling and returns the peak in bytes.
     #[must_use]
-    pub fn end(self) -> u64 {
-        self.over.store(true, Ordering::Relaxed);
+    pub fn finish(self) -> u64 {
+        self.stopped.store(true, Ordering::Relaxed);
         let _ = self.thread.join();
         self.peak.load(Ordering::Relaxed)
     }
@@ -99,13 +99,13 @@ fn bytes_of(text: &str, field: &str) -> Option<u64> {
 }
 
 /// Sums utime and stime, fields 14 and 15. Field 2, the process name, can contain spaces and parentheses.
-fn ticks_of(stat: &str) -> Option<u64> {
+fn parse_process_ticks(stat: &str) -> Option<u64> {
     let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace().skip(11);
     Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
 }
 
 /// Sums user, nice, system, irq, softirq and steal from the aggregate `cpu` line.
-fn busy_of(stat: &str) -> Option<u64> {
+fn parse_busy_ticks(stat: &str) -> Option<u64> {
     let fields: Vec<u64> = stat
         .lines()
         .next()?
@@ -127,23 +127,23 @@ mod tests {
     #[test]
     fn parses_ticks_regardless_of_the_process_name() {
         let stat = "77 (a) b) c) S 1 77 77 0 -1 4194560 1 2 3 4 150 25 8 9 20 0 12 0 1";
-        assert_eq!(ticks_of(stat), Some(175));
-        assert_eq!(ticks_of("77 (a"), None);
+        assert_eq!(parse_process_ticks(stat), Some(175));
+        assert_eq!(parse_process_ticks("77 (a"), None);
     }
 
     #[test]
     fn idle_and_iowait_are_not_busy() {
-        assert_eq!(busy_of("cpu  1 2 3 1000 1000 4 5 6 0 0\ncpu0 9 9 9"), Some(21));
+        assert_eq!(parse_busy_ticks("cpu  1 2 3 1000 1000 4 5 6 0 0\ncpu0 9 9 9"), Some(21));
     }
 
     #[test]
     fn reports_the_usage_of_this_process() {
         let pid = std::process::id();
         assert!(resident(pid).unwrap() > 100_000);
-        assert!(cpu_seconds(pid).unwrap() <= machine_seconds().unwrap());
+        assert!(cpu_seconds(pid).unwrap() <= host_cpu_seconds().unwrap());
 
-        let peak = MemoryPeak::follow(vec![pid]);
+        let peak = MemoryPeak::start(vec![pid]);
         std::thread::sleep(Duration::from_millis(20));
-        assert!(peak.end() > 100_000);
+        assert!(peak.finish() > 100_000);
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use crate::config::{Config, ConfigErrors, Loaded, Sources};
+use crate::config::{Config, ConfigErrors, LoadedConfig, Sources};
 use crate::storage::{FormatArgs, key_and_value};
 
 /// A Kafka broker. Without arguments it runs as a single node on port 9092, with its data in ./data.
@@ -63,18 +63,18 @@ impl Cli {
 ///
 /// # Errors
 /// As [`Config::load`].
-pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
+pub fn load(sources: &Sources) -> Result<LoadedConfig, ConfigErrors> {
     let loaded = Config::load(sources)?;
     // Query DNS only if an advertised listener uses the host name.
     if !loaded.config.advertises(&sources.host_name) {
         return Ok(loaded);
     }
-    Config::load(&Sources { host_name: canonical(&sources.host_name), ..sources.clone() })
+    Config::load(&Sources { host_name: canonical_host_name(&sources.host_name), ..sources.clone() })
 }
 
 /// The reverse DNS name of the host's first address, if that name resolves back to the address. Falls back to
 /// the address, or to `host_name` if it does not resolve.
-fn canonical(host_name: &str) -> String {
+fn canonical_host_name(host_name: &str) -> String {
     let mut addresses: Vec<_> = dns_lookup::lookup_host(host_name).into_iter().flatten().collect();
     // Java puts IPv4 addresses first.
     addresses.sort_by_key(|address| address.is_ipv6());

@@ -29,13 +29,13 @@ use tracing_subscriber::{Layer as _, fmt, reload};
 /// for a stalled disk do not fill the pool. Threads start on demand and end when idle.
 const BLOCKING_THREADS: usize = 2048;
 /// Handlers need little stack space.
-const STACK: usize = 512 * 1024;
+const THREAD_STACK_BYTES: usize = 512 * 1024;
 /// The delay between attempts to start on a full disk.
-const WITHOUT_SPACE: Duration = Duration::from_secs(2);
+const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 /// How long startup waits for log directories that another process has locked. A process that is being killed
 /// can take several seconds to exit.
-const LOCKED: Duration = Duration::from_secs(15);
-const LOCKED_STILL: Duration = Duration::from_millis(200);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
+const LOCK_RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
     if let Some(exit_code) = ottla_tools::run_as_called() {
@@ -51,14 +51,14 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("ottla-broker: {}", once(&error));
+            eprintln!("ottla-broker: {}", format_error_chain(&error));
             ExitCode::FAILURE
         }
     }
 }
 
 /// Formats the error with its causes, skipping those that the message already contains.
-fn once(error: &anyhow::Error) -> String {
+fn format_error_chain(error: &anyhow::Error) -> String {
     let causes = error.chain().skip(1).map(ToString::to_string);
     causes.fold(error.to_string(), |message, cause| {
         if message.contains(&cause) { message } else { format!("{message}: {cause}") }
@@ -88,7 +88,7 @@ fn serve(sources: &Sources) -> anyhow::Result<()> {
         .enable_all()
         .worker_threads(workers())
         .thread_name("broker")
-        .thread_stack_size(STACK)
+        .thread_stack_size(THREAD_STACK_BYTES)
         .max_blocking_threads(BLOCKING_THREADS)
         .build()
         .context("threads")?;
@@ -170,17 +170,17 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
         match started {
             Err(error) if error.is_no_space() => {
                 error!(%error, "not enough disk space to start; retrying. Free space or expand the disk");
-                admin::wait(http.as_ref(), WITHOUT_SPACE).await;
+                admin::serve_not_ready(http.as_ref(), DISK_FULL_BACKOFF).await;
             }
             Err(error) if error.is_locked() => {
                 let since = *locked_since.get_or_insert_with(|| {
-                    warn!(%error, "log directory is locked; waiting up to {LOCKED:?} for the other process to exit");
+                    warn!(%error, "log directory is locked; waiting up to {LOCK_TIMEOUT:?} for the other process to exit");
                     Instant::now()
                 });
-                if since.elapsed() > LOCKED {
+                if since.elapsed() > LOCK_TIMEOUT {
                     return Err(error.into());
                 }
-                tokio::time::sleep(LOCKED_STILL).await;
+                tokio::time::sleep(LOCK_RETRY_BACKOFF).await;
             }
             started => return Ok(started?),
         }

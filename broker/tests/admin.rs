@@ -10,7 +10,7 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Str};
 
-async fn replace(client: &mut Client, name: &str, configs: &[(&str, Option<&str>)]) -> ErrorCode {
+async fn replace_configs(client: &mut Client, name: &str, configs: &[(&str, Option<&str>)]) -> ErrorCode {
     let config = |(name, value): &(&str, Option<&str>)| AlterableConfig {
         name: Str::from(*name),
         value: value.map(Str::from),
@@ -49,18 +49,18 @@ async fn alter_configs_unsets_omitted_properties() {
         (&[("retention.ms", Some("x"))], ErrorCode::InvalidConfig),
         (&[("retention.ms", None)], ErrorCode::InvalidRequest),
     ] {
-        assert_eq!(replace(&mut client, "t", invalid).await, code, "{invalid:?}");
+        assert_eq!(replace_configs(&mut client, "t", invalid).await, code, "{invalid:?}");
     }
-    assert_eq!(replace(&mut client, "nowhere", &[]).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(replace_configs(&mut client, "nowhere", &[]).await, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(overrides(&mut client, "t").await.len(), 2);
 
     let wanted = [("segment.ms", Some("7")), ("max.message.bytes", Some("9000"))];
-    assert_eq!(replace(&mut client, "t", &wanted).await, ErrorCode::None);
+    assert_eq!(replace_configs(&mut client, "t", &wanted).await, ErrorCode::None);
     let expected =
         [("max.message.bytes", "9000"), ("segment.ms", "7")].map(|(k, v)| (k.to_owned(), v.to_owned()));
     assert_eq!(overrides(&mut client, "t").await, expected);
 
-    assert_eq!(replace(&mut client, "t", &[]).await, ErrorCode::None);
+    assert_eq!(replace_configs(&mut client, "t", &[]).await, ErrorCode::None);
     assert_eq!(overrides(&mut client, "t").await, []);
     node.stop().await;
 }
@@ -90,7 +90,12 @@ async fn config_resources_are_listed_by_type() {
     node.stop().await;
 }
 
-async fn update(client: &mut Client, feature: &str, level: i16, upgrade_type: i8) -> (ErrorCode, String) {
+async fn update_feature(
+    client: &mut Client,
+    feature: &str,
+    level: i16,
+    upgrade_type: i8,
+) -> (ErrorCode, String) {
     let feature = Str::from(feature);
     let update = FeatureUpdateKey { feature, max_version_level: level, upgrade_type, ..Default::default() };
     let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
@@ -116,14 +121,14 @@ async fn invalid_feature_levels_and_lossy_downgrades_are_rejected() {
         ("kraft.version", 0, 2, "downgrade"),
         ("metadata.version", 33, 9, "upgrade type"),
     ] {
-        let (code, message) = update(&mut client, feature, level, upgrade_type).await;
+        let (code, message) = update_feature(&mut client, feature, level, upgrade_type).await;
         assert!(
             code == ErrorCode::InvalidUpdateVersion && message.contains(expected_text),
             "{feature} {level} {upgrade_type}: {code} {message}"
         );
     }
 
-    assert_eq!(update(&mut client, "metadata.version", 33, 1).await.0, ErrorCode::None);
+    assert_eq!(update_feature(&mut client, "metadata.version", 33, 1).await.0, ErrorCode::None);
     let request = ApiVersionsRequest {
         client_software_name: Str::from("test"),
         client_software_version: Str::from("1"),

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::admin::{
-    ADDRESSES, Address, Addresses, AdminClient, AdminError, Blocker, CaughtUp, Identity, Logs, NotActive,
-    OPERATOR, PERMIT, Permit, STATE,
+    ADDRESSES, Address, Addresses, AdminClient, AdminError, Blocker, CaughtUp, Identity, LogRecoveryCounts,
+    NotActive, OPERATOR, PERMIT, Permit, STATE,
 };
 use ottla_wire::messages::MetadataRequest;
 use rcgen::{
@@ -26,22 +26,22 @@ use tokio_rustls::client::TlsStream;
 use crate::common::pair::Pair;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch};
 
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
 #[derive(Clone)]
-pub struct Made {
+pub struct CertAndKey {
     certificate: String,
     key: String,
 }
 
-impl Made {
+impl CertAndKey {
     /// The certificate and the key as one PEM file.
     pub fn pem(&self) -> String {
         format!("{}{}", self.certificate, self.key)
     }
 }
 
-impl Authority {
+impl TestCa {
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -50,31 +50,31 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    fn issue(&self, name: &str, usage: ExtendedKeyUsagePurpose, until_year: i32) -> Made {
+    fn issue(&self, name: &str, usage: ExtendedKeyUsagePurpose, until_year: i32) -> CertAndKey {
         self.issue_for(name, vec![usage], until_year)
     }
 
     /// A certificate for both server and client authentication, like those the operator issues to nodes.
-    pub fn peer(&self, name: &str) -> Made {
+    pub fn peer(&self, name: &str) -> CertAndKey {
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.issue_for(name, usages, 4000)
     }
 
-    fn issue_for(&self, name: &str, usages: Vec<ExtendedKeyUsagePurpose>, until_year: i32) -> Made {
+    fn issue_for(&self, name: &str, usages: Vec<ExtendedKeyUsagePurpose>, until_year: i32) -> CertAndKey {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.extended_key_usages = usages;
         params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
 
         let certificate = params.signed_by(&key, &self.0).unwrap().pem();
-        Made { certificate, key: key.serialize_pem() }
+        CertAndKey { certificate, key: key.serialize_pem() }
     }
 
-    fn node(&self, name: &str) -> Made {
+    fn node(&self, name: &str) -> CertAndKey {
         self.issue(name, ExtendedKeyUsagePurpose::ServerAuth, 4000)
     }
 
-    fn operator(&self) -> Made {
+    fn operator(&self) -> CertAndKey {
         self.issue("operator", ExtendedKeyUsagePurpose::ClientAuth, 4000)
     }
 
@@ -84,19 +84,19 @@ impl Authority {
 }
 
 /// Mimics a mounted Secret: an update atomically switches a symlink to a new directory.
-pub struct Mounted {
+pub struct MountedSecret {
     dir: TempDir,
     version: u32,
 }
 
-impl Mounted {
-    pub fn new(cert: &Made, ca_bundle: &str) -> Self {
+impl MountedSecret {
+    pub fn new(cert: &CertAndKey, ca_bundle: &str) -> Self {
         let mut mounted = Self { dir: tempfile::tempdir().unwrap(), version: 0 };
-        mounted.put(cert, ca_bundle);
+        mounted.update(cert, ca_bundle);
         mounted
     }
 
-    fn put(&mut self, cert: &Made, ca_bundle: &str) {
+    fn update(&mut self, cert: &CertAndKey, ca_bundle: &str) {
         self.version += 1;
         let root = self.dir.path();
         let name = format!("..{}", self.version);
@@ -124,24 +124,24 @@ impl Mounted {
     }
 }
 
-pub fn borrowed<'a>(settings: &'a [(&'static str, String)]) -> Vec<(&'static str, &'a str)> {
+pub fn as_overrides<'a>(settings: &'a [(&'static str, String)]) -> Vec<(&'static str, &'a str)> {
     settings.iter().map(|(key, value)| (*key, value.as_str())).collect()
 }
 
-async fn start(mounted: &Mounted) -> TestNode {
-    TestNode::start_with(&borrowed(&mounted.settings())).await
+async fn start(mounted: &MountedSecret) -> TestNode {
+    TestNode::start_with(&as_overrides(&mounted.settings())).await
 }
 
 fn address(node: &TestNode) -> SocketAddr {
     node.node.admin_address().unwrap()
 }
 
-pub fn identity(cert: &Made, ca_bundle: &str) -> Identity {
+pub fn identity(cert: &CertAndKey, ca_bundle: &str) -> Identity {
     Identity::read(cert.certificate.as_bytes(), cert.key.as_bytes(), ca_bundle.as_bytes()).unwrap()
 }
 
 /// An admin client that expects the server name `name`.
-fn client(address: SocketAddr, cert: &Made, trusted: &str, name: &str) -> AdminClient {
+fn client(address: SocketAddr, cert: &CertAndKey, trusted: &str, name: &str) -> AdminClient {
     AdminClient::new(&identity(cert, trusted), address.to_string(), name, TEST_TIMEOUT).unwrap()
 }
 
@@ -151,8 +151,8 @@ async fn the_admin_port_listens_only_if_configured() {
     assert_eq!(node.node.admin_address(), None, "disabled by default");
     node.stop().await;
 
-    let ca = Authority::new("ours");
-    let node = start(&Mounted::new(&ca.node("node"), &ca.pem())).await;
+    let ca = TestCa::new("ours");
+    let node = start(&MountedSecret::new(&ca.node("node"), &ca.pem())).await;
     let state = client(address(&node), &ca.operator(), &ca.pem(), "node").state().await.unwrap();
     assert_eq!(
         (state.node, state.ready, &*state.roles),
@@ -168,16 +168,16 @@ async fn the_admin_port_listens_only_if_configured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_end_offsets_and_traffic_excluding_replication() {
-    let ca = Authority::new("ours");
-    let mounted = Mounted::new(&ca.node("node"), &ca.pem());
-    let pair = Pair::start_with(&borrowed(&mounted.settings()), &[]).await;
+    let ca = TestCa::new("ours");
+    let mounted = MountedSecret::new(&ca.node("node"), &ca.pem());
+    let pair = Pair::start_with(&as_overrides(&mounted.settings()), &[]).await;
     let admin = client(pair.controller.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node");
 
     let mut producer = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
-    producer.create_on("copied", &[1, 2]).await;
+    producer.create_topic_on("copied", &[1, 2]).await;
     let records = batch(&["a", "b"], None);
     let size = records.len() as u64;
-    pair.controller.broker().until(|image| image.topics.by_name("copied").is_some()).await;
+    pair.controller.broker().wait_for_metadata(|image| image.topics.by_name("copied").is_some()).await;
     assert_eq!(producer.produce("copied", 0, records).await.error_code, 0);
 
     let activity = admin.activity().await.unwrap();
@@ -191,11 +191,11 @@ async fn reports_end_offsets_and_traffic_excluding_replication() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_files_are_read_from_the_configured_paths() {
-    let ca = Authority::new("ours");
-    let foreign = Authority::new("foreign");
+    let ca = TestCa::new("ours");
+    let foreign = TestCa::new("foreign");
     let both = ca.pem() + &foreign.pem();
-    let first = Mounted::new(&ca.node("first"), &ca.pem());
-    let second = Mounted::new(&ca.node("second"), &both);
+    let first = MountedSecret::new(&ca.node("first"), &ca.pem());
+    let second = MountedSecret::new(&ca.node("second"), &both);
 
     for (mounted, name, trusts_foreign) in [(&first, "first", false), (&second, "second", true)] {
         let node = start(mounted).await;
@@ -209,10 +209,10 @@ async fn tls_files_are_read_from_the_configured_paths() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_clients_without_a_valid_client_certificate_from_the_cluster_ca() {
-    let ca = Authority::new("ours");
-    let foreign = Authority::new("foreign");
-    let node = start(&Mounted::new(&ca.node("node"), &ca.pem())).await;
-    let get_state = async |cert: &Made, trusted: &str, name: &str| {
+    let ca = TestCa::new("ours");
+    let foreign = TestCa::new("foreign");
+    let node = start(&MountedSecret::new(&ca.node("node"), &ca.pem())).await;
+    let get_state = async |cert: &CertAndKey, trusted: &str, name: &str| {
         client(address(&node), cert, trusted, name).state().await
     };
     let both = ca.pem() + &foreign.pem();
@@ -239,7 +239,7 @@ async fn rejects_clients_without_a_valid_client_certificate_from_the_cluster_ca(
             .with_root_certificates(roots(&ca))
             .with_no_client_auth();
     let mut stream = connect(address(&node), anonymous, "node").await;
-    assert!(self::ask(&mut stream, STATE).await.is_err());
+    assert!(self::http_get(&mut stream, STATE).await.is_err());
 
     let mut plain = TcpStream::connect(address(&node)).await.unwrap();
     plain.write_all(b"GET /v1/state HTTP/1.1\r\nHost: node\r\n\r\n").await.unwrap();
@@ -252,13 +252,13 @@ async fn rejects_clients_without_a_valid_client_certificate_from_the_cluster_ca(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_operator_is_accepted_if_nodes_have_client_certificates() {
-    let ca = Authority::new("ours");
+    let ca = TestCa::new("ours");
     let peer = |name| {
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         ca.issue_for(name, usages, 4000)
     };
-    let node = start(&Mounted::new(&peer("node"), &ca.pem())).await;
-    let get_state = async |cert: &Made| client(address(&node), cert, &ca.pem(), "node").state().await;
+    let node = start(&MountedSecret::new(&peer("node"), &ca.pem())).await;
+    let get_state = async |cert: &CertAndKey| client(address(&node), cert, &ca.pem(), "node").state().await;
 
     let operator = ca.issue(OPERATOR, ExtendedKeyUsagePurpose::ClientAuth, 4000);
     assert!(get_state(&operator).await.is_ok());
@@ -269,7 +269,7 @@ async fn only_the_operator_is_accepted_if_nodes_have_client_certificates() {
     node.stop().await;
 }
 
-fn roots(ca: &Authority) -> rustls::RootCertStore {
+fn roots(ca: &TestCa) -> rustls::RootCertStore {
     let mut roots = rustls::RootCertStore::empty();
     let der = rustls::pki_types::CertificateDer::from_pem_slice(ca.pem().as_bytes()).unwrap();
     roots.add(der).unwrap();
@@ -287,7 +287,7 @@ async fn connect(
 }
 
 /// Sends a GET request on a persistent connection, and returns the raw response.
-async fn ask(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<String> {
+async fn http_get(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<String> {
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n").as_bytes()).await?;
 
     let mut response = Vec::new();
@@ -309,7 +309,7 @@ async fn ask(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<S
 }
 
 /// Waits until the node presents `wanted` to new connections.
-async fn until_served(node: &TestNode, client: &Identity, wanted: &Made) {
+async fn until_served(node: &TestNode, client: &Identity, wanted: &CertAndKey) {
     let wanted = rustls::pki_types::CertificateDer::from_pem_slice(wanted.certificate.as_bytes()).unwrap();
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     loop {
@@ -326,59 +326,62 @@ async fn until_served(node: &TestNode, client: &Identity, wanted: &Made) {
 }
 
 /// Longer than two of the node's checks for changed TLS files.
-const TWO_LOOKS: Duration = Duration::from_millis(4500);
+const RELOAD_WAIT: Duration = Duration::from_millis(4500);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn renewed_certificates_apply_to_new_connections_and_existing_ones_stay_open() {
-    let old_ca = Authority::new("ours");
-    let new_ca = Authority::new("next");
+    let old_ca = TestCa::new("ours");
+    let new_ca = TestCa::new("next");
     let both = old_ca.pem() + &new_ca.pem();
     let first = old_ca.node("node");
-    let mut mounted = Mounted::new(&first, &old_ca.pem());
+    let mut mounted = MountedSecret::new(&first, &old_ca.pem());
     let node = start(&mounted).await;
 
     let old = identity(&old_ca.operator(), &both);
     until_served(&node, &old, &first).await;
     let mut connection = connect(address(&node), old.client().unwrap(), "node").await;
-    assert!(ask(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"));
+    assert!(http_get(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"));
 
     // Invalid updates are ignored: an expired certificate, a mismatched key, an untrusted issuer, empty
     // files.
     let expired = old_ca.issue("node", ExtendedKeyUsagePurpose::ServerAuth, 2020);
-    let mixed = Made { certificate: old_ca.node("node").certificate, key: first.key.clone() };
-    let empty = Made { certificate: String::new(), key: String::new() };
+    let mixed = CertAndKey { certificate: old_ca.node("node").certificate, key: first.key.clone() };
+    let empty = CertAndKey { certificate: String::new(), key: String::new() };
     for (invalid, ca_bundle) in [
         (&expired, old_ca.pem()),
         (&mixed, old_ca.pem()),
         (&new_ca.node("node"), old_ca.pem()),
         (&empty, old_ca.pem()),
     ] {
-        mounted.put(invalid, &ca_bundle);
-        tokio::time::sleep(TWO_LOOKS).await;
+        mounted.update(invalid, &ca_bundle);
+        tokio::time::sleep(RELOAD_WAIT).await;
         until_served(&node, &old, &first).await;
     }
 
     // CA rotation: both CAs are trusted while the certificates are replaced.
     let second = new_ca.node("node");
-    mounted.put(&second, &both);
+    mounted.update(&second, &both);
     until_served(&node, &old, &second).await;
     let new = client(address(&node), &new_ca.operator(), &new_ca.pem(), "node");
     assert_eq!(new.state().await.unwrap().node, 1);
 
     // Then only the new CA is trusted.
-    mounted.put(&second, &new_ca.pem());
-    tokio::time::sleep(TWO_LOOKS).await;
+    mounted.update(&second, &new_ca.pem());
+    tokio::time::sleep(RELOAD_WAIT).await;
     assert!(client(address(&node), &old_ca.operator(), &both, "node").state().await.is_err());
     assert!(new.state().await.is_ok());
-    assert!(ask(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"), "existing connection");
+    assert!(
+        http_get(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"),
+        "existing connection"
+    );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_starts_without_certificates_and_loads_them_when_they_appear() {
-    let ca = Authority::new("ours");
+    let ca = TestCa::new("ours");
     let cert = ca.node("node");
-    let mut mounted = Mounted::new(&cert, &ca.pem());
+    let mut mounted = MountedSecret::new(&cert, &ca.pem());
     std::fs::remove_file(mounted.path("tls.key")).unwrap();
 
     let node = start(&mounted).await;
@@ -386,7 +389,7 @@ async fn a_node_starts_without_certificates_and_loads_them_when_they_appear() {
     assert!(admin.state().await.is_err());
     node.client().await.create_topic("t", 1, &[]).await;
 
-    mounted.put(&cert, &ca.pem());
+    mounted.update(&cert, &ca.pem());
     until_served(&node, &identity(&ca.operator(), &ca.pem()), &cert).await;
     assert!(admin.state().await.is_ok());
     node.stop().await;
@@ -394,20 +397,22 @@ async fn a_node_starts_without_certificates_and_loads_them_when_they_appear() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_may_always_stop_and_is_caught_up() {
-    let ca = Authority::new("ours");
-    let node = start(&Mounted::new(&ca.node("node"), &ca.pem())).await;
+    let ca = TestCa::new("ours");
+    let node = start(&MountedSecret::new(&ca.node("node"), &ca.pem())).await;
     node.client().await.create_topic("t", 2, &[]).await;
     let admin = client(address(&node), &ca.operator(), &ca.pem(), "node");
 
-    let Permit::Granted { for_ms, cost } = admin.ask_permit(1, 1).await.unwrap() else { panic!("refused") };
+    let Permit::Granted { for_ms, cost } = admin.request_permit(1, 1).await.unwrap() else {
+        panic!("refused")
+    };
     assert!((1..=30_000).contains(&for_ms) && cost.majority, "{for_ms}");
     assert_eq!(cost.partitions, ["t-0", "t-1"]);
-    admin.return_permit(1).await.unwrap();
-    assert_eq!(admin.ask_permit(7, 1).await.unwrap(), Permit::NotNeeded, "no such node");
+    admin.release_permit(1).await.unwrap();
+    assert_eq!(admin.request_permit(7, 1).await.unwrap(), Permit::NotNeeded, "no such node");
 
     let expected = CaughtUp {
         caught_up: true,
-        logs: Some(Logs::default()),
+        logs: Some(LogRecoveryCounts::default()),
         coordinators_loaded: true,
         ..CaughtUp::default()
     };
@@ -419,32 +424,32 @@ async fn a_single_node_may_always_stop_and_is_caught_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_the_logs_opened_at_startup() {
-    let ca = Authority::new("ours");
-    let mounted = Mounted::new(&ca.node("node"), &ca.pem());
+    let ca = TestCa::new("ours");
+    let mounted = MountedSecret::new(&ca.node("node"), &ca.pem());
     let node = start(&mounted).await;
     node.client().await.create_topic("t", 5, &[]).await;
 
-    let node = node.restart(&borrowed(&mounted.settings())).await;
+    let node = node.restart(&as_overrides(&mounted.settings())).await;
     let admin = client(address(&node), &ca.operator(), &ca.pem(), "node");
     let reported = admin.caught_up().await.unwrap();
-    assert_eq!(reported.logs, Some(Logs { found: 5, opened: 5 }));
+    assert_eq!(reported.logs, Some(LogRecoveryCounts { found: 5, opened: 5 }));
     assert!(reported.open_for_ms.is_some());
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_redirects_permit_requests_to_the_active_controller() {
-    let ca = Authority::new("ours");
-    let mounted = Mounted::new(&ca.node("node"), &ca.pem());
+    let ca = TestCa::new("ours");
+    let mounted = MountedSecret::new(&ca.node("node"), &ca.pem());
     let settings = mounted.settings();
-    let pair = Pair::start_with(&borrowed(&settings), &borrowed(&settings)).await;
+    let pair = Pair::start_with(&as_overrides(&settings), &as_overrides(&settings)).await;
     let admin_client = |node: &ottla_broker::node::Node| {
         client(node.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node")
     };
     let controller = admin_client(&pair.controller);
     let broker = admin_client(&pair.broker);
 
-    for result in [broker.ask_permit(2, 1).await.map(drop), broker.return_permit(2).await] {
+    for result in [broker.request_permit(2, 1).await.map(drop), broker.release_permit(2).await] {
         let Err(AdminError::NotActive(NotActive { active_controller })) = result else {
             panic!("{result:?}")
         };
@@ -452,8 +457,8 @@ async fn a_broker_redirects_permit_requests_to_the_active_controller() {
     }
 
     // This is the cluster's first active controller, so no earlier permit can be outstanding.
-    assert!(matches!(controller.ask_permit(2, 1).await.unwrap(), Permit::Granted { .. }));
-    let Permit::Refused { blockers, .. } = controller.ask_permit(1, 1).await.unwrap() else {
+    assert!(matches!(controller.request_permit(2, 1).await.unwrap(), Permit::Granted { .. }));
+    let Permit::Refused { blockers, .. } = controller.request_permit(1, 1).await.unwrap() else {
         panic!("granted")
     };
     assert!(blockers.contains(&Blocker::Away { node: 2 }), "{blockers:?}");
@@ -462,42 +467,42 @@ async fn a_broker_redirects_permit_requests_to_the_active_controller() {
 }
 
 /// The host and port of broker 2 in a Metadata response, or `None` if it is fenced.
-async fn told_of_the_other(client: &mut Client) -> Option<(String, i32)> {
+async fn second_broker_address(client: &mut Client) -> Option<(String, i32)> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     let metadata = client.call(&request, 12).await;
     let broker = metadata.brokers.iter().find(|broker| broker.node_id == 2)?;
     Some((broker.host.to_string(), broker.port))
 }
 
-fn found_at(host: &str, port: u16) -> Addresses {
+fn plaintext_addresses(host: &str, port: u16) -> Addresses {
     let address = Address { host: host.to_owned(), port };
     Addresses(BTreeMap::from([("PLAINTEXT".to_owned(), Some(address))]))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn advertised_addresses_change_without_a_restart() {
-    let ca = Authority::new("ours");
-    let mounted = Mounted::new(&ca.node("node"), &ca.pem());
+    let ca = TestCa::new("ours");
+    let mounted = MountedSecret::new(&ca.node("node"), &ca.pem());
     let settings = mounted.settings();
-    let pair = Pair::start_with(&[], &borrowed(&settings)).await;
+    let pair = Pair::start_with(&[], &as_overrides(&settings)).await;
     let admin = client(pair.broker.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node");
     let own = pair.broker.address("PLAINTEXT").unwrap();
-    assert_eq!(admin.addresses().await.unwrap(), found_at("127.0.0.1", own.port()));
+    assert_eq!(admin.addresses().await.unwrap(), plaintext_addresses("127.0.0.1", own.port()));
     let before = admin.state().await.unwrap().broker;
     let mut clients = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
 
     for (host, port) in [("kafka-2.example.org", 443), ("2001:db8::7", 31_000), ("127.0.0.1", own.port())] {
         let began = std::time::Instant::now();
-        admin.set_addresses(&found_at(host, port)).await.unwrap();
+        admin.set_addresses(&plaintext_addresses(host, port)).await.unwrap();
         let new = Some((host.to_owned(), i32::from(port)));
-        while told_of_the_other(&mut clients).await != new {
+        while second_broker_address(&mut clients).await != new {
             assert!(began.elapsed() < TEST_TIMEOUT, "{host} is not advertised");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         println!("clients are told after {:?}", began.elapsed());
 
         // The broker receives the metadata update shortly after the controller.
-        while admin.addresses().await.unwrap() != found_at(host, port) {
+        while admin.addresses().await.unwrap() != plaintext_addresses(host, port) {
             assert!(began.elapsed() < TEST_TIMEOUT, "not registered at {host}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -506,8 +511,8 @@ async fn advertised_addresses_change_without_a_restart() {
 
     for (invalid, reason) in [
         (Addresses::default(), "inter-broker listener PLAINTEXT is missing"),
-        (found_at("0.0.0.0", 1), "is a wildcard address"),
-        (found_at("kafka", 0), "port 0 cannot be advertised"),
+        (plaintext_addresses("0.0.0.0", 1), "is a wildcard address"),
+        (plaintext_addresses("kafka", 0), "port 0 cannot be advertised"),
         (Addresses(BTreeMap::from([("OTHER".to_owned(), None)])), "unknown listener OTHER"),
     ] {
         match admin.set_addresses(&invalid).await {
@@ -515,21 +520,21 @@ async fn advertised_addresses_change_without_a_restart() {
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(admin.addresses().await.unwrap(), found_at("127.0.0.1", own.port()));
+    assert_eq!(admin.addresses().await.unwrap(), plaintext_addresses("127.0.0.1", own.port()));
     pair.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_invalid_requests() {
-    let ca = Authority::new("ours");
-    let node = start(&Mounted::new(&ca.node("node"), &ca.pem())).await;
+    let ca = TestCa::new("ours");
+    let node = start(&MountedSecret::new(&ca.node("node"), &ca.pem())).await;
     let own = identity(&ca.operator(), &ca.pem());
     let mut stream = connect(address(&node), own.client().unwrap(), "node").await;
 
-    assert!(ask(&mut stream, "/v1/nothing").await.unwrap().starts_with("HTTP/1.1 404"));
-    assert!(ask(&mut stream, PERMIT).await.unwrap().starts_with("HTTP/1.1 405"));
+    assert!(http_get(&mut stream, "/v1/nothing").await.unwrap().starts_with("HTTP/1.1 404"));
+    assert!(http_get(&mut stream, PERMIT).await.unwrap().starts_with("HTTP/1.1 405"));
     assert!(
-        ask(&mut stream, "/metrics").await.unwrap().starts_with("HTTP/1.1 404"),
+        http_get(&mut stream, "/metrics").await.unwrap().starts_with("HTTP/1.1 404"),
         "metrics have their own port"
     );
 

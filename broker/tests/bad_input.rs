@@ -6,7 +6,7 @@ use ottla_wire::{Decoder, ErrorCode, Message as _, Str};
 use tokio::io::AsyncWriteExt as _;
 
 /// Runs `misbehave` on one connection, and checks that another, older connection still works.
-async fn unharmed(node: &TestNode, misbehave: impl AsyncFnOnce(&mut Client)) {
+async fn assert_others_unaffected(node: &TestNode, misbehave: impl AsyncFnOnce(&mut Client)) {
     let mut other = node.client().await;
     let mut bad = node.client().await;
     let before = other.produce("t", 0, batch(&["before"], None)).await;
@@ -16,7 +16,7 @@ async fn unharmed(node: &TestNode, misbehave: impl AsyncFnOnce(&mut Client)) {
     assert_eq!((after.error_code, after.base_offset), (0, before.base_offset + 1));
 }
 
-async fn node() -> TestNode {
+async fn node_with_topic() -> TestNode {
     let node = TestNode::start().await;
     node.client().await.create_topic("t", 1, &[]).await;
     node
@@ -24,7 +24,7 @@ async fn node() -> TestNode {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_frames_close_the_connection() {
-    let node = node().await;
+    let node = node_with_topic().await;
     let frames: [(&str, Vec<u8>); 5] = [
         ("a negative length", (-1_i32).to_be_bytes().to_vec()),
         ("a giant length", i32::MAX.to_be_bytes().to_vec()),
@@ -34,7 +34,7 @@ async fn malformed_frames_close_the_connection() {
     ];
 
     for (case, bytes) in frames {
-        unharmed(&node, async |client: &mut Client| {
+        assert_others_unaffected(&node, async |client: &mut Client| {
             client.socket.write_all(&bytes).await.unwrap();
             assert!(client.is_closed().await, "{case}");
         })
@@ -45,7 +45,7 @@ async fn malformed_frames_close_the_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trailing_bytes_are_ignored_as_in_kafka() {
-    let node = node().await;
+    let node = node_with_topic().await;
     let mut client = node.client().await;
     let request = ottla_wire::encode_request(&ApiVersionsRequest::default(), 0, 1, None).unwrap();
     let frame = [&request.into_bytes().unwrap()[..], b"garbage"].concat();
@@ -58,8 +58,8 @@ async fn trailing_bytes_are_ignored_as_in_kafka() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partial_frame_is_dropped_with_its_connection() {
-    let node = node().await;
-    unharmed(&node, async |client: &mut Client| {
+    let node = node_with_topic().await;
+    assert_others_unaffected(&node, async |client: &mut Client| {
         client.socket.write_all(&1000_i32.to_be_bytes()).await.unwrap();
         client.socket.write_all(&[0; 100]).await.unwrap();
         client.socket.shutdown().await.unwrap();
@@ -71,14 +71,14 @@ async fn a_partial_frame_is_dropped_with_its_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lengths_inside_a_frame_are_validated() {
-    let node = node().await;
+    let node = node_with_topic().await;
     // A Metadata v1 and a Produce v9 request, each with an array length in the billions.
     let metadata = [&[0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff][..], &i32::MAX.to_be_bytes()].concat();
     let produce =
         [&[0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 1, 0, 0, 0, 9][..], &[0xff; 4], &[0x0f]].concat();
 
     for frame in [metadata, produce] {
-        unharmed(&node, async |client: &mut Client| {
+        assert_others_unaffected(&node, async |client: &mut Client| {
             client.send_frame(&frame).await;
             assert!(client.is_closed().await);
         })
@@ -89,7 +89,7 @@ async fn lengths_inside_a_frame_are_validated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_api_versions_version_gets_a_v0_response() {
-    let node = node().await;
+    let node = node_with_topic().await;
     let mut client = node.client().await;
     client.send_frame(&[0, 18, 0x7f, 0, 0, 0, 0, 42, 0xff, 0xff, 1, 2, 3]).await;
 
@@ -116,7 +116,7 @@ async fn an_unknown_api_versions_version_gets_a_v0_response() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_batches_are_rejected_and_not_appended() {
-    let node = node().await;
+    let node = node_with_topic().await;
     let mut client = node.client().await;
     let good = batch(&["good"], None);
     let mut bad_crc = good.to_vec();
@@ -144,14 +144,14 @@ async fn invalid_batches_are_rejected_and_not_appended() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_never_reads_gets_backpressure() {
-    let node = node().await;
+    let node = node_with_topic().await;
     let value = "x".repeat(500_000);
     let mut client = node.client().await;
     for _ in 0..20 {
         client.produce("t", 0, batch(&[&value], None)).await;
     }
 
-    unharmed(&node, async |stalled: &mut Client| {
+    assert_others_unaffected(&node, async |stalled: &mut Client| {
         // Each response is 10 MB and none is read, so the broker must soon stop reading requests.
         let mut request = fetch_request("t", 0, 0);
         request.topics[0].partitions[0].partition_max_bytes = 10 << 20;

@@ -229,7 +229,7 @@ async fn admin_clients_can_connect_to_a_controller() {
     controller.stop().await;
 }
 
-fn create(name: &str) -> CreateTopicsRequest {
+fn create_topic_request(name: &str) -> CreateTopicsRequest {
     let topic =
         CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, ..Default::default() }
@@ -246,7 +246,7 @@ fn envelope<R: Request>(request: &R, version: i16, client: &str) -> EnvelopeRequ
     }
 }
 
-fn opened<R: Request>(envelope: EnvelopeResponse, version: i16) -> R::Response {
+fn unwrap_envelope<R: Request>(envelope: EnvelopeResponse, version: i16) -> R::Response {
     assert_eq!(envelope.error_code, 0);
     let mut decoder = Decoder::new(envelope.response_data.unwrap());
     let header = ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(version)).unwrap();
@@ -260,16 +260,16 @@ fn opened<R: Request>(envelope: EnvelopeResponse, version: i16) -> R::Response {
 async fn handles_forwarded_requests() {
     let mut controller = Controller::start().await;
     for version in ApiKey::CreateTopics.versions() {
-        let request = create(&format!("t-{version}"));
+        let request = create_topic_request(&format!("t-{version}"));
         let response = controller.client.call(&envelope(&request, version, "c"), 0).await;
-        assert_eq!(opened::<CreateTopicsRequest>(response, version).topics[0].error_code, 0);
+        assert_eq!(unwrap_envelope::<CreateTopicsRequest>(response, version).topics[0].error_code, 0);
     }
 
-    let response = controller.client.call(&envelope(&create("t-7"), 7, "c"), 0).await;
-    let exists = opened::<CreateTopicsRequest>(response, 7).topics[0].error_code;
+    let response = controller.client.call(&envelope(&create_topic_request("t-7"), 7, "c"), 0).await;
+    let exists = unwrap_envelope::<CreateTopicsRequest>(response, 7).topics[0].error_code;
     assert_eq!(exists, ErrorCode::TopicAlreadyExists.code());
 
-    let valid = envelope(&create("t"), 7, "c");
+    let valid = envelope(&create_topic_request("t"), 7, "c");
     let garbage = Bytes::from_static(b"\0\x13\0\x07");
     let invalid = [
         (envelope(&MetadataRequest::default(), 12, "c"), ErrorCode::InvalidRequest),
@@ -307,13 +307,13 @@ async fn a_forwarded_request_counts_against_the_quota_of_its_client() {
     let entry = EntryData { entity: vec![entity], ops: vec![op], ..Default::default() };
     let limit = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
     let wrapped = controller.client.call(&envelope(&limit, 1, "admin"), 0).await;
-    assert_eq!(opened::<AlterClientQuotasRequest>(wrapped, 1).entries[0].error_code, 0);
+    assert_eq!(unwrap_envelope::<AlterClientQuotasRequest>(wrapped, 1).entries[0].error_code, 0);
     controller.node.node.broker().catch_up().await;
 
     let mut outcomes = Vec::new();
     for (name, client) in [("a", "greedy"), ("b", "greedy"), ("c", "greedy"), ("d", "modest")] {
-        let wrapped = controller.client.call(&envelope(&create(name), 7, client), 0).await;
-        let response = opened::<CreateTopicsRequest>(wrapped, 7);
+        let wrapped = controller.client.call(&envelope(&create_topic_request(name), 7, client), 0).await;
+        let response = unwrap_envelope::<CreateTopicsRequest>(wrapped, 7);
         outcomes.push((response.topics[0].error_code, response.throttle_time_ms > 0));
     }
 

@@ -10,21 +10,22 @@ use ottla_wire::messages::{CreateTopicsRequest, DescribeLogDirsRequest};
 use ottla_wire::{ErrorCode, Str};
 
 use crate::common::pair::Pair;
-use crate::common::{Client, batch, node_on};
-use crate::configs::topic::{alter, until};
-use crate::log_dir_moves::{alter as move_to, log_dirs, other, path, until_moved};
+use crate::common::{Client, batch, start_node_on};
+use crate::configs::topic::{alter_broker, until};
+use crate::log_dir_moves::{log_dirs, move_replica as move_to, move_target, path, until_moved};
 
 const KEY: &str = "cordoned.log.dirs";
 
 async fn start(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Client) {
     let dirs = log_dirs(dir);
-    let node = node_on(Arc::new(StdDisk), &[&[("log.dirs", &*dirs)], overrides].concat()).await.unwrap();
+    let node =
+        start_node_on(Arc::new(StdDisk), &[&[("log.dirs", &*dirs)], overrides].concat()).await.unwrap();
     let client = Client::connect(node.address("PLAINTEXT").unwrap()).await;
     (node, client)
 }
 
 /// The base names of the directories that DescribeLogDirs reports as cordoned.
-async fn cordoned(client: &mut Client, dir: &Path, version: i16) -> Vec<&'static str> {
+async fn cordoned_dirs(client: &mut Client, dir: &Path, version: i16) -> Vec<&'static str> {
     let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     let results = client.call(&request, version).await.results;
     let is_cordoned =
@@ -50,12 +51,12 @@ async fn create(client: &mut Client, name: &str, partitions: i32, replicas: &[i3
     ErrorCode::try_from(client.call(&request, 7).await.topics[0].error_code).unwrap()
 }
 
-fn registered(node: &Node, broker: i32) -> usize {
+fn registered_cordon_count(node: &Node, broker: i32) -> usize {
     let image = node.broker().controller.image();
     image.broker(broker).unwrap().cordoned_log_dirs.as_ref().map_or(0, Vec::len)
 }
 
-fn is_there(dir: &Path, partition: &str) -> [bool; 2] {
+fn exists_in_dirs(dir: &Path, partition: &str) -> [bool; 2] {
     ["d0", "d1"].map(|name| dir.join(name).join(partition).exists())
 }
 
@@ -64,18 +65,18 @@ async fn cordoned_directories_get_no_new_partitions() {
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client) = start(dir.path(), &[]).await;
     client.create_topic("t", 2, &[]).await;
-    let cordoned_dir = if other(dir.path(), 0) == "d1" { "d0" } else { "d1" };
-    let other_dir = other(dir.path(), 0);
-    assert!(cordoned(&mut client, dir.path(), 5).await.is_empty());
+    let cordoned_dir = if move_target(dir.path(), 0) == "d1" { "d0" } else { "d1" };
+    let other_dir = move_target(dir.path(), 0);
+    assert!(cordoned_dirs(&mut client, dir.path(), 5).await.is_empty());
 
-    alter(&mut client, "1", KEY, Some(&path(dir.path(), cordoned_dir))).await.unwrap();
-    assert_eq!(cordoned(&mut client, dir.path(), 5).await, [cordoned_dir]);
-    assert!(cordoned(&mut client, dir.path(), 4).await.is_empty(), "version 4 lacks the field");
-    until("registered", || registered(&node, 1) == 1).await;
+    alter_broker(&mut client, "1", KEY, Some(&path(dir.path(), cordoned_dir))).await.unwrap();
+    assert_eq!(cordoned_dirs(&mut client, dir.path(), 5).await, [cordoned_dir]);
+    assert!(cordoned_dirs(&mut client, dir.path(), 4).await.is_empty(), "version 4 lacks the field");
+    until("registered", || registered_cordon_count(&node, 1) == 1).await;
 
     client.create_topic("u", 4, &[]).await;
     for partition in 0..4 {
-        let is_there = is_there(dir.path(), &format!("u-{partition}"));
+        let is_there = exists_in_dirs(dir.path(), &format!("u-{partition}"));
         assert_eq!(
             is_there,
             [cordoned_dir == "d1", cordoned_dir == "d0"],
@@ -96,25 +97,28 @@ async fn cordoned_directories_get_no_new_partitions() {
 
     node.stop().await;
     let (node, mut client) = start(dir.path(), &[]).await;
-    assert_eq!(cordoned(&mut client, dir.path(), 5).await, [cordoned_dir], "after a restart, too");
+    assert_eq!(cordoned_dirs(&mut client, dir.path(), 5).await, [cordoned_dir], "after a restart, too");
 
     for unknown in ["/elsewhere", "*,/elsewhere", "d0"] {
-        assert!(alter(&mut client, "1", KEY, Some(unknown)).await.is_err(), "{unknown}");
+        assert!(alter_broker(&mut client, "1", KEY, Some(unknown)).await.is_err(), "{unknown}");
     }
-    assert!(alter(&mut client, "", KEY, Some("*")).await.is_err(), "each broker has its own directories");
+    assert!(
+        alter_broker(&mut client, "", KEY, Some("*")).await.is_err(),
+        "each broker has its own directories"
+    );
 
-    alter(&mut client, "1", KEY, None).await.unwrap();
-    assert!(cordoned(&mut client, dir.path(), 5).await.is_empty());
+    alter_broker(&mut client, "1", KEY, None).await.unwrap();
+    assert!(cordoned_dirs(&mut client, dir.path(), 5).await.is_empty());
     assert_eq!(move_to(&mut client, target, "u", 0).await, ErrorCode::None);
     node.stop().await;
 
     let (node, mut client) = start(dir.path(), &[(KEY, "*")]).await;
-    assert_eq!(cordoned(&mut client, dir.path(), 5).await, ["d0", "d1"], "from the static config");
-    until("registered", || registered(&node, 1) == 2).await;
+    assert_eq!(cordoned_dirs(&mut client, dir.path(), 5).await, ["d0", "d1"], "from the static config");
+    until("registered", || registered_cordon_count(&node, 1) == 2).await;
     assert_eq!(create(&mut client, "v", 1, &[]).await, ErrorCode::InvalidReplicationFactor);
 
-    alter(&mut client, "1", KEY, Some("")).await.unwrap();
-    until("registered", || registered(&node, 1) == 0).await;
+    alter_broker(&mut client, "1", KEY, Some("")).await.unwrap();
+    until("registered", || registered_cordon_count(&node, 1) == 0).await;
     assert_eq!(create(&mut client, "v", 1, &[]).await, ErrorCode::None);
     node.stop().await;
 }
@@ -123,8 +127,8 @@ async fn cordoned_directories_get_no_new_partitions() {
 async fn a_fully_cordoned_broker_gets_no_automatic_or_manual_assignments() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
-    alter(&mut client, "2", KEY, Some("*")).await.unwrap();
-    until("registered", || registered(&pair.controller, 2) == 1).await;
+    alter_broker(&mut client, "2", KEY, Some("*")).await.unwrap();
+    until("registered", || registered_cordon_count(&pair.controller, 2) == 1).await;
 
     assert_eq!(create(&mut client, "t", 6, &[]).await, ErrorCode::None);
     let image = || pair.controller.broker().controller.image();
@@ -133,8 +137,8 @@ async fn a_fully_cordoned_broker_gets_no_automatic_or_manual_assignments() {
     assert!(partitions.values().all(|partition| partition.replicas == [1]), "{partitions:?}");
     assert_eq!(create(&mut client, "by-hand", 1, &[2]).await, ErrorCode::InvalidReplicaAssignment);
 
-    alter(&mut client, "2", KEY, None).await.unwrap();
-    until("registered", || registered(&pair.controller, 2) == 0).await;
+    alter_broker(&mut client, "2", KEY, None).await.unwrap();
+    until("registered", || registered_cordon_count(&pair.controller, 2) == 0).await;
     assert_eq!(create(&mut client, "u", 6, &[]).await, ErrorCode::None);
     let snapshot = image();
     let partitions = &snapshot.topics.by_name("u").unwrap().partitions;

@@ -83,8 +83,8 @@ async fn data_and_metadata_apis_respond_in_every_version() {
 async fn producing_to_a_follower_returns_the_current_leader() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
-    client.create_on("t", &[1, 2]).await;
-    pair.broker.broker().until(|image| image.topics.by_name("t").is_some()).await;
+    client.create_topic_on("t", &[1, 2]).await;
+    pair.broker.broker().wait_for_metadata(|image| image.topics.by_name("t").is_some()).await;
 
     for version in ApiKey::Produce.versions().filter(|version| *version < 13) {
         let response = client.call(&produce_request("t", 0, batch(&["x"], None), -1), version).await;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Client, TEST_TIMEOUT, batch, node_on};
+use crate::common::{Client, TEST_TIMEOUT, batch, start_node_on};
 use crate::configs::topic::alter_topic;
 use ottla_broker::node::Node;
 use ottla_log::testing::FaultyDisk;
@@ -14,12 +14,12 @@ use ottla_wire::messages::DescribeLogDirsRequest;
 const STORAGE_ERROR: i16 = 56;
 
 /// Starts nodes with the log directories `d0`, which also has the metadata log, and `d1`.
-struct Scene {
+struct Fixture {
     dir: tempfile::TempDir,
     disk: FaultyDisk,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(dir.path()).unwrap();
@@ -32,7 +32,7 @@ impl Scene {
 
     async fn start(&self) -> Result<(Node, Client), String> {
         let dirs = format!("{},{}", self.path("d0"), self.path("d1"));
-        let node = node_on(Arc::new(self.disk.clone()), &[("log.dirs", &dirs)]).await?;
+        let node = start_node_on(Arc::new(self.disk.clone()), &[("log.dirs", &dirs)]).await?;
         let client = Client::connect(node.address("PLAINTEXT").unwrap()).await;
         Ok((node, client))
     }
@@ -56,7 +56,7 @@ async fn until(node: &Node, description: &str, condition: impl Fn(&MetadataImage
     tokio::time::timeout(TEST_TIMEOUT, seen).await.expect(description).unwrap();
 }
 
-async fn error_of(client: &mut Client, partition: i32) -> (i16, i16) {
+async fn produce_and_fetch_errors(client: &mut Client, partition: i32) -> (i16, i16) {
     let produced = client.produce("t", partition, batch(&["more"], None)).await.error_code;
     (produced, client.fetch("t", partition, 0).await.error_code)
 }
@@ -72,7 +72,7 @@ async fn directory_errors(client: &mut Client) -> Vec<(String, i16)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_directory_goes_offline_and_the_others_keep_working() {
-    let fixture = Scene::new();
+    let fixture = Fixture::new();
     let (node, mut client) = fixture.start().await.unwrap();
     client.create_topic("t", 2, &[]).await;
     let (good, bad) = fixture.partitions();
@@ -93,8 +93,8 @@ async fn a_failed_directory_goes_offline_and_the_others_keep_working() {
         (leader(good), leader(bad), image.broker(1).unwrap().log_dirs.len()) == (1, -1, 1)
     })
     .await;
-    assert_eq!(error_of(&mut client, bad).await, (STORAGE_ERROR, STORAGE_ERROR));
-    assert_eq!(error_of(&mut client, good).await, (0, 0));
+    assert_eq!(produce_and_fetch_errors(&mut client, bad).await, (STORAGE_ERROR, STORAGE_ERROR));
+    assert_eq!(produce_and_fetch_errors(&mut client, good).await, (0, 0));
     assert_eq!(directory_errors(&mut client).await, [("d0".into(), 0), ("d1".into(), STORAGE_ERROR)]);
 
     client.create_topic("new", 2, &[]).await;
@@ -103,7 +103,7 @@ async fn a_failed_directory_goes_offline_and_the_others_keep_working() {
     }
 
     fixture.disk.set_broken(None);
-    assert_eq!(error_of(&mut client, bad).await.0, STORAGE_ERROR, "offline until a restart");
+    assert_eq!(produce_and_fetch_errors(&mut client, bad).await.0, STORAGE_ERROR, "offline until a restart");
     node.stop().await;
 
     let (node, mut client) = fixture.start().await.unwrap();
@@ -114,7 +114,7 @@ async fn a_failed_directory_goes_offline_and_the_others_keep_working() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_unreadable_at_startup_is_offline_and_its_partitions_are_not_recreated() {
-    let fixture = Scene::new();
+    let fixture = Fixture::new();
     let (node, mut client) = fixture.start().await.unwrap();
     client.create_topic("t", 2, &[]).await;
     let (good, bad) = fixture.partitions();
@@ -125,8 +125,8 @@ async fn a_directory_unreadable_at_startup_is_offline_and_its_partitions_are_not
 
     fixture.break_disk("d1");
     let (node, mut client) = fixture.start().await.unwrap();
-    assert_eq!(error_of(&mut client, bad).await, (STORAGE_ERROR, STORAGE_ERROR));
-    assert_eq!(error_of(&mut client, good).await, (0, 0));
+    assert_eq!(produce_and_fetch_errors(&mut client, bad).await, (STORAGE_ERROR, STORAGE_ERROR));
+    assert_eq!(produce_and_fetch_errors(&mut client, good).await, (0, 0));
     assert_eq!(directory_errors(&mut client).await, [("d0".into(), 0), ("d1".into(), STORAGE_ERROR)]);
 
     // A topic config change does not recreate the partition either.
@@ -145,7 +145,7 @@ async fn a_directory_unreadable_at_startup_is_offline_and_its_partitions_are_not
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_stops_if_its_metadata_directory_fails() {
-    let fixture = Scene::new();
+    let fixture = Fixture::new();
     let (node, mut client) = fixture.start().await.unwrap();
     client.create_topic("t", 2, &[]).await;
 

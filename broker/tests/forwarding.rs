@@ -70,10 +70,10 @@ async fn any_broker_forwards_controller_requests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_knows_the_api_versions_of_the_controller() {
     let pair = Pair::start().await;
-    let supported = pair.broker.broker().channel.served().expect("known since registration");
+    let supported = pair.broker.broker().channel.api_versions().expect("known since registration");
     let has = |api: ApiKey| supported.contains_key(&api.code());
     assert!(has(ApiKey::CreateTopics) && has(ApiKey::BrokerHeartbeat) && !has(ApiKey::Produce));
-    assert_eq!(pair.controller.broker().channel.served(), None, "the controller does not forward");
+    assert_eq!(pair.controller.broker().channel.api_versions(), None, "the controller does not forward");
 
     let mut advertised = Vec::new();
     for node in [&pair.controller, &pair.broker] {
@@ -125,8 +125,7 @@ async fn logger_changes_are_applied_locally_and_not_forwarded() {
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     assert_eq!(rows, [(8, "2", 0), (2, "t", 0), (8, "1", invalid), (2, "t2", unknown)]);
 
-    let levels =
-        |node: &Node| node.broker().loggers.described().into_iter().find(|(name, _)| *name == "root");
+    let levels = |node: &Node| node.broker().loggers.describe().into_iter().find(|(name, _)| *name == "root");
     assert_eq!(levels(&pair.broker).unwrap().1, "DEBUG");
     assert_ne!(levels(&pair.controller).unwrap().1, "DEBUG");
     let image = pair.controller.broker().controller.image();

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::common::TEST_TIMEOUT;
-use crate::configs::tls::Keys;
+use crate::configs::tls::TlsStores;
 
 /// Long enough for the node to read the available bytes and wait for more.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -57,7 +57,7 @@ async fn correlation_id(stream: &mut (impl AsyncRead + Unpin)) -> i32 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fragmented_request_gets_a_response() {
-    let keys = Keys::new();
+    let keys = TlsStores::new();
     // A small receive buffer can fill up before it holds as many bytes as the node is waiting for.
     for buffer in ["102400", "4096"] {
         let node = keys.node(&[("socket.receive.buffer.bytes", buffer)]).await;

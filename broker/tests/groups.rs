@@ -26,7 +26,7 @@ use ottla_wire::messages::sync_group_request::{SyncGroupRequest, SyncGroupReques
 use ottla_wire::{ApiKey, ErrorCode, Str, Uuid};
 
 /// Waits until the group's coordinator exists and has loaded its state.
-pub async fn ready(client: &mut Client, group: &str) {
+pub async fn wait_for_coordinator(client: &mut Client, group: &str) {
     let began = Instant::now();
     while began.elapsed() < TEST_TIMEOUT {
         let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
@@ -204,7 +204,7 @@ async fn a_member_joins_syncs_heartbeats_and_leaves_in_every_version() {
     let mut client = node.client().await;
     for version in 0..=9_i16 {
         let group = format!("life-{version}");
-        ready(&mut client, &group).await;
+        wait_for_coordinator(&mut client, &group).await;
         let sync_version = version.min(5);
         let other_version = version.min(4);
 
@@ -242,7 +242,7 @@ async fn offsets_are_committed_and_fetched_in_every_version_and_survive_a_restar
 
     for version in 2..=10_i16 {
         let group = format!("offsets-{version}");
-        ready(&mut client, &group).await;
+        wait_for_coordinator(&mut client, &group).await;
         assert_eq!(fetch(&mut client, &group, topic, version).await, Ok((-1, String::new())));
         assert_eq!(commit(&mut client, &group, None, topic, 100 + i64::from(version), version).await, 0);
         for read_version in 1..=10 {
@@ -259,7 +259,7 @@ async fn offsets_are_committed_and_fetched_in_every_version_and_survive_a_restar
     let mut client = node.client().await;
     for version in 2..=10_i16 {
         let group = format!("offsets-{version}");
-        ready(&mut client, &group).await;
+        wait_for_coordinator(&mut client, &group).await;
         let found = fetch_all(&mut client, &group, 7).await;
         assert_eq!(found, (0, vec![("t".to_owned(), 0, 100 + i64::from(version))]));
     }
@@ -271,7 +271,7 @@ async fn offset_fetch_lists_topics_with_an_error_last() {
     let node = start(&[]).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
-    ready(&mut client, "g").await;
+    wait_for_coordinator(&mut client, "g").await;
 
     let known = topic_id(&mut client, "t").await;
     let unknown = Uuid::from_bytes([7; 16]);
@@ -292,14 +292,14 @@ async fn a_stable_group_survives_a_restart() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     let topic = ("t", topic_id(&mut client, "t").await);
-    ready(&mut client, "g").await;
+    wait_for_coordinator(&mut client, "g").await;
     let joined = join_fully(&mut client, "g", 9).await;
     client.call(&sync("g", &joined, 5, &[(&joined.member_id, b"mine")]), 5).await;
     assert_eq!(commit(&mut client, "g", Some(&joined), topic, 5, 9).await, 0);
 
     let node = node.restart(SETTINGS).await;
     let mut client = node.client().await;
-    ready(&mut client, "g").await;
+    wait_for_coordinator(&mut client, "g").await;
     assert_eq!(client.call(&heartbeat("g", &joined), 4).await.error_code, 0);
     let again = client.call(&sync("g", &joined, 5, &[]), 5).await;
     assert_eq!((again.error_code, &*again.assignment), (0, &b"mine"[..]));
@@ -313,7 +313,7 @@ async fn two_members_get_assignments_and_rebalance_when_the_leader_leaves() {
     let node = start(&[("group.initial.rebalance.delay.ms", "300")]).await;
     let mut one = node.client().await;
     let mut two = node.client().await;
-    ready(&mut one, "g").await;
+    wait_for_coordinator(&mut one, "g").await;
 
     let (first, second) = tokio::join!(join_fully(&mut one, "g", 9), join_fully(&mut two, "g", 9));
     assert_eq!((first.error_code, second.error_code), (0, 0));
@@ -341,7 +341,7 @@ async fn two_members_get_assignments_and_rebalance_when_the_leader_leaves() {
 async fn a_member_that_stops_its_heartbeats_is_removed() {
     let node = start(&[]).await;
     let mut client = node.client().await;
-    ready(&mut client, "g").await;
+    wait_for_coordinator(&mut client, "g").await;
 
     let mut short = join("g", "", None);
     short.session_timeout_ms = 200;
@@ -364,7 +364,7 @@ async fn a_member_that_stops_its_heartbeats_is_removed() {
 async fn a_static_member_rejoins_with_its_assignment() {
     let node = start(&[]).await;
     let mut client = node.client().await;
-    ready(&mut client, "g").await;
+    wait_for_coordinator(&mut client, "g").await;
     let joined = client.call(&join("g", "", Some("i")), 9).await;
     assert_eq!(joined.error_code, 0);
     client.call(&sync("g", &joined, 5, &[(&joined.member_id, b"kept")]), 5).await;
@@ -385,7 +385,7 @@ async fn a_static_member_rejoins_with_its_assignment() {
 async fn coordinators_are_found_in_every_version_and_invalid_requests_are_rejected() {
     let node = start(&[]).await;
     let mut client = node.client().await;
-    ready(&mut client, "g").await;
+    wait_for_coordinator(&mut client, "g").await;
 
     let port = i32::from(node.address.port());
     for version in 0..=6_i16 {
@@ -433,7 +433,7 @@ async fn offsets_of_a_deleted_topic_are_removed() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     let topic = ("t", topic_id(&mut client, "t").await);
-    ready(&mut client, "g").await;
+    wait_for_coordinator(&mut client, "g").await;
     assert_eq!(commit(&mut client, "g", None, topic, 7, 9).await, 0);
 
     let delete =
@@ -457,7 +457,7 @@ async fn groups_are_listed_described_and_deleted_in_every_version() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     let id = topic_id(&mut client, "t").await;
-    ready(&mut client, "live").await;
+    wait_for_coordinator(&mut client, "live").await;
     let joined = join_fully(&mut client, "live", 9).await;
     let member = (&*joined.member_id, &b"mine"[..]);
     assert_eq!(client.call(&sync("live", &joined, 5, &[member]), 5).await.error_code, 0);

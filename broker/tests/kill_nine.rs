@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::common::process::{Process, free_port};
+use crate::common::process::{BrokerProcess, free_port};
 use crate::common::{Client, batch, only_partition, produce_request};
 use ottla_wire::Str;
 use ottla_wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -23,19 +23,19 @@ const PARTITIONS: i32 = 3;
 const IN_FLIGHT: usize = 5;
 
 /// Uses small segments to exercise segment rolls, index files and producer snapshots.
-async fn start(dir: &Path, port: u16) -> Process {
+async fn start(dir: &Path, port: u16) -> BrokerProcess {
     let overrides = ["offsets.topic.num.partitions=3", "log.segment.bytes=1048576"];
-    Process::start(dir, port, &overrides, None).await
+    BrokerProcess::start(dir, port, &overrides, None).await
 }
 
 /// The client's record of what it wrote to one partition.
 #[derive(Default)]
-struct Ledger {
+struct PartitionLedger {
     /// Values that were acknowledged, with the offset of each.
     acked: Vec<(i64, String)>,
     /// Batches that were in flight at the kill, with their sequence numbers. They may or may not be in the
     /// log. The test resends them after the restart, as an idempotent producer does.
-    unanswered: Vec<(i32, Vec<String>)>,
+    unacked: Vec<(i32, Vec<String>)>,
     next_sequence: i32,
     committed: i64,
 }
@@ -52,7 +52,7 @@ async fn run(seed: u64) {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port();
     let mut random = seed;
-    let mut ledgers: Vec<Ledger> = (0..PARTITIONS).map(|_| Ledger::default()).collect();
+    let mut ledgers: Vec<PartitionLedger> = (0..PARTITIONS).map(|_| PartitionLedger::default()).collect();
     let mut producer = -1;
 
     for round in 0..ROUNDS {
@@ -64,26 +64,33 @@ async fn run(seed: u64) {
             let init = InitProducerIdRequest { transactional_id: None, ..Default::default() };
             producer = client.call(&init, 4).await.producer_id;
         }
-        check(&mut client, &mut ledgers, producer, seed, round).await;
+        resend_and_verify(&mut client, &mut ledgers, producer, seed, round).await;
 
-        let kill_delay = Duration::from_millis(100 + next(&mut random) % 400);
+        let kill_delay = Duration::from_millis(100 + next_random(&mut random) % 400);
         let kill = async {
             tokio::time::sleep(kill_delay).await;
             process.kill();
         };
-        let ((), ()) = tokio::join!(kill, load(&mut client, &mut ledgers, producer, seed, round));
+        let ((), ()) =
+            tokio::join!(kill, produce_until_killed(&mut client, &mut ledgers, producer, seed, round));
     }
 
     let process = start(dir.path(), port).await;
     let mut client = Client::connect(process.address).await;
-    check(&mut client, &mut ledgers, producer, seed, ROUNDS).await;
+    resend_and_verify(&mut client, &mut ledgers, producer, seed, ROUNDS).await;
     let total: usize = ledgers.iter().map(|ledger| ledger.acked.len()).sum();
     println!("seed {seed}: {total} records acknowledged, all there");
     assert!(total > 0, "no record was acknowledged");
 }
 
 /// Produces until the connection breaks, `IN_FLIGHT` requests at a time, each of one batch for one partition.
-async fn load(client: &mut Client, ledgers: &mut [Ledger], producer: i64, seed: u64, round: u64) {
+async fn produce_until_killed(
+    client: &mut Client,
+    ledgers: &mut [PartitionLedger],
+    producer: i64,
+    seed: u64,
+    round: u64,
+) {
     let mut in_flight = std::collections::VecDeque::new();
     for n in 0.. {
         let partition = n % ledgers.len();
@@ -107,7 +114,7 @@ async fn load(client: &mut Client, ledgers: &mut [Ledger], producer: i64, seed: 
     }
 
     for (partition, sequence, values) in in_flight {
-        ledgers[partition].unanswered.push((sequence, values));
+        ledgers[partition].unacked.push((sequence, values));
     }
 }
 
@@ -117,7 +124,7 @@ fn request(partition: usize, producer: i64, sequence: i32, values: &[String]) ->
     produce_request("t", i32::try_from(partition).unwrap(), records, -1)
 }
 
-impl Ledger {
+impl PartitionLedger {
     fn acknowledge(&mut self, response: PartitionProduceResponse, values: Vec<String>) {
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         self.acked.extend((response.base_offset..).zip(values));
@@ -126,9 +133,15 @@ impl Ledger {
 
 /// Resends the unacknowledged batches, and compares the log with the acknowledged records. Then commits the
 /// end offset, which is checked after the next kill.
-async fn check(client: &mut Client, ledgers: &mut [Ledger], producer: i64, seed: u64, round: u64) {
+async fn resend_and_verify(
+    client: &mut Client,
+    ledgers: &mut [PartitionLedger],
+    producer: i64,
+    seed: u64,
+    round: u64,
+) {
     for (partition, ledger) in ledgers.iter_mut().enumerate() {
-        for (sequence, values) in std::mem::take(&mut ledger.unanswered) {
+        for (sequence, values) in std::mem::take(&mut ledger.unacked) {
             let response = client.call(&request(partition, producer, sequence, &values), 9).await;
             ledger.acknowledge(only_partition(response), values);
         }
@@ -193,7 +206,7 @@ async fn committed(client: &mut Client, partition: i32) -> i64 {
 }
 
 /// SplitMix64.
-fn next(state: &mut u64) -> u64 {
+fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -16,9 +16,9 @@ use ottla_wire::messages::{
 use ottla_wire::{ErrorCode, Str};
 
 use crate::common::pair::Pair;
-use crate::common::process::{Process, free_port};
-use crate::common::{Client, TEST_TIMEOUT, batch, node_on, only_partition, produce_request};
-use crate::configs::replication::{BROKER, set};
+use crate::common::process::{BrokerProcess, free_port};
+use crate::common::{Client, TEST_TIMEOUT, batch, only_partition, produce_request, start_node_on};
+use crate::configs::replication::{BROKER, set_configs};
 use crate::configs::topic::until;
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
@@ -34,7 +34,8 @@ pub fn log_dirs(dir: &Path) -> String {
 
 pub async fn start(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Client) {
     let dirs = log_dirs(dir);
-    let node = node_on(Arc::new(StdDisk), &[&[("log.dirs", &*dirs)], overrides].concat()).await.unwrap();
+    let node =
+        start_node_on(Arc::new(StdDisk), &[&[("log.dirs", &*dirs)], overrides].concat()).await.unwrap();
     let client = Client::connect(node.address("PLAINTEXT").unwrap()).await;
     (node, client)
 }
@@ -52,13 +53,13 @@ fn move_request(moves: &[(String, &str, i32)]) -> AlterReplicaLogDirsRequest {
     AlterReplicaLogDirsRequest { dirs: moves.iter().map(to_entry).collect(), ..Default::default() }
 }
 
-pub async fn alter(client: &mut Client, path: String, topic: &str, partition: i32) -> ErrorCode {
+pub async fn move_replica(client: &mut Client, path: String, topic: &str, partition: i32) -> ErrorCode {
     let response = client.call(&move_request(&[(path, topic, partition)]), 2).await;
     ErrorCode::try_from(response.results[0].partitions[0].error_code).unwrap()
 }
 
 /// The DescribeLogDirs entries for one partition of `t` in `dir`.
-async fn described(client: &mut Client, dir: &str, partition: i32) -> Vec<DescribeLogDirsPartition> {
+async fn describe_replicas(client: &mut Client, dir: &str, partition: i32) -> Vec<DescribeLogDirsPartition> {
     let response = client.call(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4).await;
     let found = response.results.into_iter().filter(|result| *result.log_dir == *dir);
     let topics = found.flat_map(|result| result.topics).filter(|topic| *topic.name == *"t");
@@ -71,8 +72,8 @@ pub async fn until_moved(client: &mut Client, dir: &Path, to: &str, partition: i
         loop {
             let here = path(dir, to);
             let other = path(dir, if to == "d0" { "d1" } else { "d0" });
-            let here = described(client, &here, partition).await;
-            let gone = described(client, &other, partition).await.is_empty();
+            let here = describe_replicas(client, &here, partition).await;
+            let gone = describe_replicas(client, &other, partition).await.is_empty();
             if gone && here.len() == 1 && !here[0].is_future_key {
                 return;
             }
@@ -83,7 +84,7 @@ pub async fn until_moved(client: &mut Client, dir: &Path, to: &str, partition: i
 }
 
 /// The directory that does not contain the partition.
-pub fn other(dir: &Path, partition: i32) -> &'static str {
+pub fn move_target(dir: &Path, partition: i32) -> &'static str {
     if dir.join(format!("d0/t-{partition}")).exists() { "d1" } else { "d0" }
 }
 
@@ -95,9 +96,12 @@ async fn partitions_move_back_and_forth_under_produce_load() {
 
     let mut written: Vec<Vec<String>> = vec![Vec::new(); 3];
     for round in 0..3 {
-        let targets: Vec<_> = (0..PARTITIONS).map(|partition| other(dir.path(), partition)).collect();
+        let targets: Vec<_> = (0..PARTITIONS).map(|partition| move_target(dir.path(), partition)).collect();
         for (partition, target) in (0..).zip(&targets) {
-            assert_eq!(alter(&mut client, path(dir.path(), target), "t", partition).await, ErrorCode::None);
+            assert_eq!(
+                move_replica(&mut client, path(dir.path(), target), "t", partition).await,
+                ErrorCode::None
+            );
         }
 
         for n in 0..150 {
@@ -142,15 +146,15 @@ async fn crashes_during_moves_lose_no_acknowledged_records() {
     let dirs = format!("log.dirs={}", log_dirs(dir.path()));
     let mut acked: Vec<Vec<(i64, String)>> = vec![Vec::new(); 3];
     for round in 0..6_u64 {
-        let mut process = Process::start(dir.path(), port, &[&dirs], None).await;
+        let mut process = BrokerProcess::start(dir.path(), port, &[&dirs], None).await;
         let mut client = Client::connect(process.address).await;
         if round == 0 {
             client.create_topic("t", PARTITIONS, &[]).await;
         }
-        check(&mut client, &acked).await;
+        assert_acked_records(&mut client, &acked).await;
 
         let moves: Vec<_> = (0..PARTITIONS)
-            .map(|partition| (path(dir.path(), other(dir.path(), partition)), "t", partition))
+            .map(|partition| (path(dir.path(), move_target(dir.path(), partition)), "t", partition))
             .collect();
         for row in client.call(&move_request(&moves), 1).await.results {
             assert_eq!(row.partitions[0].error_code, 0);
@@ -178,21 +182,24 @@ async fn crashes_during_moves_lose_no_acknowledged_records() {
         tokio::join!(kill, load);
     }
 
-    let process = Process::start(dir.path(), port, &[&dirs], None).await;
+    let process = BrokerProcess::start(dir.path(), port, &[&dirs], None).await;
     let mut client = Client::connect(process.address).await;
-    check(&mut client, &acked).await;
+    assert_acked_records(&mut client, &acked).await;
     assert!(acked.iter().map(Vec::len).sum::<usize>() > 100, "too few records were acknowledged");
 
     for partition in 0..PARTITIONS {
-        let target = other(dir.path(), partition);
-        assert_eq!(alter(&mut client, path(dir.path(), target), "t", partition).await, ErrorCode::None);
+        let target = move_target(dir.path(), partition);
+        assert_eq!(
+            move_replica(&mut client, path(dir.path(), target), "t", partition).await,
+            ErrorCode::None
+        );
         until_moved(&mut client, dir.path(), target, partition).await;
     }
-    check(&mut client, &acked).await;
+    assert_acked_records(&mut client, &acked).await;
 }
 
 /// Asserts that every acknowledged record is at its acknowledged offset.
-async fn check(client: &mut Client, acked: &[Vec<(i64, String)>]) {
+async fn assert_acked_records(client: &mut Client, acked: &[Vec<(i64, String)>]) {
     for (partition, acked) in (0..).zip(acked).filter(|(_, acked)| !acked.is_empty()) {
         let found: std::collections::HashMap<_, _> =
             client.read_all("t", partition).await.into_iter().collect();
@@ -207,7 +214,7 @@ async fn errors_are_reported_per_partition() {
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client) = start(dir.path(), &[]).await;
     client.create_topic("t", 1, &[]).await;
-    let current = if other(dir.path(), 0) == "d1" { "d0" } else { "d1" };
+    let current = if move_target(dir.path(), 0) == "d1" { "d0" } else { "d1" };
     let moves = [
         (path(dir.path(), current), "t", 0),
         (path(dir.path(), "d1"), "t", 7),
@@ -257,11 +264,11 @@ async fn begin_slow_move(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Clien
         assert_eq!(produced.error_code, 0);
     }
 
-    set(&mut client, BROKER, "", &[(RATE, "1000")]).await;
-    let target = other(dir, 0);
+    set_configs(&mut client, BROKER, "", &[(RATE, "1000")]).await;
+    let target = move_target(dir, 0);
     // Wait until the broker has applied the throttle.
     tokio::time::timeout(TEST_TIMEOUT, node.broker().catch_up()).await.unwrap();
-    assert_eq!(alter(&mut client, path(dir, target), "t", 0).await, ErrorCode::None);
+    assert_eq!(move_replica(&mut client, path(dir, target), "t", 0).await, ErrorCode::None);
     (node, client, target)
 }
 
@@ -271,18 +278,18 @@ async fn moves_are_throttled() {
     let (node, mut client, target) = begin_slow_move(dir.path(), &[]).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
 
-    let rows = described(&mut client, &path(dir.path(), target), 0).await;
+    let rows = describe_replicas(&mut client, &path(dir.path(), target), 0).await;
     assert!(rows[0].is_future_key && rows[0].offset_lag == 2, "{rows:?}");
     assert!((700_000..700_200).contains(&rows[0].partition_size), "{rows:?}");
     let metrics = || node.broker().partitions.move_metrics();
     let now = metrics();
     assert_eq!((now.partitions, now.max_lag, now.completed, now.failed), (1, 2, 0, 0), "{now:?}");
-    assert!((1_400_000..1_400_400).contains(&now.left_bytes) && now.copied_bytes > 700_000, "{now:?}");
+    assert!((1_400_000..1_400_400).contains(&now.remaining_bytes) && now.copied_bytes > 700_000, "{now:?}");
 
-    set(&mut client, BROKER, "", &[(RATE, "1000000000")]).await;
+    set_configs(&mut client, BROKER, "", &[(RATE, "1000000000")]).await;
     until_moved(&mut client, dir.path(), target, 0).await;
     let now = metrics();
-    assert_eq!((now.partitions, now.left_bytes, now.max_lag, now.completed), (0, 0, 0, 1), "{now:?}");
+    assert_eq!((now.partitions, now.remaining_bytes, now.max_lag, now.completed), (0, 0, 0, 1), "{now:?}");
     node.stop().await;
 }
 
@@ -300,7 +307,7 @@ async fn the_move_rate_is_measured_over_the_configured_window() {
             until_moved(&mut client, dir.path(), target, 0).await;
         } else {
             tokio::time::sleep(Duration::from_secs(4)).await;
-            let rows = described(&mut client, &path(dir.path(), target), 0).await;
+            let rows = describe_replicas(&mut client, &path(dir.path(), target), 0).await;
             assert!(rows[0].is_future_key, "{rows:?}");
         }
         node.stop().await;
@@ -308,14 +315,14 @@ async fn the_move_rate_is_measured_over_the_configured_window() {
 }
 
 /// The concatenated contents of a partition's segments.
-fn bytes_of(dir: &Path) -> Vec<u8> {
+fn segment_bytes(dir: &Path) -> Vec<u8> {
     let mut files: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "log"));
     files.sort();
     files.iter().flat_map(|file| std::fs::read(file).unwrap()).collect()
 }
 
-async fn has_all(pair: &Pair, isr: usize) {
+async fn until_caught_up(pair: &Pair, isr: usize) {
     let partition = |node: &Node| node.broker().partitions.find("t", 0).unwrap();
     until("the follower has everything", || {
         let image = pair.controller.broker().controller.image();
@@ -332,16 +339,19 @@ async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
     let pair = Pair::start_with(&[], &[("log.dirs", &dirs)]).await;
     let mut leader = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     let mut follower = pair.client().await;
-    leader.create_on("t", &[1, 2]).await;
+    leader.create_topic_on("t", &[1, 2]).await;
     until("the leader replica exists", || pair.controller.broker().partitions.find("t", 0).is_some()).await;
     until("the follower replica exists", || pair.broker.broker().partitions.find("t", 0).is_some()).await;
 
     let mut written = Vec::new();
     for round in 0..3 {
-        let target = other(dir.path(), 0);
+        let target = move_target(dir.path(), 0);
         for n in 0..200 {
             if n == 50 {
-                assert_eq!(alter(&mut follower, path(dir.path(), target), "t", 0).await, ErrorCode::None);
+                assert_eq!(
+                    move_replica(&mut follower, path(dir.path(), target), "t", 0).await,
+                    ErrorCode::None
+                );
             }
             let value = format!("{round}/{n}/{}", "x".repeat(n * 13 % 900));
             assert_eq!(leader.produce("t", 0, batch(&[&value], None)).await.error_code, 0);
@@ -349,10 +359,10 @@ async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
         }
 
         until_moved(&mut follower, dir.path(), target, 0).await;
-        has_all(&pair, 2).await;
-        let follower_bytes = bytes_of(&dir.path().join(target).join("t-0"));
+        until_caught_up(&pair, 2).await;
+        let follower_bytes = segment_bytes(&dir.path().join(target).join("t-0"));
         assert!(
-            follower_bytes == bytes_of(&pair.dir.path().join("1/t-0")),
+            follower_bytes == segment_bytes(&pair.dir.path().join("1/t-0")),
             "round {round}: the replicas differ"
         );
 
@@ -362,7 +372,7 @@ async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
         assert_eq!(image.partition("t", 0).unwrap().directory_of(2), Some(target_dir.id()), "round {round}");
     }
 
-    let shrinks = pair.controller.broker().partitions.context().isr_changes.counted().shrinks;
+    let shrinks = pair.controller.broker().partitions.context().isr_changes.counts().shrinks;
     assert_eq!(shrinks, 0, "a move does not shrink the ISR");
 
     // Make the moved replica the leader, and read from it.
@@ -371,7 +381,7 @@ async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
     let request =
         AlterPartitionReassignmentsRequest { timeout_ms: 10_000, topics: vec![topic], ..Default::default() };
     assert_eq!(leader.call(&request, 0).await.error_code, 0);
-    until("it leads", || pair.broker.broker().partitions.find("t", 0).unwrap().leadership().here).await;
+    until("it leads", || pair.broker.broker().partitions.find("t", 0).unwrap().leadership().is_leader).await;
 
     let values = follower.read_all("t", 0).await.into_iter().map(|(_, value)| value);
     assert_eq!(values.collect::<Vec<_>>(), written);

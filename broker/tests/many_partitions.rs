@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::common::process::{Process, free_port};
+use crate::common::process::{BrokerProcess, free_port};
 use crate::common::{Client, batch};
 use ottla_wire::messages::ProduceRequest;
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -33,7 +33,7 @@ async fn produce_to_all(client: &mut Client, partitions: i32, value: &str) {
 }
 
 /// The distinct end offsets of the partitions.
-async fn ends(client: &mut Client, partitions: i32) -> BTreeSet<i64> {
+async fn end_offsets(client: &mut Client, partitions: i32) -> BTreeSet<i64> {
     let wanted =
         |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
     let partitions = (0..partitions).map(wanted).collect();
@@ -46,25 +46,25 @@ async fn ends(client: &mut Client, partitions: i32) -> BTreeSet<i64> {
     all.iter().map(|partition| partition.offset).collect()
 }
 
-async fn survive(partitions: i32, descriptors: usize) {
+async fn assert_survives_restarts(partitions: i32, descriptors: usize) {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port();
-    let mut process = Process::start(dir.path(), port, &[], Some(descriptors)).await;
+    let mut process = BrokerProcess::start(dir.path(), port, &[], Some(descriptors)).await;
     let mut client = Client::connect(process.address).await;
     client.create_topic("t", partitions, &[]).await;
     produce_to_all(&mut client, partitions, "first").await;
     assert!(process.open_files() < descriptors, "{} files are open", process.open_files());
     process.kill();
 
-    let mut process = Process::start(dir.path(), port, &[], Some(descriptors)).await;
+    let mut process = BrokerProcess::start(dir.path(), port, &[], Some(descriptors)).await;
     let mut client = Client::connect(process.address).await;
-    assert_eq!(ends(&mut client, partitions).await, BTreeSet::from([1]), "after kill -9");
+    assert_eq!(end_offsets(&mut client, partitions).await, BTreeSet::from([1]), "after kill -9");
     produce_to_all(&mut client, partitions, "second").await;
     process.terminate();
 
-    let mut process = Process::start(dir.path(), port, &[], Some(descriptors)).await;
+    let mut process = BrokerProcess::start(dir.path(), port, &[], Some(descriptors)).await;
     let mut client = Client::connect(process.address).await;
-    assert_eq!(ends(&mut client, partitions).await, BTreeSet::from([2]), "after a clean stop");
+    assert_eq!(end_offsets(&mut client, partitions).await, BTreeSet::from([2]), "after a clean stop");
     for partition in [0, 1, partitions / 2, partitions - 1] {
         let values = client.read_all("t", partition).await;
         assert_eq!(values, [(0, "first".to_owned()), (1, "second".to_owned())], "partition {partition}");
@@ -84,13 +84,13 @@ async fn survive(partitions: i32, descriptors: usize) {
 /// The descriptor limit is enough for the segment files, but not for their indexes too.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_partitions_need_about_one_descriptor_each() {
-    survive(1000, 1500).await;
+    assert_survives_restarts(1000, 1500).await;
 }
 
 /// Even the segment files exceed the limit, so dirty files are synced to free their descriptors.
 #[tokio::test(flavor = "multi_thread")]
 async fn more_partitions_than_descriptors() {
-    survive(300, 200).await;
+    assert_survives_restarts(300, 200).await;
 }
 
 /// One request can create many partitions, in a single topic (where Kafka's limit is 9,999) or across many

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::common::{
     Client, TestNode, batch, fetch_request, now_ms, only_partition, produce_request, values,
 };
-use crate::configs::topic::alter;
+use crate::configs::topic::alter_broker;
 use crate::metrics::scrape;
 use ottla_broker::transaction_rpc::{Fenced, MarkerToken};
 use ottla_common::transaction::Marker;
@@ -15,7 +15,7 @@ use ottla_wire::messages::write_txn_markers_request::{WritableTxnMarker, Writabl
 use ottla_wire::messages::{DescribeProducersRequest, FetchRequest, ProduceRequest, WriteTxnMarkersRequest};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-const VERIFIES: &str = "transaction.partition.verification.enable";
+const VERIFICATION_KEY: &str = "transaction.partition.verification.enable";
 const LAG: &str = "kafka_cluster_partition_laststableoffsetlag{topic=\"t\",partition=\"0\"}";
 const LATE: &str = "kafka_server_replicamanager_partitionswithlatetransactionscount";
 const VERIFICATIONS: &str = "kafka_server_addpartitionstotxnmanager_verification";
@@ -62,7 +62,7 @@ pub async fn abort(client: &mut Client, producer_id: i64, producer_epoch: i16, v
 }
 
 /// The coordinator epoch and transaction start offset of the only producer on partition 0.
-async fn described(client: &mut Client) -> (i32, i64) {
+async fn describe_producer(client: &mut Client) -> (i32, i64) {
     let topics = vec![TopicRequest { name: "t".into(), partition_indexes: vec![0], ..Default::default() }];
     let response = client.call(&DescribeProducersRequest { topics, ..Default::default() }, 0).await;
     let producer = &response.topics[0].partitions[0].active_producers[0];
@@ -71,12 +71,12 @@ async fn described(client: &mut Client) -> (i32, i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_completes_a_waiting_read_committed_fetch() {
-    let node = TestNode::start_with(&[(VERIFIES, "false")]).await;
+    let node = TestNode::start_with(&[(VERIFICATION_KEY, "false")]).await;
     let mut client = node.client().await;
     let mut reader = node.client().await;
     client.create_topic("t", 1, &[]).await;
     assert_eq!(produce(&mut client, &in_transaction(0, 7, "a"), 11).await, [ErrorCode::None]);
-    assert_eq!(described(&mut client).await, (-1, 0));
+    assert_eq!(describe_producer(&mut client).await, (-1, 0));
     assert_eq!(scrape(&node).await[LAG], 1.0);
 
     let wait =
@@ -96,7 +96,7 @@ async fn a_marker_completes_a_waiting_read_committed_fetch() {
     let aborted: Vec<_> =
         data.aborted_transactions.iter().flatten().map(|txn| (txn.producer_id, txn.first_offset)).collect();
     assert_eq!((data.last_stable_offset, aborted, values(&data).len()), (2, vec![(7, 0)], 2));
-    assert_eq!(described(&mut client).await, (5, -1));
+    assert_eq!(describe_producer(&mut client).await, (5, -1));
     assert_eq!(scrape(&node).await[LAG], 0.0);
     node.stop().await;
 }
@@ -133,7 +133,7 @@ async fn an_unverified_transactional_batch_is_not_appended() {
     assert_eq!(rejected.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
     assert_eq!(client.list_offset("t", 0, -1).await, 0);
 
-    alter(&mut client, "", VERIFIES, Some("false")).await.unwrap();
+    alter_broker(&mut client, "", VERIFICATION_KEY, Some("false")).await.unwrap();
     assert_eq!(
         produce(&mut client, &mixed, 12).await[0],
         ErrorCode::NotEnoughReplicas,
@@ -160,7 +160,7 @@ async fn a_broker_sends_markers_to_itself() {
     let partitions = vec![("t".into(), 0), ("gone".into(), 0), ("t".into(), 1)];
 
     assert_eq!(markers.write(marker, partitions.clone()).await, Ok(()));
-    assert_eq!((client.list_offset("t", 1, -1).await, described(&mut client).await), (1, (5, -1)));
+    assert_eq!((client.list_offset("t", 1, -1).await, describe_producer(&mut client).await), (1, (5, -1)));
     assert_eq!(markers.write(Marker { coordinator_epoch: 4, ..marker }, partitions).await, Err(Fenced));
     node.stop().await;
 }
@@ -186,7 +186,7 @@ pub async fn abort_with(client: &mut Client, topic: &str, tokens: &[MarkerToken]
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_that_arrives_after_its_retry_does_not_end_the_next_transaction() {
-    let node = TestNode::start_with(&[(VERIFIES, "false")]).await;
+    let node = TestNode::start_with(&[(VERIFICATION_KEY, "false")]).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
 
@@ -200,10 +200,10 @@ async fn a_marker_that_arrives_after_its_retry_does_not_end_the_next_transaction
         assert_eq!(abort_with(&mut client, "t", &[late]).await, ErrorCode::NotLeaderOrFollower, "{late:?}");
     }
     assert_eq!(abort_with(&mut client, "t", &[retry, retry]).await, ErrorCode::InvalidRequest);
-    assert_eq!(described(&mut client).await, (5, 1), "the next transaction is still open");
+    assert_eq!(describe_producer(&mut client).await, (5, 1), "the next transaction is still open");
 
     assert_eq!(abort_with(&mut client, "t", &[MarkerToken { sender: 2, ..original }]).await, ErrorCode::None);
-    assert_eq!(described(&mut client).await, (5, -1));
+    assert_eq!(describe_producer(&mut client).await, (5, -1));
     node.stop().await;
 }
 
@@ -239,7 +239,7 @@ async fn a_transaction_older_than_the_max_timeout_counts_as_late_until_it_is_abo
         ..produce_request("t", 0, records.build(), -1)
     };
 
-    let node = TestNode::start_with(&[(VERIFIES, "false")]).await;
+    let node = TestNode::start_with(&[(VERIFICATION_KEY, "false")]).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     assert_eq!(produce(&mut client, &old, 11).await, [ErrorCode::None]);

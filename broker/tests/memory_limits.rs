@@ -8,22 +8,23 @@ use ottla_wire::messages::{ApiVersionsRequest, FetchRequest, MetadataRequest, Pr
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::common::process::{Process, free_port};
+use crate::common::process::{BrokerProcess, free_port};
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, fetch_request, only_partition, produce_request};
 use crate::configs::network::is_served;
 use crate::metrics::scrape;
 
-pub const USED: &str = "kafka_network_socketserver_memorypoolused";
-const AVAILABLE: &str = "kafka_network_socketserver_memorypoolavailable";
-const UNSENT: &str = "ottla_network_unsentresponsebytes";
-pub const OPEN: &str = "kafka_server_socket_server_metrics_connection_count{listener=\"PLAINTEXT\"}";
+pub const MEMORY_USED: &str = "kafka_network_socketserver_memorypoolused";
+const MEMORY_AVAILABLE: &str = "kafka_network_socketserver_memorypoolavailable";
+const UNSENT_BYTES: &str = "ottla_network_unsentresponsebytes";
+pub const OPEN_CONNECTIONS: &str =
+    "kafka_server_socket_server_metrics_connection_count{listener=\"PLAINTEXT\"}";
 const MIB: usize = 1 << 20;
 /// `queued.max.request.bytes`.
-const BUDGET: usize = 128 * MIB;
+const MEMORY_LIMIT: usize = 128 * MIB;
 
 /// The default would follow the memory limit of the machine that runs the tests.
-async fn node_with_budget() -> TestNode {
-    TestNode::start_with(&[("queued.max.request.bytes", &BUDGET.to_string())]).await
+async fn node_with_memory_limit() -> TestNode {
+    TestNode::start_with(&[("queued.max.request.bytes", &MEMORY_LIMIT.to_string())]).await
 }
 
 async fn gauge(node: &TestNode, name: &str) -> usize {
@@ -31,7 +32,7 @@ async fn gauge(node: &TestNode, name: &str) -> usize {
 }
 
 /// Waits until the gauge `name` satisfies `condition`.
-pub async fn until(node: &TestNode, name: &str, condition: impl Fn(usize) -> bool) {
+pub async fn until_gauge(node: &TestNode, name: &str, condition: impl Fn(usize) -> bool) {
     let started = Instant::now();
     loop {
         let value = gauge(node, name).await;
@@ -45,7 +46,7 @@ pub async fn until(node: &TestNode, name: &str, condition: impl Fn(usize) -> boo
 }
 
 /// Opens a connection, and sends the length prefix `announced` followed by only `sent` bytes.
-async fn begun(node: &TestNode, announced: usize, sent: usize) -> Client {
+async fn send_partial_frame(node: &TestNode, announced: usize, sent: usize) -> Client {
     let mut client = node.client().await;
     client.socket.write_all(&i32::try_from(announced).unwrap().to_be_bytes()).await.unwrap();
     client.socket.write_all(&vec![0; sent]).await.unwrap();
@@ -53,12 +54,12 @@ async fn begun(node: &TestNode, announced: usize, sent: usize) -> Client {
 }
 
 /// The size is approximate.
-fn sized(bytes: usize) -> Bytes {
+fn batch_of_size(bytes: usize) -> Bytes {
     batch(&["x".repeat(bytes).as_str()], None)
 }
 
 /// Raises the soft limit on file descriptors to the hard limit, and returns the resulting limit.
-fn many_descriptors() -> u64 {
+fn raise_open_file_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
@@ -66,66 +67,66 @@ fn many_descriptors() -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_length_prefix_alone_reserves_no_memory() {
-    let node = node_with_budget().await;
+    let node = node_with_memory_limit().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
 
     let mut announced = Vec::new();
     for _ in 0..300 {
-        announced.push(begun(&node, 100 * MIB, 1).await);
+        announced.push(send_partial_frame(&node, 100 * MIB, 1).await);
     }
-    until(&node, OPEN, |open| open == 301).await;
-    assert_eq!((gauge(&node, USED).await, gauge(&node, AVAILABLE).await), (0, BUDGET));
+    until_gauge(&node, OPEN_CONNECTIONS, |open| open == 301).await;
+    assert_eq!((gauge(&node, MEMORY_USED).await, gauge(&node, MEMORY_AVAILABLE).await), (0, MEMORY_LIMIT));
 
     for size in [100_000, 3 * MIB, 40 * MIB] {
-        assert_eq!(client.produce("t", 0, sized(size)).await.error_code, 0, "{size} bytes");
+        assert_eq!(client.produce("t", 0, batch_of_size(size)).await.error_code, 0, "{size} bytes");
     }
-    until(&node, USED, |used| used == 0).await;
+    until_gauge(&node, MEMORY_USED, |used| used == 0).await;
     drop(announced);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ordinary_requests_do_not_wait_for_large_ones() {
-    let node = node_with_budget().await;
+    let node = node_with_memory_limit().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
 
-    let first = begun(&node, 90 * MIB, MIB).await;
-    until(&node, USED, |used| used == 90 * MIB).await;
-    let second = begun(&node, 90 * MIB, MIB).await;
+    let first = send_partial_frame(&node, 90 * MIB, MIB).await;
+    until_gauge(&node, MEMORY_USED, |used| used == 90 * MIB).await;
+    let second = send_partial_frame(&node, 90 * MIB, MIB).await;
 
     for _ in 0..20 {
-        assert_eq!(client.produce("t", 0, sized(900_000)).await.error_code, 0);
+        assert_eq!(client.produce("t", 0, batch_of_size(900_000)).await.error_code, 0);
     }
-    until(&node, USED, |used| used == 90 * MIB).await;
+    until_gauge(&node, MEMORY_USED, |used| used == 90 * MIB).await;
 
     drop((first, second));
-    until(&node, USED, |used| used == 0).await;
+    until_gauge(&node, MEMORY_USED, |used| used == 0).await;
     node.stop().await;
 }
 
 /// A connection that stalls in the middle of a large frame is closed once another request needs its memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_sender_does_not_block_other_clients() {
-    let node = node_with_budget().await;
+    let node = node_with_memory_limit().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
 
-    let mut stalled = begun(&node, 90 * MIB, 50_000).await;
-    until(&node, USED, |used| used == 90 * MIB).await;
+    let mut stalled = send_partial_frame(&node, 90 * MIB, 50_000).await;
+    until_gauge(&node, MEMORY_USED, |used| used == 90 * MIB).await;
 
     // Long enough for the broker to close the connection if another request were waiting.
     tokio::time::sleep(Duration::from_secs(6)).await;
     stalled.socket.write_all(&[0]).await.unwrap();
-    assert_eq!(gauge(&node, USED).await, 90 * MIB, "no other request is waiting");
+    assert_eq!(gauge(&node, MEMORY_USED).await, 90 * MIB, "no other request is waiting");
 
-    let request = produce_request("t", 0, sized(30 * MIB), -1);
+    let request = produce_request("t", 0, batch_of_size(30 * MIB), -1);
     client.send(&request, 9).await;
     let (_, response) = client.receive::<ProduceRequest>(9).await;
     assert_eq!(only_partition(response).error_code, 0);
     assert!(stalled.is_closed().await);
-    until(&node, USED, |used| used == 0).await;
+    until_gauge(&node, MEMORY_USED, |used| used == 0).await;
     node.stop().await;
 }
 
@@ -133,12 +134,12 @@ async fn a_stalled_sender_does_not_block_other_clients() {
 async fn large_requests_queue_to_stay_within_the_memory_limit() {
     const SENDERS: usize = 6;
     const SIZE: usize = 60 * MIB;
-    let node = node_with_budget().await;
+    let node = node_with_memory_limit().await;
     let mut client = node.client().await;
     let topic = [("max.message.bytes", "104857600"), ("segment.bytes", "1073741824")];
     client.create_topic("t", 1, &topic).await;
 
-    let records = sized(SIZE);
+    let records = batch_of_size(SIZE);
     let mut senders = tokio::task::JoinSet::new();
     for _ in 0..SENDERS {
         let mut client = node.client().await;
@@ -154,13 +155,13 @@ async fn large_requests_queue_to_stay_within_the_memory_limit() {
                 assert_eq!(result.unwrap().unwrap(), 0);
                 done += 1;
             }
-            used = gauge(&node, USED) => peak = peak.max(used),
+            used = gauge(&node, MEMORY_USED) => peak = peak.max(used),
         }
     }
 
-    assert!((SIZE..=BUDGET).contains(&peak), "{peak} bytes at the peak");
+    assert!((SIZE..=MEMORY_LIMIT).contains(&peak), "{peak} bytes at the peak");
     assert_eq!(client.list_offset("t", 0, -1).await, SENDERS as i64);
-    until(&node, USED, |used| used == 0).await;
+    until_gauge(&node, MEMORY_USED, |used| used == 0).await;
     node.stop().await;
 }
 
@@ -169,7 +170,7 @@ async fn unread_fetch_responses_use_no_memory() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
-    assert_eq!(client.produce("t", 0, sized(50 * MIB)).await.error_code, 0);
+    assert_eq!(client.produce("t", 0, batch_of_size(50 * MIB)).await.error_code, 0);
 
     let mut slow = Vec::new();
     for _ in 0..20 {
@@ -182,16 +183,16 @@ async fn unread_fetch_responses_use_no_memory() {
         slow.push(reader);
     }
 
-    assert_eq!(client.produce("t", 0, sized(1000)).await.error_code, 0);
+    assert_eq!(client.produce("t", 0, batch_of_size(1000)).await.error_code, 0);
     assert_eq!(client.fetch("t", 0, 1).await.error_code, 0);
-    assert!(gauge(&node, UNSENT).await < 20 * 64 * 1024);
+    assert!(gauge(&node, UNSENT_BYTES).await < 20 * 64 * 1024);
 
     // The responses are only delayed, not dropped.
     let mut one = slow.remove(0);
     let (_, response) = one.receive::<FetchRequest>(12).await;
     assert!(response.responses[0].partitions[0].records.as_ref().unwrap().len() > 50 * MIB);
     drop(slow);
-    until(&node, OPEN, |open| open == 2).await;
+    until_gauge(&node, OPEN_CONNECTIONS, |open| open == 2).await;
     node.stop().await;
 }
 
@@ -224,12 +225,12 @@ async fn unread_responses_use_bounded_memory() {
         slow.push(reader);
         // Each connection holds the response being written, plus any that fit in its queue. Closing
         // connections to free memory takes a moment.
-        let unsent = gauge(&node, UNSENT).await;
+        let unsent = gauge(&node, UNSENT_BYTES).await;
         assert!(unsent < ALLOWED + slow.len() * (512 * 1024 + 2 * size), "{unsent} with {}", slow.len());
     }
 
-    until(&node, UNSENT, |unsent| unsent <= ALLOWED).await;
-    until(&node, OPEN, |open| open < 61).await;
+    until_gauge(&node, UNSENT_BYTES, |unsent| unsent <= ALLOWED).await;
+    until_gauge(&node, OPEN_CONNECTIONS, |open| open < 61).await;
     assert!(is_served(&mut client, TEST_TIMEOUT).await);
     node.stop().await;
 }
@@ -238,34 +239,34 @@ async fn unread_responses_use_bounded_memory() {
 /// process so that nothing else is counted.
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_use_little_memory() {
-    let descriptors = usize::try_from(many_descriptors()).unwrap_or(usize::MAX);
+    let descriptors = usize::try_from(raise_open_file_limit()).unwrap_or(usize::MAX);
     let idle = 2000.min(descriptors - 200);
     let dir = tempfile::tempdir().unwrap();
-    let broker = Process::start(dir.path(), free_port(), &[], None).await;
+    let broker = BrokerProcess::start(dir.path(), free_port(), &[], None).await;
 
     let mut clients = Vec::new();
     for _ in 0..idle / 10 {
-        clients.push(used_once(&broker).await);
+        clients.push(connect_and_ping(&broker).await);
     }
 
-    let before = broker.resident();
+    let before = broker.resident_bytes();
     for _ in idle / 10..idle {
-        clients.push(used_once(&broker).await);
+        clients.push(connect_and_ping(&broker).await);
     }
-    let per_connection = broker.resident().saturating_sub(before) / (idle - idle / 10);
+    let per_connection = broker.resident_bytes().saturating_sub(before) / (idle - idle / 10);
     assert!(per_connection < 16 * 1024, "{per_connection} bytes per connection");
 
-    let before = broker.resident();
+    let before = broker.resident_bytes();
     for client in clients.iter_mut().take(300) {
         client.socket.write_all(&104_857_600_i32.to_be_bytes()).await.unwrap();
         client.socket.write_all(&[0]).await.unwrap();
     }
     assert!(is_served(clients.last_mut().unwrap(), TEST_TIMEOUT).await);
-    let growth = broker.resident().saturating_sub(before);
+    let growth = broker.resident_bytes().saturating_sub(before);
     assert!(growth < 16 * MIB, "{growth} bytes for 300 frames of 100 MiB that were announced");
 }
 
-async fn used_once(broker: &Process) -> Client {
+async fn connect_and_ping(broker: &BrokerProcess) -> Client {
     let mut client = Client::connect(broker.address).await;
     assert!(is_served(&mut client, TEST_TIMEOUT).await);
     client
@@ -281,7 +282,7 @@ async fn frames_of_all_sizes_can_be_pipelined() {
     let sizes = [10, 4000, 4096, 32_700, 32_768, 33_000, 70_000, MIB - 500, MIB, MIB + 1, 3 * MIB, 20];
     let mut stream = Vec::new();
     for (number, size) in (1_i32..).zip(sizes) {
-        let request = produce_request("t", 0, sized(size), -1);
+        let request = produce_request("t", 0, batch_of_size(size), -1);
         let parts = ottla_wire::encode_request(&request, 9, number, None).unwrap();
         let frame = parts.into_bytes().unwrap();
         stream.extend_from_slice(&i32::try_from(frame.len()).unwrap().to_be_bytes());

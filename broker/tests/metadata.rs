@@ -10,7 +10,7 @@ use crate::common::pair::Pair;
 async fn version_0_omits_offline_replicas() {
     let Pair { controller, broker, dir: _dir, .. } = Pair::start().await;
     let mut client = Client::connect(controller.address("PLAINTEXT").unwrap()).await;
-    client.create_on("t", &[1, 2]).await;
+    client.create_topic_on("t", &[1, 2]).await;
     broker.stop().await;
     controller.broker().catch_up().await;
 

@@ -11,11 +11,11 @@ use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePa
 use crate::common::pair::Pair;
 use crate::common::{TEST_TIMEOUT, TestNode, batch, values};
 use crate::configs::topic::until;
-use crate::groups::{commit, ready};
+use crate::groups::{commit, wait_for_coordinator};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-const IN: &str = "kafka_server_brokertopicmetrics_messagesin_total";
+const MESSAGES_IN: &str = "kafka_server_brokertopicmetrics_messagesin_total";
 const CONNECTIONS: &str = "kafka_server_socket_server_metrics_connection_count{listener=\"PLAINTEXT\"}";
 
 /// Every sample, by name and labels.
@@ -43,7 +43,7 @@ pub async fn scrape_node(node: &Node) -> HashMap<String, f64> {
 }
 
 /// The increase of a sample between two scrapes. A sample missing from the first counts as 0.
-fn growth(before: &HashMap<String, f64>, after: &HashMap<String, f64>, name: &str) -> f64 {
+fn increase(before: &HashMap<String, f64>, after: &HashMap<String, f64>, name: &str) -> f64 {
     let after = after.get(name).unwrap_or_else(|| panic!("no {name}"));
     after - before.get(name).unwrap_or(&0.0)
 }
@@ -54,13 +54,13 @@ async fn traffic_is_counted_per_topic_and_in_total() {
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
     client.create_topic("u", 1, &[]).await;
-    assert_eq!(scrape(&node).await[IN], 0.0, "exported from startup");
+    assert_eq!(scrape(&node).await[MESSAGES_IN], 0.0, "exported from startup");
 
     client.produce("u", 0, batch(&["x"], None)).await;
     // Once this response has arrived, the previous request has been counted.
     client.create_topic("v", 1, &[]).await;
     let before = scrape(&node).await;
-    assert_eq!(before[IN], 1.0);
+    assert_eq!(before[MESSAGES_IN], 1.0);
 
     let records = batch(&["a", "b", "c"], None);
     let size = f64::from(u32::try_from(records.len()).unwrap());
@@ -74,7 +74,7 @@ async fn traffic_is_counted_per_topic_and_in_total() {
     assert_eq!(values(&client.fetch("t", 0, 0).await).len(), 3);
 
     let after = scrape(&node).await;
-    let delta = |name: &str| growth(&before, &after, name);
+    let delta = |name: &str| increase(&before, &after, name);
     let topic = |name: &str| delta(&format!("kafka_server_brokertopicmetrics_{name}_total{{topic=\"t\"}}"));
     let all = |name: &str| delta(&format!("kafka_server_brokertopicmetrics_{name}_total"));
     assert_eq!((topic("messagesin"), all("messagesin")), (6.0, 6.0));
@@ -83,7 +83,7 @@ async fn traffic_is_counted_per_topic_and_in_total() {
     assert_eq!((topic("totalproducerequests"), all("totalproducerequests")), (3.0, 4.0));
     assert_eq!((topic("failedproducerequests"), all("failedproducerequests")), (1.0, 2.0));
     assert_eq!((topic("totalfetchrequests"), all("totalfetchrequests")), (1.0, 1.0));
-    assert_eq!(delta(&format!("{IN}{{topic=\"u\"}}")), 0.0);
+    assert_eq!(delta(&format!("{MESSAGES_IN}{{topic=\"u\"}}")), 0.0);
     assert!(!after.keys().any(|name| name.contains("nowhere")), "unknown topics get no label");
 
     assert_eq!(delta("kafka_network_requestmetrics_requests_total{request=\"Produce\",version=\"9\"}"), 4.0);
@@ -103,7 +103,7 @@ async fn gauges_reflect_the_state_of_the_node() {
     client.produce("t", 1, batch(&["a", "b"], None)).await;
 
     let after = scrape(&node).await;
-    let delta = |name: &str| growth(&before, &after, name);
+    let delta = |name: &str| increase(&before, &after, name);
     for name in ["partitioncount", "leadercount", "atminisrpartitioncount"] {
         assert_eq!(delta(&format!("kafka_server_replicamanager_{name}")), 3.0, "{name}");
     }
@@ -142,7 +142,7 @@ async fn committed_offsets_and_end_offsets_are_exported() {
     client.create_topic("t", 1, &[]).await;
     client.produce("t", 0, batch(&["a", "b", "c"], None)).await;
     let group = "of \"a\"";
-    ready(&mut client, group).await;
+    wait_for_coordinator(&mut client, group).await;
     assert_eq!(commit(&mut client, group, None, ("t", Uuid::ZERO), 1, 8).await, 0);
 
     let samples = scrape(&node).await;

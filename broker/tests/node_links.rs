@@ -3,30 +3,32 @@
 
 use std::sync::Arc;
 
-use ottla_client::{CallError, Connection, Encryption, Login, Mechanism, Options, Security};
+use ottla_client::{
+    CallError, Connection, ConnectionOptions, ConnectionSecurity, Encryption, Login, Mechanism,
+};
 use ottla_wire::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use ottla_wire::messages::{CreateTopicsRequest, DescribeClusterRequest};
 use ottla_wire::{Request, Str};
 use rustls::ClientConfig;
 
-use crate::admin_port::{Authority, Made, Mounted, borrowed, identity};
+use crate::admin_port::{CertAndKey, MountedSecret, TestCa, as_overrides, identity};
 use crate::common::pair::Pair;
 use crate::common::{TEST_TIMEOUT, TestNode, batch, only_partition, produce_request};
 
 const ACLS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-async fn start(mounted: &Mounted, more: &[(&'static str, &str)]) -> TestNode {
+async fn start(mounted: &MountedSecret, more: &[(&'static str, &str)]) -> TestNode {
     let mut settings = mounted.settings();
     settings.extend(more.iter().map(|(key, value)| (*key, (*value).to_owned())));
-    TestNode::start_with(&borrowed(&settings)).await
+    TestNode::start_with(&as_overrides(&settings)).await
 }
 
 /// A TLS client config that presents `cert` and trusts `ca`.
-fn settings(cert: &Made, ca: &Authority) -> Arc<ClientConfig> {
+fn tls_config(cert: &CertAndKey, ca: &TestCa) -> Arc<ClientConfig> {
     Arc::new(identity(cert, &ca.pem()).client().unwrap())
 }
 
-async fn ask<R: Request>(
+async fn call_node<R: Request>(
     node: &TestNode,
     settings: Option<Arc<ClientConfig>>,
     request: &R,
@@ -34,50 +36,50 @@ async fn ask<R: Request>(
     let encryption = settings.map(|settings| Encryption::new(move || Some(Arc::clone(&settings)), true));
     let client_id = Str::from_static("test");
     let max_response_bytes = 1 << 20;
-    let security = Security { encryption, login: None };
-    let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer: max_response_bytes, security };
+    let security = ConnectionSecurity { encryption, login: None };
+    let options = ConnectionOptions { client_id, deadline: TEST_TIMEOUT, max_response_bytes, security };
 
     Connection::open(&node.address.to_string(), options).await?.send(request).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_with_a_cluster_certificate_has_full_access() {
-    let ca = Authority::new("ours");
-    let other_ca = Authority::new("other");
-    let mounted = Mounted::new(&ca.peer("127.0.0.1"), &ca.pem());
+    let ca = TestCa::new("ours");
+    let other_ca = TestCa::new("other");
+    let mounted = MountedSecret::new(&ca.peer("127.0.0.1"), &ca.pem());
     let node = start(&mounted, &[("authorizer.class.name", ACLS)]).await;
 
     let cluster =
         DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
-    let plain = ask(&node, None, &cluster).await.unwrap();
+    let plain = call_node(&node, None, &cluster).await.unwrap();
     assert_eq!(plain.cluster_authorized_operations, 0);
-    let peer = ask(&node, Some(settings(&ca.peer("demo-1"), &ca)), &cluster).await.unwrap();
+    let peer = call_node(&node, Some(tls_config(&ca.peer("demo-1"), &ca)), &cluster).await.unwrap();
     assert_ne!(peer.cluster_authorized_operations, 0);
-    let untrusted = ask(&node, Some(settings(&other_ca.peer("demo-1"), &ca)), &cluster).await;
+    let untrusted = call_node(&node, Some(tls_config(&other_ca.peer("demo-1"), &ca)), &cluster).await;
     assert!(untrusted.is_err(), "{untrusted:?}");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plaintext_connections_are_accepted_only_if_enabled() {
-    let ca = Authority::new("ours");
-    let mounted = Mounted::new(&ca.peer("127.0.0.1"), &ca.pem());
+    let ca = TestCa::new("ours");
+    let mounted = MountedSecret::new(&ca.peer("127.0.0.1"), &ca.pem());
 
     for (enabled, accepted) in [("true", true), ("false", false)] {
         let node = start(&mounted, &[("ottla.nodes.plaintext.enable", enabled)]).await;
-        let plain = ask(&node, None, &DescribeClusterRequest::default()).await;
+        let plain = call_node(&node, None, &DescribeClusterRequest::default()).await;
         assert_eq!(plain.is_ok(), accepted, "{plain:?}");
-        let peer = settings(&ca.peer("demo-1"), &ca);
-        ask(&node, Some(peer), &DescribeClusterRequest::default()).await.unwrap();
+        let peer = tls_config(&ca.peer("demo-1"), &ca);
+        call_node(&node, Some(peer), &DescribeClusterRequest::default()).await.unwrap();
         node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_certificate_replaces_sasl_if_configured() {
-    let ca = Authority::new("ours");
-    let other_ca = Authority::new("other");
-    let mounted = Mounted::new(&ca.peer("127.0.0.1"), &ca.pem());
+    let ca = TestCa::new("ours");
+    let other_ca = TestCa::new("other");
+    let mounted = MountedSecret::new(&ca.peer("127.0.0.1"), &ca.pem());
     let module = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="x" user_a="x";"#;
 
     for skips in [false, true] {
@@ -91,17 +93,17 @@ async fn a_node_certificate_replaces_sasl_if_configured() {
         let node = start(&mounted, &sasl).await;
 
         let request = DescribeClusterRequest::default();
-        let peer = ask(&node, Some(settings(&ca.peer("demo-1"), &ca)), &request).await;
+        let peer = call_node(&node, Some(tls_config(&ca.peer("demo-1"), &ca)), &request).await;
         assert_eq!(peer.is_ok(), skips, "{peer:?}");
-        assert!(ask(&node, Some(settings(&other_ca.peer("demo-1"), &ca)), &request).await.is_err());
-        assert!(ask(&node, None, &request).await.is_err());
+        assert!(call_node(&node, Some(tls_config(&other_ca.peer("demo-1"), &ca)), &request).await.is_err());
+        assert!(call_node(&node, None, &request).await.is_err());
         node.stop().await;
     }
 }
 
 /// Secures inter-node traffic with Kafka's standard properties: mutual TLS to the controller, and SASL_SSL
 /// between brokers.
-fn closed(dir: &std::path::Path, cert: &Made, ca: &Authority) -> Vec<(&'static str, String)> {
+fn secured_settings(dir: &std::path::Path, cert: &CertAndKey, ca: &TestCa) -> Vec<(&'static str, String)> {
     let file = |name: &str, text: String| {
         std::fs::write(dir.join(name), text).unwrap();
         dir.join(name).display().to_string()
@@ -122,30 +124,30 @@ fn closed(dir: &std::path::Path, cert: &Made, ca: &Authority) -> Vec<(&'static s
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_connect_to_each_other_with_tls_and_sasl() {
-    let ca = Authority::new("ours");
+    let ca = TestCa::new("ours");
     let dir = tempfile::tempdir().unwrap();
     // The certificate is for another host, so this works only without hostname verification.
-    let settings = closed(dir.path(), &ca.peer("elsewhere"), &ca);
-    let any_name = [&borrowed(&settings)[..], &[("ssl.endpoint.identification.algorithm", "")]].concat();
+    let settings = secured_settings(dir.path(), &ca.peer("elsewhere"), &ca);
+    let any_name = [&as_overrides(&settings)[..], &[("ssl.endpoint.identification.algorithm", "")]].concat();
     let pair = Pair::start_with(&any_name, &any_name).await;
 
-    let tls = settings_of(&ca);
+    let tls = client_tls_config(&ca);
     let encryption = Some(Encryption::new(move || Some(Arc::clone(&tls)), true));
     let user = "admin".to_owned();
     let password = "x".to_owned();
     let login = Some(Arc::new(Login { mechanism: Mechanism::Plain, user, password, is_token: false }));
     let client_id = Str::from_static("test");
     let max_response_bytes = 1 << 20;
-    let security = Security { encryption, login };
-    let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer: max_response_bytes, security };
+    let security = ConnectionSecurity { encryption, login };
+    let options = ConnectionOptions { client_id, deadline: TEST_TIMEOUT, max_response_bytes, security };
 
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
     let result = Connection::open(&address, options.clone()).await;
     assert!(result.is_err(), "this client verifies the hostname: {result:?}");
     pair.stop().await;
 
-    let settings = closed(dir.path(), &ca.peer("127.0.0.1"), &ca);
-    let pair = Pair::start_with(&borrowed(&settings), &borrowed(&settings)).await;
+    let settings = secured_settings(dir.path(), &ca.peer("127.0.0.1"), &ca);
+    let pair = Pair::start_with(&as_overrides(&settings), &as_overrides(&settings)).await;
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
     let mut client = Connection::open(&address, options.clone()).await.unwrap();
 
@@ -172,6 +174,6 @@ async fn nodes_connect_to_each_other_with_tls_and_sasl() {
 }
 
 /// A TLS client config that trusts `ca`.
-fn settings_of(ca: &Authority) -> Arc<ClientConfig> {
-    settings(&ca.peer("client"), ca)
+fn client_tls_config(ca: &TestCa) -> Arc<ClientConfig> {
+    tls_config(&ca.peer("client"), ca)
 }

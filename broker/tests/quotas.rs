@@ -15,7 +15,7 @@ use ottla_wire::{ErrorCode, Str};
 type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
 
 /// Sets a quota, or removes it if `value` is `None`.
-pub async fn alter(
+pub async fn alter_quota(
     client: &mut Client,
     entity: Entity<'_>,
     key: &str,
@@ -42,7 +42,7 @@ pub async fn alter(
 }
 
 /// All configured quotas, as entity, key and value.
-async fn described(client: &mut Client) -> Vec<(String, String, f64)> {
+async fn describe_quotas(client: &mut Client) -> Vec<(String, String, f64)> {
     let response = client.call(&DescribeClientQuotasRequest::default(), 1).await;
     assert_eq!(response.error_code, 0);
 
@@ -83,10 +83,10 @@ async fn valid_quotas_persist_and_invalid_ones_are_rejected() {
         (&[("planet", Some("p"))], "producer_byte_rate", 5.0, "planet"),
         (&[], "producer_byte_rate", 5.0, "empty"),
     ] {
-        let (code, message) = alter(&mut client, entity, key, Some(value)).await;
+        let (code, message) = alter_quota(&mut client, entity, key, Some(value)).await;
         assert!(code == ErrorCode::InvalidRequest && message.contains(expected_text), "{code} {message}");
     }
-    assert_eq!(described(&mut client).await, []);
+    assert_eq!(describe_quotas(&mut client).await, []);
 
     let valid = [
         (&[("client-id", Some("c")), ("user", None)][..], "producer_byte_rate", 1e6),
@@ -96,7 +96,7 @@ async fn valid_quotas_persist_and_invalid_ones_are_rejected() {
         (&[("ip", Some("127.0.0.9"))], "connection_creation_rate", 5.0),
     ];
     for (entity, key, value) in valid {
-        assert_eq!(alter(&mut client, entity, key, Some(value)).await.0, ErrorCode::None);
+        assert_eq!(alter_quota(&mut client, entity, key, Some(value)).await.0, ErrorCode::None);
     }
 
     let node = node.restart(&[]).await;
@@ -108,12 +108,12 @@ async fn valid_quotas_persist_and_invalid_ones_are_rejected() {
         ("user=u".to_owned(), "controller_mutation_rate".to_owned(), 0.5),
         ("user=u".to_owned(), "request_percentage".to_owned(), 12.5),
     ];
-    assert_eq!(described(&mut client).await, expected);
+    assert_eq!(describe_quotas(&mut client).await, expected);
 
     for (entity, key, _) in valid {
-        assert_eq!(alter(&mut client, entity, key, None).await.0, ErrorCode::None);
+        assert_eq!(alter_quota(&mut client, entity, key, None).await.0, ErrorCode::None);
     }
-    assert_eq!(described(&mut client).await, []);
+    assert_eq!(describe_quotas(&mut client).await, []);
     node.stop().await;
 }
 
@@ -129,7 +129,7 @@ async fn a_producer_over_its_quota_gets_a_response_and_is_then_muted() {
     // The burst is ten seconds of quota: 1,900 bytes.
     let quota = [("client-id", Some("test"))];
     assert_eq!(
-        alter(&mut client, &quota, "producer_byte_rate", Some(1900.0 / 10.0)).await.0,
+        alter_quota(&mut client, &quota, "producer_byte_rate", Some(1900.0 / 10.0)).await.0,
         ErrorCode::None
     );
 
@@ -158,7 +158,7 @@ async fn a_consumer_over_its_quota_gets_an_empty_response_and_is_muted() {
     client.create_topic("t", 1, &[]).await;
     client.produce("t", 0, batch(&["x".repeat(2000).as_str()], None)).await;
     let quota = [("client-id", None)];
-    assert_eq!(alter(&mut client, &quota, "consumer_byte_rate", Some(350.0)).await.0, ErrorCode::None);
+    assert_eq!(alter_quota(&mut client, &quota, "consumer_byte_rate", Some(350.0)).await.0, ErrorCode::None);
 
     let response = client.call(&fetch_request("t", 0, 0), 12).await;
     assert_eq!(response.throttle_time_ms, 0);
@@ -171,7 +171,7 @@ async fn a_consumer_over_its_quota_gets_an_empty_response_and_is_muted() {
     let throttle = Duration::from_millis(u64::try_from(throttled.throttle_time_ms).unwrap());
     assert!(sent.elapsed() >= throttle - Duration::from_millis(100));
 
-    assert_eq!(alter(&mut client, &quota, "consumer_byte_rate", None).await.0, ErrorCode::None);
+    assert_eq!(alter_quota(&mut client, &quota, "consumer_byte_rate", None).await.0, ErrorCode::None);
     let response = client.call(&fetch_request("t", 0, 0), 12).await;
     assert!(
         response.throttle_time_ms == 0 && !response.responses.is_empty(),
@@ -180,7 +180,7 @@ async fn a_consumer_over_its_quota_gets_an_empty_response_and_is_muted() {
     node.stop().await;
 }
 
-fn creation(name: &str, partitions: i32, validate_only: bool) -> CreateTopicsRequest {
+fn create_topic_request(name: &str, partitions: i32, validate_only: bool) -> CreateTopicsRequest {
     let topic = CreatableTopic {
         name: Str::from(name),
         num_partitions: partitions,
@@ -197,11 +197,11 @@ async fn mutations_over_the_quota_are_rejected_or_throttled() {
     admin.create_topic("there", 1, &[]).await;
     let quota = [("client-id", Some("test"))];
     // The burst is eleven seconds of quota: 5.5 partitions.
-    let set = alter(&mut admin, &quota, "controller_mutation_rate", Some(0.5)).await;
+    let set = alter_quota(&mut admin, &quota, "controller_mutation_rate", Some(0.5)).await;
     assert_eq!(set.0, ErrorCode::None);
 
     let mut client = node.client().await;
-    let created = client.call(&creation("a", 7, false), 7).await;
+    let created = client.call(&create_topic_request("a", 7, false), 7).await;
     assert_eq!(
         (created.topics[0].error_code, created.throttle_time_ms),
         (0, 0),
@@ -209,7 +209,7 @@ async fn mutations_over_the_quota_are_rejected_or_throttled() {
     );
 
     let exceeded = ErrorCode::ThrottlingQuotaExceeded.code();
-    let response = client.call(&creation("b", 1, false), 7).await;
+    let response = client.call(&create_topic_request("b", 1, false), 7).await;
     assert_eq!(response.topics[0].error_code, exceeded);
     assert!((2000..=3000).contains(&response.throttle_time_ms), "{}", response.throttle_time_ms);
 
@@ -227,7 +227,7 @@ async fn mutations_over_the_quota_are_rejected_or_throttled() {
     assert_eq!(other.call(&add_partitions, 3).await.results[0].error_code, exceeded);
 
     let mut old = node.client().await;
-    let response = old.call(&creation("c", 1, false), 5).await;
+    let response = old.call(&create_topic_request("c", 1, false), 5).await;
     assert!(
         response.topics[0].error_code == 0 && response.throttle_time_ms > 0,
         "an older version is only throttled"
@@ -248,7 +248,7 @@ async fn the_request_quota_throttles_for_at_most_one_second() {
     admin.create_topic("t", 1, &[]).await;
     admin.produce("t", 0, batch(&["x"], None)).await;
     let quota = [("user", Some("ANONYMOUS")), ("client-id", Some("test"))];
-    let set = alter(&mut admin, &quota, "request_percentage", Some(1e-9)).await;
+    let set = alter_quota(&mut admin, &quota, "request_percentage", Some(1e-9)).await;
     assert_eq!(set.0, ErrorCode::None);
 
     let mut client = node.client().await;
@@ -270,7 +270,7 @@ async fn the_request_quota_throttles_for_at_most_one_second() {
 async fn connections_over_the_ip_rate_quota_are_closed_after_a_delay() {
     let node = TestNode::start().await;
     let mut admin = node.client().await;
-    let set = alter(&mut admin, &[("ip", None)], "connection_creation_rate", Some(1.0)).await;
+    let set = alter_quota(&mut admin, &[("ip", None)], "connection_creation_rate", Some(1.0)).await;
     assert_eq!(set.0, ErrorCode::None);
 
     let mut served = 0;
@@ -285,7 +285,7 @@ async fn connections_over_the_ip_rate_quota_are_closed_after_a_delay() {
     assert!(client.is_closed().await);
     assert!(started.elapsed() > Duration::from_millis(500), "the delay prevents an immediate reconnect");
 
-    let unset = alter(&mut admin, &[("ip", None)], "connection_creation_rate", None).await;
+    let unset = alter_quota(&mut admin, &[("ip", None)], "connection_creation_rate", None).await;
     assert_eq!(unset.0, ErrorCode::None, "existing connections still work");
     node.client().await.call(&MetadataRequest::default(), 12).await;
     node.stop().await;

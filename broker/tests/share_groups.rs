@@ -81,7 +81,11 @@ impl Member {
         panic!("no assignment");
     }
 
-    pub async fn ask(&mut self, acknowledged: &[(i64, i64, i8)], max_wait_ms: i32) -> ShareFetchResponse {
+    pub async fn share_fetch(
+        &mut self,
+        acknowledged: &[(i64, i64, i8)],
+        max_wait_ms: i32,
+    ) -> ShareFetchResponse {
         let range = |&(first_offset, last_offset, kind): &_| AcknowledgementBatch {
             first_offset,
             last_offset,
@@ -110,7 +114,7 @@ impl Member {
 
     /// Returns the acquired ranges with their delivery counts. Unless `waits` is set, it times out quickly.
     async fn fetch(&mut self, acknowledged: &[(i64, i64, i8)], waits: bool) -> Vec<(i64, i64, i16)> {
-        let response = self.ask(acknowledged, if waits { 60_000 } else { 300 }).await;
+        let response = self.share_fetch(acknowledged, if waits { 60_000 } else { 300 }).await;
         let rows = || response.responses.iter().flat_map(|topic| &topic.partitions);
         assert!(
             response.error_code == 0
@@ -163,7 +167,7 @@ async fn a_recreated_group_does_not_inherit_the_position_of_an_abandoned_session
     let began = Instant::now();
     let acquired = loop {
         assert!(began.elapsed() < TEST_TIMEOUT, "the new group has skipped the records");
-        let response = new.ask(&[], 300).await;
+        let response = new.share_fetch(&[], 300).await;
         let mut rows = response.responses.into_iter().flat_map(|topic| topic.partitions);
         if let Some(range) = rows.find_map(|mut row| row.acquired_records.pop()) {
             break (range.first_offset, range.last_offset, range.delivery_count);
@@ -211,19 +215,19 @@ async fn the_number_of_share_sessions_is_limited() {
     first.fetch(&[], true).await;
 
     let mut second = Member { client: node.client().await, id: "second", epoch: 0, ..first };
-    assert_eq!(second.ask(&[], 0).await.error_code, ErrorCode::ShareSessionLimitReached.code());
+    assert_eq!(second.share_fetch(&[], 0).await.error_code, ErrorCode::ShareSessionLimitReached.code());
 
     second.epoch = 0;
     let disconnect = async {
         tokio::time::sleep(Duration::from_millis(200)).await;
         drop(first.client);
     };
-    let waiting = tokio::time::timeout(TEST_TIMEOUT, second.ask(&[], i32::MAX));
+    let waiting = tokio::time::timeout(TEST_TIMEOUT, second.share_fetch(&[], i32::MAX));
     let (response, ()) = tokio::join!(waiting, disconnect);
     response.expect("the wait ends when a session is free");
 
     second.epoch = 0;
-    assert_eq!(second.ask(&[], 0).await.error_code, 0);
+    assert_eq!(second.share_fetch(&[], 0).await.error_code, 0);
     node.stop().await;
 }
 
@@ -315,7 +319,7 @@ async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
 
     let delete =
         DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 30_000, ..Default::default() };
-    let (response, _) = tokio::join!(member.ask(&[], 60_000), client.call(&delete, 4));
+    let (response, _) = tokio::join!(member.share_fetch(&[], 60_000), client.call(&delete, 4));
     assert_ne!(response.responses[0].partitions[0].error_code, 0);
     assert!(began.elapsed() < Duration::from_secs(50), "a request was not woken");
     node.stop().await;

@@ -6,7 +6,7 @@ use ottla_wire::messages::ProduceRequest;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::common::{TestNode, batch, only_partition, produce_request};
-use crate::memory_limits::{USED, until};
+use crate::memory_limits::{MEMORY_USED, until_gauge};
 
 const SENDERS: usize = 100;
 /// Holds about 40 of the requests.
@@ -46,6 +46,6 @@ async fn unfinished_requests_yield_their_memory_and_arrive_intact() {
     }
     let stored = fast.read_all("t", 0).await.into_iter().map(|(_, value)| value);
     assert!(stored.eq((10..SENDERS).map(value)));
-    until(&node, USED, |used| used == 0).await;
+    until_gauge(&node, MEMORY_USED, |used| used == 0).await;
     node.stop().await;
 }

@@ -14,11 +14,11 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Request};
 
-const FEW: [(&str, &str); 2] =
+const FEW_PARTITIONS: [(&str, &str); 2] =
     [("transaction.state.log.num.partitions", "2"), ("offsets.topic.num.partitions", "2")];
 
 /// Repeats the request until the response satisfies `is_wanted`.
-async fn until<R: Request>(
+async fn call_until<R: Request>(
     client: &mut Client,
     request: &R,
     version: i16,
@@ -52,7 +52,7 @@ pub fn has_succeeded(code: i16) -> bool {
 async fn init(client: &mut Client, transaction_timeout_ms: i32) -> (ErrorCode, i64, i16) {
     for key_type in [0, 1] {
         let find = FindCoordinatorRequest { key: "tx".into(), key_type, ..Default::default() };
-        until(client, &find, 3, |found| has_succeeded(found.error_code)).await;
+        call_until(client, &find, 3, |found| has_succeeded(found.error_code)).await;
     }
 
     let request = InitProducerIdRequest {
@@ -63,7 +63,7 @@ async fn init(client: &mut Client, transaction_timeout_ms: i32) -> (ErrorCode, i
     let retriable =
         [ErrorCode::CoordinatorLoadInProgress, ErrorCode::NotCoordinator, ErrorCode::ConcurrentTransactions];
     let response =
-        until(client, &request, 5, |reply| retriable.iter().all(|code| code.code() != reply.error_code))
+        call_until(client, &request, 5, |reply| retriable.iter().all(|code| code.code() != reply.error_code))
             .await;
     (ErrorCode::try_from(response.error_code).unwrap(), response.producer_id, response.producer_epoch)
 }
@@ -76,7 +76,8 @@ async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offse
         transactional_id: Some("tx".into()),
         ..produce_request("t", 0, records.build(), -1)
     };
-    until(client, &produce, 12, |response| has_succeeded(only_partition(response.clone()).error_code)).await;
+    call_until(client, &produce, 12, |response| has_succeeded(only_partition(response.clone()).error_code))
+        .await;
 
     let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
     let topics = vec![TxnOffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
@@ -90,16 +91,18 @@ async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offse
         topics,
         ..Default::default()
     };
-    until(client, &commit, 5, |response| has_succeeded(response.topics[0].partitions[0].error_code)).await;
+    call_until(client, &commit, 5, |response| has_succeeded(response.topics[0].partitions[0].error_code))
+        .await;
 }
 
 /// Waits until the last stable offset is `end`. Returns the first offsets of the aborted transactions, and
 /// the group's committed offset.
-async fn seen(client: &mut Client, end: i64) -> (Vec<i64>, i64) {
+async fn committed_state(client: &mut Client, end: i64) -> (Vec<i64>, i64) {
     let fetch = FetchRequest { isolation_level: 1, ..fetch_request("t", 0, 0) };
-    let fetched =
-        until(client, &fetch, 12, |response| response.responses[0].partitions[0].last_stable_offset == end)
-            .await;
+    let fetched = call_until(client, &fetch, 12, |response| {
+        response.responses[0].partitions[0].last_stable_offset == end
+    })
+    .await;
     let aborted = fetched.responses[0].partitions[0].aborted_transactions.iter().flatten();
 
     let topic =
@@ -110,7 +113,7 @@ async fn seen(client: &mut Client, end: i64) -> (Vec<i64>, i64) {
         require_stable: true,
         ..Default::default()
     };
-    let offsets = until(client, &offsets, 7, |response| {
+    let offsets = call_until(client, &offsets, 7, |response| {
         has_succeeded(response.error_code) && has_succeeded(response.topics[0].partitions[0].error_code)
     })
     .await;
@@ -120,7 +123,7 @@ async fn seen(client: &mut Client, end: i64) -> (Vec<i64>, i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_and_offsets_are_committed_atomically() {
-    let node = TestNode::start_with(&FEW).await;
+    let node = TestNode::start_with(&FEW_PARTITIONS).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     let (_, producer_id, epoch) = init(&mut client, 60_000).await;
@@ -136,11 +139,11 @@ async fn records_and_offsets_are_committed_atomically() {
     };
     let next = client.call(&end, 5).await;
     assert_eq!((next.error_code, next.producer_epoch), (0, epoch + 1));
-    assert_eq!(seen(&mut client, 2).await, (vec![], 10));
+    assert_eq!(committed_state(&mut client, 2).await, (vec![], 10));
 
     write(&mut client, producer_id, next.producer_epoch, 20).await;
     assert_eq!(init(&mut client, 60_000).await, (ErrorCode::None, producer_id, epoch + 3));
-    assert_eq!(seen(&mut client, 4).await, (vec![2], 10));
+    assert_eq!(committed_state(&mut client, 4).await, (vec![2], 10));
 
     let fenced = EndTxnRequest { producer_epoch: next.producer_epoch, ..end };
     assert_eq!(client.call(&fenced, 5).await.error_code, ErrorCode::ProducerFenced.code());
@@ -150,7 +153,9 @@ async fn records_and_offsets_are_committed_atomically() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_transaction_timeout_is_limited() {
-    let node = TestNode::start_with(&[FEW[0], FEW[1], ("transaction.max.timeout.ms", "5000")]).await;
+    let node =
+        TestNode::start_with(&[FEW_PARTITIONS[0], FEW_PARTITIONS[1], ("transaction.max.timeout.ms", "5000")])
+            .await;
     let mut client = node.client().await;
 
     for timeout_ms in [0, 5_001] {

@@ -128,9 +128,9 @@ impl BatchLoop {
                     controller.finish(outcome);
                 }
                 Some(()) = next_item(reports) => {}
-                Some(key) = metadata.next() => triggers.call(key, C::METADATA_DEBOUNCE),
+                Some(key) = metadata.next() => triggers.schedule(key, C::METADATA_DEBOUNCE),
                 Some(event) = next_item(events) => controller.on_event(event).await,
-                () = triggers.due(), if awaits_queue => {}
+                () = triggers.wait_until_due(), if awaits_queue => {}
             }
         }
 
@@ -141,7 +141,7 @@ impl BatchLoop {
 /// Queues all of a controller's clusters without delay.
 pub fn enqueue_all(controller: &impl BatchController, triggers: &Triggers) {
     for key in controller.all_keys() {
-        triggers.call(key, Duration::ZERO);
+        triggers.schedule(key, Duration::ZERO);
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
     lease::Leadership,
     metadata::Metadata,
     telemetry::Metrics,
-    topic::resource::{Sighted, Topic},
+    topic::resource::{Topic, WatchedTopic},
     triggers::Triggers,
     write::Writer,
 };
@@ -90,7 +90,7 @@ pub fn topic(name: &str, age: i64, spec: &Value) -> Topic {
 
 /// Converts a `KafkaTopic` manifest to its cached form.
 pub fn parsed_topic(object: Value) -> Topic {
-    serde_json::from_value::<Sighted>(object).unwrap().into_topic().unwrap().1
+    serde_json::from_value::<WatchedTopic>(object).unwrap().into_topic().unwrap().1
 }
 
 /// A user resource of cluster `demo`.
@@ -155,7 +155,7 @@ pub fn context(client: Client) -> Context {
 }
 
 /// The observed PVCs, StatefulSets and pods of a cluster whose pods are ready.
-pub fn volumes_there(cluster: &KafkaCluster) -> Observed {
+pub fn observed_running(cluster: &KafkaCluster) -> Observed {
     let validated = validated(cluster, &Observed::default()).unwrap();
     let empty = (Observed::default(), crate::cluster::build::address::Addresses::default());
     let mut observed = Observed { claims: claims(cluster), ..Observed::default() };

@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// How often to check whether permission to list nodes has been granted.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
+const RETRY_FORBIDDEN: Duration = Duration::from_secs(10);
 /// The retry delay after other errors. It is short, because reconciliations block until the first result.
-const AFTER_ERROR: Duration = Duration::from_secs(1);
+const RETRY_AFTER_ERROR: Duration = Duration::from_secs(1);
 /// Karpenter marks a node for removal with this taint instead of cordoning it.
-const GOES: &str = "karpenter.sh/disrupted";
+const KARPENTER_TAINT: &str = "karpenter.sh/disrupted";
 
 /// The Kubernetes nodes, by name. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,8 +29,8 @@ pub struct KubeNodes(Arc<BTreeMap<String, KubeNode>>);
 struct KubeNode {
     /// The type and value of each address, in the order that Kubernetes lists them.
     addresses: Vec<(String, String)>,
-    is_emptied: bool,
-    is_away: bool,
+    is_draining: bool,
+    is_not_ready: bool,
     zone: Option<String>,
     region: Option<String>,
     pod_subnets: Vec<IpNet>,
@@ -47,9 +47,10 @@ impl From<&Node> for KubeNode {
 
         Self {
             addresses: addresses.map(|a| (a.type_.clone(), a.address.clone())).collect(),
-            is_emptied: spec.and_then(|s| s.unschedulable) == Some(true)
-                || taints.any(|taint| taint.key == GOES),
-            is_away: conditions.any(|condition| condition.type_ == "Ready" && condition.status != "True"),
+            is_draining: spec.and_then(|s| s.unschedulable) == Some(true)
+                || taints.any(|taint| taint.key == KARPENTER_TAINT),
+            is_not_ready: conditions
+                .any(|condition| condition.type_ == "Ready" && condition.status != "True"),
             zone: node.labels().get(TopologyKey::Zone.as_str()).cloned(),
             region: node.labels().get(TopologyKey::Region.as_str()).cloned(),
             pod_subnets: pod_cidrs.filter_map(|cidr| cidr.parse().ok()).collect(),
@@ -59,19 +60,19 @@ impl From<&Node> for KubeNode {
 
 impl KubeNodes {
     /// The addresses of a Kubernetes node.
-    pub fn of(&self, kube_node: &str) -> Option<&[(String, String)]> {
+    pub fn addresses(&self, kube_node: &str) -> Option<&[(String, String)]> {
         self.0.get(kube_node).map(|node| node.addresses.as_slice())
     }
 
     /// Whether a Kubernetes node is being drained: it is cordoned, which `kubectl drain` does first, or about
     /// to be removed.
-    pub fn is_emptied(&self, kube_node: &str) -> bool {
-        self.0.get(kube_node).is_some_and(|node| node.is_emptied)
+    pub fn is_draining(&self, kube_node: &str) -> bool {
+        self.0.get(kube_node).is_some_and(|node| node.is_draining)
     }
 
     /// Whether a Kubernetes node's `Ready` condition is `False` or `Unknown`.
-    pub fn is_away(&self, kube_node: &str) -> bool {
-        self.0.get(kube_node).is_some_and(|node| node.is_away)
+    pub fn is_not_ready(&self, kube_node: &str) -> bool {
+        self.0.get(kube_node).is_some_and(|node| node.is_not_ready)
     }
 
     /// The rack and the pod CIDRs of each Kubernetes node that has the label `key`.
@@ -97,23 +98,23 @@ impl KubeNodes {
 
 /// A handle to the watch: provides the current Kubernetes nodes and change notifications.
 #[derive(Clone, Debug)]
-pub struct Watched(watch::Receiver<Known>);
+pub struct KubeNodeWatch(watch::Receiver<WatchState>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-enum Known {
+enum WatchState {
     #[default]
-    NotYet,
+    Pending,
     Forbidden,
-    All(KubeNodes),
+    Synced(KubeNodes),
 }
 
-impl Watched {
+impl KubeNodeWatch {
     /// Waits for the first result of the watch. Returns `None` if the operator has no permission to read
     /// nodes.
-    pub async fn now(&self) -> Option<KubeNodes> {
+    pub async fn current(&self) -> Option<KubeNodes> {
         let mut known = self.0.clone();
-        match known.wait_for(|state| *state != Known::NotYet).await.as_deref() {
-            Ok(Known::All(kube_nodes)) => Some(kube_nodes.clone()),
+        match known.wait_for(|state| *state != WatchState::Pending).await.as_deref() {
+            Ok(WatchState::Synced(kube_nodes)) => Some(kube_nodes.clone()),
             _ => None,
         }
     }
@@ -129,37 +130,38 @@ impl Watched {
 }
 
 /// Returns a handle and the future that watches Kubernetes nodes until `stop`.
-pub fn watch(client: &Client, stop: CancellationToken) -> (Watched, impl Future<Output = ()> + use<>) {
-    let (sender, receiver) = watch::channel(Known::NotYet);
+pub fn watch(client: &Client, stop: CancellationToken) -> (KubeNodeWatch, impl Future<Output = ()> + use<>) {
+    let (sender, receiver) = watch::channel(WatchState::Pending);
     let api = Api::<Node>::all(client.clone());
     let run = async move {
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            () = follow(api, &sender) => {}
+            () = run_watch(api, &sender) => {}
         }
     };
-    (Watched(receiver), run)
+    (KubeNodeWatch(receiver), run)
 }
 
-async fn follow(api: Api<Node>, sender: &watch::Sender<Known>) {
+async fn run_watch(api: Api<Node>, sender: &watch::Sender<WatchState>) {
     // Check the permission first. Without it, the watcher would retry forever and never yield a result.
     while let Err(error) = api.list(&ListParams::default().limit(1)).await {
         let is_forbidden = matches!(&error, kube::Error::Api(status) if status.code == 403);
         if !is_forbidden {
             tracing::warn!(%error, "failed to list Kubernetes nodes; will retry");
-            tokio::time::sleep(AFTER_ERROR).await;
+            tokio::time::sleep(RETRY_AFTER_ERROR).await;
             continue;
         }
 
-        let has_changed =
-            sender.send_if_modified(|state| std::mem::replace(state, Known::Forbidden) != Known::Forbidden);
+        let has_changed = sender.send_if_modified(|state| {
+            std::mem::replace(state, WatchState::Forbidden) != WatchState::Forbidden
+        });
         if has_changed {
             tracing::info!(
                 "no permission to list Kubernetes nodes: nodeport listeners advertise internal IPs"
             );
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_FORBIDDEN).await;
     }
 
     let mut events = watcher(api, watcher::Config::default().page_size(100)).default_backoff().boxed();
@@ -168,19 +170,19 @@ async fn follow(api: Api<Node>, sender: &watch::Sender<Known>) {
         match event {
             Ok(watcher::Event::Init) => relisted = KubeNodes::default(),
             Ok(watcher::Event::InitApply(node)) => relisted = relisted.with(&node),
-            Ok(watcher::Event::InitDone) => put(sender, |_| std::mem::take(&mut relisted)),
-            Ok(watcher::Event::Apply(node)) => put(sender, |nodes| nodes.with(&node)),
-            Ok(watcher::Event::Delete(node)) => put(sender, |nodes| nodes.without(&node.name_any())),
+            Ok(watcher::Event::InitDone) => publish(sender, |_| std::mem::take(&mut relisted)),
+            Ok(watcher::Event::Apply(node)) => publish(sender, |nodes| nodes.with(&node)),
+            Ok(watcher::Event::Delete(node)) => publish(sender, |nodes| nodes.without(&node.name_any())),
             Err(error) => tracing::debug!(%error, "watch of Kubernetes nodes failed; will retry"),
         }
     }
 }
 
 /// Applies `change`, and notifies receivers only if the state differs.
-fn put(sender: &watch::Sender<Known>, change: impl FnOnce(&KubeNodes) -> KubeNodes) {
+fn publish(sender: &watch::Sender<WatchState>, change: impl FnOnce(&KubeNodes) -> KubeNodes) {
     sender.send_if_modified(|state| {
-        let next = Known::All(match state {
-            Known::All(kube_nodes) => change(kube_nodes),
+        let next = WatchState::Synced(match state {
+            WatchState::Synced(kube_nodes) => change(kube_nodes),
             _ => change(&KubeNodes::default()),
         });
         let is_new = *state != next;
@@ -204,16 +206,16 @@ impl<const N: usize> From<[(&str, &[(&str, &str)]); N]> for KubeNodes {
 #[cfg(test)]
 impl KubeNodes {
     /// Only the named nodes, all draining.
-    pub fn emptied(names: &[&str]) -> Self {
-        Self::alike(names, &KubeNode { is_emptied: true, ..KubeNode::default() })
+    pub fn draining(names: &[&str]) -> Self {
+        Self::uniform(names, &KubeNode { is_draining: true, ..KubeNode::default() })
     }
 
     /// Only the named nodes, none of them ready.
-    pub fn away(names: &[&str]) -> Self {
-        Self::alike(names, &KubeNode { is_away: true, ..KubeNode::default() })
+    pub fn not_ready(names: &[&str]) -> Self {
+        Self::uniform(names, &KubeNode { is_not_ready: true, ..KubeNode::default() })
     }
 
-    fn alike(names: &[&str], kube_node: &KubeNode) -> Self {
+    fn uniform(names: &[&str], kube_node: &KubeNode) -> Self {
         Self(Arc::new(names.iter().map(|name| ((*name).to_owned(), kube_node.clone())).collect()))
     }
 }
@@ -232,9 +234,9 @@ mod tests {
 
     #[test]
     fn notifies_only_of_actual_changes() {
-        let (sender, mut receiver) = watch::channel(Known::NotYet);
+        let (sender, mut receiver) = watch::channel(WatchState::Pending);
         let mut notifies = |change: &dyn Fn(&KubeNodes) -> KubeNodes| {
-            put(&sender, change);
+            publish(&sender, change);
             let has_changed = receiver.has_changed().unwrap();
             receiver.mark_unchanged();
             has_changed
@@ -248,7 +250,7 @@ mod tests {
         assert!(notifies(&|now| now.without("a")));
         assert_eq!(
             *sender.borrow(),
-            Known::All(KubeNodes::default().with(&node("a", "10.0.0.2")).without("a"))
+            WatchState::Synced(KubeNodes::default().with(&node("a", "10.0.0.2")).without("a"))
         );
     }
 
@@ -256,7 +258,7 @@ mod tests {
     fn cordoned_or_disrupted_node_is_draining() {
         let is_draining = |spec: serde_json::Value| {
             let node = serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec})).unwrap();
-            KubeNodes::default().with(&node).is_emptied("a")
+            KubeNodes::default().with(&node).is_draining("a")
         };
         let tainted = |key: &str| json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
 
@@ -264,7 +266,7 @@ mod tests {
         assert!(is_draining(tainted("karpenter.sh/disrupted")));
         assert!(!is_draining(json!({})));
         assert!(!is_draining(tainted("for-databases-only")));
-        assert!(!KubeNodes::default().is_emptied("a"));
+        assert!(!KubeNodes::default().is_draining("a"));
     }
 
     #[test]
@@ -272,7 +274,7 @@ mod tests {
         let is_not_ready = |ready: &str| {
             let status = json!({"conditions": [{"type": "DiskPressure", "status": "False"}, {"type": "Ready", "status": ready}]});
             let node = serde_json::from_value(json!({"metadata": {"name": "a"}, "status": status})).unwrap();
-            KubeNodes::default().with(&node).is_away("a")
+            KubeNodes::default().with(&node).is_not_ready("a")
         };
         assert_eq!(["True", "Unknown", "False"].map(is_not_ready), [false, true, true]);
     }

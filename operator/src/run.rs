@@ -7,7 +7,7 @@ use crate::{
     context::{Backoff, ClusterStates, Context, PodIds, SecretVersions, TenantState, report::Events},
     kafka::Pool,
     kube_nodes,
-    lease::{Keeper, Leadership, REQUEST},
+    lease::{KUBE_REQUEST_TIMEOUT, LeaderElector, Leadership},
     metadata::Metadata,
     secret_watch, store_watch,
     telemetry::{self, Health, Metrics},
@@ -120,7 +120,7 @@ where
     let lease_namespace =
         options.lease_namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     let (keeper, leadership) =
-        Keeper::new(client.clone(), &lease_namespace, &options.lease_name, &options.identity);
+        LeaderElector::new(client.clone(), &lease_namespace, &options.lease_name, &options.identity);
 
     let metrics = Arc::new(Metrics::default());
     let warm = Arc::new(AtomicBool::new(false));
@@ -175,13 +175,15 @@ async fn client() -> anyhow::Result<Client> {
     config.connect_timeout = Some(Duration::from_secs(5));
     let client = ClientBuilder::try_from(config)
         .context("failed to create a Kubernetes client from the configuration")?;
-    Ok(client.with_layer(&MapFutureLayer::new(in_time)).build())
+    Ok(client.with_layer(&MapFutureLayer::new(with_request_timeout)).build())
 }
 
 /// Times out requests to an unresponsive API server. Watches are unaffected, because their response headers
 /// arrive immediately.
-pub(crate) async fn in_time<T>(response: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
-    tokio::time::timeout(REQUEST, response).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
+pub(crate) async fn with_request_timeout<T>(
+    response: impl Future<Output = Result<T, BoxError>>,
+) -> Result<T, BoxError> {
+    tokio::time::timeout(KUBE_REQUEST_TIMEOUT, response).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
 }
 
 /// Runs all controllers until `stop`, and waits for work in progress to finish.
@@ -205,12 +207,12 @@ async fn controllers(
             leadership.clone(),
             stop.clone(),
         ));
-        let reconcile_all = stream::select(taking_over(leadership), context.kube_nodes.changes());
+        let reconcile_all = stream::select(lease_acquisitions(leadership), context.kube_nodes.changes());
         let (store, run) = controller::run(Arc::clone(context), *scope, reconcile_all, stop.clone());
         clusters.push(store);
         runs.push(run);
     }
-    context.metrics.clusters.are_in(clusters.clone());
+    context.metrics.clusters.set_stores(clusters.clone());
 
     let watches = Watches::new(client.clone(), scopes.iter().map(|scope| scope.map(str::to_owned)).collect());
     let topics = topic::controller::run(
@@ -264,7 +266,7 @@ fn scopes(namespaces: &[String]) -> Vec<Option<&str>> {
 }
 
 /// Yields an item each time this instance acquires the Lease.
-fn taking_over(leadership: &Leadership) -> impl futures::Stream<Item = ()> + Send + use<> {
+fn lease_acquisitions(leadership: &Leadership) -> impl futures::Stream<Item = ()> + Send + use<> {
     stream::unfold(leadership.clone(), async |mut leadership| {
         leadership.lost().await;
         leadership.acquired().await;

@@ -74,7 +74,7 @@ fn record(event: Event<Metadata>, scope: Option<&str>, context: &Context) {
         Event::Delete(secret) => {
             set(&secret, None);
             if let Some(cluster) = cluster_to_repair(&secret) {
-                context.metadata.call(&cluster);
+                context.metadata.trigger_reconcile(&cluster);
             }
         }
         Event::InitDone => {}
@@ -85,7 +85,7 @@ fn record(event: Event<Metadata>, scope: Option<&str>, context: &Context) {
 /// in the middle of being restored, and a new CA would lock out all clients.
 fn cluster_to_repair(secret: &Metadata) -> Option<ClusterKey> {
     let name = secret.labels().get(names::CLUSTER)?.clone();
-    let cas = [names::authority_secret(&name), names::clients_authority_secret(&name)];
+    let cas = [names::cluster_ca_secret(&name), names::clients_ca_secret(&name)];
     let cluster = ClusterKey { namespace: secret.namespace()?, name };
     (!cas.contains(&secret.name_any())).then_some(cluster)
 }
@@ -131,8 +131,6 @@ mod tests {
             cluster_to_repair(&serde_json::from_value(json!({"metadata": metadata})).unwrap()).is_some()
         };
         assert!(repairs(names::trust_secret("demo")) && repairs(names::node_secret("demo-main-0")));
-        assert!(
-            !repairs(names::authority_secret("demo")) && !repairs(names::clients_authority_secret("demo"))
-        );
+        assert!(!repairs(names::cluster_ca_secret("demo")) && !repairs(names::clients_ca_secret("demo")));
     }
 }

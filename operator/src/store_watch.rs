@@ -51,7 +51,9 @@ async fn watch_children<K>(
     let mut children = watcher(api, labeled).default_backoff().touched_objects().boxed();
     while let Some(child) = children.next().await {
         match child.map(|object| object.namespace().zip(object.labels().get(label).cloned())) {
-            Ok(Some((namespace, name))) => context.metadata.call(&ClusterKey { namespace, name }),
+            Ok(Some((namespace, name))) => {
+                context.metadata.trigger_reconcile(&ClusterKey { namespace, name })
+            }
             Ok(None) => {}
             Err(error) => {
                 tracing::warn!(kind = %K::kind(&()), %error, "watch of Kubernetes resources failed; will retry");
@@ -71,7 +73,7 @@ async fn watch(context: &Context, scope: Option<&str>) {
             Ok(store) => references(context, store.namespace().as_deref())
                 .iter()
                 .filter(|(_, name)| *name == store.name_any())
-                .for_each(|(cluster, _)| context.metadata.call(cluster)),
+                .for_each(|(cluster, _)| context.metadata.trigger_reconcile(cluster)),
             Err(error) => tracing::warn!(%error, "watch of KafkaObjectStores failed; will retry"),
         }
     }

@@ -12,7 +12,7 @@ fn modules_have_no_import_cycle() {
 
 #[test]
 fn reconciliation_steps_have_no_import_cycle() {
-    let steps = Steps::of_a_pass();
+    let steps = Steps::copy_from_source();
     assert_eq!(cycle(steps.0.path()).expect("readable sources"), None);
 
     steps.append("observe/mod.rs", "use crate::{cluster::status, names};");
@@ -24,7 +24,7 @@ fn reconciliation_steps_have_no_import_cycle() {
 struct Steps(tempfile::TempDir);
 
 impl Steps {
-    fn of_a_pass() -> Self {
+    fn copy_from_source() -> Self {
         let steps = Self(tempfile::tempdir().expect("a directory"));
         let cluster = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cluster");
         copy(&cluster, &steps.0.path().join("src")).expect("readable sources");

@@ -85,7 +85,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn print(outcome: &load::Outcome) -> anyhow::Result<()> {
+fn print(outcome: &load::LoadOutcome) -> anyhow::Result<()> {
     println!("{}", serde_json::to_string(outcome)?);
     Ok(())
 }

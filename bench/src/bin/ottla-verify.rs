@@ -20,7 +20,7 @@ fn main() -> ExitCode {
     let options = Cli::parse().options;
     let svg = options.svg.clone();
     let result = verify::run(options).and_then(|summary| {
-        verify::draw(&summary, svg.as_deref())?;
+        verify::write_plot(&summary, svg.as_deref())?;
         println!("{}", serde_json::to_string(&summary)?);
         Ok(summary.good)
     });

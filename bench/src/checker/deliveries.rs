@@ -5,7 +5,7 @@ use crate::record::RecordId;
 
 /// Offsets more than this far past the highest known offset are not stored, so that bogus offsets from a
 /// broker cannot exhaust memory. They count as vanished.
-const LEAP: usize = 1 << 26;
+const MAX_OFFSET_GAP: usize = 1 << 26;
 
 /// The records delivered to one group, by partition and offset.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Deliveries {
     }
 
     /// Records a delivery to a member of the group. Returns whether the offset is new to the group.
-    pub fn given(&mut self, partition: i32, offset: i64, id: RecordId) -> bool {
+    pub fn record_delivery(&mut self, partition: i32, offset: i64, id: RecordId) -> bool {
         if id.run != self.run {
             return false;
         }
@@ -62,7 +62,7 @@ impl Deliveries {
 
     /// Compares the delivery at an offset with the record in the log. `id` is `None` if this run did not
     /// write that record.
-    pub(super) fn found(&mut self, partition: i32, offset: i64, id: Option<RecordId>) {
+    pub(super) fn compare_with_log(&mut self, partition: i32, offset: i64, id: Option<RecordId>) {
         let delivered = self.slot(partition, offset).map_or(0, |slot| *slot);
         match (delivered, id.map(fingerprint)) {
             (0, None) => {}
@@ -74,7 +74,7 @@ impl Deliveries {
         }
     }
 
-    pub(super) fn counts(mut self) -> GroupCounts {
+    pub(super) fn into_counts(mut self) -> GroupCounts {
         self.counts.vanished = self.counts.delivered.saturating_sub(self.matched);
         self.counts
     }
@@ -82,7 +82,7 @@ impl Deliveries {
     fn slot(&mut self, partition: i32, offset: i64) -> Option<&mut Fingerprint> {
         let (base, fingerprints) = self.partitions.get_mut(usize::try_from(partition).ok()?)?;
         let index = usize::try_from(offset.checked_sub(*base)?).ok()?;
-        if index > fingerprints.len() + LEAP {
+        if index > fingerprints.len() + MAX_OFFSET_GAP {
             return None;
         }
 

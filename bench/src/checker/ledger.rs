@@ -2,7 +2,7 @@
 
 /// A record's status according to the client's delivery report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum SendStatus {
     /// No delivery report yet.
     Pending,
     /// Acknowledged, with the offset if the broker returned one.
@@ -20,18 +20,18 @@ pub struct Entry {
     found: bool,
 }
 
-const UNNAMED: i64 = -1;
+const ACKED_WITHOUT_OFFSET: i64 = -1;
 const PENDING: i64 = -2;
 const FAILED: i64 = -3;
 
 impl Entry {
     /// The record's send status.
     #[must_use]
-    pub fn fate(&self) -> Fate {
+    pub fn status(&self) -> SendStatus {
         match self.offset {
-            PENDING => Fate::Pending,
-            FAILED => Fate::Failed,
-            offset => Fate::Acked((offset >= 0).then_some(offset)),
+            PENDING => SendStatus::Pending,
+            FAILED => SendStatus::Failed,
+            offset => SendStatus::Acked((offset >= 0).then_some(offset)),
         }
     }
 
@@ -74,19 +74,19 @@ impl Ledger {
     }
 
     /// Adds a pending entry for the next record number. Call this before sending the record.
-    pub fn sent(&mut self, partition: i32) {
+    pub fn record_send(&mut self, partition: i32) {
         self.entries.push(Entry { offset: PENDING, partition, found: false });
     }
 
     /// Marks a record as acknowledged. A negative offset means that the broker returned none.
-    pub fn acked(&mut self, number: u64, offset: i64) {
+    pub fn record_ack(&mut self, number: u64, offset: i64) {
         if let Some(entry) = self.get_mut(number) {
-            entry.offset = offset.max(UNNAMED);
+            entry.offset = offset.max(ACKED_WITHOUT_OFFSET);
         }
     }
 
     /// Marks a record as failed.
-    pub fn failed(&mut self, number: u64) {
+    pub fn record_failure(&mut self, number: u64) {
         if let Some(entry) = self.get_mut(number) {
             entry.offset = FAILED;
         }
@@ -99,7 +99,7 @@ impl Ledger {
     /// How many records the broker has acknowledged.
     #[must_use]
     pub fn acked_count(&self) -> u64 {
-        self.entries.iter().map(|entry| u64::from(matches!(entry.fate(), Fate::Acked(_)))).sum()
+        self.entries.iter().map(|entry| u64::from(matches!(entry.status(), SendStatus::Acked(_)))).sum()
     }
 
     /// All records by number.

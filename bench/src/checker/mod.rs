@@ -26,11 +26,11 @@ use std::collections::HashMap;
 use serde::Serialize;
 
 pub use self::deliveries::Deliveries;
-pub use self::ledger::{Fate, Ledger};
+pub use self::ledger::{Ledger, SendStatus};
 use crate::record::RecordId;
 
 /// Further violations are counted, but not described.
-const NAMED: usize = 20;
+const MAX_DESCRIBED_VIOLATIONS: usize = 20;
 
 /// A record read from the log.
 #[derive(Debug, Clone, Copy)]
@@ -42,19 +42,19 @@ pub struct LogRecord {
     /// The record's ID, or `None` if the value is not in this tool's format.
     pub id: Option<RecordId>,
     /// Whether the padding is undamaged.
-    pub whole: bool,
+    pub is_intact: bool,
 }
 
 /// Compares the log with the producers' ledgers and the groups' deliveries.
 #[derive(Debug)]
-pub struct Judge {
+pub struct LogChecker {
     run: u64,
     ledgers: Vec<Ledger>,
     groups: Vec<Deliveries>,
     /// The highest number so far, by producer and partition.
     highest: HashMap<(u32, i32), u64>,
     counts: LogCounts,
-    faults: Vec<String>,
+    violations: Vec<String>,
 }
 
 /// Record and violation counts for the log.
@@ -119,7 +119,7 @@ impl Verdict {
     /// Whether the check passed. Failed sends are not violations. A run without any acknowledged record
     /// proves nothing, and does not pass.
     #[must_use]
-    pub fn is_good(&self) -> bool {
+    pub fn passed(&self) -> bool {
         let log = &self.log;
         let log_is_good = log.lost + log.duplicated + log.reordered + log.misplaced + log.corrupt == 0;
         let groups_are_good =
@@ -128,7 +128,7 @@ impl Verdict {
     }
 }
 
-impl Judge {
+impl LogChecker {
     /// Creates a checker from the ledgers and deliveries of `run`.
     #[must_use]
     pub fn new(run: u64, ledgers: Vec<Ledger>, groups: Vec<Deliveries>) -> Self {
@@ -138,12 +138,12 @@ impl Judge {
             groups,
             highest: HashMap::new(),
             counts: LogCounts::default(),
-            faults: Vec::new(),
+            violations: Vec::new(),
         }
     }
 
     /// Checks the next record of the log. Offsets must ascend within each partition.
-    pub fn found(&mut self, log_record: LogRecord) {
+    pub fn check_record(&mut self, log_record: LogRecord) {
         let id_in_run = log_record.id.filter(|id| id.run == self.run);
         self.compare_groups(&log_record, id_in_run);
         let Some(id) = id_in_run else {
@@ -152,9 +152,9 @@ impl Judge {
         };
 
         self.counts.in_log += 1;
-        if !log_record.whole {
+        if !log_record.is_intact {
             self.counts.corrupt += 1;
-            self.fault(format!("corrupt: {} is damaged", at(&log_record, id)));
+            self.report_violation(format!("corrupt: {} is damaged", describe_record(&log_record, id)));
         }
         self.compare_ledger(&log_record, id);
     }
@@ -166,16 +166,16 @@ impl Judge {
         for ledger in std::mem::take(&mut self.ledgers) {
             for (number, record) in ledger.records() {
                 verdict.sent += 1;
-                match record.fate() {
-                    Fate::Acked(_) => verdict.acked += 1,
-                    Fate::Failed => verdict.failed += 1,
-                    Fate::Pending => verdict.unresolved += 1,
+                match record.status() {
+                    SendStatus::Acked(_) => verdict.acked += 1,
+                    SendStatus::Failed => verdict.failed += 1,
+                    SendStatus::Pending => verdict.unresolved += 1,
                 }
-                if matches!(record.fate(), Fate::Acked(_)) && !record.is_found() {
+                if matches!(record.status(), SendStatus::Acked(_)) && !record.is_found() {
                     self.counts.lost += 1;
                     let producer = ledger.producer();
                     let partition = record.partition();
-                    self.fault(format!(
+                    self.report_violation(format!(
                         "lost: producer {producer} number {number}, acknowledged by partition {partition}"
                     ));
                 }
@@ -183,9 +183,9 @@ impl Judge {
         }
 
         for group in std::mem::take(&mut self.groups) {
-            let counts = group.counts();
+            let counts = group.into_counts();
             if counts.missed + counts.vanished + counts.changed > 0 {
-                self.fault(format!(
+                self.report_violation(format!(
                     "group {}: {} missed, {} vanished, {} changed",
                     counts.group, counts.missed, counts.vanished, counts.changed
                 ));
@@ -193,12 +193,12 @@ impl Judge {
             verdict.groups.push(counts);
         }
 
-        Verdict { log: self.counts, faults: self.faults, ..verdict }
+        Verdict { log: self.counts, faults: self.violations, ..verdict }
     }
 
     fn compare_groups(&mut self, log_record: &LogRecord, id_in_run: Option<RecordId>) {
         for group in &mut self.groups {
-            group.found(log_record.partition, log_record.offset, id_in_run);
+            group.compare_with_log(log_record.partition, log_record.offset, id_in_run);
         }
     }
 
@@ -206,29 +206,38 @@ impl Judge {
         let ledger = self.ledgers.iter_mut().find(|ledger| ledger.producer() == id.producer);
         let Some(record) = ledger.and_then(|ledger| ledger.get_mut(id.number)) else {
             self.counts.corrupt += 1;
-            return self.fault(format!("corrupt: {} was never sent", at(log_record, id)));
+            return self
+                .report_violation(format!("corrupt: {} was never sent", describe_record(log_record, id)));
         };
         if record.mark_found() {
             self.counts.duplicated += 1;
-            return self.fault(format!("duplicated: {} is in the log already", at(log_record, id)));
+            return self.report_violation(format!(
+                "duplicated: {} is in the log already",
+                describe_record(log_record, id)
+            ));
         }
 
-        let status = record.fate();
+        let status = record.status();
         let partition = record.partition();
         match status {
-            Fate::Acked(Some(offset)) if offset != log_record.offset || partition != log_record.partition => {
+            SendStatus::Acked(Some(offset))
+                if offset != log_record.offset || partition != log_record.partition =>
+            {
                 self.counts.misplaced += 1;
-                self.fault(format!(
+                self.report_violation(format!(
                     "misplaced: {}, acknowledged at {partition}/{offset}",
-                    at(log_record, id)
+                    describe_record(log_record, id)
                 ));
             }
             _ if partition != log_record.partition => {
                 self.counts.misplaced += 1;
-                self.fault(format!("misplaced: {}, sent to partition {partition}", at(log_record, id)));
+                self.report_violation(format!(
+                    "misplaced: {}, sent to partition {partition}",
+                    describe_record(log_record, id)
+                ));
             }
-            Fate::Acked(_) => {}
-            Fate::Pending | Fate::Failed => self.counts.unacknowledged_in_log += 1,
+            SendStatus::Acked(_) => {}
+            SendStatus::Pending | SendStatus::Failed => self.counts.unacknowledged_in_log += 1,
         }
 
         self.compare_order(log_record, id);
@@ -241,17 +250,20 @@ impl Judge {
 
         if id.number < previous {
             self.counts.reordered += 1;
-            self.fault(format!("reordered: {} comes after number {previous}", at(log_record, id)));
+            self.report_violation(format!(
+                "reordered: {} comes after number {previous}",
+                describe_record(log_record, id)
+            ));
         }
     }
 
-    fn fault(&mut self, description: String) {
-        if self.faults.len() < NAMED {
-            self.faults.push(description);
+    fn report_violation(&mut self, description: String) {
+        if self.violations.len() < MAX_DESCRIBED_VIOLATIONS {
+            self.violations.push(description);
         }
     }
 }
 
-fn at(log_record: &LogRecord, id: RecordId) -> String {
+fn describe_record(log_record: &LogRecord, id: RecordId) -> String {
     format!("{}/{}: producer {} number {}", log_record.partition, log_record.offset, id.producer, id.number)
 }

@@ -20,17 +20,17 @@ fn load() -> Load {
         Load { ledger: Ledger::new(0), group: Deliveries::new("group".into(), RUN, &[100]), log: Vec::new() };
     for number in 0..10 {
         let offset = 100 + i64::try_from(number).unwrap();
-        load.ledger.sent(0);
-        load.ledger.acked(number, offset);
-        load.group.given(0, offset, id(0, number));
-        load.log.push(LogRecord { partition: 0, offset, id: Some(id(0, number)), whole: true });
+        load.ledger.record_send(0);
+        load.ledger.record_ack(number, offset);
+        load.group.record_delivery(0, offset, id(0, number));
+        load.log.push(LogRecord { partition: 0, offset, id: Some(id(0, number)), is_intact: true });
     }
     load
 }
 
-fn judged(load: Load) -> Verdict {
-    let mut checker = Judge::new(RUN, vec![load.ledger], vec![load.group]);
-    load.log.into_iter().for_each(|record| checker.found(record));
+fn check(load: Load) -> Verdict {
+    let mut checker = LogChecker::new(RUN, vec![load.ledger], vec![load.group]);
+    load.log.into_iter().for_each(|record| checker.check_record(record));
     checker.verdict()
 }
 
@@ -43,24 +43,24 @@ fn renumber(log: &mut [LogRecord]) {
 
 /// Removes the offsets from the acknowledgments, and makes the deliveries match the log. This isolates
 /// violations that shift later records.
-fn loose(mut load: Load) -> Load {
+fn without_acked_offsets(mut load: Load) -> Load {
     load.ledger = Ledger::new(0);
     for number in 0..10 {
-        load.ledger.sent(0);
-        load.ledger.acked(number, -1);
+        load.ledger.record_send(0);
+        load.ledger.record_ack(number, -1);
     }
 
     load.group = Deliveries::new("group".into(), RUN, &[100]);
     for record in &load.log {
-        load.group.given(0, record.offset, record.id.unwrap());
+        load.group.record_delivery(0, record.offset, record.id.unwrap());
     }
     load
 }
 
 #[test]
 fn a_run_without_violations_passes() {
-    let verdict = judged(load());
-    assert!(verdict.is_good(), "{verdict:?}");
+    let verdict = check(load());
+    assert!(verdict.passed(), "{verdict:?}");
     assert_eq!((verdict.sent, verdict.acked, verdict.log.in_log), (10, 10, 10));
     let group = &verdict.groups[0];
     assert_eq!((group.delivered, group.redelivered, group.missed), (10, 0, 0));
@@ -72,8 +72,8 @@ fn finds_a_lost_record() {
     let mut load = load();
     load.log.remove(4);
 
-    let verdict = judged(load);
-    assert!(!verdict.is_good());
+    let verdict = check(load);
+    assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 9, lost: 1, ..LogCounts::default() });
     assert_eq!(verdict.groups[0].vanished, 1, "a delivered record is no longer in the log");
     assert_eq!(verdict.faults[0], "lost: producer 0 number 4, acknowledged by partition 0");
@@ -83,7 +83,7 @@ fn finds_a_lost_record() {
 fn finds_a_lost_tail() {
     let mut load = load();
     load.log.truncate(7);
-    assert_eq!(judged(load).log.lost, 3);
+    assert_eq!(check(load).log.lost, 3);
 }
 
 #[test]
@@ -93,8 +93,8 @@ fn finds_a_duplicated_record() {
     load.log.insert(7, duplicate);
     renumber(&mut load.log);
 
-    let verdict = judged(loose(load));
-    assert!(!verdict.is_good());
+    let verdict = check(without_acked_offsets(load));
+    assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 11, duplicated: 1, ..LogCounts::default() });
     assert_eq!(verdict.groups[0].delivered, 11);
 }
@@ -105,8 +105,8 @@ fn finds_a_swapped_pair() {
     load.log.swap(4, 5);
     renumber(&mut load.log);
 
-    let verdict = judged(loose(load));
-    assert!(!verdict.is_good());
+    let verdict = check(without_acked_offsets(load));
+    assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 10, reordered: 1, ..LogCounts::default() });
     assert_eq!(verdict.faults, ["reordered: 0/105: producer 0 number 4 comes after number 5"]);
 }
@@ -114,68 +114,68 @@ fn finds_a_swapped_pair() {
 #[test]
 fn an_acknowledgement_with_the_wrong_offset_is_misplaced() {
     let mut load = load();
-    load.ledger.acked(4, 105);
+    load.ledger.record_ack(4, 105);
 
-    let verdict = judged(load);
-    assert!(!verdict.is_good());
+    let verdict = check(load);
+    assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 10, misplaced: 1, ..LogCounts::default() });
 }
 
 #[test]
 fn a_record_in_another_partition_is_misplaced() {
-    let mut load = loose(load());
+    let mut load = without_acked_offsets(load());
     load.log.iter_mut().for_each(|record| record.partition = 1);
-    assert_eq!(judged(load).log.misplaced, 10);
+    assert_eq!(check(load).log.misplaced, 10);
 }
 
 #[test]
 fn damaged_and_never_sent_records_are_corrupt() {
     let mut load = load();
-    load.log[4].whole = false;
-    load.log.push(LogRecord { partition: 0, offset: 110, id: Some(id(0, 10)), whole: true });
-    load.log.push(LogRecord { partition: 0, offset: 111, id: Some(id(1, 0)), whole: true });
+    load.log[4].is_intact = false;
+    load.log.push(LogRecord { partition: 0, offset: 110, id: Some(id(0, 10)), is_intact: true });
+    load.log.push(LogRecord { partition: 0, offset: 111, id: Some(id(1, 0)), is_intact: true });
 
-    let verdict = judged(load);
-    assert!(!verdict.is_good());
+    let verdict = check(load);
+    assert!(!verdict.passed());
     assert_eq!(verdict.log.corrupt, 3);
 }
 
 #[test]
 fn an_unacknowledged_record_may_appear_at_most_once() {
-    let mut load = loose(load());
-    load.ledger.failed(3);
-    load.ledger.sent(0); // number 10 stays pending, and is not in the log
+    let mut load = without_acked_offsets(load());
+    load.ledger.record_failure(3);
+    load.ledger.record_send(0); // number 10 stays pending, and is not in the log
 
-    let verdict = judged(load);
-    assert!(verdict.is_good(), "{verdict:?}");
+    let verdict = check(load);
+    assert!(verdict.passed(), "{verdict:?}");
     assert_eq!((verdict.failed, verdict.unresolved, verdict.log.unacknowledged_in_log), (1, 1, 1));
 
-    let mut twice = loose(self::load());
-    twice.ledger.failed(9);
+    let mut twice = without_acked_offsets(self::load());
+    twice.ledger.record_failure(9);
     twice.log.push(LogRecord { offset: 110, ..twice.log[9] });
-    assert_eq!(judged(twice).log.duplicated, 1);
+    assert_eq!(check(twice).log.duplicated, 1);
 }
 
 #[test]
 fn foreign_records_are_not_violations() {
     let mut load = load();
-    load.log.push(LogRecord { partition: 0, offset: 110, id: None, whole: false });
+    load.log.push(LogRecord { partition: 0, offset: 110, id: None, is_intact: false });
     let other = RecordId { run: RUN + 1, ..id(0, 3) };
-    load.log.push(LogRecord { partition: 0, offset: 111, id: Some(other), whole: true });
-    load.group.given(0, 111, other);
+    load.log.push(LogRecord { partition: 0, offset: 111, id: Some(other), is_intact: true });
+    load.group.record_delivery(0, 111, other);
 
-    let verdict = judged(load);
-    assert!(verdict.is_good(), "{verdict:?}");
+    let verdict = check(load);
+    assert!(verdict.passed(), "{verdict:?}");
     assert_eq!((verdict.log.foreign, verdict.groups[0].delivered), (2, 10));
 }
 
 #[test]
 fn a_redelivered_offset_is_counted_separately() {
     let mut load = load();
-    load.group.given(0, 104, id(0, 4));
+    load.group.record_delivery(0, 104, id(0, 4));
 
-    let verdict = judged(load);
-    assert!(verdict.is_good());
+    let verdict = check(load);
+    assert!(verdict.passed());
     assert_eq!((verdict.groups[0].delivered, verdict.groups[0].redelivered), (10, 1));
 }
 
@@ -184,32 +184,32 @@ fn finds_missed_and_changed_deliveries() {
     let mut load = load();
     load.group = Deliveries::new("group".into(), RUN, &[100]);
     for number in 0..9 {
-        load.group.given(
+        load.group.record_delivery(
             0,
             100 + i64::try_from(number).unwrap(),
             id(0, if number == 2 { 99 } else { number }),
         );
     }
 
-    let verdict = judged(load);
-    assert!(!verdict.is_good());
+    let verdict = check(load);
+    assert!(!verdict.passed());
     assert_eq!((verdict.groups[0].missed, verdict.groups[0].changed, verdict.groups[0].vanished), (1, 1, 0));
 }
 
 #[test]
 fn an_out_of_range_offset_allocates_no_memory() {
     let mut load = load();
-    load.group.given(0, i64::MAX, id(0, 4));
-    load.group.given(7, 100, id(0, 4));
-    assert_eq!(judged(load).groups[0].vanished, 2);
+    load.group.record_delivery(0, i64::MAX, id(0, 4));
+    load.group.record_delivery(7, 100, id(0, 4));
+    assert_eq!(check(load).groups[0].vanished, 2);
 }
 
 #[test]
 fn a_run_without_acknowledgments_fails() {
     let mut ledger = Ledger::new(0);
-    ledger.sent(0);
-    ledger.failed(0);
-    assert!(!Judge::new(RUN, vec![ledger], Vec::new()).verdict().is_good());
+    ledger.record_send(0);
+    ledger.record_failure(0);
+    assert!(!LogChecker::new(RUN, vec![ledger], Vec::new()).verdict().passed());
 }
 
 #[test]
@@ -217,10 +217,10 @@ fn counts_all_violations_but_describes_only_the_first() {
     let mut load = load();
     load.log.clear();
     for _ in 0..90 {
-        load.ledger.sent(0);
+        load.ledger.record_send(0);
     }
-    (10..100).for_each(|number| load.ledger.acked(number, -1));
+    (10..100).for_each(|number| load.ledger.record_ack(number, -1));
 
-    let verdict = judged(load);
-    assert_eq!((verdict.log.lost, verdict.faults.len()), (100, NAMED));
+    let verdict = check(load);
+    assert_eq!((verdict.log.lost, verdict.faults.len()), (100, MAX_DESCRIBED_VIOLATIONS));
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-use super::node::{Kind, Node, Place, Programs};
+use super::node::{BrokerKind, BrokerOptions, Node, NodeSlot};
 use crate::usage;
 
 /// Nodes that form one cluster. They are killed when it is dropped.
@@ -20,9 +20,9 @@ impl Cluster {
     ///
     /// Fails if the format command fails. The error includes its output.
     pub fn format(
-        kind: Kind,
+        kind: BrokerKind,
         home: &Path,
-        programs: &Programs,
+        programs: &BrokerOptions,
         nodes: u16,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
@@ -33,13 +33,13 @@ impl Cluster {
 
     /// Like [`Cluster::format`], but leaves the log directories to the caller.
     pub(super) fn configure(
-        kind: Kind,
+        kind: BrokerKind,
         home: &Path,
-        programs: &Programs,
+        programs: &BrokerOptions,
         nodes: u16,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let slot = |index| Place { index, nodes };
+        let slot = |index| NodeSlot { index, nodes };
         let home = |index: u16| home.with_extension(index.to_string());
         let nodes = (0..nodes)
             .map(|index| Node::configure(kind, home(index), programs, slot(index), extra_properties));
@@ -81,7 +81,7 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails if the cluster has no nodes.
-    pub fn first(&self) -> anyhow::Result<SocketAddr> {
+    pub fn first_address(&self) -> anyhow::Result<SocketAddr> {
         Ok(self.nodes.first().context("a cluster without a node")?.address())
     }
 

@@ -7,29 +7,29 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::phase::Phase;
-use super::{Cluster, Kind, Programs, home};
+use super::phase::LoadRun;
+use super::{BrokerKind, BrokerOptions, Cluster, fresh_home_dir};
 
 /// The ramp-up time before measurement starts.
-const RAMP: f64 = 3.0;
+const RAMP_SECONDS: f64 = 3.0;
 /// An acknowledgment can wait for four consecutive syncs: the sync in progress and its own, first on the
 /// leader and then on a follower.
 const SYNCS_IN_A_ROW: f64 = 4.0;
 /// The duration of the extra run that times undelayed syncs. strace stops a thread twice per sync, so the
 /// latency run is not traced.
-const TRACING: f64 = 10.0;
+const TRACE_SECONDS: f64 = 10.0;
 /// The default `linger.ms` of librdkafka and the Java client. With a lower value, the five in-flight requests
 /// are small, and later records have to wait for their syncs.
-const LINGER: f64 = 5.0;
+const LINGER_MS: f64 = 5.0;
 /// Time for the disk to settle before a load.
-const SETTLE: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     /// The brokers
     #[command(flatten)]
-    pub programs: Programs,
+    pub programs: BrokerOptions,
     /// Measure Apache Kafka instead of Ottla
     #[arg(long)]
     pub apache: bool,
@@ -71,14 +71,18 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     table += "|---|---|---|---|---|---|---|---|---|---|---|---|\n";
 
     for partitions in &options.partitions {
-        let cached = measured(options, *partitions, Promise::PageCache, options.seconds, false)?;
-        let _ = writeln!(table, "{}", Row { partitions: *partitions, run: &cached, aim: None });
+        let cached = run_load(options, *partitions, Durability::PageCache, options.seconds, false)?;
+        let _ = writeln!(table, "{}", Row { partitions: *partitions, run: &cached, p99_target: None });
 
         for delay in &options.delays {
-            let run = on_disk(options, *partitions, *delay)?;
+            let run = measure_durable(options, *partitions, *delay)?;
             let sync = run.syncs.as_ref().context("no syncs were traced")?;
             let p99_target = cached.phase.outcome.latency.p99_ms + SYNCS_IN_A_ROW * sync.p99;
-            let _ = writeln!(table, "{}", Row { partitions: *partitions, run: &run, aim: Some(p99_target) });
+            let _ = writeln!(
+                table,
+                "{}",
+                Row { partitions: *partitions, run: &run, p99_target: Some(p99_target) }
+            );
         }
     }
 
@@ -87,7 +91,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
 
 /// Where records are stored by the time they are acknowledged.
 #[derive(Debug, Clone, Copy)]
-enum Promise {
+enum Durability {
     PageCache,
     /// On disk, where each sync takes `delay` ms longer.
     Disk {
@@ -95,7 +99,7 @@ enum Promise {
     },
 }
 
-impl fmt::Display for Promise {
+impl fmt::Display for Durability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PageCache => write!(f, "page cache"),
@@ -106,14 +110,14 @@ impl fmt::Display for Promise {
 }
 
 struct Run {
-    promise: Promise,
-    phase: Phase,
-    syncs: Option<Syncs>,
+    durability: Durability,
+    phase: LoadRun,
+    syncs: Option<SyncStats>,
 }
 
 /// Statistics of the brokers' sync calls. One call may cover many logs.
 #[derive(Debug, Clone, Copy)]
-struct Syncs {
+struct SyncStats {
     per_mib: f64,
     /// Milliseconds.
     p50: f64,
@@ -123,7 +127,7 @@ struct Syncs {
 struct Row<'a> {
     partitions: u32,
     run: &'a Run,
-    aim: Option<f64>,
+    p99_target: Option<f64>,
 }
 
 impl fmt::Display for Row<'_> {
@@ -132,7 +136,7 @@ impl fmt::Display for Row<'_> {
         let outcome = &self.run.phase.outcome;
         let p50 = outcome.latency.p50_ms;
         let p99 = outcome.latency.p99_ms;
-        let aim = self.aim.map_or(String::new(), |target| {
+        let aim = self.p99_target.map_or(String::new(), |target| {
             format!("≤ {target:.1}: {}", if p99 <= target { "met" } else { "**not met**" })
         });
         let (sync, syncs) = self.run.syncs.map_or((" | ".to_owned(), String::new()), |syncs| {
@@ -140,10 +144,10 @@ impl fmt::Display for Row<'_> {
         });
         let cpu = phase.cpu_per_gib();
         let resident = phase.resident as f64 / crate::load::MB;
-        let durability = self.run.promise;
+        let durability = self.run.durability;
         let partitions = self.partitions;
         let rate = outcome.rate;
-        let others = phase.others;
+        let others = phase.other_cores;
 
         write!(
             f,
@@ -154,41 +158,41 @@ impl fmt::Display for Row<'_> {
 
 /// Runs the load and times its syncs. With a delay, one run does both, because strace injects the delay.
 /// Otherwise, a separate run times the syncs.
-fn on_disk(options: &Options, partitions: u32, delay: u32) -> anyhow::Result<Run> {
-    let durability = Promise::Disk { delay };
+fn measure_durable(options: &Options, partitions: u32, delay: u32) -> anyhow::Result<Run> {
+    let durability = Durability::Disk { delay };
     if delay > 0 {
-        return measured(options, partitions, durability, options.seconds, true);
+        return run_load(options, partitions, durability, options.seconds, true);
     }
 
-    let run = measured(options, partitions, durability, options.seconds, false)?;
-    let traced = measured(options, partitions, durability, TRACING.min(options.seconds), true)?;
+    let run = run_load(options, partitions, durability, options.seconds, false)?;
+    let traced = run_load(options, partitions, durability, TRACE_SECONDS.min(options.seconds), true)?;
     Ok(Run { syncs: traced.syncs, ..run })
 }
 
 /// Runs one load on a new cluster.
-fn measured(
+fn run_load(
     options: &Options,
     partitions: u32,
-    durability: Promise,
+    durability: Durability,
     seconds: f64,
     is_traced: bool,
 ) -> anyhow::Result<Run> {
     eprintln!("{partitions} partitions, {durability}");
     // Keep earlier loads' dirty pages and pending file deletions from slowing this one.
     rustix::fs::sync();
-    std::thread::sleep(SETTLE);
+    std::thread::sleep(SETTLE_TIME);
 
-    let home = home(&options.disk)?;
-    let kind = if options.apache { Kind::Apache } else { Kind::Ottla };
+    let home = fresh_home_dir(&options.disk)?;
+    let kind = if options.apache { BrokerKind::Apache } else { BrokerKind::Ottla };
     let mut cluster = Cluster::format(kind, &home, &options.programs, options.nodes, &[])?;
     let delay = match durability {
-        Promise::Disk { delay } if is_traced => Some(delay),
+        Durability::Disk { delay } if is_traced => Some(delay),
         _ => None,
     };
     let traces: Vec<PathBuf> =
         (0..options.nodes).map(|node| home.with_extension(format!("{node}.syncs"))).collect();
     if let Some(delay) = delay {
-        cluster.nodes().zip(&traces).for_each(|(node, trace)| node.set_wrapper(tracer(trace, delay)));
+        cluster.nodes().zip(&traces).for_each(|(node, trace)| node.set_wrapper(strace_wrapper(trace, delay)));
     }
     cluster.start(None)?;
 
@@ -199,8 +203,8 @@ fn measured(
         ("--replication", options.nodes.min(3).to_string()),
         ("--rate", options.rate.to_string()),
         ("--seconds", seconds.to_string()),
-        ("--ramp", RAMP.to_string()),
-        ("--linger", LINGER.to_string()),
+        ("--ramp", RAMP_SECONDS.to_string()),
+        ("--linger", LINGER_MS.to_string()),
         ("--priority", priority(partitions).to_owned()),
         ("--topic-config", format!("flush.messages={}", flush_messages(durability))),
     ] {
@@ -208,13 +212,13 @@ fn measured(
     }
     arguments.extend(options.client.iter().flat_map(|setting| ["--client".to_owned(), setting.clone()]));
 
-    let phase = Phase::of(&mut cluster, &arguments, None, &options.disk, seconds + 120.0)?;
+    let phase = LoadRun::run(&mut cluster, &arguments, None, &options.disk, seconds + 120.0)?;
     anyhow::ensure!(phase.outcome.failed == 0, "{} records failed", phase.outcome.failed);
     cluster.stop()?;
 
     let mib = phase.outcome.bytes.max(1) as f64 / f64::from(1 << 20);
-    let syncs = delay.map(|delay| syncs(&traces, delay, mib)).transpose()?;
-    Ok(Run { promise: durability, phase, syncs })
+    let syncs = delay.map(|delay| read_sync_stats(&traces, delay, mib)).transpose()?;
+    Ok(Run { durability, phase, syncs })
 }
 
 /// A scheduling priority that keeps the load generator from starving the brokers. An idempotent librdkafka
@@ -224,33 +228,33 @@ fn priority(partitions: u32) -> &'static str {
     if partitions > 1 { "idle" } else { "low" }
 }
 
-fn flush_messages(durability: Promise) -> i64 {
+fn flush_messages(durability: Durability) -> i64 {
     match durability {
-        Promise::PageCache => i64::MAX,
-        Promise::Disk { .. } => 1,
+        Durability::PageCache => i64::MAX,
+        Durability::Disk { .. } => 1,
     }
 }
 
-const SYNCS: &str = "fsync,fdatasync,syncfs";
+const SYNC_CALLS: &str = "fsync,fdatasync,syncfs";
 
 /// Returns an strace command prefix that times and delays a broker's syncs. The broker keeps its PID.
 ///
 /// `set_robust_list` is traced because every thread calls it first: strace stops a new thread at every system
 /// call until the first traced one. Without it, system calls were 40 times slower on network threads, which
 /// never sync.
-pub(super) fn tracer(trace: &Path, delay: u32) -> Vec<String> {
+pub(super) fn strace_wrapper(trace: &Path, delay: u32) -> Vec<String> {
     let mut command = ["strace", "-D", "-f", "-qq", "-T", "--seccomp-bpf", "-e"].map(str::to_owned).to_vec();
-    command.push(format!("trace={SYNCS},set_robust_list"));
+    command.push(format!("trace={SYNC_CALLS},set_robust_list"));
     if delay > 0 {
         let micros = u64::from(delay) * 1000;
-        command.extend(["-e".to_owned(), format!("inject={SYNCS}:delay_exit={micros}")]);
+        command.extend(["-e".to_owned(), format!("inject={SYNC_CALLS}:delay_exit={micros}")]);
     }
     command.extend(["-o".to_owned(), trace.display().to_string()]);
     command
 }
 
 /// Parses and deletes the strace output of a load that wrote `mib` MiB.
-fn syncs(traces: &[PathBuf], delay: u32, mib: f64) -> anyhow::Result<Syncs> {
+fn read_sync_stats(traces: &[PathBuf], delay: u32, mib: f64) -> anyhow::Result<SyncStats> {
     let mut times = Vec::new();
     for trace in traces {
         let lines = std::fs::read_to_string(trace).with_context(|| trace.display().to_string())?;
@@ -262,7 +266,7 @@ fn syncs(traces: &[PathBuf], delay: u32, mib: f64) -> anyhow::Result<Syncs> {
     times.sort_by(f64::total_cmp);
     let percentile =
         |percent: usize| times.get(times.len() * percent / 100).copied().context("no sync was traced");
-    Ok(Syncs { per_mib: times.len() as f64 / mib, p50: percentile(50)?, p99: percentile(99)? })
+    Ok(SyncStats { per_mib: times.len() as f64 / mib, p50: percentile(50)?, p99: percentile(99)? })
 }
 
 /// Parses a sync's duration in milliseconds. Returns `None` unless the line reports a completed sync.

@@ -15,8 +15,8 @@ use ottla_wire::{Decoder, Message as _, Records, Str, encode_request};
 
 /// The last Produce version that identifies topics by name.
 const VERSION: i16 = 12;
-const PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_ANSWER: usize = 1 << 16;
+const RETRY_BACKOFF: Duration = Duration::from_millis(1);
+const MAX_RESPONSE_BYTES: usize = 1 << 16;
 
 /// Retries producing a record to partition 0 until it is acknowledged.
 ///
@@ -29,7 +29,7 @@ pub fn wait(address: SocketAddr, topic: &str, deadline: Instant) -> anyhow::Resu
         match attempt(address, &request) {
             Ok(()) => return Ok(()),
             Err(error) if Instant::now() > deadline => return Err(error.context("no acknowledged record")),
-            Err(_) => std::thread::sleep(PAUSE),
+            Err(_) => std::thread::sleep(RETRY_BACKOFF),
         }
     }
 }
@@ -51,7 +51,7 @@ fn exchange(connection: &mut TcpStream, request: &[u8]) -> anyhow::Result<i16> {
     let mut length = [0; 4];
     connection.read_exact(&mut length)?;
     let length = usize::try_from(i32::from_be_bytes(length))?;
-    anyhow::ensure!(length <= LONGEST_ANSWER, "an answer of {length} bytes");
+    anyhow::ensure!(length <= MAX_RESPONSE_BYTES, "an answer of {length} bytes");
     let mut frame = vec![0; length];
     connection.read_exact(&mut frame)?;
 

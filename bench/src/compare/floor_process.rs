@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use ottla_wire::messages::ApiVersionsRequest;
 
 use super::scratch::Identity;
-use super::{READY, prepared};
+use super::{READY_TIMEOUT, child_command};
 use crate::connection::Connection;
 
 /// The process is killed on drop.
@@ -27,15 +27,15 @@ impl FloorProcess {
             format!("--port={port}"),
             format!("--keystore={}", identity.keystore),
         ];
-        let mut process = Self(prepared(&command, cpu)?.args(extra_arguments).spawn()?);
+        let mut process = Self(child_command(&command, cpu)?.args(extra_arguments).spawn()?);
 
         let target = identity.target(format!("127.0.0.1:{port}"));
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         let probe =
             || Connection::to(&target, Duration::from_secs(5))?.call(&ApiVersionsRequest::default(), 0);
         while let Err(error) = probe() {
             process.pid()?;
-            ensure!(Instant::now() < deadline, "the floor is not ready after {READY:?}: {error:#}");
+            ensure!(Instant::now() < deadline, "the floor is not ready after {READY_TIMEOUT:?}: {error:#}");
             std::thread::sleep(Duration::from_millis(10));
         }
 

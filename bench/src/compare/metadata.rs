@@ -18,8 +18,8 @@ use ottla_wire::messages::{
 };
 
 use super::node::CLUSTER_ID;
-use super::results::{median, ratio_of, spread};
-use super::{Kind, Node, Place, Programs, READY, home};
+use super::results::{format_ratio, format_with_range, median};
+use super::{BrokerKind, BrokerOptions, Node, NodeSlot, READY_TIMEOUT, fresh_home_dir};
 use crate::connection::Connection;
 use crate::usage;
 
@@ -31,7 +31,7 @@ const TOPICS_PER_REQUEST: usize = 100;
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     #[command(flatten)]
-    programs: Programs,
+    programs: BrokerOptions,
     /// Numbers of topics to compare
     #[arg(long, value_delimiter = ',', default_value = "200,20000", value_parser = value_parser!(u32).range(1..=1_000_000))]
     topics: Vec<u32>,
@@ -81,12 +81,12 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         let column = |value: fn(&Sample) -> f64| {
             let values: Vec<_> = samples.iter().map(value).collect();
             let middle = median(&values).unwrap_or_default();
-            (middle, spread(middle, &values))
+            (middle, format_with_range(middle, &values))
         };
         let (micros, cpu) = column(|sample| sample.cpu_micros);
         let rss = column(|sample| sample.rss_mb).1;
         let longest = column(|sample| sample.longest_ms).1;
-        let ratio = ratio_of(micros / *first.get_or_insert(micros));
+        let ratio = format_ratio(micros / *first.get_or_insert(micros));
         table.push_str(&format!("| {topics} | {cpu} | {ratio} | {rss} | {longest} |\n"));
     }
 
@@ -98,8 +98,13 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
     let listeners = format!("CONTROLLER://{address}");
     let controller = [("process.roles", "controller"), ("listeners", &listeners)];
     let properties = if options.combined { &[] } else { &controller[..] };
-    let mut node =
-        Node::format(Kind::Ottla, home(&options.disk)?, &options.programs, Place::ALONE, properties)?;
+    let mut node = Node::format(
+        BrokerKind::Ottla,
+        fresh_home_dir(&options.disk)?,
+        &options.programs,
+        NodeSlot::STANDALONE,
+        properties,
+    )?;
     node.start(None)?;
     let mut brokers = SimulatedBrokers::register_when_ready(&mut node, address)?;
 
@@ -140,7 +145,7 @@ impl SimulatedBrokers {
         loop {
             node.pid()?;
             match Self::register(address) {
-                Err(_) if began.elapsed() < READY => std::thread::sleep(Duration::from_millis(20)),
+                Err(_) if began.elapsed() < READY_TIMEOUT => std::thread::sleep(Duration::from_millis(20)),
                 registered => return registered,
             }
         }

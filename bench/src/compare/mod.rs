@@ -25,9 +25,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 
 pub use self::cluster::Cluster;
-pub use self::node::{Kind, Node, Place, Programs, prepared};
-use self::phase::Phase;
-pub use self::phase::ended;
+pub use self::node::{BrokerKind, BrokerOptions, Node, NodeSlot, child_command};
+use self::phase::LoadRun;
+pub use self::phase::wait_for_exit;
 use self::results::{Generator, Side};
 pub use self::results::{Measure, Results};
 
@@ -37,9 +37,9 @@ const GIB: f64 = 1_073_741_824.0;
 const BROKER_CPU: usize = 0;
 const GENERATOR_CPU: usize = 1;
 /// How long a broker may take to be ready.
-const READY: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Topic properties that bound a partition's size on a tmpfs.
-const BOUNDED: [&str; 4] =
+const TMPFS_TOPIC_CONFIGS: [&str; 4] =
     ["retention.bytes=67108864", "segment.bytes=33554432", "file.delete.delay.ms=1000", "retention.ms=60000"];
 
 /// What to run.
@@ -47,7 +47,7 @@ const BOUNDED: [&str; 4] =
 pub struct Options {
     /// The brokers
     #[command(flatten)]
-    pub programs: Programs,
+    pub programs: BrokerOptions,
     /// Number of nodes per cluster, each both broker and controller. Partitions have up to three replicas
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub nodes: u16,
@@ -96,10 +96,10 @@ pub fn run(mut options: Options) -> anyhow::Result<Results> {
 
     let mut results = Results { nodes: options.nodes, sides: Vec::new() };
     for pair in 1..=options.pairs {
-        for kind in [Kind::Apache, Kind::Ottla] {
+        for kind in [BrokerKind::Apache, BrokerKind::Ottla] {
             let name = results::name(kind);
             eprintln!("pair {pair} of {}: {name}", options.pairs);
-            let side = measured(&options, kind).with_context(|| format!("pair {pair}, {name}"))?;
+            let side = measure_broker(&options, kind).with_context(|| format!("pair {pair}, {name}"))?;
             results.sides.push(side);
         }
         results.write(&options.output)?;
@@ -108,12 +108,12 @@ pub fn run(mut options: Options) -> anyhow::Result<Results> {
     Ok(results)
 }
 
-fn measured(options: &Options, kind: Kind) -> anyhow::Result<Side> {
+fn measure_broker(options: &Options, kind: BrokerKind) -> anyhow::Result<Side> {
     let mut side = Side::new(kind);
     if options.nodes == 1 {
         start_to_first_ack(options, &mut side)?;
     }
-    rates(options, &mut side)?;
+    measure_fixed_rates(options, &mut side)?;
     peak(options, &mut side)?;
     Ok(side)
 }
@@ -124,7 +124,7 @@ fn measured(options: &Options, kind: Kind) -> anyhow::Result<Side> {
 /// # Errors
 ///
 /// Returns any I/O error.
-pub fn home(directory: &Path) -> anyhow::Result<PathBuf> {
+pub fn fresh_home_dir(directory: &Path) -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(directory)?;
     let home = std::path::absolute(directory)?.join(format!("ottla-bench-{}", std::process::id()));
     if home.exists() {
@@ -136,25 +136,25 @@ pub fn home(directory: &Path) -> anyhow::Result<PathBuf> {
 /// Stops a node that has a topic, starts it again, and measures the time until it acknowledges a record.
 fn start_to_first_ack(options: &Options, side: &mut Side) -> anyhow::Result<()> {
     let mut bench = Bench::new(options, side.kind, &options.disk, &[], None)?;
-    bench.pour("start", 1, 1.0, 1.0, &[])?;
+    bench.produce("start", 1, 1.0, 1.0, &[])?;
 
     for _ in 0..3 {
         bench.cluster.stop()?;
         let start = Instant::now();
         bench.cluster.start(None)?;
-        first_ack::wait(bench.cluster.first()?, "start", start + READY)?;
-        side.set(Measure::Start, start.elapsed().as_secs_f64() * 1000.0);
+        first_ack::wait(bench.cluster.first_address()?, "start", start + READY_TIMEOUT)?;
+        side.record(Measure::Start, start.elapsed().as_secs_f64() * 1000.0);
     }
 
     bench.cluster.stop()
 }
 
 /// Runs loads at fixed rates. Each is written and then read from the page cache.
-fn rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
+fn measure_fixed_rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
     let mut bench = Bench::new(options, side.kind, &options.disk, &[], None)?;
     let max_rate = options.rates.iter().max().copied().unwrap_or(20);
-    bench.pour("warm-up", 16, f64::from(max_rate), options.warm_up / 2.0, &[])?;
-    bench.drain("warm-up", f64::from(max_rate), options.warm_up)?;
+    bench.produce("warm-up", 16, f64::from(max_rate), options.warm_up / 2.0, &[])?;
+    bench.consume("warm-up", f64::from(max_rate), options.warm_up)?;
     bench.delete("warm-up")?;
 
     for partitions in &options.partitions {
@@ -162,10 +162,10 @@ fn rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
             let topic = format!("load-{partitions}-{rate}");
             let rate = *rate;
             let partitions = *partitions;
-            let produced = bench.pour(&topic, partitions, f64::from(rate), options.seconds, &[])?;
-            side.produced(rate, partitions, &produced);
-            let consumed = bench.drain(&topic, f64::from(rate), options.seconds)?;
-            side.consumed(rate, partitions, &consumed);
+            let produced = bench.produce(&topic, partitions, f64::from(rate), options.seconds, &[])?;
+            side.record_produce(rate, partitions, &produced);
+            let consumed = bench.consume(&topic, f64::from(rate), options.seconds)?;
+            side.record_consume(rate, partitions, &consumed);
             bench.delete(&topic)?;
         }
     }
@@ -180,7 +180,7 @@ fn peak(options: &Options, side: &mut Side) -> anyhow::Result<()> {
     let mut bench =
         Bench::new(options, side.kind, &options.tmpfs, &retention_checks, Some((BROKER_CPU, GENERATOR_CPU)))?;
     let partitions = options.partitions.iter().max().copied().unwrap_or(16);
-    bench.pour("warm-up", partitions, 0.0, options.warm_up / 2.0, &BOUNDED)?;
+    bench.produce("warm-up", partitions, 0.0, options.warm_up / 2.0, &TMPFS_TOPIC_CONFIGS)?;
 
     // Prebuilt batches are sent to a single node, which must lead all partitions.
     let generators = [Generator::Records, Generator::LargeRecords, Generator::Batches];
@@ -188,8 +188,8 @@ fn peak(options: &Options, side: &mut Side) -> anyhow::Result<()> {
         generators.into_iter().filter(|generator| options.nodes == 1 || *generator != Generator::Batches)
     {
         let topic = format!("peak-{by:?}").to_lowercase();
-        let phase = bench.flat_out(by, &topic, partitions)?;
-        side.peak(by, &phase);
+        let phase = bench.produce_unthrottled(by, &topic, partitions)?;
+        side.record_peak(by, &phase);
         bench.delete(&topic)?;
     }
 
@@ -201,36 +201,41 @@ struct Bench<'a> {
     options: &'a Options,
     cluster: Cluster,
     generator_cpu: Option<usize>,
-    files: PathBuf,
+    output_dir: PathBuf,
 }
 
 impl<'a> Bench<'a> {
     fn new(
         options: &'a Options,
-        kind: Kind,
+        kind: BrokerKind,
         directory: &Path,
         extra_properties: &[(&str, &str)],
         cpus: Option<(usize, usize)>,
     ) -> anyhow::Result<Self> {
-        let mut cluster =
-            Cluster::format(kind, &home(directory)?, &options.programs, options.nodes, extra_properties)?;
+        let mut cluster = Cluster::format(
+            kind,
+            &fresh_home_dir(directory)?,
+            &options.programs,
+            options.nodes,
+            extra_properties,
+        )?;
         cluster.start(cpus.map(|(broker, _)| broker))?;
         Ok(Self {
             options,
             cluster,
             generator_cpu: cpus.map(|(_, generator)| generator),
-            files: options.output.clone(),
+            output_dir: options.output.clone(),
         })
     }
 
-    fn pour(
+    fn produce(
         &mut self,
         topic: &str,
         partitions: u32,
         rate: f64,
         seconds: f64,
         configs: &[&str],
-    ) -> anyhow::Result<Phase> {
+    ) -> anyhow::Result<LoadRun> {
         let mut arguments = vec!["pour".to_owned()];
         arguments.extend(["--partitions".to_owned(), partitions.to_string()]);
         arguments.extend(["--linger".to_owned(), self.options.linger.to_string()]);
@@ -240,11 +245,16 @@ impl<'a> Bench<'a> {
             .iter()
             .for_each(|config| arguments.extend(["--topic-config".to_owned(), (*config).to_owned()]));
 
-        self.load(arguments, topic, rate, seconds + 120.0)
+        self.run_load(arguments, topic, rate, seconds + 120.0)
     }
 
     /// Produces without a rate limit, so either the generator or the broker is the bottleneck.
-    fn flat_out(&mut self, generator: Generator, topic: &str, partitions: u32) -> anyhow::Result<Phase> {
+    fn produce_unthrottled(
+        &mut self,
+        generator: Generator,
+        topic: &str,
+        partitions: u32,
+    ) -> anyhow::Result<LoadRun> {
         let seconds = self.options.seconds;
         let (load, size) = match generator {
             Generator::Records => ("pour", 1024),
@@ -257,37 +267,37 @@ impl<'a> Bench<'a> {
         arguments.extend(["--size".to_owned(), size.to_string()]);
         arguments.extend(["--seconds".to_owned(), seconds.to_string()]);
         arguments.extend(["--ramp".to_owned(), (seconds / 5.0).min(3.0).to_string()]);
-        for config in BOUNDED {
+        for config in TMPFS_TOPIC_CONFIGS {
             arguments.extend(["--topic-config".to_owned(), config.to_owned()]);
         }
 
-        self.load(arguments, topic, 0.0, seconds + 120.0)
+        self.run_load(arguments, topic, 0.0, seconds + 120.0)
     }
 
     /// Consumes the records that were produced at `rate` for `seconds`.
-    fn drain(&mut self, topic: &str, rate: f64, seconds: f64) -> anyhow::Result<Phase> {
+    fn consume(&mut self, topic: &str, rate: f64, seconds: f64) -> anyhow::Result<LoadRun> {
         let timeout_seconds = seconds * 3.0 + 60.0;
         let arguments = vec!["drain".to_owned(), "--seconds".to_owned(), timeout_seconds.to_string()];
-        self.load(arguments, topic, rate, timeout_seconds + 60.0)
+        self.run_load(arguments, topic, rate, timeout_seconds + 60.0)
     }
 
     fn delete(&self, topic: &str) -> anyhow::Result<()> {
-        self.target().delete(topic)
+        self.target().delete_topic(topic)
     }
 
     fn target(&self) -> crate::client::Target {
         crate::client::Target { bootstrap: self.cluster.bootstrap(), settings: Vec::new() }
     }
 
-    fn load(
+    fn run_load(
         &mut self,
         mut arguments: Vec<String>,
         topic: &str,
         rate: f64,
         timeout_seconds: f64,
-    ) -> anyhow::Result<Phase> {
+    ) -> anyhow::Result<LoadRun> {
         arguments.extend(["--replication".to_owned(), self.options.nodes.min(3).to_string()]);
         arguments.extend(["--topic".to_owned(), topic.to_owned(), "--rate".to_owned(), rate.to_string()]);
-        Phase::of(&mut self.cluster, &arguments, self.generator_cpu, &self.files, timeout_seconds)
+        LoadRun::run(&mut self.cluster, &arguments, self.generator_cpu, &self.output_dir, timeout_seconds)
     }
 }

@@ -32,7 +32,7 @@ pub(super) const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// The broker implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum BrokerKind {
     /// Apache Kafka with its stock flags.
     Apache,
     /// Ottla.
@@ -41,7 +41,7 @@ pub enum Kind {
 
 /// Where the brokers are.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Programs {
+pub struct BrokerOptions {
     /// Path of ottla-broker (default: in the same directory as this binary)
     #[arg(long, value_name = "FILE")]
     pub ottla: Option<PathBuf>,
@@ -53,7 +53,7 @@ pub struct Programs {
     pub port: u16,
 }
 
-impl Programs {
+impl BrokerOptions {
     pub(super) fn ottla(&self) -> anyhow::Result<PathBuf> {
         match &self.ottla {
             Some(file) => Ok(file.clone()),
@@ -75,11 +75,11 @@ impl Programs {
         java
     }
 
-    fn server(&self, kind: Kind, home: &Path) -> anyhow::Result<Vec<String>> {
+    fn server_command(&self, kind: BrokerKind, home: &Path) -> anyhow::Result<Vec<String>> {
         let properties = home.join("server.properties").display().to_string();
         Ok(match kind {
-            Kind::Ottla => vec![self.ottla()?.display().to_string(), properties],
-            Kind::Apache => {
+            BrokerKind::Ottla => vec![self.ottla()?.display().to_string(), properties],
+            BrokerKind::Apache => {
                 let logging =
                     format!("-Dlog4j2.configurationFile={}", home.join("log4j2.properties").display());
                 let mut java = self.java(&[&STOCK_FLAGS[..], &[&logging]].concat());
@@ -89,10 +89,16 @@ impl Programs {
         })
     }
 
-    fn format(&self, kind: Kind, home: &Path, slot: Place, cluster_id: &str) -> anyhow::Result<Vec<String>> {
+    fn format_command(
+        &self,
+        kind: BrokerKind,
+        home: &Path,
+        slot: NodeSlot,
+        cluster_id: &str,
+    ) -> anyhow::Result<Vec<String>> {
         let mut command = match kind {
-            Kind::Ottla => vec![self.ottla()?.display().to_string()],
-            Kind::Apache => {
+            BrokerKind::Ottla => vec![self.ottla()?.display().to_string()],
+            BrokerKind::Apache => {
                 let mut java = self.java(&["-Xmx256M"]);
                 java.push("kafka.tools.StorageTool".to_owned());
                 java
@@ -108,16 +114,16 @@ impl Programs {
 
 /// A node's position in its cluster. Every node is both a broker and a controller.
 #[derive(Debug, Clone, Copy)]
-pub struct Place {
+pub struct NodeSlot {
     /// The zero-based node index.
     pub index: u16,
     /// The cluster size.
     pub nodes: u16,
 }
 
-impl Place {
+impl NodeSlot {
     /// The only node of its cluster.
-    pub const ALONE: Self = Self { index: 0, nodes: 1 };
+    pub const STANDALONE: Self = Self { index: 0, nodes: 1 };
 
     /// The client port, which is the first of the node's three ports.
     pub(super) fn port(self, base_port: u16) -> u16 {
@@ -144,11 +150,11 @@ impl Place {
 
 /// One broker.
 pub struct Node {
-    kind: Kind,
+    kind: BrokerKind,
     home: PathBuf,
-    programs: Programs,
-    place: Place,
-    descriptors: Option<u64>,
+    programs: BrokerOptions,
+    slot: NodeSlot,
+    open_file_limit: Option<u64>,
     wrapper: Vec<String>,
     process: Option<Child>,
 }
@@ -160,10 +166,10 @@ impl Node {
     ///
     /// Fails if the format command fails. The error includes its output.
     pub fn format(
-        kind: Kind,
+        kind: BrokerKind,
         home: PathBuf,
-        programs: &Programs,
-        slot: Place,
+        programs: &BrokerOptions,
+        slot: NodeSlot,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
         let node = Self::configure(kind, home, programs, slot, extra_properties)?;
@@ -173,10 +179,10 @@ impl Node {
 
     /// Writes the node's properties without creating its log directory, `data`.
     pub(super) fn configure(
-        kind: Kind,
+        kind: BrokerKind,
         home: PathBuf,
-        programs: &Programs,
-        slot: Place,
+        programs: &BrokerOptions,
+        slot: NodeSlot,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&home).with_context(|| home.display().to_string())?;
@@ -188,7 +194,7 @@ impl Node {
 
         let programs = programs.clone();
         let wrapper = Vec::new();
-        Ok(Self { kind, home, programs, place: slot, descriptors: None, wrapper, process: None })
+        Ok(Self { kind, home, programs, slot, open_file_limit: None, wrapper, process: None })
     }
 
     pub(super) fn format_storage(&self) -> anyhow::Result<()> {
@@ -196,12 +202,12 @@ impl Node {
     }
 
     pub(super) fn format_storage_as(&self, cluster_id: &str) -> anyhow::Result<()> {
-        let command = self.programs.format(self.kind, &self.home, self.place, cluster_id)?;
+        let command = self.programs.format_command(self.kind, &self.home, self.slot, cluster_id)?;
         let path = self.home.join("format.log");
         let log = File::create(&path)?;
         let child =
-            prepared(&command, None)?.stdout(log.try_clone()?).stderr(log).spawn().context("format")?;
-        super::ended(child, super::READY)
+            child_command(&command, None)?.stdout(log.try_clone()?).stderr(log).spawn().context("format")?;
+        super::wait_for_exit(child, super::READY_TIMEOUT)
             .with_context(|| format!("format: {}", std::fs::read_to_string(&path).unwrap_or_default()))
     }
 
@@ -212,8 +218,8 @@ impl Node {
     }
 
     /// Sets the broker's open file limit for later starts.
-    pub fn set_descriptors(&mut self, limit: u64) {
-        self.descriptors = Some(limit);
+    pub fn set_open_file_limit(&mut self, limit: u64) {
+        self.open_file_limit = Some(limit);
     }
 
     /// Starts the broker, pinned to `cpu` if given. Does not wait until it is ready.
@@ -222,7 +228,7 @@ impl Node {
     ///
     /// Fails if the process cannot be spawned.
     pub fn start(&mut self, cpu: Option<usize>) -> anyhow::Result<()> {
-        self.start_within(cpu, None)
+        self.start_with_memory_limit(cpu, None)
     }
 
     /// Like [`Node::start`], with an optional memory limit.
@@ -230,16 +236,20 @@ impl Node {
     /// # Errors
     ///
     /// Fails if the process cannot be spawned.
-    pub fn start_within(&mut self, cpu: Option<usize>, limit: Option<&MemoryLimit>) -> anyhow::Result<()> {
-        let mut command = self.programs.server(self.kind, &self.home)?;
-        if let Some(files) = self.descriptors {
+    pub fn start_with_memory_limit(
+        &mut self,
+        cpu: Option<usize>,
+        limit: Option<&MemoryLimit>,
+    ) -> anyhow::Result<()> {
+        let mut command = self.programs.server_command(self.kind, &self.home)?;
+        if let Some(files) = self.open_file_limit {
             command.splice(0..0, ["prlimit".to_owned(), format!("--nofile={files}:{files}")]);
         }
         command.splice(0..0, self.wrapper.iter().cloned());
-        let command = limit.map_or_else(|| command.clone(), |limit| limit.wrapped(&command));
+        let command = limit.map_or_else(|| command.clone(), |limit| limit.wrap_command(&command));
 
         let log = File::options().create(true).append(true).open(self.home.join("log"))?;
-        let mut command = prepared(&command, cpu)?;
+        let mut command = child_command(&command, cpu)?;
         let child = command.stdout(log.try_clone()?).stderr(log).current_dir(&self.home).spawn();
         self.process = Some(child.context("start")?);
         Ok(())
@@ -254,7 +264,7 @@ impl Node {
         let process = self.process.as_mut().context("the broker was not started")?;
         match process.try_wait()? {
             None => Ok(process.id()),
-            Some(status) => anyhow::bail!("the broker exited, {status}:\n{}", self.tail()),
+            Some(status) => anyhow::bail!("the broker exited, {status}:\n{}", self.log_tail()),
         }
     }
 
@@ -267,7 +277,7 @@ impl Node {
     /// The address that clients connect to.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.place.port(self.programs.port)))
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.slot.port(self.programs.port)))
     }
 
     /// The address of Ottla's metrics.
@@ -305,7 +315,7 @@ impl Node {
         }
     }
 
-    fn tail(&self) -> String {
+    fn log_tail(&self) -> String {
         let log = std::fs::read(self.home.join("log")).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         let lines: Vec<&str> = log.lines().collect();
@@ -326,7 +336,7 @@ impl Drop for Node {
 /// # Errors
 ///
 /// Fails if `command` is empty.
-pub fn prepared(command: &[String], cpu: Option<usize>) -> anyhow::Result<Command> {
+pub fn child_command(command: &[String], cpu: Option<usize>) -> anyhow::Result<Command> {
     anyhow::ensure!(!command.is_empty(), "no command");
 
     let mut child = Command::new("setpriv");
@@ -339,7 +349,7 @@ pub fn prepared(command: &[String], cpu: Option<usize>) -> anyhow::Result<Comman
 }
 
 /// Apache Kafka's `server.properties` for one node, with our own ports, directory and number of replicas.
-fn properties(home: &Path, slot: Place, base_port: u16, extra_properties: &[(&str, &str)]) -> String {
+fn properties(home: &Path, slot: NodeSlot, base_port: u16, extra_properties: &[(&str, &str)]) -> String {
     let id = slot.index + 1;
     let replicas = slot.nodes.min(3);
     let port = slot.port(base_port);

@@ -14,22 +14,22 @@ use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceDa
 use ottla_wire::messages::{CreateTopicsRequest, ProduceRequest};
 use ottla_wire::{Records, Str};
 
-use super::node::{Kind, Node, Place, Programs};
-use super::{ended, first_ack, home, prepared};
+use super::node::{BrokerKind, BrokerOptions, Node, NodeSlot};
+use super::{child_command, first_ack, fresh_home_dir, wait_for_exit};
 use crate::connection::Connection;
-use crate::load::Outcome;
+use crate::load::LoadOutcome;
 use crate::usage;
 
 /// How long any single step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
-const AT_ONCE: usize = 500;
+const PARTITIONS_PER_REQUEST: usize = 500;
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     /// The broker
     #[command(flatten)]
-    pub programs: Programs,
+    pub programs: BrokerOptions,
     /// Measure Apache Kafka instead of Ottla
     #[arg(long)]
     pub apache: bool,
@@ -59,28 +59,28 @@ pub struct Options {
 /// The benchmark's results, in seconds, bytes and milliseconds.
 #[derive(Debug, Default)]
 #[expect(missing_docs, reason = "the table names them")]
-pub struct Figures {
+pub struct PartitionResults {
     pub partitions: u32,
-    pub create: Step,
-    pub produce: Step,
+    pub create: StepTime,
+    pub produce: StepTime,
     pub resident: u64,
     pub descriptors: usize,
     pub stop: f64,
-    pub clean_start: Step,
+    pub clean_start: StepTime,
     pub clean_resident: u64,
-    pub killed_start: Step,
+    pub killed_start: StepTime,
     pub killed_resident: u64,
-    pub few: Load,
-    pub few_beside_many: Load,
-    pub many: Load,
+    pub few: LoadResult,
+    pub few_with_many_idle: LoadResult,
+    pub many: LoadResult,
     pub resident_loaded: u64,
-    pub others: f64,
+    pub other_cores: f64,
 }
 
 /// The wall-clock time and the broker's CPU time for one step. CPU time is more reliable on a busy host.
 #[derive(Debug, Default, Clone, Copy)]
 #[expect(missing_docs, reason = "the table names them")]
-pub struct Step {
+pub struct StepTime {
     pub seconds: f64,
     pub cpu: f64,
 }
@@ -88,7 +88,7 @@ pub struct Step {
 /// The result of one load. Latencies are in milliseconds.
 #[derive(Debug, Default, Clone, Copy)]
 #[expect(missing_docs, reason = "the table names them")]
-pub struct Load {
+pub struct LoadResult {
     pub partitions: u32,
     pub p50: f64,
     pub p99: f64,
@@ -102,24 +102,24 @@ pub struct Load {
 /// # Errors
 ///
 /// Fails if the broker rejects a request, exits or times out.
-pub fn run(options: &Options) -> anyhow::Result<Figures> {
-    let mut results = Figures { partitions: options.partitions, ..Figures::default() };
+pub fn run(options: &Options) -> anyhow::Result<PartitionResults> {
+    let mut results = PartitionResults { partitions: options.partitions, ..PartitionResults::default() };
     let start = Instant::now();
-    let busy = usage::machine_seconds()?;
+    let busy = usage::host_cpu_seconds()?;
     let mut own_cpu = usage::cpu_seconds(std::process::id())?;
 
     if options.seconds > 0.0 {
         let mut bench = Bench::start(options)?;
-        results.few = bench.load("few", options.few)?;
-        own_cpu -= bench.end()?;
+        results.few = bench.run_load("few", options.few)?;
+        own_cpu -= bench.finish()?;
     }
 
     let mut bench = Bench::start(options)?;
-    bench.life(&mut results)?;
-    own_cpu -= bench.end()?;
+    bench.measure_lifecycle(&mut results)?;
+    own_cpu -= bench.finish()?;
 
-    let busy = usage::machine_seconds()? - busy + own_cpu - usage::cpu_seconds(std::process::id())?;
-    results.others = busy.max(0.0) / start.elapsed().as_secs_f64();
+    let busy = usage::host_cpu_seconds()? - busy + own_cpu - usage::cpu_seconds(std::process::id())?;
+    results.other_cores = busy.max(0.0) / start.elapsed().as_secs_f64();
     Ok(results)
 }
 
@@ -132,46 +132,47 @@ struct Bench<'a> {
 
 impl<'a> Bench<'a> {
     fn start(options: &'a Options) -> anyhow::Result<Self> {
-        let kind = if options.apache { Kind::Apache } else { Kind::Ottla };
-        let mut node = Node::format(kind, home(&options.disk)?, &options.programs, Place::ALONE, &[])?;
-        node.set_descriptors(options.descriptors);
+        let kind = if options.apache { BrokerKind::Apache } else { BrokerKind::Ottla };
+        let mut node =
+            Node::format(kind, fresh_home_dir(&options.disk)?, &options.programs, NodeSlot::STANDALONE, &[])?;
+        node.set_open_file_limit(options.descriptors);
         node.start(None)?;
 
         let mut bench = Self { options, node, cpu: 0.0 };
-        bench.create("start", 1, 1)?;
+        bench.create_topics("start", 1, 1)?;
         Ok(bench)
     }
 
     /// Runs all measurements on one node, from partition creation to the restart after kill -9.
-    fn life(&mut self, results: &mut Figures) -> anyhow::Result<()> {
-        results.create = self.create("many", self.options.topics, self.options.partitions)?;
+    fn measure_lifecycle(&mut self, results: &mut PartitionResults) -> anyhow::Result<()> {
+        results.create = self.create_topics("many", self.options.topics, self.options.partitions)?;
         results.produce = self.produce_to_all()?;
-        (results.resident, results.descriptors) = self.size()?;
+        (results.resident, results.descriptors) = self.resource_usage()?;
 
         if self.options.seconds > 0.0 {
-            results.few_beside_many = self.load("few", self.options.few)?;
+            results.few_with_many_idle = self.run_load("few", self.options.few)?;
             if self.options.topics == 1 {
-                results.many = self.load("many-0", self.options.partitions)?;
+                results.many = self.run_load("many-0", self.options.partitions)?;
             }
         }
-        (results.resident_loaded, _) = self.size()?;
+        (results.resident_loaded, _) = self.resource_usage()?;
 
         let since = Instant::now();
         self.cpu += usage::cpu_seconds(self.node.pid()?)?;
         self.node.stop()?;
         results.stop = since.elapsed().as_secs_f64();
         results.clean_start = self.start_to_first_ack()?;
-        (results.clean_resident, _) = self.size()?;
+        (results.clean_resident, _) = self.resource_usage()?;
 
         self.produce_to_all()?;
         self.cpu += usage::cpu_seconds(self.node.pid()?)?;
         self.node.kill();
         results.killed_start = self.start_to_first_ack()?;
-        (results.killed_resident, _) = self.size()?;
+        (results.killed_resident, _) = self.resource_usage()?;
         Ok(())
     }
 
-    fn end(mut self) -> anyhow::Result<f64> {
+    fn finish(mut self) -> anyhow::Result<f64> {
         let cpu = self.cpu + usage::cpu_seconds(self.node.pid()?)?;
         self.node.kill();
         Ok(cpu)
@@ -179,7 +180,7 @@ impl<'a> Bench<'a> {
 
     /// Times a single request that creates `topics` topics with `partitions` partitions in total. Only the
     /// connection attempt is retried.
-    fn create(&mut self, name: &str, topics: u32, partitions: u32) -> anyhow::Result<Step> {
+    fn create_topics(&mut self, name: &str, topics: u32, partitions: u32) -> anyhow::Result<StepTime> {
         let topic = |index: u32| CreatableTopic {
             name: Str::from(format!("{name}-{index}")),
             num_partitions: i32::try_from(partitions / topics).unwrap_or(1).max(1),
@@ -193,9 +194,9 @@ impl<'a> Bench<'a> {
         };
 
         let mut connection = self.connection()?;
-        let timer = self.begin()?;
+        let timer = self.start_timer()?;
         let response = connection.call(&request, 7)?;
-        let time = timer.end(self)?;
+        let time = timer.elapsed(self)?;
 
         for topic in response.topics {
             let message = topic.error_message.as_deref().unwrap_or_default();
@@ -210,40 +211,40 @@ impl<'a> Bench<'a> {
     }
 
     /// Writes a record of 1 KiB to each partition with acks=all, and measures the time for all of them.
-    fn produce_to_all(&mut self) -> anyhow::Result<Step> {
+    fn produce_to_all(&mut self) -> anyhow::Result<StepTime> {
         let mut connection = self.connection()?;
         let per_topic = self.options.partitions / self.options.topics;
         let all: Vec<(u32, u32)> = (0..self.options.topics)
             .flat_map(|topic| (0..per_topic.max(1)).map(move |partition| (topic, partition)))
             .collect();
 
-        let timer = self.begin()?;
-        for chunk in all.chunks(AT_ONCE) {
+        let timer = self.start_timer()?;
+        for chunk in all.chunks(PARTITIONS_PER_REQUEST) {
             produce(&mut connection, chunk)?;
         }
-        timer.end(self)
+        timer.elapsed(self)
     }
 
-    fn start_to_first_ack(&mut self) -> anyhow::Result<Step> {
-        let timer = RunningStep { since: Instant::now(), cpu: 0.0 };
+    fn start_to_first_ack(&mut self) -> anyhow::Result<StepTime> {
+        let timer = StepTimer { since: Instant::now(), cpu: 0.0 };
         self.node.start(None)?;
         first_ack::wait(self.node.address(), "start-0", timer.since + STEP_TIMEOUT)?;
-        timer.end(self)
+        timer.elapsed(self)
     }
 
-    fn begin(&mut self) -> anyhow::Result<RunningStep> {
-        Ok(RunningStep { cpu: usage::cpu_seconds(self.node.pid()?)?, since: Instant::now() })
+    fn start_timer(&mut self) -> anyhow::Result<StepTimer> {
+        Ok(StepTimer { cpu: usage::cpu_seconds(self.node.pid()?)?, since: Instant::now() })
     }
 
     /// The broker's RSS and its number of open file descriptors.
-    fn size(&mut self) -> anyhow::Result<(u64, usize)> {
+    fn resource_usage(&mut self) -> anyhow::Result<(u64, usize)> {
         let pid = self.node.pid()?;
         let open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
         Ok((usage::resident(pid)?, open))
     }
 
     /// Runs the load on a topic, creating the topic if necessary.
-    fn load(&mut self, topic: &str, partitions: u32) -> anyhow::Result<Load> {
+    fn run_load(&mut self, topic: &str, partitions: u32) -> anyhow::Result<LoadResult> {
         let options = self.options;
         let mut arguments = vec![std::env::current_exe()?.display().to_string(), "pour".to_owned()];
         for (name, value) in [
@@ -258,21 +259,21 @@ impl<'a> Bench<'a> {
         }
 
         let output_file = std::env::temp_dir().join(format!("ottla-partitions-{}.json", std::process::id()));
-        let timer = self.begin()?;
-        let child = prepared(&arguments, None)?.stdout(std::fs::File::create(&output_file)?).spawn()?;
+        let timer = self.start_timer()?;
+        let child = child_command(&arguments, None)?.stdout(std::fs::File::create(&output_file)?).spawn()?;
         let timeout = Duration::try_from_secs_f64(options.seconds)? + STEP_TIMEOUT;
-        let exit = ended(child, timeout).with_context(|| arguments.join(" "));
+        let exit = wait_for_exit(child, timeout).with_context(|| arguments.join(" "));
         let text = std::fs::read(&output_file)?;
         let _ = std::fs::remove_file(&output_file);
         exit?;
 
-        let outcome: Outcome = serde_json::from_slice(&text)?;
+        let outcome: LoadOutcome = serde_json::from_slice(&text)?;
         anyhow::ensure!(outcome.failed == 0, "{} records failed", outcome.failed);
         self.cpu += outcome.cpu;
         let p50 = outcome.latency.p50_ms;
         let p99 = outcome.latency.p99_ms;
-        let cpu = (timer.end(self)?.cpu, outcome.cpu);
-        Ok(Load { partitions, p50, p99, rate: outcome.rate, cpu })
+        let cpu = (timer.elapsed(self)?.cpu, outcome.cpu);
+        Ok(LoadResult { partitions, p50, p99, rate: outcome.rate, cpu })
     }
 
     /// Connects as soon as the broker listens.
@@ -289,19 +290,19 @@ impl<'a> Bench<'a> {
 }
 
 /// A step that is still being measured.
-struct RunningStep {
+struct StepTimer {
     since: Instant,
     cpu: f64,
 }
 
-impl RunningStep {
-    fn end(&self, bench: &mut Bench<'_>) -> anyhow::Result<Step> {
+impl StepTimer {
+    fn elapsed(&self, bench: &mut Bench<'_>) -> anyhow::Result<StepTime> {
         let seconds = self.since.elapsed().as_secs_f64();
-        Ok(Step { seconds, cpu: usage::cpu_seconds(bench.node.pid()?)? - self.cpu })
+        Ok(StepTime { seconds, cpu: usage::cpu_seconds(bench.node.pid()?)? - self.cpu })
     }
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for StepTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:.2} (CPU {:.2})", self.seconds, self.cpu)
     }
@@ -339,7 +340,7 @@ fn produce(connection: &mut Connection, partitions: &[(u32, u32)]) -> anyhow::Re
     Ok(())
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for PartitionResults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mb = |bytes: u64| bytes as f64 / crate::load::MB;
         writeln!(f, "| {} partitions | result |\n|---|---|", self.partitions)?;
@@ -348,7 +349,7 @@ impl fmt::Display for Figures {
         writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.resident))?;
         writeln!(f, "| ... file descriptors afterwards | {} |", self.descriptors)?;
 
-        for load in [&self.few, &self.few_beside_many, &self.many] {
+        for load in [&self.few, &self.few_with_many_idle, &self.many] {
             if load.partitions == 0 {
                 continue;
             }
@@ -371,6 +372,6 @@ impl fmt::Display for Figures {
         writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.clean_resident))?;
         writeln!(f, "| start after kill -9 to the first acknowledged record, s | {} |", self.killed_start)?;
         writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.killed_resident))?;
-        writeln!(f, "| CPUs used by other processes | {:.2} |", self.others)
+        writeln!(f, "| CPUs used by other processes | {:.2} |", self.other_cores)
     }
 }

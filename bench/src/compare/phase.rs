@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 
 use super::cluster::Cluster;
-use super::node::prepared;
-use crate::load::Outcome;
+use super::node::child_command;
+use crate::load::LoadOutcome;
 use crate::usage::{self, MemoryPeak};
 
 /// The outcome of a load and the resources used during it.
 #[derive(Debug, Clone)]
-pub(super) struct Phase {
-    pub(super) outcome: Outcome,
+pub(super) struct LoadRun {
+    pub(super) outcome: LoadOutcome,
     /// CPU-seconds of all brokers.
     pub(super) cpu: f64,
     /// The peak of the brokers' combined RSS, in bytes.
     pub(super) resident: u64,
     /// The average number of cores used by processes other than the brokers and the generator.
-    pub(super) others: f64,
+    pub(super) other_cores: f64,
 }
 
-impl Phase {
+impl LoadRun {
     /// Runs this binary with `arguments`, adding the cluster's addresses unless they include `--bootstrap`.
     /// Its output is written to a temporary file in `output_dir`.
-    pub(super) fn of(
+    pub(super) fn run(
         cluster: &mut Cluster,
         arguments: &[String],
         cpu: Option<usize>,
@@ -39,12 +39,12 @@ impl Phase {
             arguments.extend(["--bootstrap".to_owned(), cluster.bootstrap()]);
         }
 
-        let phase = Self::of_processes(&cluster.pids()?, &arguments, cpu, output_dir, timeout_seconds);
+        let phase = Self::run_with_pids(&cluster.pids()?, &arguments, cpu, output_dir, timeout_seconds);
         cluster.pids().and(phase)
     }
 
     /// Like `run`, for arbitrary broker processes. `arguments` must include their address.
-    pub(super) fn of_processes(
+    pub(super) fn run_with_pids(
         pids: &[u32],
         arguments: &[String],
         cpu: Option<usize>,
@@ -53,23 +53,23 @@ impl Phase {
     ) -> anyhow::Result<Self> {
         let mut command = vec![std::env::current_exe()?.display().to_string()];
         command.extend_from_slice(arguments);
-        let memory = MemoryPeak::follow(pids.to_vec());
+        let memory = MemoryPeak::start(pids.to_vec());
         let since = Instant::now();
         let brokers = usage::total_cpu_seconds(pids)?;
-        let machine = usage::machine_seconds()?;
+        let machine = usage::host_cpu_seconds()?;
 
         let output_file = output_dir.join(format!("load-{}.json", std::process::id()));
-        let child = prepared(&command, cpu)?.stdout(File::create(&output_file)?).spawn()?;
-        let exit = ended(child, Duration::try_from_secs_f64(timeout_seconds)?);
-        let resident = memory.end();
+        let child = child_command(&command, cpu)?.stdout(File::create(&output_file)?).spawn()?;
+        let exit = wait_for_exit(child, Duration::try_from_secs_f64(timeout_seconds)?);
+        let resident = memory.finish();
         exit.with_context(|| command.join(" "))?;
         let brokers = usage::total_cpu_seconds(pids)? - brokers;
-        let machine = usage::machine_seconds()? - machine;
+        let machine = usage::host_cpu_seconds()? - machine;
 
-        let outcome: Outcome = serde_json::from_slice(&std::fs::read(&output_file)?)?;
+        let outcome: LoadOutcome = serde_json::from_slice(&std::fs::read(&output_file)?)?;
         let _ = std::fs::remove_file(&output_file);
         let other_cores = (machine - brokers - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
-        Ok(Self { outcome, cpu: brokers, resident, others: other_cores })
+        Ok(Self { outcome, cpu: brokers, resident, other_cores })
     }
 
     /// CPU-seconds of all brokers for each GiB.
@@ -83,7 +83,7 @@ impl Phase {
 /// # Errors
 ///
 /// Fails if the process exits unsuccessfully or times out.
-pub fn ended(mut child: Child, timeout: Duration) -> anyhow::Result<()> {
+pub fn wait_for_exit(mut child: Child, timeout: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + timeout;
     loop {
         match child.try_wait()? {

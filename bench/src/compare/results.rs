@@ -6,11 +6,11 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::Serialize;
 
-use super::Kind;
-use super::phase::Phase;
+use super::BrokerKind;
+use super::phase::LoadRun;
 use crate::load::MB;
 use crate::plot::{self, Line, Panel};
-use crate::series::Row;
+use crate::series::SecondStats;
 
 /// A measured quantity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
@@ -84,13 +84,13 @@ impl Generator {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Aim {
+enum PerformanceTarget {
     /// An upper bound on the ratio of Ottla's value to Apache Kafka's.
-    Most(f64),
+    MaxRatio(f64),
     /// A lower bound on that ratio.
-    Least(f64),
+    MinRatio(f64),
     /// An upper bound on Ottla's absolute value.
-    Bound(f64),
+    MaxValue(f64),
     None,
 }
 
@@ -121,21 +121,25 @@ impl Measure {
         }
     }
 
-    fn aim(self, nodes: u16) -> Aim {
+    fn target(self, nodes: u16) -> PerformanceTarget {
         match self {
-            Self::ProduceCpu { rate: 20, .. } if nodes > 1 => Aim::Most(0.6),
-            Self::ProduceP99 { rate: 20, .. } if nodes > 1 => Aim::Most(0.6),
-            Self::ProduceMemory { .. } | Self::ConsumeMemory { .. } if nodes > 1 => Aim::Bound(400.0),
-            // The nodes share this host's CPUs and memory, so the other values have no target.
-            _ if nodes > 1 => Aim::None,
-            Self::Start => Aim::Bound(60.0),
-            Self::Peak(_) => Aim::Least(1.5),
-            Self::ProduceCpu { rate: 40, .. } | Self::ConsumeCpu { rate: 40, .. } => Aim::Most(0.6),
-            Self::ProduceP99 { .. } => Aim::Most(0.6),
-            Self::ProduceMemory { .. } | Self::ConsumeMemory { .. } | Self::PeakMemory(_) => {
-                Aim::Bound(150.0)
+            Self::ProduceCpu { rate: 20, .. } if nodes > 1 => PerformanceTarget::MaxRatio(0.6),
+            Self::ProduceP99 { rate: 20, .. } if nodes > 1 => PerformanceTarget::MaxRatio(0.6),
+            Self::ProduceMemory { .. } | Self::ConsumeMemory { .. } if nodes > 1 => {
+                PerformanceTarget::MaxValue(400.0)
             }
-            _ => Aim::None,
+            // The nodes share this host's CPUs and memory, so the other values have no target.
+            _ if nodes > 1 => PerformanceTarget::None,
+            Self::Start => PerformanceTarget::MaxValue(60.0),
+            Self::Peak(_) => PerformanceTarget::MinRatio(1.5),
+            Self::ProduceCpu { rate: 40, .. } | Self::ConsumeCpu { rate: 40, .. } => {
+                PerformanceTarget::MaxRatio(0.6)
+            }
+            Self::ProduceP99 { .. } => PerformanceTarget::MaxRatio(0.6),
+            Self::ProduceMemory { .. } | Self::ConsumeMemory { .. } | Self::PeakMemory(_) => {
+                PerformanceTarget::MaxValue(150.0)
+            }
+            _ => PerformanceTarget::None,
         }
     }
 }
@@ -144,55 +148,55 @@ impl Measure {
 #[derive(Debug, Clone, Serialize)]
 pub struct Side {
     /// The broker that was measured.
-    pub kind: Kind,
+    pub kind: BrokerKind,
     /// All values in measurement order. A measure can occur more than once.
     pub values: Vec<(Measure, f64)>,
     /// Per-second statistics of the last fixed-rate load.
-    pub rows: Vec<Row>,
+    pub rows: Vec<SecondStats>,
 }
 
 impl Side {
-    pub(super) fn new(kind: Kind) -> Self {
+    pub(super) fn new(kind: BrokerKind) -> Self {
         Self { kind, values: Vec::new(), rows: Vec::new() }
     }
 
-    pub(super) fn set(&mut self, measure: Measure, value: f64) {
+    pub(super) fn record(&mut self, measure: Measure, value: f64) {
         eprintln!("  {}: {value:.3}", measure.title());
         self.values.push((measure, value));
     }
 
-    pub(super) fn produced(&mut self, rate: u32, partitions: u32, phase: &Phase) {
+    pub(super) fn record_produce(&mut self, rate: u32, partitions: u32, phase: &LoadRun) {
         let latency = &phase.outcome.latency;
-        self.set(Measure::ProduceCpu { rate, partitions }, phase.cpu_per_gib());
-        self.set(Measure::ProduceP50 { rate, partitions }, latency.p50_ms);
-        self.set(Measure::ProduceP99 { rate, partitions }, latency.p99_ms);
-        self.set(Measure::ProduceP999 { rate, partitions }, latency.p999_ms);
-        self.set(Measure::ProduceMemory { rate, partitions }, phase.resident as f64 / MB);
-        self.set(Measure::ProduceRate { rate, partitions }, phase.outcome.rate);
-        self.set(Measure::Others, phase.others);
+        self.record(Measure::ProduceCpu { rate, partitions }, phase.cpu_per_gib());
+        self.record(Measure::ProduceP50 { rate, partitions }, latency.p50_ms);
+        self.record(Measure::ProduceP99 { rate, partitions }, latency.p99_ms);
+        self.record(Measure::ProduceP999 { rate, partitions }, latency.p999_ms);
+        self.record(Measure::ProduceMemory { rate, partitions }, phase.resident as f64 / MB);
+        self.record(Measure::ProduceRate { rate, partitions }, phase.outcome.rate);
+        self.record(Measure::Others, phase.other_cores);
         self.rows.clone_from(&phase.outcome.rows);
     }
 
-    pub(super) fn consumed(&mut self, rate: u32, partitions: u32, phase: &Phase) {
-        self.set(Measure::ConsumeCpu { rate, partitions }, phase.cpu_per_gib());
-        self.set(Measure::ConsumeMemory { rate, partitions }, phase.resident as f64 / MB);
-        self.set(Measure::ConsumeRate { rate, partitions }, phase.outcome.rate);
-        self.set(Measure::Others, phase.others);
+    pub(super) fn record_consume(&mut self, rate: u32, partitions: u32, phase: &LoadRun) {
+        self.record(Measure::ConsumeCpu { rate, partitions }, phase.cpu_per_gib());
+        self.record(Measure::ConsumeMemory { rate, partitions }, phase.resident as f64 / MB);
+        self.record(Measure::ConsumeRate { rate, partitions }, phase.outcome.rate);
+        self.record(Measure::Others, phase.other_cores);
     }
 
-    pub(super) fn peak(&mut self, generator: Generator, phase: &Phase) {
-        self.set(Measure::Peak(generator), phase.outcome.rate);
-        self.set(Measure::PeakCpu(generator), phase.cpu_per_gib());
-        self.set(Measure::PeakMemory(generator), phase.resident as f64 / MB);
-        self.set(Measure::Others, phase.others);
+    pub(super) fn record_peak(&mut self, generator: Generator, phase: &LoadRun) {
+        self.record(Measure::Peak(generator), phase.outcome.rate);
+        self.record(Measure::PeakCpu(generator), phase.cpu_per_gib());
+        self.record(Measure::PeakMemory(generator), phase.resident as f64 / MB);
+        self.record(Measure::Others, phase.other_cores);
     }
 }
 
 /// A broker's name.
-pub(super) fn name(kind: Kind) -> &'static str {
+pub(super) fn name(kind: BrokerKind) -> &'static str {
     match kind {
-        Kind::Apache => "Apache Kafka",
-        Kind::Ottla => "Ottla",
+        BrokerKind::Apache => "Apache Kafka",
+        BrokerKind::Ottla => "Ottla",
     }
 }
 
@@ -213,18 +217,18 @@ impl Results {
             "| measurement | Apache Kafka | Ottla | ratio | target | result |\n|---|---|---|---|---|---|\n"
                 .to_owned();
         for measure in self.measures() {
-            let apache = self.values(Kind::Apache, measure);
-            let ottla = self.values(Kind::Ottla, measure);
+            let apache = self.values(BrokerKind::Apache, measure);
+            let ottla = self.values(BrokerKind::Ottla, measure);
             let (Some(apache_median), Some(ottla_median)) = (median(&apache), median(&ottla)) else {
                 continue;
             };
 
             let ratio = ottla_median / apache_median;
-            let (target, met) = match measure.aim(self.nodes) {
-                Aim::Most(max) => (format!("≤ {max} ×"), Some(ratio <= max)),
-                Aim::Least(min) => (format!("≥ {min} ×"), Some(ratio >= min)),
-                Aim::Bound(bound) => (format!("≤ {bound}"), Some(ottla_median <= bound)),
-                Aim::None => (String::new(), None),
+            let (target, met) = match measure.target(self.nodes) {
+                PerformanceTarget::MaxRatio(max) => (format!("≤ {max} ×"), Some(ratio <= max)),
+                PerformanceTarget::MinRatio(min) => (format!("≥ {min} ×"), Some(ratio >= min)),
+                PerformanceTarget::MaxValue(bound) => (format!("≤ {bound}"), Some(ottla_median <= bound)),
+                PerformanceTarget::None => (String::new(), None),
             };
             let met = met.map_or("", |met| if met { "met" } else { "**not met**" });
 
@@ -232,9 +236,9 @@ impl Results {
                 table,
                 "| {} | {} | {} | {} | {target} | {met} |",
                 measure.title(),
-                spread(apache_median, &apache),
-                spread(ottla_median, &ottla),
-                ratio_of(ratio)
+                format_with_range(apache_median, &apache),
+                format_with_range(ottla_median, &ottla),
+                format_ratio(ratio)
             );
         }
 
@@ -245,26 +249,30 @@ impl Results {
     #[must_use]
     pub fn svg(&self) -> String {
         let mut panels = Vec::new();
-        for measure in self.measures().into_iter().filter(|measure| measure.aim(self.nodes) != Aim::None) {
+        for measure in self
+            .measures()
+            .into_iter()
+            .filter(|measure| measure.target(self.nodes) != PerformanceTarget::None)
+        {
             let line = |kind| {
                 let values = self.values(kind, measure);
                 let points =
                     values.iter().enumerate().map(|(index, value)| (index as f64 + 1.0, *value)).collect();
                 Line { name: name(kind).to_owned(), points }
             };
-            let lines = vec![line(Kind::Apache), line(Kind::Ottla)];
+            let lines = vec![line(BrokerKind::Apache), line(BrokerKind::Ottla)];
             panels.push(Panel { title: measure.title(), x: "run".to_owned(), lines, ..Panel::default() });
         }
 
-        panels.push(self.by_second());
+        panels.push(self.latency_panel());
         plot::page("Apache Kafka and Ottla in alternating runs", &panels)
     }
 
-    fn by_second(&self) -> Panel {
+    fn latency_panel(&self) -> Panel {
         let mut lines = Vec::new();
-        for kind in [Kind::Apache, Kind::Ottla] {
+        for kind in [BrokerKind::Apache, BrokerKind::Ottla] {
             let Some(side) = self.sides.iter().rfind(|side| side.kind == kind) else { continue };
-            let line = |label: &str, select: fn(&Row) -> f64| Line {
+            let line = |label: &str, select: fn(&SecondStats) -> f64| Line {
                 name: format!("{} {label}", name(kind)),
                 points: side.rows.iter().map(|row| (row.second as f64, select(row))).collect(),
             };
@@ -303,7 +311,7 @@ impl Results {
         measures
     }
 
-    fn values(&self, kind: Kind, measure: Measure) -> Vec<f64> {
+    fn values(&self, kind: BrokerKind, measure: Measure) -> Vec<f64> {
         let sides = self.sides.iter().filter(|side| side.kind == kind);
         sides
             .flat_map(|side| &side.values)
@@ -322,18 +330,18 @@ pub(super) fn median(values: &[f64]) -> Option<f64> {
 }
 
 /// Formats as `median (min–max)`.
-pub(super) fn spread(median: f64, values: &[f64]) -> String {
+pub(super) fn format_with_range(median: f64, values: &[f64]) -> String {
     let min = values.iter().copied().fold(f64::INFINITY, f64::min);
     let max = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    format!("{} ({}–{})", short(median), short(min), short(max))
+    format!("{} ({}–{})", format_value(median), format_value(min), format_value(max))
 }
 
 /// Small ratios get an extra decimal place to keep two significant digits.
-pub(super) fn ratio_of(ratio: f64) -> String {
+pub(super) fn format_ratio(ratio: f64) -> String {
     if ratio < 0.095 { format!("{ratio:.3}") } else { format!("{ratio:.2}") }
 }
 
-fn short(value: f64) -> String {
+fn format_value(value: f64) -> String {
     let digits = match value {
         value if value >= 100.0 => 0,
         value if value >= 10.0 => 1,
@@ -348,7 +356,7 @@ mod tests {
 
     fn results(apache: &[f64], ottla: &[f64], measure: Measure) -> Results {
         let mut results = Results { nodes: 1, ..Results::default() };
-        for (kind, values) in [(Kind::Apache, apache), (Kind::Ottla, ottla)] {
+        for (kind, values) in [(BrokerKind::Apache, apache), (BrokerKind::Ottla, ottla)] {
             for value in values {
                 results.sides.push(Side { kind, values: vec![(measure, *value)], rows: Vec::new() });
             }

@@ -7,8 +7,8 @@ use rdkafka::config::FromClientConfigAndContext as _;
 use rdkafka::consumer::BaseConsumer;
 use rdkafka::message::Message as _;
 
-use super::{MB, Options, Outcome};
-use crate::client::{Complaints, Topic, assign, watermarks};
+use super::{LoadOutcome, MB, Options};
+use crate::client::{ClientErrorLogger, Topic, assign, watermarks};
 use crate::schedule::Schedule;
 use crate::usage;
 
@@ -17,9 +17,9 @@ use crate::usage;
 /// # Errors
 ///
 /// Fails if the timeout expires first.
-pub fn drain(options: &Options) -> anyhow::Result<Outcome> {
+pub fn drain(options: &Options) -> anyhow::Result<LoadOutcome> {
     let topic = Topic { name: options.topic.clone(), partitions: 1, replication: 1, configs: Vec::new() };
-    let partitions = options.target.topic(&topic)?;
+    let partitions = options.target.ensure_topic(&topic)?;
     let reader = client(options)?;
 
     let deadline = Instant::now() + Duration::try_from_secs_f64(options.seconds)?;
@@ -28,8 +28,8 @@ pub fn drain(options: &Options) -> anyhow::Result<Outcome> {
     assign(&reader, &options.topic, (0..).zip(offsets.iter().map(|(first, _)| *first)))?;
 
     let start = Instant::now();
-    let schedule = options.records().map(Schedule::new);
-    let mut outcome = Outcome::default();
+    let schedule = options.records_per_second().map(Schedule::new);
+    let mut outcome = LoadOutcome::default();
     while outcome.records < expected {
         anyhow::ensure!(Instant::now() < deadline, "read {} of {expected} records in time", outcome.records);
         if let Some(Ok(message)) = reader.poll(Duration::from_millis(100)) {
@@ -47,7 +47,7 @@ pub fn drain(options: &Options) -> anyhow::Result<Outcome> {
     Ok(outcome)
 }
 
-fn client(options: &Options) -> anyhow::Result<BaseConsumer<Complaints>> {
+fn client(options: &Options) -> anyhow::Result<BaseConsumer<ClientErrorLogger>> {
     let mut config = options.target.config();
     config.set("group.id", "drain-unused").set("client.id", "drain").set("enable.auto.commit", "false");
     config.set("auto.offset.reset", "error");
@@ -58,5 +58,6 @@ fn client(options: &Options) -> anyhow::Result<BaseConsumer<Complaints>> {
         config.set(key, value);
     }
 
-    BaseConsumer::from_config_and_context(&config, Complaints::of("drain".to_owned())).context("consumer")
+    BaseConsumer::from_config_and_context(&config, ClientErrorLogger::new("drain".to_owned()))
+        .context("consumer")
 }

@@ -18,19 +18,19 @@ use ottla_wire::messages::{InitProducerIdRequest, ProduceRequest, ProduceRespons
 use ottla_wire::{ErrorCode, Records, Str};
 use rustix::fs::MemfdFlags;
 
-use super::{MB, Options, Outcome};
+use super::{LoadOutcome, MB, Options};
 use crate::client::Topic;
 use crate::connection::Connection;
 use crate::record::{self, RecordId};
 use crate::usage;
 
 /// A version in which the records are the last bytes of the request.
-const PRODUCE: i16 = 8;
-const INIT_PRODUCER_ID: i16 = 1;
+const PRODUCE_VERSION: i16 = 8;
+const INIT_PRODUCER_ID_VERSION: i16 = 1;
 /// The delay between `InitProducerId` attempts.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// The limit per connection. Kafka deduplicates only a producer's last five batches.
-const IN_FLIGHT: usize = 5;
+const MAX_IN_FLIGHT: usize = 5;
 
 /// A flood.
 #[derive(Debug, Clone, clap::Args)]
@@ -57,7 +57,7 @@ pub struct FloodOptions {
 /// # Errors
 ///
 /// Fails if the node is unreachable or rejects a batch.
-pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
+pub fn flood(options: &FloodOptions) -> anyhow::Result<LoadOutcome> {
     let load = &options.load;
     let topic = Topic {
         name: load.topic.clone(),
@@ -65,7 +65,7 @@ pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
         replication: load.replication,
         configs: load.topic_configs.clone(),
     };
-    let partitions = if options.topic_exists { load.partitions } else { load.target.topic(&topic)? };
+    let partitions = if options.topic_exists { load.partitions } else { load.target.ensure_topic(&topic)? };
     let address = load.target.bootstrap.to_socket_addrs()?.next().context("no address")?;
 
     let seconds = |count: f64| Duration::try_from_secs_f64(count).unwrap_or_default();
@@ -73,10 +73,10 @@ pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
     let run = Run {
         options,
         address,
-        from: start + seconds(load.ramp),
-        until: start + seconds(load.seconds),
+        window_start: start + seconds(load.ramp),
+        window_end: start + seconds(load.seconds),
         acked: AtomicU64::new(0),
-        steady: AtomicU64::new(0),
+        acked_in_window: AtomicU64::new(0),
     };
 
     let count = options.connections.clamp(1, usize::try_from(partitions)?);
@@ -99,31 +99,32 @@ pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
 struct Run<'a> {
     options: &'a FloodOptions,
     address: SocketAddr,
-    from: Instant,
-    until: Instant,
+    window_start: Instant,
+    window_end: Instant,
     /// Records acknowledged.
     acked: AtomicU64,
     /// Records acknowledged within the measurement window.
-    steady: AtomicU64,
+    acked_in_window: AtomicU64,
 }
 
 impl Run<'_> {
     fn produce(&self, partitions: &[i32]) -> anyhow::Result<()> {
         let tls = self.options.load.target.tls()?;
-        let mut connection = Connection::open(self.address, "flood")?.encrypted(tls.as_ref())?;
-        let producer = self.producer(&mut connection)?;
-        let batches = partitions.iter().map(|index| Batch::new(self.options, &connection, *index, producer));
+        let mut connection = Connection::open(self.address, "flood")?.with_tls(tls.as_ref())?;
+        let producer = self.init_producer_id(&mut connection)?;
+        let batches =
+            partitions.iter().map(|index| PrebuiltRequest::new(self.options, &connection, *index, producer));
         let mut batches = batches.collect::<anyhow::Result<Vec<_>>>()?;
 
         let mut in_flight = 0;
         for iteration in 0.. {
-            let finished = self.is_over();
+            let finished = self.is_finished();
             if finished && in_flight == 0 {
                 break;
             }
 
-            if finished || in_flight == IN_FLIGHT {
-                self.note(&connection.receive::<ProduceRequest>(PRODUCE)?)?;
+            if finished || in_flight == MAX_IN_FLIGHT {
+                self.handle_response(&connection.receive::<ProduceRequest>(PRODUCE_VERSION)?)?;
                 in_flight -= 1;
             }
 
@@ -138,25 +139,25 @@ impl Run<'_> {
 
     /// Returns a producer ID and epoch. Retries, because a broker that has just started has no IDs to
     /// allocate yet.
-    fn producer(&self, connection: &mut Connection) -> anyhow::Result<(i64, i16)> {
+    fn init_producer_id(&self, connection: &mut Connection) -> anyhow::Result<(i64, i16)> {
         let init = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
         loop {
-            let producer = connection.call(&init, INIT_PRODUCER_ID)?;
+            let producer = connection.call(&init, INIT_PRODUCER_ID_VERSION)?;
             match ErrorCode::try_from(producer.error_code) {
                 Ok(ErrorCode::None) => return Ok((producer.producer_id, producer.producer_epoch)),
-                Ok(error) if error.is_retriable() && !self.is_over() => thread::sleep(RETRY),
+                Ok(error) if error.is_retriable() && !self.is_finished() => thread::sleep(RETRY_BACKOFF),
                 _ => anyhow::bail!("InitProducerId: error code {}", producer.error_code),
             }
         }
     }
 
-    fn is_over(&self) -> bool {
+    fn is_finished(&self) -> bool {
         let bytes = || self.acked.load(Ordering::Relaxed) * u64::from(self.options.load.size);
-        Instant::now() >= self.until
+        Instant::now() >= self.window_end
             || self.options.megabytes.is_some_and(|limit| bytes() >= limit * 1_000_000)
     }
 
-    fn note(&self, response: &ProduceResponse) -> anyhow::Result<()> {
+    fn handle_response(&self, response: &ProduceResponse) -> anyhow::Result<()> {
         let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
         let code = partition.context("an answer without a partition")?.error_code;
         match ErrorCode::try_from(code)? {
@@ -165,37 +166,38 @@ impl Run<'_> {
             error => anyhow::bail!("the broker rejected a batch: {error}"),
         }
 
-        let records = records_of(self.options);
+        let records = records_per_batch(self.options);
         self.acked.fetch_add(records, Ordering::Relaxed);
-        if (self.from..self.until).contains(&Instant::now()) {
-            self.steady.fetch_add(records, Ordering::Relaxed);
+        if (self.window_start..self.window_end).contains(&Instant::now()) {
+            self.acked_in_window.fetch_add(records, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    fn outcome(&self) -> anyhow::Result<Outcome> {
+    fn outcome(&self) -> anyhow::Result<LoadOutcome> {
         let records = self.acked.load(Ordering::Relaxed);
         let size = u64::from(self.options.load.size);
-        let seconds = Instant::now().min(self.until).saturating_duration_since(self.from).as_secs_f64();
-        let window_bytes = (self.steady.load(Ordering::Relaxed) * size) as f64;
+        let seconds =
+            Instant::now().min(self.window_end).saturating_duration_since(self.window_start).as_secs_f64();
+        let window_bytes = (self.acked_in_window.load(Ordering::Relaxed) * size) as f64;
 
-        Ok(Outcome {
+        Ok(LoadOutcome {
             records,
             bytes: records * size,
             rate: window_bytes / seconds.max(0.001) / MB,
             cpu: usage::cpu_seconds(std::process::id())?,
-            ..Outcome::default()
+            ..LoadOutcome::default()
         })
     }
 }
 
-fn records_of(options: &FloodOptions) -> u64 {
+fn records_per_batch(options: &FloodOptions) -> u64 {
     u64::try_from(options.batch).unwrap_or(0).div_ceil(u64::from(options.load.size).max(1)).max(1)
 }
 
 /// A produce request with one batch for one partition. Only the batch header changes between requests. The
 /// file contains `MAX_IN_FLIGHT + 1` copies, so no copy is modified while the kernel is still sending it.
-struct Batch {
+struct PrebuiltRequest {
     file: File,
     frame_len: usize,
     copy: usize,
@@ -204,14 +206,14 @@ struct Batch {
     body_len: usize,
 }
 
-impl Batch {
+impl PrebuiltRequest {
     fn new(
         options: &FloodOptions,
         connection: &Connection,
         index: i32,
         (id, epoch): (i64, i16),
     ) -> anyhow::Result<Self> {
-        let records = filled(options, index, (id, epoch))?;
+        let records = build_batch(options, index, (id, epoch))?;
         let (header, body) = records.split_at_checked(HEADER_LEN).context("a batch")?;
         let header = BatchHeader::parse(header)?;
         let body_crc = crc32c(body);
@@ -233,10 +235,10 @@ impl Batch {
             topic_data: vec![topic],
             ..ProduceRequest::default()
         };
-        let frame = connection.frame(&request, PRODUCE)?;
+        let frame = connection.frame(&request, PRODUCE_VERSION)?;
 
         let mut file = File::from(rustix::fs::memfd_create("flood", MemfdFlags::CLOEXEC)?);
-        for _ in 0..=IN_FLIGHT {
+        for _ in 0..=MAX_IN_FLIGHT {
             file.write_all(&frame)?;
         }
         Ok(Self { file, frame_len: frame.len(), copy: 0, header, body_crc, body_len })
@@ -251,19 +253,19 @@ impl Batch {
 
         let next = i64::from(self.header.base_sequence) + i64::from(self.header.record_count);
         self.header.base_sequence = i32::try_from(next % (i64::from(i32::MAX) + 1)).unwrap_or(0);
-        self.copy = (self.copy + 1) % (IN_FLIGHT + 1);
+        self.copy = (self.copy + 1) % (MAX_IN_FLIGHT + 1);
         connection.send_file(&self.file, u64::try_from(end - self.frame_len)?, self.frame_len)
     }
 }
 
-fn filled(options: &FloodOptions, index: i32, (id, epoch): (i64, i16)) -> anyhow::Result<Bytes> {
+fn build_batch(options: &FloodOptions, index: i32, (id, epoch): (i64, i16)) -> anyhow::Result<Bytes> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
     let timestamp = i64::try_from(now)?;
     let size = usize::try_from(options.load.size)?;
 
     let mut batch = BatchBuilder::new(0).producer(id, epoch, 0);
     let mut value = Vec::new();
-    for number in 0..records_of(options) {
+    for number in 0..records_per_batch(options) {
         record::write(RecordId { run: 0, producer: index.unsigned_abs(), number }, size, &mut value);
         batch.push(Record { timestamp, value: Some(Bytes::from(value.clone())), ..Record::default() });
     }

@@ -14,8 +14,8 @@ use rdkafka::message::{DeliveryResult, Message as _};
 use rdkafka::producer::{BaseRecord, NoCustomPartitioner, Producer as _, ProducerContext, ThreadedProducer};
 use rdkafka::types::RDKafkaErrorCode;
 
-use super::{MB, Options, Outcome};
-use crate::client::{Complaints, Topic, watermarks};
+use super::{LoadOutcome, MB, Options};
+use crate::client::{ClientErrorLogger, Topic, watermarks};
 use crate::record::{self, Random, RecordId};
 use crate::schedule::Schedule;
 use crate::series::{Series, nanoseconds};
@@ -27,18 +27,18 @@ const VALUES: u64 = 1024;
 /// How long to wait for the last acknowledgments.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time to establish connections before the load starts.
-const SET_UP: Duration = Duration::from_millis(500);
+const START_DELAY: Duration = Duration::from_millis(500);
 
 /// Produces for the configured duration, and waits for all acknowledgments.
 ///
 /// # Errors
 ///
 /// Fails if the topic cannot be created, or if librdkafka rejects a property.
-pub fn pour(options: &Options) -> anyhow::Result<Outcome> {
+pub fn pour(options: &Options) -> anyhow::Result<LoadOutcome> {
     // Set the priority before spawning any thread, because threads inherit it.
-    options.priority.take()?;
+    options.priority.apply()?;
 
-    let partitions = options.target.topic(&Topic {
+    let partitions = options.target.ensure_topic(&Topic {
         name: options.topic.clone(),
         partitions: options.partitions,
         replication: options.replication,
@@ -48,9 +48,9 @@ pub fn pour(options: &Options) -> anyhow::Result<Outcome> {
     let client = client(options, &tally)?;
     let _ = client.client().fetch_metadata(Some(&options.topic), Duration::from_secs(5));
 
-    let producer = Pouring { options, tally: &tally, client, partitions: partitions.unsigned_abs() };
-    let Some(schedule) = tally.schedule else { return producer.as_fast_as_it_goes() };
-    producer.at_rate(schedule);
+    let producer = LoadProducer { options, tally: &tally, client, partitions: partitions.unsigned_abs() };
+    let Some(schedule) = tally.schedule else { return producer.run_unthrottled() };
+    producer.run_at_rate(schedule);
     let _ = producer.client.flush(FLUSH_TIMEOUT);
     tally.outcome(options)
 }
@@ -71,7 +71,8 @@ fn client(options: &Options, tally: &Arc<Tally>) -> anyhow::Result<Client> {
         config.set(key, value);
     }
 
-    let context = CountingContext { tally: Arc::clone(tally), complaints: Complaints::of("pour".to_owned()) };
+    let context =
+        CountingContext { tally: Arc::clone(tally), error_logger: ClientErrorLogger::new("pour".to_owned()) };
     Client::from_config_and_context(&config, context).context("producer")
 }
 
@@ -84,7 +85,7 @@ struct Tally {
     series: Mutex<Series>,
     acked: AtomicU64,
     /// Records acknowledged between the end of the ramp-up and the end of sending.
-    steady: AtomicU64,
+    acked_in_window: AtomicU64,
     failed: AtomicU64,
     end: u64,
 }
@@ -93,13 +94,13 @@ impl Tally {
     fn new(options: &Options, partitions: usize) -> Self {
         let seconds = |count: f64| Duration::try_from_secs_f64(count).unwrap_or_default();
         Self {
-            start: Instant::now() + SET_UP,
-            schedule: options.records().map(Schedule::new),
+            start: Instant::now() + START_DELAY,
+            schedule: options.records_per_second().map(Schedule::new),
             ramp: nanoseconds(seconds(options.ramp)),
             size: u64::from(options.size),
             series: Mutex::new(Series::new(partitions, seconds(options.ramp))),
             acked: AtomicU64::new(0),
-            steady: AtomicU64::new(0),
+            acked_in_window: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             end: nanoseconds(seconds(options.seconds)),
         }
@@ -109,22 +110,22 @@ impl Tally {
         nanoseconds(self.start.elapsed())
     }
 
-    fn acked(&self, partition: i32, number: u64) {
+    fn record_ack(&self, partition: i32, number: u64) {
         let now = self.now();
         self.acked.fetch_add(1, Ordering::Relaxed);
         if (self.ramp..self.end).contains(&now) {
-            self.steady.fetch_add(1, Ordering::Relaxed);
+            self.acked_in_window.fetch_add(1, Ordering::Relaxed);
         }
         if let Some(schedule) = self.schedule {
-            self.series.lock().acked(partition, schedule.due(number), now);
+            self.series.lock().record_ack(partition, schedule.due(number), now);
         }
     }
 
-    fn outcome(&self, options: &Options) -> anyhow::Result<Outcome> {
+    fn outcome(&self, options: &Options) -> anyhow::Result<LoadOutcome> {
         let series = self.series.lock();
         let records = self.acked.load(Ordering::Relaxed);
-        let window_bytes = self.steady.load(Ordering::Relaxed) * self.size;
-        Ok(Outcome {
+        let window_bytes = self.acked_in_window.load(Ordering::Relaxed) * self.size;
+        Ok(LoadOutcome {
             records,
             bytes: records * self.size,
             failed: self.failed.load(Ordering::Relaxed),
@@ -138,12 +139,12 @@ impl Tally {
 
 struct CountingContext {
     tally: Arc<Tally>,
-    complaints: Complaints,
+    error_logger: ClientErrorLogger,
 }
 
 impl ClientContext for CountingContext {
     fn error(&self, error: KafkaError, reason: &str) {
-        self.complaints.error(error, reason);
+        self.error_logger.error(error, reason);
     }
 }
 
@@ -152,25 +153,25 @@ impl ProducerContext for CountingContext {
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
         match result {
-            Ok(message) => self.tally.acked(message.partition(), number as u64),
+            Ok(message) => self.tally.record_ack(message.partition(), number as u64),
             Err((error, _)) => {
                 self.tally.failed.fetch_add(1, Ordering::Relaxed);
-                self.complaints.say(&error.to_string());
+                self.error_logger.log_error(&error.to_string());
             }
         }
     }
 }
 
-struct Pouring<'a> {
+struct LoadProducer<'a> {
     options: &'a Options,
     tally: &'a Tally,
     client: Client,
     partitions: u32,
 }
 
-impl Pouring<'_> {
-    fn at_rate(&self, schedule: Schedule) {
-        let count = schedule.within(Duration::from_nanos(self.tally.end));
+impl LoadProducer<'_> {
+    fn run_at_rate(&self, schedule: Schedule) {
+        let count = schedule.records_within(Duration::from_nanos(self.tally.end));
         let (values, mut random) = self.values();
         for (number, value) in (0..count).zip(values.iter().cycle()) {
             let due = schedule.due(number);
@@ -180,15 +181,15 @@ impl Pouring<'_> {
                 std::thread::sleep(delay);
             }
 
-            self.tally.series.lock().sent(0, due);
+            self.tally.series.lock().record_send(0, due);
             self.send(value, random.below(self.partitions), number);
         }
     }
 
     /// Derives the acknowledged count from the partitions' end offsets, which avoids a callback per record.
-    fn as_fast_as_it_goes(&self) -> anyhow::Result<Outcome> {
+    fn run_unthrottled(&self) -> anyhow::Result<LoadOutcome> {
         let reader = self.options.target.reader("pour")?;
-        let first = self.log_ends(&reader)?;
+        let first = self.end_offset_sum(&reader)?;
         let (values, mut random) = self.values();
 
         let mut window_start = None;
@@ -196,7 +197,7 @@ impl Pouring<'_> {
             if number % 64 == 0 {
                 let now = self.tally.now();
                 if window_start.is_none() && now >= self.tally.ramp {
-                    window_start = Some((Instant::now(), self.log_ends(&reader)?));
+                    window_start = Some((Instant::now(), self.end_offset_sum(&reader)?));
                 }
                 if now >= self.tally.end {
                     break;
@@ -207,15 +208,15 @@ impl Pouring<'_> {
 
         let (since, before) = window_start.unwrap_or((self.tally.start, first));
         let seconds = since.elapsed().as_secs_f64().max(0.001);
-        let rate = ((self.log_ends(&reader)? - before) * self.tally.size) as f64 / seconds / MB;
+        let rate = ((self.end_offset_sum(&reader)? - before) * self.tally.size) as f64 / seconds / MB;
 
         self.client.flush(FLUSH_TIMEOUT).context("the last acknowledgements")?;
-        self.tally.acked.store(self.log_ends(&reader)? - first, Ordering::Relaxed);
-        Ok(Outcome { rate, ..self.tally.outcome(self.options)? })
+        self.tally.acked.store(self.end_offset_sum(&reader)? - first, Ordering::Relaxed);
+        Ok(LoadOutcome { rate, ..self.tally.outcome(self.options)? })
     }
 
     /// The number of records ever appended to the topic.
-    fn log_ends(&self, reader: &BaseConsumer<Complaints>) -> anyhow::Result<u64> {
+    fn end_offset_sum(&self, reader: &BaseConsumer<ClientErrorLogger>) -> anyhow::Result<u64> {
         let partitions = i32::try_from(self.partitions)?;
         let offsets = watermarks(reader, &self.options.topic, partitions, Instant::now() + FLUSH_TIMEOUT)?;
         Ok(offsets.iter().map(|(_, next)| next.unsigned_abs()).sum())
@@ -247,7 +248,7 @@ impl Pouring<'_> {
                 }
                 Err((error, _)) => {
                     self.tally.failed.fetch_add(1, Ordering::Relaxed);
-                    return self.client.context().complaints.say(&error.to_string());
+                    return self.client.context().error_logger.log_error(&error.to_string());
                 }
             }
         }

@@ -19,26 +19,31 @@ use crate::connection::Connection;
 use crate::requests::{FETCH, fetch};
 
 /// A version that identifies topics by name. Later versions use topic IDs.
-const PRODUCE: i16 = 8;
+const PRODUCE_VERSION: i16 = 8;
 /// A large request has one batch for each of this many partitions. It stays just below the default
 /// `socket.request.max.bytes`, and each batch stays just below the default `max.message.bytes`.
 pub(super) const LARGE_PARTITIONS: i32 = 100;
-const LARGE_BATCH: usize = 1_000_000;
+const LARGE_BATCH_BYTES: usize = 1_000_000;
 /// The number of fetches that a slow consumer sends without reading a response.
-const UNREAD: usize = 10;
+const UNREAD_FETCHES: usize = 10;
 
 /// Clients that run alongside the measured load until they are stopped.
-pub(super) struct Strain {
+pub(super) struct StressClients {
     stop: Arc<AtomicBool>,
     bytes: Arc<AtomicU64>,
     threads: Vec<JoinHandle<anyhow::Result<()>>>,
     /// Connections that only have to stay open.
-    held: Vec<Connection>,
+    open_connections: Vec<Connection>,
 }
 
-impl Strain {
+impl StressClients {
     pub(super) fn none() -> Self {
-        Self { stop: Arc::default(), bytes: Arc::default(), threads: Vec::new(), held: Vec::new() }
+        Self {
+            stop: Arc::default(),
+            bytes: Arc::default(),
+            threads: Vec::new(),
+            open_connections: Vec::new(),
+        }
     }
 
     /// Adds a client that repeatedly reads a single-partition topic from the start, at up to `rate` MB/s. It
@@ -63,8 +68,8 @@ impl Strain {
             };
 
             while !stop.load(Ordering::Relaxed) {
-                forget(&partition_dir)?;
-                read_through(&mut connection, &topic, &stop, &bytes, &pace)?;
+                evict_from_page_cache(&partition_dir)?;
+                read_to_end(&mut connection, &topic, &stop, &bytes, &pace)?;
             }
             Ok(())
         }));
@@ -81,10 +86,10 @@ impl Strain {
         for _ in 0..count {
             let mut connection = Connection::open(address, "slow-consumer")?;
             let frame = connection.frame(&fetch(topic, 0, 50_000_000), FETCH)?;
-            for _ in 0..UNREAD {
+            for _ in 0..UNREAD_FETCHES {
                 connection.send(&frame)?;
             }
-            self.held.push(connection);
+            self.open_connections.push(connection);
         }
         Ok(self)
     }
@@ -110,7 +115,7 @@ impl Strain {
                 while !stop.load(Ordering::Relaxed) {
                     let start = Instant::now();
                     connection.send(&frame)?;
-                    let response = connection.receive::<ProduceRequest>(PRODUCE)?;
+                    let response = connection.receive::<ProduceRequest>(PRODUCE_VERSION)?;
 
                     let codes = response.responses.iter().flat_map(|topic| &topic.partition_responses);
                     let error_code = codes.map(|partition| partition.error_code).find(|code| *code != 0);
@@ -133,13 +138,13 @@ impl Strain {
         for _ in 0..count {
             let mut connection = Connection::open(address, "idle")?;
             connection.call(&ApiVersionsRequest::default(), 0)?;
-            self.held.push(connection);
+            self.open_connections.push(connection);
         }
         Ok(self)
     }
 
     /// Stops the clients. Returns how many bytes they read and wrote.
-    pub(super) fn end(self) -> anyhow::Result<u64> {
+    pub(super) fn finish(self) -> anyhow::Result<u64> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
             thread.join().map_err(|_| anyhow::anyhow!("a client's thread panicked"))??;
@@ -148,7 +153,7 @@ impl Strain {
     }
 }
 
-fn forget(partition_dir: &Path) -> anyhow::Result<()> {
+fn evict_from_page_cache(partition_dir: &Path) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(partition_dir).with_context(|| partition_dir.display().to_string())? {
         let file = std::fs::File::open(entry?.path())?;
         file.sync_data()?;
@@ -157,7 +162,7 @@ fn forget(partition_dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn read_through(
+fn read_to_end(
     connection: &mut Connection,
     topic: &str,
     stop: &AtomicBool,
@@ -196,7 +201,7 @@ fn next_offset(records: &Bytes) -> anyhow::Result<Option<i64>> {
 
 fn large_frame(connection: &Connection, topic: &str) -> anyhow::Result<Vec<u8>> {
     let mut batch = BatchBuilder::new(0);
-    for _ in 0..LARGE_BATCH / 10_000 {
+    for _ in 0..LARGE_BATCH_BYTES / 10_000 {
         let value = Some(Bytes::from(vec![b'x'; 9_900]));
         batch.push(Record { timestamp: 0, value, ..Record::default() });
     }
@@ -214,5 +219,5 @@ fn large_frame(connection: &Connection, topic: &str) -> anyhow::Result<Vec<u8>> 
     };
     let request =
         ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    connection.frame(&request, PRODUCE)
+    connection.frame(&request, PRODUCE_VERSION)
 }

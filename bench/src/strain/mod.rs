@@ -10,28 +10,30 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use serde::Serialize;
 
-use self::loads::Strain;
-use crate::cgroup::{GroupUsage, MemoryLimit};
+use self::loads::StressClients;
+use crate::cgroup::{CgroupUsage, MemoryLimit};
 use crate::client::{Target, Topic};
-use crate::compare::{Kind, Node, Place, Programs, ended, home, prepared};
+use crate::compare::{
+    BrokerKind, BrokerOptions, Node, NodeSlot, child_command, fresh_home_dir, wait_for_exit,
+};
 use crate::connection::Connection;
 use crate::load::flood::{FloodOptions, flood};
-use crate::load::{self, MB, Outcome, Priority};
+use crate::load::{self, LoadOutcome, MB, Priority};
 use crate::usage::{self, MemoryPeak};
 
 /// The topic that is read from disk.
-const COLD: &str = "cold";
+const COLD_TOPIC: &str = "cold";
 /// The topic that receives the large requests.
-const LARGE: &str = "large";
+const LARGE_TOPIC: &str = "large";
 /// How long a broker may take to be ready.
-const READY: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for the broker to settle after a scenario.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// One way to strain a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum With {
+pub enum Scenario {
     /// No other clients
     Alone,
     /// A consumer that reads data outside the page cache
@@ -51,7 +53,7 @@ pub enum With {
 pub struct Options {
     /// The broker
     #[command(flatten)]
-    pub programs: Programs,
+    pub programs: BrokerOptions,
     /// Measure Apache Kafka instead of Ottla
     #[arg(long)]
     pub apache: bool,
@@ -62,7 +64,7 @@ pub struct Options {
         value_delimiter = ',',
         default_value = "alone,cold-reader,slow-consumers,large-frames,idle,all,alone"
     )]
-    pub with: Vec<With>,
+    pub with: Vec<Scenario>,
     /// The load's rate, MB/s of values of 1 KiB
     #[arg(long, default_value_t = 20.0)]
     pub rate: f64,
@@ -100,11 +102,11 @@ pub struct Options {
 
 /// The results of one scenario.
 #[derive(Debug, Clone, Serialize)]
-pub struct Measured {
+pub struct ScenarioResult {
     /// The scenario.
-    pub with: With,
+    pub with: Scenario,
     /// The outcome of the measured load.
-    pub outcome: Outcome,
+    pub outcome: LoadOutcome,
     /// The broker's peak RSS, in bytes.
     pub resident: u64,
     /// CPU-seconds of the broker.
@@ -114,7 +116,7 @@ pub struct Measured {
     /// Bytes that the stress clients read and wrote.
     pub strain: u64,
     /// The usage of the broker's cgroup, if it has a memory limit.
-    pub group: Option<GroupUsage>,
+    pub group: Option<CgroupUsage>,
 }
 
 /// Runs the load once per scenario.
@@ -122,9 +124,9 @@ pub struct Measured {
 /// # Errors
 ///
 /// Fails if the broker or a load generator fails, for example because the broker was OOM-killed.
-pub fn run(options: &Options) -> anyhow::Result<Vec<Measured>> {
-    descriptors();
-    let kind = if options.apache { Kind::Apache } else { Kind::Ottla };
+pub fn run(options: &Options) -> anyhow::Result<Vec<ScenarioResult>> {
+    raise_open_file_limit();
+    let kind = if options.apache { BrokerKind::Apache } else { BrokerKind::Ottla };
     let limit = options.memory.map(|mib| MemoryLimit::new(mib << 20)).transpose()?;
     let properties = [
         ("log.retention.check.interval.ms", "1000"),
@@ -132,16 +134,22 @@ pub fn run(options: &Options) -> anyhow::Result<Vec<Measured>> {
         ("max.connections", "10000"),
     ];
 
-    let mut node = Node::format(kind, home(&options.disk)?, &options.programs, Place::ALONE, &properties)?;
-    node.start_within(None, limit.as_ref())?;
+    let mut node = Node::format(
+        kind,
+        fresh_home_dir(&options.disk)?,
+        &options.programs,
+        NodeSlot::STANDALONE,
+        &properties,
+    )?;
+    node.start_with_memory_limit(None, limit.as_ref())?;
     let mut bench = Bench { options, node, limit: limit.as_ref() };
     bench.prepare()?;
 
     let mut rows = Vec::new();
     for (number, scenario) in options.with.iter().enumerate() {
         eprintln!("{scenario:?}");
-        rows.push(bench.measured(number, *scenario).with_context(|| format!("{scenario:?}"))?);
-        std::thread::sleep(SETTLE);
+        rows.push(bench.run_scenario(number, *scenario).with_context(|| format!("{scenario:?}"))?);
+        std::thread::sleep(SETTLE_TIME);
     }
 
     bench.node.stop()?;
@@ -149,7 +157,7 @@ pub fn run(options: &Options) -> anyhow::Result<Vec<Measured>> {
 }
 
 /// Lets this process open as many files as the system allows.
-fn descriptors() {
+fn raise_open_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -162,41 +170,44 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    fn uses(&self, scenario: With) -> bool {
-        self.options.with.iter().any(|selected| *selected == scenario || *selected == With::All)
+    fn uses(&self, scenario: Scenario) -> bool {
+        self.options.with.iter().any(|selected| *selected == scenario || *selected == Scenario::All)
     }
 
     /// Waits for the broker, creates the stress clients' topics, and warms up.
     fn prepare(&mut self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while let Err(error) = Connection::open(self.node.address(), "ready") {
             self.node.pid()?;
             anyhow::ensure!(Instant::now() < deadline, "not ready in time: {error:#}");
             std::thread::sleep(Duration::from_millis(50));
         }
 
-        if self.uses(With::ColdReader) || self.uses(With::SlowConsumers) {
-            self.fill()?;
+        if self.uses(Scenario::ColdReader) || self.uses(Scenario::SlowConsumers) {
+            self.fill_cold_topic()?;
         }
-        if self.uses(With::LargeFrames) {
+        if self.uses(Scenario::LargeFrames) {
             let bounded = ["retention.bytes=4000000", "segment.bytes=4000000", "file.delete.delay.ms=1000"];
-            self.target().topic(&Topic {
-                name: LARGE.to_owned(),
+            self.target().ensure_topic(&Topic {
+                name: LARGE_TOPIC.to_owned(),
                 partitions: loads::LARGE_PARTITIONS,
                 replication: 1,
-                configs: bounded.iter().filter_map(|pair| crate::client::pair(pair).ok()).collect(),
+                configs: bounded
+                    .iter()
+                    .filter_map(|pair| crate::client::parse_key_value(pair).ok())
+                    .collect(),
             })?;
         }
 
-        self.pour("warm-up", (self.options.seconds / 4.0).max(3.0)).map(|_| ())
+        self.run_producer("warm-up", (self.options.seconds / 4.0).max(3.0)).map(|_| ())
     }
 
-    fn fill(&self) -> anyhow::Result<()> {
+    fn fill_cold_topic(&self) -> anyhow::Result<()> {
         eprintln!("writing {} MB to be read", self.options.cold);
         let load = load::Options {
             replication: 1,
             target: self.target(),
-            topic: COLD.to_owned(),
+            topic: COLD_TOPIC.to_owned(),
             partitions: 1,
             topic_configs: Vec::new(),
             rate: 0.0,
@@ -223,51 +234,52 @@ impl Bench<'_> {
         Ok(())
     }
 
-    fn strain(&self, scenario: With) -> anyhow::Result<Strain> {
+    fn start_stress_clients(&self, scenario: Scenario) -> anyhow::Result<StressClients> {
         let address = self.node.address();
-        let partition_dir = self.node.home().join("data").join(format!("{COLD}-0"));
-        let mut clients = Strain::none();
-        let includes = |part| scenario == part || scenario == With::All;
+        let partition_dir = self.node.home().join("data").join(format!("{COLD_TOPIC}-0"));
+        let mut clients = StressClients::none();
+        let includes = |part| scenario == part || scenario == Scenario::All;
 
-        if includes(With::ColdReader) {
-            clients = clients.cold_reader(address, COLD, partition_dir, self.options.cold_rate);
+        if includes(Scenario::ColdReader) {
+            clients = clients.cold_reader(address, COLD_TOPIC, partition_dir, self.options.cold_rate);
         }
-        if includes(With::SlowConsumers) {
-            clients = clients.slow_consumers(address, COLD, self.options.slow)?;
+        if includes(Scenario::SlowConsumers) {
+            clients = clients.slow_consumers(address, COLD_TOPIC, self.options.slow)?;
         }
-        if includes(With::Idle) {
+        if includes(Scenario::Idle) {
             clients = clients.idle(address, self.options.idle)?;
         }
-        if includes(With::LargeFrames) {
-            clients = clients.large_frames(address, LARGE, self.options.large, self.options.large_rate)?;
+        if includes(Scenario::LargeFrames) {
+            clients =
+                clients.large_frames(address, LARGE_TOPIC, self.options.large, self.options.large_rate)?;
         }
 
         Ok(clients)
     }
 
-    fn measured(&mut self, number: usize, scenario: With) -> anyhow::Result<Measured> {
+    fn run_scenario(&mut self, number: usize, scenario: Scenario) -> anyhow::Result<ScenarioResult> {
         let pid = self.node.pid()?;
         let broker = usage::cpu_seconds(pid)?;
-        let machine = usage::machine_seconds()?;
+        let machine = usage::host_cpu_seconds()?;
         let own_cpu = usage::cpu_seconds(std::process::id())?;
         let since = Instant::now();
-        let memory = MemoryPeak::follow(vec![pid]);
+        let memory = MemoryPeak::start(vec![pid]);
 
-        let strain = self.strain(scenario)?;
-        let outcome = self.pour(&format!("load-{number}"), self.options.seconds);
-        let resident = memory.end();
+        let strain = self.start_stress_clients(scenario)?;
+        let outcome = self.run_producer(&format!("load-{number}"), self.options.seconds);
+        let resident = memory.finish();
         let group = self.limit.map(MemoryLimit::usage).transpose()?;
-        let strain = strain.end().and_then(|bytes| outcome.map(|outcome| (bytes, outcome)));
+        let strain = strain.finish().and_then(|bytes| outcome.map(|outcome| (bytes, outcome)));
 
         // If the broker has exited, report that instead of the resulting client errors.
         let pid = self.node.pid()?;
         let (strain, outcome) = strain?;
 
         let broker = usage::cpu_seconds(pid)? - broker;
-        let machine = usage::machine_seconds()? - machine;
+        let machine = usage::host_cpu_seconds()? - machine;
         let own_cpu = usage::cpu_seconds(std::process::id())? - own_cpu;
         let others = (machine - broker - own_cpu - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
-        Ok(Measured { with: scenario, outcome, resident, cpu: broker, others, strain, group })
+        Ok(ScenarioResult { with: scenario, outcome, resident, cpu: broker, others, strain, group })
     }
 
     fn target(&self) -> Target {
@@ -275,7 +287,7 @@ impl Bench<'_> {
     }
 
     /// Runs the load in a process of its own, and deletes its topic afterwards.
-    fn pour(&self, topic: &str, seconds: f64) -> anyhow::Result<Outcome> {
+    fn run_producer(&self, topic: &str, seconds: f64) -> anyhow::Result<LoadOutcome> {
         let options = self.options;
         let bootstrap = self.node.address().to_string();
         let program = std::env::current_exe()?.display().to_string();
@@ -304,19 +316,19 @@ impl Bench<'_> {
 
         let output_file = self.node.home().join("load.json");
         let arguments = arguments.map(str::to_owned);
-        let child = prepared(&arguments, None)?.stdout(File::create(&output_file)?).spawn()?;
-        ended(child, Duration::try_from_secs_f64(seconds + 120.0)?)?;
+        let child = child_command(&arguments, None)?.stdout(File::create(&output_file)?).spawn()?;
+        wait_for_exit(child, Duration::try_from_secs_f64(seconds + 120.0)?)?;
         let outcome = serde_json::from_slice(&std::fs::read(&output_file)?)?;
 
-        self.target().delete(topic)?;
+        self.target().delete_topic(topic)?;
         Ok(outcome)
     }
 }
 
 /// Renders the results as a table. Ratios are relative to the first run without other clients.
 #[must_use]
-pub fn table(rows: &[Measured]) -> String {
-    let alone = rows.iter().find(|row| row.with == With::Alone).map(|row| row.outcome.latency.p99_ms);
+pub fn table(rows: &[ScenarioResult]) -> String {
+    let alone = rows.iter().find(|row| row.with == Scenario::Alone).map(|row| row.outcome.latency.p99_ms);
     let limited = rows.iter().any(|row| row.group.is_some());
     let mut text = String::from(
         "| other clients | p50 ms | p99 ms | ratio | p99.9 ms | MB/s | failed | RSS MB | broker's CPUs | \
@@ -354,13 +366,13 @@ pub fn table(rows: &[Measured]) -> String {
     text
 }
 
-fn name(scenario: With) -> &'static str {
+fn name(scenario: Scenario) -> &'static str {
     match scenario {
-        With::Alone => "nothing",
-        With::ColdReader => "a cold reader",
-        With::SlowConsumers => "slow consumers",
-        With::LargeFrames => "100 MB requests",
-        With::Idle => "idle connections",
-        With::All => "all of these",
+        Scenario::Alone => "nothing",
+        Scenario::ColdReader => "a cold reader",
+        Scenario::SlowConsumers => "slow consumers",
+        Scenario::LargeFrames => "100 MB requests",
+        Scenario::Idle => "idle connections",
+        Scenario::All => "all of these",
     }
 }

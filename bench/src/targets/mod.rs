@@ -48,7 +48,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         println!("{row}");
     }
 
-    judge(&rows, options.require_all)
+    check_targets(&rows, options.require_all)
 }
 
 fn compare<'a>(
@@ -67,7 +67,7 @@ fn compare<'a>(
     Ok(targets.iter().map(|&(name, limit)| Row::new(name, limit, measurements)).collect())
 }
 
-fn judge(rows: &[Row<'_>], require_all: bool) -> anyhow::Result<()> {
+fn check_targets(rows: &[Row<'_>], require_all: bool) -> anyhow::Result<()> {
     let total = rows.len();
     let missed = rows.iter().filter(|row| row.is_missed()).count();
     let unmeasured = rows.iter().filter(|row| row.worst.is_none()).count();

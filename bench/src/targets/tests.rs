@@ -19,8 +19,8 @@ fn measured(values: &[(&str, f64)]) -> anyhow::Result<Vec<Measurement>> {
 }
 
 fn error(values: &[(&str, f64)], require_all: bool) -> Option<String> {
-    let result =
-        measured(values).and_then(|measurements| judge(&compare(LIMITS, &measurements)?, require_all));
+    let result = measured(values)
+        .and_then(|measurements| check_targets(&compare(LIMITS, &measurements)?, require_all));
     result.err().map(|error| error.to_string())
 }
 

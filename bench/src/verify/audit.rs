@@ -8,22 +8,26 @@ use rdkafka::message::Message as _;
 
 use super::Load;
 use crate::checker::LogRecord;
-use crate::client::{Complaints, assign, watermarks};
+use crate::client::{ClientErrorLogger, assign, watermarks};
 use crate::record;
 
 /// Tracks the progress of reading the log.
 pub(super) struct Audit {
-    reader: BaseConsumer<Complaints>,
+    reader: BaseConsumer<ClientErrorLogger>,
     /// For each partition, the next offset to read and the end.
-    left: Vec<(i64, i64)>,
+    remaining: Vec<(i64, i64)>,
     /// The number of this run's offsets that the broker deleted before they were read.
     expired: u64,
 }
 
 impl Audit {
     /// Covers the offsets from `bases` to the current end offsets.
-    pub(super) fn of(load: &Load, reader: BaseConsumer<Complaints>, bases: &[i64]) -> anyhow::Result<Self> {
-        let deadline = Instant::now() + load.patience();
+    pub(super) fn new(
+        load: &Load,
+        reader: BaseConsumer<ClientErrorLogger>,
+        bases: &[i64],
+    ) -> anyhow::Result<Self> {
+        let deadline = Instant::now() + load.step_timeout();
         let offsets = watermarks(&reader, &load.topic, load.partitions, deadline)?;
 
         let expired = offsets
@@ -33,7 +37,7 @@ impl Audit {
             .sum();
         let remaining =
             offsets.into_iter().zip(bases).map(|((start, next), base)| (start.max(*base), next)).collect();
-        Ok(Self { reader, left: remaining, expired })
+        Ok(Self { reader, remaining, expired })
     }
 
     /// Passes every record to `on_record`. Returns the number of this run's offsets that the broker had
@@ -43,13 +47,13 @@ impl Audit {
     ///
     /// Fails if the step timeout expires before the end is reached.
     pub(super) fn read(mut self, load: &Load, mut on_record: impl FnMut(LogRecord)) -> anyhow::Result<u64> {
-        let from = (0..).zip(&self.left).map(|(partition, (next, _))| (partition, *next));
+        let from = (0..).zip(&self.remaining).map(|(partition, (next, _))| (partition, *next));
         assign(&self.reader, &load.topic, from)?;
 
-        let deadline = Instant::now() + load.patience();
-        while self.left.iter().any(|(next, end)| next < end) {
+        let deadline = Instant::now() + load.step_timeout();
+        while self.remaining.iter().any(|(next, end)| next < end) {
             if Instant::now() > deadline {
-                anyhow::bail!("the log could not be read to its end: {}", self.rest());
+                anyhow::bail!("the log could not be read to its end: {}", self.describe_remaining());
             }
 
             match self.reader.poll(Duration::from_millis(100)) {
@@ -59,12 +63,17 @@ impl Audit {
                     let read = message.payload().and_then(record::read);
                     if self.advance(partition, offset + 1) {
                         let whole = read.is_some_and(|(_, is_intact)| is_intact);
-                        on_record(LogRecord { partition, offset, id: read.map(|(id, _)| id), whole });
+                        on_record(LogRecord {
+                            partition,
+                            offset,
+                            id: read.map(|(id, _)| id),
+                            is_intact: whole,
+                        });
                     }
                 }
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     // The log may end with records that are hidden from consumers, such as control records.
-                    let end = self.left.get(usize::try_from(partition)?).map_or(0, |(_, end)| *end);
+                    let end = self.remaining.get(usize::try_from(partition)?).map_or(0, |(_, end)| *end);
                     if self.reader.position()?.find_partition(&load.topic, partition).is_some() {
                         self.advance(partition, end);
                     }
@@ -79,7 +88,7 @@ impl Audit {
     /// Advances a partition's position to `next`. Returns false if it has already reached `next`, or if
     /// `next` is past the end.
     fn advance(&mut self, partition: i32, next: i64) -> bool {
-        let slot = usize::try_from(partition).ok().and_then(|partition| self.left.get_mut(partition));
+        let slot = usize::try_from(partition).ok().and_then(|partition| self.remaining.get_mut(partition));
         match slot {
             Some((position, end)) if *position < next && next <= *end => {
                 *position = next;
@@ -89,8 +98,8 @@ impl Audit {
         }
     }
 
-    fn rest(&self) -> String {
-        let unread = (0..).zip(&self.left).filter(|(_, (next, end))| next < end);
+    fn describe_remaining(&self) -> String {
+        let unread = (0..).zip(&self.remaining).filter(|(_, (next, end))| next < end);
         let unread = unread
             .map(|(partition, (next, end)): (i32, _)| format!("partition {partition} at {next} of {end}"));
         unread.collect::<Vec<_>>().join(", ")

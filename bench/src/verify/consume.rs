@@ -13,11 +13,11 @@ use rdkafka::message::{BorrowedMessage, Message as _};
 
 use super::Load;
 use crate::checker::Deliveries;
-use crate::client::Complaints;
+use crate::client::ClientErrorLogger;
 use crate::record;
 
 /// A consumer that receives nothing for this long is replaced.
-const STUCK: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running consumer group.
 pub(super) struct Group {
@@ -57,7 +57,7 @@ impl Group {
 /// Waits until every group has received `acked` records and deliveries have stopped. Gives up on a group that
 /// stalls for `timeout`. A group that makes progress gets twice as long in total, because it may merely be
 /// slow on a busy host.
-pub(super) fn wait(groups: &[Group], acked: u64, timeout: Duration) {
+pub(super) fn wait_for_deliveries(groups: &[Group], acked: u64, timeout: Duration) {
     let hard_deadline = Instant::now() + timeout * 2;
     for group in groups {
         let mut last_count = 0;
@@ -83,7 +83,7 @@ pub(super) fn wait(groups: &[Group], acked: u64, timeout: Duration) {
     }
 }
 
-fn client(load: &Arc<Load>, group: &str, consumer: u32) -> anyhow::Result<BaseConsumer<Complaints>> {
+fn client(load: &Arc<Load>, group: &str, consumer: u32) -> anyhow::Result<BaseConsumer<ClientErrorLogger>> {
     let mut config = load.options.target.config();
     config.set("group.id", group).set("client.id", format!("{group}-{consumer}"));
     config.set("auto.offset.reset", "earliest").set("auto.commit.interval.ms", "1000");
@@ -93,7 +93,8 @@ fn client(load: &Arc<Load>, group: &str, consumer: u32) -> anyhow::Result<BaseCo
         config.set(key, value);
     }
 
-    BaseConsumer::from_config_and_context(&config, Complaints::of(group.to_owned())).context("consumer")
+    BaseConsumer::from_config_and_context(&config, ClientErrorLogger::new(group.to_owned()))
+        .context("consumer")
 }
 
 struct Member {
@@ -101,7 +102,7 @@ struct Member {
     deliveries: Arc<Mutex<Deliveries>>,
     group: String,
     consumer: u32,
-    client: BaseConsumer<Complaints>,
+    client: BaseConsumer<ClientErrorLogger>,
 }
 
 impl Member {
@@ -114,26 +115,29 @@ impl Member {
         while self.load.consuming.load(Ordering::Relaxed) {
             // Poll errors only indicate unreachable brokers, which the client already logs.
             if let Some(Ok(message)) = self.client.poll(Duration::from_millis(100)) {
-                self.given(&message);
+                self.record_delivery(&message);
                 last_progress = Instant::now();
-            } else if last_progress.elapsed() > STUCK {
+            } else if last_progress.elapsed() > STALL_TIMEOUT {
                 last_progress = Instant::now();
-                if let Err(error) = self.begin_anew() {
+                if let Err(error) = self.replace_client() {
                     eprintln!("{}-{}: {error:#}", self.group, self.consumer);
                 }
             }
         }
 
         // A deadlocked client cannot be closed. The process is about to exit anyway.
-        if last_progress.elapsed() > STUCK / 2 {
+        if last_progress.elapsed() > STALL_TIMEOUT / 2 {
             std::mem::forget(self.client);
         }
     }
 
     /// librdkafka can deadlock while removing a broker (librdkafka issue 5476). It then sends no more
     /// requests and cannot be closed.
-    fn begin_anew(&mut self) -> anyhow::Result<()> {
-        eprintln!("{}-{}: no records for {STUCK:?}, continuing with a new client", self.group, self.consumer);
+    fn replace_client(&mut self) -> anyhow::Result<()> {
+        eprintln!(
+            "{}-{}: no records for {STALL_TIMEOUT:?}, continuing with a new client",
+            self.group, self.consumer
+        );
         let client = client(&self.load, &self.group, self.consumer)?;
         client.subscribe(&[&self.load.topic])?;
 
@@ -143,14 +147,14 @@ impl Member {
         Ok(())
     }
 
-    fn given(&self, message: &BorrowedMessage<'_>) {
+    fn record_delivery(&self, message: &BorrowedMessage<'_>) {
         let Some((id, _)) = message.payload().and_then(record::read) else { return };
         if id.run != self.load.run {
             return;
         }
 
-        if self.deliveries.lock().given(message.partition(), message.offset(), id) {
-            self.load.series.lock().delivered(self.load.schedule.due(id.number), self.load.now());
+        if self.deliveries.lock().record_delivery(message.partition(), message.offset(), id) {
+            self.load.series.lock().record_delivery(self.load.schedule.due(id.number), self.load.now());
         }
     }
 }

@@ -17,13 +17,13 @@ use self::audit::Audit;
 use self::consume::Group;
 use self::produce::RunningProducer;
 pub use self::report::Summary;
-use crate::checker::Judge;
+use crate::checker::LogChecker;
 use crate::client::{Target, Topic, watermarks};
 use crate::schedule::Schedule;
 use crate::series::Series;
 
 /// Time to establish connections, so that they do not skew the load's first second.
-const SET_UP: Duration = Duration::from_secs(1);
+const START_DELAY: Duration = Duration::from_secs(1);
 
 /// What to do.
 #[derive(Debug, Clone, clap::Args)]
@@ -41,7 +41,7 @@ pub struct Options {
     #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
     pub replication_factor: i32,
     /// Topic property as key=value, if the topic is created
-    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::client::pair)]
+    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::client::parse_key_value)]
     pub topic_configs: Vec<(String, String)>,
     /// Idempotent producers
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -101,7 +101,7 @@ struct Load {
     series: Mutex<Series>,
     consuming: AtomicBool,
     /// Set to stop the producers early.
-    over: AtomicBool,
+    stop_sending: AtomicBool,
     /// Epoch bumps of the producers that have finished.
     epoch_bumps: AtomicU64,
 }
@@ -112,7 +112,7 @@ impl Load {
         crate::series::nanoseconds(self.start.elapsed())
     }
 
-    fn patience(&self) -> Duration {
+    fn step_timeout(&self) -> Duration {
         seconds(self.options.patience)
     }
 }
@@ -128,13 +128,13 @@ fn seconds(count: f64) -> Duration {
 /// Fails if verification is impossible: the topic or its offsets are unavailable, or reading the log times
 /// out.
 pub fn run(options: Options) -> anyhow::Result<Summary> {
-    let seed = options.seed.unwrap_or_else(seed_of_the_clock);
+    let seed = options.seed.unwrap_or_else(seed_from_clock);
     let topic = options.topic.clone().unwrap_or_else(|| format!("verify-{seed}"));
-    let partitions = options.target.topic(&Topic {
+    let partitions = options.target.ensure_topic(&Topic {
         name: topic.clone(),
         partitions: options.partitions,
         replication: options.replication_factor,
-        configs: kept(&options.topic_configs),
+        configs: with_unlimited_retention(&options.topic_configs),
     })?;
     let reader = options.target.reader("audit")?;
     let bases = watermarks(&reader, &topic, partitions, Instant::now() + seconds(options.patience))?;
@@ -146,17 +146,17 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
         topic,
         partitions,
         schedule,
-        count: schedule.within(seconds(options.seconds)).max(1),
-        start: Instant::now() + SET_UP,
+        count: schedule.records_within(seconds(options.seconds)).max(1),
+        start: Instant::now() + START_DELAY,
         series: Mutex::new(Series::new(usize::try_from(partitions)?, Duration::ZERO)),
         consuming: AtomicBool::new(true),
-        over: AtomicBool::new(false),
+        stop_sending: AtomicBool::new(false),
         epoch_bumps: AtomicU64::new(0),
         options,
     });
-    bounded(&load);
+    start_watchdog(&load);
     if load.options.until_input_ends {
-        end_with_input(&load);
+        stop_on_stdin_eof(&load);
     }
 
     let groups = (0..load.options.groups)
@@ -168,46 +168,46 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
     let ledgers = producers.into_iter().map(RunningProducer::finish).collect::<anyhow::Result<Vec<_>>>()?;
     let gaps = load.series.lock().gaps();
 
-    let audit = Audit::of(&load, reader, &bases)?;
+    let audit = Audit::new(&load, reader, &bases)?;
     let acked = ledgers.iter().map(|ledger| ledger.acked_count()).sum::<u64>();
-    consume::wait(&groups, acked, load.patience());
+    consume::wait_for_deliveries(&groups, acked, load.step_timeout());
     load.consuming.store(false, Ordering::Relaxed);
     let deliveries = groups.into_iter().map(Group::finish).collect();
 
-    let mut checker = Judge::new(load.run, ledgers, deliveries);
-    let expired = audit.read(&load, |record| checker.found(record))?;
-    let summary = Summary::of(&load, checker.verdict(), gaps, expired);
+    let mut checker = LogChecker::new(load.run, ledgers, deliveries);
+    let expired = audit.read(&load, |record| checker.check_record(record))?;
+    let summary = Summary::new(&load, checker.verdict(), gaps, expired);
     if summary.good && !load.options.keep && load.options.topic.is_none() {
-        load.options.target.delete(&load.topic)?;
+        load.options.target.delete_topic(&load.topic)?;
     }
     Ok(summary)
 }
 
 /// Disables time-based retention unless `configs` sets it. Acknowledged records must stay in the log until
 /// they are read back.
-fn kept(configs: &[(String, String)]) -> Vec<(String, String)> {
+fn with_unlimited_retention(configs: &[(String, String)]) -> Vec<(String, String)> {
     let mut merged = vec![("retention.ms".to_owned(), "-1".to_owned())];
     merged.retain(|(key, _)| configs.iter().all(|(configured, _)| configured != key));
     merged.extend_from_slice(configs);
     merged
 }
 
-fn seed_of_the_clock() -> u64 {
+fn seed_from_clock() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(0)
 }
 
-fn end_with_input(load: &Arc<Load>) {
+fn stop_on_stdin_eof(load: &Arc<Load>) {
     let load = Arc::clone(load);
     std::thread::spawn(move || {
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
-        load.over.store(true, Ordering::Relaxed);
+        load.stop_sending.store(true, Ordering::Relaxed);
     });
 }
 
 /// Exits the process if the run exceeds all its timeouts, so that callers never hang.
-fn bounded(load: &Arc<Load>) {
-    let timeout = seconds(load.options.seconds) + load.patience() * 4 + Duration::from_secs(30);
+fn start_watchdog(load: &Arc<Load>) {
+    let timeout = seconds(load.options.seconds) + load.step_timeout() * 4 + Duration::from_secs(30);
     std::thread::spawn(move || {
         std::thread::sleep(timeout);
         eprintln!("not finished after {} s", timeout.as_secs());
@@ -220,7 +220,7 @@ fn bounded(load: &Arc<Load>) {
 /// # Errors
 ///
 /// Fails if the file cannot be written.
-pub fn draw(summary: &Summary, file: Option<&std::path::Path>) -> anyhow::Result<()> {
+pub fn write_plot(summary: &Summary, file: Option<&std::path::Path>) -> anyhow::Result<()> {
     let Some(file) = file else { return Ok(()) };
     std::fs::write(file, summary.svg()).with_context(|| file.display().to_string())
 }

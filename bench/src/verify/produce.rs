@@ -18,7 +18,7 @@ use rdkafka::types::RDKafkaErrorCode;
 
 use super::{Load, seconds};
 use crate::checker::Ledger;
-use crate::client::Complaints;
+use crate::client::ClientErrorLogger;
 use crate::record::{self, Random, RecordId};
 
 pub(super) struct RunningProducer {
@@ -30,9 +30,9 @@ pub(super) struct RunningProducer {
 struct DeliveryReports {
     load: Arc<Load>,
     ledger: Mutex<Ledger>,
-    complaints: Complaints,
+    error_logger: ClientErrorLogger,
     /// Logs failed records. It has a separate limit, so that connection errors cannot suppress them.
-    failures: Complaints,
+    failure_logger: ClientErrorLogger,
     /// The latest epoch of each producer ID. librdkafka's `epoch_cnt` omits the bumps that it performs
     /// locally.
     epochs: Mutex<HashMap<i64, u64>>,
@@ -46,8 +46,8 @@ struct ReportingContext(Arc<DeliveryReports>);
 impl ClientContext for ReportingContext {
     fn error(&self, error: KafkaError, reason: &str) {
         let is_fatal = matches!(error, KafkaError::Global(RDKafkaErrorCode::Fatal));
-        let logger = if is_fatal { &self.0.failures } else { &self.0.complaints };
-        logger.say(&format!("{error}: {reason}"));
+        let logger = if is_fatal { &self.0.failure_logger } else { &self.0.error_logger };
+        logger.log_error(&format!("{error}: {reason}"));
     }
 
     fn stats(&self, statistics: Statistics) {
@@ -71,10 +71,14 @@ impl ProducerContext for ReportingContext {
 
         match result {
             Ok(message) => {
-                reports.ledger.lock().acked(number, message.offset());
-                reports.load.series.lock().acked(message.partition(), reports.load.schedule.due(number), now);
+                reports.ledger.lock().record_ack(number, message.offset());
+                reports.load.series.lock().record_ack(
+                    message.partition(),
+                    reports.load.schedule.due(number),
+                    now,
+                );
             }
-            Err((error, _)) => reports.failed(number, error, now),
+            Err((error, _)) => reports.record_failure(number, error, now),
         }
     }
 }
@@ -83,15 +87,15 @@ impl DeliveryReports {
     /// Waits for the next statistics callback, so that a bump just before the last record is counted.
     fn count_epoch_bumps(&self) {
         let mut epochs = self.epochs.lock();
-        self.new_statistics.wait_for(&mut epochs, self.load.patience());
+        self.new_statistics.wait_for(&mut epochs, self.load.step_timeout());
         let used: u64 = epochs.values().map(|latest| latest + 1).sum();
         self.load.epoch_bumps.fetch_add(used.saturating_sub(1), Ordering::Relaxed);
     }
 
-    fn failed(&self, number: u64, error: &KafkaError, now: u64) {
-        self.failures.say(&format!("record {number} failed: {error}"));
-        self.ledger.lock().failed(number);
-        self.load.series.lock().failed(now);
+    fn record_failure(&self, number: u64, error: &KafkaError, now: u64) {
+        self.failure_logger.log_error(&format!("record {number} failed: {error}"));
+        self.ledger.lock().record_failure(number);
+        self.load.series.lock().record_failure(now);
     }
 }
 
@@ -100,8 +104,8 @@ impl RunningProducer {
         let reports = Arc::new(DeliveryReports {
             load: Arc::clone(load),
             ledger: Mutex::new(Ledger::new(producer)),
-            complaints: Complaints::of(format!("producer {producer}")),
-            failures: Complaints::of(format!("producer {producer}")),
+            error_logger: ClientErrorLogger::new(format!("producer {producer}")),
+            failure_logger: ClientErrorLogger::new(format!("producer {producer}")),
             epochs: Mutex::default(),
             new_statistics: Condvar::new(),
         });
@@ -154,7 +158,7 @@ struct Sender {
 impl Sender {
     fn run(self) {
         let load = Arc::clone(&self.reports.load);
-        let deadline = load.start + seconds(load.options.seconds) + load.patience();
+        let deadline = load.start + seconds(load.options.seconds) + load.step_timeout();
         let mut random = Random::new(load.run ^ (u64::from(self.producer) << 32));
         let mut value = Vec::new();
         let size = usize::try_from(load.options.size).unwrap_or(record::HEADER);
@@ -165,14 +169,14 @@ impl Sender {
 
             let due = load.schedule.due(number);
             wait_until(load.start + Duration::from_nanos(due));
-            if load.over.load(Ordering::Relaxed) {
+            if load.stop_sending.load(Ordering::Relaxed) {
                 break;
             }
 
-            self.reports.ledger.lock().sent(partition);
-            load.series.lock().sent(partition, due);
+            self.reports.ledger.lock().record_send(partition);
+            load.series.lock().record_send(partition, due);
             if let Err(error) = self.send(&value, partition, number, deadline) {
-                self.reports.failed(number, &error, load.now());
+                self.reports.record_failure(number, &error, load.now());
             }
             if Instant::now() > deadline {
                 break;
@@ -180,7 +184,7 @@ impl Sender {
         }
 
         if let Err(error) = self.client.flush(deadline.saturating_duration_since(Instant::now())) {
-            self.reports.complaints.say(&format!("flush: {error}"));
+            self.reports.error_logger.log_error(&format!("flush: {error}"));
         }
         self.reports.count_epoch_bumps();
     }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::Load;
 use crate::checker::Verdict;
 use crate::plot::{self, Line, Panel};
-use crate::series::{LongestGaps, Percentiles, Row};
+use crate::series::{LongestGaps, Percentiles, SecondStats};
 
 /// The results of a load.
 #[derive(Debug, Clone, Serialize)]
@@ -33,14 +33,14 @@ pub struct Summary {
     /// The longest intervals without an acknowledgment.
     pub longest_gap: LongestGaps,
     /// Per-second statistics.
-    pub seconds: Vec<Row>,
+    pub seconds: Vec<SecondStats>,
 }
 
 impl Summary {
-    pub(super) fn of(load: &Load, verdict: Verdict, longest_gap: LongestGaps, expired: u64) -> Self {
+    pub(super) fn new(load: &Load, verdict: Verdict, longest_gap: LongestGaps, expired: u64) -> Self {
         let series = load.series.lock();
         Self {
-            good: verdict.is_good()
+            good: verdict.passed()
                 && expired == 0
                 && verdict.failed + verdict.unresolved <= load.options.allow_failed,
             seed: load.run,
@@ -58,7 +58,7 @@ impl Summary {
     /// Plots record counts and latencies per second.
     #[must_use]
     pub fn svg(&self) -> String {
-        let line = |name: &str, select: fn(&Row) -> f64| Line {
+        let line = |name: &str, select: fn(&SecondStats) -> f64| Line {
             name: name.to_owned(),
             points: self.seconds.iter().map(|row| (row.second as f64, select(row))).collect(),
         };

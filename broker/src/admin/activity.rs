@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ottla_client::admin::{
-    Activity, CommittedOffsets, FileSystemSpace, LoadReport, Offsets, Progress, ReplicaLoad,
+    ActivityReport, CommittedOffsets, FileSystemSpace, LoadReport, Offsets, OffsetsReport, ReplicaLoad,
 };
 use ottla_coordinators::group::shard::GroupProgress;
 use serde::Serialize;
@@ -15,26 +15,26 @@ use crate::broker::Broker;
 
 /// The size limit for the JSON of end offsets, and separately for that of groups. The client reads at most 1
 /// MiB.
-const ROOM: usize = 480 << 10;
+const MAX_SECTION_BYTES: usize = 480 << 10;
 
-pub(super) fn activity(broker: &Broker) -> Activity {
+pub(super) fn activity(broker: &Broker) -> ActivityReport {
     let (records_in, bytes_in, bytes_out) = broker.metrics.topics.totals();
-    Activity { records_in, bytes_in, bytes_out, late_transactions: late_transactions(broker) }
+    ActivityReport { records_in, bytes_in, bytes_out, late_transactions: late_transactions(broker) }
 }
 
 /// Reads the groups first, so that no committed offset appears to be ahead of a local high watermark.
-pub(super) fn progress(broker: &Broker) -> Progress {
+pub(super) fn progress(broker: &Broker) -> OffsetsReport {
     let (groups, has_all_groups) = group_progress(broker);
-    let (groups, groups_fit) = fitting(groups.into_iter().map(committed), ROOM);
+    let (groups, groups_fit) = limit_json_size(groups.into_iter().map(committed_offsets), MAX_SECTION_BYTES);
 
     let mut ends = Offsets::new();
-    for partition in broker.partitions.all().iter().filter(|partition| partition.leadership().here) {
+    for partition in broker.partitions.all().iter().filter(|partition| partition.leadership().is_leader) {
         let name = partition.name();
         ends.entry(name.topic.to_string()).or_default().push((name.partition, partition.high_watermark().0));
     }
-    let (ends, ends_fit) = fitting(ends, ROOM);
+    let (ends, ends_fit) = limit_json_size(ends, MAX_SECTION_BYTES);
 
-    Progress {
+    OffsetsReport {
         ends: ends.into_iter().collect(),
         groups,
         is_partial: !(has_all_groups && groups_fit && ends_fit),
@@ -49,7 +49,7 @@ pub(super) fn load(broker: &Broker) -> LoadReport {
         let load = ReplicaLoad(partition.size(), bytes_in, bytes_out);
         replicas.entry(name.topic.to_string()).or_default().insert(name.partition, load);
     }
-    let (replicas, all_fit) = fitting(replicas, 2 * ROOM);
+    let (replicas, all_fit) = limit_json_size(replicas, 2 * MAX_SECTION_BYTES);
 
     let directories = broker.partitions.directories();
     let healthy: Vec<_> = directories.iter().filter(|dir| !dir.is_offline() && !dir.is_paused()).collect();
@@ -69,7 +69,7 @@ pub(super) fn load(broker: &Broker) -> LoadReport {
     }
 }
 
-fn committed(group: GroupProgress) -> CommittedOffsets {
+fn committed_offsets(group: GroupProgress) -> CommittedOffsets {
     let mut offsets = Offsets::new();
     for ((topic, partition), offset) in group.offsets {
         offsets.entry(topic.to_string()).or_default().push((partition, offset));
@@ -78,7 +78,7 @@ fn committed(group: GroupProgress) -> CommittedOffsets {
 }
 
 /// Returns the items that fit into `remaining` bytes of JSON, and whether all of them fit.
-fn fitting<T: Serialize>(items: impl IntoIterator<Item = T>, mut remaining: usize) -> (Vec<T>, bool) {
+fn limit_json_size<T: Serialize>(items: impl IntoIterator<Item = T>, mut remaining: usize) -> (Vec<T>, bool) {
     let mut kept = Vec::new();
     let mut all_fit = true;
     for item in items {
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn skips_an_oversized_item_and_keeps_later_ones() {
-        assert_eq!(fitting(["a", "far too long", "b"], 8), (vec!["a", "b"], false));
-        assert_eq!(fitting(["a", "b"], 8), (vec!["a", "b"], true));
+        assert_eq!(limit_json_size(["a", "far too long", "b"], 8), (vec!["a", "b"], false));
+        assert_eq!(limit_json_size(["a", "b"], 8), (vec!["a", "b"], true));
     }
 }

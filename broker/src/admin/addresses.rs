@@ -10,7 +10,7 @@ use ottla_wire::Str;
 use crate::config::{Config, Listener, ListenerName};
 
 /// The maximum length of a DNS name.
-const LONGEST_HOST: usize = 253;
+const MAX_HOST_LEN: usize = 253;
 
 /// The reason why addresses cannot be advertised.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,7 +18,7 @@ pub(super) enum AddressError {
     #[error("unknown listener {listener}: this broker's listeners are {has}")]
     Unknown { listener: String, has: String },
     #[error("listener {0} is specified more than once")]
-    Twice(ListenerName),
+    Duplicate(ListenerName),
     #[error("listener {0}: port 0 cannot be advertised")]
     Port(ListenerName),
     #[error("listener {listener}: {host:?} is {what}")]
@@ -35,7 +35,7 @@ pub(super) fn registered(config: &Config, endpoints: &[Endpoint]) -> Addresses {
             endpoint.map(|endpoint| Address { host: endpoint.host.to_string(), port: endpoint.port });
         (listener.name.to_string(), address)
     };
-    Addresses(bound(config).map(address).collect())
+    Addresses(broker_listeners(config).map(address).collect())
 }
 
 /// The endpoints to register, in the order of the broker's listeners.
@@ -44,18 +44,18 @@ pub(super) fn registered(config: &Config, endpoints: &[Endpoint]) -> Addresses {
 /// Reports the first invalid address.
 pub(super) fn endpoints(config: &Config, requested: &Addresses) -> Result<Vec<Endpoint>, AddressError> {
     for name in requested.0.keys().map(|name| ListenerName::new(name)) {
-        if !bound(config).any(|known| known.name == name) {
-            let listener = name.as_str().chars().take(LONGEST_HOST).collect();
-            let has: Vec<_> = bound(config).map(|known| known.name.as_str()).collect();
+        if !broker_listeners(config).any(|known| known.name == name) {
+            let listener = name.as_str().chars().take(MAX_HOST_LEN).collect();
+            let has: Vec<_> = broker_listeners(config).map(|known| known.name.as_str()).collect();
             return Err(AddressError::Unknown { listener, has: has.join(", ") });
         }
     }
 
     let mut endpoints = Vec::new();
-    for listener in bound(config) {
+    for listener in broker_listeners(config) {
         let mut matching = requested.0.iter().filter(|(name, _)| ListenerName::new(name) == listener.name);
         match (matching.next().and_then(|(_, address)| address.as_ref()), matching.next()) {
-            (_, Some(_)) => return Err(AddressError::Twice(listener.name.clone())),
+            (_, Some(_)) => return Err(AddressError::Duplicate(listener.name.clone())),
             (Some(address), None) => endpoints.push(endpoint(listener, address)?),
             (None, None) if listener.name == config.inter_broker_listener_name => {
                 return Err(AddressError::InterBroker(listener.name.clone()));
@@ -67,16 +67,16 @@ pub(super) fn endpoints(config: &Config, requested: &Addresses) -> Result<Vec<En
 }
 
 /// All listeners except the controller listeners.
-fn bound(config: &Config) -> impl Iterator<Item = &Listener> {
+fn broker_listeners(config: &Config) -> impl Iterator<Item = &Listener> {
     config.listeners.iter().filter(|listener| !config.controller_listener_names.contains(&listener.name))
 }
 
 fn endpoint(listener: &Listener, address: &Address) -> Result<Endpoint, AddressError> {
     let name = &listener.name;
     let host = &address.host;
-    if let Some(what) = fault(host) {
+    if let Some(what) = host_problem(host) {
         // Truncate the host to bound the length of the error message.
-        let host = host.chars().take(LONGEST_HOST).collect();
+        let host = host.chars().take(MAX_HOST_LEN).collect();
         return Err(AddressError::Host { listener: name.clone(), host, what });
     }
     if address.port == 0 {
@@ -92,8 +92,8 @@ fn endpoint(listener: &Listener, address: &Address) -> Result<Endpoint, AddressE
 }
 
 /// The reason why clients cannot connect to `host`, judging by its syntax alone.
-fn fault(host: &str) -> Option<&'static str> {
-    if host.is_empty() || host.len() > LONGEST_HOST {
+fn host_problem(host: &str) -> Option<&'static str> {
+    if host.is_empty() || host.len() > MAX_HOST_LEN {
         return Some("not between 1 and 253 characters long");
     }
 
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     /// Validates addresses for a combined broker and controller with two client listeners.
-    fn judge(requested: &[(&str, &str, u16)]) -> Result<Vec<(String, String, u16)>, String> {
+    fn validate(requested: &[(&str, &str, u16)]) -> Result<Vec<(String, String, u16)>, String> {
         let config = Config::from_overrides(&[
             ("process.roles", "broker,controller"),
             ("node.id", "1"),
@@ -155,11 +155,11 @@ mod tests {
     #[test]
     fn registers_only_the_requested_listeners() {
         let inside = ("INSIDE".to_owned(), "one".to_owned(), 9092);
-        assert_eq!(judge(&[("inside", "one", 9092)]), Ok(vec![inside.clone()]));
+        assert_eq!(validate(&[("inside", "one", 9092)]), Ok(vec![inside.clone()]));
         for host in ["kafka-1.example.org", "192.0.2.7", "2001:db8::1", "fe80::1%eth0", "with_underscore"] {
             let outside = ("OUTSIDE".to_owned(), host.to_owned(), 31_005);
             let requested = [("Outside", host, 31_005), ("INSIDE", "one", 9092)];
-            assert_eq!(judge(&requested), Ok(vec![inside.clone(), outside]));
+            assert_eq!(validate(&requested), Ok(vec![inside.clone(), outside]));
         }
     }
 
@@ -182,11 +182,11 @@ mod tests {
             (("outside", "[::1]", 1), "not a valid host name or IPv6 address (omit brackets and port)"),
             (("outside", "a b", 1), "listener OUTSIDE: \"a b\" is not a valid host name or IP address"),
         ] {
-            let error = judge(&[("INSIDE", "one", 9092), address]).unwrap_err();
+            let error = validate(&[("INSIDE", "one", 9092), address]).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
 
-        let error = judge(&[("outside", "one", 1)]).unwrap_err();
+        let error = validate(&[("outside", "one", 1)]).unwrap_err();
         assert_eq!(error, "inter-broker listener INSIDE is missing from the advertised addresses");
     }
 }

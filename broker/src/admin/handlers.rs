@@ -10,13 +10,13 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use ottla_client::admin::{
-    ACCESS, ACTIVITY, ADDRESSES, AT_MOST, Addresses, Blocker, BrokerState, CAUGHT_UP, CaughtUp, Cost, LOAD,
-    Logs, NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest, QuorumState, STATE, TIERING,
-    TieringReport,
+    ACCESS, ACTIVITY, ADDRESSES, Addresses, Blocker, BrokerState, CAUGHT_UP, CaughtUp, LOAD,
+    LogRecoveryCounts, MAX_LIST_LEN, NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest,
+    QuorumState, STATE, StopImpact, TIERING, TieringReport,
 };
 use ottla_common::clock;
 use ottla_controller::ControllerError;
-use ottla_controller::permits::{self, Verdict};
+use ottla_controller::permits::{self, PermitDecision};
 use ottla_quorum::image::PartitionImage;
 use ottla_quorum::{MetadataImage, QuorumError};
 use serde::Serialize;
@@ -29,11 +29,11 @@ use crate::broker::Broker;
 use crate::broker::NodeContext;
 use crate::partition::LogDirectory;
 
-const LONGEST_QUESTION: usize = 4096;
+const MAX_REQUEST_BYTES: usize = 4096;
 
 /// The admin port's HTTP service. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Questions(Arc<AdminContext>);
+pub struct AdminService(Arc<AdminContext>);
 
 #[derive(Debug)]
 struct AdminContext {
@@ -43,14 +43,14 @@ struct AdminContext {
     broker: OnceLock<Arc<Broker>>,
 }
 
-impl Questions {
+impl AdminService {
     /// Creates the service for `node`. `directories` is empty if the node is not a broker.
     pub fn new(node: Arc<NodeContext>, directories: Vec<Arc<LogDirectory>>) -> Self {
         Self(Arc::new(AdminContext { node, directories, broker: OnceLock::new() }))
     }
 
     /// Sets the node's broker, once its logs are open.
-    pub fn tell_of(&self, broker: &Arc<Broker>) {
+    pub fn set_broker(&self, broker: &Arc<Broker>) {
         // Startup calls this only once.
         drop(self.0.broker.set(Arc::clone(broker)));
     }
@@ -59,8 +59,8 @@ impl Questions {
     pub async fn serve(self, listener: TcpListener, stopping: CancellationToken) {
         let certificate = self.0.node.access.links.certificate().cloned().unwrap_or_default();
         let app = Router::new()
-            .route(PERMIT, post(ask_permit))
-            .route(&format!("{PERMIT}/{{node}}"), delete(return_permit))
+            .route(PERMIT, post(request_permit))
+            .route(&format!("{PERMIT}/{{node}}"), delete(release_permit))
             .route(CAUGHT_UP, get(async |State(admin): State<Self>| json(StatusCode::OK, &admin.caught_up())))
             .route(ADDRESSES, get(registered_addresses).put(set_addresses))
             .route(STATE, get(async |State(admin): State<Self>| json(StatusCode::OK, &admin.state())))
@@ -78,7 +78,7 @@ impl Questions {
                 get(async |State(admin): State<Self>| admin.read_broker(activity::progress).await),
             )
             .route(TIERING, get(async |State(admin): State<Self>| admin.read_broker(tiering).await))
-            .layer(DefaultBodyLimit::max(LONGEST_QUESTION))
+            .layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES))
             .with_state(self);
 
         port::serve(listener, certificate, app, stopping).await;
@@ -137,8 +137,8 @@ impl Questions {
             return report;
         }
 
-        let opening: Vec<_> = self.0.directories.iter().map(|directory| directory.opening()).collect();
-        let logs = Logs {
+        let opening: Vec<_> = self.0.directories.iter().map(|directory| directory.load_progress()).collect();
+        let logs = LogRecoveryCounts {
             found: opening.iter().map(|progress| progress.found).sum(),
             opened: opening.iter().map(|progress| progress.opened).sum(),
         };
@@ -147,13 +147,13 @@ impl Questions {
         // Zero logs found can also mean that the scan has not started. It is conclusive only once the broker
         // is set.
         let is_open = logs.found == logs.opened && (logs.found > 0 || self.0.broker.get().is_some());
-        let last = opening.iter().map(|progress| progress.last).max().filter(|_| is_open);
+        let last = opening.iter().map(|progress| progress.last_progress).max().filter(|_| is_open);
         report.open_for_ms = last.and_then(|last| u64::try_from(clock::monotonic().since(last)).ok());
 
         if let Some(broker) = self.0.broker.get() {
             let image = broker.image();
             let id = broker.node_id;
-            (report.lagging, report.lagging_count) = lagging(&image, id);
+            (report.lagging, report.lagging_count) = lagging_partitions(&image, id);
             report.coordinators_loaded = broker.groups.is_loaded() && broker.transactions.is_loaded();
             let is_active = image.active_broker(id).is_some();
             report.caught_up &= is_active && report.lagging_count == 0;
@@ -164,7 +164,7 @@ impl Questions {
 
 /// Finds the partitions that have a leader and whose replica on broker `id` is out of the ISR. Returns a
 /// sample of their names and the total count.
-fn lagging(image: &MetadataImage, id: i32) -> (Vec<String>, usize) {
+fn lagging_partitions(image: &MetadataImage, id: i32) -> (Vec<String>, usize) {
     let lags = |partition: &PartitionImage| {
         partition.leader >= 0 && partition.replicas.contains(&id) && !partition.isr.contains(&id)
     };
@@ -173,7 +173,7 @@ fn lagging(image: &MetadataImage, id: i32) -> (Vec<String>, usize) {
     for topic in image.topics.iter() {
         for (index, _) in topic.partitions.iter().filter(|(_, partition)| lags(partition)) {
             count += 1;
-            if names.len() < AT_MOST {
+            if names.len() < MAX_LIST_LEN {
                 names.push(format!("{}-{index}", topic.name));
             }
         }
@@ -185,32 +185,32 @@ fn tiering(broker: &Broker) -> TieringReport {
     broker.tiering.as_ref().map(|storage| storage.report(&broker.image())).unwrap_or_default()
 }
 
-async fn ask_permit(State(admin): State<Questions>, body: Bytes) -> Response {
+async fn request_permit(State(admin): State<AdminService>, body: Bytes) -> Response {
     let PermitRequest { node, at_a_time } = match serde_json::from_slice(&body) {
         Ok(request) => request,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
 
-    match admin.0.node.controller.ask_restart_permit(node, at_a_time).await {
+    match admin.0.node.controller.request_restart_permit(node, at_a_time).await {
         Ok(verdict) => {
             info!(node, ?verdict, "handled a request for a restart permit");
             json(StatusCode::OK, &permit(verdict, clock::monotonic_ms()))
         }
-        Err(error) => admin.refuse(&error),
+        Err(error) => admin.error_response(&error),
     }
 }
 
-async fn return_permit(State(admin): State<Questions>, Path(node): Path<i32>) -> Response {
-    match admin.0.node.controller.return_restart_permit(node).await {
+async fn release_permit(State(admin): State<AdminService>, Path(node): Path<i32>) -> Response {
+    match admin.0.node.controller.release_restart_permit(node).await {
         Ok(()) => {
             info!(node, "released a restart permit");
             StatusCode::NO_CONTENT.into_response()
         }
-        Err(error) => admin.refuse(&error),
+        Err(error) => admin.error_response(&error),
     }
 }
 
-async fn registered_addresses(State(admin): State<Questions>) -> Response {
+async fn registered_addresses(State(admin): State<AdminService>) -> Response {
     if !admin.0.node.config.roles.broker {
         return no_broker();
     }
@@ -223,7 +223,7 @@ async fn registered_addresses(State(admin): State<Questions>) -> Response {
     }
 }
 
-async fn set_addresses(State(admin): State<Questions>, body: Bytes) -> Response {
+async fn set_addresses(State(admin): State<AdminService>, body: Bytes) -> Response {
     if !admin.0.node.config.roles.broker {
         return no_broker();
     }
@@ -251,8 +251,8 @@ fn no_broker() -> Response {
     (StatusCode::NOT_FOUND, "this node is not a broker").into_response()
 }
 
-impl Questions {
-    fn refuse(&self, error: &ControllerError) -> Response {
+impl AdminService {
+    fn error_response(&self, error: &ControllerError) -> Response {
         match error {
             ControllerError::Quorum(QuorumError::NotLeader) => {
                 let active_controller = self.0.node.controller.leader().borrow().id;
@@ -265,38 +265,38 @@ impl Questions {
 
 /// Converts the controller's verdict to the response type. `now` is on the controller's clock, in
 /// milliseconds.
-fn permit(verdict: Verdict, now: i64) -> Permit {
+fn permit(verdict: PermitDecision, now: i64) -> Permit {
     let remaining_ms = |until_ms: i64| u64::try_from(until_ms.saturating_sub(now)).unwrap_or(0);
     match verdict {
-        Verdict::Granted { until_ms, cost } => {
+        PermitDecision::Granted { until_ms, cost } => {
             Permit::Granted { for_ms: remaining_ms(until_ms), cost: self::cost(&cost) }
         }
-        Verdict::NotNeeded => Permit::NotNeeded,
-        Verdict::Refused(blockers) => Permit::Refused {
+        PermitDecision::NotNeeded => Permit::NotNeeded,
+        PermitDecision::Refused(blockers) => Permit::Refused {
             count: blockers.len(),
             blockers: blockers
                 .into_iter()
-                .take(AT_MOST)
+                .take(MAX_LIST_LEN)
                 .map(|reason| blocker(reason, remaining_ms))
                 .collect(),
         },
     }
 }
 
-fn cost(cost: &permits::Cost) -> Cost {
-    let partitions = cost.partitions.iter().take(AT_MOST);
+fn cost(cost: &permits::RestartImpact) -> StopImpact {
+    let partitions = cost.partitions.iter().take(MAX_LIST_LEN);
     let partitions = partitions.map(|(topic, index)| format!("{topic}-{index}")).collect();
-    Cost { partitions, majority: cost.majority }
+    StopImpact { partitions, majority: cost.majority }
 }
 
-fn blocker(blocker: permits::Blocker, remaining_ms: impl Fn(i64) -> u64) -> Blocker {
+fn blocker(blocker: permits::RestartBlocker, remaining_ms: impl Fn(i64) -> u64) -> Blocker {
     match blocker {
-        permits::Blocker::BelowMinIsr { topic, partition, in_sync, min_isr } => {
+        permits::RestartBlocker::BelowMinIsr { topic, partition, in_sync, min_isr } => {
             Blocker::BelowMinIsr { partition: format!("{topic}-{partition}"), in_sync, min_isr }
         }
-        permits::Blocker::Majority { voters } => Blocker::Majority { voters },
-        permits::Blocker::Away { node } => Blocker::Away { node },
-        permits::Blocker::NewController { until_ms } => {
+        permits::RestartBlocker::Majority { voters } => Blocker::Majority { voters },
+        permits::RestartBlocker::Away { node } => Blocker::Away { node },
+        permits::RestartBlocker::NewController { until_ms } => {
             Blocker::NewController { for_ms: remaining_ms(until_ms) }
         }
     }

@@ -27,11 +27,11 @@ use crate::broker::Broker;
 use crate::broker::NodeContext;
 
 use metrics::{
-    AccessState, BackupState, BrokerState, ClientState, ControllerState, GroupState, ShareGroupLag,
-    TieringState,
+    AccessCollector, BackupCollector, BrokerCollector, ClientMetricsCollector, ControllerCollector,
+    GroupCollector, ShareGroupLag, TieringCollector,
 };
 
-pub use handlers::Questions;
+pub use handlers::AdminService;
 
 /// The media type of the metrics.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -46,19 +46,19 @@ pub struct Admin {
 
 impl Admin {
     /// Sets up readiness and metrics for a broker.
-    pub fn of_broker(broker: &Arc<Broker>) -> Self {
+    pub fn for_broker(broker: &Arc<Broker>) -> Self {
         let mut registry = broker.metrics.registry();
-        registry.register_collector(Box::new(BrokerState(Arc::downgrade(broker))));
+        registry.register_collector(Box::new(BrokerCollector(Arc::downgrade(broker))));
         registry.register_collector(Box::new(ShareGroupLag(Arc::downgrade(broker))));
-        registry.register_collector(Box::new(BackupState(Arc::downgrade(&broker.backup))));
+        registry.register_collector(Box::new(BackupCollector(Arc::downgrade(&broker.backup))));
         if let Some(tiering) = &broker.tiering {
-            registry.register_collector(Box::new(TieringState(Arc::downgrade(tiering))));
+            registry.register_collector(Box::new(TieringCollector(Arc::downgrade(tiering))));
         }
-        registry.register_collector(Box::new(GroupState(Arc::downgrade(broker))));
-        registry.register_collector(Box::new(ClientState(Arc::downgrade(broker))));
-        registry.register_collector(Box::new(AccessState(Arc::clone(&broker.node))));
+        registry.register_collector(Box::new(GroupCollector(Arc::downgrade(broker))));
+        registry.register_collector(Box::new(ClientMetricsCollector(Arc::downgrade(broker))));
+        registry.register_collector(Box::new(AccessCollector(Arc::clone(&broker.node))));
         if broker.config.roles.controller {
-            registry.register_collector(Box::new(ControllerState(Arc::clone(&broker.node))));
+            registry.register_collector(Box::new(ControllerCollector(Arc::clone(&broker.node))));
         }
 
         let broker = Arc::clone(broker);
@@ -66,11 +66,11 @@ impl Admin {
     }
 
     /// Sets up readiness and metrics for a controller-only node. It is ready when it knows the quorum leader.
-    pub fn of_controller(node: &Arc<NodeContext>) -> Self {
+    pub fn for_controller(node: &Arc<NodeContext>) -> Self {
         let leader = node.controller.leader();
         let mut registry = node.metrics.registry();
-        registry.register_collector(Box::new(AccessState(Arc::clone(node))));
-        registry.register_collector(Box::new(ControllerState(Arc::clone(node))));
+        registry.register_collector(Box::new(AccessCollector(Arc::clone(node))));
+        registry.register_collector(Box::new(ControllerCollector(Arc::clone(node))));
 
         Self {
             is_ready: Box::new(move || leader.borrow().id.is_some()),
@@ -81,7 +81,7 @@ impl Admin {
 }
 
 /// Set once the node has started. Until then the process is live but not ready.
-type Begun = Arc<OnceLock<Admin>>;
+type SharedAdmin = Arc<OnceLock<Admin>>;
 
 /// Binds host and port. An empty host means every address.
 ///
@@ -103,7 +103,7 @@ pub async fn bind(listener: Option<&(String, u16)>) -> io::Result<Option<TcpList
 }
 
 /// Serves probes and metrics until `stopping` is canceled.
-pub async fn serve(listener: TcpListener, shared: Begun, stopping: CancellationToken) {
+pub async fn serve(listener: TcpListener, shared: SharedAdmin, stopping: CancellationToken) {
     let app = Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -118,7 +118,7 @@ pub async fn serve(listener: TcpListener, shared: Begun, stopping: CancellationT
 
 /// Serves probes, live but not ready, for a process that cannot start its node yet. Returns after `time`,
 /// even if binding failed.
-pub async fn wait(listener: Option<&(String, u16)>, time: Duration) {
+pub async fn serve_not_ready(listener: Option<&(String, u16)>, time: Duration) {
     let unready = get(async || (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"));
     let app = Router::new().route("/livez", get(livez)).route("/readyz", unready);
 
@@ -135,7 +135,7 @@ async fn livez() -> &'static str {
 }
 
 /// A broker is ready when it is unfenced, has recovered its logs, and is not shutting down.
-async fn readyz(State(shared): State<Begun>) -> Response {
+async fn readyz(State(shared): State<SharedAdmin>) -> Response {
     match shared.get().is_some_and(|admin| (admin.is_ready)()) {
         true => "ok\n".into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response(),
@@ -143,13 +143,13 @@ async fn readyz(State(shared): State<Begun>) -> Response {
 }
 
 /// Encoding scans every partition and waits for the group coordinator, so it runs on the blocking pool.
-async fn metrics(State(shared): State<Begun>) -> Response {
+async fn metrics(State(shared): State<SharedAdmin>) -> Response {
     let runtime = shared.get().map_or_else(Handle::current, |admin| admin.workers.clone());
-    let response = runtime.spawn_blocking(move || written(&shared)).await;
+    let response = runtime.spawn_blocking(move || encode_metrics(&shared)).await;
     response.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
 }
 
-fn written(shared: &Begun) -> Response {
+fn encode_metrics(shared: &SharedAdmin) -> Response {
     let mut text = String::new();
     let Some(admin) = shared.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the broker has not started yet\n").into_response();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinators::placement::{OFFSETS_TOPIC, partition_of};
-use ottla_coordinators::transaction::{Producer, Version};
+use ottla_coordinators::transaction::{Producer, TransactionProtocol};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_wire::{ErrorCode, Str};
@@ -22,7 +22,7 @@ pub async fn handle(
 ) -> AddOffsetsToTxnResponse {
     let error = add(broker, context, &request).await.err().unwrap_or(ErrorCode::None);
     AddOffsetsToTxnResponse {
-        error_code: transactions::code(context, FENCED_FROM, error),
+        error_code: transactions::code_for_version(context, FENCED_FROM, error),
         ..Default::default()
     }
 }
@@ -32,7 +32,7 @@ async fn add(
     context: &RequestContext,
     request: &AddOffsetsToTxnRequest,
 ) -> Result<(), ErrorCode> {
-    transactions::authorise(broker, context, &request.transactional_id)?;
+    transactions::authorize(broker, context, &request.transactional_id)?;
     if !broker.allows(context, Operation::Read, Resource::Group(&request.group_id)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
@@ -43,8 +43,12 @@ async fn add(
     let partition = (Str::from_static(OFFSETS_TOPIC), index.ok_or(ErrorCode::CoordinatorNotAvailable)?);
 
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    transactions::decide(broker, &request.transactional_id, move |transactions, id, write_context| {
-        transactions.add(id, producer, &[partition], Version::One, write_context)
-    })
+    transactions::run_on_coordinator(
+        broker,
+        &request.transactional_id,
+        move |transactions, id, write_context| {
+            transactions.add(id, producer, &[partition], TransactionProtocol::One, write_context)
+        },
+    )
     .await
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use ottla_coordinators::group::record::owned;
-use ottla_coordinators::transaction::{Producer, Version};
+use ottla_coordinators::transaction::{Producer, TransactionProtocol};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -39,28 +39,30 @@ pub async fn handle(
             topics: request.v3_and_below_topics,
             ..Default::default()
         };
-        let results_by_topic_v3_and_below = answer(broker, Some(context), transaction).await.topic_results;
+        let results_by_topic_v3_and_below =
+            handle_transaction(broker, Some(context), transaction).await.topic_results;
         return AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
     }
 
-    if !broker.allows_everywhere(context, Operation::ClusterAction) {
+    if !broker.allows_cluster_wide(context, Operation::ClusterAction) {
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         return AddPartitionsToTxnResponse { error_code, ..Default::default() };
     }
 
-    answer_broker(broker, request).await
+    handle_from_broker(broker, request).await
 }
 
 /// Handles a request from a partition leader, which may be this broker.
-pub(super) async fn answer_broker(
+pub(super) async fn handle_from_broker(
     broker: &Broker,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
-    let results = request.transactions.into_iter().map(|transaction| answer(broker, None, transaction));
+    let results =
+        request.transactions.into_iter().map(|transaction| handle_transaction(broker, None, transaction));
     AddPartitionsToTxnResponse { results_by_transaction: join_all(results).await, ..Default::default() }
 }
 
-async fn answer(
+async fn handle_transaction(
     broker: &Broker,
     client: Option<&RequestContext>,
     request: AddPartitionsToTxnTransaction,
@@ -70,13 +72,13 @@ async fn answer(
         topic.partitions.iter().map(|index| (name.clone(), *index)).collect::<Vec<_>>()
     };
     let partitions: Arc<[_]> = request.topics.iter().flat_map(partitions_of).collect();
-    let errors = decide(broker, client, &request, Arc::clone(&partitions)).await;
+    let errors = add_or_verify(broker, client, &request, Arc::clone(&partitions)).await;
     let mut errors = errors.unwrap_or_else(|error| vec![error; partitions.len()]).into_iter();
 
     let result = |(partition_index, error): (i32, ErrorCode)| AddPartitionsToTxnPartitionResult {
         partition_index,
         partition_error_code: client
-            .map_or(error.code(), |context| transactions::code(context, FENCED_FROM, error)),
+            .map_or(error.code(), |context| transactions::code_for_version(context, FENCED_FROM, error)),
         ..Default::default()
     };
     let topic = |topic: AddPartitionsToTxnTopic| AddPartitionsToTxnTopicResult {
@@ -93,14 +95,14 @@ async fn answer(
 }
 
 /// Returns an error code for each partition. If any partition is rejected, none is added.
-async fn decide(
+async fn add_or_verify(
     broker: &Broker,
     client: Option<&RequestContext>,
     request: &AddPartitionsToTxnTransaction,
     partitions: Arc<[(Str, i32)]>,
 ) -> Result<Vec<ErrorCode>, ErrorCode> {
     if let Some(context) = client {
-        transactions::authorise(broker, context, &request.transactional_id)?;
+        transactions::authorize(broker, context, &request.transactional_id)?;
     }
 
     let image = broker.image();
@@ -123,15 +125,24 @@ async fn decide(
 
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let verify_only = request.verify_only;
-    let version = if client.is_some() { Version::One } else { Version::Two };
-    transactions::decide(broker, &request.transactional_id, move |transactions, id, write_context| {
-        if verify_only {
-            let to_code = |is_added| if is_added { ErrorCode::None } else { ErrorCode::TransactionAbortable };
-            return Ok(transactions.verify(id, producer, &partitions)?.into_iter().map(to_code).collect());
-        }
+    let version = if client.is_some() { TransactionProtocol::One } else { TransactionProtocol::Two };
+    transactions::run_on_coordinator(
+        broker,
+        &request.transactional_id,
+        move |transactions, id, write_context| {
+            if verify_only {
+                let to_code =
+                    |is_added| if is_added { ErrorCode::None } else { ErrorCode::TransactionAbortable };
+                return Ok(transactions
+                    .verify(id, producer, &partitions)?
+                    .into_iter()
+                    .map(to_code)
+                    .collect());
+            }
 
-        transactions.add(id, producer, &partitions, version, write_context)?;
-        Ok(vec![ErrorCode::None; partitions.len()])
-    })
+            transactions.add(id, producer, &partitions, version, write_context)?;
+            Ok(vec![ErrorCode::None; partitions.len()])
+        },
+    )
     .await
 }

@@ -12,7 +12,7 @@ use crate::broker::NodeContext;
 use crate::quota;
 
 /// Requires `AlterConfigs` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: AlterClientQuotasRequest,
@@ -36,7 +36,7 @@ async fn unknown_hosts(request: &AlterClientQuotasRequest) -> BTreeSet<Str> {
         return hosts;
     }
 
-    let unknown = |host: &Str| !host.is_empty() && quota::addresses_of(host).is_empty();
+    let unknown = |host: &Str| !host.is_empty() && quota::resolve_host(host).is_empty();
     let resolve = move || hosts.into_iter().filter(unknown).collect();
     tokio::task::spawn_blocking(resolve).await.unwrap_or_default()
 }

@@ -6,7 +6,9 @@ use ottla_controller::{TopicError, alter_configs_result};
 use ottla_wire::messages::alter_configs_request::AlterConfigsResource;
 use ottla_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::altered_resource::{not_to_be_cordoned, refusal, unusable_by_listeners, warn_of_set};
+use super::altered_resource::{
+    check_cordoned_dirs, check_listener_configs, check_resource, warn_about_ignored_configs,
+};
 use super::{RequestContext, forward};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
@@ -20,7 +22,7 @@ pub async fn handle(
 ) -> AlterConfigsResponse {
     let mut rejections = Vec::new();
     for resource in &request.resources {
-        let error = own_refusal(&broker.node, context, resource).await;
+        let error = validate_locally(&broker.node, context, resource).await;
         rejections.push(error.map(|error| alter_configs_result(resource, Some(&error))));
     }
     if rejections.iter().all(Option::is_none) {
@@ -37,7 +39,7 @@ pub async fn handle(
     AlterConfigsResponse { responses, ..forwarded }
 }
 
-async fn own_refusal(
+async fn validate_locally(
     node: &Arc<NodeContext>,
     context: &RequestContext,
     resource: &AlterConfigsResource,
@@ -45,12 +47,12 @@ async fn own_refusal(
     let id = (resource.resource_type, &*resource.resource_name);
     let values = || resource.configs.iter().filter_map(|config| Some((&config.name, config.value.as_ref()?)));
     let after = || values().map(|(key, value)| (key.clone(), value.clone())).collect();
-    let unusable = unusable_by_listeners(node, context, id, after).await;
-    unusable.or_else(|| not_to_be_cordoned(node, context, id, values()))
+    let unusable = check_listener_configs(node, context, id, after).await;
+    unusable.or_else(|| check_cordoned_dirs(node, context, id, values()))
 }
 
 /// Replaces the configs of the resources that the principal may alter. Results are in request order.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     mut request: AlterConfigsRequest,
@@ -60,7 +62,7 @@ pub(crate) async fn decide(
     for resource in &resources {
         let id = (resource.resource_type, &*resource.resource_name);
         let configs = resource.configs.iter().map(|config| (&config.name, &config.value));
-        let failure = refusal(node, context, id, configs).await;
+        let failure = check_resource(node, context, id, configs).await;
         rejections.push(failure.map(|error| alter_configs_result(resource, Some(&error))));
     }
 
@@ -76,7 +78,7 @@ pub(crate) async fn decide(
         let Some(response) = rejected.or_else(|| results.next()) else { continue };
         if response.error_code == 0 && !validate_only {
             let set = resource.configs.iter().map(|config| (&config.name, &config.value));
-            warn_of_set(resource.resource_type, &resource.resource_name, set);
+            warn_about_ignored_configs(resource.resource_type, &resource.resource_name, set);
         }
         responses.push(response);
     }

@@ -16,23 +16,25 @@ use ottla_wire::messages::{
 };
 
 use super::RequestContext;
-use super::modern_groups::admit;
-use super::share_group_heartbeat::initialise;
-use super::share_sessions::message;
+use super::modern_groups::check_group_access;
+use super::share_group_heartbeat::initialize_state;
+use super::share_sessions::default_error_message;
 use crate::broker::Broker;
 
 /// Responds once the share coordinators have stored the new states. Delivery counts are reset, too.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     match alter(broker, context, request).await {
         Ok(responses) => Response { responses, ..Default::default() },
-        Err(error) => {
-            Response { error_code: error.code(), error_message: message(error), ..Default::default() }
-        }
+        Err(error) => Response {
+            error_code: error.code(),
+            error_message: default_error_message(error),
+            ..Default::default()
+        },
     }
 }
 
 async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> Result<Vec<Topic>, ErrorCode> {
-    admit::<Share>(broker, context, Operation::Read, &request.group_id)?;
+    check_group_access::<Share>(broker, context, Operation::Read, &request.group_id)?;
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
@@ -63,9 +65,9 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
     let id = group.clone();
     let requested = broker
         .groups
-        .decide(&group, move |shard, write_context| shard.reset_share_offsets(&id, starts, write_context))
+        .execute(&group, move |shard, write_context| shard.reset_share_offsets(&id, starts, write_context))
         .await?;
-    let outcomes = initialise(broker, &group, requested).await;
+    let outcomes = initialize_state(broker, &group, requested).await;
 
     let topic = |(can_read, topic, requested): (
         bool,
@@ -82,7 +84,7 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
             Row {
                 partition_index,
                 error_code: error.code(),
-                error_message: message(error),
+                error_message: default_error_message(error),
                 ..Default::default()
             }
         };

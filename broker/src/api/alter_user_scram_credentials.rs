@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ottla_controller::{Controller, Decision, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
-use ottla_security::sasl::{FEWEST_ITERATIONS, MOST_ITERATIONS, ScramCredential, scram_mechanism};
+use ottla_security::sasl::{MAX_SCRAM_ITERATIONS, MIN_SCRAM_ITERATIONS, ScramCredential, scram_mechanism};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_wire::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
@@ -18,23 +18,23 @@ use crate::broker::NodeContext;
 use crate::config::Mechanism;
 
 /// The allowed range of SCRAM iterations.
-const ITERATIONS: std::ops::RangeInclusive<i32> = FEWEST_ITERATIONS..=MOST_ITERATIONS;
+const ITERATIONS: std::ops::RangeInclusive<i32> = MIN_SCRAM_ITERATIONS..=MAX_SCRAM_ITERATIONS;
 
 /// Requires `Alter` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
 
     let job = |controller: &mut Controller, request: &AlterUserScramCredentialsRequest| {
         let decision = alter(controller.image(), request);
         Ok(controller.write(decision)?)
     };
-    node.controller.decide(request, refused, job).await
+    node.controller.decide(request, error_response, job).await
 }
 
 /// Builds the records for the valid changes. Each user may appear only once in the request.
@@ -97,7 +97,12 @@ fn upsert(image: &MetadataImage, upsertion: &ScramCredentialUpsertion) -> Result
     }
 
     let salt = upsertion.salt.to_vec();
-    let credential = ScramCredential::of(mechanism, &upsertion.salted_password, salt, upsertion.iterations);
+    let credential = ScramCredential::from_salted_password(
+        mechanism,
+        &upsertion.salted_password,
+        salt,
+        upsertion.iterations,
+    );
     Ok(UserScramCredentialRecord {
         name: upsertion.name.clone(),
         mechanism: upsertion.mechanism,
@@ -119,7 +124,7 @@ fn result(user: Str, error: Option<&TopicError>) -> AlterUserScramCredentialsRes
     }
 }
 
-pub(crate) fn refused(
+pub(crate) fn error_response(
     request: &AlterUserScramCredentialsRequest,
     error: &TopicError,
 ) -> AlterUserScramCredentialsResponse {

@@ -13,15 +13,15 @@ use tracing::warn;
 use super::RequestContext;
 use crate::broker::NodeContext;
 use crate::config::keys::{self, Scope, Status};
-use crate::config::{Config, has_repeats, is_security_by_request};
+use crate::config::{Config, has_duplicates, is_dynamic_security_key};
 use crate::net::ConnectionLimits;
 
-const CORDONED: &str = "cordoned.log.dirs";
-const HOSTS: &str = "max.connections.per.ip.overrides";
+const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+const CONNECTION_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 /// Authorizes a change to a resource, and checks that the host names in the request's `configs` resolve.
 /// Returns the error, if any.
-pub(super) async fn refusal<'a>(
+pub(super) async fn check_resource<'a>(
     node: &NodeContext,
     context: &RequestContext,
     (resource_type, name): (i8, &str),
@@ -37,7 +37,7 @@ pub(super) async fn refusal<'a>(
         return Some(TopicError::from(code));
     }
 
-    let (_, value) = configs.find(|(key, _)| &***key == HOSTS)?;
+    let (_, value) = configs.find(|(key, _)| &***key == CONNECTION_OVERRIDES)?;
     let value = value.as_ref().filter(|_| resource_type == resource_type::BROKER)?;
     let message = Str::from(unknown_host(value).await?);
     Some(TopicError { code: ErrorCode::InvalidRequest, message })
@@ -45,34 +45,35 @@ pub(super) async fn refusal<'a>(
 
 /// Returns an error if the request cordons log directories that this broker does not have, which only the
 /// broker itself can check. `configs` are the properties that the request sets or appends to.
-pub(super) fn not_to_be_cordoned<'a>(
+pub(super) fn check_cordoned_dirs<'a>(
     node: &NodeContext,
     context: &RequestContext,
     resource: (i8, &str),
     mut configs: impl Iterator<Item = (&'a Str, &'a Str)>,
 ) -> Option<TopicError> {
-    if !is_judged_here(node, context, resource) {
+    if !should_validate_locally(node, context, resource) {
         return None;
     }
 
-    let (key, value) = configs.find(|(key, value)| &***key == CORDONED && !node.config.may_cordon(value))?;
+    let (key, value) =
+        configs.find(|(key, value)| &***key == CORDONED_LOG_DIRS && !node.config.may_cordon(value))?;
     let message = format!("{key} must be either * or a list of directories from log.dirs: {value}");
     Some(TopicError { code: ErrorCode::InvalidRequest, message: message.into() })
 }
 
 /// Returns an error if this broker's listeners could not use the dynamic configs that `after` returns. Only
 /// the broker itself can read the files that they refer to.
-pub(super) async fn unusable_by_listeners(
+pub(super) async fn check_listener_configs(
     node: &Arc<NodeContext>,
     context: &RequestContext,
     resource: (i8, &str),
     after: impl FnOnce() -> BTreeMap<Str, Str>,
 ) -> Option<TopicError> {
-    let after = is_judged_here(node, context, resource).then(after)?;
+    let after = should_validate_locally(node, context, resource).then(after)?;
     let before = node.controller.image().configs.broker(node.node_id);
-    let is_changed = |key: &Str| is_security_by_request(key) && before.get(key) != after.get(key);
+    let is_changed = |key: &Str| is_dynamic_security_key(key) && before.get(key) != after.get(key);
 
-    for key in after.keys().filter(|key| is_changed(key) && node.config.lacks_listener_of(key)) {
+    for key in after.keys().filter(|key| is_changed(key) && node.config.is_for_unknown_listener(key)) {
         warn!(
             "{key} has no effect: this broker has no such listener. Check its name, and write it in lower case"
         );
@@ -85,13 +86,17 @@ pub(super) async fn unusable_by_listeners(
 
 /// Whether the resource is this broker and the client may alter it. Unauthorized requests are left for the
 /// controller to reject.
-fn is_judged_here(node: &NodeContext, context: &RequestContext, (resource_type, name): (i8, &str)) -> bool {
+fn should_validate_locally(
+    node: &NodeContext,
+    context: &RequestContext,
+    (resource_type, name): (i8, &str),
+) -> bool {
     let is_this_broker = resource_type == resource_type::BROKER && name.parse() == Ok(node.node_id);
     is_this_broker && node.would_allow(context, Operation::AlterConfigs, Resource::Cluster)
 }
 
 /// Warns about configs that have no effect in Ottla, and about lists with duplicate entries.
-pub(super) fn warn_of_set<'a>(
+pub(super) fn warn_about_ignored_configs<'a>(
     resource_type: i8,
     resource: &str,
     configs: impl Iterator<Item = (&'a Str, &'a Option<Str>)>,
@@ -105,13 +110,13 @@ pub(super) fn warn_of_set<'a>(
 
     for (name, value) in configs {
         let key = keys::find(scope, name);
-        if key.map_or(!is_security_by_request(name), |key| key.status == Status::NoEffect) {
+        if key.map_or(!is_dynamic_security_key(name), |key| key.status == Status::NoEffect) {
             warn!(%resource, "{name} has no effect: Ottla does not use this config. Check its name, or \
                 remove it");
         }
 
         let value = value.as_deref().unwrap_or_default();
-        if key.is_some_and(|key| has_repeats(key, value)) {
+        if key.is_some_and(|key| has_duplicates(key, value)) {
             warn!(%resource, "{name}: ignoring duplicate values in {value}");
         }
     }
@@ -121,7 +126,7 @@ pub(super) fn warn_of_set<'a>(
 /// block, so they must not run on the controller's thread.
 async fn unknown_host(value: &Str) -> Option<String> {
     // The controller rejects malformed values.
-    let network = Config::from_overrides(&[(HOSTS, value)]).ok()?.network;
+    let network = Config::from_overrides(&[(CONNECTION_OVERRIDES, value)]).ok()?.network;
     let unknown = tokio::task::spawn_blocking(move || ConnectionLimits::resolve(&network).1).await.ok()?;
     unknown.first().map(ToString::to_string)
 }

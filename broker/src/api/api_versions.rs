@@ -27,19 +27,19 @@ pub async fn handle(
     request: ApiVersionsRequest,
     served: &[ApiKey],
 ) -> ApiVersionsResponse {
-    if is_valid(&request) && is_for_another(&request, &broker.node.cluster_id, broker.node.node_id) {
-        return refused(ErrorCode::RebootstrapRequired);
+    if is_valid(&request) && is_misrouted(&request, &broker.node.cluster_id, broker.node.node_id) {
+        return error_response(ErrorCode::RebootstrapRequired);
     }
 
-    context.lifetime.note_software(&request.client_software_name, &request.client_software_version);
-    let controller = broker.channel.served();
-    let offered = served.iter().filter_map(|api| offered(*api, controller.as_deref()));
-    answer(offered, &broker.image(), context, &request)
+    context.lifetime.record_software(&request.client_software_name, &request.client_software_version);
+    let controller = broker.channel.api_versions();
+    let offered = served.iter().filter_map(|api| advertised_versions(*api, controller.as_deref()));
+    build_response(offered, &broker.image(), context, &request)
 }
 
 /// The versions of an API that clients may use. `controller` has the versions that the active controller
 /// serves, if that is another node.
-fn offered(api: ApiKey, controller: Option<&Versions>) -> Option<ApiVersion> {
+fn advertised_versions(api: ApiKey, controller: Option<&Versions>) -> Option<ApiVersion> {
     let own = range(api);
     let Some(served) = controller.filter(|_| CONTROLLER_APIS.contains(&api)) else { return Some(own) };
 
@@ -53,21 +53,21 @@ fn offered(api: ApiKey, controller: Option<&Versions>) -> Option<ApiVersion> {
 }
 
 /// Builds the response of a listener that serves these APIs.
-pub(crate) fn answer(
+pub(crate) fn build_response(
     served: impl Iterator<Item = ApiVersion>,
     image: &MetadataImage,
     context: &RequestContext,
     request: &ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     if context.api_version >= 3 && !is_valid(request) {
-        return refused(ErrorCode::InvalidRequest);
+        return error_response(ErrorCode::InvalidRequest);
     }
 
     ApiVersionsResponse {
         api_keys: served.collect(),
-        supported_features: supported(context.api_version),
+        supported_features: supported_features(context.api_version),
         finalized_features_epoch: image.offset(),
-        finalized_features: finalised(image),
+        finalized_features: finalized_features(image),
         ..Default::default()
     }
 }
@@ -87,7 +87,7 @@ pub(crate) fn range(api: ApiKey) -> ApiVersion {
     }
 }
 
-fn supported(version: i16) -> Vec<SupportedFeatureKey> {
+fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     features::SUPPORTED
         .iter()
         .copied()
@@ -101,7 +101,7 @@ fn supported(version: i16) -> Vec<SupportedFeatureKey> {
         .collect()
 }
 
-fn finalised(image: &MetadataImage) -> Vec<FinalizedFeatureKey> {
+fn finalized_features(image: &MetadataImage) -> Vec<FinalizedFeatureKey> {
     let kraft = (Str::from_static("kraft.version"), image.features.level("kraft.version"));
     let levels = image.features.levels.iter().map(|(name, level)| (name.clone(), *level));
     levels
@@ -115,12 +115,12 @@ fn finalised(image: &MetadataImage) -> Vec<FinalizedFeatureKey> {
         .collect()
 }
 
-fn refused(error: ErrorCode) -> ApiVersionsResponse {
+fn error_response(error: ErrorCode) -> ApiVersionsResponse {
     ApiVersionsResponse { error_code: error.code(), ..Default::default() }
 }
 
 /// Whether the client expects a different node or cluster, which means that the address has been reassigned.
-fn is_for_another(request: &ApiVersionsRequest, cluster: &Str, node: i32) -> bool {
+fn is_misrouted(request: &ApiVersionsRequest, cluster: &Str, node: i32) -> bool {
     request.cluster_id.as_ref().is_some_and(|expected| expected != cluster || request.node_id != node)
 }
 
@@ -151,7 +151,7 @@ mod tests {
         };
         let check = |cluster, node| {
             let request = request_for(cluster, node);
-            (is_valid(&request), is_for_another(&request, &"here".into(), 1))
+            (is_valid(&request), is_misrouted(&request, &"here".into(), 1))
         };
 
         assert_eq!(check(Some("here"), 1), (true, false));
@@ -166,7 +166,7 @@ mod tests {
         let create = range(ApiKey::CreateTopics);
         let produce = range(ApiKey::Produce);
         assert_eq!(
-            offered(ApiKey::CreateTopics, None),
+            advertised_versions(ApiKey::CreateTopics, None),
             Some(create.clone()),
             "the controller is local or unknown"
         );
@@ -176,15 +176,19 @@ mod tests {
         };
         let older = with(&[(ApiKey::CreateTopics, 0, create.max_version - 1)]);
         let expected = ApiVersion { max_version: create.max_version - 1, ..create.clone() };
-        assert_eq!(offered(ApiKey::CreateTopics, Some(&older)), Some(expected));
+        assert_eq!(advertised_versions(ApiKey::CreateTopics, Some(&older)), Some(expected));
 
         let newer = with(&[(ApiKey::CreateTopics, create.max_version, create.max_version + 3)]);
         let expected = ApiVersion { min_version: create.max_version, ..create.clone() };
-        assert_eq!(offered(ApiKey::CreateTopics, Some(&newer)), Some(expected));
+        assert_eq!(advertised_versions(ApiKey::CreateTopics, Some(&newer)), Some(expected));
 
         let disjoint = with(&[(ApiKey::CreateTopics, create.max_version + 1, create.max_version + 1)]);
-        assert_eq!(offered(ApiKey::CreateTopics, Some(&disjoint)), None);
-        assert_eq!(offered(ApiKey::DeleteTopics, Some(&older)), None, "the controller has no such API");
-        assert_eq!(offered(ApiKey::Produce, Some(&older)), Some(produce), "it is not forwarded");
+        assert_eq!(advertised_versions(ApiKey::CreateTopics, Some(&disjoint)), None);
+        assert_eq!(
+            advertised_versions(ApiKey::DeleteTopics, Some(&older)),
+            None,
+            "the controller has no such API"
+        );
+        assert_eq!(advertised_versions(ApiKey::Produce, Some(&older)), Some(produce), "it is not forwarded");
     }
 }

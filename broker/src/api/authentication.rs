@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_common::clock;
 use ottla_security::oauth::TokenError;
-use ottla_security::sasl::{Bearer, Credentials, Denied, Identity, ScramCredential, scram_code};
-use ottla_security::{Authentication, Choice, Next, Policy};
+use ottla_security::sasl::{AuthenticationError, Bearer, Credentials, Identity, ScramCredential, scram_code};
+use ottla_security::{Authentication, Policy, SaslAction, SaslHandshakeResult};
 use ottla_wire::messages::{
     ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -15,12 +15,12 @@ use ottla_wire::messages::{
 use ottla_wire::{ApiKey, Decoder, ErrorCode, Parts, Str};
 use tracing::info;
 
-use super::Refusal;
+use super::FatalRequestError;
 use super::call::Call;
 use crate::broker::NodeContext;
 use crate::config::{ListenerName, ListenerSasl, Mechanism};
-use crate::net::{Answer, ConnectionContext, Frame, Handling, Response};
-use crate::telemetry::Timing;
+use crate::net::{ConnectionContext, Frame, HandlerFuture, HandlerOutcome, Response};
+use crate::telemetry::RequestTiming;
 
 /// Handles a SaslHandshake or SaslAuthenticate request.
 ///
@@ -31,7 +31,7 @@ pub(super) fn start(
     peer: &mut ConnectionContext,
     call: Call,
     body: Decoder,
-) -> Result<Handling, Refusal> {
+) -> Result<HandlerFuture, FatalRequestError> {
     if call.api == ApiKey::SaslHandshake {
         let request = call.decode(body)?;
         handshake(node, peer, call, &request)
@@ -42,15 +42,15 @@ pub(super) fn start(
 }
 
 /// Rejects an ApiVersions request in the middle of a SASL exchange, and closes the connection.
-pub(super) fn refuse_api_versions(
+pub(super) fn reject_api_versions(
     node: &NodeContext,
     peer: &ConnectionContext,
     call: Call,
-) -> Result<Handling, Refusal> {
+) -> Result<HandlerFuture, FatalRequestError> {
     let response =
         ApiVersionsResponse { error_code: ErrorCode::IllegalSaslState.code(), ..Default::default() };
     let reason = "ApiVersions must come before SaslHandshake".to_owned();
-    Ok(denied(node, &peer.listener, Some(call.encode(&response)?), reason))
+    Ok(fail_authentication(node, &peer.listener, Some(call.encode(&response)?), reason))
 }
 
 fn handshake(
@@ -58,22 +58,26 @@ fn handshake(
     peer: &mut ConnectionContext,
     call: Call,
     request: &SaslHandshakeRequest,
-) -> Result<Handling, Refusal> {
+) -> Result<HandlerFuture, FatalRequestError> {
     let response_with =
         |code: ErrorCode, mechanisms| SaslHandshakeResponse { error_code: code.code(), mechanisms };
     let Some(authentication) = &mut peer.authentication else {
-        return now(call.encode(&response_with(ErrorCode::IllegalSaslState, Vec::new()))?);
+        return respond_now(call.encode(&response_with(ErrorCode::IllegalSaslState, Vec::new()))?);
     };
 
     let framed = call.context.api_version > 0;
     let mechanisms = authentication.mechanisms();
-    match authentication.choose(&request.mechanism, framed, Instant::now()) {
-        Choice::Accepted => now(call.encode(&response_with(ErrorCode::None, mechanisms))?),
-        Choice::Unwanted => now(call.encode(&response_with(ErrorCode::IllegalSaslState, Vec::new()))?),
-        Choice::Unknown => {
+    match authentication.handshake(&request.mechanism, framed, Instant::now()) {
+        SaslHandshakeResult::Accepted => {
+            respond_now(call.encode(&response_with(ErrorCode::None, mechanisms))?)
+        }
+        SaslHandshakeResult::AlreadyAuthenticated => {
+            respond_now(call.encode(&response_with(ErrorCode::IllegalSaslState, Vec::new()))?)
+        }
+        SaslHandshakeResult::UnsupportedMechanism => {
             let response = call.encode(&response_with(ErrorCode::UnsupportedSaslMechanism, mechanisms))?;
             let reason = format!("Unsupported SASL mechanism {}", request.mechanism);
-            Ok(denied(node, &peer.listener, Some(response), reason))
+            Ok(fail_authentication(node, &peer.listener, Some(response), reason))
         }
     }
 }
@@ -83,7 +87,7 @@ fn authenticate(
     peer: &mut ConnectionContext,
     call: Call,
     request: SaslAuthenticateRequest,
-) -> Result<Handling, Refusal> {
+) -> Result<HandlerFuture, FatalRequestError> {
     let failed = |code: ErrorCode, message: &str| SaslAuthenticateResponse {
         error_code: code.code(),
         error_message: Some(Str::from(message)),
@@ -91,39 +95,41 @@ fn authenticate(
     };
     let Some(mut login) = Login::of(node, peer) else {
         let message = "SaslAuthenticate request received after successful authentication";
-        return now(call.encode(&failed(ErrorCode::IllegalSaslState, message))?);
+        return respond_now(call.encode(&failed(ErrorCode::IllegalSaslState, message))?);
     };
 
     Ok(Box::pin(async move {
-        match login.take(&request.auth_bytes).await? {
-            Ok((message, lifetime)) => Ok(login.answer(call.encode(&SaslAuthenticateResponse {
+        match login.evaluate(&request.auth_bytes).await? {
+            Ok((message, lifetime)) => Ok(login.finish(call.encode(&SaslAuthenticateResponse {
                 auth_bytes: message.into(),
                 session_lifetime_ms: i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX),
                 ..Default::default()
             })?)),
-            Err(Denied(reason)) => {
+            Err(AuthenticationError(reason)) => {
                 let response = call.encode(&failed(ErrorCode::SaslAuthenticationFailed, &reason))?;
-                denied(&login.node, &login.listener, Some(response), reason).await
+                fail_authentication(&login.node, &login.listener, Some(response), reason).await
             }
         }
     }))
 }
 
 /// Handles a raw SASL token without a request header, which clients send after SaslHandshake v0.
-pub(super) fn bare_message(
+pub(super) fn handle_raw_token(
     node: &Arc<NodeContext>,
     peer: &mut ConnectionContext,
     frame: Frame,
-) -> Result<Handling, Refusal> {
+) -> Result<HandlerFuture, FatalRequestError> {
     let api = ApiKey::SaslAuthenticate;
-    let timing = Timing { api, version: 0, arrived: frame.arrived, bytes: frame.bytes.len() };
-    let mut login = Login::of(node, peer).ok_or(Refusal::NotAuthenticated(api))?;
+    let timing = RequestTiming { api, version: 0, arrived: frame.arrived, bytes: frame.bytes.len() };
+    let mut login = Login::of(node, peer).ok_or(FatalRequestError::NotAuthenticated(api))?;
 
     Ok(Box::pin(async move {
         let Frame { bytes, permit: _memory, .. } = frame;
-        match login.take(&bytes).await? {
-            Ok((message, _)) => Ok(login.answer(Response::new(Parts::from(Bytes::from(message)), timing))),
-            Err(Denied(reason)) => denied(&login.node, &login.listener, None, reason).await,
+        match login.evaluate(&bytes).await? {
+            Ok((message, _)) => Ok(login.finish(Response::new(Parts::from(Bytes::from(message)), timing))),
+            Err(AuthenticationError(reason)) => {
+                fail_authentication(&login.node, &login.listener, None, reason).await
+            }
         }
     }))
 }
@@ -140,32 +146,37 @@ impl Login {
     /// Returns `None` if no SASL exchange is in progress.
     fn of(node: &Arc<NodeContext>, peer: &mut ConnectionContext) -> Option<Self> {
         let policy = peer.policy.load_full()?;
-        let authentication = peer.authentication.as_mut().filter(|sasl| !sasl.is_over())?.lend();
+        let authentication = peer.authentication.as_mut().filter(|sasl| !sasl.is_complete())?.detach();
         Some(Self { node: Arc::clone(node), listener: peer.listener.clone(), policy, authentication })
     }
 
     /// Evaluates the client's SASL message. Returns the server's reply and the session lifetime.
-    async fn take(&mut self, message: &[u8]) -> Result<Result<(Vec<u8>, Duration), Denied>, Refusal> {
-        let credentials = Known { node: &self.node, listener: self.policy.sasl.as_deref() };
-        let mut next = self.authentication.take(message, &credentials, Instant::now());
+    async fn evaluate(
+        &mut self,
+        message: &[u8],
+    ) -> Result<Result<(Vec<u8>, Duration), AuthenticationError>, FatalRequestError> {
+        let credentials = CredentialLookup { node: &self.node, listener: self.policy.sasl.as_deref() };
+        let mut next = self.authentication.evaluate(message, &credentials, Instant::now());
         loop {
             let identity = match next {
-                Ok(Next::Tell(message, lifetime)) => return Ok(Ok((message, lifetime))),
-                Ok(Next::Check(bearer)) => self.check(&bearer).await?,
+                Ok(SaslAction::Respond(message, lifetime)) => return Ok(Ok((message, lifetime))),
+                Ok(SaslAction::ValidateToken(bearer)) => self.validate_token(&bearer).await?,
                 Err(denied) => return Ok(Err(denied)),
             };
-            next = self.authentication.judged(identity, Instant::now());
+            next = self.authentication.token_validated(identity, Instant::now());
         }
     }
 
     /// Validates a bearer token and returns its identity. If the identity provider is unavailable, the
     /// connection closes without a response: clients retry after a disconnect, but give up after an
     /// authentication failure.
-    async fn check(&self, bearer: &Bearer) -> Result<Option<Identity>, Refusal> {
+    async fn validate_token(&self, bearer: &Bearer) -> Result<Option<Identity>, FatalRequestError> {
         let Some(validator) = &self.policy.validator else { return Ok(None) };
         match validator.validate(bearer).await {
             Ok(identity) => Ok(Some(identity)),
-            Err(error @ TokenError::Provider(_)) => Err(Refusal::Unauthenticated(error.to_string())),
+            Err(error @ TokenError::Provider(_)) => {
+                Err(FatalRequestError::Unauthenticated(error.to_string()))
+            }
             Err(reason) => {
                 info!(listener = %self.listener, %reason, "rejected OAuth token");
                 Ok(None)
@@ -174,21 +185,21 @@ impl Login {
     }
 
     /// Returns the SASL state to the connection, along with the response.
-    fn answer(self, response: Response) -> Answer {
-        if self.authentication.is_over() {
+    fn finish(self, response: Response) -> HandlerOutcome {
+        if self.authentication.is_complete() {
             self.node.metrics.network.authenticated(&self.listener);
         }
-        Answer::Now(Response { authentication: Some(Box::new(self.authentication)), ..response })
+        HandlerOutcome::Now(Response { authentication: Some(Box::new(self.authentication)), ..response })
     }
 }
 
 /// Looks up PLAIN users in the listener's configuration, and SCRAM users in the metadata.
-struct Known<'a> {
+struct CredentialLookup<'a> {
     node: &'a NodeContext,
     listener: Option<&'a ListenerSasl>,
 }
 
-impl Credentials for Known<'_> {
+impl Credentials for CredentialLookup<'_> {
     fn password(&self, user: &str) -> Option<&str> {
         self.listener?.users.get(user).map(String::as_str)
     }
@@ -208,33 +219,35 @@ impl Credentials for Known<'_> {
         })
     }
 
-    fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(ScramCredential, Identity)> {
+    fn delegation_token(&self, mechanism: Mechanism, id: &str) -> Option<(ScramCredential, Identity)> {
         let image = self.node.controller.image();
         self.node.access.tokens.as_ref()?.login(&image.security, mechanism, id, clock::now().0)
     }
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "callers return the result directly")]
-fn now(response: Response) -> Result<Handling, Refusal> {
-    Ok(Box::pin(std::future::ready(Ok(Answer::Now(response)))))
+fn respond_now(response: Response) -> Result<HandlerFuture, FatalRequestError> {
+    Ok(Box::pin(std::future::ready(Ok(HandlerOutcome::Now(response)))))
 }
 
 /// Sends the error response, if any, and closes the connection. Both are delayed to slow down password
 /// guessing (KIP-306).
-fn denied(
+fn fail_authentication(
     node: &NodeContext,
     listener: &ListenerName,
     response: Option<Response>,
     reason: String,
-) -> Handling {
+) -> HandlerFuture {
     node.metrics.network.authentication_failed(listener);
     let delay = node.config.sasl.failure_delay;
 
     Box::pin(async move {
         tokio::time::sleep(delay).await;
-        let close_reason = Refusal::Unauthenticated(reason);
+        let close_reason = FatalRequestError::Unauthenticated(reason);
         match response {
-            Some(response) => Ok(Answer::Now(Response { end: Some(close_reason), ..response })),
+            Some(response) => {
+                Ok(HandlerOutcome::Now(Response { close_reason: Some(close_reason), ..response }))
+            }
             None => Err(close_reason),
         }
     })

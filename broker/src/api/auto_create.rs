@@ -28,7 +28,7 @@ pub async fn create(
     names: Vec<Str>,
 ) -> Vec<(Str, ErrorCode)> {
     let allowed = |name: &Str| {
-        broker.allows_everywhere(context, Operation::Create)
+        broker.allows_cluster_wide(context, Operation::Create)
             || broker.allows(context, Operation::Create, Resource::Topic(name))
     };
     let (allowed, forbidden): (Vec<_>, Vec<_>) = names.into_iter().partition(allowed);
@@ -62,7 +62,7 @@ async fn create_allowed(
     };
     // If the controller is on another node, this broker's metadata may lag. Wait for it to catch up, but no
     // longer than the client waits.
-    drop(tokio::time::timeout(CREATE_TIMEOUT, broker.until(has_created_topics)).await);
+    drop(tokio::time::timeout(CREATE_TIMEOUT, broker.wait_for_metadata(has_created_topics)).await);
 
     let mut errors = Vec::new();
     for topic in response.topics {

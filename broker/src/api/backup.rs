@@ -12,13 +12,13 @@ use ottla_backup::protocol::{
 };
 use ottla_backup::restore::GroupOffset;
 use ottla_backup::upload::UploadRequest;
-use ottla_coordinators::group::shard::{Commit, CommitPartition};
+use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
-use super::share_group_heartbeat::initialise;
+use super::share_group_heartbeat::initialize_state;
 use crate::backup::{changes, leader};
 use crate::broker::{Broker, NodeContext};
 
@@ -116,7 +116,9 @@ fn authorized(
 }
 
 async fn wait_for_metadata(broker: &Broker, offset: i64) -> Result<(), BackupError> {
-    let waited = tokio::time::timeout(METADATA_TIMEOUT, broker.until(|image| image.offset() >= offset)).await;
+    let waited =
+        tokio::time::timeout(METADATA_TIMEOUT, broker.wait_for_metadata(|image| image.offset() >= offset))
+            .await;
     waited.map_err(|_| BackupError::unavailable("its metadata is behind"))
 }
 
@@ -139,17 +141,17 @@ async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) 
 
     let mut committed = Vec::new();
     for (group, partitions) in groups {
-        let commit = Commit {
+        let commit = CommitOffsets {
             group: group.as_str().into(),
             member_id: Str::default(),
             instance_id: None,
             generation: -1,
             retention_ms: None,
-            knows_consumer_groups: true,
+            supports_member_epochs: true,
             partitions,
         };
         let codes =
-            broker.groups.decide(&group, |shard, write_context| shard.commit(commit, write_context)).await;
+            broker.groups.execute(&group, |shard, write_context| shard.commit(commit, write_context)).await;
         committed
             .extend(codes.is_ok_and(|all| all.iter().all(|code| *code == ErrorCode::None)).then_some(group));
     }
@@ -170,10 +172,10 @@ async fn reset_share_offsets(broker: &Broker, offsets: Vec<GroupOffset>) -> Vec<
         let own = id.clone();
         let begun = broker
             .groups
-            .decide(&id, move |shard, write_context| shard.reset_share_offsets(&own, starts, write_context));
+            .execute(&id, move |shard, write_context| shard.reset_share_offsets(&own, starts, write_context));
         let Ok(begun) = begun.await else { continue };
 
-        if initialise(broker, &id, begun).await.values().all(Result::is_ok) {
+        if initialize_state(broker, &id, begun).await.values().all(Result::is_ok) {
             restored.push(group);
         }
     }
@@ -189,11 +191,11 @@ async fn abort_writers(broker: &Broker, topic: &str) -> Result<BTreeMap<i32, Vec
     let mut aborted = BTreeMap::new();
     for index in broker.transactions.hosted_partitions() {
         let topic = topic.to_owned();
-        let answer = broker.transactions.ask_partition::<Vec<Str>, _>(
+        let answer = broker.transactions.submit_to_partition::<Vec<Str>, _>(
             index,
             move |transactions, write_context, reply| {
                 let ids = transactions.abort_writers_of(&topic, write_context);
-                write_context.answer(reply, Ok(ids));
+                write_context.respond(reply, Ok(ids));
             },
         );
         if let Ok(ids) = answer.await {

@@ -5,34 +5,34 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_coordinators::group::record::owned;
-use ottla_security::{Evidence, Principal};
+use ottla_security::{AuthMethod, Principal};
 use ottla_wire::messages::RequestHeader;
 use ottla_wire::{ApiKey, Decoder, Message, Request, Str};
 
-use super::{Refusal, RequestContext};
-use crate::net::{MemoryPermit, Payer, Response};
+use super::{FatalRequestError, RequestContext};
+use crate::net::{MemoryPermit, QuotaClient, Response};
 use crate::quota::Mute;
-use crate::telemetry::Timing;
+use crate::telemetry::RequestTiming;
 
 /// A request in progress: its header and connection, its memory, its timing.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) api: ApiKey,
     pub(crate) context: RequestContext,
-    pub(super) timing: Timing,
+    pub(super) timing: RequestTiming,
     pub(super) permit: Option<MemoryPermit>,
     /// Whether the client's quota is charged for the time of sending the response.
-    pub(super) counted: bool,
+    pub(super) charges_send_time: bool,
 }
 
 impl Call {
     /// Creates the call for a request of size `bytes` that is embedded in this Envelope. Throttling the
     /// client's connection is left to the forwarding broker.
-    pub(crate) fn within(
+    pub(crate) fn embedded_call(
         &self,
         api: ApiKey,
         header: RequestHeader,
-        (principal, evidence): (Principal, Evidence),
+        (principal, evidence): (Principal, AuthMethod),
         address: IpAddr,
         bytes: usize,
     ) -> Self {
@@ -51,8 +51,8 @@ impl Call {
             lifetime: Arc::default(),
         };
 
-        let timing = Timing { api, version, arrived: self.timing.arrived, bytes };
-        Self { api, context, timing, permit: None, counted: false }
+        let timing = RequestTiming { api, version, arrived: self.timing.arrived, bytes };
+        Self { api, context, timing, permit: None, charges_send_time: false }
     }
 
     /// When the last byte of the request was read.
@@ -60,9 +60,9 @@ impl Call {
         self.timing.arrived
     }
 
-    pub(crate) fn decode<R: Request>(&self, mut body: Decoder) -> Result<R, Refusal> {
+    pub(crate) fn decode<R: Request>(&self, mut body: Decoder) -> Result<R, FatalRequestError> {
         let version = self.context.api_version;
-        let malformed = |reason| Refusal::Malformed { api: self.api, version, reason };
+        let malformed = |reason| FatalRequestError::Malformed { api: self.api, version, reason };
         // Ignore bytes after the body, as Kafka does: librdkafka sends three extra bytes when it requests all
         // topics in Metadata v13.
         R::decode(&mut body, version).map_err(malformed)
@@ -80,15 +80,15 @@ impl Call {
     }
 
     /// Encodes header and body of the response. Frees the request's memory.
-    pub(crate) fn encode<M: Message>(mut self, response: &M) -> Result<Response, Refusal> {
+    pub(crate) fn encode<M: Message>(mut self, response: &M) -> Result<Response, FatalRequestError> {
         self.permit = None;
         let version = self.context.api_version;
         let correlation_id = self.context.correlation_id;
         let mut response = encode(self.api, correlation_id, response, version, self.timing)?;
 
-        response.payer = self.counted.then(|| {
+        response.quota_client = self.charges_send_time.then(|| {
             let RequestContext { principal, client_id, .. } = self.context;
-            Payer { user: principal.name, client: client_id.unwrap_or_default() }
+            QuotaClient { user: principal.name, client: client_id.unwrap_or_default() }
         });
         Ok(response)
     }
@@ -99,9 +99,9 @@ pub(super) fn encode<M: Message>(
     correlation_id: i32,
     response: &M,
     version: i16,
-    timing: Timing,
-) -> Result<Response, Refusal> {
+    timing: RequestTiming,
+) -> Result<Response, FatalRequestError> {
     let parts = ottla_wire::encode_response(response, api, version, correlation_id)
-        .map_err(|reason| Refusal::Unencodable { api, version, reason })?;
+        .map_err(|reason| FatalRequestError::Unencodable { api, version, reason })?;
     Ok(Response::new(parts, timing))
 }

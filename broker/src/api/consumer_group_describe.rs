@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::group::consumer::{ConsumerGroup, Member, OwnLimits};
+use ottla_coordinators::group::consumer::{ConsumerGroup, ConsumerMember, ConsumerSettings};
 use ottla_coordinators::group::modern::{Partitions, by_topic};
 use ottla_quorum::MetadataImage;
 use ottla_wire::Str;
@@ -13,7 +13,7 @@ use ottla_wire::messages::consumer_group_describe_response::{
 use ottla_wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
 use super::RequestContext;
-use super::modern_groups::{Refused, describe_all};
+use super::modern_groups::{GroupApiError, describe_all};
 use crate::broker::Broker;
 
 /// The types of members.
@@ -27,7 +27,8 @@ pub async fn handle(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let describe = |group: &ConsumerGroup| {
-        let described = described(group, &OwnLimits::of(&broker.config), &broker.image());
+        let described =
+            describe_group(group, &ConsumerSettings::from_config(&broker.config), &broker.image());
         let assignments =
             described.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
         let topics = assignments
@@ -40,7 +41,7 @@ pub async fn handle(
         Ok((described, authorized_operations)) => {
             DescribedGroup { group_id, authorized_operations, ..described }
         }
-        Err(Refused(error, error_message)) => {
+        Err(GroupApiError(error, error_message)) => {
             DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
         }
     };
@@ -51,8 +52,8 @@ pub async fn handle(
     ConsumerGroupDescribeResponse { groups: all.into_iter().map(row).collect(), ..Default::default() }
 }
 
-fn described(group: &ConsumerGroup, limits: &OwnLimits, image: &MetadataImage) -> DescribedGroup {
-    let member = |(id, member): (&Str, &Arc<Member>)| {
+fn describe_group(group: &ConsumerGroup, limits: &ConsumerSettings, image: &MetadataImage) -> DescribedGroup {
+    let member = |(id, member): (&Str, &Arc<ConsumerMember>)| {
         let current = group.current(id);
         DescribedMember {
             member_id: id.clone(),
@@ -62,8 +63,8 @@ fn described(group: &ConsumerGroup, limits: &OwnLimits, image: &MetadataImage) -
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             subscribed_topic_names: member.topics.iter().cloned().collect(),
-            subscribed_topic_regex: Some(member.expression.clone()),
-            assignment: assignment(&current.held().copied().collect(), image),
+            subscribed_topic_regex: Some(member.regex.clone()),
+            assignment: assignment(&current.owned().copied().collect(), image),
             target_assignment: assignment(&group.target(id), image),
             member_type: if member.classic.is_some() { CLASSIC } else { CONSUMER },
             ..Default::default()

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use ottla_common::random_uuid;
-use ottla_coordinators::group::consumer::{Consumer, Heartbeat, MayDescribe, OwnLimits};
+use ottla_coordinators::group::consumer::{Consumer, ConsumerHeartbeat, ConsumerSettings, MayDescribe};
 use ottla_coordinators::group::modern::{
-    AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, Refusal, TopicPartition, by_topic,
+    GroupError, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH, TopicPartition,
+    by_topic,
 };
 use ottla_coordinators::group::record::owned;
 use ottla_security::{Operation, Resource};
@@ -14,7 +15,7 @@ use ottla_wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeat
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
-use super::modern_groups::{Refused, admit, check_fields, check_topics, is_blank};
+use super::modern_groups::{GroupApiError, authorize_topics, check_fields, check_group_access, is_blank};
 use crate::blocking;
 use crate::broker::Broker;
 use crate::config::re2::Pattern;
@@ -33,7 +34,7 @@ pub async fn handle(
     context: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    match beat(broker, context, &request).await {
+    match process_heartbeat(broker, context, &request).await {
         Ok(result) => {
             let subscribes =
                 request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
@@ -42,34 +43,34 @@ pub async fn handle(
             }
             response(result)
         }
-        Err(Refused(error, error_message)) => {
+        Err(GroupApiError(error, error_message)) => {
             ConsumerGroupHeartbeatResponse { error_code: error.code(), error_message, ..Default::default() }
         }
     }
 }
 
-async fn beat(
+async fn process_heartbeat(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Result<Beat<TopicPartition>, Refused> {
-    admit::<Consumer>(broker, context, Operation::Read, &request.group_id)?;
-    check_topics(broker, context, request.subscribed_topic_names.iter().flatten())?;
-    check(request, context.api_version)?;
+) -> Result<HeartbeatResult<TopicPartition>, GroupApiError> {
+    check_group_access::<Consumer>(broker, context, Operation::Read, &request.group_id)?;
+    authorize_topics(broker, context, request.subscribed_topic_names.iter().flatten())?;
+    validate(request, context.api_version)?;
     check_assignor(broker, request)?;
 
     let mut heartbeat = heartbeat(context, request)?;
-    heartbeat.expression_fault = fault_of(heartbeat.expression.clone()).await?;
-    heartbeat.may_describe = Some(rights_of(broker, context));
+    heartbeat.regex_error = regex_error(heartbeat.regex.clone()).await?;
+    heartbeat.may_describe = Some(describe_authorizer(broker, context));
     let id = owned(&request.group_id);
 
-    let result = broker.groups.decide(&request.group_id, move |shard, write_context| {
+    let result = broker.groups.execute(&request.group_id, move |shard, write_context| {
         Ok(shard.consumer_heartbeat(&id, heartbeat, write_context))
     });
     Ok(broker.groups.until_handover(&request.group_id, result).await??)
 }
 
-fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Refused> {
+fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), GroupApiError> {
     let epoch = request.member_epoch;
     let joins = request.member_epoch == JOIN_EPOCH;
     let needs_id = version >= OWN_MEMBER_ID || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
@@ -99,30 +100,30 @@ fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Re
             "SubscribedTopicNames or SubscribedTopicRegex is required when joining a group.",
         ),
         (
-            epoch == AWAY_EPOCH && request.instance_id.is_none(),
+            epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(),
             "MemberEpoch -2 (a static member leaving) requires an InstanceId.",
         ),
-        (epoch < AWAY_EPOCH, "MemberEpoch must be -2 or greater."),
+        (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch must be -2 or greater."),
     ])
 }
 
-fn check_assignor(broker: &Broker, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
+fn check_assignor(broker: &Broker, request: &ConsumerGroupHeartbeatRequest) -> Result<(), GroupError> {
     let Some(requested) = request.server_assignor.as_deref() else { return Ok(()) };
     let supported: Vec<&str> =
-        OwnLimits::of(&broker.config).assignors().map(|assignor| assignor.name()).collect();
+        ConsumerSettings::from_config(&broker.config).assignors().map(|assignor| assignor.name()).collect();
     let message =
         || format!("The assignor {requested} is not supported. Choose one of: {}.", supported.join(", "));
     if supported.contains(&requested) {
         Ok(())
     } else {
-        Err(Refusal(ErrorCode::UnsupportedAssignor, message()))
+        Err(GroupError(ErrorCode::UnsupportedAssignor, message()))
     }
 }
 
 fn heartbeat(
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Result<Heartbeat, ErrorCode> {
+) -> Result<ConsumerHeartbeat, ErrorCode> {
     let member_id = if request.member_id.is_empty() && request.member_epoch == JOIN_EPOCH {
         random_uuid().map_err(|_| ErrorCode::UnknownServerError)?.to_string().into()
     } else {
@@ -135,7 +136,7 @@ fn heartbeat(
             .collect()
     });
 
-    Ok(Heartbeat {
+    Ok(ConsumerHeartbeat {
         member_id,
         epoch: request.member_epoch,
         instance_id: request.instance_id.as_ref().map(owned),
@@ -144,15 +145,15 @@ fn heartbeat(
         client_host: context.client_host.clone(),
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms != UNCHANGED),
         topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(owned).collect()),
-        expression: request.subscribed_topic_regex.as_ref().map(owned),
+        regex: request.subscribed_topic_regex.as_ref().map(owned),
         assignor: request.server_assignor.as_ref().map(owned),
         owned: owned_partitions,
-        ..Heartbeat::default()
+        ..ConsumerHeartbeat::default()
     })
 }
 
 /// Compiles the regex and returns its error, if any. This may take milliseconds.
-async fn fault_of(expression: Option<Str>) -> Result<Option<String>, ErrorCode> {
+async fn regex_error(expression: Option<Str>) -> Result<Option<String>, ErrorCode> {
     let Some(text) = expression.filter(|text| !text.is_empty()) else { return Ok(None) };
     let compile = move || {
         let error = Pattern::new(&text).err()?;
@@ -161,13 +162,13 @@ async fn fault_of(expression: Option<Str>) -> Result<Option<String>, ErrorCode> 
     blocking::group_work(compile).await.map_err(|_| ErrorCode::CoordinatorNotAvailable)
 }
 
-fn rights_of(broker: &Broker, context: &RequestContext) -> MayDescribe {
+fn describe_authorizer(broker: &Broker, context: &RequestContext) -> MayDescribe {
     let node = Arc::clone(&broker.node);
     let context = context.clone();
     Box::new(move |topic| node.would_allow(&context, Operation::Describe, Resource::Topic(topic)))
 }
 
-fn response(result: Beat<TopicPartition>) -> ConsumerGroupHeartbeatResponse {
+fn response(result: HeartbeatResult<TopicPartition>) -> ConsumerGroupHeartbeatResponse {
     let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions, ..Default::default() };
     let assignment = |assigned: Partitions| Assignment {
         topic_partitions: by_topic(&assigned).into_iter().map(topic).collect(),

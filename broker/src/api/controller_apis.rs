@@ -19,7 +19,7 @@ use ottla_wire::{ApiKey, Decoder, ErrorCode};
 use super::call::Call;
 use super::forward::ControllerApi;
 use super::{
-    Refusal, RequestContext, alter_client_quotas, alter_configs, alter_partition_reassignments,
+    FatalRequestError, RequestContext, alter_client_quotas, alter_configs, alter_partition_reassignments,
     alter_user_scram_credentials, create_acls, create_partitions, create_topics, delegation_tokens,
     delete_acls, delete_topics, describe_quorum, elect_leaders, incremental_alter_configs,
     list_partition_reassignments, raft_voters, unregister_broker, unregister_controller, update_features,
@@ -28,7 +28,7 @@ use crate::broker::NodeContext;
 use crate::net::{Response, timed};
 
 /// Whether any of the error codes means that this node is not the active controller.
-fn any_elsewhere(codes: impl IntoIterator<Item = i16>) -> bool {
+fn has_not_controller_error(codes: impl IntoIterator<Item = i16>) -> bool {
     let not_controller = [ErrorCode::NotController.code(), ErrorCode::NotLeaderOrFollower.code()];
     codes.into_iter().any(|code| not_controller.contains(&code))
 }
@@ -56,7 +56,7 @@ macro_rules! controller_apis {
             }
 
             fn is_elsewhere($response: &Self::Response) -> bool {
-                any_elsewhere($codes)
+                has_not_controller_error($codes)
             }
 
             fn throttle_time(_response: &mut Self::Response) -> Option<&mut i32> {
@@ -69,10 +69,10 @@ macro_rules! controller_apis {
         })+
 
         /// Starts handling a request to one of the [`CONTROLLER_APIS`].
-        pub(crate) fn decide<'a>(node: &'a NodeContext, call: Call, body: Decoder) -> Result<Deciding<'a>, Refusal> {
+        pub(crate) fn decide<'a>(node: &'a NodeContext, call: Call, body: Decoder) -> Result<ControllerFuture<'a>, FatalRequestError> {
             match call.api {
-                $(ApiKey::$api => decide_one::<$request>(node, call, body),)+
-                other => Err(Refusal::UnknownApi(other.code())),
+                $(ApiKey::$api => start_handler::<$request>(node, call, body),)+
+                other => Err(FatalRequestError::UnknownApi(other.code())),
             }
         }
     };
@@ -86,165 +86,165 @@ macro_rules! controller_apis {
 
 controller_apis! {
     CreateTopics: CreateTopicsRequest changes {
-        handler: create_topics::decide,
+        handler: create_topics::handle_on_controller,
         on_error: error_responses::create_topics,
         codes: |response| response.topics.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     DeleteTopics: DeleteTopicsRequest changes {
-        handler: delete_topics::decide,
+        handler: delete_topics::handle_on_controller,
         on_error: error_responses::delete_topics,
         codes: |response| response.responses.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     AlterConfigs: AlterConfigsRequest changes {
-        handler: alter_configs::decide,
+        handler: alter_configs::handle_on_controller,
         on_error: error_responses::alter_configs,
         codes: |response| response.responses.iter().map(|resource| resource.error_code),
         throttle: throttle_time_ms,
     }
     CreatePartitions: CreatePartitionsRequest changes {
-        handler: create_partitions::decide,
+        handler: create_partitions::handle_on_controller,
         on_error: error_responses::create_partitions,
         codes: |response| response.results.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     ElectLeaders: ElectLeadersRequest changes {
-        handler: elect_leaders::decide,
-        on_error: elect_leaders::refused,
+        handler: elect_leaders::handle_on_controller,
+        on_error: elect_leaders::error_response,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest changes {
-        handler: incremental_alter_configs::decide,
+        handler: incremental_alter_configs::handle_on_controller,
         on_error: error_responses::incremental_alter_configs,
         codes: |response| response.responses.iter().map(|resource| resource.error_code),
         throttle: throttle_time_ms,
     }
     AlterPartitionReassignments: AlterPartitionReassignmentsRequest changes {
-        handler: alter_partition_reassignments::decide,
+        handler: alter_partition_reassignments::handle_on_controller,
         on_error: error_responses::alter_partition_reassignments,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     ListPartitionReassignments: ListPartitionReassignmentsRequest reads {
-        handler: list_partition_reassignments::decide,
-        on_error: list_partition_reassignments::refused,
+        handler: list_partition_reassignments::handle_on_controller,
+        on_error: list_partition_reassignments::error_response,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     AlterClientQuotas: AlterClientQuotasRequest changes {
-        handler: alter_client_quotas::decide,
+        handler: alter_client_quotas::handle_on_controller,
         on_error: error_responses::alter_client_quotas,
         codes: |response| response.entries.iter().map(|entry| entry.error_code),
         throttle: throttle_time_ms,
     }
     CreateAcls: CreateAclsRequest changes {
-        handler: create_acls::decide,
-        on_error: create_acls::refused,
+        handler: create_acls::handle_on_controller,
+        on_error: create_acls::error_response,
         codes: |response| response.results.iter().map(|result| result.error_code),
         throttle: throttle_time_ms,
     }
     DeleteAcls: DeleteAclsRequest changes {
-        handler: delete_acls::decide,
-        on_error: delete_acls::refused,
+        handler: delete_acls::handle_on_controller,
+        on_error: delete_acls::error_response,
         codes: |response| response.filter_results.iter().map(|result| result.error_code),
         throttle: throttle_time_ms,
     }
     AlterUserScramCredentials: AlterUserScramCredentialsRequest changes {
-        handler: alter_user_scram_credentials::decide,
-        on_error: alter_user_scram_credentials::refused,
+        handler: alter_user_scram_credentials::handle_on_controller,
+        on_error: alter_user_scram_credentials::error_response,
         codes: |response| response.results.iter().map(|result| result.error_code),
         throttle: throttle_time_ms,
     }
     CreateDelegationToken: CreateDelegationTokenRequest changes {
         handler: delegation_tokens::create,
-        on_error: delegation_tokens::not_created,
+        on_error: delegation_tokens::create_error_response,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     RenewDelegationToken: RenewDelegationTokenRequest changes {
         handler: delegation_tokens::renew,
-        on_error: delegation_tokens::not_renewed,
+        on_error: delegation_tokens::renew_error_response,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     ExpireDelegationToken: ExpireDelegationTokenRequest changes {
         handler: delegation_tokens::expire,
-        on_error: delegation_tokens::not_expired,
+        on_error: delegation_tokens::expire_error_response,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     DescribeQuorum: DescribeQuorumRequest reads {
-        handler: describe_quorum::decide,
-        on_error: describe_quorum::refused,
+        handler: describe_quorum::handle_on_controller,
+        on_error: describe_quorum::error_response,
         codes: |response| describe_quorum::codes(response),
     }
     UpdateFeatures: UpdateFeaturesRequest changes {
-        handler: update_features::decide,
+        handler: update_features::handle_on_controller,
         on_error: |_: &_, error: &TopicError| error_responses::update_features(error),
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     UnregisterBroker: UnregisterBrokerRequest changes {
-        handler: unregister_broker::decide,
-        on_error: unregister_broker::refused,
+        handler: unregister_broker::handle_on_controller,
+        on_error: unregister_broker::error_response,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     UnregisterController: UnregisterControllerRequest changes {
-        handler: unregister_controller::decide,
-        on_error: unregister_controller::refused,
+        handler: unregister_controller::handle_on_controller,
+        on_error: unregister_controller::error_response,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     AddRaftVoter: AddRaftVoterRequest changes {
         handler: raft_voters::add,
-        on_error: raft_voters::not_added,
+        on_error: raft_voters::add_error_response,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     RemoveRaftVoter: RemoveRaftVoterRequest changes {
         handler: raft_voters::remove,
-        on_error: raft_voters::not_removed,
+        on_error: raft_voters::remove_error_response,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
 }
 
 /// A request that the controller is handling.
-pub(crate) type Deciding<'a> = BoxFuture<'a, Result<Decided, Refusal>>;
+pub(crate) type ControllerFuture<'a> = BoxFuture<'a, Result<ControllerOutcome, FatalRequestError>>;
 
 /// The result of handling a request on a controller.
-pub(crate) struct Decided {
+pub(crate) struct ControllerOutcome {
     /// Whether the sender must retry on another node.
-    pub(crate) is_elsewhere: bool,
+    pub(crate) is_not_controller: bool,
     /// The response, in either case.
     pub(crate) response: Response,
 }
 
-fn decide_one<R: ControllerApi>(
+fn start_handler<R: ControllerApi>(
     node: &NodeContext,
     call: Call,
     body: Decoder,
-) -> Result<Deciding<'_>, Refusal> {
+) -> Result<ControllerFuture<'_>, FatalRequestError> {
     let request = call.decode::<R>(body)?;
     Ok(Box::pin(async move {
-        let (mut response, spent) = timed(pin!(R::decide(node, &call.context, request))).await;
+        let (mut response, spent) = timed(pin!(R::handle_on_controller(node, &call.context, request))).await;
         let throttle_ms = call.context.throttle_time(&node.quotas, spent);
         if let Some(time) = R::throttle_time(&mut response) {
             *time = throttle_ms.max(*time);
         }
 
-        let is_not_controller = R::is_elsewhere(&response);
-        Ok(Decided { is_elsewhere: is_not_controller, response: call.encode(&response)? })
+        let is_not_controller = R::is_not_controller(&response);
+        Ok(ControllerOutcome { is_not_controller, response: call.encode(&response)? })
     }))
 }

@@ -16,16 +16,16 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// Requires `Alter` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
-    if !node.takes_acls(context) {
-        return refused(&request, &TopicError::no_authorizer());
+    if !node.acl_apis_enabled(context) {
+        return error_response(&request, &TopicError::no_authorizer());
     }
 
     let job = |controller: &mut Controller, request: &CreateAclsRequest| {
@@ -35,7 +35,7 @@ pub(crate) async fn decide(
         let decision = create(controller.image(), request, &mut new_id);
         Ok(controller.write(decision)?)
     };
-    node.controller.decide(request, refused, job).await
+    node.controller.decide(request, error_response, job).await
 }
 
 /// Builds the records for the valid ACLs. An ACL that already exists succeeds without a new record.
@@ -60,7 +60,10 @@ fn create(
 
     if records.len() > MAX_CHANGES {
         let message = format!("Cannot create more than {MAX_CHANGES} ACLs in one request.");
-        return Decision::answer(refused(request, &TopicError::new(ErrorCode::PolicyViolation, message)));
+        return Decision::without_records(error_response(
+            request,
+            &TopicError::new(ErrorCode::PolicyViolation, message),
+        ));
     }
 
     Decision { records, response: CreateAclsResponse { results, ..Default::default() } }
@@ -132,7 +135,7 @@ fn check_host(host: &str, has_ranges: bool) -> Result<(), TopicError> {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(TopicError::new(ErrorCode::UnsupportedVersion, message));
     }
-    if Hosts::of(host) == Hosts::Nobody {
+    if Hosts::parse(host) == Hosts::NoMatch {
         let message = format!("Invalid CIDR notation '{host}': Could not parse [{host}]");
         return Err(TopicError::new(ErrorCode::InvalidRequest, message));
     }
@@ -148,7 +151,7 @@ fn result(error: Option<&TopicError>) -> AclCreationResult {
     error.map(failed).unwrap_or_default()
 }
 
-pub(crate) fn refused(request: &CreateAclsRequest, error: &TopicError) -> CreateAclsResponse {
+pub(crate) fn error_response(request: &CreateAclsRequest, error: &TopicError) -> CreateAclsResponse {
     let results = request.creations.iter().map(|_| result(Some(error))).collect();
     CreateAclsResponse { results, ..Default::default() }
 }

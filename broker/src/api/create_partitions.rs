@@ -11,10 +11,10 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// The first version that supports THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
-const KNOWS_QUOTA: i16 = 3;
+const STRICT_QUOTA_VERSION: i16 = 3;
 
 /// Adds partitions to the topics that the principal may alter.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     mut request: CreatePartitionsRequest,
@@ -23,19 +23,19 @@ pub(crate) async fn decide(
     request.topics.retain(|topic| {
         let allowed = node.allows(context, Operation::Alter, Resource::Topic(&topic.name));
         if !allowed {
-            forbidden.push(refused(topic.name.clone()));
+            forbidden.push(unauthorized_result(topic.name.clone()));
         }
         allowed
     });
 
-    let quota = context.mutations(&node.quotas, KNOWS_QUOTA);
+    let quota = context.mutations(&node.quotas, STRICT_QUOTA_VERSION);
     let mut response = node.controller.create_partitions(request, quota.clone()).await;
-    response.throttle_time_ms = context.mute.pause(quota.pause(Instant::now()));
+    response.throttle_time_ms = context.mute.pause(quota.throttle_time(Instant::now()));
     response.results.extend(forbidden);
     response
 }
 
-fn refused(name: Str) -> CreatePartitionsTopicResult {
+fn unauthorized_result(name: Str) -> CreatePartitionsTopicResult {
     let code = ErrorCode::TopicAuthorizationFailed;
     CreatePartitionsTopicResult {
         name,

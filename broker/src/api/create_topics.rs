@@ -12,34 +12,34 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// The first version that supports THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
-const KNOWS_QUOTA: i16 = 6;
+const STRICT_QUOTA_VERSION: i16 = 6;
 
 /// Creates the topics that the principal may create.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     mut request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let forbidden = take_forbidden(node, context, &mut request);
-    let quota = context.mutations(&node.quotas, KNOWS_QUOTA);
+    let forbidden = remove_unauthorized(node, context, &mut request);
+    let quota = context.mutations(&node.quotas, STRICT_QUOTA_VERSION);
     let mut response = node.controller.create_topics(request, quota.clone()).await;
-    response.throttle_time_ms = context.mute.pause(quota.pause(Instant::now()));
+    response.throttle_time_ms = context.mute.pause(quota.throttle_time(Instant::now()));
 
     for topic in &mut response.topics {
         hide_configs(node, context, topic);
     }
-    response.topics.extend(forbidden.into_iter().map(refused));
+    response.topics.extend(forbidden.into_iter().map(unauthorized_result));
     response
 }
 
 /// Removes and returns the topics that the principal may not create. `Create` on the cluster covers all
 /// topics.
-fn take_forbidden(
+fn remove_unauthorized(
     node: &NodeContext,
     context: &RequestContext,
     request: &mut CreateTopicsRequest,
 ) -> BTreeSet<Str> {
-    if node.allows_everywhere(context, Operation::Create) {
+    if node.allows_cluster_wide(context, Operation::Create) {
         return BTreeSet::new();
     }
 
@@ -65,7 +65,7 @@ fn hide_configs(node: &NodeContext, context: &RequestContext, topic: &mut Creata
     }
 }
 
-fn refused(name: Str) -> CreatableTopicResult {
+fn unauthorized_result(name: Str) -> CreatableTopicResult {
     let code = ErrorCode::TopicAuthorizationFailed;
     CreatableTopicResult {
         name,

@@ -7,7 +7,7 @@ use ottla_common::clock;
 use ottla_common::random_uuid;
 use ottla_controller::{Controller, Decision, MAX_CHANGES, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
-use ottla_security::{Evidence, Operation, Principal, Resource, Tokens};
+use ottla_security::{AuthMethod, Operation, Principal, Resource, Tokens};
 use ottla_wire::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
@@ -21,7 +21,7 @@ use super::forward::{self, ControllerApi};
 use crate::broker::{Broker, NodeContext};
 
 /// The timestamp in the response to a request that is not allowed.
-const NO_TIME: i64 = -1;
+const ERROR_TIMESTAMP: i64 = -1;
 
 /// Forwards a request to the controller. Anonymous and token-authenticated clients are rejected here, because
 /// the controller cannot see their connection.
@@ -31,8 +31,8 @@ pub(super) async fn handle<R: ControllerApi>(
     request: R,
 ) -> R::Response {
     match context.evidence {
-        Evidence::Own => forward::handle(broker, context, request).await,
-        Evidence::None | Evidence::Delegated => R::decide(broker, context, request).await,
+        AuthMethod::Direct => forward::handle(broker, context, request).await,
+        AuthMethod::None | AuthMethod::Delegated => R::handle_on_controller(broker, context, request).await,
     }
 }
 
@@ -41,7 +41,7 @@ pub(super) fn tokens<'a>(
     node: &'a NodeContext,
     context: &RequestContext,
 ) -> Result<&'a Arc<Tokens>, ErrorCode> {
-    if context.evidence != Evidence::Own {
+    if context.evidence != AuthMethod::Direct {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     node.access.tokens.as_ref().ok_or(ErrorCode::DelegationTokenAuthDisabled)
@@ -57,8 +57,8 @@ pub(crate) async fn create(
     let owner_name = request.owner_principal_name.clone().filter(|name| !name.is_empty());
     let owner = owner_name.map_or_else(|| context.principal.clone(), |name| Principal { kind, name });
 
-    let created = make(node, context, &request, &owner).await;
-    let mut response = created.unwrap_or_else(|code| not_created(&request, &code.into()));
+    let created = create_token(node, context, &request, &owner).await;
+    let mut response = created.unwrap_or_else(|code| create_error_response(&request, &code.into()));
     (response.principal_type, response.principal_name) = (owner.kind, owner.name);
     if context.api_version >= 3 {
         response.token_requester_principal_type = context.principal.kind.clone();
@@ -67,7 +67,7 @@ pub(crate) async fn create(
     response
 }
 
-async fn make(
+async fn create_token(
     node: &NodeContext,
     context: &RequestContext,
     request: &CreateDelegationTokenRequest,
@@ -118,9 +118,9 @@ pub(crate) async fn renew(
     request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {
     let max_period = node.access.tokens.as_ref().map_or(0, |tokens| tokens.settings.expiry_ms);
-    match end_after(node, context, &request.hmac, at_most(request.renew_period_ms, max_period)).await {
+    match expire_after(node, context, &request.hmac, at_most(request.renew_period_ms, max_period)).await {
         Ok(expiry_timestamp_ms) => RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() },
-        Err(code) => not_renewed(&request, &code.into()),
+        Err(code) => renew_error_response(&request, &code.into()),
     }
 }
 
@@ -130,17 +130,17 @@ pub(crate) async fn expire(
     context: &RequestContext,
     request: ExpireDelegationTokenRequest,
 ) -> ExpireDelegationTokenResponse {
-    match end_after(node, context, &request.hmac, request.expiry_time_period_ms).await {
+    match expire_after(node, context, &request.hmac, request.expiry_time_period_ms).await {
         Ok(expiry_timestamp_ms) => {
             ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }
         }
-        Err(code) => not_expired(&request, &code.into()),
+        Err(code) => expire_error_response(&request, &code.into()),
     }
 }
 
 /// Makes the token with this HMAC expire after `period_ms`, and returns the expiry time. A negative period
 /// removes the token.
-async fn end_after(
+async fn expire_after(
     node: &NodeContext,
     context: &RequestContext,
     secret: &[u8],
@@ -175,7 +175,7 @@ fn may_change(token: &DelegationTokenRecord, client: &Principal, period_ms: i64)
 }
 
 /// Periodically removes expired tokens while this node is the active controller. Runs until dropped.
-pub(super) async fn remove_ended(node: Arc<NodeContext>) {
+pub(super) async fn remove_expired(node: Arc<NodeContext>) {
     let Some(tokens) = &node.access.tokens else { return };
     loop {
         tokio::time::sleep(tokens.settings.check_interval).await;
@@ -222,49 +222,49 @@ fn at_most(requested: i64, max: i64) -> i64 {
 }
 
 /// The timestamp for an error response. Kafka's brokers send -1, and its controllers 0.
-fn time_of(error: &TopicError) -> i64 {
+fn error_timestamp(error: &TopicError) -> i64 {
     use ErrorCode::{
         DelegationTokenAuthorizationFailed, DelegationTokenRequestNotAllowed, InvalidPrincipalType,
     };
     match error.code {
         DelegationTokenRequestNotAllowed | DelegationTokenAuthorizationFailed | InvalidPrincipalType => {
-            NO_TIME
+            ERROR_TIMESTAMP
         }
         _ => 0,
     }
 }
 
-pub(crate) fn not_created(
+pub(crate) fn create_error_response(
     _: &CreateDelegationTokenRequest,
     error: &TopicError,
 ) -> CreateDelegationTokenResponse {
     CreateDelegationTokenResponse {
         error_code: error.code.code(),
-        issue_timestamp_ms: time_of(error),
-        expiry_timestamp_ms: time_of(error),
-        max_timestamp_ms: time_of(error),
+        issue_timestamp_ms: error_timestamp(error),
+        expiry_timestamp_ms: error_timestamp(error),
+        max_timestamp_ms: error_timestamp(error),
         ..Default::default()
     }
 }
 
-pub(crate) fn not_renewed(
+pub(crate) fn renew_error_response(
     _: &RenewDelegationTokenRequest,
     error: &TopicError,
 ) -> RenewDelegationTokenResponse {
     RenewDelegationTokenResponse {
         error_code: error.code.code(),
-        expiry_timestamp_ms: time_of(error),
+        expiry_timestamp_ms: error_timestamp(error),
         ..Default::default()
     }
 }
 
-pub(crate) fn not_expired(
+pub(crate) fn expire_error_response(
     _: &ExpireDelegationTokenRequest,
     error: &TopicError,
 ) -> ExpireDelegationTokenResponse {
     ExpireDelegationTokenResponse {
         error_code: error.code.code(),
-        expiry_timestamp_ms: time_of(error),
+        expiry_timestamp_ms: error_timestamp(error),
         ..Default::default()
     }
 }

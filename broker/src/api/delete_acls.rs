@@ -15,32 +15,36 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// Requires `Alter` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
-    if !node.takes_acls(context) {
-        return refused(&request, &TopicError::no_authorizer());
+    if !node.acl_apis_enabled(context) {
+        return error_response(&request, &TopicError::no_authorizer());
     }
 
     let job = |controller: &mut Controller, request: &DeleteAclsRequest| {
         let decision = delete(controller.image(), request);
         Ok(controller.write(decision)?)
     };
-    node.controller.decide(request, refused, job).await
+    node.controller.decide(request, error_response, job).await
 }
 
 fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
     let mut matched_ids = BTreeSet::new();
-    let results = request.filters.iter().map(|filter| result(image, filter, &mut matched_ids)).collect();
+    let results =
+        request.filters.iter().map(|filter| apply_filter(image, filter, &mut matched_ids)).collect();
     if matched_ids.len() > MAX_CHANGES {
         // Reject the whole request, because a partial deletion could go unnoticed.
         let message = format!("Cannot remove more than {MAX_CHANGES} acls in a single delete operation.");
-        return Decision::answer(refused(request, &TopicError::new(ErrorCode::InvalidRequest, message)));
+        return Decision::without_records(error_response(
+            request,
+            &TopicError::new(ErrorCode::InvalidRequest, message),
+        ));
     }
 
     let removal = |id| RemoveAccessControlEntryRecord { id, ..Default::default() };
@@ -51,7 +55,7 @@ fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> Decision<Delete
 }
 
 /// Returns the ACLs that match one filter, and adds their IDs to `matched_ids`.
-fn result(
+fn apply_filter(
     image: &MetadataImage,
     filter: &DeleteAclsFilter,
     matched_ids: &mut BTreeSet<Uuid>,
@@ -66,19 +70,19 @@ fn result(
         permission_type: filter.permission_type,
     };
     if let Err(message) = filter.check() {
-        return failed(ErrorCode::InvalidRequest, message.into());
+        return filter_error(ErrorCode::InvalidRequest, message.into());
     }
 
     let matching: Vec<_> = image.security.acls.iter().filter(|(_, record)| filter.matches(record)).collect();
     matched_ids.extend(matching.iter().map(|(id, _)| **id));
     DeleteAclsFilterResult {
         error_message: None,
-        matching_acls: matching.into_iter().map(|(_, record)| described(record)).collect(),
+        matching_acls: matching.into_iter().map(|(_, record)| matching_acl(record)).collect(),
         ..Default::default()
     }
 }
 
-fn described(record: &AccessControlEntryRecord) -> DeleteAclsMatchingAcl {
+fn matching_acl(record: &AccessControlEntryRecord) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl {
         error_message: None,
         resource_type: record.resource_type,
@@ -92,11 +96,12 @@ fn described(record: &AccessControlEntryRecord) -> DeleteAclsMatchingAcl {
     }
 }
 
-fn failed(code: ErrorCode, message: Str) -> DeleteAclsFilterResult {
+fn filter_error(code: ErrorCode, message: Str) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult { error_code: code.code(), error_message: Some(message), ..Default::default() }
 }
 
-pub(crate) fn refused(request: &DeleteAclsRequest, error: &TopicError) -> DeleteAclsResponse {
-    let filter_results = request.filters.iter().map(|_| failed(error.code, error.message.clone())).collect();
+pub(crate) fn error_response(request: &DeleteAclsRequest, error: &TopicError) -> DeleteAclsResponse {
+    let filter_results =
+        request.filters.iter().map(|_| filter_error(error.code, error.message.clone())).collect();
     DeleteAclsResponse { filter_results, ..Default::default() }
 }

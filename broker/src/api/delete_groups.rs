@@ -36,7 +36,7 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
 
     let id = owned(group);
     let share_group_id = owned(group);
-    let states = broker.groups.decide(group, move |shard, write_context| {
+    let states = broker.groups.execute(group, move |shard, write_context| {
         match shard.delete_share_offsets(&id, None, write_context) {
             Ok(states) if !states.is_empty() => Ok(Some(states)),
             _ => shard.delete(&id, write_context).map(|()| None),
@@ -53,6 +53,6 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
         .collect::<Result<(), _>>()?;
     broker
         .groups
-        .decide(group, move |shard, write_context| shard.delete(&share_group_id, write_context))
+        .execute(group, move |shard, write_context| shard.delete(&share_group_id, write_context))
         .await
 }

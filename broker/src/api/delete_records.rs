@@ -39,7 +39,7 @@ pub async fn handle(
     let mut topics = Vec::with_capacity(requested.len());
     let mut moved = Vec::new();
     for (name, offsets) in requested {
-        let topic_error = refusal(broker, context, &name);
+        let topic_error = check_topic(broker, context, &name);
         let mut partitions = Vec::with_capacity(offsets.len());
         for (index, offset) in offsets {
             let start = match topic_error {
@@ -63,7 +63,7 @@ pub async fn handle(
             let start = Offset(result.low_watermark);
             *result = row(
                 result.partition_index,
-                replicated(broker, &topic.name, result.partition_index, start, deadline).await,
+                wait_for_replicas(broker, &topic.name, result.partition_index, start, deadline).await,
             );
         }
     }
@@ -71,7 +71,7 @@ pub async fn handle(
     DeleteRecordsResponse { topics, ..Default::default() }
 }
 
-fn refusal(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<ErrorCode> {
+fn check_topic(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<ErrorCode> {
     if !broker.allows(context, Operation::Delete, Resource::Topic(topic)) {
         Some(ErrorCode::TopicAuthorizationFailed)
     } else if broker.image().topics.by_name(topic).is_none() {
@@ -104,7 +104,7 @@ async fn delete(
 }
 
 /// Waits until no live replica has records below `start`.
-async fn replicated(
+async fn wait_for_replicas(
     broker: &Broker,
     topic: &str,
     index: i32,

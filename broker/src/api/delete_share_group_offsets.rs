@@ -13,22 +13,24 @@ use ottla_wire::messages::{
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::RequestContext;
-use super::modern_groups::admit;
-use super::share_sessions::message;
+use super::modern_groups::check_group_access;
+use super::share_sessions::default_error_message;
 use crate::broker::Broker;
 
 /// Responds once the share coordinators have deleted the state.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     match delete(broker, context, request).await {
         Ok(responses) => Response { responses, ..Default::default() },
-        Err(error) => {
-            Response { error_code: error.code(), error_message: message(error), ..Default::default() }
-        }
+        Err(error) => Response {
+            error_code: error.code(),
+            error_message: default_error_message(error),
+            ..Default::default()
+        },
     }
 }
 
 async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> Result<Vec<Row>, ErrorCode> {
-    admit::<Share>(broker, context, Operation::Delete, &request.group_id)?;
+    check_group_access::<Share>(broker, context, Operation::Delete, &request.group_id)?;
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
@@ -51,7 +53,7 @@ async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> 
             topic_name,
             topic_id,
             error_code: error.code(),
-            error_message: message(error),
+            error_message: default_error_message(error),
             ..Default::default()
         }
     };
@@ -68,7 +70,7 @@ async fn delete_states(
     let mut outcomes = BTreeMap::new();
     let states = broker
         .groups
-        .decide(&group, move |shard, write_context| {
+        .execute(&group, move |shard, write_context| {
             shard.delete_share_offsets(&id, Some(&topics), write_context)
         })
         .await?;
@@ -80,7 +82,7 @@ async fn delete_states(
 
     let id = group.clone();
     let deleted = outcomes.iter().filter(|(_, error)| !error.is_error()).map(|(topic, _)| *topic).collect();
-    let recorded = broker.groups.decide(&group, move |shard, write_context| {
+    let recorded = broker.groups.execute(&group, move |shard, write_context| {
         shard.on_share_offsets_deleted(&id, &deleted, write_context);
         Ok(())
     });

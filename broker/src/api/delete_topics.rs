@@ -14,9 +14,9 @@ use crate::backup::LAST_POINT_TIMEOUT;
 use crate::broker::{Broker, NodeContext};
 
 /// The first version that supports THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
-const KNOWS_QUOTA: i16 = 5;
+const STRICT_QUOTA_VERSION: i16 = 5;
 /// The first version that supports TOPIC_DELETION_DISABLED.
-const KNOWS_DISABLED: i16 = 3;
+const DELETION_DISABLED_VERSION: i16 = 3;
 
 /// Backs up the topics' last records, and forwards the request whether or not that succeeds.
 pub(super) async fn handle(
@@ -50,18 +50,18 @@ fn needs_last_point(broker: &Broker, context: &RequestContext, request: &DeleteT
 }
 
 /// Deletes the topics that the principal may delete.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     mut request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let forbidden = take_forbidden(node, context, &mut request);
-    let quota = context.mutations(&node.quotas, KNOWS_QUOTA);
+    let forbidden = remove_unauthorized(node, context, &mut request);
+    let quota = context.mutations(&node.quotas, STRICT_QUOTA_VERSION);
     let mut response = node.controller.delete_topics(request, quota.clone()).await;
-    response.throttle_time_ms = context.mute.pause(quota.pause(Instant::now()));
+    response.throttle_time_ms = context.mute.pause(quota.throttle_time(Instant::now()));
     response.responses.extend(forbidden);
 
-    if context.api_version < KNOWS_DISABLED {
+    if context.api_version < DELETION_DISABLED_VERSION {
         for topic in &mut response.responses {
             if topic.error_code == ErrorCode::TopicDeletionDisabled.code() {
                 topic.error_code = ErrorCode::InvalidRequest.code();
@@ -71,7 +71,7 @@ pub(crate) async fn decide(
     response
 }
 
-fn take_forbidden(
+fn remove_unauthorized(
     node: &NodeContext,
     context: &RequestContext,
     request: &mut DeleteTopicsRequest,
@@ -81,7 +81,7 @@ fn take_forbidden(
         let by_id = || image.topics.by_id(&state.topic_id).map(|topic| topic.name.clone());
         state.name.clone().or_else(by_id)
     };
-    if node.allows_everywhere(context, Operation::Delete) {
+    if node.allows_cluster_wide(context, Operation::Delete) {
         return Vec::new();
     }
 
@@ -101,13 +101,13 @@ fn take_forbidden(
 
         // If the request uses the topic's ID, revealing its name requires `Describe`.
         let reveal_name = state.name.is_some() || allows(Operation::Describe, &name);
-        forbidden.push(refused(code(&name), reveal_name.then_some(name), state.topic_id));
+        forbidden.push(error_result(code(&name), reveal_name.then_some(name), state.topic_id));
         false
     });
     request.topic_names.retain(|name| {
         let allowed = allows(Operation::Delete, name);
         if !allowed {
-            forbidden.push(refused(code(name), Some(name.clone()), Uuid::ZERO));
+            forbidden.push(error_result(code(name), Some(name.clone()), Uuid::ZERO));
         }
         allowed
     });
@@ -115,7 +115,7 @@ fn take_forbidden(
     forbidden
 }
 
-fn refused(code: ErrorCode, name: Option<Str>, topic_id: Uuid) -> DeletableTopicResult {
+fn error_result(code: ErrorCode, name: Option<Str>, topic_id: Uuid) -> DeletableTopicResult {
     DeletableTopicResult {
         name,
         topic_id,

@@ -17,21 +17,21 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
-    answer(broker, context, request)
+    build_response(broker, context, request)
 }
 
 /// Builds the response, on a broker or a controller.
-pub(crate) fn answer(
+pub(crate) fn build_response(
     node: &NodeContext,
     context: &RequestContext,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
     if !node.allows(context, Operation::Describe, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        return refused(code, &code.to_string());
+        return error_response(code, &code.to_string());
     }
-    if !node.takes_acls(context) {
-        return refused(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker");
+    if !node.acl_apis_enabled(context) {
+        return error_response(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker");
     }
 
     let filter = AclFilter {
@@ -67,7 +67,7 @@ pub(crate) fn answer(
     DescribeAclsResponse { resources: resources.into_iter().map(resource).collect(), ..Default::default() }
 }
 
-fn refused(code: ErrorCode, message: &str) -> DescribeAclsResponse {
+fn error_response(code: ErrorCode, message: &str) -> DescribeAclsResponse {
     DescribeAclsResponse {
         error_code: code.code(),
         error_message: Some(Str::from(message)),

@@ -13,10 +13,10 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::Broker;
 
-const KINDS: [&str; 3] = ["user", "client-id", "ip"];
+const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
 
 /// An error and its message.
-type Refusal = (ErrorCode, String);
+type RequestError = (ErrorCode, String);
 
 /// The condition on an entity's name, for one entity type.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,12 +35,12 @@ pub async fn handle(
 ) -> DescribeClientQuotasResponse {
     if !broker.allows(context, Operation::DescribeConfigs, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        return refused((code, code.to_string()));
+        return error_response((code, code.to_string()));
     }
 
     let filter = match filter(&request.components) {
         Ok(filter) => filter,
-        Err(error) => return refused(error),
+        Err(error) => return error_response(error),
     };
 
     let image = broker.image();
@@ -50,7 +50,7 @@ pub async fn handle(
     DescribeClientQuotasResponse { entries, ..Default::default() }
 }
 
-fn filter(components: &[ComponentData]) -> Result<BTreeMap<Str, Match>, Refusal> {
+fn filter(components: &[ComponentData]) -> Result<BTreeMap<Str, Match>, RequestError> {
     let invalid = |message: String| Err((ErrorCode::InvalidRequest, message));
     let mut filter = BTreeMap::new();
     for component in components {
@@ -61,7 +61,7 @@ fn filter(components: &[ComponentData]) -> Result<BTreeMap<Str, Match>, Refusal>
         if filter.contains_key(kind) {
             return invalid(format!("Entity type {kind} cannot appear more than once in the filter."));
         }
-        if !KINDS.contains(&&**kind) {
+        if !ENTITY_TYPES.contains(&&**kind) {
             return Err((ErrorCode::UnsupportedVersion, format!("Unsupported entity type {kind}")));
         }
 
@@ -111,7 +111,7 @@ fn entry(entity: &QuotaEntity, values: &BTreeMap<Str, f64>) -> EntryData {
     }
 }
 
-fn refused((code, message): Refusal) -> DescribeClientQuotasResponse {
+fn error_response((code, message): RequestError) -> DescribeClientQuotasResponse {
     DescribeClientQuotasResponse {
         error_code: code.code(),
         error_message: Some(message.into()),

@@ -37,12 +37,12 @@ pub async fn handle(
     DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: broker.cluster_id.clone(),
-        controller_id: broker.some_broker_id(&image),
-        brokers: brokers.filter_map(|registered| row(registered, context)).collect(),
+        controller_id: broker.advertised_controller_id(&image),
+        brokers: brokers.filter_map(|registered| broker_row(registered, context)).collect(),
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             operations::of_cluster(broker, context)
         } else {
-            operations::NOT_ASKED
+            operations::OPERATIONS_OMITTED
         },
         ..Default::default()
     }
@@ -65,11 +65,11 @@ pub(crate) async fn controllers(
     if !image.metadata_version().is_some_and(|level| level.has_controller_registration()) {
         let message = "the cluster's metadata.version does not support direct client connections to \
                        controllers: connect to a broker instead";
-        return refused(ErrorCode::UnsupportedVersion, message.into());
+        return error_response(ErrorCode::UnsupportedVersion, message.into());
     }
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        return refused(code, code.to_string());
+        return error_response(code, code.to_string());
     }
 
     let leader = node.controller.quorum_status().await.ok().and_then(|status| status.leader_id);
@@ -82,7 +82,7 @@ pub(crate) async fn controllers(
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             operations::of_cluster(node, context)
         } else {
-            operations::NOT_ASKED
+            operations::OPERATIONS_OMITTED
         },
         ..Default::default()
     }
@@ -99,7 +99,7 @@ fn controller_row(registered: &ControllerImage, context: &RequestContext) -> Opt
     })
 }
 
-fn row(registered: &BrokerImage, context: &RequestContext) -> Option<DescribeClusterBroker> {
+fn broker_row(registered: &BrokerImage, context: &RequestContext) -> Option<DescribeClusterBroker> {
     let endpoint = registered.endpoint(context.listener.as_str())?;
     Some(DescribeClusterBroker {
         broker_id: registered.id,
@@ -116,13 +116,13 @@ fn wrong_endpoint(actual: i8, requested: i8) -> DescribeClusterResponse {
         BROKERS | CONTROLLERS => {
             let kind = if actual == BROKERS { "BROKER" } else { "CONTROLLER" };
             let message = format!("The request was sent to an endpoint of type {kind}");
-            refused(ErrorCode::MismatchedEndpointType, message)
+            error_response(ErrorCode::MismatchedEndpointType, message)
         }
-        _ => refused(ErrorCode::UnsupportedEndpointType, "Unsupported endpoint type".to_owned()),
+        _ => error_response(ErrorCode::UnsupportedEndpointType, "Unsupported endpoint type".to_owned()),
     }
 }
 
-fn refused(code: ErrorCode, message: String) -> DescribeClusterResponse {
+fn error_response(code: ErrorCode, message: String) -> DescribeClusterResponse {
     DescribeClusterResponse {
         error_code: code.code(),
         error_message: Some(message.into()),

@@ -34,27 +34,27 @@ pub async fn handle(
     let is_requested = |token: &&DelegationTokenRecord| {
         owner_filter
             .as_ref()
-            .is_none_or(|owner_filter| parties(token).any(|principal| owner_filter.contains(principal)))
+            .is_none_or(|owner_filter| principals(token).any(|principal| owner_filter.contains(principal)))
     };
     let client = context.principal.to_string();
     let may_see = |token: &&DelegationTokenRecord| {
-        parties(token).any(|principal| principal == client)
+        principals(token).any(|principal| principal == client)
             || broker.would_allow(context, Operation::Describe, Resource::DelegationToken(&token.token_id))
             || broker.would_allow(context, Operation::DescribeTokens, Resource::User(&token.owner))
     };
 
     let image = broker.image();
     let visible = image.security.tokens.values().filter(is_requested).filter(may_see);
-    let tokens = visible.filter_map(|token| described(token, tokens, context.api_version)).collect();
+    let tokens = visible.filter_map(|token| describe_token(token, tokens, context.api_version)).collect();
     DescribeDelegationTokenResponse { tokens, ..Default::default() }
 }
 
 /// The token's owner, requester and renewers.
-fn parties(token: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
+fn principals(token: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
     [&token.owner, &token.requester].into_iter().chain(&token.renewers).map(|name| &**name)
 }
 
-fn described(
+fn describe_token(
     token: &DelegationTokenRecord,
     tokens: &Tokens,
     version: i16,

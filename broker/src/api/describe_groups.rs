@@ -25,7 +25,7 @@ pub async fn handle(
     context: &RequestContext,
     mut request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    duplicates::bound(&mut request.groups, |group| Some(group.clone()));
+    duplicates::limit(&mut request.groups, |group| Some(group.clone()));
     let described = request.groups.iter().map(|group| describe(broker, context, group));
     let mut groups = join_all(described).await;
 
@@ -39,11 +39,11 @@ pub async fn handle(
 
 async fn describe(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> DescribedGroup {
     if !broker.allows(context, Operation::Describe, Resource::Group(group)) {
-        return refusal(group, ErrorCode::GroupAuthorizationFailed);
+        return group_error(group, ErrorCode::GroupAuthorizationFailed);
     }
 
     let id = owned(group);
-    let described = broker.groups.ask(group, move |shard, write_context, reply| {
+    let described = broker.groups.submit(group, move |shard, write_context, reply| {
         let reason = || {
             if shard.has_group(&id) { "is not a classic group" } else { "not found" }
         };
@@ -51,8 +51,8 @@ async fn describe(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -
     });
     match described.await {
         Ok(Ok(described)) => response(group.clone(), described),
-        Ok(Err(reason)) => unknown(context, group.clone(), reason),
-        Err(error) => refusal(group, error),
+        Ok(Err(reason)) => unknown_group(context, group.clone(), reason),
+        Err(error) => group_error(group, error),
     }
 }
 
@@ -76,7 +76,7 @@ fn response(group_id: Str, group: shard::DescribedGroup) -> DescribedGroup {
     }
 }
 
-fn unknown(context: &RequestContext, group_id: Str, reason: &str) -> DescribedGroup {
+fn unknown_group(context: &RequestContext, group_id: Str, reason: &str) -> DescribedGroup {
     let dead = DescribedGroup { group_state: "Dead".into(), ..Default::default() };
     if context.api_version < GROUP_ID_NOT_FOUND {
         return DescribedGroup { group_id, ..dead };
@@ -90,6 +90,6 @@ fn unknown(context: &RequestContext, group_id: Str, reason: &str) -> DescribedGr
     }
 }
 
-fn refusal(group: &Str, error: ErrorCode) -> DescribedGroup {
+fn group_error(group: &Str, error: ErrorCode) -> DescribedGroup {
     DescribedGroup { group_id: group.clone(), error_code: error.code(), ..Default::default() }
 }

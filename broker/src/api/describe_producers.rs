@@ -13,7 +13,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 
 /// An error and its message.
-type Refusal = (ErrorCode, Option<Str>);
+type ErrorWithMessage = (ErrorCode, Option<Str>);
 
 /// Responds from the producer state of each partition's log.
 pub async fn handle(
@@ -23,7 +23,7 @@ pub async fn handle(
 ) -> DescribeProducersResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let topic_error = refusal(broker, context, &topic.name);
+        let topic_error = check_topic(broker, context, &topic.name);
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in &topic.partition_indexes {
             let result = match &topic_error {
@@ -38,7 +38,7 @@ pub async fn handle(
     DescribeProducersResponse { topics, ..Default::default() }
 }
 
-fn refusal(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<Refusal> {
+fn check_topic(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<ErrorWithMessage> {
     if let Err(error) = check_topic_name(topic) {
         return Some((error.code, Some(error.message)));
     }
@@ -60,7 +60,7 @@ async fn producers(broker: &Broker, topic: &Str, index: i32) -> Result<Vec<Activ
     producers.await.ok_or(ErrorCode::KafkaStorageError)?.map_err(|error| error.code())
 }
 
-fn row(partition_index: i32, result: Result<Vec<ActiveProducer>, Refusal>) -> PartitionResponse {
+fn row(partition_index: i32, result: Result<Vec<ActiveProducer>, ErrorWithMessage>) -> PartitionResponse {
     let state = |producer: ActiveProducer| ProducerState {
         producer_id: producer.producer_id,
         producer_epoch: i32::from(producer.epoch),

@@ -9,27 +9,27 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// The first version with directory ids and the voters' addresses (KIP-853).
-const KNOWS_DIRECTORIES: i16 = 2;
+const DIRECTORY_IDS_VERSION: i16 = 2;
 
 /// Requires `Describe` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
     if !node.allows(context, Operation::Describe, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        return refused(&request, &TopicError::from(code));
+        return error_response(&request, &TopicError::from(code));
     }
 
     let mut response = node.controller.describe_quorum(request).await;
-    if context.api_version < KNOWS_DIRECTORIES {
-        leave_out_directories(&mut response);
+    if context.api_version < DIRECTORY_IDS_VERSION {
+        clear_directory_fields(&mut response);
     }
     response
 }
 
-pub(crate) fn refused(_: &DescribeQuorumRequest, error: &TopicError) -> DescribeQuorumResponse {
+pub(crate) fn error_response(_: &DescribeQuorumRequest, error: &TopicError) -> DescribeQuorumResponse {
     DescribeQuorumResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
@@ -43,7 +43,7 @@ pub(crate) fn codes(response: &DescribeQuorumResponse) -> impl Iterator<Item = i
     std::iter::once(response.error_code).chain(partitions.map(|partition| partition.error_code))
 }
 
-fn leave_out_directories(response: &mut DescribeQuorumResponse) {
+fn clear_directory_fields(response: &mut DescribeQuorumResponse) {
     response.nodes.clear();
     let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     for partition in partitions {

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use ottla_coordinators::group::modern::{Partitions, by_topic};
 use ottla_coordinators::group::record::owned;
 use ottla_coordinators::group::share::Share;
-use ottla_coordinators::share_state::UNCHOSEN;
+use ottla_coordinators::share_state::UNSET_START_OFFSET;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as RequestGroup;
 use ottla_wire::messages::describe_share_group_offsets_response::{
@@ -20,8 +20,8 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Str};
 
-use super::modern_groups::admit;
-use super::share_sessions::message;
+use super::modern_groups::check_group_access;
+use super::share_sessions::default_error_message;
 use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
@@ -30,7 +30,7 @@ const LAG_FROM: i16 = 1;
 
 /// Reads the start offsets from the share coordinators, and the end offsets from the partition leaders.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request: Request) -> Response {
-    duplicates::bound(&mut request.groups, |group| Some(group.group_id.clone()));
+    duplicates::limit(&mut request.groups, |group| Some(group.group_id.clone()));
     let mut groups = Vec::new();
     for requested in request.groups {
         let group_id = requested.group_id.clone();
@@ -47,7 +47,7 @@ async fn describe(
     context: &RequestContext,
     request: RequestGroup,
 ) -> Result<Vec<Topic>, ErrorCode> {
-    admit::<Share>(broker, context, Operation::Describe, &request.group_id)?;
+    check_group_access::<Share>(broker, context, Operation::Describe, &request.group_id)?;
 
     let group = owned(&request.group_id);
     let image = broker.image();
@@ -56,7 +56,8 @@ async fn describe(
         Some(topics) => topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)).collect(),
         None => {
             let id = group.clone();
-            let all = broker.groups.decide(&group, move |shard, _| Ok(shard.initialised(&id))).await?;
+            let all =
+                broker.groups.execute(&group, move |shard, _| Ok(shard.initialized_partitions(&id))).await?;
             let named = |(id, partitions)| Some((image.topics.by_id(&id)?.name.clone(), partitions));
             by_topic(&all).into_iter().filter_map(named).filter(|(name, _)| can_describe(name)).collect()
         }
@@ -117,11 +118,11 @@ async fn row(
         Err(error) => return without_offset(partition_index, error),
     };
     let row = Row { partition_index, start_offset, leader_epoch, ..Default::default() };
-    if context.api_version < LAG_FROM || start_offset == UNCHOSEN || done < 0 {
+    if context.api_version < LAG_FROM || start_offset == UNSET_START_OFFSET || done < 0 {
         return row;
     }
 
-    match broker.sharing.end_of(topic, partition_index).await {
+    match broker.sharing.end_offset(topic, partition_index).await {
         Ok(end) => Row { lag: end.saturating_sub(start_offset).saturating_sub(done.into()).max(0), ..row },
         Err(error) => without_offset(partition_index, error),
     }
@@ -129,6 +130,6 @@ async fn row(
 
 fn without_offset(partition_index: i32, error: ErrorCode) -> Row {
     let error_code = error.code();
-    let error_message = message(error);
-    Row { partition_index, start_offset: UNCHOSEN, error_code, error_message, ..Default::default() }
+    let error_message = default_error_message(error);
+    Row { partition_index, start_offset: UNSET_START_OFFSET, error_code, error_message, ..Default::default() }
 }

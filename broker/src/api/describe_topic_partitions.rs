@@ -33,10 +33,10 @@ pub async fn handle(
         && !request.topics.is_empty()
         && !request.topics.iter().any(|topic| topic.name == from_topic);
     if from_partition < 0 || is_cursor_unrequested {
-        return refused(&request);
+        return invalid_cursor_response(&request);
     }
 
-    let page = Page { broker, context, image: &image, left: usize::try_from(limit).unwrap_or(1) };
+    let page = Page { broker, context, image: &image, remaining: usize::try_from(limit).unwrap_or(1) };
     let names: BTreeSet<Str> = match request.topics.is_empty() {
         true => image.topics.from_name(&from_topic).map(|topic| topic.name.clone()).collect(),
         false => {
@@ -46,8 +46,8 @@ pub async fn handle(
     page.fill(names, &from_topic, from_partition)
 }
 
-fn refused(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let row = |name: &Str| failed(name.clone(), ErrorCode::InvalidRequest);
+fn invalid_cursor_response(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+    let row = |name: &Str| topic_error(name.clone(), ErrorCode::InvalidRequest);
     DescribeTopicPartitionsResponse {
         topics: request.topics.iter().map(|topic| row(&topic.name)).collect(),
         ..Default::default()
@@ -58,7 +58,7 @@ struct Page<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
     image: &'a MetadataImage,
-    left: usize,
+    remaining: usize,
 }
 
 impl Page<'_> {
@@ -70,20 +70,20 @@ impl Page<'_> {
     ) -> DescribeTopicPartitionsResponse {
         let mut response = DescribeTopicPartitionsResponse::default();
         for name in names {
-            if self.left == 0 {
+            if self.remaining == 0 {
                 response.next_cursor = Some(cursor(name, 0));
                 break;
             }
             if !self.broker.allows(self.context, Operation::Describe, Resource::Topic(&name)) {
-                response.topics.push(failed(name, ErrorCode::TopicAuthorizationFailed));
+                response.topics.push(topic_error(name, ErrorCode::TopicAuthorizationFailed));
                 continue;
             }
             let Some(topic) = self.image.topics.by_name(&name) else {
                 let operations = operations::of_topic(self.broker, self.context, &name);
-                let error = metadata::unknown(&name);
+                let error = metadata::missing_topic_error(&name);
                 response.topics.push(DescribeTopicPartitionsResponseTopic {
                     topic_authorized_operations: operations,
-                    ..failed(name, error)
+                    ..topic_error(name, error)
                 });
                 continue;
             };
@@ -109,11 +109,11 @@ impl Page<'_> {
         let mut partitions = Vec::new();
         let mut next = None;
         for (index, state) in topic.partitions.range(first..) {
-            if self.left == 0 {
+            if self.remaining == 0 {
                 next = Some(*index);
                 break;
             }
-            self.left -= 1;
+            self.remaining -= 1;
             partitions.push(self.partition(*index, state));
         }
 
@@ -140,7 +140,7 @@ impl Page<'_> {
             isr_nodes: state.isr.clone(),
             eligible_leader_replicas: Some(state.elr.clone()),
             last_known_elr: Some(state.last_known_elr.clone()),
-            offline_replicas: metadata::offline(self.image, self.context, state),
+            offline_replicas: metadata::offline_replicas(self.image, self.context, state),
             ..Default::default()
         }
     }
@@ -150,12 +150,12 @@ fn cursor(topic_name: Str, partition_index: i32) -> Cursor {
     Cursor { topic_name, partition_index, ..Default::default() }
 }
 
-fn failed(name: Str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+fn topic_error(name: Str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: error.code(),
         is_internal: partition::is_internal(&name),
         name: Some(name),
-        topic_authorized_operations: operations::NOT_ASKED,
+        topic_authorized_operations: operations::OPERATIONS_OMITTED,
         ..Default::default()
     }
 }

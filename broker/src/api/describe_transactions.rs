@@ -18,7 +18,7 @@ pub async fn handle(
     context: &RequestContext,
     mut request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    duplicates::bound(&mut request.transactional_ids, |id| Some(id.clone()));
+    duplicates::limit(&mut request.transactional_ids, |id| Some(id.clone()));
     let described = request.transactional_ids.into_iter().map(|transactional_id| async move {
         match describe(broker, context, &transactional_id).await {
             Ok(state) => TransactionState { transactional_id, ..state },
@@ -43,7 +43,7 @@ async fn describe(
     }
 
     let owned_id = owned(id);
-    let transaction = broker.transactions.ask(id, move |transactions, write_context, reply| {
+    let transaction = broker.transactions.submit(id, move |transactions, write_context, reply| {
         reply.send(
             transactions
                 .describe(&owned_id, write_context)

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use ottla_wire::{ApiKey, Decoder, messages};
 
-use super::Refusal;
+use super::FatalRequestError;
 use super::call::Call;
-use super::open::Opened;
+use super::open::ParsedFrame;
 use crate::broker::Broker;
-use crate::net::{Answer, ConnectionContext, Frame, Handling, Resources, Service, timed};
+use crate::net::{ConnectionContext, Frame, HandlerFuture, HandlerOutcome, Service, ServiceResources, timed};
 
 /// Throttles the client for the request's processing time, and sets the response's `throttle_time_ms`.
 /// `silently` marks responses without that field. `itself` leaves throttling to the handler: Fetch does its
@@ -32,7 +32,7 @@ macro_rules! apis {
         /// The APIs that are served, each in all its stable versions.
         pub const SERVED: &[ApiKey] = &[ApiKey::Produce, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate, $(ApiKey::$api),+];
 
-        fn route(broker: Arc<Broker>, call: Call, body: Decoder) -> Result<Handling, Refusal> {
+        fn route(broker: Arc<Broker>, call: Call, body: Decoder) -> Result<HandlerFuture, FatalRequestError> {
             match call.api {
                 ApiKey::Produce => super::produce::start(broker, call, body),
                 $(ApiKey::$api => {
@@ -42,10 +42,10 @@ macro_rules! apis {
                         let (mut response, spent) =
                             timed(pin!(super::$module::handle(&broker, &call.context, request $(, $extra)?))).await;
                         throttled!(call, broker, response, spent, $($how)?);
-                        call.encode(&response).map(Answer::Now)
+                        call.encode(&response).map(HandlerOutcome::Now)
                     }))
                 })+
-                other => Err(Refusal::UnknownApi(other.code())),
+                other => Err(FatalRequestError::UnknownApi(other.code())),
             }
         }
     };
@@ -131,14 +131,18 @@ apis! {
 }
 
 impl Service for Broker {
-    fn start(self: &Arc<Self>, peer: &mut ConnectionContext, frame: Frame) -> Result<Handling, Refusal> {
+    fn start(
+        self: &Arc<Self>,
+        peer: &mut ConnectionContext,
+        frame: Frame,
+    ) -> Result<HandlerFuture, FatalRequestError> {
         match Call::open(SERVED, &self.node, peer, frame)? {
-            Opened::Call(call, body) => route(Arc::clone(self), call, body),
-            Opened::Answered(handling) => Ok(handling),
+            ParsedFrame::Call(call, body) => route(Arc::clone(self), call, body),
+            ParsedFrame::Handled(handling) => Ok(handling),
         }
     }
 
-    fn resources(&self) -> &Resources {
+    fn resources(&self) -> &ServiceResources {
         &self.resources
     }
 }

@@ -3,17 +3,17 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
-const MOST: usize = 16;
+const MAX_OCCURRENCES: usize = 16;
 
 /// Keeps at most [`MAX_OCCURRENCES`] entries per key. More would give the client no new information. Entries
 /// without a key are always kept.
-pub(super) fn bound<T, K: Eq + Hash>(entries: &mut Vec<T>, key: impl Fn(&T) -> Option<K>) {
+pub(super) fn limit<T, K: Eq + Hash>(entries: &mut Vec<T>, key: impl Fn(&T) -> Option<K>) {
     let mut counts: HashMap<K, usize> = HashMap::new();
     entries.retain(|entry| {
         let Some(key) = key(entry) else { return true };
         let count = counts.entry(key).or_default();
         *count += 1;
-        *count <= MOST
+        *count <= MAX_OCCURRENCES
     });
 }
 
@@ -24,7 +24,7 @@ mod tests {
     #[test]
     fn limits_duplicates_and_preserves_order() {
         let mut entries: Vec<u8> = [vec![1, 2], vec![1; 100], vec![0; 30], vec![3, 2]].concat();
-        bound(&mut entries, |entry| (*entry > 0).then_some(*entry));
+        limit(&mut entries, |entry| (*entry > 0).then_some(*entry));
         assert_eq!(entries, [vec![1, 2], vec![1; 15], vec![0; 30], vec![3, 2]].concat());
     }
 }

@@ -10,10 +10,10 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// The first version with a top-level error code.
-const KNOWS_ERROR: i16 = 1;
+const TOP_LEVEL_ERROR_VERSION: i16 = 1;
 
 /// Requires `Alter` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: ElectLeadersRequest,
@@ -28,14 +28,14 @@ pub(crate) async fn decide(
         ErrorCode::ClusterAuthorizationFailed
     };
 
-    let mut response = refused(&request, &TopicError::from(code));
-    if context.api_version < KNOWS_ERROR {
+    let mut response = error_response(&request, &TopicError::from(code));
+    if context.api_version < TOP_LEVEL_ERROR_VERSION {
         response.error_code = 0;
     }
     response
 }
 
-pub(crate) fn refused(request: &ElectLeadersRequest, error: &TopicError) -> ElectLeadersResponse {
+pub(crate) fn error_response(request: &ElectLeadersRequest, error: &TopicError) -> ElectLeadersResponse {
     let partition = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
         error_code: error.code.code(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::transaction::{Producer, Version};
+use ottla_coordinators::transaction::{Producer, TransactionProtocol};
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse};
 
 use super::{RequestContext, transactions};
@@ -20,12 +20,14 @@ pub async fn handle(
     request: EndTxnRequest,
 ) -> EndTxnResponse {
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    let completion =
-        (request.committed, if context.api_version >= BUMPS_FROM { Version::Two } else { Version::One });
+    let completion = (
+        request.committed,
+        if context.api_version >= BUMPS_FROM { TransactionProtocol::Two } else { TransactionProtocol::One },
+    );
 
     let ended = async {
-        transactions::authorise(broker, context, &request.transactional_id)?;
-        transactions::decide_with_producer_id(
+        transactions::authorize(broker, context, &request.transactional_id)?;
+        transactions::run_with_producer_id(
             broker,
             &request.transactional_id,
             move |shard, id, new_id, write_context| {
@@ -38,7 +40,7 @@ pub async fn handle(
     match ended.await {
         Ok(next) => EndTxnResponse { producer_id: next.id, producer_epoch: next.epoch, ..Default::default() },
         Err(error) => EndTxnResponse {
-            error_code: transactions::code(context, FENCED_FROM, error),
+            error_code: transactions::code_for_version(context, FENCED_FROM, error),
             ..Default::default()
         },
     }

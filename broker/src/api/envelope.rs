@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use ottla_security::{Evidence, Principal};
+use ottla_security::{AuthMethod, Principal};
 use ottla_wire::messages::{DefaultPrincipalData, EnvelopeRequest, ResponseHeader};
 use ottla_wire::{DecodeError, Decoder, EncodeError, Encoder, Message as _, Request, encode_request};
 
@@ -51,7 +51,7 @@ pub(super) fn wrap<R: Request>(
 ///
 /// # Errors
 /// The response is malformed, or has the wrong correlation ID.
-pub(super) fn response<R: Request>(
+pub(super) fn decode_response<R: Request>(
     context: &RequestContext,
     bytes: Bytes,
 ) -> Result<R::Response, EnvelopeError> {
@@ -65,11 +65,11 @@ pub(super) fn response<R: Request>(
     Ok(R::Response::decode(&mut decoder, context.api_version)?)
 }
 
-fn write_principal(principal: &Principal, evidence: Evidence) -> Result<Bytes, EncodeError> {
+fn write_principal(principal: &Principal, evidence: AuthMethod) -> Result<Bytes, EncodeError> {
     let data = DefaultPrincipalData {
         r#type: principal.kind.clone(),
         name: principal.name.clone(),
-        token_authenticated: evidence == Evidence::Delegated,
+        token_authenticated: evidence == AuthMethod::Delegated,
         ..Default::default()
     };
 
@@ -80,12 +80,12 @@ fn write_principal(principal: &Principal, evidence: Evidence) -> Result<Bytes, E
 }
 
 /// The principal of the client; `None` if the bytes cannot be read.
-pub(crate) fn read_principal(bytes: Bytes) -> Option<(Principal, Evidence)> {
+pub(crate) fn read_principal(bytes: Bytes) -> Option<(Principal, AuthMethod)> {
     let mut decoder = Decoder::new(bytes);
     let version = decoder.i16().ok()?;
     let data = DefaultPrincipalData::decode(&mut decoder, version).ok()?;
     // The broker has already rejected unauthenticated clients' requests that require authentication.
-    let evidence = if data.token_authenticated { Evidence::Delegated } else { Evidence::Own };
+    let evidence = if data.token_authenticated { AuthMethod::Delegated } else { AuthMethod::Direct };
     Some((Principal { kind: data.r#type, name: data.name }, evidence))
 }
 
@@ -102,13 +102,13 @@ mod tests {
     #[test]
     fn a_principal_is_written_as_kafka_writes_it() {
         let principal = Principal::anonymous();
-        let bytes = write_principal(&principal, Evidence::Own).unwrap();
+        let bytes = write_principal(&principal, AuthMethod::Direct).unwrap();
         // Version, type and name with compact lengths, no token, no tags.
         assert_eq!(&*bytes, b"\0\0\x05User\x0aANONYMOUS\0\0");
-        assert_eq!(read_principal(bytes), Some((principal.clone(), Evidence::Own)));
+        assert_eq!(read_principal(bytes), Some((principal.clone(), AuthMethod::Direct)));
 
-        let by_token = write_principal(&principal, Evidence::Delegated).unwrap();
-        assert_eq!(read_principal(by_token), Some((principal, Evidence::Delegated)));
+        let by_token = write_principal(&principal, AuthMethod::Delegated).unwrap();
+        assert_eq!(read_principal(by_token), Some((principal, AuthMethod::Delegated)));
     }
 
     #[test]

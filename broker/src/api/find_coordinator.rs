@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_coordinators::runtime::StateMachine;
-use ottla_coordinators::share_state::Key;
+use ottla_coordinators::share_state::SharePartitionKey;
 use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -16,7 +16,7 @@ use crate::broker::Broker;
 use crate::coordinator::{self, create_internal_topic};
 
 /// From this version on, a request may have many keys.
-const MANY_KEYS: i16 = 4;
+const BATCHED_FROM: i16 = 4;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -40,7 +40,7 @@ pub async fn handle(
     context: &RequestContext,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    if context.api_version >= MANY_KEYS {
+    if context.api_version >= BATCHED_FROM {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
             let found = find(broker, context, request.key_type, &key).await;
@@ -87,7 +87,7 @@ async fn find(
             if !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
                 return Err(ErrorCode::ClusterAuthorizationFailed);
             }
-            let key = Key::parse(key).ok_or(ErrorCode::InvalidRequest)?;
+            let key = SharePartitionKey::parse(key).ok_or(ErrorCode::InvalidRequest)?;
             leader(broker, context, broker.share_states(), &key.to_string()).await
         }
         _ => Err(ErrorCode::InvalidRequest),

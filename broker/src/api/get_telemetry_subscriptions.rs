@@ -10,7 +10,7 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::client_metrics::{Client, Demand};
+use crate::client_metrics::{Client, ClientSubscription};
 
 /// In order of preference.
 const CODECS: [Compression; 4] =
@@ -22,12 +22,12 @@ pub async fn handle(
     context: &RequestContext,
     request: GetTelemetrySubscriptionsRequest,
 ) -> GetTelemetrySubscriptionsResponse {
-    answer(broker, context, request.client_instance_id).unwrap_or_else(|code| {
+    build_response(broker, context, request.client_instance_id).unwrap_or_else(|code| {
         GetTelemetrySubscriptionsResponse { error_code: code.code(), ..Default::default() }
     })
 }
 
-fn answer(
+fn build_response(
     broker: &Broker,
     context: &RequestContext,
     mut instance: Uuid,
@@ -36,8 +36,12 @@ fn answer(
         instance = random_uuid().map_err(|_| ErrorCode::UnknownServerError)?;
     }
 
-    let subscription = demand(broker, context, instance);
-    broker.client_metrics.instances.lock().ask(&context.lifetime, &subscription, clock::monotonic())?;
+    let subscription = subscription_for(broker, context, instance);
+    broker.client_metrics.instances.lock().on_subscription_request(
+        &context.lifetime,
+        &subscription,
+        clock::monotonic(),
+    )?;
 
     Ok(GetTelemetrySubscriptionsResponse {
         client_instance_id: instance,
@@ -53,8 +57,12 @@ fn answer(
 }
 
 /// The combined subscription that applies to the request's client.
-pub(super) fn demand(broker: &Broker, context: &RequestContext, instance: Uuid) -> Demand {
+pub(super) fn subscription_for(
+    broker: &Broker,
+    context: &RequestContext,
+    instance: Uuid,
+) -> ClientSubscription {
     let source = SocketAddr::new(context.client_address, context.lifetime.port);
     let client = Client { instance, id: context.client(), software: context.lifetime.software(), source };
-    broker.client_metrics.demand(&broker.image(), &client)
+    broker.client_metrics.subscription_for(&broker.image(), &client)
 }

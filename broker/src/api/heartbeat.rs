@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::group::classic::Identity;
+use ottla_coordinators::group::classic::MemberRef;
 use ottla_coordinators::group::record::owned;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
@@ -18,14 +18,14 @@ pub async fn handle(
     context: &RequestContext,
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
-    let error = beat(broker, context, &request).await.err().unwrap_or(ErrorCode::None);
+    let error = process_heartbeat(broker, context, &request).await.err().unwrap_or(ErrorCode::None);
     if error == ErrorCode::UnknownMemberId && broker.image().configs.is_restored() {
-        context.lifetime.note_lost_membership(&request.group_id);
+        context.lifetime.record_lost_membership(&request.group_id);
     }
     HeartbeatResponse { error_code: error.code(), ..Default::default() }
 }
 
-async fn beat(
+async fn process_heartbeat(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &HeartbeatRequest,
@@ -41,8 +41,8 @@ async fn beat(
     let member_id = owned(&request.member_id);
     let generation_id = request.generation_id;
     let group_instance_id = request.group_instance_id.as_ref().map(owned);
-    let result = broker.groups.ask(&request.group_id, move |shard, write_context, reply| {
-        let member = Identity { member_id: &member_id, instance_id: group_instance_id.as_ref() };
+    let result = broker.groups.submit(&request.group_id, move |shard, write_context, reply| {
+        let member = MemberRef { member_id: &member_id, instance_id: group_instance_id.as_ref() };
         reply.send(shard.heartbeat(&group, member, generation_id, write_context));
     });
 

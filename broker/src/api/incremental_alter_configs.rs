@@ -3,14 +3,16 @@
 
 use std::sync::Arc;
 
-use ottla_controller::{TopicError, incremental_alter_result, twice};
+use ottla_controller::{TopicError, duplicate_resources, incremental_alter_result};
 use ottla_quorum::image::resource_type;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::incremental_alter_configs_request::AlterConfigsResource;
 use ottla_wire::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use ottla_wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-use super::altered_resource::{not_to_be_cordoned, refusal, unusable_by_listeners, warn_of_set};
+use super::altered_resource::{
+    check_cordoned_dirs, check_listener_configs, check_resource, warn_about_ignored_configs,
+};
 use super::{RequestContext, forward, logger_levels};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
@@ -31,26 +33,29 @@ pub async fn handle(
     // The controller does not know this broker's loggers, log directories and key stores.
     let mut local_results = alter_loggers(&broker.node, context, &request).await;
     for (resource, result) in request.resources.iter().zip(&mut local_results) {
-        *result = result.take().or_else(|| cannot_cordon(&broker.node, context, resource));
+        *result = result.take().or_else(|| cordon_error(&broker.node, context, resource));
         if result.is_none() {
-            *result = cannot_listen(&broker.node, context, resource).await;
+            *result = listener_error(&broker.node, context, resource).await;
         }
     }
     if local_results.iter().all(Option::is_none) {
         return forward::handle(broker, context, request).await;
     }
 
-    keep_undecided(&mut request, &local_results);
+    retain_unhandled(&mut request, &local_results);
     if request.resources.is_empty() {
         let responses = local_results.into_iter().flatten().collect();
         return IncrementalAlterConfigsResponse { responses, ..Default::default() };
     }
 
     let forwarded = forward::handle(broker, context, request).await;
-    IncrementalAlterConfigsResponse { responses: merged(local_results, forwarded.responses), ..forwarded }
+    IncrementalAlterConfigsResponse {
+        responses: merge_results(local_results, forwarded.responses),
+        ..forwarded
+    }
 }
 
-async fn cannot_listen(
+async fn listener_error(
     node: &Arc<NodeContext>,
     context: &RequestContext,
     resource: &AlterConfigsResource,
@@ -68,10 +73,10 @@ async fn cannot_listen(
     };
 
     let id = (resource.resource_type, &*resource.resource_name);
-    Some(incremental_alter_result(resource, Some(&unusable_by_listeners(node, context, id, after).await?)))
+    Some(incremental_alter_result(resource, Some(&check_listener_configs(node, context, id, after).await?)))
 }
 
-fn cannot_cordon(
+fn cordon_error(
     node: &NodeContext,
     context: &RequestContext,
     resource: &AlterConfigsResource,
@@ -79,12 +84,12 @@ fn cannot_cordon(
     let id = (resource.resource_type, &*resource.resource_name);
     let added = resource.configs.iter().filter(|change| change.config_operation != SUBTRACT);
     let values = added.filter_map(|change| Some((&change.name, change.value.as_ref()?)));
-    not_to_be_cordoned(node, context, id, values)
+    check_cordoned_dirs(node, context, id, values)
         .map(|error| incremental_alter_result(resource, Some(&error)))
 }
 
 /// The active controller's part of [`handle`].
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
@@ -93,38 +98,38 @@ pub(crate) async fn decide(
     for (resource, result) in
         request.resources.iter().zip(&mut local_results).filter(|(_, result)| result.is_none())
     {
-        *result = refused(node, context, resource).await;
+        *result = resource_error(node, context, resource).await;
     }
 
     let resources = request.resources.clone();
-    keep_undecided(&mut request, &local_results);
+    retain_unhandled(&mut request, &local_results);
     let validate_only = request.validate_only;
     let from_controller = node.controller.incremental_alter_configs(request).await;
-    let responses = merged(local_results, from_controller.responses);
+    let responses = merge_results(local_results, from_controller.responses);
 
     let altered = |response: &&AlterConfigsResourceResponse| response.error_code == 0 && !validate_only;
     for (resource, _) in resources.iter().zip(&responses).filter(|(_, response)| altered(response)) {
         let set = resource.configs.iter().filter(|change| change.value.is_some());
         let set = set.map(|change| (&change.name, &change.value));
-        warn_of_set(resource.resource_type, &resource.resource_name, set);
+        warn_about_ignored_configs(resource.resource_type, &resource.resource_name, set);
     }
 
     IncrementalAlterConfigsResponse { responses, ..from_controller }
 }
 
-async fn refused(
+async fn resource_error(
     node: &NodeContext,
     context: &RequestContext,
     resource: &AlterConfigsResource,
 ) -> Option<AlterConfigsResourceResponse> {
     let id = (resource.resource_type, &*resource.resource_name);
     let configs = resource.configs.iter().map(|config| (&config.name, &config.value));
-    let error = refusal(node, context, id, configs).await?;
+    let error = check_resource(node, context, id, configs).await?;
     Some(incremental_alter_result(resource, Some(&error)))
 }
 
 /// Keeps only the resources that have no local result.
-fn keep_undecided(
+fn retain_unhandled(
     request: &mut IncrementalAlterConfigsRequest,
     local_results: &[Option<AlterConfigsResourceResponse>],
 ) {
@@ -133,7 +138,7 @@ fn keep_undecided(
 }
 
 /// Merges the local and the controller's results in request order.
-fn merged(
+fn merge_results(
     local_results: Vec<Option<AlterConfigsResourceResponse>>,
     from_controller: Vec<AlterConfigsResourceResponse>,
 ) -> Vec<AlterConfigsResourceResponse> {
@@ -148,12 +153,14 @@ async fn alter_loggers(
     request: &IncrementalAlterConfigsRequest,
 ) -> Vec<Option<AlterConfigsResourceResponse>> {
     let resources = &request.resources;
-    let twice = twice(resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)));
+    let twice = duplicate_resources(
+        resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
+    );
 
     let mut results = Vec::with_capacity(resources.len());
     for resource in resources {
         results.push(if resource.resource_type == resource_type::BROKER_LOGGER {
-            let rejection = refused(node, context, resource).await;
+            let rejection = resource_error(node, context, resource).await;
             let is_duplicate = twice.contains(&(resource.resource_type, &resource.resource_name));
             let alter = || alter_levels(node, resource, is_duplicate, request.validate_only).err();
             Some(rejection.unwrap_or_else(|| incremental_alter_result(resource, alter().as_ref())))

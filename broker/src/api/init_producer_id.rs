@@ -25,7 +25,7 @@ pub async fn handle(
         Err(error) => (Producer { id: -1, epoch: -1 }, error),
     };
     InitProducerIdResponse {
-        error_code: transactions::code(context, FENCED_FROM, error),
+        error_code: transactions::code_for_version(context, FENCED_FROM, error),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         ..Default::default()
@@ -37,7 +37,7 @@ async fn init(
     context: &RequestContext,
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
-    authorise(broker, context, request.transactional_id.as_ref())?;
+    authorize(broker, context, request.transactional_id.as_ref())?;
 
     let current = match (request.producer_id, request.producer_epoch) {
         (-1, -1) => None,
@@ -53,19 +53,19 @@ async fn init(
         return Err(ErrorCode::InvalidTransactionTimeout);
     }
 
-    transactions::decide_with_producer_id(broker, id, move |transactions, id, new_id, write_context| {
+    transactions::run_with_producer_id(broker, id, move |transactions, id, new_id, write_context| {
         transactions.init(id, timeout_ms, current, new_id, write_context)
     })
     .await
 }
 
-fn authorise(broker: &Broker, context: &RequestContext, id: Option<&Str>) -> Result<(), ErrorCode> {
+fn authorize(broker: &Broker, context: &RequestContext, id: Option<&Str>) -> Result<(), ErrorCode> {
     if let Some(id) = id {
-        return transactions::authorise(broker, context, id);
+        return transactions::authorize(broker, context, id);
     }
 
     // `Write` on any topic implies permission to write idempotently (KIP-679).
-    let allowed = broker.allows_everywhere(context, Operation::IdempotentWrite)
+    let allowed = broker.allows_cluster_wide(context, Operation::IdempotentWrite)
         || broker.allows_some(context, Operation::Write, ResourceType::Topic);
     if allowed { Ok(()) } else { Err(ErrorCode::ClusterAuthorizationFailed) }
 }

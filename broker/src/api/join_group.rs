@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::random_uuid;
-use ottla_coordinators::group::classic::{Join, Joined, JoinedMember, Protocol};
+use ottla_coordinators::group::classic::{JoinRequest, JoinResponse, JoinedMember, Protocol};
 use ottla_coordinators::group::record::owned;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -30,36 +30,36 @@ pub async fn handle(
     let member_id = request.member_id.clone();
     let group = owned(&request.group_id);
     if !broker.allows(context, Operation::Read, Resource::Group(&group)) {
-        return refusal(context, Str::default(), ErrorCode::GroupAuthorizationFailed);
+        return error_response(context, Str::default(), ErrorCode::GroupAuthorizationFailed);
     }
     if group.is_empty() {
-        return refusal(context, member_id, ErrorCode::InvalidGroupId);
+        return error_response(context, member_id, ErrorCode::InvalidGroupId);
     }
     let Ok(suffix) = random_uuid() else {
-        return refusal(context, member_id, ErrorCode::UnknownServerError);
+        return error_response(context, member_id, ErrorCode::UnknownServerError);
     };
 
-    context.lifetime.note_join(&group);
+    context.lifetime.record_join(&group);
     let id = group.clone();
     let join = join(context, &request, suffix);
     match broker
         .groups
-        .ask(&group, move |shard, write_context, reply| shard.join(&id, join, reply, write_context))
+        .submit(&group, move |shard, write_context, reply| shard.join(&id, join, reply, write_context))
         .await
     {
         Ok(Ok(joined)) => response(context, joined),
-        Ok(Err(rejection)) => refusal(context, rejection.member_id, rejection.error),
-        Err(error) => refusal(context, member_id, error),
+        Ok(Err(rejection)) => error_response(context, rejection.member_id, rejection.error),
+        Err(error) => error_response(context, member_id, error),
     }
 }
 
-fn join(context: &RequestContext, request: &JoinGroupRequest, suffix: Uuid) -> Join {
+fn join(context: &RequestContext, request: &JoinGroupRequest, suffix: Uuid) -> JoinRequest {
     let client_id = context.client_id.as_ref().map(owned).unwrap_or_default();
     let instance_id = request.group_instance_id.as_ref().map(owned);
     let prefix = instance_id.as_ref().unwrap_or(&client_id);
     let has_rebalance_timeout = context.api_version > 0;
 
-    Join {
+    JoinRequest {
         member_id: owned(&request.member_id),
         fresh_member_id: format!("{prefix}-{}", hyphenated(suffix)).into(),
         instance_id,
@@ -104,7 +104,7 @@ fn protocols(offered: &[JoinGroupRequestProtocol]) -> Vec<Protocol> {
     protocols
 }
 
-fn response(context: &RequestContext, joined: Joined) -> JoinGroupResponse {
+fn response(context: &RequestContext, joined: JoinResponse) -> JoinGroupResponse {
     let member = |member: JoinedMember| JoinGroupResponseMember {
         member_id: member.member_id,
         group_instance_id: member.instance_id,
@@ -124,7 +124,7 @@ fn response(context: &RequestContext, joined: Joined) -> JoinGroupResponse {
     }
 }
 
-fn refusal(context: &RequestContext, member_id: Str, error: ErrorCode) -> JoinGroupResponse {
+fn error_response(context: &RequestContext, member_id: Str, error: ErrorCode) -> JoinGroupResponse {
     let protocol_name = protocol_name(context, None);
     JoinGroupResponse { error_code: error.code(), member_id, protocol_name, ..Default::default() }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::group::classic::Leaving;
+use ottla_coordinators::group::classic::LeavingMember;
 use ottla_coordinators::group::record::owned;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
@@ -13,7 +13,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 
 /// From this version on, several members may leave at once.
-const MANY_MEMBERS: i16 = 3;
+const BATCHED_FROM: i16 = 3;
 
 /// Removes members from a group.
 pub async fn handle(
@@ -23,7 +23,7 @@ pub async fn handle(
 ) -> LeaveGroupResponse {
     let members = members(context, &request);
     match leave(broker, context, &request, &members).await {
-        Ok(errors) if context.api_version >= MANY_MEMBERS => {
+        Ok(errors) if context.api_version >= BATCHED_FROM => {
             let members = members.into_iter().zip(errors).map(|(member, error)| MemberResponse {
                 member_id: member.member_id,
                 group_instance_id: member.group_instance_id,
@@ -32,8 +32,8 @@ pub async fn handle(
             });
             LeaveGroupResponse { members: members.collect(), ..Default::default() }
         }
-        Ok(errors) => refusal(errors.first().copied().unwrap_or(ErrorCode::None)),
-        Err(error) => refusal(error),
+        Ok(errors) => response_with_code(errors.first().copied().unwrap_or(ErrorCode::None)),
+        Err(error) => response_with_code(error),
     }
 }
 
@@ -51,27 +51,27 @@ async fn leave(
         return Err(ErrorCode::InvalidGroupId);
     }
 
-    let leaving = members.iter().map(|member| Leaving {
+    let leaving = members.iter().map(|member| LeavingMember {
         member_id: owned(&member.member_id),
         instance_id: member.group_instance_id.as_ref().map(owned),
     });
     let leaving: Vec<_> = leaving.collect();
     let groups = &broker.groups;
     groups
-        .ask(&request.group_id, move |shard, write_context, reply| {
+        .submit(&request.group_id, move |shard, write_context, reply| {
             reply.send(Ok(shard.leave(&group, &leaving, write_context)))
         })
         .await
 }
 
 fn members(context: &RequestContext, request: &LeaveGroupRequest) -> Vec<MemberIdentity> {
-    if context.api_version >= MANY_MEMBERS {
+    if context.api_version >= BATCHED_FROM {
         request.members.clone()
     } else {
         vec![MemberIdentity { member_id: request.member_id.clone(), ..Default::default() }]
     }
 }
 
-fn refusal(error: ErrorCode) -> LeaveGroupResponse {
+fn response_with_code(error: ErrorCode) -> LeaveGroupResponse {
     LeaveGroupResponse { error_code: error.code(), ..Default::default() }
 }

@@ -13,7 +13,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 
 /// The resource types, in the order in which they are listed.
-const KINDS: [i8; 5] = [GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
+const RESOURCE_TYPES: [i8; 5] = [GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
 
 /// Lists the resources in the metadata image.
 pub async fn handle(
@@ -22,21 +22,21 @@ pub async fn handle(
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     if !broker.allows(context, Operation::DescribeConfigs, Resource::Cluster) {
-        return refused(ErrorCode::ClusterAuthorizationFailed);
+        return error_response(ErrorCode::ClusterAuthorizationFailed);
     }
 
-    let supported: &[i8] = if context.api_version == 0 { &[CLIENT_METRICS] } else { &KINDS };
+    let supported: &[i8] = if context.api_version == 0 { &[CLIENT_METRICS] } else { &RESOURCE_TYPES };
     let requested = &request.resource_types;
     if requested.iter().any(|kind| !supported.contains(kind)) {
-        return refused(ErrorCode::UnsupportedVersion);
+        return error_response(ErrorCode::UnsupportedVersion);
     }
 
     let selected = supported.iter().filter(|kind| requested.is_empty() || requested.contains(kind));
-    let config_resources = selected.flat_map(|kind| of_kind(broker, context, *kind)).collect();
+    let config_resources = selected.flat_map(|kind| list_resources(broker, context, *kind)).collect();
     ListConfigResourcesResponse { config_resources, ..Default::default() }
 }
 
-fn of_kind(broker: &Broker, context: &RequestContext, kind: i8) -> Vec<ConfigResource> {
+fn list_resources(broker: &Broker, context: &RequestContext, kind: i8) -> Vec<ConfigResource> {
     let image = broker.image();
     let names: Vec<Str> = match kind {
         TOPIC => image.topics.iter().map(|topic| topic.name.clone()).collect(),
@@ -57,6 +57,6 @@ fn of_kind(broker: &Broker, context: &RequestContext, kind: i8) -> Vec<ConfigRes
     names.into_iter().map(row).collect()
 }
 
-fn refused(code: ErrorCode) -> ListConfigResourcesResponse {
+fn error_response(code: ErrorCode) -> ListConfigResourcesResponse {
     ListConfigResourcesResponse { error_code: code.code(), ..Default::default() }
 }

@@ -26,7 +26,7 @@ mod special {
     pub(super) const LATEST_TIERED: i64 = -5;
     pub(super) const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-    pub(super) fn is_known(timestamp: i64, version: i16) -> bool {
+    pub(super) fn is_supported(timestamp: i64, version: i16) -> bool {
         match timestamp {
             MAX_TIMESTAMP => version >= 7,
             EARLIEST_LOCAL => version >= 8,
@@ -38,7 +38,7 @@ mod special {
 }
 
 /// The number of a request's partitions that are searched concurrently.
-const AT_ONCE: usize = 8;
+const CONCURRENT_LOOKUPS: usize = 8;
 /// The replica id of consumers.
 const CONSUMER: i32 = -1;
 /// The replica id of tools that read any replica, up to its log end.
@@ -50,9 +50,9 @@ const NOT_AVAILABLE_FROM: i16 = 5;
 const NO_EPOCH: i32 = -1;
 
 /// Timestamp, offset and leader epoch; -1 where there is none.
-type Found = (i64, i64, i32);
+type TimestampAndOffset = (i64, i64, i32);
 
-const NOTHING: Found = (-1, -1, -1);
+const NOT_FOUND: TimestampAndOffset = (-1, -1, -1);
 
 /// Looks up each partition.
 pub async fn handle(
@@ -66,14 +66,14 @@ pub async fn handle(
         _ => Isolation::LogEnd,
     };
     let allow_follower = request.replica_id == DEBUGGING_CONSUMER;
-    let repeated = repeated(&request);
+    let repeated = duplicate_partitions(&request);
     let is_valid_isolation = matches!(request.isolation_level, 0 | 1);
     let deadline = remote_deadline(broker, &request);
 
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
     for topic in distinct(request.topics) {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for chunk in topic.partitions.chunks(AT_ONCE) {
+        for chunk in topic.partitions.chunks(CONCURRENT_LOOKUPS) {
             let rows = chunk.iter().map(|requested| async {
                 let found = if !is_valid_isolation
                     || repeated.contains(&(topic.name.clone(), requested.partition_index))
@@ -126,7 +126,7 @@ fn distinct(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
     distinct
 }
 
-fn repeated(request: &ListOffsetsRequest) -> HashSet<(Str, i32)> {
+fn duplicate_partitions(request: &ListOffsetsRequest) -> HashSet<(Str, i32)> {
     let mut seen = HashSet::new();
     let all = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (topic.name.clone(), partition.partition_index))
@@ -141,14 +141,14 @@ async fn look_up(
     requested: &ListOffsetsPartition,
     (isolation, allow_follower): (Isolation, bool),
     deadline: Option<Instant>,
-) -> Result<Found, ErrorCode> {
+) -> Result<TimestampAndOffset, ErrorCode> {
     if !broker.allows(context, Operation::Describe, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
 
     let index = requested.partition_index;
     let partition = broker.find_partition(topic, index)?;
-    if !special::is_known(requested.timestamp, context.api_version) {
+    if !special::is_supported(requested.timestamp, context.api_version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     if requested.current_leader_epoch < NO_EPOCH {
@@ -164,14 +164,14 @@ async fn look_up(
     checked.and_then(|()| partition.reader().map(drop)).map_err(|error| error.code())?;
 
     let timestamp = requested.timestamp;
-    let high_watermark_check = unsettled(&partition, context, isolation);
+    let high_watermark_check = check_high_watermark(&partition, context, isolation);
     match timestamp {
         special::LATEST => {
             high_watermark_check?;
             Ok((-1, end_for(&partition, isolation), epoch(partition.last_epoch())))
         }
-        special::EARLIEST => Ok(at(&partition, partition.log_start_offset())),
-        special::EARLIEST_LOCAL => Ok(at(&partition, partition.local_start_offset())),
+        special::EARLIEST => Ok(offset_with_epoch(&partition, partition.log_start_offset())),
+        special::EARLIEST_LOCAL => Ok(offset_with_epoch(&partition, partition.local_start_offset())),
         special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => {
             tiered(&partition, timestamp, isolation).map_err(|error| error.code())
         }
@@ -184,7 +184,7 @@ async fn look_up(
                 None => search.await?,
             };
             // The offset may be between this leader's high watermark and the previous leader's.
-            if found == NOTHING {
+            if found == NOT_FOUND {
                 high_watermark_check?;
             }
             Ok(found)
@@ -194,8 +194,12 @@ async fn look_up(
 
 /// Fails while a new leader's high watermark may be behind the one that clients saw from the previous leader
 /// (KIP-207).
-fn unsettled(partition: &Partition, context: &RequestContext, isolation: Isolation) -> Result<(), ErrorCode> {
-    if isolation == Isolation::LogEnd || partition.is_settled() {
+fn check_high_watermark(
+    partition: &Partition,
+    context: &RequestContext,
+    isolation: Isolation,
+) -> Result<(), ErrorCode> {
+    if isolation == Isolation::LogEnd || partition.is_high_watermark_current() {
         return Ok(());
     }
 
@@ -203,14 +207,18 @@ fn unsettled(partition: &Partition, context: &RequestContext, isolation: Isolati
     Err(if is_supported { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable })
 }
 
-fn at(partition: &Partition, offset: Offset) -> Found {
+fn offset_with_epoch(partition: &Partition, offset: Offset) -> TimestampAndOffset {
     (-1, offset.0, epoch(partition.epoch_at(offset)))
 }
 
 /// The last uploaded offset, or the first that is not uploaded.
-fn tiered(partition: &Partition, timestamp: i64, isolation: Isolation) -> Result<Found, PartitionError> {
+fn tiered(
+    partition: &Partition,
+    timestamp: i64,
+    isolation: Isolation,
+) -> Result<TimestampAndOffset, PartitionError> {
     if partition.is_tiered() != Some(true) {
-        return Ok(NOTHING);
+        return Ok(NOT_FOUND);
     }
 
     let highest = match partition.highest_remote_offset() {
@@ -225,14 +233,14 @@ fn tiered(partition: &Partition, timestamp: i64, isolation: Isolation) -> Result
 
     Ok(offset
         .filter(|offset| offset.0 < end_for(partition, isolation))
-        .map_or(NOTHING, |offset| at(partition, offset)))
+        .map_or(NOT_FOUND, |offset| offset_with_epoch(partition, offset)))
 }
 
 async fn by_time(
     partition: &Arc<Partition>,
     timestamp: i64,
     isolation: Isolation,
-) -> Result<Found, ErrorCode> {
+) -> Result<TimestampAndOffset, ErrorCode> {
     let end = end_for(partition, isolation);
     let found = if timestamp == special::MAX_TIMESTAMP {
         partition.find_max_timestamp().await
@@ -240,7 +248,7 @@ async fn by_time(
         partition.find_timestamp(TimestampMs(timestamp)).await
     };
     let visible = found.map_err(|error| error.code())?.filter(|found| found.offset.0 < end);
-    Ok(visible.map_or(NOTHING, |found| (found.timestamp.0, found.offset.0, found.leader_epoch.0)))
+    Ok(visible.map_or(NOT_FOUND, |found| (found.timestamp.0, found.offset.0, found.leader_epoch.0)))
 }
 
 fn end_for(partition: &Partition, isolation: Isolation) -> i64 {
@@ -255,9 +263,9 @@ fn epoch(epoch: Option<LeaderEpoch>) -> i32 {
     epoch.map_or(-1, |epoch| epoch.0)
 }
 
-fn row(partition_index: i32, found: Result<Found, ErrorCode>) -> ListOffsetsPartitionResponse {
+fn row(partition_index: i32, found: Result<TimestampAndOffset, ErrorCode>) -> ListOffsetsPartitionResponse {
     let error_code = found.err().unwrap_or_default().code();
-    let (timestamp, offset, leader_epoch) = found.unwrap_or(NOTHING);
+    let (timestamp, offset, leader_epoch) = found.unwrap_or(NOT_FOUND);
     ListOffsetsPartitionResponse {
         partition_index,
         error_code,
@@ -274,11 +282,11 @@ mod tests {
 
     #[test]
     fn each_special_timestamp_requires_its_api_version() {
-        assert!(special::is_known(-2, 1));
-        assert!(!special::is_known(-3, 6) && special::is_known(-3, 7));
-        assert!(!special::is_known(-4, 7) && special::is_known(-4, 8));
-        assert!(!special::is_known(-5, 8) && special::is_known(-5, 9));
-        assert!(!special::is_known(-6, 10) && special::is_known(-6, 11));
-        assert!(!special::is_known(-7, 11));
+        assert!(special::is_supported(-2, 1));
+        assert!(!special::is_supported(-3, 6) && special::is_supported(-3, 7));
+        assert!(!special::is_supported(-4, 7) && special::is_supported(-4, 8));
+        assert!(!special::is_supported(-5, 8) && special::is_supported(-5, 9));
+        assert!(!special::is_supported(-6, 10) && special::is_supported(-6, 11));
+        assert!(!special::is_supported(-7, 11));
     }
 }

@@ -9,7 +9,7 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// Requires `Describe` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: ListPartitionReassignmentsRequest,
@@ -21,10 +21,10 @@ pub(crate) async fn decide(
     } else {
         return node.controller.list_partition_reassignments(&request);
     };
-    refused(&request, &TopicError::from(code))
+    error_response(&request, &TopicError::from(code))
 }
 
-pub(crate) fn refused(
+pub(crate) fn error_response(
     _: &ListPartitionReassignmentsRequest,
     error: &TopicError,
 ) -> ListPartitionReassignmentsResponse {

@@ -14,7 +14,7 @@ use crate::broker::Broker;
 use crate::config::re2::Pattern;
 
 /// Kafka states that are valid in a filter, but that Ottla never reports.
-const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Lists the ids that pass all filters of the request.
 pub async fn handle(
@@ -23,7 +23,7 @@ pub async fn handle(
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let names = TransactionState::ALL.map(TransactionState::name);
-    let is_unknown = |state: &&Str| !names.contains(&&***state) && !PASSING_STATES.contains(&&***state);
+    let is_unknown = |state: &&Str| !names.contains(&&***state) && !TRANSIENT_STATES.contains(&&***state);
     let unknown: BTreeSet<Str> = request.state_filters.iter().filter(is_unknown).cloned().collect();
     let visible = |transaction: &ListedTransaction| {
         broker.would_allow(

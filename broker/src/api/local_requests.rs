@@ -13,19 +13,22 @@ pub fn serve_own_requests(broker: &Arc<Broker>) {
     let weak_broker = Arc::downgrade(broker);
     let verify = move |request| {
         let weak_broker = weak_broker.clone();
-        async move { Some(add_partitions_to_txn::answer_broker(&*weak_broker.upgrade()?, request).await) }
+        async move { Some(add_partitions_to_txn::handle_from_broker(&*weak_broker.upgrade()?, request).await) }
             .boxed()
     };
-    broker.verifier.serve_here(broker.node_id, Box::new(verify));
+    broker.verifier.set_local_handler(broker.node_id, Box::new(verify));
 
     let weak_broker = Arc::downgrade(broker);
     let write = move |request| {
         let weak_broker = weak_broker.clone();
         async move {
             let broker = weak_broker.upgrade()?;
-            Some(write_txn_markers::answer(write_txn_markers::MarkerLogs::of(&broker), &request, true).await)
+            Some(
+                write_txn_markers::write_markers(write_txn_markers::MarkerLogs::of(&broker), &request, true)
+                    .await,
+            )
         }
         .boxed()
     };
-    broker.markers.serve_here(broker.node_id, Box::new(write));
+    broker.markers.set_local_handler(broker.node_id, Box::new(write));
 }

@@ -24,17 +24,17 @@ pub(super) fn describe(
         documentation: Some(Str::default()),
         ..Default::default()
     };
-    loggers.described().into_iter().filter(|(name, _)| is_requested(name)).map(entry).collect()
+    loggers.describe().into_iter().filter(|(name, _)| is_requested(name)).map(entry).collect()
 }
 
 /// Checks that the resource `name` refers to node `id`. A node knows only its own loggers.
 pub(super) fn check_node(name: &str, id: i32) -> Result<(), TopicError> {
     match name.parse::<i32>() {
         Ok(requested) if requested == id => Ok(()),
-        Ok(requested) => {
-            Err(invalid(format!("the request is for broker {requested}, but was sent to broker {id}")))
-        }
-        Err(_) => Err(invalid(format!("{name:?} is not a valid broker ID"))),
+        Ok(requested) => Err(invalid_request(format!(
+            "the request is for broker {requested}, but was sent to broker {id}"
+        ))),
+        Err(_) => Err(invalid_request(format!("{name:?} is not a valid broker ID"))),
     }
 }
 
@@ -50,7 +50,7 @@ pub(super) fn alter(
     for change in changes {
         let name = change.name.to_string();
         let exists = || {
-            let missing = || unfit(format!("logger {name} does not exist"));
+            let missing = || invalid_config(format!("logger {name} does not exist"));
             loggers::exists(&name).then_some(()).ok_or_else(missing)
         };
 
@@ -59,18 +59,20 @@ pub(super) fn alter(
                 exists()?;
                 let requested = change.value.as_deref().unwrap_or_default();
                 Some(loggers::level(requested).ok_or_else(|| {
-                    unfit(format!("{requested:?} is not a valid log level for logger {name}"))
+                    invalid_config(format!("{requested:?} is not a valid log level for logger {name}"))
                 })?)
             }
             DELETE => {
                 exists()?;
                 if name == ROOT {
-                    return Err(invalid(format!("the log level of the {ROOT} logger cannot be removed")));
+                    return Err(invalid_request(format!(
+                        "the log level of the {ROOT} logger cannot be removed"
+                    )));
                 }
                 None
             }
             other => {
-                return Err(invalid(format!(
+                return Err(invalid_request(format!(
                     "operation {other} is not supported for log levels: use SET or DELETE"
                 )));
             }
@@ -84,10 +86,10 @@ pub(super) fn alter(
     Ok(())
 }
 
-fn invalid(message: String) -> TopicError {
+fn invalid_request(message: String) -> TopicError {
     TopicError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn unfit(message: String) -> TopicError {
+fn invalid_config(message: String) -> TopicError {
     TopicError::new(ErrorCode::InvalidConfig, message)
 }

@@ -54,14 +54,14 @@ pub async fn handle(
 ) -> MetadataResponse {
     let requested = match RequestedTopics::of(&request, context.api_version) {
         Ok(requested) => requested,
-        Err(error) => return refused(&request, error),
+        Err(error) => return error_response(&request, error),
     };
 
     broker.departed.until_probed().await;
     let mut image = broker.image();
     let mut creation_errors = Vec::new();
     if let RequestedTopics::Names(names) = &requested {
-        let missing = missing(broker, context, &image, names);
+        let missing = missing_topics(broker, context, &image, names);
         let may_create = request.allow_auto_topic_creation || context.api_version < 4;
         if !missing.is_empty() && may_create && broker.config.topics.auto_create {
             creation_errors = auto_create::create(broker, context, missing).await;
@@ -69,29 +69,33 @@ pub async fn handle(
         }
     }
 
-    let view =
-        View { broker, context, image: &image, with_operations: request.include_topic_authorized_operations };
+    let view = MetadataView {
+        broker,
+        context,
+        image: &image,
+        with_operations: request.include_topic_authorized_operations,
+    };
     MetadataResponse {
         brokers: view.brokers(),
         cluster_id: Some(broker.cluster_id.clone()),
-        controller_id: broker.some_broker_id(&image),
+        controller_id: broker.advertised_controller_id(&image),
         topics: view.topics(&requested, &creation_errors),
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             operations::of_cluster(broker, context)
         } else {
-            operations::NOT_ASKED
+            operations::OPERATIONS_OMITTED
         },
         ..Default::default()
     }
 }
 
 /// Fails the request as Kafka does: each topic has the error, and there are no brokers.
-fn refused(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
+fn error_response(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
     let row = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: error.code(),
         name: Some(topic.name.clone().unwrap_or_default()),
         topic_id: topic.topic_id,
-        topic_authorized_operations: operations::NOT_ASKED,
+        topic_authorized_operations: operations::OPERATIONS_OMITTED,
         ..Default::default()
     };
     MetadataResponse {
@@ -101,7 +105,7 @@ fn refused(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
     }
 }
 
-fn missing(
+fn missing_topics(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,
@@ -115,19 +119,19 @@ fn missing(
 }
 
 /// The cluster metadata as seen by one request's principal and listener.
-struct View<'a> {
+struct MetadataView<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
     image: &'a MetadataImage,
     with_operations: bool,
 }
 
-impl View<'_> {
+impl MetadataView<'_> {
     /// The brokers on the client's listener that are unfenced, or were fenced very recently.
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
         let now = Instant::now();
         let all = self.image.cluster.brokers.values();
-        let listed = all.filter(|broker| !broker.fenced || self.broker.departed.is_named(broker.id, now));
+        let listed = all.filter(|broker| !broker.fenced || self.broker.departed.is_listed(broker.id, now));
         let row = |broker: &Arc<ottla_quorum::image::BrokerImage>| {
             let endpoint = broker.endpoint(self.context.listener.as_str())?;
             Some(MetadataResponseBroker {
@@ -163,15 +167,15 @@ impl View<'_> {
 
     fn by_name(&self, name: &Str, creation_errors: &[(Str, ErrorCode)]) -> MetadataResponseTopic {
         if !self.may_describe(name) {
-            return failed(Some(name.clone()), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed);
+            return topic_error(Some(name.clone()), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed);
         }
 
         match self.image.topics.by_name(name) {
             Some(topic) => self.topic(topic),
             None => {
                 let reason = creation_errors.iter().find(|(topic, _)| topic == name).map(|(_, error)| *error);
-                let error = reason.unwrap_or_else(|| unknown(name));
-                let row = failed(Some(name.clone()), Uuid::ZERO, error);
+                let error = reason.unwrap_or_else(|| missing_topic_error(name));
+                let row = topic_error(Some(name.clone()), Uuid::ZERO, error);
                 MetadataResponseTopic { topic_authorized_operations: self.operations(name), ..row }
             }
         }
@@ -181,8 +185,8 @@ impl View<'_> {
         match self.image.topics.by_id(id) {
             Some(topic) if self.may_describe(&topic.name) => self.topic(topic),
             // A client that may not see the topic must not learn its name.
-            Some(_) => failed(None, *id, ErrorCode::TopicAuthorizationFailed),
-            None => failed(None, *id, ErrorCode::UnknownTopicId),
+            Some(_) => topic_error(None, *id, ErrorCode::TopicAuthorizationFailed),
+            None => topic_error(None, *id, ErrorCode::UnknownTopicId),
         }
     }
 
@@ -206,7 +210,7 @@ impl View<'_> {
         if self.with_operations {
             operations::of_topic(self.broker, self.context, topic)
         } else {
-            operations::NOT_ASKED
+            operations::OPERATIONS_OMITTED
         }
     }
 
@@ -227,7 +231,7 @@ impl View<'_> {
             leader_epoch: state.leader_epoch,
             replica_nodes: state.replicas.clone(),
             isr_nodes: state.isr.clone(),
-            offline_replicas: offline(self.image, self.context, state),
+            offline_replicas: offline_replicas(self.image, self.context, state),
             ..Default::default()
         };
         if self.context.api_version == 0 {
@@ -248,7 +252,11 @@ fn omit_offline_replicas(row: &mut MetadataResponsePartition) {
 }
 
 /// The replicas whose brokers are fenced, unregistered, or without the client's listener.
-pub(super) fn offline(image: &MetadataImage, context: &RequestContext, state: &PartitionImage) -> Vec<i32> {
+pub(super) fn offline_replicas(
+    image: &MetadataImage,
+    context: &RequestContext,
+    state: &PartitionImage,
+) -> Vec<i32> {
     let is_online = |id: &i32| {
         let broker = image.broker(*id).filter(|broker| !broker.fenced);
         broker.is_some_and(|broker| broker.endpoint(context.listener.as_str()).is_some())
@@ -257,20 +265,20 @@ pub(super) fn offline(image: &MetadataImage, context: &RequestContext, state: &P
 }
 
 /// The error for a topic that does not exist: its name may be invalid, too.
-pub(super) fn unknown(name: &str) -> ErrorCode {
+pub(super) fn missing_topic_error(name: &str) -> ErrorCode {
     match check_topic_name(name) {
         Ok(()) => ErrorCode::UnknownTopicOrPartition,
         Err(error) => error.code,
     }
 }
 
-fn failed(name: Option<Str>, topic_id: Uuid, error: ErrorCode) -> MetadataResponseTopic {
+fn topic_error(name: Option<Str>, topic_id: Uuid, error: ErrorCode) -> MetadataResponseTopic {
     MetadataResponseTopic {
         error_code: error.code(),
         is_internal: name.as_ref().is_some_and(|name| partition::is_internal(name)),
         name,
         topic_id,
-        topic_authorized_operations: operations::NOT_ASKED,
+        topic_authorized_operations: operations::OPERATIONS_OMITTED,
         ..Default::default()
     }
 }

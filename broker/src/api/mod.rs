@@ -98,8 +98,8 @@ mod unregister_controller;
 pub mod update_features;
 pub(crate) mod write_txn_markers;
 
-use crate::request::{Refusal, RequestContext};
+use crate::request::{FatalRequestError, RequestContext};
 pub(crate) use call::Call;
 pub use dispatch::SERVED;
 pub use local_requests::serve_own_requests;
-pub(crate) use open::Opened;
+pub(crate) use open::ParsedFrame;

@@ -4,67 +4,67 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use ottla_coordinators::group::consumer::Consumer;
-use ottla_coordinators::group::modern::{Group, Refusal};
+use ottla_coordinators::group::modern::{Group, GroupError};
 use ottla_coordinators::group::record::owned;
-use ottla_coordinators::group::shard::Hosted;
+use ottla_coordinators::group::shard::ShardGroupKind;
 use ottla_coordinators::group::share::Share;
 use ottla_coordinators::group::streams::Streams;
 use ottla_quorum::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str};
 
-use super::operations::{NOT_ASKED, of_group};
+use super::operations::{OPERATIONS_OMITTED, of_group};
 use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
 /// A group type that can be disabled.
-pub(super) trait Served: Hosted {
+pub(super) trait GatedGroupType: ShardGroupKind {
     /// Whether the cluster's features and this broker's `group.coordinator.rebalance.protocols` allow it.
-    fn is_served(broker: &Broker) -> bool;
+    fn is_enabled(broker: &Broker) -> bool;
 }
 
-impl Served for Consumer {
-    fn is_served(broker: &Broker) -> bool {
+impl GatedGroupType for Consumer {
+    fn is_enabled(broker: &Broker) -> bool {
         broker.config.group.consumer.is_enabled && broker.image().features.level(GROUP_VERSION) > 0
     }
 }
 
-impl Served for Share {
-    fn is_served(broker: &Broker) -> bool {
+impl GatedGroupType for Share {
+    fn is_enabled(broker: &Broker) -> bool {
         broker.image().features.level(SHARE_VERSION) > 0
     }
 }
 
-impl Served for Streams {
-    fn is_served(broker: &Broker) -> bool {
+impl GatedGroupType for Streams {
+    fn is_enabled(broker: &Broker) -> bool {
         broker.config.group.streams.is_enabled && broker.image().features.level(STREAMS_VERSION) > 0
     }
 }
 
 /// An error code, with a message if it needs an explanation.
 #[derive(Debug)]
-pub(super) struct Refused(pub(super) ErrorCode, pub(super) Option<Str>);
+pub(super) struct GroupApiError(pub(super) ErrorCode, pub(super) Option<Str>);
 
-impl From<ErrorCode> for Refused {
+impl From<ErrorCode> for GroupApiError {
     fn from(error: ErrorCode) -> Self {
         Self(error, None)
     }
 }
 
-impl From<Refusal> for Refused {
-    fn from(Refusal(error, message): Refusal) -> Self {
+impl From<GroupError> for GroupApiError {
+    fn from(GroupError(error, message): GroupError) -> Self {
         Self(error, Some(message.into()))
     }
 }
 
 /// Checks that the group type is enabled, and that the client may perform `operation` on the group.
-pub(super) fn admit<K: Served>(
+pub(super) fn check_group_access<K: GatedGroupType>(
     broker: &Broker,
     context: &RequestContext,
     operation: Operation,
     group: &str,
 ) -> Result<(), ErrorCode> {
-    if !K::is_served(broker) {
+    if !K::is_enabled(broker) {
         Err(ErrorCode::UnsupportedVersion)
     } else if broker.allows(context, operation, Resource::Group(group)) {
         Ok(())
@@ -74,7 +74,7 @@ pub(super) fn admit<K: Served>(
 }
 
 /// Checks that the client may describe all these topics.
-pub(super) fn check_topics<'a>(
+pub(super) fn authorize_topics<'a>(
     broker: &Broker,
     context: &RequestContext,
     names: impl IntoIterator<Item = &'a Str>,
@@ -86,10 +86,10 @@ pub(super) fn check_topics<'a>(
 }
 
 /// Returns `INVALID_REQUEST` with the message of the first condition that is true.
-pub(super) fn check_fields<const N: usize>(checks: [(bool, &'static str); N]) -> Result<(), Refused> {
+pub(super) fn check_fields<const N: usize>(checks: [(bool, &'static str); N]) -> Result<(), GroupApiError> {
     let failed = checks.into_iter().find(|(is_invalid, _)| *is_invalid);
     failed.map_or(Ok(()), |(_, message)| {
-        Err(Refused(ErrorCode::InvalidRequest, Some(Str::from_static(message))))
+        Err(GroupApiError(ErrorCode::InvalidRequest, Some(Str::from_static(message))))
     })
 }
 
@@ -101,38 +101,44 @@ pub(super) fn is_blank(text: &Str) -> bool {
 /// Describes groups that this broker coordinates. `describe` returns a group's description and the topics
 /// that it reveals. Each result has the group ID and the client's authorized operations. Group authorization
 /// failures are sorted first.
-pub(super) async fn describe_all<K: Served, D>(
+pub(super) async fn describe_all<K: GatedGroupType, D>(
     broker: &Broker,
     context: &RequestContext,
     (mut ids, with_operations): (Vec<Str>, bool),
     describe: impl Fn(&Group<K>) -> (D, Vec<Str>),
-) -> Vec<(Str, Result<(D, i32), Refused>)> {
-    duplicates::bound(&mut ids, |group| Some(group.clone()));
+) -> Vec<(Str, Result<(D, i32), GroupApiError>)> {
+    duplicates::limit(&mut ids, |group| Some(group.clone()));
     let found: Vec<_> = ids.iter().map(|id| find::<K>(broker, context, id)).collect();
     let found = join_all(found).await;
 
-    let described = |(id, found): (Str, Result<Group<K>, Refused>)| {
+    let described = |(id, found): (Str, Result<Group<K>, GroupApiError>)| {
         let described = found.map(|group| describe(&group)).and_then(|(description, topics)| {
             let message = Str::from_static(
                 "The group subscribes to a topic that the client is not authorized to describe.",
             );
-            check_topics(broker, context, &topics).map_err(|error| Refused(error, Some(message)))?;
-            Ok((description, if with_operations { of_group(broker, context, &id) } else { NOT_ASKED }))
+            authorize_topics(broker, context, &topics)
+                .map_err(|error| GroupApiError(error, Some(message)))?;
+            Ok((
+                description,
+                if with_operations { of_group(broker, context, &id) } else { OPERATIONS_OMITTED },
+            ))
         });
         (id, described)
     };
 
     let mut all: Vec<_> = ids.into_iter().zip(found).map(described).collect();
-    all.sort_by_key(|(_, result)| !matches!(result, Err(Refused(ErrorCode::GroupAuthorizationFailed, _))));
+    all.sort_by_key(|(_, result)| {
+        !matches!(result, Err(GroupApiError(ErrorCode::GroupAuthorizationFailed, _)))
+    });
     all
 }
 
-async fn find<K: Served>(
+async fn find<K: GatedGroupType>(
     broker: &Broker,
     context: &RequestContext,
     group: &Str,
-) -> Result<Group<K>, Refused> {
-    admit::<K>(broker, context, Operation::Describe, group)?;
+) -> Result<Group<K>, GroupApiError> {
+    check_group_access::<K>(broker, context, Operation::Describe, group)?;
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
     }
@@ -140,7 +146,7 @@ async fn find<K: Served>(
     let id = owned(group);
     Ok(broker
         .groups
-        .ask(group, move |shard, write_context, reply| {
+        .submit(group, move |shard, write_context, reply| {
             reply.send(Ok(shard.describe_modern(&id, write_context)))
         })
         .await??)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinators::group::record::owned;
-use ottla_coordinators::group::shard::{Commit, CommitPartition};
+use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
@@ -22,10 +22,10 @@ const GROUP_ID_NOT_FOUND: i16 = 9;
 
 /// A partition of the request, with the index of its topic in the request. The outcome is `None` until the
 /// coordinator has responded.
-struct Entry {
+struct PartitionEntry {
     topic: usize,
     partition: i32,
-    fate: Option<ErrorCode>,
+    outcome: Option<ErrorCode>,
 }
 
 /// Stores the offsets that a group commits.
@@ -35,7 +35,7 @@ pub async fn handle(
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let write = |commit| write_offsets(broker, context, commit);
-    examine_and_write(broker, context, request, context.api_version >= TOPIC_IDS, write).await
+    validate_and_write(broker, context, request, context.api_version >= TOPIC_IDS, write).await
 }
 
 /// After UNKNOWN_MEMBER_ID, aiokafka commits its positions once more without a generation. That would
@@ -43,7 +43,7 @@ pub async fn handle(
 async fn write_offsets(
     broker: &Broker,
     context: &RequestContext,
-    commit: Commit,
+    commit: CommitOffsets,
 ) -> Result<Vec<ErrorCode>, ErrorCode> {
     let group = commit.group.clone();
     let is_from_member = commit.generation >= 0;
@@ -51,39 +51,39 @@ async fn write_offsets(
         return Err(ErrorCode::UnknownMemberId);
     }
 
-    let committed = broker.groups.decide(&group, |shard, write_context| shard.commit(commit, write_context));
+    let committed = broker.groups.execute(&group, |shard, write_context| shard.commit(commit, write_context));
     let result = broker.groups.until_handover(&group, committed).await;
     if is_from_member && result == Err(ErrorCode::UnknownMemberId) && broker.image().configs.is_restored() {
-        context.lifetime.note_lost_membership(&group);
+        context.lifetime.record_lost_membership(&group);
     }
     result
 }
 
 /// Commits the offsets of the partitions that exist and are authorized. `write` returns their outcomes in
 /// order.
-pub(super) async fn examine_and_write<W: Future<Output = Result<Vec<ErrorCode>, ErrorCode>>>(
+pub(super) async fn validate_and_write<W: Future<Output = Result<Vec<ErrorCode>, ErrorCode>>>(
     broker: &Broker,
     context: &RequestContext,
     mut request: OffsetCommitRequest,
     by_id: bool,
-    write: impl FnOnce(Commit) -> W,
+    write: impl FnOnce(CommitOffsets) -> W,
 ) -> OffsetCommitResponse {
     if !broker.allows(context, Operation::Read, Resource::Group(&request.group_id)) {
-        return refused(&request, ErrorCode::GroupAuthorizationFailed);
+        return error_response(&request, ErrorCode::GroupAuthorizationFailed);
     }
 
     let image = broker.image();
     let find = |topic: &OffsetCommitRequestTopic| find_topic(broker, context, &image, topic, by_id);
     // A topic that exists but has no partitions in the request is not in the response.
     request.topics.retain(|topic| !topic.partitions.is_empty() || find(topic).is_err());
-    let (mut entries, accepted) = examine(&image, &request, find);
+    let (mut entries, accepted) = validate_partitions(&image, &request, find);
 
     let count = accepted.len();
     if count > 0 {
         let outcomes =
             write(commit(context, &request, accepted)).await.unwrap_or_else(|error| vec![error; count]);
-        for (entry, outcome) in entries.iter_mut().filter(|entry| entry.fate.is_none()).zip(outcomes) {
-            entry.fate = Some(outcome);
+        for (entry, outcome) in entries.iter_mut().filter(|entry| entry.outcome.is_none()).zip(outcomes) {
+            entry.outcome = Some(outcome);
         }
     }
 
@@ -91,11 +91,11 @@ pub(super) async fn examine_and_write<W: Future<Output = Result<Vec<ErrorCode>, 
 }
 
 /// Checks that each partition exists and is authorized. Also returns the valid ones, for the coordinator.
-fn examine(
+fn validate_partitions(
     image: &MetadataImage,
     request: &OffsetCommitRequest,
     find: impl Fn(&OffsetCommitRequestTopic) -> Result<(Str, Uuid), ErrorCode>,
-) -> (Vec<Entry>, Vec<CommitPartition>) {
+) -> (Vec<PartitionEntry>, Vec<CommitPartition>) {
     let mut entries = Vec::new();
     let mut accepted = Vec::new();
     for (index, topic) in request.topics.iter().enumerate() {
@@ -116,7 +116,7 @@ fn examine(
                 }
                 Ok(_) => Some(ErrorCode::UnknownTopicOrPartition),
             };
-            entries.push(Entry { topic: index, partition: partition.partition_index, fate: outcome });
+            entries.push(PartitionEntry { topic: index, partition: partition.partition_index, outcome });
         }
     }
 
@@ -148,32 +148,32 @@ fn commit(
     context: &RequestContext,
     request: &OffsetCommitRequest,
     partitions: Vec<CommitPartition>,
-) -> Commit {
-    Commit {
+) -> CommitOffsets {
+    CommitOffsets {
         group: owned(&request.group_id),
         member_id: owned(&request.member_id),
         instance_id: request.group_instance_id.as_ref().map(owned),
         generation: request.generation_id_or_member_epoch,
         retention_ms: (request.retention_time_ms != -1).then_some(request.retention_time_ms),
-        knows_consumer_groups: context.api_version >= GROUP_ID_NOT_FOUND,
+        supports_member_epochs: context.api_version >= GROUP_ID_NOT_FOUND,
         partitions,
     }
 }
 
 /// The response with one error for all partitions.
-pub(super) fn refused(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
+pub(super) fn error_response(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
     let mut entries = Vec::new();
     for (index, topic) in request.topics.iter().enumerate() {
-        entries.extend(topic.partitions.iter().map(|partition| Entry {
+        entries.extend(topic.partitions.iter().map(|partition| PartitionEntry {
             topic: index,
             partition: partition.partition_index,
-            fate: Some(error),
+            outcome: Some(error),
         }));
     }
     respond(request, &entries)
 }
 
-fn respond(request: &OffsetCommitRequest, entries: &[Entry]) -> OffsetCommitResponse {
+fn respond(request: &OffsetCommitRequest, entries: &[PartitionEntry]) -> OffsetCommitResponse {
     // Entries are in the order of the topics.
     let mut entries = entries.iter().peekable();
     let topic = |(index, topic): (usize, &OffsetCommitRequestTopic)| {
@@ -190,10 +190,10 @@ fn respond(request: &OffsetCommitRequest, entries: &[Entry]) -> OffsetCommitResp
     OffsetCommitResponse { topics, ..Default::default() }
 }
 
-fn partition(entry: &Entry) -> OffsetCommitResponsePartition {
+fn partition(entry: &PartitionEntry) -> OffsetCommitResponsePartition {
     OffsetCommitResponsePartition {
         partition_index: entry.partition,
-        error_code: entry.fate.unwrap_or(ErrorCode::UnknownServerError).code(),
+        error_code: entry.outcome.unwrap_or(ErrorCode::UnknownServerError).code(),
         ..Default::default()
     }
 }

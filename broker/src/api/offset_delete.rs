@@ -39,11 +39,11 @@ async fn delete(
         return Err(ErrorCode::InvalidGroupId);
     }
 
-    let (mut topics, partitions) = examine(broker, context, request);
+    let (mut topics, partitions) = validate_partitions(broker, context, request);
     let id = group.clone();
     let outcomes = broker
         .groups
-        .decide(&group, move |shard, write_context| shard.delete_offsets(&id, &partitions, write_context))
+        .execute(&group, move |shard, write_context| shard.delete_offsets(&id, &partitions, write_context))
         .await?;
 
     let pending = topics
@@ -57,7 +57,7 @@ async fn delete(
 }
 
 /// Returns the preliminary response, and the valid partitions to pass to the coordinator.
-fn examine(
+fn validate_partitions(
     broker: &Broker,
     context: &RequestContext,
     request: &OffsetDeleteRequest,

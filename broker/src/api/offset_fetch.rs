@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use ottla_coordinators::group::record::owned;
-use ottla_coordinators::group::shard::{Fetch, FetchedOffset, FetchedTopic, WantedTopic};
+use ottla_coordinators::group::shard::{FetchOffsets, FetchOffsetsTopic, FetchedOffset, FetchedTopic};
 use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::offset_fetch_request::{
@@ -20,7 +20,7 @@ use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
 /// From this version on, a request may name many groups.
-const MANY_GROUPS: i16 = 8;
+const BATCHED_FROM: i16 = 8;
 /// From this version on, requests name topics by id.
 const TOPIC_IDS: i16 = 10;
 /// From this version on, the response has an error for the whole group.
@@ -35,14 +35,14 @@ pub async fn handle(
     context: &RequestContext,
     mut request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
-    duplicates::bound(&mut request.groups, |group| group.topics.is_none().then(|| group.group_id.clone()));
+    duplicates::limit(&mut request.groups, |group| group.topics.is_none().then(|| group.group_id.clone()));
     let stable = request.require_stable;
-    if context.api_version >= MANY_GROUPS {
+    if context.api_version >= BATCHED_FROM {
         let groups = request.groups.iter().map(|group| fetch_group(broker, context, group, stable));
         return OffsetFetchResponse { groups: join_all(groups).await, ..Default::default() };
     }
 
-    let group = only_group(request);
+    let group = single_group(request);
     let fetched = fetch_group(broker, context, &group, stable).await;
     single_response(context, &group, fetched)
 }
@@ -74,14 +74,16 @@ async fn fetch_topics(
     let image = broker.image();
     let found: Vec<_> = topics.iter().map(|topic| find_topic(broker, context, &image, topic)).collect();
     let requested = found.iter().flatten().cloned().collect();
-    let mut fetched = ask(broker, context, request, Some(requested), require_stable).await?.into_iter();
+    let mut fetched =
+        fetch_from_coordinator(broker, context, request, Some(requested), require_stable).await?.into_iter();
 
     let mut responses = Vec::with_capacity(topics.len());
     let mut failed = Vec::new();
     for (topic, found) in topics.iter().zip(found) {
         match found {
-            Ok(_) => responses.extend(fetched.next().map(|fetched| answer(context, topic.topic_id, fetched))),
-            Err(error) => failed.push(refused_topic(topic, error)),
+            Ok(_) => responses
+                .extend(fetched.next().map(|fetched| topic_response(context, topic.topic_id, fetched))),
+            Err(error) => failed.push(topic_error(topic, error)),
         }
     }
 
@@ -96,7 +98,7 @@ async fn fetch_all(
     request: &OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> Result<Vec<OffsetFetchResponseTopics>, ErrorCode> {
-    let fetched = ask(broker, context, request, None, require_stable).await?;
+    let fetched = fetch_from_coordinator(broker, context, request, None, require_stable).await?;
 
     let image = broker.image();
     let visible =
@@ -105,16 +107,16 @@ async fn fetch_all(
         let topic_id = image.topics.by_name(&topic.name).map_or(Uuid::ZERO, |topic| topic.id);
         // These versions identify topics only by ID, so a deleted topic cannot be returned.
         let is_identifiable = context.api_version < TOPIC_IDS || topic_id != Uuid::ZERO;
-        is_identifiable.then(|| answer(context, topic_id, topic))
+        is_identifiable.then(|| topic_response(context, topic_id, topic))
     };
     Ok(fetched.into_iter().filter(visible).filter_map(identified).collect())
 }
 
-async fn ask(
+async fn fetch_from_coordinator(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &OffsetFetchRequestGroup,
-    topics: Option<Vec<WantedTopic>>,
+    topics: Option<Vec<FetchOffsetsTopic>>,
     require_stable: bool,
 ) -> Result<Vec<FetchedTopic>, ErrorCode> {
     if !broker.allows(context, Operation::Describe, Resource::Group(&request.group_id)) {
@@ -124,12 +126,12 @@ async fn ask(
     let group = owned(&request.group_id);
     let member_id = request.member_id.as_ref().map(owned);
     let member_epoch = request.member_epoch;
-    let fetch = Fetch { group: group.clone(), member_id, member_epoch, topics, require_stable };
+    let fetch = FetchOffsets { group: group.clone(), member_id, member_epoch, topics, require_stable };
 
     let log = require_stable.then(|| broker.groups.log_of(&group));
     let fetched = broker
         .groups
-        .ask(&group, move |shard, write_context, reply| shard.fetch(&fetch, reply, write_context));
+        .submit(&group, move |shard, write_context, reply| shard.fetch(&fetch, reply, write_context));
     let fetched = broker.groups.until_handover(&group, fetched).await?;
     if let Some(log) = log {
         // A stale offset from a deposed coordinator would make the application reprocess committed records.
@@ -143,7 +145,7 @@ fn find_topic(
     context: &RequestContext,
     image: &MetadataImage,
     topic: &OffsetFetchRequestTopics,
-) -> Result<WantedTopic, ErrorCode> {
+) -> Result<FetchOffsetsTopic, ErrorCode> {
     let by_id = context.api_version >= TOPIC_IDS;
     let found = if by_id { image.topics.by_id(&topic.topic_id) } else { image.topics.by_name(&topic.name) };
     let name = match found {
@@ -156,10 +158,14 @@ fn find_topic(
     }
 
     let topic_id = found.map_or(Uuid::ZERO, |found| found.id);
-    Ok(WantedTopic { name: name.clone(), topic_id, partitions: topic.partition_indexes.clone() })
+    Ok(FetchOffsetsTopic { name: name.clone(), topic_id, partitions: topic.partition_indexes.clone() })
 }
 
-fn answer(context: &RequestContext, topic_id: Uuid, topic: FetchedTopic) -> OffsetFetchResponseTopics {
+fn topic_response(
+    context: &RequestContext,
+    topic_id: Uuid,
+    topic: FetchedTopic,
+) -> OffsetFetchResponseTopics {
     let partitions = topic.partitions.into_iter().map(|(index, offset)| partition(index, offset)).collect();
     let by_id = context.api_version >= TOPIC_IDS;
     OffsetFetchResponseTopics {
@@ -179,12 +185,12 @@ fn partition(partition_index: i32, offset: FetchedOffset) -> OffsetFetchResponse
             metadata: Some(offset.metadata),
             ..Default::default()
         },
-        FetchedOffset::Absent => nothing(partition_index, ErrorCode::None),
-        FetchedOffset::Unstable => nothing(partition_index, ErrorCode::UnstableOffsetCommit),
+        FetchedOffset::Absent => without_offset(partition_index, ErrorCode::None),
+        FetchedOffset::Unstable => without_offset(partition_index, ErrorCode::UnstableOffsetCommit),
     }
 }
 
-fn nothing(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions {
+fn without_offset(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: NO_OFFSET,
@@ -195,17 +201,17 @@ fn nothing(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartiti
     }
 }
 
-fn refused_topic(topic: &OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchResponseTopics {
+fn topic_error(topic: &OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchResponseTopics {
     OffsetFetchResponseTopics {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
-        partitions: topic.partition_indexes.iter().map(|index| nothing(*index, error)).collect(),
+        partitions: topic.partition_indexes.iter().map(|index| without_offset(*index, error)).collect(),
         ..Default::default()
     }
 }
 
 /// Older versions have the fields of their only group at the top level.
-fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
+fn single_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     let topic = |topic: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
         name: topic.name,
         partition_indexes: topic.partition_indexes,
@@ -225,7 +231,7 @@ fn single_response(
 ) -> OffsetFetchResponse {
     if context.api_version < GROUP_ERROR && fetched.error_code != 0 {
         let error = ErrorCode::try_from(fetched.error_code).unwrap_or(ErrorCode::UnknownServerError);
-        fetched.topics = request.topics.iter().flatten().map(|topic| refused_topic(topic, error)).collect();
+        fetched.topics = request.topics.iter().flatten().map(|topic| topic_error(topic, error)).collect();
     }
 
     let partition = |partition: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {

@@ -23,14 +23,14 @@ pub async fn handle(
     context: &RequestContext,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let as_broker = broker.allows_everywhere(context, Operation::ClusterAction);
+    let as_broker = broker.allows_cluster_wide(context, Operation::ClusterAction);
     let allows =
         |topic: &Str| as_broker || broker.allows(context, Operation::Describe, Resource::Topic(topic));
-    answer(request, allows, |topic, index| broker.find_partition(topic, index))
+    build_response(request, allows, |topic, index| broker.find_partition(topic, index))
 }
 
 /// Builds the response from the partitions that `find` returns.
-pub(crate) fn answer(
+pub(crate) fn build_response(
     request: OffsetForLeaderEpochRequest,
     allows: impl Fn(&Str) -> bool,
     find: impl Fn(&str, i32) -> Result<Arc<Partition>, ErrorCode>,

@@ -8,21 +8,21 @@ use ottla_wire::messages::ApiVersionsResponse;
 use ottla_wire::{ApiKey, Decoder, ErrorCode};
 
 use super::call::{Call, encode};
-use super::{Refusal, RequestContext, api_versions, authentication};
+use super::{FatalRequestError, RequestContext, api_versions, authentication};
 use crate::broker::NodeContext;
-use crate::net::{Answer, ConnectionContext, Frame, Handling};
-use crate::telemetry::Timing;
+use crate::net::{ConnectionContext, Frame, HandlerFuture, HandlerOutcome};
+use crate::telemetry::RequestTiming;
 
 /// A frame whose header has been decoded.
 #[expect(
     clippy::large_enum_variant,
     reason = "destructured at once; a box would be allocated for every request"
 )]
-pub(crate) enum Opened {
+pub(crate) enum ParsedFrame {
     /// A request to dispatch, and its body.
     Call(Call, Decoder),
     /// A request that is handled without the dispatcher.
-    Answered(Handling),
+    Handled(HandlerFuture),
 }
 
 impl Call {
@@ -35,35 +35,36 @@ impl Call {
         node: &Arc<NodeContext>,
         peer: &mut ConnectionContext,
         frame: Frame,
-    ) -> Result<Opened, Refusal> {
-        if peer.authentication.as_ref().is_some_and(Authentication::takes_bare_messages) {
-            return Ok(Opened::Answered(authentication::bare_message(node, peer, frame)?));
+    ) -> Result<ParsedFrame, FatalRequestError> {
+        if peer.authentication.as_ref().is_some_and(Authentication::expects_raw_tokens) {
+            return Ok(ParsedFrame::Handled(authentication::handle_raw_token(node, peer, frame)?));
         }
 
         let length = frame.bytes.len();
-        let (header, body) = ottla_wire::decode_request_header(frame.bytes).map_err(Refusal::Header)?;
+        let (header, body) =
+            ottla_wire::decode_request_header(frame.bytes).map_err(FatalRequestError::Header)?;
         let key = header.request_api_key;
         let version = header.request_api_version;
-        let api = ApiKey::try_from(key).map_err(|_| Refusal::UnknownApi(key))?;
-        let timing = Timing { api, version, arrived: frame.arrived, bytes: length };
+        let api = ApiKey::try_from(key).map_err(|_| FatalRequestError::UnknownApi(key))?;
+        let timing = RequestTiming { api, version, arrived: frame.arrived, bytes: length };
 
         if !served.contains(&api) {
-            return Err(Refusal::UnknownApi(key));
+            return Err(FatalRequestError::UnknownApi(key));
         }
         if !api.versions().contains(&version) {
             if api == ApiKey::ApiVersions {
-                return Ok(Opened::Answered(unsupported_api_versions(header.correlation_id, timing)));
+                return Ok(ParsedFrame::Handled(unsupported_api_versions(header.correlation_id, timing)));
             }
-            return Err(Refusal::UnsupportedVersion { api, version });
+            return Err(FatalRequestError::UnsupportedVersion { api, version });
         }
 
         // This must follow the version check, because a client retries an ApiVersions request that was too
         // new.
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let interrupts_sasl = api == ApiKey::ApiVersions
-            && peer.authentication.as_ref().is_some_and(Authentication::is_proving);
+            && peer.authentication.as_ref().is_some_and(Authentication::is_in_progress);
         if !interrupts_sasl {
-            peer.admit(api, client_id, &node.access.trial, frame.arrived)?;
+            peer.admit(api, client_id, &node.access.violations, frame.arrived)?;
         }
 
         let context = RequestContext {
@@ -79,26 +80,26 @@ impl Call {
             mute: peer.mute.clone(),
             lifetime: Arc::clone(&peer.lifetime),
         };
-        let charges_send_time = node.quotas.limits_time();
-        let call = Self { api, context, timing, permit: frame.permit, counted: charges_send_time };
+        let charges_send_time = node.quotas.has_request_quota();
+        let call = Self { api, context, timing, permit: frame.permit, charges_send_time };
 
         if interrupts_sasl {
-            return Ok(Opened::Answered(authentication::refuse_api_versions(node, peer, call)?));
+            return Ok(ParsedFrame::Handled(authentication::reject_api_versions(node, peer, call)?));
         }
         if [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].contains(&api) {
-            return Ok(Opened::Answered(authentication::start(node, peer, call, body)?));
+            return Ok(ParsedFrame::Handled(authentication::start(node, peer, call, body)?));
         }
-        Ok(Opened::Call(call, body))
+        Ok(ParsedFrame::Call(call, body))
     }
 }
 
 /// Responds to an unsupported version of ApiVersions with version 0, which every client can read (KIP-511).
-fn unsupported_api_versions(correlation_id: i32, timing: Timing) -> Handling {
+fn unsupported_api_versions(correlation_id: i32, timing: RequestTiming) -> HandlerFuture {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
         api_keys: api_versions::own_range(),
         ..Default::default()
     };
-    let outcome = encode(ApiKey::ApiVersions, correlation_id, &response, 0, timing).map(Answer::Now);
+    let outcome = encode(ApiKey::ApiVersions, correlation_id, &response, 0, timing).map(HandlerOutcome::Now);
     Box::pin(std::future::ready(outcome))
 }

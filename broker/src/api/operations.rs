@@ -6,7 +6,7 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// The field's value when the client did not request it.
-pub const NOT_ASKED: i32 = i32::MIN;
+pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 const TOPIC: &[Operation] = &[
     Operation::Read,

@@ -10,11 +10,11 @@ use ottla_wire::batch::Compression;
 use ottla_wire::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
 use super::RequestContext;
-use super::get_telemetry_subscriptions::demand;
+use super::get_telemetry_subscriptions::subscription_for;
 use crate::blocking;
 use crate::broker::Broker;
 use crate::client_metrics::otlp::{self, OtlpError, Sample};
-use crate::client_metrics::{Demand, Report};
+use crate::client_metrics::{ClientSubscription, PushedMetrics};
 
 /// Stores the metrics that match a subscription. Without a subscription, the payload is not even
 /// decompressed.
@@ -23,11 +23,11 @@ pub async fn handle(
     context: &RequestContext,
     request: PushTelemetryRequest,
 ) -> PushTelemetryResponse {
-    let code = take(broker, context, request).await.err().unwrap_or(ErrorCode::None);
+    let code = store_metrics(broker, context, request).await.err().unwrap_or(ErrorCode::None);
     PushTelemetryResponse { error_code: code.code(), ..Default::default() }
 }
 
-async fn take(
+async fn store_metrics(
     broker: &Broker,
     context: &RequestContext,
     request: PushTelemetryRequest,
@@ -39,8 +39,8 @@ async fn take(
         return Err(ErrorCode::InvalidRequest);
     }
 
-    let subscription = demand(broker, context, instance);
-    let codec = admit(broker, context, &subscription, &request)?;
+    let subscription = subscription_for(broker, context, instance);
+    let codec = validate_push(broker, context, &subscription, &request)?;
     let max_bytes = usize::try_from(broker.config.network.max_telemetry_bytes).unwrap_or_default();
     if metrics.len() > max_bytes {
         return Err(ErrorCode::TelemetryTooLarge);
@@ -50,46 +50,51 @@ async fn take(
     }
 
     let read = blocking::pushed_metrics(move || {
-        Ok((read(codec, &metrics, max_bytes, &subscription)?, subscription))
+        Ok((decode_samples(codec, &metrics, max_bytes, &subscription)?, subscription))
     })
     .await;
     let (samples, subscription) = read.unwrap_or(Err(ErrorCode::UnknownServerError))?;
 
-    let report = Report { instance, client_id: context.client().into(), samples };
-    broker.client_metrics.instances.lock().keep(&context.lifetime, &subscription, report, clock::monotonic());
+    let report = PushedMetrics { instance, client_id: context.client().into(), samples };
+    broker.client_metrics.instances.lock().store_report(
+        &context.lifetime,
+        &subscription,
+        report,
+        clock::monotonic(),
+    );
     Ok(())
 }
 
 /// Checks the push interval and the subscription ID, and returns the compression codec.
-fn admit(
+fn validate_push(
     broker: &Broker,
     context: &RequestContext,
-    subscription: &Demand,
+    subscription: &ClientSubscription,
     request: &PushTelemetryRequest,
 ) -> Result<Compression, ErrorCode> {
     let mut instances = broker.client_metrics.instances.lock();
     let now = clock::monotonic();
-    instances.push(&context.lifetime, subscription, request.terminating, now)?;
+    instances.on_push(&context.lifetime, subscription, request.terminating, now)?;
 
     let codec = Compression::try_from(request.compression_type.cast_unsigned()).ok();
     let codec = match request.subscription_id == subscription.id() {
         true => codec.ok_or(ErrorCode::UnsupportedCompressionType),
         false => Err(ErrorCode::UnknownSubscriptionId),
     };
-    codec.inspect_err(|_| instances.let_ask(&context.lifetime, subscription, now))
+    codec.inspect_err(|_| instances.reset_throttle(&context.lifetime, subscription, now))
 }
 
-fn read(
+fn decode_samples(
     codec: Compression,
     metrics: &Bytes,
     max_bytes: usize,
-    subscription: &Demand,
+    subscription: &ClientSubscription,
 ) -> Result<Vec<Sample>, ErrorCode> {
     let data = decompress_bounded(codec, metrics, max_bytes).map_err(|error| match error {
         CompressionError::TooLarge(_) => ErrorCode::TelemetryTooLarge,
         _ => ErrorCode::InvalidRecord,
     })?;
-    otlp::samples(&data, |name| subscription.wants(name)).map_err(|error| match error {
+    otlp::samples(&data, |name| subscription.includes(name)).map_err(|error| match error {
         OtlpError::TooLarge => ErrorCode::TelemetryTooLarge,
         OtlpError::Malformed => ErrorCode::InvalidRecord,
     })

@@ -18,15 +18,15 @@ pub(crate) async fn add(
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return not_added(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return add_error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
 
     match node.controller.quorum_request(QuorumRequest::AddRaftVoter(request.clone())).await {
         Ok(QuorumResponse::AddRaftVoter(response)) => {
-            let error_message = reason(response.error_code, response.error_message);
+            let error_message = message_or_default(response.error_code, response.error_message);
             AddRaftVoterResponse { error_message, ..response }
         }
-        other => not_added(&request, &unanswered(other.err())),
+        other => add_error_response(&request, &quorum_error(other.err())),
     }
 }
 
@@ -37,19 +37,19 @@ pub(crate) async fn remove(
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return not_removed(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return remove_error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
 
     match node.controller.quorum_request(QuorumRequest::RemoveRaftVoter(request.clone())).await {
         Ok(QuorumResponse::RemoveRaftVoter(response)) => {
-            let error_message = reason(response.error_code, response.error_message);
+            let error_message = message_or_default(response.error_code, response.error_message);
             RemoveRaftVoterResponse { error_message, ..response }
         }
-        other => not_removed(&request, &unanswered(other.err())),
+        other => remove_error_response(&request, &quorum_error(other.err())),
     }
 }
 
-pub(crate) fn not_added(_: &AddRaftVoterRequest, error: &TopicError) -> AddRaftVoterResponse {
+pub(crate) fn add_error_response(_: &AddRaftVoterRequest, error: &TopicError) -> AddRaftVoterResponse {
     AddRaftVoterResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
@@ -57,7 +57,10 @@ pub(crate) fn not_added(_: &AddRaftVoterRequest, error: &TopicError) -> AddRaftV
     }
 }
 
-pub(crate) fn not_removed(_: &RemoveRaftVoterRequest, error: &TopicError) -> RemoveRaftVoterResponse {
+pub(crate) fn remove_error_response(
+    _: &RemoveRaftVoterRequest,
+    error: &TopicError,
+) -> RemoveRaftVoterResponse {
     RemoveRaftVoterResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
@@ -66,7 +69,7 @@ pub(crate) fn not_removed(_: &RemoveRaftVoterRequest, error: &TopicError) -> Rem
 }
 
 /// Returns `message`, or the error code's default message if that is empty. `None` if there is no error.
-fn reason(code: i16, message: Option<Str>) -> Option<Str> {
+fn message_or_default(code: i16, message: Option<Str>) -> Option<Str> {
     let code = ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError);
     let default_message = || Str::from(code.to_string());
     (code != ErrorCode::None)
@@ -74,6 +77,6 @@ fn reason(code: i16, message: Option<Str>) -> Option<Str> {
 }
 
 /// The error for a quorum call that failed or returned the wrong response type.
-fn unanswered(reason: Option<ControllerError>) -> TopicError {
+fn quorum_error(reason: Option<ControllerError>) -> TopicError {
     TopicError::from(reason.map_or(ErrorCode::UnknownServerError, |reason| reason.code()))
 }

@@ -11,7 +11,9 @@ use ottla_wire::messages::{ShareAcknowledgeRequest as Request, ShareAcknowledgeR
 
 use super::RequestContext;
 use super::leader_hint::{HintedNode, LeaderHints};
-use super::share_sessions::{Topics, acknowledge, hint, identify, message, rows_by_topic, sent};
+use super::share_sessions::{
+    TopicResolver, acknowledge, default_error_message, identify, leader_hint_for, rows_by_topic, sent,
+};
 use crate::broker::Broker;
 use crate::share_leader::{CLOSING_EPOCH, OPENING_EPOCH};
 
@@ -39,7 +41,8 @@ async fn serve(
 
     let session = broker.sharing.sessions.resume(group, member, epoch)?;
     let limits = broker.sharing.limits(group);
-    let stored = acknowledge(Topics::new(broker, context), &session, acks, (&limits, request.is_renew_ack));
+    let stored =
+        acknowledge(TopicResolver::new(broker, context), &session, acks, (&limits, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
         broker.sharing.close(&session);
     }
@@ -56,10 +59,10 @@ fn response(
     let image = broker.committed_image();
     let mut hints = LeaderHints::new(&image, &context.listener);
     let row = |(partition, error): (TopicPartition, ErrorCode)| {
-        let (leader_id, leader_epoch) = hint(&mut hints, &image, partition, &[error]);
+        let (leader_id, leader_epoch) = leader_hint_for(&mut hints, &image, partition, &[error]);
         let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
         let error_code = error.code();
-        let error_message = message(error);
+        let error_message = default_error_message(error);
         (
             partition.0,
             PartitionData {

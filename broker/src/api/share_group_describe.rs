@@ -13,7 +13,7 @@ use ottla_wire::messages::share_group_describe_response::{
 use ottla_wire::messages::{ShareGroupDescribeRequest as Request, ShareGroupDescribeResponse as Response};
 
 use super::RequestContext;
-use super::modern_groups::{Refused, describe_all};
+use super::modern_groups::{GroupApiError, describe_all};
 use crate::broker::Broker;
 
 /// Describes share groups that this broker coordinates.
@@ -42,7 +42,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
         Ok((described, authorized_operations)) => {
             DescribedGroup { group_id, authorized_operations, ..described }
         }
-        Err(Refused(error, error_message)) => {
+        Err(GroupApiError(error, error_message)) => {
             DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
         }
     };
@@ -54,13 +54,13 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
 }
 
 /// Deleted topics are left out.
-fn member(id: &Str, member: &share::Member, group: &ShareGroup, image: &MetadataImage) -> Member {
+fn member(id: &Str, member: &share::ShareMember, group: &ShareGroup, image: &MetadataImage) -> Member {
     let named = |(topic_id, partitions)| {
         let topic_name = image.topics.by_id(&topic_id)?.name.clone();
         Some(TopicPartitions { topic_id, topic_name, partitions, ..Default::default() })
     };
     let current = group.current(id);
-    let topic_partitions = by_topic(current.held()).into_iter().filter_map(named).collect();
+    let topic_partitions = by_topic(current.owned()).into_iter().filter_map(named).collect();
 
     Member {
         member_id: id.clone(),

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_coordinators::group::modern::{
-    Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition, by_topic,
+    HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition, by_topic,
 };
 use ottla_coordinators::group::record::owned;
-use ottla_coordinators::group::share::{Heartbeat, Initialisation, Share};
+use ottla_coordinators::group::share::{Share, ShareHeartbeat, ShareInitialization};
 use ottla_security::Operation;
 use ottla_wire::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use ottla_wire::messages::{ShareGroupHeartbeatRequest as Request, ShareGroupHeartbeatResponse as Response};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
-use super::modern_groups::{Refused, admit, check_fields, check_topics, is_blank};
+use super::modern_groups::{GroupApiError, authorize_topics, check_fields, check_group_access, is_blank};
 use super::share_sessions::check_member_id;
 use crate::broker::Broker;
 
@@ -26,7 +26,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
         ..Default::default()
     };
 
-    match beat(broker, context, &request).await {
+    match process_heartbeat(broker, context, &request).await {
         Ok(result) => Response {
             member_id: Some(result.member_id),
             member_epoch: result.epoch,
@@ -34,19 +34,19 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
             assignment: result.assignment.map(assignment),
             ..Default::default()
         },
-        Err(Refused(error, error_message)) => {
+        Err(GroupApiError(error, error_message)) => {
             Response { error_code: error.code(), error_message, ..Default::default() }
         }
     }
 }
 
 /// Initializes the partitions' state on the share coordinators, and records the outcome in the group.
-pub(super) async fn initialise(
+pub(super) async fn initialize_state(
     broker: &Broker,
     group: &Str,
-    request: Initialisation,
+    request: ShareInitialization,
 ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
-    let outcomes = broker.sharing.persister.initialise(group, &request).await;
+    let outcomes = broker.sharing.persister.initialize(group, &request).await;
     let id = group.clone();
     let failure = outcomes.values().find_map(|outcome| outcome.err());
     if let Some(error) = failure {
@@ -56,8 +56,8 @@ pub(super) async fn initialise(
         );
     }
 
-    let recorded = broker.groups.decide(group, move |shard, write_context| {
-        shard.on_initialised(&id, &request, failure.is_none(), write_context)
+    let recorded = broker.groups.execute(group, move |shard, write_context| {
+        shard.on_initialized(&id, &request, failure.is_none(), write_context)
     });
     // If the outcome is not recorded, the group would initialize the partitions again, so report that
     // failure.
@@ -65,14 +65,14 @@ pub(super) async fn initialise(
     outcomes.into_iter().map(|(partition, outcome)| (partition, outcome.and(recorded))).collect()
 }
 
-async fn beat(
+async fn process_heartbeat(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &Request,
-) -> Result<Beat<TopicPartition>, Refused> {
-    admit::<Share>(broker, context, Operation::Read, &request.group_id)?;
+) -> Result<HeartbeatResult<TopicPartition>, GroupApiError> {
+    check_group_access::<Share>(broker, context, Operation::Read, &request.group_id)?;
     check_member_id(Some(&request.member_id))?;
-    check_topics(broker, context, request.subscribed_topic_names.iter().flatten())?;
+    authorize_topics(broker, context, request.subscribed_topic_names.iter().flatten())?;
 
     let has_no_topics = request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty);
     check_fields([
@@ -89,7 +89,7 @@ async fn beat(
         (request.member_epoch < LEAVE_EPOCH, "MemberEpoch must be -1 or greater."),
     ])?;
 
-    let heartbeat = Heartbeat {
+    let heartbeat = ShareHeartbeat {
         member_id: owned(&request.member_id),
         epoch: request.member_epoch,
         rack_id: request.rack_id.as_ref().map(owned),
@@ -98,7 +98,7 @@ async fn beat(
         topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(owned).collect()),
     };
     let id = owned(&request.group_id);
-    let pending = broker.groups.decide(&request.group_id, move |shard, write_context| {
+    let pending = broker.groups.execute(&request.group_id, move |shard, write_context| {
         Ok(shard.share_heartbeat(&id, heartbeat, write_context))
     });
     let (result, initialization) = broker.groups.until_handover(&request.group_id, pending).await??;
@@ -106,7 +106,7 @@ async fn beat(
     if let Some(init_request) = initialization {
         let broker = Arc::clone(broker);
         let group = owned(&request.group_id);
-        tokio::spawn(async move { drop(initialise(&broker, &group, init_request).await) });
+        tokio::spawn(async move { drop(initialize_state(&broker, &group, init_request).await) });
     }
     Ok(result)
 }

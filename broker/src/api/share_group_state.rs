@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_coordinators::group::record::owned;
-use ottla_coordinators::share_state::Key;
+use ottla_coordinators::share_state::SharePartitionKey;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::share_leader::{StateRequest, decide};
+use crate::share_leader::{StateRequest, execute_locally};
 
 /// Responds once the changes to all partitions are replicated.
 pub async fn handle<R: StateRequest>(
@@ -30,8 +30,9 @@ pub async fn handle<R: StateRequest>(
     for (topic_id, rows) in topics {
         for requested in rows {
             let partition = R::partition(&requested);
-            let key = Key { group: group.clone(), topic_id, partition };
-            let operation = is_authorized.then(|| decide::<R>(broker.share_states(), key, requested));
+            let key = SharePartitionKey { group: group.clone(), topic_id, partition };
+            let operation =
+                is_authorized.then(|| execute_locally::<R>(broker.share_states(), key, requested));
             operations.entry(topic_id).or_default().insert(partition, operation);
         }
     }

@@ -6,30 +6,30 @@ use std::sync::Arc;
 use futures::future::join_all;
 use ottla_coordinators::group::modern::TopicPartition;
 use ottla_coordinators::group::share::Share;
-use ottla_coordinators::share_state::{Acknowledgement, Key, Limits, Span};
+use ottla_coordinators::share_state::{Acknowledgement, DeliverySettings, SharePartitionKey, Span};
 use ottla_quorum::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::RequestContext;
 use super::leader_hint::LeaderHints;
-use super::modern_groups::admit;
+use super::modern_groups::check_group_access;
 use crate::broker::Broker;
 use crate::partition::Partition;
-use crate::share_leader::{Hosted, Session};
+use crate::share_leader::{HostedSharePartition, ShareSession};
 
 /// In UTF-16 code units.
-const LONGEST_MEMBER_ID: usize = 36;
+const MAX_MEMBER_ID_LENGTH: usize = 36;
 
 /// The offset ranges that a member acknowledges. A range has either one acknowledgement type, or one per
 /// offset.
-pub(super) type Sent = BTreeMap<TopicPartition, Vec<Span<Vec<i8>>>>;
+pub(super) type AcknowledgedRanges = BTreeMap<TopicPartition, Vec<Span<Vec<i8>>>>;
 
 /// Moves the acknowledgements out of a request. A macro, because the two requests have different generated
 /// types.
 macro_rules! sent {
     ($request:expr) => {{
-        let mut sent = $crate::api::share_sessions::Sent::new();
+        let mut sent = $crate::api::share_sessions::AcknowledgedRanges::new();
         for topic in &mut $request.topics {
             for row in &mut topic.partitions {
                 let ranges = row.acknowledgement_batches.drain(..);
@@ -51,24 +51,24 @@ pub(super) fn identify<'a>(
     member: Option<&'a Str>,
 ) -> Result<(&'a Str, &'a Str), ErrorCode> {
     let group = group.ok_or(ErrorCode::InvalidRequest)?;
-    admit::<Share>(broker, context, Operation::Read, group)?;
+    check_group_access::<Share>(broker, context, Operation::Read, group)?;
     Ok((group, check_member_id(member)?))
 }
 
 pub(super) fn check_member_id(id: Option<&Str>) -> Result<&Str, ErrorCode> {
-    id.filter(|id| (1..=LONGEST_MEMBER_ID).contains(&id.encode_utf16().count()))
+    id.filter(|id| (1..=MAX_MEMBER_ID_LENGTH).contains(&id.encode_utf16().count()))
         .ok_or(ErrorCode::InvalidRequest)
 }
 
 /// Resolves topic IDs and checks `Read` permission. Caches the result for consecutive lookups of a topic.
-pub(super) struct Topics<'a> {
+pub(super) struct TopicResolver<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
     image: Arc<MetadataImage>,
     last: Option<(Uuid, Result<Str, ErrorCode>)>,
 }
 
-impl<'a> Topics<'a> {
+impl<'a> TopicResolver<'a> {
     pub(super) fn new(broker: &'a Broker, context: &'a RequestContext) -> Self {
         Self { broker, context, image: broker.image(), last: None }
     }
@@ -86,7 +86,10 @@ impl<'a> Topics<'a> {
     }
 
     /// The partition, if this broker leads it.
-    pub(super) fn led(&mut self, (id, index): TopicPartition) -> Result<Arc<Partition>, ErrorCode> {
+    pub(super) fn leader_partition(
+        &mut self,
+        (id, index): TopicPartition,
+    ) -> Result<Arc<Partition>, ErrorCode> {
         let partition = { self.broker }.find_partition(self.name(id)?, index)?;
         partition.check_leader(-1).map_err(|error| error.code())?;
         Ok(partition)
@@ -96,25 +99,27 @@ impl<'a> Topics<'a> {
 /// Applies the acknowledgements immediately. The future returns each partition's outcome once it is stored.
 /// Renewals are only valid if `renews` is set.
 pub(super) fn acknowledge(
-    mut topics: Topics<'_>,
-    session: &Session,
-    acks: Sent,
-    (limits, renews): (&Limits, bool),
+    mut topics: TopicResolver<'_>,
+    session: &ShareSession,
+    acks: AcknowledgedRanges,
+    (limits, renews): (&DeliverySettings, bool),
 ) -> impl Future<Output = Vec<(TopicPartition, ErrorCode)>> + use<> {
-    let mut apply =
-        |partition: TopicPartition, ranges: Vec<Span<Vec<i8>>>| -> Result<Option<Arc<Hosted>>, ErrorCode> {
-            let spans = acknowledgements(&ranges, renews);
-            if spans.is_none() && topics.name(partition.0) != Err(ErrorCode::UnknownTopicId) {
-                return Err(ErrorCode::InvalidRequest);
-            }
+    let mut apply = |partition: TopicPartition,
+                     ranges: Vec<Span<Vec<i8>>>|
+     -> Result<Option<Arc<HostedSharePartition>>, ErrorCode> {
+        let spans = acknowledgements(&ranges, renews);
+        if spans.is_none() && topics.name(partition.0) != Err(ErrorCode::UnknownTopicId) {
+            return Err(ErrorCode::InvalidRequest);
+        }
 
-            topics.led(partition)?;
-            let Some(spans) = spans.filter(|spans| !spans.is_empty()) else { return Ok(None) };
+        topics.leader_partition(partition)?;
+        let Some(spans) = spans.filter(|spans| !spans.is_empty()) else { return Ok(None) };
 
-            let key = Key { group: session.group.clone(), topic_id: partition.0, partition: partition.1 };
-            let hosted = topics.broker.sharing.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            hosted.acknowledge(&session.member, &spans, limits).map(|()| Some(hosted))
-        };
+        let key =
+            SharePartitionKey { group: session.group.clone(), topic_id: partition.0, partition: partition.1 };
+        let hosted = topics.broker.sharing.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        hosted.acknowledge(&session.member, &spans, limits).map(|()| Some(hosted))
+    };
 
     let applied: Vec<_> =
         acks.into_iter().map(|(partition, ranges)| (partition, apply(partition, ranges))).collect();
@@ -153,7 +158,7 @@ fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<A
 }
 
 /// The current leader and its epoch after NOT_LEADER_OR_FOLLOWER. Otherwise zeros, as in Kafka.
-pub(super) fn hint(
+pub(super) fn leader_hint_for(
     hints: &mut LeaderHints<'_>,
     image: &MetadataImage,
     partition: TopicPartition,
@@ -176,6 +181,6 @@ pub(super) fn rows_by_topic<T>(sorted: impl IntoIterator<Item = (Uuid, T)>) -> V
 }
 
 /// The default message of an error code.
-pub(super) fn message(error: ErrorCode) -> Option<Str> {
+pub(super) fn default_error_message(error: ErrorCode) -> Option<Str> {
     error.is_error().then(|| error.to_string().into())
 }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use ottla_coordinators::group::streams::{
-    ASSIGNOR, Layout, Member, Role, StreamsGroup, Subtopology, TaskOffsets, Tasks, TopicInfo, Topology,
-    by_subtopology,
+    ASSIGNOR, ResolvedTopology, StreamsGroup, StreamsMember, Subtopology, TaskOffsets, TaskRole, Tasks,
+    TopicInfo, Topology, by_subtopology,
 };
 use ottla_wire::Str;
 use ottla_wire::messages::streams_group_describe_response::{self as wire_response, DescribedGroup};
@@ -14,7 +14,7 @@ use ottla_wire::messages::{
 };
 
 use super::RequestContext;
-use super::modern_groups::{Refused, describe_all};
+use super::modern_groups::{GroupApiError, describe_all};
 use super::streams_topics::names_of;
 use crate::broker::Broker;
 
@@ -44,7 +44,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
         Ok((described, authorized_operations)) => {
             DescribedGroup { group_id, authorized_operations, ..described }
         }
-        Err(Refused(error, error_message)) => {
+        Err(GroupApiError(error, error_message)) => {
             DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
         }
     };
@@ -57,7 +57,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
 
 /// Once all topics exist, internal topics are reported with the partition counts that the broker chose.
 fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> wire_response::Topology {
-    let compute_sizes = || Layout::of(topology, &broker.image()).unwrap_or_default().sizes;
+    let compute_sizes = || ResolvedTopology::resolve(topology, &broker.image()).unwrap_or_default().sizes;
     let sizes = group.layout().map_or_else(compute_sizes, |layout| layout.sizes.clone());
 
     let topic = |info: &TopicInfo| wire_response::TopicInfo {
@@ -82,7 +82,7 @@ fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> wire_
     wire_response::Topology { epoch: topology.epoch(), subtopologies, ..Default::default() }
 }
 
-fn member(id: &Str, member: &Member, group: &StreamsGroup) -> wire_response::Member {
+fn member(id: &Str, member: &StreamsMember, group: &StreamsGroup) -> wire_response::Member {
     let current = group.current(id);
     let progress = group.progress(id);
     wire_response::Member {
@@ -115,7 +115,7 @@ fn assignment(tasks: &Tasks) -> wire_response::Assignment {
         ..Default::default()
     };
     let [active_tasks, standby_tasks, warmup_tasks] =
-        Role::ALL.map(|role| by_subtopology(tasks, role).into_iter().map(ids).collect());
+        TaskRole::ALL.map(|role| by_subtopology(tasks, role).into_iter().map(ids).collect());
     wire_response::Assignment { active_tasks, standby_tasks, warmup_tasks, ..Default::default() }
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::group::modern::{AWAY_EPOCH, JOIN_EPOCH, Refusal};
+use ottla_coordinators::group::modern::{GroupError, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use ottla_coordinators::group::record::owned;
 use ottla_coordinators::group::streams::{
-    Answer, Heartbeat, Role, Served, Status, Streams, Subtopology, Task, TaskOffsets, Tasks, TopicInfo,
-    Topology, Trouble, by_subtopology,
+    EndpointPartitions, Streams, StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus, Subtopology, Task,
+    TaskOffsets, TaskRole, Tasks, TopicInfo, TopicProblem, Topology, by_subtopology,
 };
 use ottla_security::Operation;
 use ottla_wire::messages::streams_group_heartbeat_request as wire_request;
@@ -17,7 +17,7 @@ use ottla_wire::messages::{
 use ottla_wire::records::group::streams_group_topology_value::{CopartitionGroup, TopicConfig};
 use ottla_wire::{ErrorCode, Str};
 
-use super::modern_groups::{Refused, admit, check_fields, is_blank};
+use super::modern_groups::{GroupApiError, check_fields, check_group_access, is_blank};
 use super::{RequestContext, streams_topics};
 use crate::broker::Broker;
 
@@ -28,7 +28,7 @@ const UNCHANGED: i32 = -1;
 
 /// Responds once the heartbeat's changes are replicated.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
-    match beat(broker, context, &request).await {
+    match process_heartbeat(broker, context, &request).await {
         Ok(mut result) => {
             let backoff_ms =
                 result.limits.as_ref().map_or(0, |limits| 2 * i64::from(limits.heartbeat_interval_ms));
@@ -37,21 +37,25 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
                 missing.and_then(|topics| streams_topics::create(broker, context, topics, backoff_ms));
             response(result, creation_error.as_deref(), context.api_version)
         }
-        Err(Refused(error, error_message)) => {
+        Err(GroupApiError(error, error_message)) => {
             Response { error_code: error.code(), error_message, ..Default::default() }
         }
     }
 }
 
-async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> Result<Answer, Refused> {
-    admit::<Streams>(broker, context, Operation::Read, &request.group_id)?;
+async fn process_heartbeat(
+    broker: &Broker,
+    context: &RequestContext,
+    request: &Request,
+) -> Result<StreamsHeartbeatResult, GroupApiError> {
+    check_group_access::<Streams>(broker, context, Operation::Read, &request.group_id)?;
     let id = owned(&request.group_id);
     let heartbeat = heartbeat(context, request);
 
     let subtopologies =
         heartbeat.topology.as_ref().map(|topology| topology.subtopologies()).unwrap_or_default();
     streams_topics::check(broker, context, subtopologies)?;
-    check(request)?;
+    validate(request)?;
     if let Some(sized) = subtopologies
         .iter()
         .flat_map(|subtopology| &subtopology.state_changelog_topics)
@@ -61,16 +65,16 @@ async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> R
             "The partition count of changelog topic {} must be 0, because the broker determines it.",
             sized.name
         );
-        return Err(Refusal(ErrorCode::StreamsInvalidTopology, message).into());
+        return Err(GroupError(ErrorCode::StreamsInvalidTopology, message).into());
     }
 
-    let result = broker.groups.decide(&request.group_id, move |shard, write_context| {
+    let result = broker.groups.execute(&request.group_id, move |shard, write_context| {
         Ok(shard.streams_heartbeat(&id, heartbeat, write_context))
     });
     Ok(broker.groups.until_handover(&request.group_id, result).await??)
 }
 
-fn check(request: &Request) -> Result<(), Refused> {
+fn validate(request: &Request) -> Result<(), GroupApiError> {
     let epoch = request.member_epoch;
     let joins = request.member_epoch == JOIN_EPOCH;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
@@ -104,10 +108,10 @@ fn check(request: &Request) -> Result<(), Refused> {
             "Topology is required when joining a group, and is not allowed afterwards.",
         ),
         (
-            epoch == AWAY_EPOCH && request.instance_id.is_none(),
+            epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(),
             "MemberEpoch -2 (a static member leaving) requires an InstanceId.",
         ),
-        (epoch < AWAY_EPOCH, "MemberEpoch must be -2 or greater."),
+        (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch must be -2 or greater."),
         (
             tasks.iter().any(|list| list.is_some() != request.active_tasks.is_some()),
             "Active, standby and warm-up tasks must be either all set or all null.",
@@ -115,7 +119,7 @@ fn check(request: &Request) -> Result<(), Refused> {
     ])
 }
 
-fn heartbeat(context: &RequestContext, request: &Request) -> Heartbeat {
+fn heartbeat(context: &RequestContext, request: &Request) -> StreamsHeartbeat {
     let offsets = |all: &Vec<wire_request::TaskOffset>| -> TaskOffsets {
         all.iter().map(|task| ((owned(&task.subtopology_id), task.partition), task.offset)).collect()
     };
@@ -123,7 +127,7 @@ fn heartbeat(context: &RequestContext, request: &Request) -> Heartbeat {
         Topology::new(requested.epoch, requested.subtopologies.iter().map(subtopology).collect())
     };
 
-    Heartbeat {
+    StreamsHeartbeat {
         member_id: owned(&request.member_id),
         epoch: request.member_epoch,
         instance_id: request.instance_id.as_ref().map(owned),
@@ -142,14 +146,14 @@ fn heartbeat(context: &RequestContext, request: &Request) -> Heartbeat {
         offsets: request.task_offsets.as_ref().map(offsets),
         end_offsets: request.task_end_offsets.as_ref().map(offsets),
         endpoints_epoch: request.endpoint_information_epoch,
-        shuts_down: request.shutdown_application,
+        requests_shutdown: request.shutdown_application,
     }
 }
 
 fn tasks(request: &Request) -> Tasks {
     let mut tasks = Tasks::new();
     for (role, all) in
-        Role::ALL.into_iter().zip([&request.active_tasks, &request.standby_tasks, &request.warmup_tasks])
+        TaskRole::ALL.into_iter().zip([&request.active_tasks, &request.standby_tasks, &request.warmup_tasks])
     {
         for ids in all.iter().flatten() {
             tasks.extend(
@@ -191,22 +195,23 @@ fn subtopology(requested: &wire_request::Subtopology) -> Subtopology {
     }
 }
 
-fn response(result: Answer, creation_error: Option<&str>, version: i16) -> Response {
+fn response(result: StreamsHeartbeatResult, creation_error: Option<&str>, version: i16) -> Response {
     let ids = |(subtopology_id, partitions)| wire_response::TaskIds {
         subtopology_id,
         partitions,
         ..Default::default()
     };
-    let [active_tasks, standby_tasks, warmup_tasks] = Role::ALL.map(|role| {
-        Some(by_subtopology(result.beat.assignment.as_ref()?, role).into_iter().map(ids).collect())
+    let [active_tasks, standby_tasks, warmup_tasks] = TaskRole::ALL.map(|role| {
+        Some(by_subtopology(result.common.assignment.as_ref()?, role).into_iter().map(ids).collect())
     });
-    let is_supported = |status: &Status| version >= TAGS_FROM || !matches!(status, Status::MissingTags(_));
-    let limits = result.limits.map(|limits| limits.own);
+    let is_supported =
+        |status: &StreamsStatus| version >= TAGS_FROM || !matches!(status, StreamsStatus::MissingTags(_));
+    let limits = result.limits.map(|limits| limits.specific);
 
     Response {
-        member_id: result.beat.member_id,
-        member_epoch: result.beat.epoch,
-        heartbeat_interval_ms: result.beat.interval_ms,
+        member_id: result.common.member_id,
+        member_epoch: result.common.epoch,
+        heartbeat_interval_ms: result.common.interval_ms,
         task_offset_interval_ms: limits.as_ref().map_or(0, |limits| limits.task_offset_interval_ms),
         acceptable_recovery_lag: limits
             .filter(|_| version >= TAGS_FROM)
@@ -223,26 +228,30 @@ fn response(result: Answer, creation_error: Option<&str>, version: i16) -> Respo
         standby_tasks,
         warmup_tasks,
         endpoint_information_epoch: result.endpoints_epoch,
-        partitions_by_user_endpoint: result.endpoints.map(|all| all.into_iter().map(served).collect()),
+        partitions_by_user_endpoint: result
+            .endpoints
+            .map(|all| all.into_iter().map(endpoint_partitions).collect()),
         ..Default::default()
     }
 }
 
-fn status(status: Status, creation_error: Option<&str>) -> wire_response::Status {
+fn status(status: StreamsStatus, creation_error: Option<&str>) -> wire_response::Status {
     let (status_code, detail) = match status {
-        Status::StaleTopology(epoch) => {
+        StreamsStatus::StaleTopology(epoch) => {
             (0, format!("The member's topology is stale. The group's topology epoch is {epoch}."))
         }
-        Status::Topics(Trouble::MissingSources(reason)) => (1, reason),
-        Status::Topics(Trouble::WrongSizes(reason)) => (2, reason),
-        Status::Topics(Trouble::MissingInternal(reason)) => {
+        StreamsStatus::Topics(TopicProblem::MissingSources(reason)) => (1, reason),
+        StreamsStatus::Topics(TopicProblem::WrongPartitionCounts(reason)) => (2, reason),
+        StreamsStatus::Topics(TopicProblem::MissingInternal(reason)) => {
             (3, creation_error.map_or_else(|| reason.clone(), |error| format!("{reason}. {error}")))
         }
-        Status::Shutdown(member) => {
+        StreamsStatus::Shutdown(member) => {
             (4, format!("Member {member} failed and requested a shutdown of the application."))
         }
-        Status::Delayed => (5, "Task assignment is delayed briefly to let more members join.".to_owned()),
-        Status::MissingTags(tags) => (
+        StreamsStatus::Delayed => {
+            (5, "Task assignment is delayed briefly to let more members join.".to_owned())
+        }
+        StreamsStatus::MissingTags(tags) => (
             6,
             format!(
                 "The client lacks tags required for standby assignment. Set client.tag.{}.",
@@ -253,7 +262,9 @@ fn status(status: Status, creation_error: Option<&str>) -> wire_response::Status
     wire_response::Status { status_code, status_detail: Str::from(detail), ..Default::default() }
 }
 
-fn served(Served { endpoint: (host, port), active, standby }: Served) -> wire_response::EndpointToPartitions {
+fn endpoint_partitions(
+    EndpointPartitions { endpoint: (host, port), active, standby }: EndpointPartitions,
+) -> wire_response::EndpointToPartitions {
     let topic =
         |(topic, partitions)| wire_response::TopicPartition { topic, partitions, ..Default::default() };
     wire_response::EndpointToPartitions {

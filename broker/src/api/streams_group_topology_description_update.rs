@@ -12,17 +12,18 @@ use ottla_wire::messages::{
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
-use super::modern_groups::admit;
+use super::modern_groups::check_group_access;
 use crate::broker::Broker;
 
 /// Responds as Kafka does without a plugin.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
-    let (error, error_message) = match admit::<Streams>(broker, context, Operation::Read, &request.group_id) {
-        Ok(()) => (
-            ErrorCode::UnsupportedVersion,
-            Some(Str::from_static("The broker does not store topology descriptions.")),
-        ),
-        Err(error) => (error, None),
-    };
+    let (error, error_message) =
+        match check_group_access::<Streams>(broker, context, Operation::Read, &request.group_id) {
+            Ok(()) => (
+                ErrorCode::UnsupportedVersion,
+                Some(Str::from_static("The broker does not store topology descriptions.")),
+            ),
+            Err(error) => (error, None),
+        };
     Response { error_code: error.code(), error_message, ..Default::default() }
 }

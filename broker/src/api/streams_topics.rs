@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_common::clock;
 use ottla_controller::check_topic_name;
-use ottla_coordinators::group::modern::Refusal;
+use ottla_coordinators::group::modern::GroupError;
 use ottla_coordinators::group::record::owned;
 use ottla_coordinators::group::streams::{Subtopology, TopicInfo};
 use ottla_security::{Operation, Resource};
@@ -13,7 +13,7 @@ use ottla_wire::messages::CreateTopicsRequest;
 use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_wire::{ErrorCode, Str};
 
-use super::modern_groups::{Refused, check_topics};
+use super::modern_groups::{GroupApiError, authorize_topics};
 use super::{RequestContext, forward};
 use crate::broker::Broker;
 use crate::partition::is_internal;
@@ -22,24 +22,24 @@ use crate::quota::Mute;
 /// The CreateTopics version to use. It supports every error code.
 const VERSION: i16 = 7;
 /// The time allowed for a created topic to appear in this broker's metadata.
-const SETTLING_MS: i64 = 500;
+const PROPAGATION_DELAY_MS: i64 = 500;
 
 /// Checks that the subtopologies' topic names are valid, and that the client may describe the topics.
 pub(super) fn check(
     broker: &Broker,
     context: &RequestContext,
     subtopologies: &[Subtopology],
-) -> Result<(), Refused> {
+) -> Result<(), GroupApiError> {
     let names: BTreeSet<&Str> = subtopologies.iter().flat_map(names_of).collect();
     if let Some(name) = names.iter().find(|name| is_internal(name) || check_topic_name(name).is_err()) {
         let message = format!(
             "A topology cannot have a topic named {name}. The name is invalid, or is that of one of Kafka's \
              internal topics."
         );
-        return Err(Refusal(ErrorCode::StreamsInvalidTopology, message).into());
+        return Err(GroupError(ErrorCode::StreamsInvalidTopology, message).into());
     }
 
-    Ok(check_topics(broker, context, names)?)
+    Ok(authorize_topics(broker, context, names)?)
 }
 
 /// All topics that a subtopology names.
@@ -60,7 +60,7 @@ pub(super) fn create(
     mut topics: Vec<TopicInfo>,
     backoff_ms: i64,
 ) -> Option<String> {
-    let can_create_any = broker.allows_everywhere(context, Operation::Create);
+    let can_create_any = broker.allows_cluster_wide(context, Operation::Create);
     let can_create = |topic: &&TopicInfo| {
         can_create_any || broker.allows(context, Operation::Create, Resource::Topic(&topic.name))
     };
@@ -79,13 +79,13 @@ pub(super) fn create(
         let client_id = context.client_id.as_ref().map(owned);
         let context =
             RequestContext { api_version: VERSION, mute: Mute::default(), client_id, ..context.clone() };
-        tokio::spawn(ask(Arc::clone(broker), context, topics));
+        tokio::spawn(send_create_topics(Arc::clone(broker), context, topics));
     }
 
     failure
 }
 
-async fn ask(broker: Arc<Broker>, context: RequestContext, topics: Vec<TopicInfo>) {
+async fn send_create_topics(broker: Arc<Broker>, context: RequestContext, topics: Vec<TopicInfo>) {
     let topics = topics.into_iter().map(creatable).collect();
     let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
     for topic in forward::handle(&broker, &context, request).await.topics {
@@ -94,7 +94,11 @@ async fn ask(broker: Arc<Broker>, context: RequestContext, topics: Vec<TopicInfo
         let reason = || {
             topic.error_message.as_ref().map_or_else(|| format!("error {}", topic.error_code).into(), owned)
         };
-        broker.stream_topics.end(&topic.name, has_failed.then(reason), clock::monotonic_ms() + SETTLING_MS);
+        broker.stream_topics.end(
+            &topic.name,
+            has_failed.then(reason),
+            clock::monotonic_ms() + PROPAGATION_DELAY_MS,
+        );
     }
 }
 

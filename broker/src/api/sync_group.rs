@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_coordinators::group::classic::Sync;
+use ottla_coordinators::group::classic::SyncRequest;
 use ottla_coordinators::group::record::owned;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
@@ -14,7 +14,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 
 /// From this version on, requests must name the protocol.
-const NAMES_PROTOCOL: i16 = 5;
+const PROTOCOL_REQUIRED_FROM: i16 = 5;
 
 /// Stores the leader's assignments. Each member receives its own once they are written.
 pub async fn handle(
@@ -22,24 +22,24 @@ pub async fn handle(
     context: &RequestContext,
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
-    if context.api_version >= NAMES_PROTOCOL
+    if context.api_version >= PROTOCOL_REQUIRED_FROM
         && (request.protocol_type.is_none() || request.protocol_name.is_none())
     {
-        return refusal(ErrorCode::InconsistentGroupProtocol);
+        return error_response(ErrorCode::InconsistentGroupProtocol);
     }
     let group = owned(&request.group_id);
     if !broker.allows(context, Operation::Read, Resource::Group(&group)) {
-        return refusal(ErrorCode::GroupAuthorizationFailed);
+        return error_response(ErrorCode::GroupAuthorizationFailed);
     }
     if group.is_empty() {
-        return refusal(ErrorCode::InvalidGroupId);
+        return error_response(ErrorCode::InvalidGroupId);
     }
 
     let id = group.clone();
     let sync = sync(&request);
     match broker
         .groups
-        .ask(&group, move |shard, write_context, reply| shard.sync(&id, sync, reply, write_context))
+        .submit(&group, move |shard, write_context, reply| shard.sync(&id, sync, reply, write_context))
         .await
     {
         Ok(synced) => SyncGroupResponse {
@@ -49,14 +49,14 @@ pub async fn handle(
             ..Default::default()
         },
         // Clients treat this error as fatal in SyncGroup. Kafka also makes them rejoin instead.
-        Err(ErrorCode::CoordinatorLoadInProgress) => refusal(ErrorCode::RebalanceInProgress),
-        Err(error) => refusal(error),
+        Err(ErrorCode::CoordinatorLoadInProgress) => error_response(ErrorCode::RebalanceInProgress),
+        Err(error) => error_response(error),
     }
 }
 
-fn sync(request: &SyncGroupRequest) -> Sync {
+fn sync(request: &SyncGroupRequest) -> SyncRequest {
     let assignments = request.assignments.iter();
-    Sync {
+    SyncRequest {
         member_id: owned(&request.member_id),
         instance_id: request.group_instance_id.as_ref().map(owned),
         generation: request.generation_id,
@@ -68,6 +68,6 @@ fn sync(request: &SyncGroupRequest) -> Sync {
     }
 }
 
-fn refusal(error: ErrorCode) -> SyncGroupResponse {
+fn error_response(error: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse { error_code: error.code(), ..Default::default() }
 }

@@ -2,7 +2,7 @@
 
 use ottla_coordinators::group::record::owned;
 use ottla_coordinators::runtime::WriteContext;
-use ottla_coordinators::transaction::{Refusal, Transactions};
+use ottla_coordinators::transaction::{TransactionRejection, Transactions};
 use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str};
 use tracing::warn;
@@ -11,24 +11,24 @@ use super::RequestContext;
 use crate::broker::Broker;
 
 /// Checks that the client has `Write` permission on the transactional ID.
-pub(super) fn authorise(broker: &Broker, context: &RequestContext, id: &Str) -> Result<(), ErrorCode> {
+pub(super) fn authorize(broker: &Broker, context: &RequestContext, id: &Str) -> Result<(), ErrorCode> {
     let allowed = broker.allows(context, Operation::Write, Resource::TransactionalId(id));
     if allowed { Ok(()) } else { Err(ErrorCode::TransactionalIdAuthorizationFailed) }
 }
 
 /// Runs `operation` on the coordinator of `id`. If a transaction has just ended, waits for its markers first.
-pub(super) async fn decide<T: Send + 'static>(
+pub(super) async fn run_on_coordinator<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
     operation: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, ErrorCode>
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
-    refused_only_as_leader(broker, id, ask(broker, id, operation)).await
+    confirm_leadership_on_error(broker, id, submit(broker, id, operation)).await
 }
 
 /// Like [`run_on_coordinator`], for an operation that may need a new producer ID.
-pub(super) async fn decide_with_producer_id<T: Send + 'static>(
+pub(super) async fn run_with_producer_id<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
     operation: impl Fn(
@@ -36,7 +36,7 @@ pub(super) async fn decide_with_producer_id<T: Send + 'static>(
         &Str,
         Option<i64>,
         &mut WriteContext<Transactions>,
-    ) -> Result<T, Refusal>
+    ) -> Result<T, TransactionRejection>
     + Copy
     + Send
     + 'static,
@@ -44,24 +44,24 @@ pub(super) async fn decide_with_producer_id<T: Send + 'static>(
     let result = async {
         let mut fresh = None;
         loop {
-            match ask(broker, id, move |transactions, id, context| {
+            match submit(broker, id, move |transactions, id, context| {
                 Ok(operation(transactions, id, fresh, context))
             })
             .await?
             {
                 Ok(result) => return Ok(result),
-                Err(Refusal::Error(error)) => return Err(error),
-                Err(Refusal::NeedsProducerId) => fresh = Some(fresh_producer_id(broker).await?),
+                Err(TransactionRejection::Error(error)) => return Err(error),
+                Err(TransactionRejection::NeedsProducerId) => fresh = Some(fresh_producer_id(broker).await?),
             }
         }
     };
 
-    refused_only_as_leader(broker, id, result).await
+    confirm_leadership_on_error(broker, id, result).await
 }
 
 /// Confirms that this broker still leads before it returns an error. A rejection writes nothing, so a deposed
 /// coordinator could base it on stale state, and most rejections are fatal for the producer.
-async fn refused_only_as_leader<T>(
+async fn confirm_leadership_on_error<T>(
     broker: &Broker,
     id: &Str,
     result: impl Future<Output = Result<T, ErrorCode>>,
@@ -81,7 +81,7 @@ async fn refused_only_as_leader<T>(
     }
 }
 
-async fn ask<T: Send + 'static>(
+async fn submit<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
     operation: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, ErrorCode>
@@ -89,10 +89,10 @@ async fn ask<T: Send + 'static>(
     + 'static,
 ) -> Result<T, ErrorCode> {
     let owned_id = owned(id);
-    let result = broker.transactions.ask(id, move |transactions, context, reply| {
+    let result = broker.transactions.submit(id, move |transactions, context, reply| {
         transactions.when_complete(&owned_id.clone(), context, move |transactions, context| {
             let result = operation(transactions, &owned_id, context);
-            context.answer(reply, result);
+            context.respond(reply, result);
         });
     });
     result.await
@@ -111,7 +111,7 @@ pub(super) async fn fresh_producer_id(broker: &Broker) -> Result<i64, ErrorCode>
 }
 
 /// The error code to send, given that clients understand PRODUCER_FENCED only from version `fenced_from`.
-pub(super) fn code(context: &RequestContext, fenced_from: i16, error: ErrorCode) -> i16 {
+pub(super) fn code_for_version(context: &RequestContext, fenced_from: i16, error: ErrorCode) -> i16 {
     let is_unknown = error == ErrorCode::ProducerFenced && context.api_version < fenced_from;
     if is_unknown { ErrorCode::InvalidProducerEpoch.code() } else { error.code() }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use ottla_common::clock;
 use ottla_common::transaction::Guard;
-use ottla_coordinators::group::shard::Commit;
+use ottla_coordinators::group::shard::CommitOffsets;
 use ottla_coordinators::placement::OFFSETS_TOPIC;
-use ottla_coordinators::runtime::Writer;
+use ottla_coordinators::runtime::TransactionalWriter;
 use ottla_wire::batch::NO_SEQUENCE;
 use ottla_wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use ottla_wire::messages::offset_commit_response::{
@@ -50,17 +50,22 @@ pub async fn handle(
     };
 
     let uses_topic_ids = context.api_version >= TOPIC_IDS;
-    let response = match transactions::authorise(broker, context, &request.transactional_id) {
+    let response = match transactions::authorize(broker, context, &request.transactional_id) {
         Ok(()) => {
             let write = |commit| {
-                write(broker, context, &request, Commit { knows_consumer_groups: uses_topic_ids, ..commit })
+                write(
+                    broker,
+                    context,
+                    &request,
+                    CommitOffsets { supports_member_epochs: uses_topic_ids, ..commit },
+                )
             };
-            offset_commit::examine_and_write(broker, context, plain, uses_topic_ids, write).await
+            offset_commit::validate_and_write(broker, context, plain, uses_topic_ids, write).await
         }
-        Err(error) => offset_commit::refused(&plain, error),
+        Err(error) => offset_commit::error_response(&plain, error),
     };
 
-    let topics = response.topics.into_iter().map(|topic| answered_topic(context, topic)).collect();
+    let topics = response.topics.into_iter().map(|topic| response_topic(context, topic)).collect();
     TxnOffsetCommitResponse { topics, ..Default::default() }
 }
 
@@ -68,15 +73,19 @@ async fn write(
     broker: &Broker,
     context: &RequestContext,
     request: &TxnOffsetCommitRequest,
-    commit: Commit,
+    commit: CommitOffsets,
 ) -> Result<Vec<ErrorCode>, ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
 
     let guard = verify(broker, context, request).await?;
-    let writer = Writer { producer_id: request.producer_id, producer_epoch: request.producer_epoch, guard };
-    let outcomes = broker.groups.decide(&request.group_id, move |shard, write_context| {
+    let writer = TransactionalWriter {
+        producer_id: request.producer_id,
+        producer_epoch: request.producer_epoch,
+        guard,
+    };
+    let outcomes = broker.groups.execute(&request.group_id, move |shard, write_context| {
         write_context.in_transaction(writer);
         shard.commit(commit, write_context)
     });
@@ -101,8 +110,8 @@ async fn verify(
         move |partition| partition.begin_verification(id, epoch, NO_SEQUENCE, adds, clock::now()),
     );
     let guard = guard.await.ok_or(ErrorCode::NotCoordinator)?;
-    let guard = guard.map_err(|error| unverified(error.code()))?;
-    if guard.is_none() || !broker.verifier.asks(!adds) {
+    let guard = guard.map_err(|error| verification_error(error.code()))?;
+    if guard.is_none() || !broker.verifier.needs_coordinator(!adds) {
         return Ok(guard);
     }
 
@@ -110,13 +119,13 @@ async fn verify(
     match broker.verifier.verify(&request.transactional_id, id, epoch, !adds, partitions).await.first() {
         Some(ErrorCode::None) => Ok(guard),
         Some(ErrorCode::NotCoordinator) | None => Err(ErrorCode::CoordinatorLoadInProgress),
-        Some(error) => Err(unverified(*error)),
+        Some(error) => Err(verification_error(*error)),
     }
 }
 
 /// Maps a verification error for the client. A problem with the transaction coordinator must not make the
 /// client look for a new group coordinator.
-fn unverified(error: ErrorCode) -> ErrorCode {
+fn verification_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
         ErrorCode::NetworkException
@@ -141,7 +150,7 @@ fn plain_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     OffsetCommitRequestTopic { name: topic.name, topic_id: topic.topic_id, partitions, ..Default::default() }
 }
 
-fn answered_topic(
+fn response_topic(
     context: &RequestContext,
     topic: OffsetCommitResponseTopic,
 ) -> TxnOffsetCommitResponseTopic {

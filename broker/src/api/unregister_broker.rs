@@ -9,7 +9,7 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// Requires `Alter` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: UnregisterBrokerRequest,
@@ -19,10 +19,10 @@ pub(crate) async fn decide(
     }
 
     let code = ErrorCode::ClusterAuthorizationFailed;
-    refused(&request, &TopicError::from(code))
+    error_response(&request, &TopicError::from(code))
 }
 
-pub(crate) fn refused(_: &UnregisterBrokerRequest, error: &TopicError) -> UnregisterBrokerResponse {
+pub(crate) fn error_response(_: &UnregisterBrokerRequest, error: &TopicError) -> UnregisterBrokerResponse {
     UnregisterBrokerResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),

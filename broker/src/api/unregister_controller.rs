@@ -11,18 +11,18 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// Requires `Alter` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: UnregisterControllerRequest,
 ) -> UnregisterControllerResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
 
     let active = node.node_id;
     node.controller
-        .decide(request, refused, move |controller, request| unregister(controller, request, active))
+        .decide(request, error_response, move |controller, request| unregister(controller, request, active))
         .await
 }
 
@@ -32,14 +32,18 @@ fn unregister(
     active: i32,
 ) -> Result<UnregisterControllerResponse, ControllerError> {
     let id = request.controller_id;
-    match forgotten(controller.image(), id == active, id) {
+    match unregistration_record(controller.image(), id == active, id) {
         Ok(record) => Ok(controller.write(Decision { records: vec![record], response: Default::default() })?),
-        Err(error) => Ok(refused(request, &error)),
+        Err(error) => Ok(error_response(request, &error)),
     }
 }
 
 /// Checks that the controller can be unregistered, and returns the record that does so.
-fn forgotten(image: &MetadataImage, is_active: bool, id: i32) -> Result<MetadataRecord, TopicError> {
+fn unregistration_record(
+    image: &MetadataImage,
+    is_active: bool,
+    id: i32,
+) -> Result<MetadataRecord, TopicError> {
     if is_active {
         let message = format!("controller {id} is the active controller: stop it first");
         return Err(TopicError::new(ErrorCode::InvalidRequest, message));
@@ -55,7 +59,10 @@ fn forgotten(image: &MetadataImage, is_active: bool, id: i32) -> Result<Metadata
     Ok(UnregisterControllerRecord { controller_id: id, ..Default::default() }.into())
 }
 
-pub(crate) fn refused(_: &UnregisterControllerRequest, error: &TopicError) -> UnregisterControllerResponse {
+pub(crate) fn error_response(
+    _: &UnregisterControllerRequest,
+    error: &TopicError,
+) -> UnregisterControllerResponse {
     UnregisterControllerResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
@@ -83,7 +90,7 @@ mod tests {
         };
         let mut newest = image("4.4-IV2");
         let code = |image: &MetadataImage, is_active, id| {
-            forgotten(image, is_active, id).map_err(|error| error.code)
+            unregistration_record(image, is_active, id).map_err(|error| error.code)
         };
 
         assert_eq!(code(&newest, true, 7), Err(ErrorCode::InvalidRequest));

@@ -9,7 +9,7 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 
 /// Updates the levels atomically. Requires `Alter` on the cluster.
-pub(crate) async fn decide(
+pub(crate) async fn handle_on_controller(
     node: &NodeContext,
     context: &RequestContext,
     request: UpdateFeaturesRequest,

@@ -55,12 +55,12 @@ pub async fn handle(
     context: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    let is_allowed = broker.allows_everywhere(context, Operation::Alter)
+    let is_allowed = broker.allows_cluster_wide(context, Operation::Alter)
         || broker.allows(context, Operation::ClusterAction, Resource::Cluster);
-    answer(MarkerLogs::of(broker), &request, is_allowed).await
+    write_markers(MarkerLogs::of(broker), &request, is_allowed).await
 }
 
-pub(crate) async fn answer(
+pub(crate) async fn write_markers(
     logs: MarkerLogs<'_>,
     request: &WriteTxnMarkersRequest,
     is_allowed: bool,
@@ -70,14 +70,14 @@ pub(crate) async fn answer(
     let mut writes = Vec::new();
     for (marker, topic, index, token) in request.markers.iter().flat_map(partitions) {
         let error = if is_allowed {
-            refusal(logs, &marker, topic, index)
+            check_marker(logs, &marker, topic, index)
         } else {
             Some(ErrorCode::ClusterAuthorizationFailed)
         };
         match (error, token) {
-            (Some(code), _) => note(&mut outcomes, (marker.producer_id, topic, index), code),
+            (Some(code), _) => record_outcome(&mut outcomes, (marker.producer_id, topic, index), code),
             (None, Err(MalformedTokens)) => {
-                note(&mut outcomes, (marker.producer_id, topic, index), ErrorCode::InvalidRequest);
+                record_outcome(&mut outcomes, (marker.producer_id, topic, index), ErrorCode::InvalidRequest);
             }
             (None, Ok(token)) => writes.push(async move {
                 let written = timeout_at(deadline, write(logs, (topic, index), marker, token)).await;
@@ -87,7 +87,7 @@ pub(crate) async fn answer(
     }
 
     for (partition, code) in join_all(writes).await {
-        note(&mut outcomes, partition, code);
+        record_outcome(&mut outcomes, partition, code);
     }
     response(outcomes)
 }
@@ -114,7 +114,7 @@ fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, 
     distinct.into_iter().map(move |((topic, index), token)| (marker, topic, index, token))
 }
 
-fn refusal(logs: MarkerLogs<'_>, marker: &Marker, topic: &str, index: i32) -> Option<ErrorCode> {
+fn check_marker(logs: MarkerLogs<'_>, marker: &Marker, topic: &str, index: i32) -> Option<ErrorCode> {
     if logs.partitions.find(topic, index).is_none() {
         // Also for a partition on other brokers, as in Kafka.
         return Some(ErrorCode::UnknownTopicOrPartition);
@@ -154,14 +154,14 @@ async fn to_group_coordinator(
     marker: Marker,
     is_current: impl FnOnce() -> bool + Send + 'static,
 ) -> ErrorCode {
-    let written = groups.ask_partition(partition_index, move |shard, context, reply| {
+    let written = groups.submit_to_partition(partition_index, move |shard, context, reply| {
         // Checked in the coordinator's task, which puts the partition's markers in order.
         if !is_current() {
             return reply.send(Err(ErrorCode::NotLeaderOrFollower));
         }
 
         context.end_transaction(shard, marker);
-        context.answer(reply, Ok(()));
+        context.respond(reply, Ok(()));
     });
 
     match written.await {
@@ -192,7 +192,7 @@ async fn append(
     replicated.map_or_else(|error| error.code(), |()| ErrorCode::None)
 }
 
-fn note(outcomes: &mut Outcomes, (producer_id, topic, index): (i64, &Str, i32), code: ErrorCode) {
+fn record_outcome(outcomes: &mut Outcomes, (producer_id, topic, index): (i64, &Str, i32), code: ErrorCode) {
     outcomes.entry(producer_id).or_default().entry(topic.clone()).or_default().insert(index, code);
 }
 

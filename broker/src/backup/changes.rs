@@ -123,7 +123,7 @@ fn create_topic(
         return Ok(());
     }
 
-    let brokers = image.cluster.brokers.values().filter(|broker| broker.takes_partitions()).count();
+    let brokers = image.cluster.brokers.values().filter(|broker| broker.accepts_partitions()).count();
     let replicas = topic.replicas.min(i16::try_from(brokers).unwrap_or(i16::MAX));
     let created = controller.new_topic_records(name.into(), id, topic.partitions.len(), replicas);
     let mut records =

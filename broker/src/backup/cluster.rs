@@ -39,7 +39,7 @@ impl ClusterNodes {
         if self.links.controller.is_active() {
             return changes::commit(&self.links.controller, change).await;
         }
-        let response = self.links.channel.clone().remote(|_| change.into_kafka()).await;
+        let response = self.links.channel.clone().call_remote(|_| change.into_kafka()).await;
         MetadataChange::result_of(
             &response
                 .map_err(|error| BackupError::Unavailable(format!("cannot reach the controller: {error}")))?,
@@ -92,7 +92,7 @@ impl BackupCluster for ClusterNodes {
             loop {
                 match self.try_change(change.clone()).await {
                     Err(BackupError::Unavailable(_)) if began.elapsed() < TIMEOUT => {
-                        self.links.channel.pause(TIMEOUT / 50).await;
+                        self.links.channel.back_off(TIMEOUT / 50).await;
                     }
                     result => return result,
                 }

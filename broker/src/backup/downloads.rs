@@ -243,7 +243,7 @@ impl DownloadTarget for ReplicaWriter<'_> {
         let writer = if is_internal(&partition.name().topic) { Writer::Coordinator } else { Writer::Client };
         if !partition.awaits_prefix() {
             return Err(replica.abandon(&"its records were deleted, or its topic is tiered now"));
-        } else if !partition.directory().file_system().take(batches.len(), writer) {
+        } else if !partition.directory().file_system().try_consume(batches.len(), writer) {
             return Err(replica.abandon(&"the disk is full; expand it"));
         }
 

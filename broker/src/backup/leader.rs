@@ -141,8 +141,9 @@ async fn ask_all<T: Send + 'static>(
     job: impl FnOnce(i32, &Transactions, &mut WriteContext<Transactions>) -> Option<T> + Copy + Send + 'static,
 ) -> Vec<T> {
     let ask = |index| {
-        coordinator
-            .ask_partition(index, move |machine, context, reply| reply.send(Ok(job(index, machine, context))))
+        coordinator.submit_to_partition(index, move |machine, context, reply| {
+            reply.send(Ok(job(index, machine, context)))
+        })
     };
     let answers = join_all(coordinator.hosted_partitions().into_iter().map(ask)).await;
     answers.into_iter().flatten().flatten().collect()

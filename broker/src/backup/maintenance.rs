@@ -26,7 +26,7 @@ impl BackupService {
         let mut is_retry = false;
         while let Some(collection) = &mut next {
             if let Err(error) = collection.step().await {
-                let pause = log.note(Some(&error)).clamp(SECOND, 300 * SECOND);
+                let pause = log.record(Some(&error)).clamp(SECOND, 300 * SECOND);
                 self.coordinator_status.lock().collection_problem = Some(error);
                 let newer = timeout(pause, due.recv()).await;
                 is_retry = newer.is_err();
@@ -36,7 +36,7 @@ impl BackupService {
 
             // The first steps of a new collection only read, so they say nothing about deletes.
             if std::mem::take(&mut is_retry) || collection.is_finished() {
-                log.note(None);
+                log.record(None);
                 self.coordinator_status.lock().collection_problem = None;
             }
             if collection.is_finished() {
@@ -97,7 +97,7 @@ impl AuditSchedule {
 
     /// A single failure is no problem, because it would stay in the status until the next pass.
     fn note_outcome(&mut self, error: Option<&BackupError>) {
-        self.log.note(error);
+        self.log.record(error);
         let repeated = error.filter(|_| self.has_failed);
         self.problem = repeated.map(|error| format!("the search for missing packs fails: {error}"));
         self.has_failed = error.is_some();

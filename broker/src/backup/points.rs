@@ -71,7 +71,7 @@ impl<'a> PointTaker<'a> {
             self.waiting.drain(..).for_each(|waiter| drop(waiter.send(outcome.clone())));
         }
 
-        let failing = self.log.note(outcome.as_ref().err());
+        let failing = self.log.record(outcome.as_ref().err());
         match outcome {
             _ if has_backlog => SECOND / 10,
             // Each attempt loads the catalog again.

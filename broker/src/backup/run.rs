@@ -25,7 +25,7 @@ use super::status::CoordinatorStatus;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// Failures that may pass are logged only after this time, because every leader change causes one.
-const QUIET: Duration = Duration::from_secs(10);
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 impl BackupService {
     /// Lets this broker coordinate whenever it is its turn. The broker must accept connections.
@@ -66,7 +66,7 @@ impl BackupService {
             };
 
             // With the metadata from before the point, which has thus taken over the packs of these topics.
-            restores.note(self.finish_restores(&image, &mut holds).await.as_ref().err());
+            restores.record(self.finish_restores(&image, &mut holds).await.as_ref().err());
             tokio::select! {
                 () = sleep_until(began + pause) => {}
                 () = self.point_requests.wait() => {}
@@ -95,7 +95,7 @@ impl BackupService {
             sleep(SECOND / 10).await;
         }
         let mut log = FailureLog::new("failed to mark the backup in ottla.restore.store.* as outdated");
-        while let Err(error) = source.note_descendant(&own).await {
+        while let Err(error) = source.record_descendant(&own).await {
             log.pause_after(Some(&error)).await;
         }
     }
@@ -171,14 +171,14 @@ impl FailureLog {
     }
 
     /// Returns how long the task has been failing.
-    pub(super) fn note(&mut self, error: Option<&BackupError>) -> Duration {
+    pub(super) fn record(&mut self, error: Option<&BackupError>) -> Duration {
         let Some(error) = error else {
             self.since = None;
             return Duration::ZERO;
         };
 
         let failing = self.since.get_or_insert_with(Instant::now).elapsed();
-        let is_transient = matches!(error, BackupError::Unavailable(_)) && failing < QUIET;
+        let is_transient = matches!(error, BackupError::Unavailable(_)) && failing < WARN_AFTER;
         if is_transient || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
             debug!(%error, "{}; retrying", self.message);
         } else {
@@ -191,6 +191,6 @@ impl FailureLog {
 
     /// Pauses the longer, the longer the task has been failing.
     pub(super) async fn pause_after(&mut self, error: Option<&BackupError>) {
-        sleep(self.note(error).clamp(SECOND / 5, 30 * SECOND)).await;
+        sleep(self.record(error).clamp(SECOND / 5, 30 * SECOND)).await;
     }
 }

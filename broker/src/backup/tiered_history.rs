@@ -66,7 +66,7 @@ impl BackupService {
         loop {
             let mut led: Vec<_> = replicas.lock().values().cloned().collect();
             led.retain(|replica| {
-                replica.partition.is_tiered() == Some(true) && replica.partition.leadership().here
+                replica.partition.is_tiered() == Some(true) && replica.partition.leadership().is_leader
             });
 
             let source = Arc::clone(source);
@@ -80,7 +80,7 @@ impl BackupService {
             let problem = results.into_iter().find_map(Result::err);
             if has_advanced {
                 // One failing partition must not slow down the others.
-                log.note(problem.as_ref());
+                log.record(problem.as_ref());
                 progress.lock().problem = problem;
             } else {
                 report(&progress, &mut log, problem).await;

@@ -20,7 +20,7 @@ mod write_slots;
 /// Reads of records that may not be in the page cache.
 static DISK_READS: DevicePermits = DevicePermits::new(8);
 /// Reads for followers. Producers wait for followers, so these do not queue behind consumers' reads.
-static FOLLOWERS_READS: DevicePermits = DevicePermits::new(8);
+static FOLLOWER_READS: DevicePermits = DevicePermits::new(8);
 /// Reads from a file system that cannot report whether a range is cached. Most are cache hits. Includes
 /// follower reads.
 static UNPROBED_READS: DevicePermits = DevicePermits::new(64);
@@ -48,7 +48,7 @@ impl DevicePermits {
         Self { limit, devices: Mutex::new(BTreeMap::new()) }
     }
 
-    fn of(&self, device: u64) -> Arc<Semaphore> {
+    fn for_device(&self, device: u64) -> Arc<Semaphore> {
         Arc::clone(self.devices.lock().entry(device).or_insert_with(|| Arc::new(Semaphore::new(self.limit))))
     }
 }
@@ -96,18 +96,18 @@ pub async fn disk_read<R: Send + 'static>(
     device: u64,
     read: impl FnOnce() -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
-    run(&DISK_READS.of(device), read).await?
+    run(&DISK_READS.for_device(device), read).await?
 }
 
 /// Runs a read for a follower. It does not wait for consumers' reads.
 ///
 /// # Errors
 /// As [`disk_read`].
-pub async fn followers_read<R: Send + 'static>(
+pub async fn follower_read<R: Send + 'static>(
     device: u64,
     read: impl FnOnce() -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
-    run(&FOLLOWERS_READS.of(device), read).await?
+    run(&FOLLOWER_READS.for_device(device), read).await?
 }
 
 /// Runs a read that is probably cached. It does not wait for the reads that are known to need the disk.
@@ -118,7 +118,7 @@ pub async fn unprobed_read<R: Send + 'static>(
     device: u64,
     read: impl FnOnce() -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
-    run(&UNPROBED_READS.of(device), read).await?
+    run(&UNPROBED_READS.for_device(device), read).await?
 }
 
 /// Runs work on a large request that needs no disk.
@@ -168,14 +168,16 @@ async fn run<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<R> {
     let _permit = permits.acquire().await.map_err(io::Error::other)?;
-    permitted(work).await
+    run_with_caller_permit(work).await
 }
 
 /// Runs work for which the caller holds a permit.
 ///
 /// # Errors
 /// The node is stopping, or it panicked.
-pub async fn permitted<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
+pub async fn run_with_caller_permit<R: Send + 'static>(
+    work: impl FnOnce() -> R + Send + 'static,
+) -> io::Result<R> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
@@ -183,11 +185,11 @@ pub async fn permitted<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'sta
 ///
 /// # Errors
 /// The node is stopping, or it panicked.
-pub async fn holding<R: Send + 'static>(
+pub async fn run_holding_permit<R: Send + 'static>(
     permit: impl Send + 'static,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<R> {
-    permitted(move || {
+    run_with_caller_permit(move || {
         let _permit = permit;
         work()
     })
@@ -198,7 +200,7 @@ pub async fn holding<R: Send + 'static>(
 ///
 /// # Errors
 /// The file cannot be read. Reaching its end is not an error.
-pub fn touch(file: &File, from: u64, to: u64) -> io::Result<()> {
+pub fn warm_page_cache(file: &File, from: u64, to: u64) -> io::Result<()> {
     let mut buffer = vec![0; 64 * 1024];
     let mut position = from;
     while position < to {

@@ -7,19 +7,19 @@ use ottla_wire::Str;
 use parking_lot::Mutex;
 
 /// At this limit, no further topics are attempted until entries expire.
-const MOST: usize = 10_000;
+const MAX_TRACKED_TOPICS: usize = 10_000;
 
 /// For each topic: the earliest retry time on the monotonic clock, and the error of the last attempt.
 #[derive(Debug, Default)]
-pub struct Attempts(Mutex<HashMap<Str, (i64, Option<Str>)>>);
+pub struct TopicCreationAttempts(Mutex<HashMap<Str, (i64, Option<Str>)>>);
 
-impl Attempts {
+impl TopicCreationAttempts {
     /// Retains the `topics` that are due for an attempt, and blocks other attempts on them before `until`.
     pub fn begin<T>(&self, topics: &mut Vec<T>, name: impl Fn(&T) -> &Str, now: i64, until: i64) {
         let mut attempts = self.0.lock();
         attempts.retain(|_, (due, _)| now < *due);
         topics.retain(|topic| {
-            attempts.len() < MOST
+            attempts.len() < MAX_TRACKED_TOPICS
                 && !attempts.contains_key(name(topic))
                 && attempts.insert(name(topic).clone(), (until, None)).is_none()
         });

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_client::{CallError, Connection, Options, address};
+use ottla_client::{CallError, Connection, ConnectionOptions, address};
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::BrokerImage;
 use ottla_wire::Str;
@@ -15,22 +15,22 @@ use tracing::info;
 use super::Broker;
 
 /// How long Metadata responses still list a fenced broker.
-const NAMED: Duration = Duration::from_secs(30);
+const LISTING_PERIOD: Duration = Duration::from_secs(30);
 /// A broker that neither accepts nor refuses a connection within this time is considered unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Metadata requests wait for a broker's probe for at most this long after it was fenced.
-const LONGEST_WAIT: Duration = Duration::from_millis(300);
+const MAX_PROBE_WAIT: Duration = Duration::from_millis(300);
 /// The size limit for the probe's ApiVersions response.
-const LONGEST_ANSWER: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The recently fenced brokers, by ID.
 #[derive(Debug)]
-pub struct Departed(Mutex<BTreeMap<i32, Departure>>);
+pub struct DepartedBrokers(Mutex<BTreeMap<i32, Departure>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Departure {
     /// When this broker learned that the other was fenced.
-    at: Instant,
+    fenced_at: Instant,
     probe: Probe,
 }
 
@@ -40,10 +40,10 @@ enum Probe {
     Running,
     /// The broker responded, or refused the connection.
     Responsive,
-    Silent,
+    Unresponsive,
 }
 
-impl Departed {
+impl DepartedBrokers {
     /// Treats all brokers that are fenced at startup as just fenced: there is no way to know whether they
     /// stopped a moment ago or are starting too.
     pub(crate) fn at_start(image: &MetadataImage, now: Instant) -> Self {
@@ -72,11 +72,11 @@ impl Departed {
     /// Whether Metadata responses still list the broker: it was fenced recently and is not known to be
     /// unresponsive. A stopped broker refuses connections, so clients try another one. A frozen broker makes
     /// clients wait until they time out, so it must not be listed.
-    pub fn is_named(&self, id: i32, now: Instant) -> bool {
+    pub fn is_listed(&self, id: i32, now: Instant) -> bool {
         self.0
             .lock()
             .get(&id)
-            .is_some_and(|departure| departure.is_recent(now) && departure.probe != Probe::Silent)
+            .is_some_and(|departure| departure.is_recent(now) && departure.probe != Probe::Unresponsive)
     }
 
     /// Waits briefly for the probes of brokers that were just fenced. Fencing unblocks the produce requests
@@ -95,51 +95,51 @@ impl Departed {
             .lock()
             .values()
             .filter(is_pending)
-            .any(|departure| now.duration_since(departure.at) < LONGEST_WAIT)
+            .any(|departure| now.duration_since(departure.fenced_at) < MAX_PROBE_WAIT)
     }
 
     /// The brokers that have not been probed. Each is returned once.
-    fn take_unknown(&self) -> Vec<(i32, Instant)> {
+    fn take_unprobed(&self) -> Vec<(i32, Instant)> {
         let mut departed = self.0.lock();
         let mut unprobed = Vec::new();
         for (id, left) in departed.iter_mut().filter(|(_, departure)| departure.probe == Probe::Due) {
             left.probe = Probe::Running;
-            unprobed.push((*id, left.at));
+            unprobed.push((*id, left.fenced_at));
         }
         unprobed
     }
 
     /// Records a probe result, unless the broker has been fenced again since `fenced_at`.
-    fn note(&self, id: i32, fenced_at: Instant, result: Probe) {
-        if let Some(left) = self.0.lock().get_mut(&id).filter(|departure| departure.at == fenced_at) {
+    fn record_probe(&self, id: i32, fenced_at: Instant, result: Probe) {
+        if let Some(left) = self.0.lock().get_mut(&id).filter(|departure| departure.fenced_at == fenced_at) {
             left.probe = result;
         }
     }
 }
 
 impl Departure {
-    fn new(at: Instant) -> Self {
-        Self { at, probe: Probe::Due }
+    fn new(fenced_at: Instant) -> Self {
+        Self { fenced_at, probe: Probe::Due }
     }
 
     fn is_recent(&self, now: Instant) -> bool {
-        now.duration_since(self.at) < NAMED
+        now.duration_since(self.fenced_at) < LISTING_PERIOD
     }
 }
 
 /// Probes the brokers that were just fenced.
-pub(crate) fn ask(broker: &Arc<Broker>) {
-    for (id, fenced_at) in broker.departed.take_unknown() {
+pub(crate) fn start_probes(broker: &Arc<Broker>) {
+    for (id, fenced_at) in broker.departed.take_unprobed() {
         let broker = Arc::clone(broker);
         tokio::spawn(async move {
             let image = broker.image();
             if let Some(fenced) = image.broker(id)
-                && keeps_silent(&broker, fenced).await
+                && is_unresponsive(&broker, fenced).await
             {
                 info!(broker = id, "broker is unreachable; no longer advertising it to clients");
-                broker.departed.note(id, fenced_at, Probe::Silent);
+                broker.departed.record_probe(id, fenced_at, Probe::Unresponsive);
             } else {
-                broker.departed.note(id, fenced_at, Probe::Responsive);
+                broker.departed.record_probe(id, fenced_at, Probe::Responsive);
             }
         });
     }
@@ -147,15 +147,15 @@ pub(crate) fn ask(broker: &Arc<Broker>) {
 
 /// Whether the broker neither responds nor refuses the connection. The kernel accepts connections even for a
 /// frozen process, so an open connection proves nothing.
-async fn keeps_silent(broker: &Broker, fenced: &BrokerImage) -> bool {
+async fn is_unresponsive(broker: &Broker, fenced: &BrokerImage) -> bool {
     let Some(endpoint) = fenced.endpoint(broker.config.inter_broker_listener_name.as_str()) else {
         return false;
     };
 
-    let options = Options {
+    let options = ConnectionOptions {
         client_id: Str::from(format!("broker-{}-looking", broker.node_id)),
         deadline: PROBE_TIMEOUT,
-        longest_answer: LONGEST_ANSWER,
+        max_response_bytes: MAX_RESPONSE_BYTES,
         security: broker.access.links.to_brokers(),
     };
     matches!(
@@ -181,56 +181,61 @@ mod tests {
     #[test]
     fn a_fenced_broker_is_listed_until_the_period_ends_or_it_is_unfenced() {
         let start = Instant::now();
-        let departed = Departed::at_start(&image(false), start);
-        assert!(!departed.is_named(1, start), "the broker is active");
+        let departed = DepartedBrokers::at_start(&image(false), start);
+        assert!(!departed.is_listed(1, start), "the broker is active");
 
         departed.apply(&image(false), &image(true), start);
-        departed.apply(&image(true), &image(true), start + NAMED / 2);
-        assert!(departed.is_named(1, start + NAMED / 2) && !departed.is_named(1, start + NAMED));
+        departed.apply(&image(true), &image(true), start + LISTING_PERIOD / 2);
+        assert!(
+            departed.is_listed(1, start + LISTING_PERIOD / 2)
+                && !departed.is_listed(1, start + LISTING_PERIOD)
+        );
 
-        departed.apply(&image(true), &image(false), start + NAMED / 2);
-        assert!(!departed.is_named(1, start + NAMED / 2));
+        departed.apply(&image(true), &image(false), start + LISTING_PERIOD / 2);
+        assert!(!departed.is_listed(1, start + LISTING_PERIOD / 2));
     }
 
     #[test]
     fn brokers_fenced_at_startup_are_listed_for_the_same_period() {
         let start = Instant::now();
-        let departed = Departed::at_start(&image(true), start);
+        let departed = DepartedBrokers::at_start(&image(true), start);
         departed.apply(&image(true), &image(true), start);
-        assert!(departed.is_named(1, start) && !departed.is_named(1, start + NAMED));
+        assert!(departed.is_listed(1, start) && !departed.is_listed(1, start + LISTING_PERIOD));
     }
 
     #[test]
     fn metadata_waits_for_a_probe_but_not_for_long() {
         let start = Instant::now();
-        let departed = Departed::at_start(&image(false), start);
+        let departed = DepartedBrokers::at_start(&image(false), start);
         assert!(!departed.awaits_probe(start));
 
         departed.apply(&image(false), &image(true), start);
         assert!(departed.awaits_probe(start));
-        departed.take_unknown();
-        assert!(departed.awaits_probe(start + PROBE_TIMEOUT) && !departed.awaits_probe(start + LONGEST_WAIT));
+        departed.take_unprobed();
+        assert!(
+            departed.awaits_probe(start + PROBE_TIMEOUT) && !departed.awaits_probe(start + MAX_PROBE_WAIT)
+        );
 
-        departed.note(1, start, Probe::Responsive);
-        assert!(!departed.awaits_probe(start) && departed.is_named(1, start));
+        departed.record_probe(1, start, Probe::Responsive);
+        assert!(!departed.awaits_probe(start) && departed.is_listed(1, start));
     }
 
     #[test]
     fn an_unresponsive_broker_is_unlisted_until_it_is_fenced_again() {
         let start = Instant::now();
-        let departed = Departed::at_start(&image(false), start);
+        let departed = DepartedBrokers::at_start(&image(false), start);
         departed.apply(&image(false), &image(true), start);
-        assert_eq!(departed.take_unknown(), [(1, start)]);
-        assert!(departed.take_unknown().is_empty(), "probed only once");
-        assert!(departed.is_named(1, start), "listed until the probe completes");
+        assert_eq!(departed.take_unprobed(), [(1, start)]);
+        assert!(departed.take_unprobed().is_empty(), "probed only once");
+        assert!(departed.is_listed(1, start), "listed until the probe completes");
 
-        departed.note(1, start, Probe::Silent);
-        assert!(!departed.is_named(1, start));
+        departed.record_probe(1, start, Probe::Unresponsive);
+        assert!(!departed.is_listed(1, start));
 
-        let later = start + NAMED / 3;
+        let later = start + LISTING_PERIOD / 3;
         departed.apply(&image(true), &image(false), later);
         departed.apply(&image(false), &image(true), later);
-        departed.note(1, start, Probe::Silent);
-        assert!(departed.is_named(1, later), "a stale probe result is ignored");
+        departed.record_probe(1, start, Probe::Unresponsive);
+        assert!(departed.is_listed(1, later), "a stale probe result is ignored");
     }
 }

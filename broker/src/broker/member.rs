@@ -17,23 +17,23 @@ use tracing::{info, warn};
 use super::stall_report::StallReport;
 
 /// The heartbeat interval while the broker waits for unfencing or for shutdown approval.
-pub(super) const WHILE_WAITING: Duration = Duration::from_millis(20);
+pub(super) const WAITING_INTERVAL: Duration = Duration::from_millis(20);
 /// The heartbeat interval while the controller is delaying the shutdown.
-const WHILE_HELD_BACK: Duration = Duration::from_millis(200);
+const DELAYED_SHUTDOWN_INTERVAL: Duration = Duration::from_millis(200);
 /// After this many responses the shutdown counts as delayed. A normal controlled shutdown needs fewer.
-const HELD_BACK_AFTER: u32 = 50;
+const DELAYED_SHUTDOWN_THRESHOLD: u32 = 50;
 /// A shutdown proceeds without approval once no controller has been reachable for this long.
-const WITHOUT_CONTROLLER_MS: i64 = 5_000;
+const NO_CONTROLLER_TIMEOUT_MS: i64 = 5_000;
 /// The same timeout if no other broker is active, which suggests that the whole cluster is stopping.
-const AS_THE_LAST_MS: i64 = 1_000;
+const LAST_BROKER_TIMEOUT_MS: i64 = 1_000;
 
 /// The state that the broker requests from the controller or reports to it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct DesiredBrokerState {
     pub(crate) serve: bool,
     pub(crate) stop: bool,
     /// Shut down even if partitions still depend on this broker.
-    pub(crate) insists: bool,
+    pub(crate) force_stop: bool,
     pub(crate) offline: BTreeSet<Uuid>,
     pub(crate) stall_report: StallReport,
     /// The cordoned log directories; `None` until they are known.
@@ -58,46 +58,39 @@ pub(crate) enum BrokerState {
 
 /// The circumstances in which a heartbeat was sent.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Beat<'a> {
-    pub(crate) wanted: &'a Wanted,
-    pub(crate) sent: Millis,
+pub(crate) struct HeartbeatAttempt<'a> {
+    pub(crate) desired: &'a DesiredBrokerState,
+    pub(crate) sent_at: Millis,
     /// Whether the local metadata showed another active broker.
-    pub(crate) others: bool,
+    pub(crate) has_active_peers: bool,
 }
 
 /// The registration and lifecycle state of one broker incarnation.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct BrokerMembership {
     registration: BrokerRegistrationRequest,
     epoch: i64,
-    standing: BrokerState,
+    state: BrokerState,
     /// The time when requests to the controller started failing, and the latest error.
     failing: Option<(Millis, String)>,
     /// The last error from registering new endpoints, kept to avoid logging it repeatedly.
-    unamended: Option<String>,
+    amendment_error: Option<String>,
     /// The number of heartbeat responses since the shutdown was requested.
-    asked_to_stop: u32,
+    shutdown_heartbeats: u32,
 }
 
-impl Member {
+impl BrokerMembership {
     /// A broker that is not registered yet.
     pub(crate) fn new(registration: BrokerRegistrationRequest) -> Self {
         let state = BrokerState::Unregistered;
         let failing = None;
         let amendment_error = None;
-        Self {
-            registration,
-            epoch: -1,
-            standing: state,
-            failing,
-            unamended: amendment_error,
-            asked_to_stop: 0,
-        }
+        Self { registration, epoch: -1, state, failing, amendment_error, shutdown_heartbeats: 0 }
     }
 
     #[cfg(test)]
-    pub(crate) fn standing(&self) -> BrokerState {
-        self.standing
+    pub(crate) fn state(&self) -> BrokerState {
+        self.state
     }
 
     /// The broker epoch, or -1 before registration.
@@ -116,11 +109,15 @@ impl Member {
     }
 
     /// Builds a heartbeat request. `metadata_offset` is the offset of the last applied metadata.
-    pub(crate) fn heartbeat(&self, desired: &Wanted, metadata_offset: i64) -> BrokerHeartbeatRequest {
+    pub(crate) fn heartbeat(
+        &self,
+        desired: &DesiredBrokerState,
+        metadata_offset: i64,
+    ) -> BrokerHeartbeatRequest {
         // If both `want_fence` and `want_shut_down` are set, Apache Kafka's controller fences the broker
         // before leadership has moved. That controller never delays a shutdown, so the first heartbeats set
         // only `want_shut_down`.
-        let force_stop = desired.insists && self.asked_to_stop > 0;
+        let force_stop = desired.force_stop && self.shutdown_heartbeats > 0;
         BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch: self.epoch,
@@ -135,92 +132,92 @@ impl Member {
 
     /// Handles a registration response. The caller must retry if the state is still
     /// [`BrokerState::Unregistered`].
-    pub(crate) fn registered(
+    pub(crate) fn on_registration_response(
         &mut self,
         result: Result<BrokerRegistrationResponse, PeerError>,
-        desired: &Wanted,
+        desired: &DesiredBrokerState,
         now: Millis,
     ) -> BrokerState {
         let error = match result {
             Ok(response) => match ErrorCode::try_from(response.error_code) {
                 Ok(ErrorCode::None) => {
-                    self.answered(now);
+                    self.record_success(now);
                     info!(epoch = response.broker_epoch, "registered broker with the controller");
-                    (self.epoch, self.standing) = (response.broker_epoch, BrokerState::Fenced);
-                    return self.standing;
+                    (self.epoch, self.state) = (response.broker_epoch, BrokerState::Fenced);
+                    return self.state;
                 }
-                Ok(error) if is_final(error) => {
-                    self.standing = BrokerState::Refused(error);
-                    return self.standing;
+                Ok(error) if is_fatal(error) => {
+                    self.state = BrokerState::Refused(error);
+                    return self.state;
                 }
                 other => PeerError(other.unwrap_or(ErrorCode::UnknownServerError).to_string()),
             },
             Err(error) => error,
         };
 
-        self.failed(
+        self.record_failure(
             &error,
             "cannot register with the controller yet; retrying. If this persists, check the controller \
              quorum, the network, and that node.id is unique",
             now,
         );
         if desired.stop {
-            self.standing = BrokerState::MayStop;
+            self.state = BrokerState::MayStop;
         }
-        self.standing
+        self.state
     }
 
     /// Whether another broker is active and could take over leadership.
-    pub(crate) fn others_serve(&self, image: &MetadataImage) -> bool {
+    pub(crate) fn has_active_peers(&self, image: &MetadataImage) -> bool {
         image.cluster.brokers.values().any(|broker| broker.id != self.id() && broker.is_active())
     }
 
     /// The timeout for a heartbeat response. A shutdown must finish in time even if the controller's host is
     /// down.
-    pub(crate) fn patience(&self, attempt: Beat<'_>) -> Duration {
-        if !attempt.wanted.stop {
+    pub(crate) fn heartbeat_timeout(&self, attempt: HeartbeatAttempt<'_>) -> Duration {
+        if !attempt.desired.stop {
             return Duration::MAX;
         }
 
-        let since = self.failing.as_ref().map_or(attempt.sent, |(since, _)| *since);
-        let remaining_ms = attempt.alone_after_ms() - attempt.sent.since(since);
+        let since = self.failing.as_ref().map_or(attempt.sent_at, |(since, _)| *since);
+        let remaining_ms = attempt.no_controller_timeout_ms() - attempt.sent_at.since(since);
         Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0))
     }
 
-    pub(crate) fn beaten(
+    pub(crate) fn on_heartbeat_response(
         &mut self,
         result: Result<BrokerHeartbeatResponse, PeerError>,
-        attempt: Beat<'_>,
+        attempt: HeartbeatAttempt<'_>,
         now: Millis,
     ) -> BrokerState {
-        let desired = attempt.wanted;
+        let desired = attempt.desired;
         let error_of = |response: &BrokerHeartbeatResponse| {
             let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
             (error != ErrorCode::None).then_some(error)
         };
 
-        self.standing = match result.map(|response| (error_of(&response), response)) {
+        self.state = match result.map(|response| (error_of(&response), response)) {
             Ok((None, response)) => {
-                self.answered(now);
-                self.asked_to_stop = self.asked_to_stop.saturating_add(u32::from(desired.stop));
-                standing(&response)
+                self.record_success(now);
+                self.shutdown_heartbeats = self.shutdown_heartbeats.saturating_add(u32::from(desired.stop));
+                state_from_response(&response)
             }
             // Another incarnation is registered, or the broker was unregistered. No partition depends on this
             // incarnation, and it cannot serve under this epoch.
             Ok((Some(error @ (ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered)), _)) => {
                 let error = PeerError(error.to_string());
-                self.failed(
+                self.record_failure(
                     &error,
                     "this broker's registration with the controller is no longer valid: it was unregistered, \
                      or another process registered with its node.id. Check that node.id is unique, and \
                      restart this broker if it does not register again",
-                    attempt.sent,
+                    attempt.sent_at,
                 );
                 if desired.stop { BrokerState::MayStop } else { BrokerState::Removed }
             }
             Ok((Some(error), _)) => {
                 let error = PeerError(error.to_string());
-                self.unheard(
+                self.on_heartbeat_failure(
                     &error,
                     "the controller rejected this broker's heartbeat; retrying. If this persists, check the \
                      active controller's log",
@@ -228,7 +225,7 @@ impl Member {
                     now,
                 )
             }
-            Err(error) => self.unheard(
+            Err(error) => self.on_heartbeat_failure(
                 &error,
                 "failed to send a heartbeat to the controller; retrying. If this persists, check the \
                  controller quorum and the network",
@@ -236,14 +233,14 @@ impl Member {
                 now,
             ),
         };
-        self.standing
+        self.state
     }
 
     /// Resets the state and returns true if an earlier incarnation is `registered` in place of this one, so
     /// that the broker must register again. This happens when a frozen controller resumes and processes an
     /// old request. The log directories distinguish an earlier incarnation from another broker with the same
     /// ID: this process has locked them, so no other can be using them.
-    pub(crate) fn registers_again(&mut self, registered: Option<&BrokerImage>) -> bool {
+    pub(crate) fn reset_if_displaced(&mut self, registered: Option<&BrokerImage>) -> bool {
         let own = &self.registration;
         let is_earlier = |broker: &BrokerImage| {
             broker.epoch > self.epoch
@@ -251,11 +248,11 @@ impl Member {
                 && broker.log_dirs.iter().any(|directory| own.log_dirs.contains(directory))
         };
 
-        let is_displaced = self.standing == BrokerState::Removed && registered.is_some_and(is_earlier);
+        let is_displaced = self.state == BrokerState::Removed && registered.is_some_and(is_earlier);
         if is_displaced {
             // Another incarnation was registered in between, so the broker cannot claim a clean shutdown.
             self.registration.previous_broker_epoch = -1;
-            (self.epoch, self.standing) = (-1, BrokerState::Unregistered);
+            (self.epoch, self.state) = (-1, BrokerState::Unregistered);
         }
         is_displaced
     }
@@ -263,10 +260,10 @@ impl Member {
     /// The request that registers changed endpoints. `None` if they are already registered, or if no
     /// controller is reachable. The incarnation ID is unchanged, so both our controller and Apache Kafka's
     /// keep the epoch.
-    pub(crate) fn amendment(&self, desired: &Wanted) -> Option<BrokerRegistrationRequest> {
+    pub(crate) fn amendment(&self, desired: &DesiredBrokerState) -> Option<BrokerRegistrationRequest> {
         let listeners = BrokerRegistration::listeners(desired.endpoints.as_ref()?);
         let is_connected =
-            matches!(self.standing, BrokerState::Fenced | BrokerState::Serving) && self.failing.is_none();
+            matches!(self.state, BrokerState::Fenced | BrokerState::Serving) && self.failing.is_none();
         if !is_connected || listeners == self.registration.listeners {
             return None;
         }
@@ -277,7 +274,7 @@ impl Member {
         Some(BrokerRegistrationRequest { listeners, log_dirs, ..self.registration.clone() })
     }
 
-    pub(crate) fn amended(
+    pub(crate) fn on_amendment_response(
         &mut self,
         result: Result<BrokerRegistrationResponse, PeerError>,
         request: BrokerRegistrationRequest,
@@ -291,51 +288,53 @@ impl Member {
         match result {
             Ok(epoch) => {
                 info!(epoch, "registered the broker's new advertised listeners");
-                (self.registration.listeners, self.unamended) = (request.listeners, None);
+                (self.registration.listeners, self.amendment_error) = (request.listeners, None);
                 if epoch != self.epoch {
                     // The controller treated the request as a new incarnation and fenced the broker.
-                    (self.epoch, self.standing) = (epoch, BrokerState::Fenced);
+                    (self.epoch, self.state) = (epoch, BrokerState::Fenced);
                 }
             }
-            Err(PeerError(reason)) if self.unamended.as_ref() != Some(&reason) => {
+            Err(PeerError(reason)) if self.amendment_error.as_ref() != Some(&reason) => {
                 warn!(reason, "failed to register the broker's new advertised listeners; retrying");
-                self.unamended = Some(reason);
+                self.amendment_error = Some(reason);
             }
             Err(_) => {}
         }
-        self.standing
+        self.state
     }
 
     /// The time until the next heartbeat: `interval`, or less while the broker waits for the controller.
-    pub(crate) fn pause(&self, desired: &Wanted, interval: Duration) -> Duration {
-        let is_waiting = desired.stop || (desired.serve && self.standing == BrokerState::Fenced);
+    pub(crate) fn next_heartbeat_delay(&self, desired: &DesiredBrokerState, interval: Duration) -> Duration {
+        let is_waiting = desired.stop || (desired.serve && self.state == BrokerState::Fenced);
         match is_waiting {
-            true if self.asked_to_stop >= HELD_BACK_AFTER => WHILE_HELD_BACK.min(interval),
-            true => WHILE_WAITING.min(interval),
+            true if self.shutdown_heartbeats >= DELAYED_SHUTDOWN_THRESHOLD => {
+                DELAYED_SHUTDOWN_INTERVAL.min(interval)
+            }
+            true => WAITING_INTERVAL.min(interval),
             false => interval,
         }
     }
 
-    fn unheard(
+    fn on_heartbeat_failure(
         &mut self,
         error: &PeerError,
         message: &'static str,
-        attempt: Beat<'_>,
+        attempt: HeartbeatAttempt<'_>,
         now: Millis,
     ) -> BrokerState {
-        let since = self.failed(error, message, attempt.sent);
-        let timed_out = attempt.wanted.stop && now.since(since) >= attempt.alone_after_ms();
-        if timed_out { BrokerState::MayStop } else { self.standing }
+        let since = self.record_failure(error, message, attempt.sent_at);
+        let timed_out = attempt.desired.stop && now.since(since) >= attempt.no_controller_timeout_ms();
+        if timed_out { BrokerState::MayStop } else { self.state }
     }
 
-    fn answered(&mut self, now: Millis) {
+    fn record_success(&mut self, now: Millis) {
         if let Some((since, _)) = self.failing.take() {
             info!(after_ms = now.since(since), "the controller is reachable again");
         }
     }
 
     /// Logs the error unless it repeats the previous one. Returns the time when requests started failing.
-    fn failed(&mut self, error: &PeerError, message: &'static str, now: Millis) -> Millis {
+    fn record_failure(&mut self, error: &PeerError, message: &'static str, now: Millis) -> Millis {
         let since = self.failing.as_ref().map_or(now, |(since, _)| *since);
         let reason = error.to_string();
         if self.failing.as_ref().is_none_or(|(_, known)| *known != reason) {
@@ -346,13 +345,13 @@ impl Member {
     }
 }
 
-impl Beat<'_> {
-    fn alone_after_ms(&self) -> i64 {
-        if self.others { WITHOUT_CONTROLLER_MS } else { AS_THE_LAST_MS }
+impl HeartbeatAttempt<'_> {
+    fn no_controller_timeout_ms(&self) -> i64 {
+        if self.has_active_peers { NO_CONTROLLER_TIMEOUT_MS } else { LAST_BROKER_TIMEOUT_MS }
     }
 }
 
-fn standing(response: &BrokerHeartbeatResponse) -> BrokerState {
+fn state_from_response(response: &BrokerHeartbeatResponse) -> BrokerState {
     match (response.should_shut_down, response.is_fenced) {
         (true, _) => BrokerState::MayStop,
         (false, true) => BrokerState::Fenced,
@@ -361,7 +360,7 @@ fn standing(response: &BrokerHeartbeatResponse) -> BrokerState {
 }
 
 /// Whether retrying the registration would fail with the same error.
-fn is_final(error: ErrorCode) -> bool {
+fn is_fatal(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::InconsistentClusterId | ErrorCode::InvalidRegistration | ErrorCode::UnsupportedVersion
@@ -372,22 +371,22 @@ fn is_final(error: ErrorCode) -> bool {
 mod tests {
     use super::*;
 
-    fn member(state: BrokerState) -> Member {
-        Member { standing: state, ..Member::new(BrokerRegistrationRequest::default()) }
+    fn member(state: BrokerState) -> BrokerMembership {
+        BrokerMembership { state, ..BrokerMembership::new(BrokerRegistrationRequest::default()) }
     }
 
     #[test]
     fn heartbeats_faster_while_waiting_for_the_controller() {
         let interval = Duration::from_secs(2);
-        let desired = Wanted::default();
-        assert_eq!(member(BrokerState::Fenced).pause(&desired, interval), interval);
+        let desired = DesiredBrokerState::default();
+        assert_eq!(member(BrokerState::Fenced).next_heartbeat_delay(&desired, interval), interval);
 
-        let serve = Wanted { serve: true, ..desired };
-        assert_eq!(member(BrokerState::Fenced).pause(&serve, interval), WHILE_WAITING);
-        assert_eq!(member(BrokerState::Serving).pause(&serve, interval), interval);
+        let serve = DesiredBrokerState { serve: true, ..desired };
+        assert_eq!(member(BrokerState::Fenced).next_heartbeat_delay(&serve, interval), WAITING_INTERVAL);
+        assert_eq!(member(BrokerState::Serving).next_heartbeat_delay(&serve, interval), interval);
 
-        let stop = Wanted { stop: true, ..serve };
-        assert_eq!(member(BrokerState::Serving).pause(&stop, interval), WHILE_WAITING);
+        let stop = DesiredBrokerState { stop: true, ..serve };
+        assert_eq!(member(BrokerState::Serving).next_heartbeat_delay(&stop, interval), WAITING_INTERVAL);
     }
 
     #[test]
@@ -397,9 +396,9 @@ mod tests {
             should_shut_down,
             ..Default::default()
         };
-        assert_eq!(standing(&response(false, false)), BrokerState::Serving);
-        assert_eq!(standing(&response(true, false)), BrokerState::Fenced);
-        assert_eq!(standing(&response(true, true)), BrokerState::MayStop);
+        assert_eq!(state_from_response(&response(false, false)), BrokerState::Serving);
+        assert_eq!(state_from_response(&response(true, false)), BrokerState::Fenced);
+        assert_eq!(state_from_response(&response(true, true)), BrokerState::MayStop);
     }
 
     #[test]
@@ -411,7 +410,8 @@ mod tests {
             previous_broker_epoch: 3,
             ..Default::default()
         };
-        let mut member = Member { epoch: 5, standing: BrokerState::Serving, ..Member::new(registration) };
+        let mut member =
+            BrokerMembership { epoch: 5, state: BrokerState::Serving, ..BrokerMembership::new(registration) };
         let registered = |incarnation, epoch, directories| BrokerImage {
             id: 0,
             epoch,
@@ -427,26 +427,36 @@ mod tests {
         };
 
         let earlier = registered(1, 9, directory(7));
-        assert!(!member.registers_again(Some(&earlier)), "no heartbeat has been rejected yet");
+        assert!(!member.reset_if_displaced(Some(&earlier)), "no heartbeat has been rejected yet");
 
         let stale = ErrorCode::StaleBrokerEpoch.code();
         let response = BrokerHeartbeatResponse { error_code: stale, ..Default::default() };
-        assert_eq!(member.beaten(Ok(response), beat(&Wanted::default(), 0), Millis(0)), BrokerState::Removed);
-        assert!(!member.registers_again(None), "it was unregistered");
-        assert!(!member.registers_again(Some(&registered(2, 5, directory(7)))), "older metadata");
-        assert!(!member.registers_again(Some(&registered(3, 9, directory(8)))), "another broker has its id");
+        assert_eq!(
+            member.on_heartbeat_response(
+                Ok(response),
+                heartbeat_attempt(&DesiredBrokerState::default(), 0),
+                Millis(0)
+            ),
+            BrokerState::Removed
+        );
+        assert!(!member.reset_if_displaced(None), "it was unregistered");
+        assert!(!member.reset_if_displaced(Some(&registered(2, 5, directory(7)))), "older metadata");
+        assert!(
+            !member.reset_if_displaced(Some(&registered(3, 9, directory(8)))),
+            "another broker has its id"
+        );
 
-        assert!(member.registers_again(Some(&earlier)));
-        assert_eq!((member.epoch(), member.standing()), (-1, BrokerState::Unregistered));
+        assert!(member.reset_if_displaced(Some(&earlier)));
+        assert_eq!((member.epoch(), member.state()), (-1, BrokerState::Unregistered));
         assert_eq!(member.registration().previous_broker_epoch, -1);
     }
 
-    fn found_at(host: &str) -> Wanted {
+    fn advertising(host: &str) -> DesiredBrokerState {
         let endpoint = Endpoint { name: "A".into(), host: host.into(), port: 9092, security_protocol: 0 };
-        Wanted { serve: true, endpoints: Some(vec![endpoint]), ..Wanted::default() }
+        DesiredBrokerState { serve: true, endpoints: Some(vec![endpoint]), ..DesiredBrokerState::default() }
     }
 
-    fn answer(error: ErrorCode, broker_epoch: i64) -> BrokerRegistrationResponse {
+    fn registration_response(error: ErrorCode, broker_epoch: i64) -> BrokerRegistrationResponse {
         BrokerRegistrationResponse { error_code: error.code(), broker_epoch, ..Default::default() }
     }
 
@@ -455,54 +465,67 @@ mod tests {
         let directories: Vec<_> = [7, 8].map(|number| Uuid::from_bytes([number; 16])).into();
         let log_dirs = directories.clone();
         let registration = BrokerRegistrationRequest { broker_id: 4, log_dirs, ..Default::default() };
-        let mut member = Member { epoch: 5, standing: BrokerState::Serving, ..Member::new(registration) };
-        assert_eq!(member.amendment(&Wanted::default()), None, "the endpoints are unchanged");
+        let mut member =
+            BrokerMembership { epoch: 5, state: BrokerState::Serving, ..BrokerMembership::new(registration) };
+        assert_eq!(member.amendment(&DesiredBrokerState::default()), None, "the endpoints are unchanged");
 
-        let desired = Wanted { offline: BTreeSet::from([directories[0]]), ..found_at("new") };
+        let desired = DesiredBrokerState { offline: BTreeSet::from([directories[0]]), ..advertising("new") };
         let request = member.amendment(&desired).expect("an amendment");
         assert_eq!((request.broker_id, &*request.listeners[0].host), (4, "new"));
         assert_eq!(request.log_dirs, directories[1..], "the failed directory is omitted");
 
-        for failure in [Err(PeerError("gone".into())), Ok(answer(ErrorCode::InvalidRegistration, -1))] {
-            assert_eq!(member.amended(failure, request.clone()), BrokerState::Serving);
+        for failure in
+            [Err(PeerError("gone".into())), Ok(registration_response(ErrorCode::InvalidRegistration, -1))]
+        {
+            assert_eq!(member.on_amendment_response(failure, request.clone()), BrokerState::Serving);
             assert_eq!(member.amendment(&desired).as_ref(), Some(&request), "retried");
         }
 
-        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 5)), request), BrokerState::Serving);
+        assert_eq!(
+            member.on_amendment_response(Ok(registration_response(ErrorCode::None, 5)), request),
+            BrokerState::Serving
+        );
         assert_eq!((member.amendment(&desired), member.epoch()), (None, 5));
         assert_eq!(member.registration().log_dirs, directories, "needed to detect earlier incarnations");
-        assert!(member.amendment(&found_at("newer")).is_some());
+        assert!(member.amendment(&advertising("newer")).is_some());
     }
 
     #[test]
     fn sends_no_amendment_without_a_working_registration() {
-        let desired = found_at("new");
+        let desired = advertising("new");
         for state in [BrokerState::Unregistered, BrokerState::Removed, BrokerState::MayStop] {
             assert_eq!(member(state).amendment(&desired), None, "{state:?}");
         }
 
         let mut member = member(BrokerState::Serving);
-        member.beaten(Err(PeerError("gone".into())), beat(&desired, 0), Millis(0));
+        member.on_heartbeat_response(
+            Err(PeerError("gone".into())),
+            heartbeat_attempt(&desired, 0),
+            Millis(0),
+        );
         assert_eq!(member.amendment(&desired), None, "heartbeats are failing");
     }
 
     #[test]
     fn an_amendment_that_returns_a_new_epoch_fences_the_broker() {
-        let mut member = Member { epoch: 5, ..member(BrokerState::Serving) };
-        let request = member.amendment(&found_at("new")).expect("an amendment");
-        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 9)), request), BrokerState::Fenced);
+        let mut member = BrokerMembership { epoch: 5, ..member(BrokerState::Serving) };
+        let request = member.amendment(&advertising("new")).expect("an amendment");
+        assert_eq!(
+            member.on_amendment_response(Ok(registration_response(ErrorCode::None, 9)), request),
+            BrokerState::Fenced
+        );
         assert_eq!(member.epoch(), 9);
     }
 
     #[test]
     fn shutdown_proceeds_after_a_timeout_without_a_controller() {
-        let desired = Wanted { serve: true, stop: true, ..Wanted::default() };
+        let desired = DesiredBrokerState { serve: true, stop: true, ..DesiredBrokerState::default() };
         for (has_active_peers, timeout_ms) in [(true, 5_000), (false, 1_000)] {
             let mut member = member(BrokerState::Serving);
             let mut fail_heartbeat = |sent, until| {
-                let beat = Beat { others: has_active_peers, ..beat(&desired, sent) };
-                let timeout = member.patience(beat).as_millis();
-                (timeout, member.beaten(Err(PeerError("gone".into())), beat, Millis(until)))
+                let beat = HeartbeatAttempt { has_active_peers, ..heartbeat_attempt(&desired, sent) };
+                let timeout = member.heartbeat_timeout(beat).as_millis();
+                (timeout, member.on_heartbeat_response(Err(PeerError("gone".into())), beat, Millis(until)))
             };
 
             let full = u128::try_from(timeout_ms).expect("positive");
@@ -515,11 +538,14 @@ mod tests {
             assert_eq!(fail_heartbeat(999 + timeout_ms, 1_000 + timeout_ms), (1, BrokerState::MayStop));
         }
 
-        let serving = Wanted { serve: true, ..Wanted::default() };
-        assert_eq!(member(BrokerState::Serving).patience(beat(&serving, 0)), Duration::MAX);
+        let serving = DesiredBrokerState { serve: true, ..DesiredBrokerState::default() };
+        assert_eq!(
+            member(BrokerState::Serving).heartbeat_timeout(heartbeat_attempt(&serving, 0)),
+            Duration::MAX
+        );
     }
 
-    fn beat(desired: &Wanted, sent: i64) -> Beat<'_> {
-        Beat { wanted: desired, sent: Millis(sent), others: true }
+    fn heartbeat_attempt(desired: &DesiredBrokerState, sent: i64) -> HeartbeatAttempt<'_> {
+        HeartbeatAttempt { desired, sent_at: Millis(sent), has_active_peers: true }
     }
 }

@@ -31,20 +31,20 @@ use crate::client_metrics::ClientMetrics;
 use crate::config::Config;
 use crate::configuration::current_config;
 use crate::coordinator::Coordinator;
-use crate::fetch_session::Sessions;
-use crate::net::{ConnectionLimits, Resources};
+use crate::fetch_session::FetchSessionCache;
+use crate::net::{ConnectionLimits, ServiceResources};
 use crate::partition::{Partition, ReplicaManager};
 use crate::replication::{Connections, Replication};
-use crate::share_leader::Sharing;
+use crate::share_leader::SharePartitionManager;
 use crate::tiering::TieredStorage;
-use crate::transaction_rpc::{LeadershipCheck, MarkerFence, Markers, Verifier};
+use crate::transaction_rpc::{LeadershipCheck, MarkerFence, MarkerSender, Verifier};
 
-pub use attempts::Attempts;
-pub use departed::Departed;
+pub use attempts::TopicCreationAttempts;
+pub use departed::DepartedBrokers;
 pub use lifecycle::Lifecycle;
 pub use node_context::NodeContext;
 pub use producer_ids::ProducerIds;
-pub(crate) use stored_configs::tell_unreadable;
+pub(crate) use stored_configs::log_invalid_configs;
 
 /// The broker's components, passed to every request handler.
 #[derive(Debug)]
@@ -56,13 +56,13 @@ pub struct Broker {
     /// Registration, heartbeats and controlled shutdown.
     pub lifecycle: Lifecycle,
     /// Recently fenced brokers.
-    pub departed: Departed,
+    pub departed: DepartedBrokers,
     /// Fetches from the leaders on other brokers.
     pub replication: Replication<Connections>,
     /// Verifies a transaction with its coordinator before its first batch is appended.
     pub verifier: Verifier,
     /// Sends transaction markers to partition leaders.
-    pub markers: Markers,
+    pub markers: MarkerSender,
     /// Rejects markers that arrive after their own retry.
     pub marker_fence: Arc<MarkerFence>,
     /// Confirms that a local coordinator still leads its partition.
@@ -73,7 +73,7 @@ pub struct Broker {
     pub partitions: Arc<ReplicaManager>,
     /// Resources shared by client connections. Its `stopping` token is canceled when shutdown begins, which
     /// completes delayed fetches immediately.
-    pub resources: Resources,
+    pub resources: ServiceResources,
     /// Compacts logs.
     pub cleaner: Arc<LogCleaner>,
     /// Tiered storage, if it is configured.
@@ -81,7 +81,7 @@ pub struct Broker {
     /// Backup and restore.
     pub backup: Arc<BackupService>,
     /// Fetch sessions.
-    pub fetch_sessions: Sessions,
+    pub fetch_sessions: FetchSessionCache,
     /// The racks of consumers that do not send one.
     pub client_racks: ArcSwap<ottla_config::ClientRacks>,
     /// Metrics pushed by clients (KIP-714).
@@ -91,24 +91,24 @@ pub struct Broker {
     /// The transactions that this broker coordinates.
     pub transactions: Coordinator<Transactions>,
     /// Share groups on the partitions that this broker leads, and the states that it coordinates.
-    pub sharing: Arc<Sharing>,
+    pub sharing: Arc<SharePartitionManager>,
     /// Recent attempts to create internal topics for streams groups.
-    pub stream_topics: Attempts,
+    pub stream_topics: TopicCreationAttempts,
     /// IDs for idempotent producers.
     pub producer_ids: ProducerIds,
-    pub(crate) in_effect: InEffect,
+    pub(crate) applied_metadata: AppliedMetadata,
     /// Set while the node is ready for requests.
     pub(crate) ready: AtomicBool,
 }
 
 /// The latest metadata image that this broker has applied.
 #[derive(Debug)]
-pub(crate) struct InEffect {
+pub(crate) struct AppliedMetadata {
     image: ArcSwap<MetadataImage>,
     offset: watch::Sender<i64>,
 }
 
-impl InEffect {
+impl AppliedMetadata {
     pub(crate) fn new(image: Arc<MetadataImage>) -> Self {
         Self { offset: watch::Sender::new(image.offset()), image: ArcSwap::new(image) }
     }
@@ -118,7 +118,7 @@ impl InEffect {
         self.offset.subscribe()
     }
 
-    fn put(&self, image: Arc<MetadataImage>) {
+    fn publish(&self, image: Arc<MetadataImage>) {
         let offset = image.offset();
         self.image.store(image);
         self.offset.send_replace(offset);
@@ -138,7 +138,7 @@ impl Broker {
     /// The latest metadata that this broker has applied. Every replica that it assigns to this broker exists
     /// locally, unless its disk has failed, is full or is stalled.
     pub fn image(&self) -> Arc<MetadataImage> {
-        self.in_effect.image.load_full()
+        self.applied_metadata.image.load_full()
     }
 
     /// The latest committed metadata known to this node, which may not be applied yet. It supplies the leader
@@ -158,14 +158,14 @@ impl Broker {
     /// Waits until this broker has applied all currently committed metadata.
     pub async fn catch_up(&self) {
         let target = self.controller.image().offset();
-        let mut applied = self.in_effect.offsets();
+        let mut applied = self.applied_metadata.offsets();
         // Fails only when this broker is gone.
         let _ = applied.wait_for(|offset| *offset >= target).await;
     }
 
     /// Waits until the applied metadata satisfies `predicate`.
-    pub async fn until(&self, predicate: impl Fn(&MetadataImage) -> bool) {
-        let mut applied = self.in_effect.offsets();
+    pub async fn wait_for_metadata(&self, predicate: impl Fn(&MetadataImage) -> bool) {
+        let mut applied = self.applied_metadata.offsets();
         while !predicate(&self.image()) && applied.changed().await.is_ok() {}
     }
 
@@ -201,14 +201,14 @@ impl Broker {
         // If the metadata assigns the partition to this broker, its directory has failed or is full, or it is
         // being created or deleted.
         let is_assigned = state.replicas.contains(&self.node_id);
-        let failed = self.partitions.lack_space()
+        let failed = self.partitions.lacks_space()
             || self.partitions.directories().iter().any(|directory| directory.is_offline());
         Err(if is_assigned && failed { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower })
     }
 
     /// The broker ID reported to clients as the controller: any active broker, preferably this one, or -1 if
     /// there is none.
-    pub fn some_broker_id(&self, image: &MetadataImage) -> i32 {
+    pub fn advertised_controller_id(&self, image: &MetadataImage) -> i32 {
         let active = |id: &i32| image.active_broker(*id).is_some();
         let mut others = image.cluster.brokers.keys().copied();
         Some(self.node_id).filter(active).or_else(|| others.find(active)).unwrap_or(-1)
@@ -233,7 +233,7 @@ impl Broker {
     /// Applies a newer metadata image. Does file I/O, so it must not run on an async task.
     pub(crate) fn apply(&self, new: Arc<MetadataImage>) {
         let old = self.image();
-        tell_unreadable(&old, &new, &self.config);
+        log_invalid_configs(&old, &new, &self.config);
         self.departed.add_fenced(&old, &new, Instant::now());
         self.partitions.apply(&old, &new, clock::now());
         self.replication.apply(&old, &new);
@@ -242,9 +242,9 @@ impl Broker {
             |image: &MetadataImage| (image.configs.default_broker(), image.configs.broker(self.node_id));
         if configs(&old) != configs(&new) {
             let config = current_config(&self.config, &new);
-            self.resources.connections.limit(ConnectionLimits::of(&config.network));
+            self.resources.connections.set_limits(ConnectionLimits::of(&config.network));
             self.replication.set_fetchers(config.replication.fetchers, &new);
-            self.partitions.context().quotas.limit(&config.replication);
+            self.partitions.context().quotas.configure(&config.replication);
             self.access.configure(new.configs.broker(self.node_id));
             self.tiering.iter().for_each(|tiering| tiering.configure(&config.remote_storage));
             self.verifier.configure(&config.producers);
@@ -269,8 +269,8 @@ impl Broker {
             self.metrics.topics.forget(name);
         }
         if !deleted.is_empty() {
-            self.share_states().tell_all(ShareState::forget_deleted_topics);
-            self.groups.tell_all(move |shard, turn| shard.on_topics_deleted(&deleted, turn));
+            self.share_states().broadcast(ShareState::forget_deleted_topics);
+            self.groups.broadcast(move |shard, turn| shard.on_topics_deleted(&deleted, turn));
         }
 
         let offset = new.offset();
@@ -280,7 +280,7 @@ impl Broker {
         let is_awaited =
             new.cluster.brokers.values().any(|broker| broker.in_controlled_shutdown && !broker.fenced);
         self.backup.apply(&new);
-        self.in_effect.put(new);
+        self.applied_metadata.publish(new);
         self.lifecycle.set_metadata_offset(offset, is_awaited);
     }
 }

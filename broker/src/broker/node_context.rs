@@ -36,12 +36,12 @@ pub struct NodeContext {
 impl NodeContext {
     /// Authorizes an operation that the client is attempting.
     pub fn allows(&self, context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
-        self.answer(context, operation, resource, Purpose::Access)
+        self.authorize(context, operation, resource, Purpose::Access)
     }
 
     /// Whether the client has a cluster-level permission that makes per-resource checks unnecessary.
-    pub fn allows_everywhere(&self, context: &RequestContext, operation: Operation) -> bool {
-        self.answer(context, operation, Resource::Cluster, Purpose::Shortcut)
+    pub fn allows_cluster_wide(&self, context: &RequestContext, operation: Operation) -> bool {
+        self.authorize(context, operation, Resource::Cluster, Purpose::Shortcut)
     }
 
     /// Checks a permission without an access attempt, to report authorized operations or to filter a listing.
@@ -51,23 +51,23 @@ impl NodeContext {
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
-        self.answer(context, operation, resource, Purpose::Listing)
+        self.authorize(context, operation, resource, Purpose::Listing)
     }
 
     /// Whether the client may perform the operation on at least one resource of this type.
     pub fn allows_some(&self, context: &RequestContext, operation: Operation, kind: ResourceType) -> bool {
         let Some(authorizer) = &*self.access.authorizer() else { return true };
         let image = self.controller.image();
-        authorizer.allows_some(&image.security, context.requester(), operation, kind)
+        authorizer.allows_any_resource(&image.security, context.requester(), operation, kind)
     }
 
     /// Whether the ACL APIs are available to the client. Without an authorizer, only the operator needs them,
     /// to create ACLs before authorization is enabled.
-    pub fn takes_acls(&self, context: &RequestContext) -> bool {
+    pub fn acl_apis_enabled(&self, context: &RequestContext) -> bool {
         self.access.authorizer().is_some() || context.principal.is_node()
     }
 
-    fn answer(
+    fn authorize(
         &self,
         context: &RequestContext,
         operation: Operation,

@@ -6,10 +6,10 @@ use ottla_quorum::image::resource_type;
 use tracing::{error, warn};
 
 use crate::config::keys::Scope;
-use crate::config::{Config, Lookup, unreadable};
+use crate::config::{Config, Lookup, invalid_stored_values};
 
 /// Checks the topic configs and this broker's configs that changed between `old` and `new`.
-pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, config: &Config) {
+pub(crate) fn log_invalid_configs(old: &MetadataImage, new: &MetadataImage, config: &Config) {
     for resource in new.configs.changed_since(&old.configs) {
         let is_this_broker = || resource.name.is_empty() || resource.name.parse() == Ok(config.node_id);
         let scope = match resource.resource_type {
@@ -19,10 +19,10 @@ pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, config: 
         };
 
         if let Some(configs) = new.configs.get(resource) {
-            for reason in unreadable(scope, &**configs) {
+            for reason in invalid_stored_values(scope, &**configs) {
                 error!(resource = %resource.name, %reason, "a stored config value is invalid; any data deletion that depends on it is suspended until you correct it");
             }
-            for warning in ignored(&**configs, config.remote_storage.is_enabled) {
+            for warning in ignored_config_warnings(&**configs, config.remote_storage.is_enabled) {
                 warn!(resource = %resource.name, "{warning}");
             }
         }
@@ -31,7 +31,7 @@ pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, config: 
 
 /// An Apache Kafka controller may have stored these configs, in which case no request to this broker
 /// triggered a warning.
-fn ignored(configs: &dyn Lookup, has_tiering: bool) -> Vec<&'static str> {
+fn ignored_config_warnings(configs: &dyn Lookup, has_tiering: bool) -> Vec<&'static str> {
     let mut warnings = Vec::new();
     if !has_tiering
         && configs
@@ -58,16 +58,19 @@ fn ignored(configs: &dyn Lookup, has_tiering: bool) -> Vec<&'static str> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::ignored;
+    use super::ignored_config_warnings;
 
     #[test]
     fn warns_about_safeguard_configs_that_are_ignored() {
-        let warnings = |key: &str, value: &str| ignored(&BTreeMap::from([(key, value)]), false);
+        let warnings =
+            |key: &str, value: &str| ignored_config_warnings(&BTreeMap::from([(key, value)]), false);
         for (key, value) in [("remote.storage.enable", " TRUE"), ("max.connection.creation.rate", "10")] {
             assert!(matches!(warnings(key, value)[..], [only] if only.starts_with(key)), "{key}");
         }
         assert!(warnings("remote.storage.enable", "false").is_empty());
-        assert!(ignored(&BTreeMap::from([("remote.storage.enable", "true")]), true).is_empty());
+        assert!(
+            ignored_config_warnings(&BTreeMap::from([("remote.storage.enable", "true")]), true).is_empty()
+        );
         assert!(warnings("retention.ms", "1").is_empty());
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_log::cleaner::Buffers;
+use ottla_log::cleaner::CleanerBuffers;
 use parking_lot::Mutex;
 
 /// The groups of peers whose shared half is in use.
@@ -18,14 +18,14 @@ impl SharedMemory {
         &self,
         index: usize,
         disks: usize,
-        total: &Buffers,
-        clean: impl FnOnce(&Buffers) -> R,
+        total: &CleanerBuffers,
+        clean: impl FnOnce(&CleanerBuffers) -> R,
     ) -> R {
         let group = index / disks;
         let is_first = self.0.lock().insert(group);
         let part = |bytes: usize| bytes / 2 / disks + if is_first { bytes.div_ceil(2) } else { 0 };
 
-        let result = clean(&Buffers { dedupe_bytes: part(total.dedupe_bytes), ..*total });
+        let result = clean(&CleanerBuffers { dedupe_bytes: part(total.dedupe_bytes), ..*total });
 
         if is_first {
             self.0.lock().remove(&group);
@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn concurrent_cleanings_stay_within_the_budget() {
         let memory = SharedMemory::default();
-        let total = Buffers { dedupe_bytes: 400, ..Buffers::default() };
+        let total = CleanerBuffers { dedupe_bytes: 400, ..CleanerBuffers::default() };
         let bytes = |index, disks| memory.lend(index, disks, &total, |buffers| buffers.dedupe_bytes);
 
         assert_eq!(bytes(0, 1), 400);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_common::clock;
 use ottla_log::TimestampMs;
-use ottla_log::cleaner::{Cleanable, Cleaned};
+use ottla_log::cleaner::{CleanableRange, CleaningStats};
 
 use super::LogCleaner;
 use crate::partition::Partition;
@@ -19,10 +19,10 @@ pub(super) struct LastRun {
 }
 
 impl LastRun {
-    pub(super) fn new(cleaned: &Cleaned, elapsed: Duration) -> Self {
+    pub(super) fn new(cleaned: &CleaningStats, elapsed: Duration) -> Self {
         let recopied = cleaned.bytes_after.saturating_mul(100) / cleaned.bytes_read.max(1);
         Self {
-            buffer_percent: percent(cleaned.map_utilisation),
+            buffer_percent: percent(cleaned.map_utilization),
             recopy_percent: i64::try_from(recopied).unwrap_or(i64::MAX),
             seconds: i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX),
         }
@@ -31,13 +31,13 @@ impl LastRun {
 
 /// Statistics of the last scan of a disk's logs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LastLook {
+pub(super) struct LastScan {
     at: TimestampMs,
     dirty_percent: i64,
     overdue_seconds: i64,
 }
 
-impl LastLook {
+impl LastScan {
     pub(super) fn new(at: TimestampMs) -> Self {
         Self { at, dirty_percent: 0, overdue_seconds: 0 }
     }
@@ -50,7 +50,7 @@ impl LastLook {
         }
     }
 
-    pub(super) fn saw(&mut self, cleanable: &Cleanable) {
+    pub(super) fn record(&mut self, cleanable: &CleanableRange) {
         self.dirty_percent = self.dirty_percent.max(percent(cleanable.ratio()));
         self.overdue_seconds = self.overdue_seconds.max(cleanable.overdue_ms / 1000);
     }
@@ -75,8 +75,8 @@ impl LogCleaner {
     pub fn metrics(&self) -> Vec<CleanerMetric> {
         let runs = self.last_runs.lock();
         let max_of = |field: fn(&LastRun) -> i64| runs.iter().map(field).max().unwrap_or(0);
-        let scans = self.disks.iter().map(|disk| *disk.last_look.lock());
-        let scan = scans.fold(LastLook::new(clock::now()), LastLook::worst);
+        let scans = self.disks.iter().map(|disk| *disk.last_scan.lock());
+        let scan = scans.fold(LastScan::new(clock::now()), LastScan::worst);
         let dead = self.threads.lock().iter().filter(|thread| thread.is_finished()).count();
 
         vec![

@@ -20,7 +20,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ottla_common::clock;
-use ottla_log::cleaner::{Buffers, TokenBucket};
+use ottla_log::cleaner::{CleanerBuffers, TokenBucket};
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
 
@@ -56,7 +56,7 @@ struct Disk {
     file_system: Arc<FileSystem>,
     /// Held while a thread chooses a log, which can wait for the disk.
     choosing: Mutex<()>,
-    last_look: Mutex<metrics::LastLook>,
+    last_scan: Mutex<metrics::LastScan>,
 }
 
 impl LogCleaner {
@@ -66,8 +66,8 @@ impl LogCleaner {
         let mut disks: Vec<Disk> = Vec::new();
         for file_system in partitions.directories().iter().map(|dir| Arc::clone(dir.file_system())) {
             if !disks.iter().any(|disk| Arc::ptr_eq(&disk.file_system, &file_system)) {
-                let last_scan = Mutex::new(metrics::LastLook::new(now));
-                disks.push(Disk { file_system, choosing: Mutex::default(), last_look: last_scan });
+                let last_scan = Mutex::new(metrics::LastScan::new(now));
+                disks.push(Disk { file_system, choosing: Mutex::default(), last_scan });
             }
         }
 
@@ -100,7 +100,7 @@ impl LogCleaner {
         for index in threads.len()..self.total_threads(&settings) {
             let cleaner = Arc::clone(self);
             let builder = std::thread::Builder::new().name(format!("log-cleaner-{index}"));
-            threads.push(builder.spawn(move || cleaner.serve(index))?);
+            threads.push(builder.spawn(move || cleaner.run_thread(index))?);
         }
         Ok(())
     }
@@ -174,13 +174,13 @@ impl LogCleaner {
 
     /// The backoff and the buffer sizes for a thread, which shares the memory with its peers on the other
     /// disks. `None` if the thread must exit.
-    fn share(&self, index: usize) -> Option<(Buffers, Duration)> {
+    fn thread_settings(&self, index: usize) -> Option<(CleanerBuffers, Duration)> {
         let settings = self.settings.lock();
         if self.stopping.load(Ordering::Acquire) || index >= self.total_threads(&settings) {
             return None;
         }
 
-        let buffers = Buffers {
+        let buffers = CleanerBuffers {
             dedupe_bytes: settings.dedupe_bytes / settings.threads,
             load_factor: settings.load_factor,
             io_bytes: settings.io_bytes / settings.threads / 2,
@@ -188,12 +188,12 @@ impl LogCleaner {
         Some((buffers, settings.backoff))
     }
 
-    fn is_over(&self, index: usize) -> bool {
-        self.share(index).is_none()
+    fn should_exit(&self, index: usize) -> bool {
+        self.thread_settings(index).is_none()
     }
 
     /// Sleeps for `time`, waking early if the settings change or the cleaner stops.
-    fn rest(&self, index: usize, time: Duration) {
+    fn sleep(&self, index: usize, time: Duration) {
         let mut settings = self.settings.lock();
         if !self.stopping.load(Ordering::Acquire) && index < self.total_threads(&settings) {
             let _ = self.changed.wait_for(&mut settings, time);

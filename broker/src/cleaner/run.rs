@@ -4,62 +4,62 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_common::clock;
-use ottla_log::cleaner::{Buffers, CleanError, Cleanable, Cleaned, filthiest};
+use ottla_log::cleaner::{CleanError, CleanableRange, CleanerBuffers, CleaningStats, filthiest};
 use ottla_log::{LogError, TimestampMs};
 use tracing::{debug, info, warn};
 
-use super::metrics::{LastLook, LastRun};
-use super::throttler::SharedPace;
+use super::metrics::{LastRun, LastScan};
+use super::throttler::SharedThrottler;
 use super::{Disk, LogCleaner};
 use crate::partition::Partition;
 
 /// A log that one thread has claimed for cleaning.
-struct Taken {
+struct ClaimedLog {
     partition: Arc<Partition>,
-    cleanable: Cleanable,
+    cleanable: CleanableRange,
 }
 
 impl LogCleaner {
     /// Repeatedly cleans the dirtiest log, and backs off when there is none.
-    pub(super) fn serve(&self, index: usize) {
+    pub(super) fn run_thread(&self, index: usize) {
         let disk = self.disks.get(index % self.disk_count());
-        while let Some((buffers, backoff)) = self.share(index).filter(|_| !self.is_retired()) {
+        while let Some((buffers, backoff)) = self.thread_settings(index).filter(|_| !self.is_retired()) {
             if !disk.is_some_and(|disk| self.clean_next(disk, index, &buffers)) {
-                self.rest(index, backoff);
+                self.sleep(index, backoff);
             }
         }
     }
 
     /// Cleans one log per disk on the calling thread. Returns false if no progress was made.
     #[cfg(test)]
-    pub(crate) fn clean_filthiest(&self, index: usize, buffers: &Buffers) -> bool {
+    pub(crate) fn clean_filthiest(&self, index: usize, buffers: &CleanerBuffers) -> bool {
         self.disks.iter().filter(|disk| self.clean_next(disk, index, buffers)).count() > 0
     }
 
     /// Cleans one log. Returns false if no progress was made.
-    fn clean_next(&self, disk: &Disk, index: usize, buffers: &Buffers) -> bool {
+    fn clean_next(&self, disk: &Disk, index: usize, buffers: &CleanerBuffers) -> bool {
         let now = clock::now();
-        let Some(claimed) = self.take_filthiest(disk, now) else { return false };
+        let Some(claimed) = self.claim_filthiest(disk, now) else { return false };
 
         let start = Instant::now();
-        let clean = |buffers: &Buffers| self.clean(&claimed, index, buffers, now);
+        let clean = |buffers: &CleanerBuffers| self.clean(&claimed, index, buffers, now);
         let result = self.memory.lend(index, self.disk_count(), buffers, clean);
         self.in_progress.lock().remove(claimed.partition.name());
 
         match result {
             Ok(cleaned) => {
-                self.note(index, &claimed, &cleaned, start);
+                self.record_run(index, &claimed, &cleaned, start);
                 true
             }
-            Err(error) => self.judge(&claimed.partition, &error),
+            Err(error) => self.handle_error(&claimed.partition, &error),
         }
     }
 
     /// Claims the dirtiest of the disk's compacted logs that are not being cleaned. One thread scans at a
     /// time.
-    fn take_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<Taken> {
+    fn claim_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<ClaimedLog> {
         let _choosing = disk.choosing.lock();
-        let mut scan = LastLook::new(now);
+        let mut scan = LastScan::new(now);
         let mut candidates = Vec::new();
         for partition in self.partitions.all() {
             let skipped = !Arc::ptr_eq(partition.directory().file_system(), &disk.file_system)
@@ -76,32 +76,32 @@ impl LogCleaner {
             match partition.cleanable(now) {
                 Ok(None) => {}
                 Ok(Some(cleanable)) => {
-                    scan.saw(&cleanable);
+                    scan.record(&cleanable);
                     candidates.push((partition, cleanable));
                 }
                 Err(error) => {
-                    self.judge(&partition, &CleanError::Log(error));
+                    self.handle_error(&partition, &CleanError::Log(error));
                 }
             }
         }
-        *disk.last_look.lock() = scan;
+        *disk.last_scan.lock() = scan;
 
         let (partition, cleanable) = filthiest(candidates)?;
         // The log may have moved to another disk and been claimed by a thread there.
         let is_free = self.in_progress.lock().insert(partition.name().clone());
-        is_free.then_some(Taken { partition, cleanable })
+        is_free.then_some(ClaimedLog { partition, cleanable })
     }
 
     fn clean(
         &self,
-        claimed: &Taken,
+        claimed: &ClaimedLog,
         index: usize,
-        buffers: &Buffers,
+        buffers: &CleanerBuffers,
         now: TimestampMs,
-    ) -> Result<Cleaned, CleanError> {
+    ) -> Result<CleaningStats, CleanError> {
         let partition = &*claimed.partition;
         let cleaning = partition.begin_cleaning(&claimed.cleanable)?.ok_or(CleanError::Changed)?;
-        let mut pace = SharedPace { cleaner: self, index, partition };
+        let mut pace = SharedThrottler { cleaner: self, index, partition };
         let cleaned = cleaning.run(buffers, &mut pace, &partition, now);
         partition.end_cleaning();
 
@@ -110,13 +110,13 @@ impl LogCleaner {
         Ok(cleaned)
     }
 
-    fn note(&self, index: usize, claimed: &Taken, cleaned: &Cleaned, start: Instant) {
+    fn record_run(&self, index: usize, claimed: &ClaimedLog, cleaned: &CleaningStats, start: Instant) {
         let took = start.elapsed();
         info!(
             partition = %claimed.partition.name(), from = %claimed.cleanable.first_dirty, to = %cleaned.end, ?took,
             bytes_before = cleaned.bytes_before, bytes_after = cleaned.bytes_after,
             records_before = cleaned.records_before, records_after = cleaned.records_after,
-            map_utilisation = cleaned.map_utilisation, "log cleaned"
+            map_utilisation = cleaned.map_utilization, "log cleaned"
         );
         if cleaned.keyless > 0 {
             warn!(partition = %claimed.partition.name(), records = cleaned.keyless,
@@ -134,7 +134,7 @@ impl LogCleaner {
     }
 
     /// Handles a cleaning error. Returns whether to continue with the next log without backing off.
-    fn judge(&self, partition: &Partition, error: &CleanError) -> bool {
+    fn handle_error(&self, partition: &Partition, error: &CleanError) -> bool {
         let name = partition.name();
         match error {
             CleanError::Interrupted | CleanError::Changed => {
@@ -153,7 +153,7 @@ impl LogCleaner {
                 partition.set_uncleanable();
                 return true;
             }
-            CleanError::Log(error) => partition.directory().judge(name, error),
+            CleanError::Log(error) => partition.directory().handle_log_error(name, error),
             other => warn!(partition = %name, error = %other, "failed to compact the log; retrying later"),
         }
         false

@@ -12,7 +12,7 @@ fn cleaner(overrides: &[(&str, &str)]) -> Arc<LogCleaner> {
 
 #[test]
 fn threads_share_memory_as_configured() {
-    let buffers = |overrides| cleaner(overrides).share(0).unwrap().0;
+    let buffers = |overrides| cleaner(overrides).thread_settings(0).unwrap().0;
     assert_eq!(
         (buffers(&[]).io_bytes, buffers(&[]).dedupe_bytes),
         (256 << 10, 128 << 20),
@@ -31,7 +31,7 @@ fn threads_share_memory_as_configured() {
 #[test]
 fn surplus_threads_exit_and_none_starts_after_stop() {
     let cleaner = cleaner(&[("log.cleaner.threads", "2")]);
-    assert!(cleaner.share(1).is_some() && cleaner.share(2).is_none());
+    assert!(cleaner.thread_settings(1).is_some() && cleaner.thread_settings(2).is_none());
 
     cleaner.start().unwrap();
     assert_eq!(cleaner.thread_count(), 2);

@@ -9,20 +9,20 @@ use std::sync::{Arc, Weak};
 use ottla_common::clock::Millis;
 use ottla_wire::{ErrorCode, Uuid};
 
-use super::Demand;
+use super::ClientSubscription;
 use super::otlp::Sample;
 use crate::request::Lifetime;
 
 /// The memory limit for the samples of all clients.
-const MOST_BYTES: usize = 8 << 20;
+const MAX_TOTAL_BYTES: usize = 8 << 20;
 /// How often the instances of closed connections are removed.
-const SWEEP_MS: i64 = 10_000;
+const SWEEP_INTERVAL_MS: i64 = 10_000;
 /// Samples are retained for three push intervals, but at least this long.
-const SHOWN_MS: i64 = 60_000;
+const MIN_RETENTION_MS: i64 = 60_000;
 
 /// The contents of one push.
 #[derive(Debug)]
-pub struct Report {
+pub struct PushedMetrics {
     /// The client's instance id.
     pub instance: Uuid,
     /// Its `client.id`.
@@ -36,15 +36,15 @@ struct Instance {
     connection: Weak<Lifetime>,
     subscription_id: Option<i32>,
     /// The time of the last unthrottled request, and whether it was a push.
-    last: Option<(Millis, bool)>,
-    has_ended: bool,
+    last_request: Option<(Millis, bool)>,
+    is_terminated: bool,
     /// The latest report, its size and its expiry time.
-    report: Option<(Arc<Report>, usize, Millis)>,
+    report: Option<(Arc<PushedMetrics>, usize, Millis)>,
 }
 
 impl Instance {
-    fn is_due(&self, subscription: &Demand, now: Millis) -> bool {
-        self.last.is_none_or(|(at, _)| now.since(at) >= subscription.interval_ms.into())
+    fn is_due(&self, subscription: &ClientSubscription, now: Millis) -> bool {
+        self.last_request.is_none_or(|(at, _)| now.since(at) >= subscription.interval_ms.into())
     }
 
     fn bytes(&self) -> usize {
@@ -54,33 +54,33 @@ impl Instance {
 
 /// Client instances, by connection.
 #[derive(Debug, Default)]
-pub struct Instances {
+pub struct ClientInstances {
     /// Keyed by the address of the connection's `Lifetime`. The instance's weak pointer prevents reuse of the
     /// address.
-    all: BTreeMap<usize, Instance>,
+    by_connection: BTreeMap<usize, Instance>,
     bytes: usize,
-    swept: Option<Millis>,
+    last_sweep: Option<Millis>,
     /// The number of pushes dropped because of the memory limit.
-    pub left_out: u64,
+    pub dropped_pushes: u64,
 }
 
-impl Instances {
+impl ClientInstances {
     /// Records a GetTelemetrySubscriptions request.
     ///
     /// # Errors
     /// The push interval has not elapsed.
-    pub fn ask(
+    pub fn on_subscription_request(
         &mut self,
         connection: &Arc<Lifetime>,
-        subscription: &Demand,
+        subscription: &ClientSubscription,
         now: Millis,
     ) -> Result<(), ErrorCode> {
-        let instance = self.of(connection, subscription, now);
+        let instance = self.instance_mut(connection, subscription, now);
         if !instance.is_due(subscription, now) {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
 
-        instance.last = Some((now, false));
+        instance.last_request = Some((now, false));
         Ok(())
     }
 
@@ -89,20 +89,20 @@ impl Instances {
     ///
     /// # Errors
     /// The client already sent a terminating push, or the push interval has not elapsed.
-    pub fn push(
+    pub fn on_push(
         &mut self,
         connection: &Arc<Lifetime>,
-        subscription: &Demand,
+        subscription: &ClientSubscription,
         is_terminating: bool,
         now: Millis,
     ) -> Result<(), ErrorCode> {
-        let instance = self.of(connection, subscription, now);
-        if std::mem::replace(&mut instance.has_ended, is_terminating) {
+        let instance = self.instance_mut(connection, subscription, now);
+        if std::mem::replace(&mut instance.is_terminated, is_terminating) {
             return Err(ErrorCode::InvalidRequest);
         }
 
-        if instance.is_due(subscription, now) || matches!(instance.last, Some((_, false))) {
-            instance.last = Some((now, true));
+        if instance.is_due(subscription, now) || matches!(instance.last_request, Some((_, false))) {
+            instance.last_request = Some((now, true));
         } else if !is_terminating {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
@@ -110,36 +110,55 @@ impl Instances {
     }
 
     /// Lets a client request its subscription immediately, after a push showed that its copy is outdated.
-    pub fn let_ask(&mut self, connection: &Arc<Lifetime>, subscription: &Demand, now: Millis) {
-        self.of(connection, subscription, now).last = None;
+    pub fn reset_throttle(
+        &mut self,
+        connection: &Arc<Lifetime>,
+        subscription: &ClientSubscription,
+        now: Millis,
+    ) {
+        self.instance_mut(connection, subscription, now).last_request = None;
     }
 
     /// Replaces the client's last report. The new one is dropped if it would exceed the memory limit.
-    pub fn keep(&mut self, connection: &Arc<Lifetime>, subscription: &Demand, report: Report, now: Millis) {
+    pub fn store_report(
+        &mut self,
+        connection: &Arc<Lifetime>,
+        subscription: &ClientSubscription,
+        report: PushedMetrics,
+        now: Millis,
+    ) {
         let bytes = report.client_id.len() + report.samples.iter().map(Sample::bytes).sum::<usize>();
-        let before = self.of(connection, subscription, now).bytes();
+        let before = self.instance_mut(connection, subscription, now).bytes();
         let others = self.bytes - before;
-        let expiry = now.plus(SHOWN_MS.max(3 * i64::from(subscription.interval_ms)));
-        let report = (others + bytes <= MOST_BYTES).then(|| (Arc::new(report), bytes, expiry));
+        let expiry = now.plus(MIN_RETENTION_MS.max(3 * i64::from(subscription.interval_ms)));
+        let report = (others + bytes <= MAX_TOTAL_BYTES).then(|| (Arc::new(report), bytes, expiry));
 
-        self.left_out += u64::from(report.is_none());
+        self.dropped_pushes += u64::from(report.is_none());
         self.bytes = others + report.as_ref().map_or(0, |_| bytes);
-        self.of(connection, subscription, now).report = report;
+        self.instance_mut(connection, subscription, now).report = report;
     }
 
     /// The last reports of the clients that are still connected, and still push.
-    pub fn reports(&mut self, now: Millis) -> Vec<Arc<Report>> {
+    pub fn reports(&mut self, now: Millis) -> Vec<Arc<PushedMetrics>> {
         self.sweep(now);
-        self.all.values().filter_map(|instance| Some(Arc::clone(&instance.report.as_ref()?.0))).collect()
+        self.by_connection
+            .values()
+            .filter_map(|instance| Some(Arc::clone(&instance.report.as_ref()?.0)))
+            .collect()
     }
 
     /// Returns the connection's instance, which is reset if its ID or its subscription has changed.
-    fn of(&mut self, connection: &Arc<Lifetime>, subscription: &Demand, now: Millis) -> &mut Instance {
-        if self.swept.is_none_or(|at| now.since(at) >= SWEEP_MS) {
+    fn instance_mut(
+        &mut self,
+        connection: &Arc<Lifetime>,
+        subscription: &ClientSubscription,
+        now: Millis,
+    ) -> &mut Instance {
+        if self.last_sweep.is_none_or(|at| now.since(at) >= SWEEP_INTERVAL_MS) {
             self.sweep(now);
         }
 
-        let instance = self.all.entry(Arc::as_ptr(connection).addr()).or_default();
+        let instance = self.by_connection.entry(Arc::as_ptr(connection).addr()).or_default();
         let subscription_id = Some(subscription.id());
         if instance.subscription_id != subscription_id {
             self.bytes -= instance.bytes();
@@ -150,11 +169,11 @@ impl Instances {
     }
 
     fn sweep(&mut self, now: Millis) {
-        self.all.retain(|_, instance| {
+        self.by_connection.retain(|_, instance| {
             instance.report.take_if(|(_, _, expiry)| now.since(*expiry) > 0);
             instance.connection.strong_count() > 0
         });
-        (self.bytes, self.swept) = (self.all.values().map(Instance::bytes).sum(), Some(now));
+        (self.bytes, self.last_sweep) = (self.by_connection.values().map(Instance::bytes).sum(), Some(now));
     }
 }
 
@@ -162,55 +181,59 @@ impl Instances {
 mod tests {
     use super::*;
 
-    const EARLY: Result<(), ErrorCode> = Err(ErrorCode::ThrottlingQuotaExceeded);
+    const THROTTLED: Result<(), ErrorCode> = Err(ErrorCode::ThrottlingQuotaExceeded);
 
-    fn demand(interval_ms: i32) -> Demand {
-        Demand { instance: Uuid::from_bytes([9; 16]), prefixes: ["*".into()].into(), interval_ms }
+    fn subscription(interval_ms: i32) -> ClientSubscription {
+        ClientSubscription { instance: Uuid::from_bytes([9; 16]), prefixes: ["*".into()].into(), interval_ms }
     }
 
-    fn report(bytes: usize) -> Report {
+    fn report(bytes: usize) -> PushedMetrics {
         let sample = Sample { name: "x".repeat(bytes), labels: Vec::new(), value: 1.0 };
-        Report { instance: Uuid::ZERO, client_id: String::new(), samples: vec![sample] }
+        PushedMetrics { instance: Uuid::ZERO, client_id: String::new(), samples: vec![sample] }
     }
 
     #[test]
     fn throttles_early_pushes_except_the_first_and_the_terminating_one() {
-        let mut instances = Instances::default();
+        let mut instances = ClientInstances::default();
         let connection = Arc::default();
-        let every_second = demand(1000);
+        let every_second = subscription(1000);
 
-        assert_eq!(instances.ask(&connection, &every_second, Millis(0)), Ok(()));
-        assert_eq!(instances.ask(&connection, &every_second, Millis(999)), EARLY);
-        assert_eq!(instances.push(&connection, &every_second, false, Millis(500)), Ok(()));
-        assert_eq!(instances.push(&connection, &every_second, false, Millis(1499)), EARLY);
-        assert_eq!(instances.push(&connection, &every_second, false, Millis(1500)), Ok(()));
-        assert_eq!(instances.push(&connection, &every_second, true, Millis(1501)), Ok(()));
+        assert_eq!(instances.on_subscription_request(&connection, &every_second, Millis(0)), Ok(()));
+        assert_eq!(instances.on_subscription_request(&connection, &every_second, Millis(999)), THROTTLED);
+        assert_eq!(instances.on_push(&connection, &every_second, false, Millis(500)), Ok(()));
+        assert_eq!(instances.on_push(&connection, &every_second, false, Millis(1499)), THROTTLED);
+        assert_eq!(instances.on_push(&connection, &every_second, false, Millis(1500)), Ok(()));
+        assert_eq!(instances.on_push(&connection, &every_second, true, Millis(1501)), Ok(()));
         assert_eq!(
-            instances.push(&connection, &every_second, false, Millis(9000)),
+            instances.on_push(&connection, &every_second, false, Millis(9000)),
             Err(ErrorCode::InvalidRequest)
         );
-        assert_eq!(instances.ask(&connection, &demand(2000), Millis(1502)), Ok(()), "another subscription");
+        assert_eq!(
+            instances.on_subscription_request(&connection, &subscription(2000), Millis(1502)),
+            Ok(()),
+            "another subscription"
+        );
     }
 
     #[test]
     fn reports_share_a_memory_limit_and_are_dropped_on_disconnect() {
-        let mut instances = Instances::default();
-        let every_second = demand(1000);
+        let mut instances = ClientInstances::default();
+        let every_second = subscription(1000);
         let first = Arc::default();
         let other = Arc::default();
 
         for connection in [&first, &first, &other] {
-            instances.keep(connection, &every_second, report(MOST_BYTES / 2), Millis(0));
+            instances.store_report(connection, &every_second, report(MAX_TOTAL_BYTES / 2), Millis(0));
         }
-        assert_eq!((instances.reports(Millis(0)).len(), instances.left_out), (1, 1));
+        assert_eq!((instances.reports(Millis(0)).len(), instances.dropped_pushes), (1, 1));
 
         drop(first);
         assert!(instances.reports(Millis(1)).is_empty());
 
-        instances.keep(&other, &every_second, report(MOST_BYTES / 2), Millis(2));
-        assert_eq!(instances.reports(Millis(2 + SHOWN_MS)).len(), 1);
+        instances.store_report(&other, &every_second, report(MAX_TOTAL_BYTES / 2), Millis(2));
+        assert_eq!(instances.reports(Millis(2 + MIN_RETENTION_MS)).len(), 1);
         assert!(
-            instances.reports(Millis(3 + SHOWN_MS)).is_empty() && instances.bytes == 0,
+            instances.reports(Millis(3 + MIN_RETENTION_MS)).is_empty() && instances.bytes == 0,
             "the report has expired"
         );
     }

@@ -12,8 +12,8 @@ use ottla_quorum::MetadataImage;
 use ottla_quorum::image::{ConfigsImage, resource_type};
 use parking_lot::Mutex;
 
-pub use instances::{Instances, Report};
-pub use subscription::{Client, Demand};
+pub use instances::{ClientInstances, PushedMetrics};
+pub use subscription::{Client, ClientSubscription};
 
 /// A broker's client telemetry state.
 #[derive(Debug, Default)]
@@ -21,17 +21,17 @@ pub struct ClientMetrics {
     /// The subscriptions, and the configs from which they were compiled.
     subscriptions: Mutex<(Weak<ConfigsImage>, Vec<Subscription>)>,
     /// The clients that have requested their subscription.
-    pub instances: Mutex<Instances>,
+    pub instances: Mutex<ClientInstances>,
 }
 
 impl ClientMetrics {
     /// Merges the subscriptions in `image` that match a client.
-    pub fn demand(&self, image: &MetadataImage, client: &Client<'_>) -> Demand {
+    pub fn subscription_for(&self, image: &MetadataImage, client: &Client<'_>) -> ClientSubscription {
         let mut compiled = self.subscriptions.lock();
         if compiled.0.as_ptr() != Arc::as_ptr(&image.configs) {
             *compiled = (Arc::downgrade(&image.configs), subscriptions(&image.configs));
         }
-        Demand::of(&compiled.1, client)
+        ClientSubscription::for_client(&compiled.1, client)
     }
 }
 

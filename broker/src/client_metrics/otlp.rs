@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// Clients choose the rest of the name. The prefix stops them from impersonating a broker metric.
 const PREFIX: &str = "kafka_client_";
 /// The memory limit for the samples of one push.
-const MOST_BYTES: usize = 512 << 10;
+const MAX_PUSH_BYTES: usize = 512 << 10;
 /// Labels that the broker sets.
 const RESERVED: [&str; 2] = ["client_id", "client_instance_id"];
 
@@ -51,32 +51,36 @@ type Labels = BTreeMap<String, String>;
 /// # Errors
 /// The bytes are malformed, or have too many samples.
 pub fn samples(data: &[u8], filter: impl Fn(&str) -> bool) -> Result<Vec<Sample>> {
-    let mut collector = Found { samples: Vec::new(), room: MOST_BYTES };
-    each(data, 1, |resource_metrics| {
+    let mut collector = SampleCollector { samples: Vec::new(), remaining_bytes: MAX_PUSH_BYTES };
+    for_each_field(data, 1, |resource_metrics| {
         let mut shared = Labels::new();
-        each(resource_metrics, 1, |resource| each(resource, 1, |pair| add_attribute(pair, &mut shared)))?;
-        each(resource_metrics, 2, |scope| {
-            each(scope, 2, |metric| collector.add_metric(metric, &shared, &filter))
+        for_each_field(resource_metrics, 1, |resource| {
+            for_each_field(resource, 1, |pair| add_attribute(pair, &mut shared))
+        })?;
+        for_each_field(resource_metrics, 2, |scope| {
+            for_each_field(scope, 2, |metric| collector.add_metric(metric, &shared, &filter))
         })
     })?;
     Ok(collector.samples)
 }
 
-struct Found {
+struct SampleCollector {
     samples: Vec<Sample>,
-    room: usize,
+    remaining_bytes: usize,
 }
 
-impl Found {
+impl SampleCollector {
     fn add_metric(&mut self, metric: &[u8], shared: &Labels, filter: impl Fn(&str) -> bool) -> Result<()> {
         const GAUGE: u64 = 5;
         const SUM: u64 = 7;
 
-        let name = String::from_utf8_lossy(last(metric, 1)?);
+        let name = String::from_utf8_lossy(last_field(metric, 1)?);
         if filter(&name) {
             let name = format!("{PREFIX}{}", identifier(name.trim_start_matches("org.apache.kafka.")));
             for kind in [GAUGE, SUM] {
-                each(metric, kind, |points| each(points, 1, |point| self.add_point(&name, point, shared)))?;
+                for_each_field(metric, kind, |points| {
+                    for_each_field(points, 1, |point| self.add_point(&name, point, shared))
+                })?;
             }
         }
         Ok(())
@@ -87,8 +91,8 @@ impl Found {
         let mut value = f64::NAN;
         while !point.is_empty() {
             match field(&mut point)? {
-                (4, Field::Fixed(bits)) => value = f64::from_bits(bits),
-                (6, Field::Fixed(bits)) => value = bits.cast_signed() as f64,
+                (4, Field::Fixed64(bits)) => value = f64::from_bits(bits),
+                (6, Field::Fixed64(bits)) => value = bits.cast_signed() as f64,
                 (7, Field::Bytes(attribute)) => add_attribute(attribute, &mut labels)?,
                 _ => {}
             }
@@ -98,7 +102,8 @@ impl Found {
         if value.is_finite() {
             let labels = shared.clone().into_iter().chain(labels).collect::<Labels>().into_iter().collect();
             let sample = Sample { name: name.into(), labels, value };
-            self.room = self.room.checked_sub(sample.bytes()).ok_or(OtlpError::TooLarge)?;
+            self.remaining_bytes =
+                self.remaining_bytes.checked_sub(sample.bytes()).ok_or(OtlpError::TooLarge)?;
             self.samples.push(sample);
         }
         Ok(())
@@ -106,10 +111,10 @@ impl Found {
 }
 
 fn add_attribute(attribute: &[u8], labels: &mut Labels) -> Result<()> {
-    const MOST_LABELS: usize = 32;
+    const MAX_LABELS: usize = 32;
 
-    let name = identifier(&String::from_utf8_lossy(last(attribute, 1)?));
-    let mut any = last(attribute, 2)?;
+    let name = identifier(&String::from_utf8_lossy(last_field(attribute, 1)?));
+    let mut any = last_field(attribute, 2)?;
     if any.is_empty() || !name.starts_with(char::is_alphabetic) || RESERVED.contains(&&*name) {
         return Ok(());
     }
@@ -118,12 +123,12 @@ fn add_attribute(attribute: &[u8], labels: &mut Labels) -> Result<()> {
         (1, Field::Bytes(text)) => String::from_utf8_lossy(text).into_owned(),
         (2, Field::Varint(flag)) => (flag != 0).to_string(),
         (3, Field::Varint(number)) => number.cast_signed().to_string(),
-        (4, Field::Fixed(bits)) => f64::from_bits(bits).to_string(),
+        (4, Field::Fixed64(bits)) => f64::from_bits(bits).to_string(),
         _ => return Ok(()),
     };
 
     labels.insert(name, value);
-    if labels.len() > MOST_LABELS { Err(OtlpError::TooLarge) } else { Ok(()) }
+    if labels.len() > MAX_LABELS { Err(OtlpError::TooLarge) } else { Ok(()) }
 }
 
 fn identifier(text: &str) -> String {
@@ -133,14 +138,18 @@ fn identifier(text: &str) -> String {
 enum Field<'a> {
     Varint(u64),
     /// A 64-bit value.
-    Fixed(u64),
+    Fixed64(u64),
     Bytes(&'a [u8]),
     /// No 32-bit field is needed, so the value is skipped.
-    Narrow,
+    Fixed32,
 }
 
 /// Visits each length-delimited field of `message` with this field number.
-fn each<'a>(mut message: &'a [u8], number: u64, mut visit: impl FnMut(&'a [u8]) -> Result<()>) -> Result<()> {
+fn for_each_field<'a>(
+    mut message: &'a [u8],
+    number: u64,
+    mut visit: impl FnMut(&'a [u8]) -> Result<()>,
+) -> Result<()> {
     while !message.is_empty() {
         match field(&mut message)? {
             (found, Field::Bytes(inner)) if found == number => visit(inner)?,
@@ -151,9 +160,9 @@ fn each<'a>(mut message: &'a [u8], number: u64, mut visit: impl FnMut(&'a [u8]) 
 }
 
 /// The last length-delimited field with this number, or an empty slice.
-fn last(message: &[u8], number: u64) -> Result<&[u8]> {
+fn last_field(message: &[u8], number: u64) -> Result<&[u8]> {
     let mut last = &[][..];
-    each(message, number, |inner| {
+    for_each_field(message, number, |inner| {
         last = inner;
         Ok(())
     })?;
@@ -165,15 +174,15 @@ fn field<'a>(rest: &mut &'a [u8]) -> Result<(u64, Field<'a>)> {
     let key = varint(rest)?;
     let field = match key & 7 {
         0 => Field::Varint(varint(rest)?),
-        1 => Field::Fixed(cut(rest, 8)?.iter().rfold(0, |bits, byte| bits << 8 | u64::from(*byte))),
-        2 => varint(rest).and_then(|length| cut(rest, length)).map(Field::Bytes)?,
-        5 => cut(rest, 4).map(|_| Field::Narrow)?,
+        1 => Field::Fixed64(take_bytes(rest, 8)?.iter().rfold(0, |bits, byte| bits << 8 | u64::from(*byte))),
+        2 => varint(rest).and_then(|length| take_bytes(rest, length)).map(Field::Bytes)?,
+        5 => take_bytes(rest, 4).map(|_| Field::Fixed32)?,
         _ => return Err(OtlpError::Malformed),
     };
     Ok((key >> 3, field))
 }
 
-fn cut<'a>(rest: &mut &'a [u8], length: u64) -> Result<&'a [u8]> {
+fn take_bytes<'a>(rest: &mut &'a [u8], length: u64) -> Result<&'a [u8]> {
     usize::try_from(length).ok().and_then(|length| rest.split_off(..length)).ok_or(OtlpError::Malformed)
 }
 
@@ -209,7 +218,7 @@ mod tests {
         nested(1, &[&[number << 3 | 1], &bits.to_le_bytes(), attributes])
     }
 
-    fn pushed(metrics: &[(&str, u8, &[u8])]) -> Vec<u8> {
+    fn metrics_data(metrics: &[(&str, u8, &[u8])]) -> Vec<u8> {
         let metric = |(name, kind, points): &(&str, u8, &[u8])| {
             nested(2, &[&nested(1, &[name.as_bytes()]), &nested(*kind, &[points])])
         };
@@ -220,7 +229,7 @@ mod tests {
     fn example() -> Vec<u8> {
         let attributes =
             ["node.id", "client-id", "9", "__name__"].map(|name| attribute(7, name, &[3 << 3, 5]));
-        pushed(&[
+        metrics_data(&[
             ("org.apache.kafka.sent.total", 7, &point(6, 42, &attributes.concat())),
             ("odd{} 1\n", 5, &[point(4, 0.5_f64.to_bits(), &[]), point(4, f64::NAN.to_bits(), &[])].concat()),
             ("unwanted", 5, &point(6, 1, &[])),
@@ -244,7 +253,7 @@ mod tests {
         let whole = example();
         assert!((1..whole.len()).all(|at| samples(&whole[..at], |_| true) == Err(OtlpError::Malformed)));
 
-        let many = pushed(&[("many", 5, &point(6, 1, &[]).repeat(10_000))]);
+        let many = metrics_data(&[("many", 5, &point(6, 1, &[]).repeat(10_000))]);
         assert_eq!(samples(&many, |_| true), Err(OtlpError::TooLarge));
     }
 

@@ -24,7 +24,7 @@ pub struct Client<'a> {
 
 impl Client<'_> {
     /// The attributes, in the order of [`Subscription::SELECTORS`].
-    fn facts(&self) -> [String; 6] {
+    fn attributes(&self) -> [String; 6] {
         let (name, version) = self.software;
         let address = self.source.ip().to_string();
         let port = self.source.port().to_string();
@@ -34,7 +34,7 @@ impl Client<'_> {
 
 /// The merged result of all subscriptions that match one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Demand {
+pub struct ClientSubscription {
     /// The client's instance ID.
     pub instance: Uuid,
     /// Metric name prefixes, or `*` alone.
@@ -43,9 +43,9 @@ pub struct Demand {
     pub interval_ms: i32,
 }
 
-impl Demand {
-    pub(super) fn of(subscriptions: &[Subscription], client: &Client<'_>) -> Self {
-        let attributes = client.facts();
+impl ClientSubscription {
+    pub(super) fn for_client(subscriptions: &[Subscription], client: &Client<'_>) -> Self {
+        let attributes = client.attributes();
         let matching: Vec<_> = subscriptions.iter().filter(|entry| entry.matches(&attributes)).collect();
 
         let mut prefixes: BTreeSet<_> =
@@ -67,7 +67,7 @@ impl Demand {
     }
 
     /// Whether the subscription covers a metric.
-    pub fn wants(&self, name: &str) -> bool {
+    pub fn includes(&self, name: &str) -> bool {
         self.prefixes.iter().any(|prefix| prefix == ALL || name.starts_with(prefix))
     }
 }
@@ -84,10 +84,10 @@ mod tests {
         Subscription::read(&configs.iter().copied().collect::<BTreeMap<_, _>>())
     }
 
-    fn demand(subscriptions: &[Subscription], id: &str) -> (Vec<String>, i32) {
+    fn merged_for(subscriptions: &[Subscription], id: &str) -> (Vec<String>, i32) {
         let source = ([10, 1, 2, 3], 4567).into();
         let client = Client { instance: Uuid::from_bytes([9; 16]), id, software: ("lib", "1.2"), source };
-        let merged = Demand::of(subscriptions, &client);
+        let merged = ClientSubscription::for_client(subscriptions, &client);
         (merged.prefixes.into_iter().collect(), merged.interval_ms)
     }
 
@@ -99,10 +99,10 @@ mod tests {
             read(&[("metrics", "d,*"), ("match", "client_id=all,client_software_version=1\\..")]).unwrap(),
         ];
 
-        assert_eq!(demand(&all, "till-7"), (vec!["a".into(), "b".into(), "c".into()], 700));
-        assert_eq!(demand(&all, "till-77"), (vec!["a".into(), "b".into()], 9000));
-        assert_eq!(demand(&all, "all"), (vec!["*".into()], 300_000));
-        assert_eq!(demand(&all, "a till-1"), (vec![], 300_000));
+        assert_eq!(merged_for(&all, "till-7"), (vec!["a".into(), "b".into(), "c".into()], 700));
+        assert_eq!(merged_for(&all, "till-77"), (vec!["a".into(), "b".into()], 9000));
+        assert_eq!(merged_for(&all, "all"), (vec!["*".into()], 300_000));
+        assert_eq!(merged_for(&all, "a till-1"), (vec![], 300_000));
     }
 
     #[test]
@@ -113,7 +113,7 @@ mod tests {
                 let subscription =
                     read(&[("metrics", "a"), ("match", &format!("{selector}={attribute}"))]).unwrap();
                 assert_eq!(
-                    demand(&[subscription], "till").0.is_empty(),
+                    merged_for(&[subscription], "till").0.is_empty(),
                     index != other,
                     "{selector}={attribute}"
                 );

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use ottla_client::{Options, address};
+use ottla_client::{ConnectionOptions, address};
 use ottla_controller::{ControllerChannel, ControllerHandle};
 use ottla_quorum::{METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage};
 use ottla_security::connect_to_node;
@@ -33,7 +33,7 @@ pub trait ReadMetadata: Send + Sync {
 pub struct FreshMetadata {
     controller: ControllerHandle,
     listener: Option<ListenerName>,
-    options: Options,
+    options: ConnectionOptions,
     last: Mutex<LastRead>,
 }
 
@@ -65,7 +65,12 @@ impl FreshMetadata {
         Self {
             controller,
             listener: config.controller_listener_names.first().cloned(),
-            options: Options { client_id, deadline: DEADLINE, longest_answer: 1 << 20, security },
+            options: ConnectionOptions {
+                client_id,
+                deadline: DEADLINE,
+                max_response_bytes: 1 << 20,
+                security,
+            },
             last: Mutex::new(LastRead { channel, began: Instant::now(), succeeded: false }),
         }
     }
@@ -116,7 +121,7 @@ impl FreshMetadata {
         let request = DescribeQuorumRequest { topics, ..Default::default() };
         match self.controller.is_active() {
             true => Some(self.controller.describe_quorum(request).await),
-            false => channel.remote(|_| request).await.ok(),
+            false => channel.call_remote(|_| request).await.ok(),
         }
     }
 

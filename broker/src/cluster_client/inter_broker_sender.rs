@@ -17,9 +17,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
-const MOST: usize = 256;
+const MAX_BATCH_ITEMS: usize = 256;
 /// A request that fails within this time probably used an idle connection that the peer had closed.
-const AT_ONCE: Duration = Duration::from_millis(100);
+const STALE_CONNECTION_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// A watch on the latest metadata image.
 pub(crate) type Images = watch::Receiver<Arc<MetadataImage>>;
@@ -30,7 +30,7 @@ pub(crate) fn leader(image: &MetadataImage, topic: &str, index: i32) -> Option<i
 }
 
 /// Waits until the metadata satisfies `predicate`.
-pub(crate) async fn until(images: &Images, predicate: impl Fn(&MetadataImage) -> bool) {
+pub(crate) async fn wait_for_image(images: &Images, predicate: impl Fn(&MetadataImage) -> bool) {
     if images.clone().wait_for(|image| predicate(image)).await.is_err() {
         // The node is stopping, so the metadata will not change again.
         std::future::pending::<()>().await;
@@ -39,7 +39,7 @@ pub(crate) async fn until(images: &Images, predicate: impl Fn(&MetadataImage) ->
 
 /// Decodes an error code from another broker. A partition missing from the response counts as a network
 /// error.
-pub(crate) fn told(code: Option<&i16>) -> ErrorCode {
+pub(crate) fn response_error(code: Option<&i16>) -> ErrorCode {
     let decode = |code: &i16| ErrorCode::try_from(*code).unwrap_or(ErrorCode::UnknownServerError);
     code.map_or(ErrorCode::NetworkException, decode)
 }
@@ -62,7 +62,7 @@ pub(crate) trait BatchedRequest: Sized + Send + Sync + 'static {
     fn request(items: &[Self]) -> Self::Request;
 
     /// Whether one request can carry both items.
-    fn goes_with(&self, _other: &Self) -> bool {
+    fn can_batch_with(&self, _other: &Self) -> bool {
         true
     }
 
@@ -72,7 +72,7 @@ pub(crate) trait BatchedRequest: Sized + Send + Sync + 'static {
     }
 
     /// Extracts one result per item.
-    fn answers(items: &[Self], response: &<Self::Request as Request>::Response) -> Vec<Self::Output>;
+    fn results(items: &[Self], response: &<Self::Request as Request>::Response) -> Vec<Self::Output>;
 }
 
 /// Handles a request on the local broker. Returns `None` once the broker is dropped.
@@ -85,37 +85,37 @@ type Reply<E> = oneshot::Sender<<E as BatchedRequest>::Output>;
 pub(crate) struct InterBrokerSender<E: BatchedRequest, C: Connect> {
     connections: C,
     /// This broker's ID, and the handler that receives its items without a connection.
-    here: OnceLock<(i32, Handler<E::Request>)>,
+    local: OnceLock<(i32, Handler<E::Request>)>,
     queues: Mutex<HashMap<i32, Queue<E, C::Peer>>>,
 }
 
 struct Queue<E: BatchedRequest, P> {
     waiting: VecDeque<(E, Reply<E>)>,
     idle: Vec<P>,
-    busy: usize,
+    in_flight: usize,
 }
 
 impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
     pub(crate) fn new(connections: C) -> Arc<Self> {
-        Arc::new(Self { connections, here: OnceLock::new(), queues: Mutex::default() })
+        Arc::new(Self { connections, local: OnceLock::new(), queues: Mutex::default() })
     }
 
     /// Routes items for `node` directly to `handler` from now on.
-    pub(crate) fn serve_here(&self, node: i32, handler: Handler<E::Request>) {
-        self.here.get_or_init(|| (node, handler));
+    pub(crate) fn set_local_handler(&self, node: i32, handler: Handler<E::Request>) {
+        self.local.get_or_init(|| (node, handler));
     }
 
     /// Sends an item and returns its result, or `None` if the broker did not respond. The item is not sent if
     /// the future is dropped while it is queued.
-    pub(crate) async fn ask(self: &Arc<Self>, node: i32, item: E) -> Option<E::Output> {
-        if let Some((_, handler)) = self.here.get().filter(|(own, _)| *own == node) {
+    pub(crate) async fn send(self: &Arc<Self>, node: i32, item: E) -> Option<E::Output> {
+        if let Some((_, handler)) = self.local.get().filter(|(own, _)| *own == node) {
             let items = [item];
-            return E::answers(&items, &handler(E::request(&items)).await?).pop();
+            return E::results(&items, &handler(E::request(&items)).await?).pop();
         }
 
         let (reply, result) = oneshot::channel();
         if let Some(peer) = self.enqueue(node, item, reply) {
-            tokio::spawn(Arc::clone(self).serve(node, peer));
+            tokio::spawn(Arc::clone(self).drain_queue(node, peer));
         }
         result.await.ok()
     }
@@ -123,24 +123,24 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
     /// Returns a connection if the caller must spawn another task to drain the queue.
     fn enqueue(&self, node: i32, item: E, reply: Reply<E>) -> Option<C::Peer> {
         let mut queues = self.queues.lock();
-        let empty = || Queue { waiting: VecDeque::new(), idle: Vec::new(), busy: 0 };
+        let empty = || Queue { waiting: VecDeque::new(), idle: Vec::new(), in_flight: 0 };
         let queue = queues.entry(node).or_insert_with(empty);
         queue.waiting.push_back((item, reply));
 
-        (queue.busy < E::IN_FLIGHT).then(|| {
-            queue.busy += 1;
+        (queue.in_flight < E::IN_FLIGHT).then(|| {
+            queue.in_flight += 1;
             queue.idle.pop().unwrap_or_else(|| self.connections.peer(node))
         })
     }
 
-    async fn serve(self: Arc<Self>, node: i32, mut peer: C::Peer) {
+    async fn drain_queue(self: Arc<Self>, node: i32, mut peer: C::Peer) {
         loop {
             let (items, replies) = {
                 let mut queues = self.queues.lock();
                 let Some(queue) = queues.get_mut(&node) else { return };
                 let (items, replies) = next_request(&mut queue.waiting);
                 if items.is_empty() {
-                    queue.busy -= 1;
+                    queue.in_flight -= 1;
                     queue.idle.push(peer);
                     return;
                 }
@@ -162,14 +162,14 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
 async fn send<E: BatchedRequest>(peer: &mut impl Peer, items: &[E]) -> Result<Vec<E::Output>, PeerError> {
     let start = Instant::now();
     match peer.call(|_| E::request(items)).await {
-        Ok(response) => return Ok(E::answers(items, &response)),
-        Err(error) if start.elapsed() > AT_ONCE || !items.iter().all(E::is_idempotent) => {
+        Ok(response) => return Ok(E::results(items, &response)),
+        Err(error) if start.elapsed() > STALE_CONNECTION_THRESHOLD || !items.iter().all(E::is_idempotent) => {
             return Err(error);
         }
         Err(_) => {}
     }
 
-    peer.call(|_| E::request(items)).await.map(|response| E::answers(items, &response))
+    peer.call(|_| E::request(items)).await.map(|response| E::results(items, &response))
 }
 
 /// Dequeues the items for the next request. Items that cannot join it keep their place in the queue.
@@ -177,15 +177,15 @@ fn next_request<E: BatchedRequest>(waiting: &mut VecDeque<(E, Reply<E>)>) -> (Ve
     let mut keys = HashSet::new();
     let mut batch = Vec::<(E, Reply<E>)>::new();
     let mut deferred = Vec::new();
-    while batch.len() < MOST
-        && deferred.len() < MOST
+    while batch.len() < MAX_BATCH_ITEMS
+        && deferred.len() < MAX_BATCH_ITEMS
         && let Some((item, reply)) = waiting.pop_front()
     {
         if reply.is_closed() {
             continue;
         }
 
-        let fits = batch.first().is_none_or(|(first, _)| item.goes_with(first))
+        let fits = batch.first().is_none_or(|(first, _)| item.can_batch_with(first))
             && (E::SHARE_ROWS || keys.insert(item.key()));
         let into = if fits { &mut batch } else { &mut deferred };
         into.push((item, reply));

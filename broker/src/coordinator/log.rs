@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_common::clock;
 use ottla_common::transaction::{Guard, Marker};
 use ottla_coordinators::runtime::StateLog;
-use ottla_log::{Appended, LeaderEpoch, Offset, Origin};
+use ottla_log::{AppendOrigin, LeaderEpoch, LogAppendInfo, Offset};
 use ottla_wire::ErrorCode;
 
 use crate::partition::{Isolation, Partition, ProduceError, RequiredAcks};
@@ -18,25 +18,25 @@ pub(crate) struct PartitionLog {
     pub(crate) partition: Arc<Partition>,
     /// The leader epoch in which the coordinator started. As long as this broker has led without
     /// interruption, only this coordinator has written to the log.
-    pub(crate) since: LeaderEpoch,
+    pub(crate) start_epoch: LeaderEpoch,
 }
 
 impl PartitionLog {
     /// Waits until everything below `end` is replicated. Returns false if that will not happen.
     pub(crate) async fn wait_committed(&self, end: i64) -> bool {
-        let result = self.partition.wait_committed_under(self.since, Offset(end)).await;
+        let result = self.partition.wait_committed_under(self.start_epoch, Offset(end)).await;
         // The whole ISR had the records. It does not matter that the ISR has shrunk since.
         matches!(result, Ok(()) | Err(ProduceError::NotEnoughReplicasAfterAppend))
     }
 
-    fn write(&self, append: impl FnOnce() -> Result<Appended, ProduceError>) -> Result<i64, ErrorCode> {
+    fn write(&self, append: impl FnOnce() -> Result<LogAppendInfo, ProduceError>) -> Result<i64, ErrorCode> {
         // If another broker has led in between, the log may lack records that this write depends on.
         self.committed().ok_or(ErrorCode::NotCoordinator)?;
         let appended = self.partition.context().run_coordinator_appends(append);
-        Ok(appended.map_err(|error| self.refused(&error))?.last_offset.0 + 1)
+        Ok(appended.map_err(|error| self.client_error(&error))?.last_offset.0 + 1)
     }
 
-    fn refused(&self, error: &ProduceError) -> ErrorCode {
+    fn client_error(&self, error: &ProduceError) -> ErrorCode {
         // NOT_COORDINATOR would make clients stop their heartbeats, so a full disk would evict members from
         // their groups. The log directory already logs a full disk once.
         if error.is_no_space() {
@@ -62,7 +62,13 @@ impl PartitionLog {
 impl StateLog for PartitionLog {
     fn append(&self, batch: Bytes, guard: Option<Guard>) -> Result<i64, ErrorCode> {
         self.write(|| {
-            self.partition.append_verified(batch, Origin::Coordinator, RequiredAcks::All, guard, clock::now())
+            self.partition.append_verified(
+                batch,
+                AppendOrigin::Coordinator,
+                RequiredAcks::All,
+                guard,
+                clock::now(),
+            )
         })
     }
 
@@ -71,7 +77,7 @@ impl StateLog for PartitionLog {
     }
 
     fn committed(&self) -> Option<i64> {
-        self.partition.committed_under(self.since).map(|committed| committed.0)
+        self.partition.committed_under(self.start_epoch).map(|committed| committed.0)
     }
 
     fn delete_before(&self, offset: i64) {

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 
-use ottla_coordinators::runtime::{Answer, StateMachine};
+use ottla_coordinators::runtime::{ReplyFuture, StateMachine};
 use ottla_wire::ErrorCode;
 
 use super::Coordinator;
@@ -13,7 +13,7 @@ impl<M: StateMachine> Coordinator<M> {
     ///
     /// # Errors
     /// The answer's own, or NOT_COORDINATOR once another broker takes over.
-    pub async fn until_handover<T>(&self, key: &str, answer: Answer<T>) -> Result<T, ErrorCode> {
+    pub async fn until_handover<T>(&self, key: &str, answer: ReplyFuture<T>) -> Result<T, ErrorCode> {
         self.wait_unless(key, answer, |_| false).await
     }
 
@@ -22,14 +22,14 @@ impl<M: StateMachine> Coordinator<M> {
     /// # Errors
     /// Also COORDINATOR_LOAD_IN_PROGRESS if the coordinator is blocked in a write. The heartbeat then stays
     /// queued, and renews the session when the coordinator continues.
-    pub async fn unless_blocked<T>(&self, key: &str, answer: Answer<T>) -> Result<T, ErrorCode> {
+    pub async fn unless_blocked<T>(&self, key: &str, answer: ReplyFuture<T>) -> Result<T, ErrorCode> {
         self.wait_unless(key, answer, Partition::is_write_blocked).await
     }
 
     async fn wait_unless<T>(
         &self,
         key: &str,
-        answer: Answer<T>,
+        answer: ReplyFuture<T>,
         is_blocked: fn(&Partition) -> bool,
     ) -> Result<T, ErrorCode> {
         let mut answer = pin!(answer);

@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use ottla_common::clock::{self, Millis, Now};
-use ottla_coordinators::runtime::{Job, Runtime, Start, StateMachine};
+use ottla_coordinators::runtime::{Job, Runtime, RuntimeParams, StateMachine};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
@@ -21,11 +21,11 @@ use crate::blocking;
 use crate::timer::left_until;
 
 /// The maximum number of requests whose records are written together.
-const REQUESTS_PER_TURN: usize = 256;
+const MAX_REQUESTS_PER_WRITE: usize = 256;
 /// How often a restored partition is checked for the end of its download.
 const RESTORE_POLL: Duration = Duration::from_millis(50);
 /// Caps the sleep, so that a distant deadline cannot overflow the timer.
-const LONGEST_SLEEP: Duration = Duration::from_secs(3_600);
+const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
 /// Feeds requests to the runtime of one partition.
 pub(crate) struct Task<M: StateMachine> {
@@ -33,12 +33,12 @@ pub(crate) struct Task<M: StateMachine> {
     pub(crate) log: Arc<PartitionLog>,
     pub(crate) jobs: UnboundedReceiver<Job<M>>,
     /// Set once the coordinator accepts client requests.
-    pub(crate) serves: Arc<AtomicBool>,
+    pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) stop: CancellationToken,
 }
 
 /// Starts the task for a partition after this broker becomes its leader.
-pub(crate) type Spawn<M> = Box<dyn Fn(Task<M>, Start<M>) + Send + Sync>;
+pub(crate) type Spawn<M> = Box<dyn Fn(Task<M>, RuntimeParams<M>) + Send + Sync>;
 
 /// Runs tasks on the current Tokio runtime. `execute` runs the state machine's commands.
 pub(crate) fn on_tokio<M: StateMachine>(
@@ -54,26 +54,30 @@ pub(crate) fn on_tokio<M: StateMachine>(
 impl<M: StateMachine> Task<M> {
     /// Processes `first` and the queued requests, then advances the runtime. Returns the commands that are
     /// due, or `None` if leadership was lost.
-    pub(crate) fn turn(
+    pub(crate) fn run_once(
         &mut self,
         runtime: &mut Runtime<M>,
         first: Option<Job<M>>,
     ) -> Option<Vec<M::Command>> {
         let now = Now::read();
         let waiting = std::iter::from_fn(|| self.jobs.try_recv().ok());
-        for job in first.into_iter().chain(waiting).take(REQUESTS_PER_TURN) {
-            runtime.decide(now, job);
+        for job in first.into_iter().chain(waiting).take(MAX_REQUESTS_PER_WRITE) {
+            runtime.execute(now, job);
         }
 
         let commands = runtime.advance(now)?;
-        self.serves.store(runtime.serves(), Ordering::Release);
+        self.is_ready.store(runtime.is_ready(), Ordering::Release);
         Some(commands)
     }
 
-    async fn run(mut self, start: Start<M>, execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>) {
+    async fn run(
+        mut self,
+        start: RuntimeParams<M>,
+        execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>,
+    ) {
         let topic = M::TOPIC;
         let partition = self.index;
-        let started_at = clock::running();
+        let started_at = clock::uptime();
         while self.log.partition.has_remote_prefix() {
             tokio::time::sleep(RESTORE_POLL).await;
         }
@@ -86,20 +90,20 @@ impl<M: StateMachine> Task<M> {
                 return tracing::error!(topic, partition, %error, "failed to load the partition, so its coordinator is unavailable (see docs/operations/disks.md#damaged-records)");
             }
         };
-        tracing::info!(topic, partition, elapsed = ?clock::running() - started_at, "coordinator loaded");
+        tracing::info!(topic, partition, elapsed = ?clock::uptime() - started_at, "coordinator loaded");
 
         let mut first = None;
         let mut in_flight = FuturesUnordered::new();
         // Reset a pending timer only when the deadline moves earlier. Firing early just costs one iteration.
-        let mut timer = pin!(tokio::time::sleep(LONGEST_SLEEP));
+        let mut timer = pin!(tokio::time::sleep(MAX_SLEEP));
         let mut timer_deadline = Millis(i64::MAX);
-        while let Some(commands) = self.turn(&mut runtime, first) {
+        while let Some(commands) = self.run_once(&mut runtime, first) {
             in_flight.extend(commands.into_iter().map(&execute));
 
-            let awaited = runtime.awaited();
+            let awaited = runtime.awaited_offset();
             let deadline = Millis(runtime.next_deadline());
             if deadline < timer_deadline || timer.is_elapsed() {
-                timer.as_mut().reset(Instant::now() + left_until(deadline).min(LONGEST_SLEEP));
+                timer.as_mut().reset(Instant::now() + left_until(deadline).min(MAX_SLEEP));
                 timer_deadline = deadline;
             }
 

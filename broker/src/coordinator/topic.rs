@@ -16,7 +16,7 @@ use crate::config::Config;
 /// The timeout of the CreateTopics request.
 const TIMEOUT_MS: i32 = 30_000;
 /// The minimum time between warnings that the topic cannot be created.
-const TELL_EVERY_MS: i64 = 30_000;
+const WARN_INTERVAL_MS: i64 = 30_000;
 
 /// Creates the topic from this node's configuration. Also succeeds if the topic already exists.
 ///
@@ -46,7 +46,7 @@ pub async fn create_internal_topic(
     match ErrorCode::try_from(result.error_code) {
         Ok(ErrorCode::None | ErrorCode::TopicAlreadyExists) => Ok(()),
         Ok(error) => {
-            if is_to_be_told() {
+            if should_warn() {
                 tracing::warn!(topic = name, %error, message = result.error_message.as_deref().unwrap_or_default(),
                     "cannot create internal topic yet, so clients that need it must wait. If there are too \
                      few brokers, start more, or lower its replication factor \
@@ -60,10 +60,10 @@ pub async fn create_internal_topic(
 }
 
 /// Rate-limits the warning, because clients retry several times a second.
-fn is_to_be_told() -> bool {
+fn should_warn() -> bool {
     static LAST: AtomicI64 = AtomicI64::new(i64::MIN);
     let now = clock::monotonic_ms();
-    let is_due = |last: i64| (now.saturating_sub(last) >= TELL_EVERY_MS).then_some(now);
+    let is_due = |last: i64| (now.saturating_sub(last) >= WARN_INTERVAL_MS).then_some(now);
     LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
 }
 
@@ -72,7 +72,7 @@ fn is_to_be_told() -> bool {
 /// cluster, which uses one replica unless a replication factor is configured.
 pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Option<CreatableTopic> {
     let replicas = |key: &str, configured: i16| {
-        if !config.settings.is_set(key) && is_whole_cluster(config, cluster) { 1 } else { configured }
+        if !config.settings.is_set(key) && is_single_node_cluster(config, cluster) { 1 } else { configured }
     };
     let offsets = &config.offsets;
     let transactions = &config.transaction_coordinator;
@@ -122,7 +122,7 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
 }
 
 /// Whether this node is both broker and controller, and no other node is registered or configured.
-fn is_whole_cluster(config: &Config, cluster: &ClusterImage) -> bool {
+fn is_single_node_cluster(config: &Config, cluster: &ClusterImage) -> bool {
     let quorum = &config.quorum;
     let id = config.node_id;
     let has_both_roles = config.roles.broker && config.roles.controller;
@@ -141,14 +141,14 @@ mod tests {
 
     const REPLICATION_FACTOR: &str = "offsets.topic.replication.factor";
 
-    fn of(overrides: &[(&str, &str)], brokers: i32) -> CreatableTopic {
-        named(OFFSETS_TOPIC, overrides, brokers)
+    fn offsets_topic(overrides: &[(&str, &str)], brokers: i32) -> CreatableTopic {
+        topic_definition(OFFSETS_TOPIC, overrides, brokers)
     }
 
     #[test]
     fn the_transaction_topic_follows_the_config() {
         let shape = |overrides: &[(&str, &str)], brokers| {
-            let topic = named(TRANSACTIONS_TOPIC, overrides, brokers);
+            let topic = topic_definition(TRANSACTIONS_TOPIC, overrides, brokers);
             let value = |name: &str| topic.configs.iter().find(|config| &*config.name == name)?.value.clone();
             let min_isr = value("min.insync.replicas").unwrap();
             let segment = value("segment.bytes").unwrap();
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(shape(&changed, 1), "7 4 3 2000000");
     }
 
-    fn named(name: &str, overrides: &[(&str, &str)], brokers: i32) -> CreatableTopic {
+    fn topic_definition(name: &str, overrides: &[(&str, &str)], brokers: i32) -> CreatableTopic {
         let mut image = MetadataImage::empty("cluster".into());
         for broker_id in 1..=brokers {
             image
@@ -179,13 +179,15 @@ mod tests {
 
     #[test]
     fn the_offsets_topic_follows_the_config() {
-        let changed =
-            of(&[("offsets.topic.num.partitions", "7"), ("offsets.topic.segment.bytes", "2000000")], 1);
+        let changed = offsets_topic(
+            &[("offsets.topic.num.partitions", "7"), ("offsets.topic.segment.bytes", "2000000")],
+            1,
+        );
         assert_eq!((changed.num_partitions, changed.replication_factor), (7, 1));
         let segment = changed.configs.iter().find(|config| &*config.name == "segment.bytes");
         assert_eq!(segment.and_then(|config| config.value.as_deref()), Some("2000000"));
 
-        let explicit = of(&[(REPLICATION_FACTOR, "3")], 1);
+        let explicit = offsets_topic(&[(REPLICATION_FACTOR, "3")], 1);
         assert_eq!(explicit.replication_factor, 3, "an explicit value is not lowered");
     }
 
@@ -201,7 +203,7 @@ mod tests {
                 ("controller.listener.names", "CONTROLLER"),
                 ("controller.quorum.bootstrap.servers", "localhost:9093"),
             ];
-            of(&[&node, overrides].concat(), brokers).replication_factor
+            offsets_topic(&[&node, overrides].concat(), brokers).replication_factor
         };
 
         assert_eq!(replicas(&[], 1), 1);
@@ -222,7 +224,7 @@ mod tests {
     #[test]
     fn the_share_state_topic_defaults_to_the_transaction_topic_settings() {
         let shape = |overrides: &[(&str, &str)]| {
-            let topic = named(SHARE_STATE_TOPIC, overrides, 1);
+            let topic = topic_definition(SHARE_STATE_TOPIC, overrides, 1);
             let config = |name: &str| {
                 topic
                     .configs

@@ -12,29 +12,29 @@ use ottla_wire::ErrorCode;
 use ottla_wire::messages::fetch_response::PartitionData;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::partitions::{FetchTarget, PartitionKey, SessionPartitions, SessionReader, Wanted};
+use super::partitions::{FetchTarget, PartitionFetchParams, PartitionKey, SessionPartitions, SessionReader};
 use crate::partition::{BrokerContext, ChangeFeed, Isolation, LastFetchTime, Partition, WakeupCount};
 
 /// A session can be evicted once it has been unused for this long, or is this old and smaller than the new
 /// one.
-pub(super) const EVICTION: Duration = Duration::from_secs(120);
+pub(super) const MIN_EVICTION_AGE: Duration = Duration::from_secs(120);
 /// The backoff after a failed search for a session to evict. Clients without a session request one in every
 /// fetch.
 const SEARCH_BACKOFF: Duration = Duration::from_secs(1);
 /// The epoch of a request that opens a session.
-const INITIAL: i32 = 0;
+const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a sessionless request. It closes the session whose ID it carries.
-const FINAL: i32 = -1;
+const FINAL_EPOCH: i32 = -1;
 
 /// One client's session.
 #[derive(Debug)]
 struct Session {
-    by_id: bool,
-    of_replica: bool,
+    uses_topic_ids: bool,
+    is_follower: bool,
     epoch: i32,
     partitions: SessionPartitions,
     created: Instant,
-    used: Instant,
+    last_used: Instant,
 }
 
 /// Whether a session is a follower's, and its number of partitions. A higher rank can evict a lower one.
@@ -84,33 +84,33 @@ impl IncrementalFetch {
         let Some(mut session) = self.session() else { return };
         for target in targets {
             if may_idle(target, &session.partitions.last_fetch) {
-                session.partitions.set_idle(&target.wanted.key);
+                session.partitions.set_idle(&target.params.key);
             }
         }
     }
 
     /// See [`SessionPartitions::idle`]. `None` if the client has sent a later request.
     #[cfg(test)]
-    pub(crate) fn idle(&self) -> Option<Vec<(Wanted, i64)>> {
+    pub(crate) fn idle(&self) -> Option<Vec<(PartitionFetchParams, i64)>> {
         Some(self.session()?.partitions.idle())
     }
 }
 
 /// The relation of a fetch request to a session.
 #[derive(Debug)]
-pub enum Context {
+pub enum FetchSessionContext {
     /// Without a session.
     Sessionless,
     /// A full request that may open a session.
     Full {
         /// Whether a follower sent it.
-        of_replica: bool,
+        is_follower: bool,
     },
     /// The next request of a session.
     Incremental(IncrementalFetch),
 }
 
-impl Context {
+impl FetchSessionContext {
     /// The session's id, 0 while there is none.
     pub(crate) fn id(&self) -> i32 {
         match self {
@@ -120,7 +120,7 @@ impl Context {
     }
 
     /// Marks the request as coming from a follower.
-    pub(crate) fn of_replica(self) -> Self {
+    pub(crate) fn for_follower(self) -> Self {
         if matches!(self, Self::Full { .. }) { Self::Full { of_replica: true } } else { self }
     }
 }
@@ -131,7 +131,7 @@ struct Slot(Mutex<Session>);
 
 /// All sessions of this broker.
 #[derive(Debug)]
-pub struct Sessions {
+pub struct FetchSessionCache {
     slots: usize,
     cache: Mutex<Cache>,
 }
@@ -144,7 +144,7 @@ struct Cache {
     backoff: Option<(Instant, Rank)>,
 }
 
-impl Sessions {
+impl FetchSessionCache {
     /// A cache of `slots` sessions (`max.incremental.fetch.session.cache.slots`). `seed` determines the ids.
     pub fn new(slots: usize, seed: u64) -> Self {
         Self { slots, cache: Mutex::new(Cache { sessions: HashMap::new(), seed, backoff: None }) }
@@ -169,16 +169,19 @@ impl Sessions {
         &self,
         (id, epoch): (i32, i32),
         uses_topic_ids: bool,
-        requested: Vec<Wanted>,
+        requested: Vec<PartitionFetchParams>,
         forgotten: &[PartitionKey],
         now: Instant,
-    ) -> Result<(Context, Vec<Wanted>), ErrorCode> {
-        if epoch == INITIAL || epoch == FINAL {
+    ) -> Result<(FetchSessionContext, Vec<PartitionFetchParams>), ErrorCode> {
+        if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
             if id != 0 {
                 self.cache.lock().sessions.remove(&id);
             }
-            let context =
-                if epoch == FINAL { Context::Sessionless } else { Context::Full { of_replica: false } };
+            let context = if epoch == FINAL_EPOCH {
+                FetchSessionContext::Sessionless
+            } else {
+                FetchSessionContext::Full { of_replica: false }
+            };
             return Ok((context, requested));
         }
 
@@ -187,36 +190,36 @@ impl Sessions {
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        if session.by_id != uses_topic_ids {
+        if session.uses_topic_ids != uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
 
         session.partitions.update(requested, forgotten);
         if session.partitions.len() == 0 {
             self.cache.lock().sessions.remove(&id);
-            return Ok((Context::Sessionless, Vec::new()));
+            return Ok((FetchSessionContext::Sessionless, Vec::new()));
         }
 
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        session.used = now;
+        session.last_used = now;
         let epoch = session.epoch;
         let feed = Arc::clone(&session.partitions.feed);
         drop(session);
-        Ok((Context::Incremental(IncrementalFetch { id, epoch, slot, feed }), Vec::new()))
+        Ok((FetchSessionContext::Incremental(IncrementalFetch { id, epoch, slot, feed }), Vec::new()))
     }
 
     /// Ends a fetch. Returns the session ID and the `results` that the response must include.
     pub fn finish(
         &self,
-        context: Context,
+        context: FetchSessionContext,
         uses_topic_ids: bool,
-        requested: Vec<Wanted>,
+        requested: Vec<PartitionFetchParams>,
         mut results: Vec<(PartitionKey, PartitionData)>,
         now: Instant,
     ) -> (i32, Vec<(PartitionKey, PartitionData)>) {
         match context {
-            Context::Sessionless => (0, results),
-            Context::Full { of_replica: is_follower } => {
+            FetchSessionContext::Sessionless => (0, results),
+            FetchSessionContext::Full { is_follower } => {
                 if !self.cache.lock().make_room(self.slots, (is_follower, requested.len()), now) {
                     return (0, results);
                 }
@@ -224,22 +227,22 @@ impl Sessions {
                 let mut partitions = SessionPartitions::default();
                 partitions.update(requested, &[]);
                 for (key, data) in &results {
-                    partitions.note(key, data);
+                    partitions.record_response(key, data);
                 }
 
                 let session = Session {
-                    by_id: uses_topic_ids,
-                    of_replica: is_follower,
+                    uses_topic_ids,
+                    is_follower,
                     epoch: 1,
                     partitions,
                     created: now,
-                    used: now,
+                    last_used: now,
                 };
                 (self.open(session, now), results)
             }
-            Context::Incremental(fetch) => {
+            FetchSessionContext::Incremental(fetch) => {
                 if let Some(mut session) = fetch.session() {
-                    results.retain(|(key, data)| session.partitions.note(key, data));
+                    results.retain(|(key, data)| session.partitions.record_response(key, data));
                 }
                 (fetch.id, results)
             }
@@ -249,7 +252,7 @@ impl Sessions {
     /// Inserts the session and returns its ID, or 0 if no slot is available.
     fn open(&self, session: Session, now: Instant) -> i32 {
         let mut cache = self.cache.lock();
-        let rank = (session.of_replica, session.partitions.len());
+        let rank = (session.is_follower, session.partitions.len());
         if !cache.make_room(self.slots, rank, now) {
             return 0;
         }
@@ -276,12 +279,12 @@ impl Cache {
 
     /// Evicts a session to make room for one of `rank`. Returns false if none is evictable.
     fn evict(&mut self, rank: Rank, now: Instant) -> bool {
-        let is_old = |since: Instant| now.saturating_duration_since(since) > EVICTION;
+        let is_old = |since: Instant| now.saturating_duration_since(since) > MIN_EVICTION_AGE;
         let rows = self.sessions.iter().filter_map(|(id, slot)| {
             // A locked session is in use, so it is not stale.
             let session = slot.0.try_lock()?;
-            let displaceable = is_old(session.created) || (rank.0 && !session.of_replica);
-            Some((*id, session.used, displaceable, (session.of_replica, session.partitions.len())))
+            let displaceable = is_old(session.created) || (rank.0 && !session.is_follower);
+            Some((*id, session.last_used, displaceable, (session.is_follower, session.partitions.len())))
         });
         let rows: Vec<_> = rows.collect();
 

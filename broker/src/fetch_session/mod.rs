@@ -9,5 +9,5 @@ mod partitions;
 #[cfg(test)]
 mod tests;
 
-pub use cache::{Context, IncrementalFetch, Sessions};
-pub use partitions::{FetchTarget, PartitionKey, SessionReader, Wanted, has_records};
+pub use cache::{FetchSessionCache, FetchSessionContext, IncrementalFetch};
+pub use partitions::{FetchTarget, PartitionFetchParams, PartitionKey, SessionReader, has_records};

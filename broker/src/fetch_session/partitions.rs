@@ -14,7 +14,7 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use crate::partition::{ChangeFeed, Isolation, LastFetchTime, Partition, Subscription, WakeupCount};
 
 /// The number of partitions that a session rereads per interval even though they reported no change.
-pub(super) const RECHECKED: usize = 128;
+pub(super) const RECHECK_BATCH_SIZE: usize = 128;
 
 /// Identifies a partition in a fetch request: by topic name up to version 12, by topic ID from version 13.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -36,7 +36,7 @@ impl PartitionKey {
 
 /// The fetch parameters of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct PartitionFetchParams {
     /// The partition.
     pub key: PartitionKey,
     /// The leader epoch that the client knows, -1 for none.
@@ -55,7 +55,7 @@ pub struct Wanted {
 #[derive(Debug, Clone)]
 pub struct FetchTarget {
     /// The client's fetch parameters.
-    pub wanted: Wanted,
+    pub params: PartitionFetchParams,
     /// The replica on this broker.
     pub partition: Result<Arc<Partition>, ErrorCode>,
 }
@@ -76,17 +76,17 @@ pub struct SessionReader {
 /// A partition of a session, with the offsets last sent to the client.
 #[derive(Debug)]
 struct CachedPartition {
-    wanted: Wanted,
+    params: PartitionFetchParams,
     /// The position in the read order.
-    place: u64,
+    position: u64,
     high_watermark: i64,
     log_start_offset: i64,
     subscription: Option<(Weak<Partition>, Arc<Subscription>)>,
 }
 
 impl CachedPartition {
-    fn new(params: Wanted, position: u64) -> Self {
-        Self { wanted: params, place: position, high_watermark: -1, log_start_offset: -1, subscription: None }
+    fn new(params: PartitionFetchParams, position: u64) -> Self {
+        Self { params, position, high_watermark: -1, log_start_offset: -1, subscription: None }
     }
 
     fn is_subscribed_to(&self, partition: &Arc<Partition>) -> bool {
@@ -94,7 +94,7 @@ impl CachedPartition {
     }
 
     /// Caches the offsets in `data`, and returns whether an incremental response must include it.
-    fn is_news(&mut self, data: &PartitionData) -> bool {
+    fn update_response(&mut self, data: &PartitionData) -> bool {
         let moved =
             self.high_watermark != data.high_watermark || self.log_start_offset != data.log_start_offset;
         let failed = data.error_code != 0;
@@ -119,7 +119,7 @@ pub(super) struct SessionPartitions {
     by_id: BTreeMap<u64, CachedPartition>,
     /// The IDs of the active partitions, by position.
     active: BTreeMap<u64, u64>,
-    next_place: u64,
+    next_position: u64,
     pub(super) feed: Arc<ChangeFeed>,
     reader: Option<SessionReader>,
     pub(super) last_fetch: LastFetchTime,
@@ -134,27 +134,27 @@ impl SessionPartitions {
     }
 
     /// Applies the changes of a request.
-    pub(super) fn update(&mut self, requested: Vec<Wanted>, forgotten: &[PartitionKey]) {
+    pub(super) fn update(&mut self, requested: Vec<PartitionFetchParams>, forgotten: &[PartitionKey]) {
         for params in requested {
             if let Some((id, cached)) = self.get(&params.key) {
-                cached.wanted = Wanted { key: cached.wanted.key.clone(), ..params };
-                let position = cached.place;
+                cached.params = PartitionFetchParams { key: cached.params.key.clone(), ..params };
+                let position = cached.position;
                 self.active.insert(position, id);
             } else {
-                let id = self.next_place;
-                let params = Wanted { key: params.key.owned(), ..params };
+                let id = self.next_position;
+                let params = PartitionFetchParams { key: params.key.owned(), ..params };
                 self.ids.insert(params.key.clone(), id);
                 self.by_id.insert(id, CachedPartition::new(params, id));
                 self.active.insert(id, id);
-                self.next_place += 1;
+                self.next_position += 1;
             }
         }
 
         for key in forgotten {
             if let Some(cached) = self.ids.remove(key).and_then(|id| self.by_id.remove(&id)) {
-                self.active.remove(&cached.place);
+                self.active.remove(&cached.position);
                 if let Some(partition) = cached.subscription.and_then(|(partition, _)| partition.upgrade()) {
-                    partition.forgotten_by(&self.last_fetch);
+                    partition.detach_session(&self.last_fetch);
                 }
             }
         }
@@ -174,8 +174,8 @@ impl SessionPartitions {
         if previous == Some(reader) {
             let round_robin =
                 self.by_id.range(self.recheck_from..).chain(self.by_id.range(..self.recheck_from));
-            for (id, cached) in round_robin.take(RECHECKED) {
-                self.active.insert(cached.place, *id);
+            for (id, cached) in round_robin.take(RECHECK_BATCH_SIZE) {
+                self.active.insert(cached.position, *id);
                 self.recheck_from = id + 1;
             }
             return;
@@ -184,7 +184,7 @@ impl SessionPartitions {
         if previous.is_some_and(|old| old.isolation != reader.isolation) {
             self.by_id.values_mut().for_each(|cached| cached.subscription = None);
         }
-        self.active = self.by_id.iter().map(|(id, cached)| (cached.place, *id)).collect();
+        self.active = self.by_id.iter().map(|(id, cached)| (cached.position, *id)).collect();
     }
 
     /// Activates the partitions that have changed, and returns all active ones, subscribed.
@@ -197,52 +197,52 @@ impl SessionPartitions {
         for id in changed {
             let Some(cached) = self.by_id.get_mut(&id) else { continue };
             cached.subscription.take_if(|(_, subscription)| !subscription.rearm());
-            self.active.insert(cached.place, id);
+            self.active.insert(cached.position, id);
         }
 
         let mut targets = Vec::with_capacity(self.active.len());
         for id in self.active.values() {
             let Some(cached) = self.by_id.get_mut(id) else { continue };
-            let partition = find(&cached.wanted.key);
+            let partition = find(&cached.params.key);
             if !partition.as_ref().is_ok_and(|replica| cached.is_subscribed_to(replica)) {
                 let subscribe = |replica: &Arc<Partition>| {
                     (Arc::downgrade(replica), replica.subscribe(&self.feed, *id, isolation))
                 };
                 cached.subscription = partition.as_ref().ok().map(subscribe);
             }
-            targets.push(FetchTarget { wanted: cached.wanted.clone(), partition });
+            targets.push(FetchTarget { params: cached.params.clone(), partition });
         }
         (since, targets)
     }
 
     /// Skips the partition until it changes.
     pub(super) fn set_idle(&mut self, key: &PartitionKey) {
-        if let Some(position) = self.get(key).map(|(_, cached)| cached.place) {
+        if let Some(position) = self.get(key).map(|(_, cached)| cached.position) {
             self.active.remove(&position);
         }
     }
 
     /// Records a partition's result, and returns whether an incremental response must include it. A partition
     /// with records moves to the end of the read order.
-    pub(super) fn note(&mut self, key: &PartitionKey, data: &PartitionData) -> bool {
-        let end = self.next_place;
+    pub(super) fn record_response(&mut self, key: &PartitionKey, data: &PartitionData) -> bool {
+        let end = self.next_position;
         let Some((id, cached)) = self.get(key) else { return true };
 
-        let must_respond = cached.is_news(data);
+        let must_respond = cached.update_response(data);
         if has_records(data) {
-            let position = std::mem::replace(&mut cached.place, end);
+            let position = std::mem::replace(&mut cached.position, end);
             self.active.remove(&position);
             self.active.insert(end, id);
-            self.next_place += 1;
+            self.next_position += 1;
         }
         must_respond
     }
 
     /// The idle partitions, each with the log start offset that its client knows.
     #[cfg(test)]
-    pub(super) fn idle(&self) -> Vec<(Wanted, i64)> {
-        let idle = self.by_id.values().filter(|cached| !self.active.contains_key(&cached.place));
-        idle.map(|cached| (cached.wanted.clone(), cached.log_start_offset)).collect()
+    pub(super) fn idle(&self) -> Vec<(PartitionFetchParams, i64)> {
+        let idle = self.by_id.values().filter(|cached| !self.active.contains_key(&cached.position));
+        idle.map(|cached| (cached.params.clone(), cached.log_start_offset)).collect()
     }
 
     fn get(&mut self, key: &PartitionKey) -> Option<(u64, &mut CachedPartition)> {

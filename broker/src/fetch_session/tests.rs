@@ -5,24 +5,24 @@ use ottla_common::clock::Millis;
 use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Records, Str, Uuid};
 
-use super::cache::EVICTION;
-use super::partitions::{RECHECKED, SessionPartitions};
+use super::cache::MIN_EVICTION_AGE;
+use super::partitions::{RECHECK_BATCH_SIZE, SessionPartitions};
 use super::*;
 use crate::partition::Isolation;
 
 /// The partitions that an incremental request reads.
-fn active(context: &Context) -> Vec<Wanted> {
-    let Context::Incremental(fetch) = context else { panic!("{context:?}") };
+fn active(context: &FetchSessionContext) -> Vec<PartitionFetchParams> {
+    let FetchSessionContext::Incremental(fetch) = context else { panic!("{context:?}") };
     let (_, targets) = fetch.targets(Isolation::LogEnd, |_| Err(ErrorCode::UnknownTopicId)).unwrap();
-    targets.into_iter().map(|target| target.wanted).collect()
+    targets.into_iter().map(|target| target.params).collect()
 }
 
 fn key(partition: i32) -> PartitionKey {
     PartitionKey { topic: Str::from("t"), topic_id: Uuid::ZERO, partition }
 }
 
-fn wanted(partition: i32, offset: i64) -> Wanted {
-    Wanted {
+fn params(partition: i32, offset: i64) -> PartitionFetchParams {
+    PartitionFetchParams {
         key: key(partition),
         leader_epoch: -1,
         offset,
@@ -42,7 +42,7 @@ fn data(partition: i32, high_watermark: i64, bytes: &'static [u8]) -> PartitionD
     }
 }
 
-fn answers(rows: &[(i32, i64, &'static [u8])]) -> Vec<(PartitionKey, PartitionData)> {
+fn results(rows: &[(i32, i64, &'static [u8])]) -> Vec<(PartitionKey, PartitionData)> {
     rows.iter().map(|(p, hw, bytes)| (key(*p), data(*p, *hw, bytes))).collect()
 }
 
@@ -51,34 +51,34 @@ fn partitions(rows: &[(PartitionKey, PartitionData)]) -> Vec<i32> {
 }
 
 /// Opens a session for partitions 0 and 1, and responds with high watermark 5 for both.
-fn open(sessions: &Sessions, now: Instant) -> i32 {
-    let (context, all) = sessions.begin((0, 0), false, vec![wanted(0, 0), wanted(1, 0)], &[], now).unwrap();
-    let (id, _) = sessions.finish(context, false, all, answers(&[(0, 5, b""), (1, 5, b"")]), now);
+fn open(sessions: &FetchSessionCache, now: Instant) -> i32 {
+    let (context, all) = sessions.begin((0, 0), false, vec![params(0, 0), params(1, 0)], &[], now).unwrap();
+    let (id, _) = sessions.finish(context, false, all, results(&[(0, 5, b""), (1, 5, b"")]), now);
     id
 }
 
 #[test]
 fn an_incremental_response_includes_only_changed_partitions() {
-    let sessions = Sessions::new(10, 7);
+    let sessions = FetchSessionCache::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
     assert!(id > 0);
 
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
     assert_eq!(active(&context).len(), 2, "both are remembered");
-    let (same, included) = sessions.finish(context, false, all, answers(&[(0, 5, b""), (1, 6, b"")]), now);
+    let (same, included) = sessions.finish(context, false, all, results(&[(0, 5, b""), (1, 6, b"")]), now);
     assert_eq!((same, partitions(&included)), (id, vec![1]));
 }
 
 #[test]
 fn a_partition_is_included_while_it_fails_and_once_after_it_recovers() {
-    let sessions = Sessions::new(10, 7);
+    let sessions = FetchSessionCache::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
 
     for (epoch, error, expected) in [(1, 3, vec![0]), (2, 3, vec![0]), (3, 0, vec![0]), (4, 0, vec![])] {
         let (context, all) = sessions.begin((id, epoch), false, vec![], &[], now).unwrap();
-        let mut rows = answers(&[(0, 5, b""), (1, 5, b"")]);
+        let mut rows = results(&[(0, 5, b""), (1, 5, b"")]);
         rows[0].1.error_code = error;
         let (_, included) = sessions.finish(context, false, all, rows, now);
         assert_eq!(partitions(&included), expected, "epoch {epoch}");
@@ -87,12 +87,12 @@ fn a_partition_is_included_while_it_fails_and_once_after_it_recovers() {
 
 #[test]
 fn a_partition_that_returned_records_is_read_last() {
-    let sessions = Sessions::new(10, 7);
+    let sessions = FetchSessionCache::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
 
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
-    sessions.finish(context, false, all, answers(&[(0, 6, b"x"), (1, 5, b"")]), now);
+    sessions.finish(context, false, all, results(&[(0, 6, b"x"), (1, 5, b"")]), now);
 
     let (context, _) = sessions.begin((id, 2), false, vec![], &[], now).unwrap();
     assert_eq!(active(&context).iter().map(|w| w.key.partition).collect::<Vec<_>>(), [1, 0]);
@@ -100,22 +100,25 @@ fn a_partition_that_returned_records_is_read_last() {
 
 #[test]
 fn partitions_are_added_changed_and_forgotten() {
-    let sessions = Sessions::new(10, 7);
+    let sessions = FetchSessionCache::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
 
     let (context, _) =
-        sessions.begin((id, 1), false, vec![wanted(0, 9), wanted(2, 0)], &[key(1)], now).unwrap();
-    assert_eq!(active(&context), [wanted(0, 9), wanted(2, 0)]);
+        sessions.begin((id, 1), false, vec![params(0, 9), params(2, 0)], &[key(1)], now).unwrap();
+    assert_eq!(active(&context), [params(0, 9), params(2, 0)]);
 
     let (context, all) = sessions.begin((id, 2), false, vec![], &[key(0), key(2)], now).unwrap();
-    assert!(all.is_empty() && matches!(context, Context::Sessionless), "an empty session is closed");
+    assert!(
+        all.is_empty() && matches!(context, FetchSessionContext::Sessionless),
+        "an empty session is closed"
+    );
     assert!(sessions.is_empty());
 }
 
 #[test]
 fn rejects_a_wrong_session_id_epoch_or_topic_id_usage() {
-    let sessions = Sessions::new(10, 7);
+    let sessions = FetchSessionCache::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
 
@@ -127,35 +130,35 @@ fn rejects_a_wrong_session_id_epoch_or_topic_id_usage() {
 
 #[test]
 fn the_final_epoch_closes_the_session() {
-    let sessions = Sessions::new(10, 7);
+    let sessions = FetchSessionCache::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
 
-    let (context, all) = sessions.begin((id, -1), false, vec![wanted(0, 0)], &[], now).unwrap();
-    assert!(matches!(context, Context::Sessionless) && all.len() == 1 && sessions.is_empty());
+    let (context, all) = sessions.begin((id, -1), false, vec![params(0, 0)], &[], now).unwrap();
+    assert!(matches!(context, FetchSessionContext::Sessionless) && all.len() == 1 && sessions.is_empty());
 }
 
 #[test]
 fn a_full_cache_evicts_only_stale_sessions() {
-    let sessions = Sessions::new(1, 7);
+    let sessions = FetchSessionCache::new(1, 7);
     let start = Instant::now();
     let first = open(&sessions, start);
     assert_eq!(open(&sessions, start), 0, "no slot, no session");
 
-    let later = start + EVICTION + Duration::from_secs(1);
+    let later = start + MIN_EVICTION_AGE + Duration::from_secs(1);
     let second = open(&sessions, later);
     assert!(second > 0 && second != first && sessions.len() == 1);
 }
 
 #[test]
 fn a_follower_session_evicts_a_consumer_session_but_not_vice_versa() {
-    let sessions = Sessions::new(1, 7);
+    let sessions = FetchSessionCache::new(1, 7);
     let now = Instant::now();
     open(&sessions, now);
     let full = |is_follower: bool| {
-        let (context, all) = sessions.begin((0, 0), false, vec![wanted(0, 0)], &[], now).unwrap();
-        let context = if is_follower { context.of_replica() } else { context };
-        sessions.finish(context, false, all, answers(&[(0, 5, b"")]), now).0
+        let (context, all) = sessions.begin((0, 0), false, vec![params(0, 0)], &[], now).unwrap();
+        let context = if is_follower { context.for_follower() } else { context };
+        sessions.finish(context, false, all, results(&[(0, 5, b"")]), now).0
     };
 
     assert_eq!(full(false), 0, "a consumer cannot evict a fresh session");
@@ -167,14 +170,14 @@ fn a_follower_session_evicts_a_consumer_session_but_not_vice_versa() {
 
 #[test]
 fn a_superseded_request_cannot_mark_partitions_idle() {
-    let sessions = Sessions::new(10, 7);
+    let sessions = FetchSessionCache::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
     let requests = [1, 2].map(|epoch| sessions.begin((id, epoch), false, vec![], &[], now).unwrap().0);
 
     for (request, still_active) in requests.iter().zip([2, 1]) {
-        let Context::Incremental(fetch) = request else { panic!("{request:?}") };
-        let target = FetchTarget { wanted: wanted(0, 0), partition: Err(ErrorCode::UnknownTopicId) };
+        let FetchSessionContext::Incremental(fetch) = request else { panic!("{request:?}") };
+        let target = FetchTarget { params: params(0, 0), partition: Err(ErrorCode::UnknownTopicId) };
         fetch.set_idle([target].iter(), |_, _| true);
         assert_eq!(active(&requests[1]).len(), still_active);
     }
@@ -183,19 +186,19 @@ fn a_superseded_request_cannot_mark_partitions_idle() {
 #[test]
 fn idle_partitions_are_rechecked_in_round_robin_batches() {
     let mut session = SessionPartitions::default();
-    session.update((0..300).map(|index| wanted(index, 0)).collect(), &[]);
+    session.update((0..300).map(|index| params(index, 0)).collect(), &[]);
     let mut read_at = |now, acl_version| {
         let reader =
             SessionReader { isolation: Isolation::LogEnd, follower: None, is_valid: true, acl_version };
         session.set_reader(reader, Millis(now), 10);
         let (_, targets) = session.targets(Isolation::LogEnd, |_| Err(ErrorCode::UnknownTopicId));
-        targets.iter().for_each(|target| session.set_idle(&target.wanted.key));
-        Vec::from_iter(targets.iter().map(|target| target.wanted.key.partition))
+        targets.iter().for_each(|target| session.set_idle(&target.params.key));
+        Vec::from_iter(targets.iter().map(|target| target.params.key.partition))
     };
 
     assert_eq!((read_at(0, 0).len(), read_at(9, 0).len()), (300, 0));
     let rechecks = [10, 20, 30].map(|now| read_at(now, 0));
-    assert!(rechecks.iter().all(|batch| batch.len() == RECHECKED));
+    assert!(rechecks.iter().all(|batch| batch.len() == RECHECK_BATCH_SIZE));
     assert!((0..300).all(|index| rechecks.concat().contains(&index)));
 
     assert_eq!(read_at(31, 1).len(), 300, "the ACLs have changed");

@@ -11,20 +11,20 @@ use super::log_limit::LogLimit;
 use super::spool::{RequestSpool, SpoolDirectories, SpoolSpace};
 
 /// Frames up to this size are small. A larger frame may read this many bytes before it reserves memory.
-pub(super) const FREE: usize = 32 * 1024;
-const UNIT: usize = 4 * 1024;
+pub(super) const MAX_SMALL_FRAME: usize = 32 * 1024;
+const BYTES_PER_PERMIT: usize = 4 * 1024;
 /// This fraction of the budget is reserved for ordinary frames, so that they never queue behind large ones.
 /// They can also use the rest.
-const ORDINARY_PART: u32 = 4;
+const ORDINARY_POOL_DIVISOR: u32 = 4;
 /// A frame is ordinary if it needs at most this fraction of the ordinary pool.
-const ORDINARY_FRAME_PART: u32 = 8;
+const ORDINARY_FRAME_DIVISOR: u32 = 8;
 /// Unsent responses may use this fraction of the budget, on top of the budget.
-const RESPONSES_PART: usize = 2;
+const RESPONSES_DIVISOR: usize = 2;
 /// Each [`SmallKind`] gets this fraction on top of the budget, so that it need not wait for slow senders or
 /// for the other kind.
-const SMALL_PART: u32 = 8;
+const SMALL_POOL_DIVISOR: u32 = 8;
 /// The read-ahead buffers of TLS connections may use this fraction of the budget, on top of the budget.
-const READ_AHEAD_PART: u32 = 16;
+const READ_AHEAD_POOL_DIVISOR: u32 = 16;
 
 /// Selects the pool of a small frame.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +56,7 @@ struct Pools {
     contended: Notify,
     responses: AtomicUsize,
     responses_limit: usize,
-    squeezed: Notify,
+    responses_over_limit: Notify,
     requests_warning: LogLimit,
     responses_warning: LogLimit,
 }
@@ -76,7 +76,7 @@ pub struct MemoryPermit {
 
 /// Counts the bytes of unsent responses against their limit until dropped.
 #[derive(Debug)]
-pub(super) struct Unsent {
+pub(super) struct UnsentBytes {
     pools: Arc<Pools>,
     bytes: usize,
 }
@@ -89,24 +89,24 @@ impl MemoryBudget {
 
     /// A budget whose slow requests move to temporary files in `directories` when memory is short.
     pub fn with_spool(bytes: usize, directories: Option<Arc<dyn SpoolDirectories>>) -> Self {
-        let units = (bytes / UNIT).clamp(ORDINARY_PART as usize, Semaphore::MAX_PERMITS);
+        let units = (bytes / BYTES_PER_PERMIT).clamp(ORDINARY_POOL_DIVISOR as usize, Semaphore::MAX_PERMITS);
         let total = u32::try_from(units).unwrap_or(u32::MAX);
-        let ordinary = total / ORDINARY_PART;
-        let small = (total / SMALL_PART).max(units_of(FREE));
+        let ordinary = total / ORDINARY_POOL_DIVISOR;
+        let small = (total / SMALL_POOL_DIVISOR).max(units_of(MAX_SMALL_FRAME));
 
         Self(Arc::new(Pools {
             ordinary: Pool::new(ordinary),
             large: Pool::new(total - ordinary),
             small_produce: Pool::new(small),
             small_other: Pool::new(small),
-            read_ahead: Pool::new(total / READ_AHEAD_PART),
+            read_ahead: Pool::new(total / READ_AHEAD_POOL_DIVISOR),
             spool: directories.map(RequestSpool::new),
             waiting: AtomicUsize::new(0),
             small_producers_waiting: AtomicUsize::new(0),
             contended: Notify::new(),
             responses: AtomicUsize::new(0),
-            responses_limit: bytes / RESPONSES_PART,
-            squeezed: Notify::new(),
+            responses_limit: bytes / RESPONSES_DIVISOR,
+            responses_over_limit: Notify::new(),
             requests_warning: LogLimit::default(),
             responses_warning: LogLimit::default(),
         }))
@@ -114,17 +114,17 @@ impl MemoryBudget {
 
     /// Waits until `bytes` are free. A frame larger than the budget reserves the whole budget. Dropping the
     /// future gives up its place in the queue.
-    pub fn take(&self, bytes: usize) -> impl Future<Output = MemoryPermit> + Send + 'static + use<> {
+    pub fn reserve(&self, bytes: usize) -> impl Future<Output = MemoryPermit> + Send + 'static + use<> {
         let pools = Arc::clone(&self.0);
         let units = units_of(bytes);
         async move {
             if pools.is_ordinary(bytes) {
-                return MemoryPermit { _permits: [pools.take_from_either(units).await, None] };
+                return MemoryPermit { _permits: [pools.acquire_from_either(units).await, None] };
             }
 
-            let large = pools.take(&pools.large, units.min(pools.large.total)).await;
+            let large = pools.acquire(&pools.large, units.min(pools.large.total)).await;
             let excess = units.saturating_sub(pools.large.total).min(pools.ordinary.total);
-            let rest = if excess > 0 { pools.take(&pools.ordinary, excess).await } else { None };
+            let rest = if excess > 0 { pools.acquire(&pools.ordinary, excess).await } else { None };
             MemoryPermit { _permits: [large, rest] }
         }
     }
@@ -133,14 +133,14 @@ impl MemoryBudget {
     ///
     /// If the frame's own pool is full, it borrows from the large pool. It never uses the ordinary pool, so
     /// that a follower's long fetch request does not wait for producers that a slow disk has blocked.
-    pub(super) fn try_take_small(&self, kind: SmallKind, bytes: usize) -> Option<MemoryPermit> {
+    pub(super) fn try_reserve_small(&self, kind: SmallKind, bytes: usize) -> Option<MemoryPermit> {
         self.0.small(kind).try_reserve(bytes).or_else(|| self.0.large.try_reserve(bytes))
     }
 
     /// Waits for memory after [`Self::try_reserve_small`] has failed.
     pub(super) async fn wait_for_small(&self, kind: SmallKind, bytes: usize) -> MemoryPermit {
         let _waiting =
-            matches!(kind, SmallKind::Produce).then(|| Waiting::begin(&self.0.small_producers_waiting));
+            matches!(kind, SmallKind::Produce).then(|| WaiterGuard::begin(&self.0.small_producers_waiting));
         self.0.warn_of_waiting(bytes);
 
         let acquire = |pool: &Pool| Arc::clone(&pool.units).acquire_many_owned(units_of(bytes));
@@ -153,12 +153,12 @@ impl MemoryBudget {
     }
 
     /// Reserves a TLS read-ahead buffer. It only saves system calls, so this never waits.
-    pub(super) fn try_take_read_ahead(&self, bytes: usize) -> Option<MemoryPermit> {
+    pub(super) fn try_reserve_read_ahead(&self, bytes: usize) -> Option<MemoryPermit> {
         self.0.read_ahead.try_reserve(bytes)
     }
 
     /// Reserves disk space for a slow frame. Only ordinary frames get it.
-    pub(super) fn spool(&self, bytes: usize) -> Option<SpoolSpace> {
+    pub(super) fn reserve_spool_space(&self, bytes: usize) -> Option<SpoolSpace> {
         self.0.spool.as_ref().filter(|_| self.0.is_ordinary(bytes))?.reserve(bytes)
     }
 
@@ -185,7 +185,7 @@ impl MemoryBudget {
 
     /// The memory for requests in bytes, without the pools for small ones.
     pub fn size(&self) -> usize {
-        (self.0.ordinary.total as usize + self.0.large.total as usize) * UNIT
+        (self.0.ordinary.total as usize + self.0.large.total as usize) * BYTES_PER_PERMIT
     }
 
     /// Bytes that requests hold now, including small ones.
@@ -196,8 +196,8 @@ impl MemoryBudget {
     /// The number of response bytes to copy and encrypt at once. A client that stops reading pins one such
     /// chunk. Smaller chunks cost more system calls, so they shrink only as unsent responses near their
     /// limit.
-    pub(super) fn response_piece(&self) -> usize {
-        let unsent = self.responses();
+    pub(super) fn response_chunk_size(&self) -> usize {
+        let unsent = self.unsent_bytes();
         let limit = self.0.responses_limit;
         if unsent <= limit / 8 {
             return 64 * 1024;
@@ -214,30 +214,30 @@ impl MemoryBudget {
                 If this persists, raise queued.max.request.bytes"
             );
         }
-        UNIT
+        BYTES_PER_PERMIT
     }
 
     /// Counts `bytes` as unsent until the returned guard is dropped.
-    pub(super) fn unsent(&self, bytes: usize) -> Unsent {
+    pub(super) fn track_unsent(&self, bytes: usize) -> UnsentBytes {
         let total = self.0.responses.fetch_add(bytes, Ordering::AcqRel).saturating_add(bytes);
         if total > self.0.responses_limit {
-            self.0.squeezed.notify_waiters();
+            self.0.responses_over_limit.notify_waiters();
         }
-        Unsent { pools: Arc::clone(&self.0), bytes }
+        UnsentBytes { pools: Arc::clone(&self.0), bytes }
     }
 
     /// The total size of all unsent responses.
-    pub fn responses(&self) -> usize {
+    pub fn unsent_bytes(&self) -> usize {
         self.0.responses.load(Ordering::Acquire)
     }
 }
 
-impl Unsent {
+impl UnsentBytes {
     /// Returns once `grace` has passed and the total of unsent responses exceeds its limit.
-    pub(super) async fn squeezed(&self, grace: Duration) {
+    pub(super) async fn wait_until_over_limit(&self, grace: Duration) {
         tokio::time::sleep(grace).await;
         loop {
-            let over_limit = self.pools.squeezed.notified();
+            let over_limit = self.pools.responses_over_limit.notified();
             if self.bytes > 0 && self.pools.responses.load(Ordering::Acquire) > self.pools.responses_limit {
                 return;
             }
@@ -246,7 +246,7 @@ impl Unsent {
     }
 }
 
-impl Drop for Unsent {
+impl Drop for UnsentBytes {
     fn drop(&mut self) {
         self.pools.responses.fetch_sub(self.bytes, Ordering::AcqRel);
     }
@@ -263,12 +263,12 @@ impl Pool {
     }
 
     fn used(&self) -> usize {
-        (self.total as usize).saturating_sub(self.units.available_permits()) * UNIT
+        (self.total as usize).saturating_sub(self.units.available_permits()) * BYTES_PER_PERMIT
     }
 }
 
 fn units_of(bytes: usize) -> u32 {
-    u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX)
+    u32::try_from(bytes.div_ceil(BYTES_PER_PERMIT)).unwrap_or(u32::MAX)
 }
 
 impl Pools {
@@ -290,10 +290,10 @@ impl Pools {
     }
 
     fn is_ordinary(&self, bytes: usize) -> bool {
-        bytes.div_ceil(UNIT) <= (self.ordinary.total / ORDINARY_FRAME_PART) as usize
+        bytes.div_ceil(BYTES_PER_PERMIT) <= (self.ordinary.total / ORDINARY_FRAME_DIVISOR) as usize
     }
 
-    async fn take_from_either(&self, units: u32) -> Option<OwnedSemaphorePermit> {
+    async fn acquire_from_either(&self, units: u32) -> Option<OwnedSemaphorePermit> {
         let try_acquire = |pool: &Pool| Arc::clone(&pool.units).try_acquire_many_owned(units).ok();
         if let Some(permit) = try_acquire(&self.ordinary).or_else(|| try_acquire(&self.large)) {
             return Some(permit);
@@ -301,34 +301,34 @@ impl Pools {
 
         tokio::select! {
             biased;
-            permit = self.take(&self.ordinary, units) => permit,
-            permit = self.take(&self.large, units) => permit,
+            permit = self.acquire(&self.ordinary, units) => permit,
+            permit = self.acquire(&self.large, units) => permit,
         }
     }
 
-    async fn take(&self, pool: &Pool, units: u32) -> Option<OwnedSemaphorePermit> {
+    async fn acquire(&self, pool: &Pool, units: u32) -> Option<OwnedSemaphorePermit> {
         if let Ok(permit) = Arc::clone(&pool.units).try_acquire_many_owned(units) {
             return Some(permit);
         }
 
-        let _waiting = Waiting::begin(&self.waiting);
+        let _waiting = WaiterGuard::begin(&self.waiting);
         self.contended.notify_waiters();
-        self.warn_of_waiting(units as usize * UNIT);
+        self.warn_of_waiting(units as usize * BYTES_PER_PERMIT);
         Arc::clone(&pool.units).acquire_many_owned(units).await.ok()
     }
 }
 
 /// Counts a request that waits for memory, until this is dropped.
-struct Waiting<'a>(&'a AtomicUsize);
+struct WaiterGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Waiting<'a> {
+impl<'a> WaiterGuard<'a> {
     fn begin(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::AcqRel);
         Self(count)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -345,25 +345,25 @@ mod tests {
     #[tokio::test]
     async fn a_large_frame_waits_until_another_is_done() {
         let budget = MemoryBudget::new(128 * MIB);
-        let first = budget.take(60 * MIB).await;
+        let first = budget.reserve(60 * MIB).await;
         assert_eq!(budget.used(), 60 * MIB);
-        assert!(budget.take(60 * MIB).now_or_never().is_none(), "both do not fit");
+        assert!(budget.reserve(60 * MIB).now_or_never().is_none(), "both do not fit");
 
         drop(first);
-        assert!(budget.take(60 * MIB).now_or_never().is_some());
+        assert!(budget.reserve(60 * MIB).now_or_never().is_some());
         assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test]
     async fn ordinary_frames_do_not_wait_for_large_ones() {
         let budget = MemoryBudget::new(128 * MIB);
-        let _large = budget.take(96 * MIB).await;
-        let mut next = Box::pin(budget.take(50 * MIB));
+        let _large = budget.reserve(96 * MIB).await;
+        let mut next = Box::pin(budget.reserve(50 * MIB));
         assert!(next.as_mut().now_or_never().is_none());
 
-        let ordinary: Vec<_> = (0..32).filter_map(|_| budget.take(MIB).now_or_never()).collect();
+        let ordinary: Vec<_> = (0..32).filter_map(|_| budget.reserve(MIB).now_or_never()).collect();
         assert_eq!(ordinary.len(), 32);
-        assert!(budget.take(MIB).now_or_never().is_none(), "the ordinary pool is also bounded");
+        assert!(budget.reserve(MIB).now_or_never().is_none(), "the ordinary pool is also bounded");
         assert_eq!(budget.used(), budget.size());
     }
 
@@ -371,12 +371,12 @@ mod tests {
     fn small_frames_borrow_from_the_large_pool_but_not_the_ordinary_pool() {
         let budget = MemoryBudget::new(128 * MIB);
         let mut held: Vec<_> =
-            std::iter::from_fn(|| budget.try_take_small(SmallKind::Produce, FREE)).collect();
+            std::iter::from_fn(|| budget.try_reserve_small(SmallKind::Produce, MAX_SMALL_FRAME)).collect();
         assert_eq!(budget.used(), (16 + 96) * MIB);
 
-        let mut waiting = Box::pin(budget.wait_for_small(SmallKind::Produce, FREE));
+        let mut waiting = Box::pin(budget.wait_for_small(SmallKind::Produce, MAX_SMALL_FRAME));
         assert!(waiting.as_mut().now_or_never().is_none());
-        assert!(budget.take(MIB).now_or_never().is_some());
+        assert!(budget.reserve(MIB).now_or_never().is_some());
 
         held.pop();
         assert!(waiting.now_or_never().is_some(), "its own pool is still full");
@@ -385,30 +385,30 @@ mod tests {
     #[test]
     fn ordinary_frames_can_use_the_whole_budget() {
         let budget = MemoryBudget::new(128 * MIB);
-        let frames: Vec<_> = (0..200).filter_map(|_| budget.take(MIB).now_or_never()).collect();
+        let frames: Vec<_> = (0..200).filter_map(|_| budget.reserve(MIB).now_or_never()).collect();
         assert_eq!(frames.len(), 128);
     }
 
     #[tokio::test]
     async fn a_frame_above_the_whole_budget_gets_all_of_it() {
         let budget = MemoryBudget::new(MIB);
-        let all = budget.take(100 * MIB).now_or_never();
+        let all = budget.reserve(100 * MIB).now_or_never();
         assert_eq!(budget.used(), MIB);
-        assert!(budget.take(1).now_or_never().is_none());
+        assert!(budget.reserve(1).now_or_never().is_none());
 
         drop(all);
-        assert!(budget.take(1).now_or_never().is_some());
+        assert!(budget.reserve(1).now_or_never().is_some());
     }
 
     #[tokio::test]
     async fn contention_is_signaled_while_a_request_waits_for_memory() {
         let budget = MemoryBudget::new(128 * MIB);
-        let _first = budget.take(90 * MIB).await;
+        let _first = budget.reserve(90 * MIB).await;
         assert!(budget.contended().now_or_never().is_none());
 
         let mut contention = Box::pin(budget.contended());
         assert!(contention.as_mut().now_or_never().is_none());
-        let mut second = Box::pin(budget.take(90 * MIB));
+        let mut second = Box::pin(budget.reserve(90 * MIB));
         assert!(second.as_mut().now_or_never().is_none());
         assert!(contention.now_or_never().is_some());
 
@@ -419,13 +419,13 @@ mod tests {
     #[tokio::test]
     async fn writers_are_notified_when_unsent_responses_exceed_the_limit() {
         let budget = MemoryBudget::new(2 * MIB);
-        let first = budget.unsent(MIB);
-        let mut over_limit = Box::pin(first.squeezed(Duration::ZERO));
+        let first = budget.track_unsent(MIB);
+        let mut over_limit = Box::pin(first.wait_until_over_limit(Duration::ZERO));
         tokio::time::timeout(Duration::from_millis(20), over_limit.as_mut()).await.unwrap_err();
 
-        let second = budget.unsent(1);
+        let second = budget.track_unsent(1);
         tokio::time::timeout(Duration::from_secs(5), over_limit.as_mut()).await.unwrap();
         drop(second);
-        assert_eq!(budget.responses(), MIB);
+        assert_eq!(budget.unsent_bytes(), MIB);
     }
 }

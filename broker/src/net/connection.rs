@@ -12,30 +12,30 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::frame::{Frame, FrameError, FrameReader};
-use super::slots::Slot;
+use super::slots::ConnectionSlot;
 use super::stream::Stream;
 use super::timed::timed;
 use super::writer::{ResponseMemoryFull, ResponseWriter};
-use super::{ConnectionContext, Handling, Service, SocketOptions};
-use crate::request::Refusal;
-use crate::telemetry::Timing;
+use super::{ConnectionContext, HandlerFuture, Service, SocketOptions};
+use crate::request::FatalRequestError;
+use crate::telemetry::RequestTiming;
 
 /// The maximum number of queued responses per connection. At the limit, no more requests are read. A
 /// librdkafka producer with six partitions sends a thousand requests a second, and each may wait 100 ms for a
 /// slow disk.
 pub(crate) const MAX_PIPELINED: usize = 128;
 /// The memory limit for queued responses. The last one may exceed it.
-const MAX_QUEUED: usize = 256 * 1024;
+const MAX_QUEUED_BYTES: usize = 256 * 1024;
 
 /// The outcome of handling a request.
-pub enum Answer {
+pub enum HandlerOutcome {
     /// The response is ready.
     Now(Response),
     /// The response is delayed until replication completes or times out. Later requests are handled
     /// meanwhile.
     Later {
         /// The pending response. It does not retain the request's bytes.
-        response: BoxFuture<'static, Result<Response, Refusal>>,
+        response: BoxFuture<'static, Result<Response, FatalRequestError>>,
         /// The memory that the future retains, in bytes.
         memory: usize,
     },
@@ -49,25 +49,25 @@ pub struct Response {
     /// Header and body.
     pub parts: Parts,
     /// The request's API and arrival time.
-    pub timing: Timing,
+    pub timing: RequestTiming,
     /// The client whose request quota is charged for the send time, if any.
-    pub payer: Option<Payer>,
+    pub quota_client: Option<QuotaClient>,
     /// If set, the connection is closed for this reason after the response is sent.
-    pub end: Option<Refusal>,
+    pub close_reason: Option<FatalRequestError>,
     /// The connection's new SASL state, or `None` if it is unchanged.
     pub authentication: Option<Box<Authentication>>,
 }
 
 impl Response {
     /// Creates a response that leaves the connection's state unchanged.
-    pub fn new(parts: Parts, timing: Timing) -> Self {
-        Self { parts, timing, payer: None, end: None, authentication: None }
+    pub fn new(parts: Parts, timing: RequestTiming) -> Self {
+        Self { parts, timing, quota_client: None, close_reason: None, authentication: None }
     }
 }
 
 /// Identifies a client for quota purposes.
 #[derive(Debug)]
-pub struct Payer {
+pub struct QuotaClient {
     /// Name of the principal.
     pub user: Str,
     /// The client ID.
@@ -76,11 +76,11 @@ pub struct Payer {
 
 /// The reason why this node closes a connection.
 #[derive(Debug, thiserror::Error)]
-enum End {
+enum CloseReason {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] FatalRequestError),
     #[error("write: {0}")]
     Write(std::io::Error),
     #[error("idle")]
@@ -92,59 +92,59 @@ enum End {
 pub(super) struct Connection<S> {
     stream: Stream,
     peer: ConnectionContext,
-    slot: Slot,
+    slot: ConnectionSlot,
     service: Arc<S>,
     reader: FrameReader,
     writer: ResponseWriter,
     options: SocketOptions,
-    handling: Option<Handling>,
-    answers: Answers,
+    handler: Option<HandlerFuture>,
+    responses: ResponseQueue,
     last_use: Instant,
 }
 
 /// Responses that are waiting to be sent, in request order.
 #[derive(Default)]
-struct Answers {
-    queue: VecDeque<(Answer, usize)>,
+struct ResponseQueue {
+    queue: VecDeque<(HandlerOutcome, usize)>,
     /// Their total memory, in bytes.
     memory: usize,
 }
 
-impl Answers {
+impl ResponseQueue {
     fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     fn has_room(&self) -> bool {
-        self.queue.len() < MAX_PIPELINED && self.memory < MAX_QUEUED
+        self.queue.len() < MAX_PIPELINED && self.memory < MAX_QUEUED_BYTES
     }
 
-    fn push(&mut self, outcome: Answer) {
+    fn push(&mut self, outcome: HandlerOutcome) {
         let memory = match &outcome {
-            Answer::Now(response) => response.parts.in_memory(),
-            Answer::Later { memory, .. } => *memory,
-            Answer::Nothing => 0,
+            HandlerOutcome::Now(response) => response.parts.in_memory(),
+            HandlerOutcome::Later { memory, .. } => *memory,
+            HandlerOutcome::Nothing => 0,
         };
         self.memory += memory;
         self.queue.push_back((outcome, memory));
     }
 
-    fn pop(&mut self) -> Option<Answer> {
+    fn pop(&mut self) -> Option<HandlerOutcome> {
         let (outcome, memory) = self.queue.pop_front()?;
         self.memory -= memory;
         Some(outcome)
     }
 
     /// Waits for the first response. Cancel safe: the response leaves the queue only when it is ready.
-    async fn next(&mut self) -> Result<Option<Response>, Refusal> {
-        if let Some((Answer::Later { response, .. }, _)) = self.queue.front_mut() {
+    async fn next(&mut self) -> Result<Option<Response>, FatalRequestError> {
+        if let Some((HandlerOutcome::Later { response, .. }, _)) = self.queue.front_mut() {
             let response = response.await?;
             self.pop();
             return Ok(Some(response));
         }
 
         match self.pop() {
-            Some(Answer::Now(response)) => Ok(Some(response)),
+            Some(HandlerOutcome::Now(response)) => Ok(Some(response)),
             _ => Ok(None),
         }
     }
@@ -154,12 +154,12 @@ impl<S: Service> Connection<S> {
     pub(super) fn new(
         stream: Stream,
         peer: ConnectionContext,
-        slot: Slot,
+        slot: ConnectionSlot,
         service: Arc<S>,
         options: SocketOptions,
     ) -> Self {
         let budget = service.resources().memory.clone();
-        let reader = FrameReader::new(options.longest_request(&peer), budget.clone());
+        let reader = FrameReader::new(options.max_request_size(&peer), budget.clone());
         Self {
             stream,
             peer,
@@ -168,8 +168,8 @@ impl<S: Service> Connection<S> {
             reader,
             writer: ResponseWriter::new(options.max_idle, budget),
             options,
-            handling: None,
-            answers: Answers::default(),
+            handler: None,
+            responses: ResponseQueue::default(),
             last_use: Instant::now(),
         }
     }
@@ -181,19 +181,19 @@ impl<S: Service> Connection<S> {
         let revocation = self.peer.revocation.take();
         let result = tokio::select! {
             biased;
-            subject = revoked(revocation) => Err(End::Revoked(subject)),
+            subject = revoked(revocation) => Err(CloseReason::Revoked(subject)),
             result = self.run() => result,
         };
 
         match result {
             Ok(()) => debug!(%client, "connection closed"),
-            Err(End::Idle) => debug!(%client, "idle connection closed"),
-            Err(End::Write(error)) => match error.downcast::<ResponseMemoryFull>() {
+            Err(CloseReason::Idle) => debug!(%client, "idle connection closed"),
+            Err(CloseReason::Write(error)) => match error.downcast::<ResponseMemoryFull>() {
                 Ok(reason) => warn!(%client, listener = %self.peer.listener, %reason,
                     "closing the client's connection"),
                 Err(error) => debug!(%client, %error, "connection lost"),
             },
-            Err(End::Frame(FrameError::Io(error))) => debug!(%client, %error, "connection lost"),
+            Err(CloseReason::Frame(FrameError::Io(error))) => debug!(%client, %error, "connection lost"),
             Err(reason) => info!(%client, listener = %self.peer.listener, %reason,
                 "closing the client's connection"),
         }
@@ -205,37 +205,37 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    async fn run(&mut self) -> Result<(), End> {
+    async fn run(&mut self) -> Result<(), CloseReason> {
         // Checking a token acquires its lock, so each connection has its own.
         let stopping = self.service.resources().stopping.child_token();
         let mut stopped = pin!(stopping.cancelled());
-        let mut idle = pin!(tokio::time::sleep(self.options.patience(&self.peer)));
+        let mut idle = pin!(tokio::time::sleep(self.options.idle_timeout(&self.peer)));
 
         loop {
-            let is_drained = self.handling.is_none() && self.answers.is_empty();
+            let is_drained = self.handler.is_none() && self.responses.is_empty();
             let muted = self.peer.mute.until();
-            let may_read = self.handling.is_none()
+            let may_read = self.handler.is_none()
                 && muted.is_none()
-                && self.answers.has_room()
+                && self.responses.has_room()
                 && !stopping.is_cancelled();
 
             tokio::select! {
                 biased;
-                response = self.answers.next(), if !self.answers.is_empty() => self.send(response?).await?,
-                outcome = current(&mut self.handling), if self.handling.is_some() => {
-                    self.handling = None;
-                    self.answers.push(outcome?);
+                response = self.responses.next(), if !self.responses.is_empty() => self.send(response?).await?,
+                outcome = run_handler(&mut self.handler), if self.handler.is_some() => {
+                    self.handler = None;
+                    self.responses.push(outcome?);
                 }
                 () = &mut stopped, if is_drained => return Ok(()),
-                () = until(muted), if muted.is_some() => {}
+                () = wait_until_unmuted(muted), if muted.is_some() => {}
                 frame = self.reader.next(&mut self.stream), if may_read => match frame? {
                     None => return Ok(()),
                     Some(frame) => self.start(frame)?,
                 },
                 () = &mut idle => {
-                    let until = self.last_use + self.options.patience(&self.peer);
+                    let until = self.last_use + self.options.idle_timeout(&self.peer);
                     if is_drained && until <= Instant::now() {
-                        return Err(End::Idle);
+                        return Err(CloseReason::Idle);
                     }
                     idle.as_mut().reset(until.max(Instant::now() + Duration::from_millis(100)));
                 }
@@ -243,39 +243,37 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn start(&mut self, frame: Frame) -> Result<(), End> {
+    fn start(&mut self, frame: Frame) -> Result<(), CloseReason> {
         self.last_use = Instant::now();
         self.slot.touch(self.last_use);
-        self.handling = Some(self.service.start(&mut self.peer, frame)?);
-        self.reader.limit(self.options.longest_request(&self.peer));
+        self.handler = Some(self.service.start(&mut self.peer, frame)?);
+        self.reader.set_max_length(self.options.max_request_size(&self.peer));
         Ok(())
     }
 
     /// Writes a response. The current handler keeps running meanwhile, so that a slow reader cannot make its
     /// next request hold locks.
-    async fn send(&mut self, response: Option<Response>) -> Result<(), End> {
-        let Some(Response { parts, timing, payer: quota_client, end: close_reason, authentication }) =
-            response
-        else {
+    async fn send(&mut self, response: Option<Response>) -> Result<(), CloseReason> {
+        let Some(Response { parts, timing, quota_client, close_reason, authentication }) = response else {
             return Ok(());
         };
 
         if let Some(authentication) = authentication {
-            self.peer.resume(*authentication);
-            self.reader.limit(self.options.longest_request(&self.peer));
+            self.peer.restore_authentication(*authentication);
+            self.reader.set_max_length(self.options.max_request_size(&self.peer));
         }
 
-        let Self { writer, stream, handling: handler, answers: responses, .. } = self;
+        let Self { writer, stream, handler, responses, .. } = self;
         let write = pin!(writer.write(stream, parts, responses.memory));
         let mut write = pin!(timed(write));
         let spent = loop {
             tokio::select! {
                 biased;
                 (sent, spent) = &mut write => {
-                    sent.map_err(End::Write)?;
+                    sent.map_err(CloseReason::Write)?;
                     break spent;
                 }
-                outcome = current(handler), if handler.is_some() => {
+                outcome = run_handler(handler), if handler.is_some() => {
                     *handler = None;
                     responses.push(outcome?);
                 }
@@ -283,12 +281,12 @@ impl<S: Service> Connection<S> {
         };
 
         self.last_use = Instant::now();
-        if let Some(Payer { user, client }) = quota_client {
+        if let Some(QuotaClient { user, client }) = quota_client {
             // The client is throttled from its next request on.
             self.service.resources().quotas.record_time(&user, &client, spent, self.last_use.into_std());
         }
-        self.service.resources().metrics.requests.done(&timing);
-        close_reason.map_or(Ok(()), |reason| Err(End::Refused(reason)))
+        self.service.resources().metrics.requests.record(&timing);
+        close_reason.map_or(Ok(()), |reason| Err(CloseReason::Rejected(reason)))
     }
 }
 
@@ -300,14 +298,14 @@ async fn revoked(watch: Option<RevocationWatch>) -> String {
     }
 }
 
-async fn until(muted: Option<Instant>) {
+async fn wait_until_unmuted(muted: Option<Instant>) {
     match muted {
         Some(until) => tokio::time::sleep_until(until).await,
         None => std::future::pending().await,
     }
 }
 
-async fn current(handler: &mut Option<Handling>) -> Result<Answer, Refusal> {
+async fn run_handler(handler: &mut Option<HandlerFuture>) -> Result<HandlerOutcome, FatalRequestError> {
     match handler {
         Some(future) => future.await,
         None => std::future::pending().await,

@@ -4,18 +4,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_client::admin::Lack;
+use ottla_client::admin::MissingSecurity;
 use ottla_common::clock;
-use ottla_security::tls::InForce;
-use ottla_security::{Authentication, Demand, Evidence, Policy, Principal, RevocationWatch, Trial};
+use ottla_security::tls::Reloadable;
+use ottla_security::{
+    AuthMethod, Authentication, Enforcement, Policy, Principal, RevocationWatch, ViolationLog,
+};
 use ottla_wire::{ApiKey, Str};
 
 use crate::config::ListenerName;
 use crate::quota::Mute;
-use crate::request::{Lifetime, Refusal};
+use crate::request::{FatalRequestError, Lifetime};
 
 /// In permissive mode, a connection's violations are recorded at most once per interval.
-const NOTED_EVERY: Duration = Duration::from_secs(1);
+const VIOLATION_RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state that all requests of a connection share.
 #[derive(Debug)]
@@ -23,11 +25,11 @@ pub struct ConnectionContext {
     /// The listener that accepted the connection.
     pub listener: ListenerName,
     /// The listener's current security policy.
-    pub policy: InForce<Policy>,
+    pub policy: Reloadable<Policy>,
     /// The client's principal. On a SASL listener, it is anonymous until the client has authenticated.
     pub principal: Principal,
     /// The kind of credentials that the client authenticated with.
-    pub evidence: Evidence,
+    pub evidence: AuthMethod,
     /// The state of the SASL exchange, or `None` if the connection does not use SASL.
     pub authentication: Option<Authentication>,
     /// The client's IP address.
@@ -42,18 +44,18 @@ pub struct ConnectionContext {
     /// Present if the client has presented a certificate, until the connection waits on it.
     pub(super) revocation: Option<RevocationWatch>,
     /// The times at which missing TLS and missing authentication were last recorded in permissive mode.
-    noted: [Option<Instant>; 2],
+    violations_recorded_at: [Option<Instant>; 2],
 }
 
 impl ConnectionContext {
     /// Creates the context of a new, unauthenticated connection.
-    pub(super) fn new(listener: ListenerName, policy: InForce<Policy>, source: SocketAddr) -> Self {
+    pub(super) fn new(listener: ListenerName, policy: Reloadable<Policy>, source: SocketAddr) -> Self {
         let address = source.ip().to_canonical();
         Self {
             listener,
             policy,
             principal: Principal::anonymous(),
-            evidence: Evidence::None,
+            evidence: AuthMethod::None,
             authentication: None,
             address,
             host: Str::from(format!("/{address}")),
@@ -61,19 +63,19 @@ impl ConnectionContext {
             lifetime: Arc::new(Lifetime::from_port(source.port())),
             is_encrypted: false,
             revocation: None,
-            noted: [None; 2],
+            violations_recorded_at: [None; 2],
         }
     }
 
     /// Whether the client must complete SASL authentication before it sends other requests.
     pub(super) fn is_authenticating(&self) -> bool {
-        self.authentication.as_ref().is_some_and(|sasl| !sasl.is_over() && !sasl.is_optional())
+        self.authentication.as_ref().is_some_and(|sasl| !sasl.is_complete() && !sasl.is_optional())
     }
 
     /// Restores the SASL state after a SASL message has been processed.
-    pub(super) fn resume(&mut self, authentication: Authentication) {
+    pub(super) fn restore_authentication(&mut self, authentication: Authentication) {
         if let Some(identity) = authentication.identity() {
-            (self.principal, self.evidence) = (identity.principal.clone(), identity.evidence);
+            (self.principal, self.evidence) = (identity.principal.clone(), identity.auth_method);
         }
         self.authentication = Some(authentication);
     }
@@ -87,27 +89,41 @@ impl ConnectionContext {
         &mut self,
         api: ApiKey,
         client_id: &str,
-        violations: &Trial,
+        violations: &ViolationLog,
         now: Instant,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), FatalRequestError> {
         let skips_sasl = !matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake);
         self.authentication.take_if(|sasl| skips_sasl && sasl.is_optional());
         if self.authentication.as_mut().is_some_and(|sasl| !sasl.permits(api, now)) {
-            return Err(Refusal::NotAuthenticated(api));
+            return Err(FatalRequestError::NotAuthenticated(api));
         }
 
-        let is_anonymous = self.authentication.is_none() && self.evidence == Evidence::None;
-        let missing =
-            [(!self.is_encrypted).then_some(Lack::Tls), is_anonymous.then_some(Lack::Authentication)];
+        let is_anonymous = self.authentication.is_none() && self.evidence == AuthMethod::None;
+        let missing = [
+            (!self.is_encrypted).then_some(MissingSecurity::Tls),
+            is_anonymous.then_some(MissingSecurity::Authentication),
+        ];
         let policy = self.policy.load();
-        for (lack, recorded_at) in
-            missing.into_iter().zip(&mut self.noted).filter_map(|(protection, at)| Some((protection?, at)))
+        for (lack, recorded_at) in missing
+            .into_iter()
+            .zip(&mut self.violations_recorded_at)
+            .filter_map(|(protection, at)| Some((protection?, at)))
         {
-            match (policy.as_ref().map_or(Demand::Enforced, |policy| policy.demand(lack)), lack) {
-                (Demand::Enforced, Lack::Tls) => return Err(Refusal::NotEncrypted),
-                (Demand::Enforced, Lack::Authentication) => return Err(Refusal::NotAuthenticated(api)),
-                (Demand::Trial, _) if recorded_at.is_none_or(|at| at + NOTED_EVERY <= now) => {
-                    violations.note_client(&self.listener, lack, self.address, client_id, clock::monotonic());
+            match (policy.as_ref().map_or(Enforcement::Enforced, |policy| policy.enforcement(lack)), lack) {
+                (Enforcement::Enforced, MissingSecurity::Tls) => return Err(FatalRequestError::NotEncrypted),
+                (Enforcement::Enforced, MissingSecurity::Authentication) => {
+                    return Err(FatalRequestError::NotAuthenticated(api));
+                }
+                (Enforcement::Permissive, _)
+                    if recorded_at.is_none_or(|at| at + VIOLATION_RECORD_INTERVAL <= now) =>
+                {
+                    violations.record_client(
+                        &self.listener,
+                        lack,
+                        self.address,
+                        client_id,
+                        clock::monotonic(),
+                    );
                     *recorded_at = Some(now);
                 }
                 _ => {}

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use ottla_client::admin::Lack;
-use ottla_security::{Authentication, Demand, Evidence, Handshake, RevocationWatch};
+use ottla_client::admin::MissingSecurity;
+use ottla_security::{AuthMethod, Authentication, Enforcement, Handshake, RevocationWatch};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
@@ -13,10 +13,10 @@ use super::stream::Stream;
 use super::{ConnectionContext, MemoryBudget};
 
 /// A JVM that starts with a tenth of a CPU needs half of this time.
-const DEADLINE: Duration = Duration::from_secs(30);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first byte of a TLS handshake record. A plaintext request starts with its length, which is never this
 /// large.
-const HANDSHAKE: u8 = 0x16;
+const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 
 /// Sets up a connection according to the listener's policy. Returns `None` if the client disconnects or times
 /// out before its first byte. In permissive mode, that timeout is `max_idle`.
@@ -34,25 +34,27 @@ pub(super) async fn accept(
     client.authentication = policy.sasl.clone().map(Authentication::new);
     let Some(handshake) = &policy.handshake else { return Ok(Some(Stream::new(socket))) };
 
-    let tls_mode = policy.demand(Lack::Tls);
-    let timeout = if tls_mode == Demand::Trial { max_idle } else { DEADLINE };
+    let tls_mode = policy.enforcement(MissingSecurity::Tls);
+    let timeout = if tls_mode == Enforcement::Permissive { max_idle } else { HANDSHAKE_TIMEOUT };
     let mut first = [0];
     let Ok(Ok(1)) = tokio::time::timeout(timeout, socket.peek(&mut first)).await else { return Ok(None) };
 
     match first {
         // Boxed, so that plaintext connections do not pay for the size of the handshake future.
-        [HANDSHAKE] => {
+        [TLS_HANDSHAKE_RECORD] => {
             client.authentication.take_if(|_| policy.tls_skips_sasl);
-            Box::pin(shake_hands(handshake, ReadAhead::new(socket, budget.clone()), client)).await.map(Some)
+            Box::pin(perform_handshake(handshake, ReadAhead::new(socket, budget.clone()), client))
+                .await
+                .map(Some)
         }
-        _ if tls_mode == Demand::Enforced => {
+        _ if tls_mode == Enforcement::Enforced => {
             Err(io::Error::other("the client used plaintext on a listener that requires TLS"))
         }
         _ => Ok(Some(Stream::new(socket))),
     }
 }
 
-async fn shake_hands(
+async fn perform_handshake(
     handshake: &Handshake,
     socket: ReadAhead,
     client: &mut ConnectionContext,
@@ -60,7 +62,7 @@ async fn shake_hands(
     let settings = handshake.settings().ok_or_else(|| {
         io::Error::other("the listener has no valid certificate; check its keystore or certificate files")
     })?;
-    let accepted = tokio::time::timeout(DEADLINE, TlsAcceptor::from(settings).accept(socket)).await;
+    let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(settings).accept(socket)).await;
     let stream = accepted.map_err(|_| io::Error::other("TLS handshake timed out"))??;
     client.is_encrypted = true;
 
@@ -76,7 +78,7 @@ async fn shake_hands(
         let no_rule =
             || io::Error::other("no rule in ssl.principal.mapping.rules matches the client certificate");
         client.principal = handshake.principal(certificate).ok_or_else(no_rule)?;
-        client.evidence = Evidence::Own;
+        client.evidence = AuthMethod::Direct;
     }
 
     Ok(Stream::encrypted(stream))

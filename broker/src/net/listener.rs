@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::setsockopt;
 use nix::{libc, setsockopt_impl, sockopt_impl};
 use ottla_security::Policy;
-use ottla_security::tls::InForce;
+use ottla_security::tls::Reloadable;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
@@ -17,12 +17,12 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::connection::Connection;
-use super::slots::Slot;
+use super::slots::ConnectionSlot;
 use super::{ConnectionContext, Service, SocketOptions, encryption};
 use crate::config::ListenerName;
 
 /// How long to wait after a failed accept: the process is usually out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The most bytes that wait in a send buffer that the kernel sizes, not counting those in flight. Otherwise a
 /// client that does not read would hold megabytes of the container's memory.
 const MAX_UNSENT: usize = 128 * 1024;
@@ -40,7 +40,7 @@ pub struct BindError {
 
 impl BindError {
     /// Whether another process is using the address.
-    pub fn is_taken(&self) -> bool {
+    pub fn is_address_in_use(&self) -> bool {
         self.source.kind() == io::ErrorKind::AddrInUse
     }
 }
@@ -48,7 +48,7 @@ impl BindError {
 /// A socket that is bound, but not listening yet. Connections are refused, so clients try another broker
 /// instead of waiting in the backlog until this node has recovered its logs.
 #[derive(Debug)]
-pub struct Reserved {
+pub struct BoundSocket {
     name: ListenerName,
     socket: TcpSocket,
     options: SocketOptions,
@@ -66,7 +66,7 @@ pub struct Listener {
     protected: bool,
 }
 
-impl Reserved {
+impl BoundSocket {
     /// Binds `host:port`. An empty host means every address, IPv6 and IPv4 where the system has both.
     pub async fn bind(
         name: ListenerName,
@@ -80,7 +80,7 @@ impl Reserved {
         let mut last_error =
             io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to an address");
         for address in addresses.map_err(failed)? {
-            match reserve(address, &options) {
+            match bind_socket(address, &options) {
                 Ok(socket) => return Ok(Self { name, socket, options, protected: false }),
                 Err(e) => last_error = e,
             }
@@ -143,7 +143,12 @@ impl Listener {
 
     /// Accepts connections under the current `policy` until the service stops. `connections` tracks their
     /// tasks.
-    pub async fn serve<S: Service>(self, service: Arc<S>, policy: InForce<Policy>, connections: TaskTracker) {
+    pub async fn serve<S: Service>(
+        self,
+        service: Arc<S>,
+        policy: Reloadable<Policy>,
+        connections: TaskTracker,
+    ) {
         let stopping = service.resources().stopping.clone();
         loop {
             let accepted = tokio::select! {
@@ -179,7 +184,7 @@ impl Listener {
                 Err(error) => {
                     warn!(listener = %self.name, %error, "failed to accept a connection; retrying. If this \
                         persists, check the node's open file limit and memory");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -189,18 +194,18 @@ impl Listener {
         &self,
         service: &S,
         connections: &TaskTracker,
-    ) -> io::Result<Option<(std::net::TcpStream, SocketAddr, Slot)>> {
+    ) -> io::Result<Option<(std::net::TcpStream, SocketAddr, ConnectionSlot)>> {
         let slots = &service.resources().connections;
-        slots.free(self.protected).await;
+        slots.wait_for_free_slot(self.protected).await;
         let (socket, address) = self.socket.accept().await?;
 
-        if let Some(pause) = service.resources().quotas.connect(address.ip(), Instant::now()) {
+        if let Some(pause) = service.resources().quotas.record_connection(address.ip(), Instant::now()) {
             debug!(client = %address.ip(), listener = %self.name, "connection refused: connection rate quota exceeded");
             connections.spawn(close_later(socket, pause, service.resources().stopping.clone()));
             return Ok(None);
         }
 
-        let Some(slot) = slots.take(address.ip(), self.protected).await else {
+        let Some(slot) = slots.acquire(address.ip(), self.protected).await else {
             info!(client = %address.ip(), listener = %self.name, "connection refused: max.connections.per.ip reached");
             return Ok(None);
         };
@@ -219,7 +224,7 @@ struct Client {
     /// Not registered with a runtime, so that the workers poll it and the acceptor does not.
     socket: std::net::TcpStream,
     context: ConnectionContext,
-    slot: Slot,
+    slot: ConnectionSlot,
     options: SocketOptions,
 }
 
@@ -268,7 +273,7 @@ async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(tokio::net::lookup_host((host, port)).await?.collect())
 }
 
-fn reserve(address: SocketAddr, options: &SocketOptions) -> io::Result<TcpSocket> {
+fn bind_socket(address: SocketAddr, options: &SocketOptions) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if address.is_ipv6() && address.ip().is_unspecified() {
         sockopt::set_ipv6_v6only(&socket, false)?;
@@ -327,7 +332,7 @@ mod tests {
     async fn connections_are_refused_until_the_socket_listens() {
         let plaintext = ListenerName::new("PLAINTEXT");
         let options = SocketOptions::of(&crate::config::Config::from_overrides(&[]).unwrap());
-        let bind = |port| Reserved::bind(plaintext.clone(), "127.0.0.1", port, options.clone());
+        let bind = |port| BoundSocket::bind(plaintext.clone(), "127.0.0.1", port, options.clone());
         let reserved = bind(0).await.unwrap();
         let address = reserved.local_addr().unwrap();
 

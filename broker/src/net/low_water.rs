@@ -18,12 +18,12 @@ use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
 /// Fewer bytes arrive in a packet or two, which cost no more than changing the low-water mark.
-const LEAST: usize = 2 * 1024;
+const MIN_MARK: usize = 2 * 1024;
 /// A client sends ten packets before it needs an ACK, and librdkafka's packets are under 1 KiB.
-const MOST: usize = 8 * 1024;
+const MAX_MARK: usize = 8 * 1024;
 const LONGEST_SLEEP: Duration = Duration::from_millis(1);
 /// The number of attempts to raise the mark that are skipped after a sleep has timed out.
-const WARY: u32 = 256;
+const BACKOFF_ATTEMPTS: u32 = 256;
 /// The size of a TLS record header. Its last two bytes are the record's length.
 const HEADER: usize = 5;
 
@@ -35,7 +35,7 @@ pub(super) struct LowWater {
     /// Runs while the mark is raised.
     timer: Option<Pin<Box<Sleep>>>,
     /// The remaining attempts before the mark may be raised again.
-    wary: u32,
+    backoff: u32,
     /// The bytes read of the current record, including its header.
     read: usize,
     /// The record's length. Only valid once the whole header has been read.
@@ -47,14 +47,14 @@ impl LowWater {
     /// raised.
     pub(super) fn raise(&mut self, socket: &TcpStream, missing: usize) -> bool {
         // rustls buffers a partial record, which may contain most of the missing bytes.
-        let mark = missing.saturating_sub(self.read).min(MOST);
+        let mark = missing.saturating_sub(self.read).min(MAX_MARK);
         // Only Linux signals readiness for already buffered bytes when the mark is lowered.
-        if self.timer.is_some() || mark < LEAST || !cfg!(target_os = "linux") {
+        if self.timer.is_some() || mark < MIN_MARK || !cfg!(target_os = "linux") {
             return false;
         }
 
-        self.wary = self.wary.saturating_sub(1);
-        if self.wary == 0 && setsockopt(socket, ReceiveLowWater, &mark).is_ok() {
+        self.backoff = self.backoff.saturating_sub(1);
+        if self.backoff == 0 && setsockopt(socket, ReceiveLowWater, &mark).is_ok() {
             self.timer = Some(Box::pin(sleep(LONGEST_SLEEP)));
         }
         self.timer.is_some()
@@ -69,7 +69,7 @@ impl LowWater {
         let Some(timer) = &mut self.timer else { return Poll::Ready(Ok(())) };
         if socket.poll_read_ready(context)?.is_pending() {
             ready!(timer.as_mut().poll(context));
-            self.wary = WARY;
+            self.backoff = BACKOFF_ATTEMPTS;
         }
 
         self.timer = None;
@@ -77,7 +77,7 @@ impl LowWater {
     }
 
     /// Tracks record boundaries in the bytes that are passed to rustls.
-    pub(super) fn pass(&mut self, mut bytes: &[u8]) {
+    pub(super) fn track(&mut self, mut bytes: &[u8]) {
         while let Some(first) = bytes.first() {
             let consumed = if self.read < HEADER {
                 self.length = (self.length << 8 | usize::from(*first)) & 0xffff;
@@ -112,7 +112,7 @@ mod tests {
             let expected: Vec<_> = records.iter().flat_map(|it| (1..it.len()).chain([0])).collect();
             let (mut low_water, mut passed) = (LowWater::default(), 0);
             for piece in records.concat().chunks(piece) {
-                low_water.pass(piece);
+                low_water.track(piece);
                 passed += piece.len();
                 prop_assert_eq!(low_water.read, expected[passed - 1]);
             }

@@ -28,13 +28,13 @@ use std::time::Duration;
 use crate::config::Config;
 
 pub use budget::{MemoryBudget, MemoryPermit};
-pub use connection::{Answer, Payer, Response};
+pub use connection::{HandlerOutcome, QuotaClient, Response};
 pub use context::ConnectionContext;
 pub use frame::{Frame, FrameError};
 pub use limits::{ConnectionLimits, UnknownHost};
-pub use listener::{BindError, Listener, Reserved};
+pub use listener::{BindError, BoundSocket, Listener};
 pub use memory_limit::{default_request_budget, usable_memory_bytes};
-pub use service::{Handling, Resources, Service};
+pub use service::{HandlerFuture, Service, ServiceResources};
 pub use slots::ConnectionSlots;
 pub use spool::SpoolDirectories;
 pub use timed::timed;
@@ -85,12 +85,12 @@ impl SocketOptions {
     }
 
     /// The current request size limit for the client, in bytes.
-    fn longest_request(&self, client: &ConnectionContext) -> usize {
+    fn max_request_size(&self, client: &ConnectionContext) -> usize {
         let limit = if client.is_authenticating() { self.max_unauthenticated_bytes } else { usize::MAX };
         self.max_request_bytes.min(limit)
     }
 
-    fn patience(&self, client: &ConnectionContext) -> Duration {
+    fn idle_timeout(&self, client: &ConnectionContext) -> Duration {
         if client.is_authenticating() { self.max_idle.min(UNAUTHENTICATED_IDLE) } else { self.max_idle }
     }
 }

@@ -14,8 +14,8 @@ use super::budget::{MemoryBudget, MemoryPermit};
 use super::low_water::LowWater;
 
 /// The maximum size of one socket read, in bytes.
-const PIECE: usize = 64 * 1024;
-const ASKED: usize = 4 * 1024;
+const CHUNK_SIZE: usize = 64 * 1024;
+const RUSTLS_READ_SIZE: usize = 4 * 1024;
 
 /// A socket with a read-ahead buffer. Small requests and idle connections allocate no buffer.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(super) struct ReadAhead {
     permit: Option<MemoryPermit>,
     budget: MemoryBudget,
     /// The size of the last read, which predicts the size of the next.
-    last: usize,
+    last_read_size: usize,
     low_water: LowWater,
     /// While false, reads go directly to the socket.
     pub(super) is_enabled: bool,
@@ -39,7 +39,7 @@ impl ReadAhead {
             unread: BytesMut::new(),
             permit: None,
             budget,
-            last: 0,
+            last_read_size: 0,
             low_water: LowWater::default(),
             is_enabled: true,
         }
@@ -50,7 +50,7 @@ impl ReadAhead {
     pub(super) fn expect(&mut self, missing: usize) -> bool {
         let is_raised = self.low_water.raise(&self.socket, missing);
         if is_raised {
-            self.last = self.last.max(missing);
+            self.last_read_size = self.last_read_size.max(missing);
         }
         is_raised
     }
@@ -66,33 +66,33 @@ impl ReadAhead {
 
     /// Whether the next read is worth a buffer, and has the memory for it.
     fn poll_may_read_ahead(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
-        if self.last < ASKED || !self.is_enabled {
+        if self.last_read_size < RUSTLS_READ_SIZE || !self.is_enabled {
             return Poll::Ready(Ok(false));
         }
 
         if self.permit.is_none() {
             ready!(self.socket.poll_read_ready(context))?;
-            self.permit = self.budget.try_take_read_ahead(PIECE);
+            self.permit = self.budget.try_reserve_read_ahead(CHUNK_SIZE);
         }
         Poll::Ready(Ok(self.permit.is_some()))
     }
 
     fn poll_ahead(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let read = if self.unread.is_empty() { self.poll_piece(context) } else { Poll::Ready(Ok(())) };
+        let read = if self.unread.is_empty() { self.poll_chunk(context) } else { Poll::Ready(Ok(())) };
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(self.unread.get(..length).unwrap_or_default());
         self.unread.advance(length);
 
-        if self.unread.is_empty() && (read.is_pending() || self.last < PIECE) {
+        if self.unread.is_empty() && (read.is_pending() || self.last_read_size < CHUNK_SIZE) {
             self.free_buffer();
         }
         read
     }
 
-    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.socket.poll_read_ready(context))?;
-        self.unread.reserve(PIECE);
-        self.last = ready!(poll_read_buf(Pin::new(&mut self.socket), context, &mut self.unread))?;
+        self.unread.reserve(CHUNK_SIZE);
+        self.last_read_size = ready!(poll_read_buf(Pin::new(&mut self.socket), context, &mut self.unread))?;
         Poll::Ready(Ok(()))
     }
 }
@@ -110,12 +110,12 @@ impl AsyncRead for ReadAhead {
         if this.unread.is_empty() && !ready!(this.poll_may_read_ahead(context))? {
             this.free_buffer();
             ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
-            this.last = buffer.filled().len() - before;
+            this.last_read_size = buffer.filled().len() - before;
         } else {
             ready!(this.poll_ahead(context, buffer))?;
         }
 
-        this.low_water.pass(buffer.filled().get(before..).unwrap_or_default());
+        this.low_water.track(buffer.filled().get(before..).unwrap_or_default());
         Poll::Ready(Ok(()))
     }
 }
@@ -164,7 +164,7 @@ mod tests {
     async fn pair() -> (TcpStream, ReadAhead) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let budget_for_one_buffer = MemoryBudget::new(16 * PIECE);
+        let budget_for_one_buffer = MemoryBudget::new(16 * CHUNK_SIZE);
         let mut server = ReadAhead::new(listener.accept().await.unwrap().0, budget_for_one_buffer);
         assert!(server.read_u8().now_or_never().is_none());
         (client, server)
@@ -173,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn preserves_byte_order_and_frees_the_buffer_when_idle() {
         let (mut client, mut server) = pair().await;
-        for length in [10, 4096, 4096 + PIECE, 1_000_000] {
+        for length in [10, 4096, 4096 + CHUNK_SIZE, 1_000_000] {
             let sent: Vec<u8> = (0..251).cycle().take(length).collect();
             let mut received = vec![0; length];
             let reading = async {
@@ -193,17 +193,17 @@ mod tests {
     #[tokio::test]
     async fn without_memory_for_a_buffer_the_socket_is_read_directly() {
         let (mut client, mut server) = pair().await;
-        let only_buffer = server.budget.try_take_read_ahead(PIECE).unwrap();
-        client.write_all(&[7; 4 * ASKED]).await.unwrap();
+        let only_buffer = server.budget.try_reserve_read_ahead(CHUNK_SIZE).unwrap();
+        client.write_all(&[7; 4 * RUSTLS_READ_SIZE]).await.unwrap();
         for _ in 0..2 {
-            server.read_exact(&mut [0; ASKED]).await.unwrap();
+            server.read_exact(&mut [0; RUSTLS_READ_SIZE]).await.unwrap();
             assert_eq!(server.unread.capacity(), 0);
         }
 
         drop(only_buffer);
-        server.read_exact(&mut [0; ASKED]).await.unwrap();
-        assert_eq!(server.unread.len(), ASKED);
-        assert!(server.budget.try_take_read_ahead(PIECE).is_none());
+        server.read_exact(&mut [0; RUSTLS_READ_SIZE]).await.unwrap();
+        assert_eq!(server.unread.len(), RUSTLS_READ_SIZE);
+        assert!(server.budget.try_reserve_read_ahead(CHUNK_SIZE).is_none());
     }
 
     #[cfg(target_os = "linux")]

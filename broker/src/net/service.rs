@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use super::{Answer, ConnectionContext, ConnectionSlots, Frame, MemoryBudget};
+use super::{ConnectionContext, ConnectionSlots, Frame, HandlerOutcome, MemoryBudget};
 use crate::quota::Quotas;
-use crate::request::Refusal;
+use crate::request::FatalRequestError;
 use crate::telemetry::Metrics;
 
 /// A request that is being handled.
-pub type Handling = BoxFuture<'static, Result<Answer, Refusal>>;
+pub type HandlerFuture = BoxFuture<'static, Result<HandlerOutcome, FatalRequestError>>;
 
 /// Serves requests.
 pub trait Service: Send + Sync + 'static {
@@ -19,15 +19,19 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// The request is rejected by closing the connection, without a response.
-    fn start(self: &Arc<Self>, peer: &mut ConnectionContext, frame: Frame) -> Result<Handling, Refusal>;
+    fn start(
+        self: &Arc<Self>,
+        peer: &mut ConnectionContext,
+        frame: Frame,
+    ) -> Result<HandlerFuture, FatalRequestError>;
 
     /// Returns the shared resources. Called for every request.
-    fn resources(&self) -> &Resources;
+    fn resources(&self) -> &ServiceResources;
 }
 
 /// The resources that all connections of a service share.
 #[derive(Debug)]
-pub struct Resources {
+pub struct ServiceResources {
     /// Memory for requests and unsent responses.
     pub memory: MemoryBudget,
     /// Slots for connections.

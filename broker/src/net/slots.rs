@@ -51,7 +51,7 @@ struct Shared {
 
 /// The slot of an open connection, released on drop.
 #[derive(Debug)]
-pub struct Slot {
+pub struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     id: u64,
     address: IpAddr,
@@ -71,7 +71,7 @@ impl ConnectionSlots {
     }
 
     /// Applies new limits immediately.
-    pub fn limit(&self, limits: ConnectionLimits) {
+    pub fn set_limits(&self, limits: ConnectionLimits) {
         let mut state = self.state.lock();
         state.limits = limits;
         state.evict();
@@ -80,7 +80,7 @@ impl ConnectionSlots {
     }
 
     /// Waits until another connection may be accepted. A protected listener does not wait.
-    pub(super) async fn free(&self, protected: bool) {
+    pub(super) async fn wait_for_free_slot(&self, protected: bool) {
         loop {
             let freed = self.freed.notified();
             if self.state.lock().has_room(protected) {
@@ -105,11 +105,15 @@ impl ConnectionSlots {
 
     /// Acquires a slot for a connection from `address`. Waits if another listener got the last one. Returns
     /// `None` if the address has reached its limit.
-    pub(super) async fn take(self: &Arc<Self>, address: IpAddr, protected: bool) -> Option<Slot> {
+    pub(super) async fn acquire(
+        self: &Arc<Self>,
+        address: IpAddr,
+        protected: bool,
+    ) -> Option<ConnectionSlot> {
         let address = address.to_canonical();
         loop {
             let freed = self.freed.notified();
-            if let Some(slot) = self.try_take(address, protected) {
+            if let Some(slot) = self.try_acquire(address, protected) {
                 return slot;
             }
             freed.await;
@@ -118,7 +122,7 @@ impl ConnectionSlots {
 
     /// `None` while no slot is free. `Some(None)` if the address has reached its limit.
     #[expect(clippy::option_option, reason = "no room, or not for this address")]
-    fn try_take(self: &Arc<Self>, address: IpAddr, protected: bool) -> Option<Option<Slot>> {
+    fn try_acquire(self: &Arc<Self>, address: IpAddr, protected: bool) -> Option<Option<ConnectionSlot>> {
         let mut state = self.state.lock();
         if !state.has_room(protected) {
             return None;
@@ -138,7 +142,7 @@ impl ConnectionSlots {
         state.open.insert(id, OpenConnection { protected, shared: Arc::clone(&shared) });
 
         state.evict();
-        Some(Some(Slot { slots: Arc::clone(self), id, address, shared }))
+        Some(Some(ConnectionSlot { slots: Arc::clone(self), id, address, shared }))
     }
 
     fn nanoseconds(&self, at: Instant) -> u64 {
@@ -172,7 +176,7 @@ impl SlotTable {
     }
 }
 
-impl Slot {
+impl ConnectionSlot {
     /// Records the arrival of a request, for LRU eviction.
     pub(super) fn touch(&self, at: Instant) {
         self.shared.last_use.store(self.slots.nanoseconds(at), Ordering::Relaxed);
@@ -184,7 +188,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut state = self.slots.state.lock();
         state.open.remove(&self.id);
@@ -217,59 +221,61 @@ mod tests {
 
     /// `None` if it would have to wait.
     #[expect(clippy::option_option, reason = "as try_acquire")]
-    fn take(slots: &Arc<ConnectionSlots>, address: IpAddr) -> Option<Option<Slot>> {
-        slots.take(address, false).now_or_never()
+    fn acquire_now(slots: &Arc<ConnectionSlots>, address: IpAddr) -> Option<Option<ConnectionSlot>> {
+        slots.acquire(address, false).now_or_never()
     }
 
     #[test]
     fn an_address_has_its_own_limit() {
         let slots = ConnectionSlots::new(limits(10, 1));
-        let first = take(&slots, LOCAL).unwrap();
+        let first = acquire_now(&slots, LOCAL).unwrap();
         assert!(first.is_some());
-        assert!(take(&slots, LOCAL).unwrap().is_none());
+        assert!(acquire_now(&slots, LOCAL).unwrap().is_none());
 
-        let two = [take(&slots, OTHER).unwrap(), take(&slots, OTHER).unwrap()];
-        assert!(two.iter().all(Option::is_some) && take(&slots, OTHER).unwrap().is_none());
+        let two = [acquire_now(&slots, OTHER).unwrap(), acquire_now(&slots, OTHER).unwrap()];
+        assert!(two.iter().all(Option::is_some) && acquire_now(&slots, OTHER).unwrap().is_none());
 
         drop(first);
-        let _first = take(&slots, LOCAL).unwrap().unwrap();
-        slots.limit(limits(10, 2));
-        assert!(take(&slots, LOCAL).unwrap().is_some(), "the limit was raised");
+        let _first = acquire_now(&slots, LOCAL).unwrap().unwrap();
+        slots.set_limits(limits(10, 2));
+        assert!(acquire_now(&slots, LOCAL).unwrap().is_some(), "the limit was raised");
     }
 
     #[tokio::test]
     async fn listeners_wait_at_max_connections() {
         let slots = ConnectionSlots::new(limits(1, 5));
-        let slot = take(&slots, LOCAL).unwrap();
-        assert!(slots.free(false).now_or_never().is_none() && take(&slots, LOCAL).is_none());
+        let slot = acquire_now(&slots, LOCAL).unwrap();
+        assert!(
+            slots.wait_for_free_slot(false).now_or_never().is_none() && acquire_now(&slots, LOCAL).is_none()
+        );
 
         let waiting = tokio::spawn({
             let slots = Arc::clone(&slots);
-            async move { slots.take(LOCAL, false).await.is_some() }
+            async move { slots.acquire(LOCAL, false).await.is_some() }
         });
         tokio::time::sleep(Duration::from_millis(10)).await;
         drop(slot);
         assert!(waiting.await.unwrap());
 
-        let _slot = take(&slots, LOCAL).unwrap();
-        slots.limit(limits(2, 5));
-        assert!(take(&slots, LOCAL).is_some(), "the limit was raised");
+        let _slot = acquire_now(&slots, LOCAL).unwrap();
+        slots.set_limits(limits(2, 5));
+        assert!(acquire_now(&slots, LOCAL).is_some(), "the limit was raised");
     }
 
     #[tokio::test]
     async fn a_protected_connection_evicts_the_least_recently_used() {
         let slots = ConnectionSlots::new(limits(2, 5));
-        let first = take(&slots, LOCAL).unwrap().unwrap();
-        let second = take(&slots, LOCAL).unwrap().unwrap();
+        let first = acquire_now(&slots, LOCAL).unwrap().unwrap();
+        let second = acquire_now(&slots, LOCAL).unwrap().unwrap();
         first.touch(Instant::now() + Duration::from_secs(1));
 
-        let protected = slots.take(LOCAL, true).now_or_never().unwrap().unwrap();
+        let protected = slots.acquire(LOCAL, true).now_or_never().unwrap().unwrap();
         assert!(second.evicted().is_cancelled() && !first.evicted().is_cancelled());
 
         drop(second);
-        assert!(take(&slots, LOCAL).is_none());
+        assert!(acquire_now(&slots, LOCAL).is_none());
 
-        slots.limit(limits(1, 5));
+        slots.set_limits(limits(1, 5));
         assert!(first.evicted().is_cancelled() && !protected.evicted().is_cancelled());
     }
 }

@@ -61,7 +61,7 @@ impl Stream {
                     stream.get_mut().0.is_enabled = true;
                     filled
                 });
-                filled.await.or_else(left)
+                filled.await.or_else(ignore_unexpected_eof)
             }
         }
     }
@@ -80,7 +80,7 @@ impl Stream {
         let mut context = Context::from_waker(Waker::noop());
         let read = match Pin::new(&mut *stream).poll_fill_buf(&mut context) {
             Poll::Pending => return Err(io::ErrorKind::WouldBlock.into()),
-            Poll::Ready(Err(error)) => return left(error).map(|()| 0),
+            Poll::Ready(Err(error)) => return ignore_unexpected_eof(error).map(|()| 0),
             Poll::Ready(Ok(plain)) => {
                 let read = plain.len().min(buffer.remaining_mut());
                 buffer.put_slice(plain.get(..read).unwrap_or_default());
@@ -147,6 +147,6 @@ fn read_plain(socket: &TcpStream, buffer: &mut impl BufMut) -> io::Result<usize>
 }
 
 /// Many clients disconnect without a TLS `close_notify`, which is not a failure.
-fn left(error: io::Error) -> io::Result<()> {
+fn ignore_unexpected_eof(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::UnexpectedEof { Ok(()) } else { Err(error) }
 }

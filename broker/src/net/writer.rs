@@ -22,13 +22,13 @@ use super::stream::Stream;
 use crate::blocking;
 
 /// Regions up to this size are copied, in bytes.
-const COPY: usize = 16 * 1024;
+const MAX_COPIED_REGION: usize = 16 * 1024;
 /// The maximum number of slices per system call.
-const SLICES: usize = 64;
+const MAX_SLICES: usize = 64;
 /// The maximum number of bytes per `sendfile`, so that other connections are not starved.
 const CHUNK: usize = 512 * 1024;
 /// The distance between page cache probes, in bytes. It matches the kernel's usual read-ahead.
-const PROBE: usize = 128 * 1024;
+const PROBE_STRIDE: usize = 128 * 1024;
 /// When unsent responses exceed their limit, clients that have read nothing for this long are disconnected.
 const GRACE: Duration = Duration::from_secs(1);
 /// A client with at most this many unsent bytes is never disconnected to free memory. The connection itself
@@ -43,10 +43,10 @@ pub(super) struct ResponseMemoryFull;
 /// Writes whole responses to one socket.
 #[derive(Debug)]
 pub(super) struct ResponseWriter {
-    stall: Duration,
+    stall_timeout: Duration,
     budget: MemoryBudget,
     /// The memory of this connection's unsent responses, in bytes.
-    waiting: usize,
+    unsent_bytes: usize,
     /// How many of the gathered bytes were copied from regions.
     copied: usize,
     gathered: VecDeque<Bytes>,
@@ -56,7 +56,7 @@ pub(super) struct ResponseWriter {
 impl ResponseWriter {
     /// A write fails if the client reads nothing for `stall_timeout`.
     pub(super) fn new(stall_timeout: Duration, budget: MemoryBudget) -> Self {
-        Self { stall: stall_timeout, budget, waiting: 0, copied: 0, gathered: VecDeque::new(), size: 0 }
+        Self { stall_timeout, budget, unsent_bytes: 0, copied: 0, gathered: VecDeque::new(), size: 0 }
     }
 
     /// Sends the length and then `parts`, and returns the number of bytes sent. `queued_bytes` is the memory
@@ -67,7 +67,7 @@ impl ResponseWriter {
         parts: Parts,
         queued_bytes: usize,
     ) -> io::Result<u64> {
-        self.waiting = parts.in_memory() + queued_bytes;
+        self.unsent_bytes = parts.in_memory() + queued_bytes;
         let length = i32::try_from(parts.len())
             .map_err(|_| io::Error::other("the response exceeds 2 GiB, the limit of the Kafka protocol"))?;
         let total = 4 + parts.len() as u64;
@@ -76,7 +76,7 @@ impl ResponseWriter {
         for part in parts {
             match part {
                 Part::Bytes(bytes) => self.gather(bytes),
-                Part::Region(region) if region.len <= COPY || stream.is_encrypted() => {
+                Part::Region(region) if region.len <= MAX_COPIED_REGION || stream.is_encrypted() => {
                     self.copy_region(stream, region).await?;
                 }
                 Part::Region(region) => {
@@ -84,7 +84,7 @@ impl ResponseWriter {
                     self.send_region(stream, region).await?;
                 }
             }
-            if self.size >= self.budget.response_piece() || self.gathered.len() >= SLICES {
+            if self.size >= self.budget.response_chunk_size() || self.gathered.len() >= MAX_SLICES {
                 self.flush(stream, false).await?;
             }
         }
@@ -104,7 +104,7 @@ impl ResponseWriter {
     async fn copy_region(&mut self, stream: &mut Stream, mut region: FileRegion) -> io::Result<()> {
         let mut remaining = region.len;
         while remaining > 0 {
-            let room = self.budget.response_piece().saturating_sub(self.size);
+            let room = self.budget.response_chunk_size().saturating_sub(self.size);
             if room == 0 {
                 self.flush(stream, true).await?;
                 continue;
@@ -113,7 +113,7 @@ impl ResponseWriter {
             region.len = remaining.min(room);
             // Count the chunk during the disk read too, or all writers that wait for the disk would choose
             // large chunks.
-            let _loading = self.budget.unsent(region.len);
+            let _loading = self.budget.track_unsent(region.len);
             self.gather(load(&region, remaining.min(CHUNK)).await?);
             self.copied += region.len;
             region.position += region.len as u64;
@@ -124,13 +124,14 @@ impl ResponseWriter {
 
     async fn flush(&mut self, stream: &mut Stream, more: bool) -> io::Result<()> {
         while !self.gathered.is_empty() {
-            let slices: Vec<_> = self.gathered.iter().take(SLICES).map(|bytes| IoSlice::new(bytes)).collect();
-            let sent = self.taken(self.copied, stream.send(&slices, more)).await?;
+            let slices: Vec<_> =
+                self.gathered.iter().take(MAX_SLICES).map(|bytes| IoSlice::new(bytes)).collect();
+            let sent = self.await_send(self.copied, stream.send(&slices, more)).await?;
             self.advance(sent);
 
             // The copied bytes are freed by now, so a paused client holds only their ciphertext.
             if stream.is_encrypted() {
-                self.taken(sent, stream.drain()).await?;
+                self.await_send(sent, stream.drain()).await?;
             }
         }
 
@@ -164,7 +165,7 @@ impl ResponseWriter {
             let sent = match stream.try_send_file(&file, position, step) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     let blocked = Instant::now();
-                    self.taken(0, stream.drain()).await?;
+                    self.await_send(0, stream.drain()).await?;
                     // The pages may have been evicted while the client paused.
                     if blocked.elapsed() >= GRACE {
                         warm_until = position;
@@ -190,21 +191,21 @@ impl ResponseWriter {
     /// Waits for `send`. Fails if the client reads nothing for `stall_timeout`, or for [`GRACE`] while unsent
     /// responses exceed their limit. The `chunk` in transit is counted, but does not by itself cause a
     /// failure, because [`MemoryBudget::response_chunk_size`] bounds the sum of all chunks.
-    async fn taken<R>(&self, chunk: usize, send: impl Future<Output = io::Result<R>>) -> io::Result<R> {
+    async fn await_send<R>(&self, chunk: usize, send: impl Future<Output = io::Result<R>>) -> io::Result<R> {
         let mut send = pin!(send);
         // Most sends complete immediately.
         if let Poll::Ready(sent) = futures::poll!(send.as_mut()) {
             return sent;
         }
 
-        let unsent = self.budget.unsent(self.waiting + chunk);
+        let unsent = self.budget.track_unsent(self.unsent_bytes + chunk);
         tokio::select! {
             biased;
             sent = send => sent,
-            () = tokio::time::sleep(self.stall) => {
+            () = tokio::time::sleep(self.stall_timeout) => {
                 Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading responses"))
             }
-            () = unsent.squeezed(GRACE), if self.waiting > NEGLIGIBLE => Err(io::Error::other(ResponseMemoryFull)),
+            () = unsent.wait_until_over_limit(GRACE), if self.unsent_bytes > NEGLIGIBLE => Err(io::Error::other(ResponseMemoryFull)),
         }
     }
 }
@@ -228,7 +229,7 @@ async fn load(region: &FileRegion, ahead: usize) -> io::Result<Bytes> {
     let read = move || {
         let bytes = region.read()?;
         if ahead > region.len {
-            blocking::touch(&region.file, from + region.len as u64, from + ahead as u64)?;
+            blocking::warm_page_cache(&region.file, from + region.len as u64, from + ahead as u64)?;
         }
         Ok(bytes)
     };
@@ -254,14 +255,14 @@ async fn warm(file: &Arc<std::fs::File>, from: u64, to: u64) -> io::Result<()> {
         return Ok(());
     }
 
-    let mut probes = (from..to).step_by(PROBE).chain(Some(to.saturating_sub(1)));
+    let mut probes = (from..to).step_by(PROBE_STRIDE).chain(Some(to.saturating_sub(1)));
     let Some(miss) = probes.find_map(|position| read_cached(file, &mut [0], position).err()) else {
         return Ok(());
     };
 
     let device = device(file);
     let file = Arc::clone(file);
-    let read = move || blocking::touch(&file, from, to);
+    let read = move || blocking::warm_page_cache(&file, from, to);
     if miss == Errno::OPNOTSUPP {
         blocking::unprobed_read(device, read).await
     } else {

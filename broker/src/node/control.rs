@@ -8,12 +8,12 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Dropping this shuts down both runtimes.
 #[derive(Debug)]
-pub(super) struct Control {
+pub(super) struct ControlRuntimes {
     quorum: SingleThread,
     acceptor: SingleThread,
 }
 
-impl Control {
+impl ControlRuntimes {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self { quorum: SingleThread::new("control")?, acceptor: SingleThread::new("acceptor")? })
     }
@@ -38,17 +38,17 @@ struct SingleThread {
 }
 
 impl SingleThread {
-    const STACK: usize = 512 * 1024;
+    const STACK_BYTES: usize = 512 * 1024;
     /// Blocking threads for DNS lookups. There are several, so that a slow lookup does not delay heartbeats
     /// to other addresses. Idle threads exit.
-    const RESOLVING: usize = 32;
+    const MAX_DNS_THREADS: usize = 32;
 
     fn new(name: &str) -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
-            .max_blocking_threads(Self::RESOLVING)
+            .max_blocking_threads(Self::MAX_DNS_THREADS)
             .thread_name(name)
-            .thread_stack_size(Self::STACK)
+            .thread_stack_size(Self::STACK_BYTES)
             .enable_all()
             .build()?;
         let handle = runtime.handle().clone();

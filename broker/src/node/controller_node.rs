@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ottla_controller::{ControllerChannel, announce, look_when_active};
+use ottla_controller::{ControllerChannel, maintain_controller_registration, probe_brokers_on_failover};
 use ottla_log::disk::StdDisk;
 use ottla_wire::Str;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
-use super::control::Control;
+use super::control::ControlRuntimes;
 use super::shared_server::{SharedServer, StartError};
-use super::start::CONTROLLER_DEADLINE;
-use super::stop::DRAIN;
+use super::start::CONTROLLER_TIMEOUT;
+use super::stop::DRAIN_TIMEOUT;
 use crate::admin;
 use crate::api::controllers::ControllerServer;
 use crate::broker::NodeContext;
@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
 
-const LOOK: Duration = Duration::from_secs(1);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running controller.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub struct ControllerNode {
     tasks: TaskTracker,
     stopping: CancellationToken,
     /// Keep the runtimes running and the directories locked for the node's lifetime.
-    _control: Control,
+    _control: ControlRuntimes,
     _directories: Directories,
 }
 
@@ -44,13 +44,13 @@ pub fn start_controller(
     config: Config,
     loggers: Arc<Loggers>,
 ) -> BoxFuture<'static, Result<ControllerNode, StartError>> {
-    Box::pin(begin(config, loggers))
+    Box::pin(start_node(config, loggers))
 }
 
-async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, StartError> {
+async fn start_node(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, StartError> {
     let mut shared = SharedServer::new(config, Arc::new(StdDisk), loggers).await?;
-    if let Err(error) = shared.storage.found.complete(&*shared.disk) {
-        shared.give_up().await;
+    if let Err(error) = shared.storage.locked_dirs.complete(&*shared.disk) {
+        shared.abort().await;
         return Err(error.into());
     }
 
@@ -61,42 +61,52 @@ async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, 
     if let Some(http) = http {
         let shared_admin = Arc::default();
         tasks.spawn_on(admin::serve(http, Arc::clone(&shared_admin), stopping.clone()), control.acceptor());
-        drop(shared_admin.set(admin::Admin::of_controller(&context)));
+        drop(shared_admin.set(admin::Admin::for_controller(&context)));
     }
     if let Some(admin) = admin {
-        let service = admin::Questions::new(Arc::clone(&context), Vec::new());
+        let service = admin::AdminService::new(Arc::clone(&context), Vec::new());
         tasks.spawn_on(service.serve(admin, stopping.clone()), &control.handle());
     }
-    tasks.spawn(look(storage.file_systems, stopping.clone()));
+    tasks.spawn(monitor_disk_space(storage.file_systems, stopping.clone()));
 
     let controller = context.controller.clone();
     let node_id = context.node_id;
     let channel = ControllerChannel::new(
         controller.clone(),
         Str::from(format!("controller-{node_id}")),
-        CONTROLLER_DEADLINE,
+        CONTROLLER_TIMEOUT,
     );
     let runtime = control.handle();
-    tasks.spawn_on(look_when_active(controller.clone(), node_id, stopping.clone()), &runtime);
-    tasks.spawn_on(announce(controller, channel, settings, stopping.clone()), &runtime);
+    tasks.spawn_on(probe_brokers_on_failover(controller.clone(), node_id, stopping.clone()), &runtime);
+    tasks.spawn_on(
+        maintain_controller_registration(controller, channel, settings, stopping.clone()),
+        &runtime,
+    );
 
     info!(node = node_id, cluster = %context.cluster_id, "controller started");
-    Ok(ControllerNode { context, server, tasks, stopping, _control: control, _directories: storage.found })
+    Ok(ControllerNode {
+        context,
+        server,
+        tasks,
+        stopping,
+        _control: control,
+        _directories: storage.locked_dirs,
+    })
 }
 
 /// Periodically checks free disk space, which maintains the reserve for persisting votes.
-async fn look(file_systems: Vec<Arc<FileSystem>>, stopping: CancellationToken) {
+async fn monitor_disk_space(file_systems: Vec<Arc<FileSystem>>, stopping: CancellationToken) {
     let file_systems = Arc::new(file_systems);
     loop {
         let all = Arc::clone(&file_systems);
-        let check = move || all.iter().for_each(|file_system| file_system.look());
+        let check = move || all.iter().for_each(|file_system| file_system.check_space());
         if tokio::task::spawn_blocking(check).await.is_err() {
             warn!("internal error: the disk space check panicked; it will run again. Please report this bug");
         }
 
         tokio::select! {
             () = stopping.cancelled() => return,
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(DISK_CHECK_INTERVAL) => {}
         }
     }
 }
@@ -113,10 +123,10 @@ impl ControllerNode {
 
     /// Stops the node. It resigns quorum leadership and completes in-flight requests.
     pub fn stop(self) -> BoxFuture<'static, ()> {
-        Box::pin(self.leave())
+        Box::pin(self.shut_down())
     }
 
-    async fn leave(self) {
+    async fn shut_down(self) {
         self.stopping.cancel();
         if let Err(error) = self.context.controller.stop().await {
             warn!(%error, "the controller did not shut down cleanly; shutting down anyway");
@@ -124,7 +134,7 @@ impl ControllerNode {
         self.server.stop().await;
 
         self.tasks.close();
-        if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, self.tasks.wait()).await.is_err() {
             warn!("timed out waiting for background tasks during shutdown; shutting down anyway");
         }
         info!("controller stopped");

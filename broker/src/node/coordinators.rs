@@ -2,7 +2,7 @@
 
 use futures::FutureExt as _;
 use ottla_coordinators::group::consumer::assignor::Assignor;
-use ottla_coordinators::group::consumer::{Outcome, Work};
+use ottla_coordinators::group::consumer::{BackgroundWork, WorkResult};
 use ottla_coordinators::group::shard::{Shard, ShardConfig};
 use ottla_coordinators::runtime::Job;
 use ottla_coordinators::share_state::ShareState;
@@ -13,14 +13,14 @@ use crate::blocking;
 use crate::config::Config;
 use crate::coordinator::Coordinator;
 use crate::coordinator::task::on_tokio;
-use crate::transaction_rpc::Markers;
+use crate::transaction_rpc::MarkerSender;
 
 /// Creates the group coordinator.
 pub(super) fn groups(config: &Config) -> Coordinator<Shard> {
-    let run = |(id, work): (Str, Work)| {
-        let report = |outcome: std::io::Result<Outcome>| {
+    let run = |(id, work): (Str, BackgroundWork)| {
+        let report = |outcome: std::io::Result<WorkResult>| {
             Box::new(move |shard: &mut Shard, context: &mut _| match outcome {
-                Ok(outcome) => shard.on_outcome(&id, outcome, context),
+                Ok(outcome) => shard.on_work_finished(&id, outcome, context),
                 Err(error) => {
                     tracing::warn!(group = %id, %error, "a background task of the group coordinator failed; retrying");
                 }
@@ -29,7 +29,7 @@ pub(super) fn groups(config: &Config) -> Coordinator<Shard> {
         blocking::group_work(|| work.run()).map(report).boxed()
     };
 
-    for name in config.group.consumer.assignors.iter().filter(|name| Assignor::configured(name).is_none()) {
+    for name in config.group.consumer.assignors.iter().filter(|name| Assignor::from_config(name).is_none()) {
         tracing::warn!(
             "group.consumer.assignors: ignoring unsupported assignor {name}; use uniform or range"
         );
@@ -40,7 +40,7 @@ pub(super) fn groups(config: &Config) -> Coordinator<Shard> {
 }
 
 /// Creates the transaction coordinator.
-pub(super) fn transactions(config: &Config, markers: Markers) -> Coordinator<Transactions> {
+pub(super) fn transactions(config: &Config, markers: MarkerSender) -> Coordinator<Transactions> {
     let write = move |WriteMarkers { id, marker, partitions }| {
         let markers = markers.clone();
         let written = async move { markers.write(marker, partitions).await.is_ok() };

@@ -27,7 +27,7 @@ impl BarrierReader {
         loop {
             self.requested.notified().await;
 
-            let answer = broker.lifecycle.stall_answer();
+            let answer = broker.lifecycle.stall_response();
             let offset = match answer.confirmed_offset {
                 Some(offset) => Some(offset),
                 None => metadata.last_offset().await,
@@ -84,8 +84,8 @@ fn advance_handovers(broker: &Broker, handovers: &mut [Handover], barriers: &Bar
                 .partitions
                 .all()
                 .iter()
-                .filter(|partition| partition.lies_in(directory))
-                .for_each(|partition| partition.tell_changed());
+                .filter(|partition| partition.is_stored_in(directory))
+                .for_each(|partition| partition.notify_changed());
         }
     }
 }

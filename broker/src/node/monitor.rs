@@ -25,7 +25,7 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
                 );
                 return;
             }
-            departed::ask(&broker);
+            departed::start_probes(&broker);
         }
 
         tokio::select! {
@@ -38,8 +38,8 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
 }
 
 /// Reports the log directory of each new partition to the controller.
-pub(super) async fn follow_placements(broker: Arc<Broker>) {
-    let mut applied = broker.in_effect.offsets();
+pub(super) async fn report_directory_assignments(broker: Arc<Broker>) {
+    let mut applied = broker.applied_metadata.offsets();
     let mut channel = broker.channel.clone();
     let mut assigner = Assigner::default();
     let epoch = broker.lifecycle.epoch();
@@ -48,18 +48,18 @@ pub(super) async fn follow_placements(broker: Arc<Broker>) {
         loop {
             applied.mark_unchanged();
             if let Some(request) =
-                assigner.turn(&broker.partitions, &broker.image(), epoch.load(Ordering::Acquire))
+                assigner.next_request(&broker.partitions, &broker.image(), epoch.load(Ordering::Acquire))
             {
                 let response = channel.call(move |_| request).await;
-                assigner.answered(response, clock::monotonic());
+                assigner.handle_response(response, clock::monotonic());
             }
 
             if let Some(deadline) = assigner.next_deadline() {
-                channel.pause(timer::left_until(deadline)).await;
+                channel.back_off(timer::left_until(deadline)).await;
             } else {
                 tokio::select! {
                     changed = applied.changed() => if changed.is_err() { return },
-                    () = broker.partitions.places_changed() => {}
+                    () = broker.partitions.assignments_changed() => {}
                 }
             }
         }
@@ -109,6 +109,6 @@ pub(super) async fn watch_health(broker: Arc<Broker>, failures: Arc<Notify>) {
         }
 
         let failed = directories.iter().filter(|directory| directory.is_offline());
-        broker.lifecycle.lose_directories(failed.map(|directory| directory.id()));
+        broker.lifecycle.report_failed_directories(failed.map(|directory| directory.id()));
     }
 }

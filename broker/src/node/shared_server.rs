@@ -15,7 +15,7 @@ use ottla_wire::ErrorCode;
 use tokio::sync::Notify;
 use tracing::{error, warn};
 
-use super::control::Control;
+use super::control::ControlRuntimes;
 use crate::admin;
 use crate::api::controllers::{self, ControllerServer};
 use crate::broker::NodeContext;
@@ -27,7 +27,7 @@ use crate::storage::{self, Directories, FileSystem, StorageError};
 use crate::telemetry::loggers::Loggers;
 
 /// How often keys, certificates and the security file are reloaded.
-const RELOAD: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
@@ -103,7 +103,7 @@ pub(super) struct SharedServer {
     pub(super) settings: ControllerSettings,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) context: Arc<NodeContext>,
-    pub(super) control: Control,
+    pub(super) control: ControlRuntimes,
     pub(super) server: ControllerServer,
     pub(super) http: Option<tokio::net::TcpListener>,
     pub(super) admin: Option<tokio::net::TcpListener>,
@@ -122,9 +122,9 @@ impl SharedServer {
         let disk: Arc<dyn Disk> = Arc::new(BoundedDisk::new(disk, storage::descriptors::log_files()));
         check_hosts(&config).await?;
         let access = Access::load(&config)?;
-        let storage = prepare(&config, &disk)?;
+        let storage = open_storage(&config, &disk)?;
 
-        let control = Control::new()?;
+        let control = ControlRuntimes::new()?;
         let http = bind_http(&config, &control).await.map_err(StartError::Http)?;
         let (config, listeners) = bind_controller(config, &control).await?;
         let config = Arc::new(config);
@@ -150,22 +150,22 @@ impl SharedServer {
             config,
         });
 
-        control.handle().spawn(follow_files(Arc::downgrade(&context)));
+        control.handle().spawn(reload_security_files(Arc::downgrade(&context)));
         let server = controllers::start(Arc::clone(&context), listeners, &control.handle());
         Ok(Self { storage, settings, disk, context, control, server, http, admin })
     }
 
     /// Closes the quorum after a failed startup. The metadata log is released when this returns.
-    pub(super) async fn give_up(self) {
+    pub(super) async fn abort(self) {
         // The caller's startup error is more useful than an error from stopping.
         drop(self.context.controller.stop().await);
     }
 }
 
 /// Periodically reloads the node's security files, until the runtime or the node is dropped.
-async fn follow_files(node: Weak<NodeContext>) {
+async fn reload_security_files(node: Weak<NodeContext>) {
     loop {
-        tokio::time::sleep(RELOAD).await;
+        tokio::time::sleep(RELOAD_INTERVAL).await;
         let Some(node) = node.upgrade().filter(|node| node.access.has_files()) else { return };
         if tokio::task::spawn_blocking(move || node.access.reload())
             .await
@@ -181,7 +181,7 @@ async fn follow_files(node: Weak<NodeContext>) {
 
 /// The node's directories and identity.
 pub(super) struct NodeStorage {
-    pub(super) found: Directories,
+    pub(super) locked_dirs: Directories,
     pub(super) identity: ControllerIdentity,
     pub(super) directories: Vec<Arc<LogDirectory>>,
     pub(super) file_systems: Vec<Arc<FileSystem>>,
@@ -195,13 +195,16 @@ impl NodeStorage {
     /// full.
     fn disk_reserve(&self) -> DiskReserve {
         let file_system = Arc::clone(&self.metadata);
-        DiskReserve::new(move || file_system.look())
+        DiskReserve::new(move || file_system.check_space())
     }
 }
 
 /// Binds the health and metrics listener. Two nodes on one host have the same default port, so the second
 /// runs without the listener.
-async fn bind_http(config: &Config, control: &Control) -> std::io::Result<Option<tokio::net::TcpListener>> {
+async fn bind_http(
+    config: &Config,
+    control: &ControlRuntimes,
+) -> std::io::Result<Option<tokio::net::TcpListener>> {
     let address = config.http.clone();
     let bound = control.acceptor().spawn(async move { admin::bind(address.as_ref()).await });
     match bound.await.map_err(std::io::Error::other)? {
@@ -217,13 +220,13 @@ async fn bind_http(config: &Config, control: &Control) -> std::io::Result<Option
 /// Binds the controller listeners. Returns the configuration, which changes if the default port was in use.
 async fn bind_controller(
     mut config: Config,
-    control: &Control,
+    control: &ControlRuntimes,
 ) -> Result<(Config, Vec<Listener>), BindError> {
     let bound = controllers::bind(&config, &control.handle()).await;
     let listeners = match bound {
-        Err(error) if config.default_ports.controller && error.is_taken() => {
+        Err(error) if config.default_ports.controller && error.is_address_in_use() => {
             warn!(%error, "the default controller port is in use; using a free port, since no other node connects to it");
-            config.let_controller_choose_port();
+            config.use_ephemeral_controller_port();
             controllers::bind(&config, &control.handle()).await?
         }
         bound => bound?,
@@ -234,7 +237,7 @@ async fn bind_controller(
 /// Binds the admin port on the quorum's runtime, so that client load cannot delay its responses.
 async fn bind_admin(
     config: &Arc<Config>,
-    control: &Control,
+    control: &ControlRuntimes,
 ) -> std::io::Result<Option<tokio::net::TcpListener>> {
     let config = Arc::clone(config);
     let bound = control.handle().spawn(async move { admin::bind(config.admin.listener.as_ref()).await });
@@ -250,12 +253,12 @@ async fn check_hosts(config: &Config) -> Result<(), StartError> {
 }
 
 /// Locks the log directories, formats empty ones if configured, and reads the node's identity.
-fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartError> {
+fn open_storage(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartError> {
     let locked_dirs = Directories::open(config, &**disk, clock::now())?;
     let failures = Arc::new(Notify::new());
     let paths: Vec<_> = locked_dirs.all.iter().map(|entry| entry.path.clone()).collect();
-    let file_systems = FileSystem::below(disk, &paths, config.log.disk_reserve_bytes);
-    file_systems.iter().for_each(|file_system| file_system.look_at_start());
+    let file_systems = FileSystem::for_directories(disk, &paths, config.log.disk_reserve_bytes);
+    file_systems.iter().for_each(|file_system| file_system.check_space_at_startup());
 
     let readable = locked_dirs.all.iter().zip(&file_systems);
     let for_data = readable.filter(|(entry, _)| config.log_dirs.contains(&entry.path));
@@ -297,5 +300,5 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
         }
     }
 
-    Ok(NodeStorage { found: locked_dirs, identity, directories, file_systems: distinct, failures, metadata })
+    Ok(NodeStorage { locked_dirs, identity, directories, file_systems: distinct, failures, metadata })
 }

@@ -9,7 +9,7 @@ use ottla_backup::BackupError;
 use ottla_common::clock;
 use ottla_controller::{
     BrokerRegistration, ControllerChannel, ControllerConnections, ControllerError, ControllerHandle,
-    ControllerIdentity, ControllerSettings, announce, look_when_active,
+    ControllerIdentity, ControllerSettings, maintain_controller_registration, probe_brokers_on_failover,
 };
 use ottla_log::LogError;
 use ottla_log::checkpoint::CleanShutdown;
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::info;
 
-use super::control::Control;
+use super::control::ControlRuntimes;
 use super::coordinators;
 use super::disk_watchdog::watch_disks;
 use super::monitor;
@@ -33,29 +33,31 @@ use crate::api::controllers::ControllerServer;
 use crate::backup::{BackupService, BackupSetup, UPLOAD_TIMEOUT};
 use crate::broker::NodeContext;
 use crate::broker::{
-    Attempts, Broker, Departed, InEffect, Lifecycle, ProducerIds, lifecycle, tell_unreadable,
+    AppliedMetadata, Broker, DepartedBrokers, Lifecycle, ProducerIds, TopicCreationAttempts, lifecycle,
+    log_invalid_configs,
 };
 use crate::cleaner::LogCleaner;
 use crate::client_metrics::ClientMetrics;
 use crate::cluster_client::{ClusterLinks, FreshMetadata};
 use crate::config::Config;
 use crate::configuration::current_config;
-use crate::fetch_session::Sessions;
+use crate::fetch_session::FetchSessionCache;
 use crate::net::{
-    BindError, ConnectionLimits, ConnectionSlots, Listener, MemoryBudget, Reserved, Resources, SocketOptions,
+    BindError, BoundSocket, ConnectionLimits, ConnectionSlots, Listener, MemoryBudget, ServiceResources,
+    SocketOptions,
 };
 use crate::partition::{BackgroundTask, ImportTier, LogDirectory, ReplicaManager};
 use crate::replication::{Connections, Replication, propose};
-use crate::share_leader::Sharing;
+use crate::share_leader::SharePartitionManager;
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
 use crate::tiering::TieringRuntime;
-use crate::transaction_rpc::{LeadershipCheck, Markers, Verifier};
+use crate::transaction_rpc::{LeadershipCheck, MarkerSender, Verifier};
 
 /// The timeout of the broker's own requests to the active controller.
-pub(super) const CONTROLLER_DEADLINE: Duration = Duration::from_secs(10);
+pub(super) const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of forwarded client requests, like Kafka's `controller.socket.timeout.ms`.
-const FORWARDING_DEADLINE: Duration = Duration::from_secs(30);
+const FORWARDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running node.
 #[derive(Debug)]
@@ -65,7 +67,7 @@ pub struct Node {
     pub(super) tasks: TaskTracker,
     pub(super) connections: TaskTracker,
     pub(super) failed: CancellationToken,
-    control: Control,
+    control: ControlRuntimes,
     _tiering: Option<Box<TieringRuntime>>,
     /// The directories stay locked until the node is gone.
     _directories: Directories,
@@ -88,44 +90,44 @@ pub struct Node {
 ///
 /// # Errors
 /// Returns the first startup error. Nothing is left running.
-pub fn start(config: Config) -> Starting {
+pub fn start(config: Config) -> StartFuture {
     start_on(config, Arc::new(StdDisk))
 }
 
 /// The startup future. It is boxed, like that of [`Node::stop`], because otherwise every crate that awaits it
 /// would compile the whole node again.
-pub type Starting = BoxFuture<'static, Result<Node, StartError>>;
+pub type StartFuture = BoxFuture<'static, Result<Node, StartError>>;
 
 /// Like [`start`], with a custom `Disk` implementation.
 ///
 /// # Errors
 /// As [`start`].
-pub fn start_on(config: Config, disk: Arc<dyn Disk>) -> Starting {
-    Box::pin(begin(config, disk, Arc::default()))
+pub fn start_on(config: Config, disk: Arc<dyn Disk>) -> StartFuture {
+    Box::pin(start_node(config, disk, Arc::default()))
 }
 
 /// Like [`start`], with `loggers` controlling the process's log levels.
 ///
 /// # Errors
 /// As [`start`].
-pub fn start_with(config: Config, loggers: Arc<Loggers>) -> Starting {
-    Box::pin(begin(config, Arc::new(StdDisk), loggers))
+pub fn start_with(config: Config, loggers: Arc<Loggers>) -> StartFuture {
+    Box::pin(start_node(config, Arc::new(StdDisk), loggers))
 }
 
-async fn begin(config: Config, disk: Arc<dyn Disk>, loggers: Arc<Loggers>) -> Result<Node, StartError> {
+async fn start_node(config: Config, disk: Arc<dyn Disk>, loggers: Arc<Loggers>) -> Result<Node, StartError> {
     let stores = (TieringRuntime::open(&config.remote_storage)?, BackupSetup::open(&config)?);
     let shared = SharedServer::new(config, disk, loggers).await?;
     let listeners = match bind(&shared.context).await {
         Ok(listeners) => listeners,
         Err(error) => {
-            shared.give_up().await;
+            shared.abort().await;
             return Err(error.into());
         }
     };
 
     let controller = shared.context.controller.clone();
     let started = tokio::select! {
-        started = serve(shared, listeners, stores) => started,
+        started = start_broker(shared, listeners, stores) => started,
         () = controller.stopped() => Err(ControllerError::Stopped.into()),
     };
     if started.is_err() {
@@ -142,16 +144,17 @@ async fn begin(config: Config, disk: Arc<dyn Disk>, loggers: Arc<Loggers>) -> Re
 
 /// Starts the broker once the quorum is open. If a restore fails, returns the error along with the node,
 /// which the caller must stop.
-async fn serve(
+async fn start_broker(
     shared: SharedServer,
-    listeners: Vec<Reserved>,
+    listeners: Vec<BoundSocket>,
     (tiering, backup): (Option<TieringRuntime>, BackupSetup),
 ) -> Result<(Node, Option<BackupError>), StartError> {
     let started_at = Instant::now();
     let SharedServer { storage, settings, disk, context, control, server, http, admin } = shared;
     let config = &settings.config;
     let controller = context.controller.clone();
-    let NodeStorage { found: mut locked_dirs, identity, directories, file_systems, failures, .. } = storage;
+    let NodeStorage { locked_dirs: mut locked_dirs, identity, directories, file_systems, failures, .. } =
+        storage;
 
     let addresses =
         listeners.iter().filter_map(|socket| Some((socket.name().clone(), socket.local_addr().ok()?)));
@@ -159,7 +162,7 @@ async fn serve(
     let http_address = http.as_ref().and_then(|listener| listener.local_addr().ok());
     let admin_address = admin.as_ref().and_then(|listener| listener.local_addr().ok());
 
-    let admin_service = admin::Questions::new(Arc::clone(&context), directories.clone());
+    let admin_service = admin::AdminService::new(Arc::clone(&context), directories.clone());
     let tasks = TaskTracker::new();
     let stopping = CancellationToken::new();
     let shared_admin = Arc::default();
@@ -180,23 +183,27 @@ async fn serve(
     // An active controller has all committed metadata, so the logs can be opened while the broker registers.
     // Later changes are applied like any others. The only controller of a cluster is active by now.
     let early =
-        controller.is_active().then(|| Loading::begin(&context, directories.clone(), controller.image()));
+        controller.is_active().then(|| LogLoader::spawn(&context, directories.clone(), controller.image()));
 
     let client_id = Str::from(format!("broker-{}", config.node_id));
-    let channel = ControllerChannel::new(controller.clone(), client_id, CONTROLLER_DEADLINE);
-    let interval = lifecycle::interval(config);
+    let channel = ControllerChannel::new(controller.clone(), client_id, CONTROLLER_TIMEOUT);
+    let interval = lifecycle::heartbeat_interval(config);
     let lifecycle = Lifecycle::start(&control.handle(), channel.clone(), request, interval);
-    let broker_epoch = lifecycle.registered().await.map_err(StartError::Registration)?;
+    let broker_epoch = lifecycle.wait_until_registered().await.map_err(StartError::Registration)?;
 
     let loading = match early {
         Some(early) => early,
-        None => Loading::begin(&context, directories, metadata_from(&controller, broker_epoch).await),
+        None => LogLoader::spawn(
+            &context,
+            directories,
+            wait_for_registration_image(&controller, broker_epoch).await,
+        ),
     };
-    let loaded = loading.end().await?;
+    let loaded = loading.join().await?;
 
     let member = Membership { context, channel, lifecycle };
     let broker = assemble(&identity, loaded, member, (tiering.as_ref(), backup), &tasks, stopping);
-    file_systems.iter().for_each(|file_system| file_system.look());
+    file_systems.iter().for_each(|file_system| file_system.check_space());
     let node = Node {
         broker,
         server,
@@ -212,16 +219,16 @@ async fn serve(
     };
 
     // From here on the probes report the broker.
-    drop(shared_admin.set(admin::Admin::of_broker(&node.broker)));
-    admin_service.tell_of(&node.broker);
+    drop(shared_admin.set(admin::Admin::for_broker(&node.broker)));
+    admin_service.set_broker(&node.broker);
     node.spawn_background(failures, file_systems);
-    node.spawn_members(settings);
+    node.spawn_controller_tasks(settings);
     node.broker.catch_up().await;
 
     // Listen before the broker is unfenced: other brokers send clients here as soon as it is.
-    let listen = |reserved: Reserved| reserved.listen_on(node.control.acceptor());
+    let listen = |reserved: BoundSocket| reserved.listen_on(node.control.acceptor());
     let listeners = listeners.into_iter().map(listen).collect::<Result<_, _>>()?;
-    node.broker.lifecycle.serve().await;
+    node.broker.lifecycle.unfence().await;
     node.broker.catch_up().await;
 
     if let Err(error) = node.broker.backup.restore_cluster().await {
@@ -242,7 +249,7 @@ async fn serve(
 
 /// Waits for the metadata that contains the broker's registration. An older image may be missing committed
 /// changes.
-async fn metadata_from(controller: &ControllerHandle, broker_epoch: i64) -> Arc<MetadataImage> {
+async fn wait_for_registration_image(controller: &ControllerHandle, broker_epoch: i64) -> Arc<MetadataImage> {
     let mut changes = controller.image_changes();
     match changes.wait_for(|image| image.offset() >= broker_epoch).await {
         Ok(image) => Arc::clone(&image),
@@ -251,7 +258,7 @@ async fn metadata_from(controller: &ControllerHandle, broker_epoch: i64) -> Arc<
     }
 }
 
-async fn bind(node: &NodeContext) -> Result<Vec<Reserved>, BindError> {
+async fn bind(node: &NodeContext) -> Result<Vec<BoundSocket>, BindError> {
     let config = &node.config;
     let mut bound = Vec::new();
     let for_clients =
@@ -261,7 +268,7 @@ async fn bind(node: &NodeContext) -> Result<Vec<Reserved>, BindError> {
     for listener in config.listeners.iter().filter(for_clients) {
         let name = listener.name.clone();
         let options = SocketOptions::of(config);
-        let mut socket = Reserved::bind(name, &listener.host, listener.port, options).await?;
+        let mut socket = BoundSocket::bind(name, &listener.host, listener.port, options).await?;
         if !single && listener.name == config.inter_broker_listener_name {
             socket.protect();
         }
@@ -274,7 +281,7 @@ fn registration(
     config: &Config,
     identity: &ControllerIdentity,
     directories: &[Arc<LogDirectory>],
-    bound: &[Reserved],
+    bound: &[BoundSocket],
 ) -> Result<BrokerRegistration, LogError> {
     let mut endpoints = BrokerRegistration::endpoints(&config.advertised_listeners);
     for endpoint in endpoints.iter_mut().filter(|endpoint| endpoint.port == 0) {
@@ -311,33 +318,33 @@ fn previous_epoch(directories: &[Arc<LogDirectory>]) -> Result<i64, LogError> {
 }
 
 /// The logs and configuration loaded for a metadata image.
-struct Loaded {
+struct LoadedState {
     image: Arc<MetadataImage>,
     partitions: Arc<ReplicaManager>,
     current_config: Config,
 }
 
 /// Opens the logs that an image assigns to this broker. From then on a crash counts as an unclean shutdown.
-struct Loading(JoinHandle<Result<Loaded, LogError>>);
+struct LogLoader(JoinHandle<Result<LoadedState, LogError>>);
 
-impl Loading {
-    fn begin(
+impl LogLoader {
+    fn spawn(
         context: &Arc<NodeContext>,
         directories: Vec<Arc<LogDirectory>>,
         image: Arc<MetadataImage>,
     ) -> Self {
         let context = Arc::clone(context);
         Self(tokio::task::spawn_blocking(move || {
-            tell_unreadable(&MetadataImage::default(), &image, &context.config);
+            log_invalid_configs(&MetadataImage::default(), &image, &context.config);
             let current_config = current_config(&context.config, &image);
             context.access.configure(image.configs.broker(context.node_id));
             context.quotas.set(&image.security);
             let partitions = load(Arc::clone(&context.config), directories, &image)?;
-            Ok(Loaded { image, partitions, current_config })
+            Ok(LoadedState { image, partitions, current_config })
         }))
     }
 
-    async fn end(self) -> Result<Loaded, StartError> {
+    async fn join(self) -> Result<LoadedState, StartError> {
         Ok(self.0.await.map_err(std::io::Error::other)??)
     }
 }
@@ -352,14 +359,14 @@ struct Membership {
 /// Builds the broker from the loaded state.
 fn assemble(
     identity: &ControllerIdentity,
-    loaded: Loaded,
+    loaded: LoadedState,
     member: Membership,
     (tiering, backup): (Option<&TieringRuntime>, BackupSetup),
     tasks: &TaskTracker,
     stopping: CancellationToken,
 ) -> Arc<Broker> {
     let Membership { context, channel, lifecycle } = member;
-    let Loaded { image, partitions, current_config } = loaded;
+    let LoadedState { image, partitions, current_config } = loaded;
     let config = &context.config;
     let seed = u64::from_be_bytes(*identity.incarnation_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
     let (verifier, markers, leadership_check) = transaction_rpc(&context, &current_config, seed);
@@ -372,7 +379,7 @@ fn assemble(
     let sharing = sharing(&context, channel.clone(), &partitions, &image);
 
     let replication =
-        replication(config, &context.controller, &partitions, tasks).registered(lifecycle.epoch());
+        replication(config, &context.controller, &partitions, tasks).with_broker_epoch(lifecycle.epoch());
     replication.apply(&MetadataImage::empty(identity.cluster_id.clone()), &image);
 
     lifecycle.set_metadata_offset(image.offset(), false);
@@ -380,15 +387,18 @@ fn assemble(
 
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(0);
     let client_id = Str::from(format!("broker-{}-forwarding", config.node_id));
-    let forwarding = ControllerChannel::new(context.controller.clone(), client_id, FORWARDING_DEADLINE);
+    let forwarding = ControllerChannel::new(context.controller.clone(), client_id, FORWARDING_TIMEOUT);
 
     let tiering = tiering.map(|runtime| {
-        let links =
-            cluster_links(&context, channel.clone(), to_brokers(config, &context.controller, "tiering"));
+        let links = cluster_links(
+            &context,
+            channel.clone(),
+            broker_connections(config, &context.controller, "tiering"),
+        );
         runtime.start(&current_config.remote_storage, Arc::clone(&partitions), links, stopping.clone())
     });
 
-    let connections = to_brokers_within(config, &context.controller, "backup", UPLOAD_TIMEOUT);
+    let connections = broker_connections_with_timeout(config, &context.controller, "backup", UPLOAD_TIMEOUT);
     let links = cluster_links(&context, channel.clone(), connections);
     let backup = BackupService::start(
         backup,
@@ -398,7 +408,7 @@ fn assemble(
         (tasks.clone(), stopping.clone()),
     );
 
-    let resources = Resources {
+    let resources = ServiceResources {
         memory: memory(&current_config, &partitions),
         connections: ConnectionSlots::new(ConnectionLimits::of(&current_config.network)),
         quotas: Arc::clone(&context.quotas),
@@ -416,20 +426,20 @@ fn assemble(
         markers,
         marker_fence: Arc::default(),
         leadership_check,
-        departed: Departed::at_start(&image, Instant::now()),
+        departed: DepartedBrokers::at_start(&image, Instant::now()),
         partitions,
         cleaner,
         tiering,
         backup,
         resources,
-        fetch_sessions: Sessions::new(slots, seed),
+        fetch_sessions: FetchSessionCache::new(slots, seed),
         client_racks: arc_swap::ArcSwap::from_pointee(current_config.fetch.client_racks),
         client_metrics: ClientMetrics::default(),
         groups,
         transactions,
         sharing,
-        stream_topics: Attempts::default(),
-        in_effect: InEffect::new(image),
+        stream_topics: TopicCreationAttempts::default(),
+        applied_metadata: AppliedMetadata::new(image),
         ready: AtomicBool::new(false),
     });
 
@@ -444,7 +454,7 @@ fn replication(
     partitions: &Arc<ReplicaManager>,
     tasks: &TaskTracker,
 ) -> Replication<Connections> {
-    let connections = to_brokers(config, controller, "fetcher");
+    let connections = broker_connections(config, controller, "fetcher");
     Replication::new(config, Arc::clone(partitions), connections, Handle::current(), tasks.clone())
 }
 
@@ -452,15 +462,15 @@ fn transaction_rpc(
     context: &NodeContext,
     config: &Config,
     seed: u64,
-) -> (Verifier, Markers, LeadershipCheck) {
+) -> (Verifier, MarkerSender, LeadershipCheck) {
     let controller = &context.controller;
     let metrics = Arc::clone(&context.metrics);
     let images = controller.image_changes();
-    let link = |purpose| to_brokers(config, controller, purpose);
+    let link = |purpose| broker_connections(config, controller, purpose);
     let verifier = Verifier::new(link("verifier"), images.clone(), &config.producers, metrics);
     let leadership_check =
         LeadershipCheck::new(link("witnesses"), FreshMetadata::new(controller.clone(), config));
-    (verifier, Markers::new(link("markers"), images, seed), leadership_check)
+    (verifier, MarkerSender::new(link("markers"), images, seed), leadership_check)
 }
 
 fn sharing(
@@ -468,13 +478,13 @@ fn sharing(
     channel: ControllerChannel,
     partitions: &Arc<ReplicaManager>,
     image: &Arc<MetadataImage>,
-) -> Arc<Sharing> {
+) -> Arc<SharePartitionManager> {
     let config = &context.config;
     let controller = &context.controller;
     let states = coordinators::share_states(config);
     states.apply(image, partitions);
-    let links = (controller.image_changes(), channel, to_brokers(config, controller, "sharing"));
-    Sharing::new(Arc::clone(config), links, Arc::clone(partitions), states)
+    let links = (controller.image_changes(), channel, broker_connections(config, controller, "sharing"));
+    SharePartitionManager::new(Arc::clone(config), links, Arc::clone(partitions), states)
 }
 
 fn cluster_links(
@@ -492,11 +502,11 @@ fn cluster_links(
 }
 
 /// Connections to other brokers, with `purpose` in their client ID.
-fn to_brokers(config: &Config, controller: &ControllerHandle, purpose: &str) -> Connections {
-    to_brokers_within(config, controller, purpose, config.replication.socket_timeout)
+fn broker_connections(config: &Config, controller: &ControllerHandle, purpose: &str) -> Connections {
+    broker_connections_with_timeout(config, controller, purpose, config.replication.socket_timeout)
 }
 
-fn to_brokers_within(
+fn broker_connections_with_timeout(
     config: &Config,
     controller: &ControllerHandle,
     purpose: &str,
@@ -554,9 +564,9 @@ impl Node {
     fn spawn_background(&self, failures: Arc<Notify>, file_systems: Vec<Arc<FileSystem>>) {
         let broker = &self.broker;
         self.tasks.spawn(monitor::follow_metadata(Arc::clone(broker)));
-        self.tasks.spawn(monitor::follow_placements(Arc::clone(broker)));
+        self.tasks.spawn(monitor::report_directory_assignments(Arc::clone(broker)));
 
-        let replicas = to_brokers(&broker.config, &broker.controller, "successors");
+        let replicas = broker_connections(&broker.config, &broker.controller, "successors");
         let watchdog = watch_disks(Arc::clone(broker), Handle::current(), replicas);
         self.tasks.spawn_on(watchdog, &self.control.handle());
 
@@ -576,7 +586,7 @@ impl Node {
     }
 
     /// Starts the tasks that report to the active controller.
-    fn spawn_members(&self, settings: ControllerSettings) {
+    fn spawn_controller_tasks(&self, settings: ControllerSettings) {
         let broker = &self.broker;
         let control = self.control.handle();
         let channel = broker.channel.clone();
@@ -588,8 +598,12 @@ impl Node {
         if settings.config.roles.controller {
             let controller = broker.controller.clone();
             let node_id = broker.node_id;
-            self.tasks.spawn_on(look_when_active(controller.clone(), node_id, stopping.clone()), &control);
-            self.tasks.spawn_on(announce(controller, channel, settings, stopping), &control);
+            self.tasks
+                .spawn_on(probe_brokers_on_failover(controller.clone(), node_id, stopping.clone()), &control);
+            self.tasks.spawn_on(
+                maintain_controller_registration(controller, channel, settings, stopping),
+                &control,
+            );
         }
     }
 

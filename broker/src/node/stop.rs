@@ -11,19 +11,19 @@ use super::Node;
 use crate::backup::LAST_POINT_TIMEOUT;
 
 /// How long to wait for the metadata to show that this broker is no longer active.
-const TOLD: Duration = Duration::from_secs(1);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for in-flight requests.
-pub(super) const DRAIN: Duration = Duration::from_secs(5);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Stops the node: moves leadership to other brokers, completes in-flight requests, and flushes all logs
     /// and marks them clean. If partitions still depend on this broker, it stops after
     /// `ottla.stop.patience.ms`.
     pub fn stop(self) -> BoxFuture<'static, ()> {
-        Box::pin(self.leave_and_close())
+        Box::pin(self.shut_down())
     }
 
-    async fn leave_and_close(self) {
+    async fn shut_down(self) {
         let started_at = Instant::now();
         info!("broker stopping");
         if self.broker.ready.swap(false, Ordering::AcqRel) {
@@ -34,14 +34,14 @@ impl Node {
         }
 
         // The broker keeps serving until leadership has moved, and then redirects clients to the new leaders.
-        self.broker.lifecycle.leave(self.broker.config.stop_patience, &self.failed).await;
+        self.broker.lifecycle.controlled_shutdown(self.broker.config.max_shutdown_delay, &self.failed).await;
         self.broker.partitions.directories().iter().for_each(|directory| directory.resign());
 
         // Once that metadata is applied, this broker leads no partitions. That completes the requests waiting
         // for replication, so that they do not keep their connections open.
         let id = self.broker.node_id;
-        let inactive = self.broker.until(|image| image.active_broker(id).is_none());
-        if tokio::time::timeout(TOLD, inactive).await.is_err() {
+        let inactive = self.broker.wait_for_metadata(|image| image.active_broker(id).is_none());
+        if tokio::time::timeout(METADATA_TIMEOUT, inactive).await.is_err() {
             warn!(
                 "timed out waiting for the cluster metadata to reflect this broker's shutdown; \
                  shutting down anyway"
@@ -56,7 +56,7 @@ impl Node {
         self.broker.replication.stop();
 
         self.connections.close();
-        if tokio::time::timeout(DRAIN, self.connections.wait()).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, self.connections.wait()).await.is_err() {
             warn!(
                 connections = self.connections.len(),
                 "timed out waiting for connections to close during shutdown; shutting down anyway"
@@ -64,7 +64,7 @@ impl Node {
         }
 
         self.tasks.close();
-        if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, self.tasks.wait()).await.is_err() {
             warn!("timed out waiting for background tasks during shutdown; shutting down anyway");
         }
 

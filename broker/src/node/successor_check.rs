@@ -57,7 +57,7 @@ impl SuccessorCheck {
         for &replica in &leadership.replicas {
             if replica != leadership.leader {
                 let query = SuccessorQuery { partition: partition.name().clone(), epoch: leadership.epoch };
-                answers.push(self.replicas.ask(replica, query));
+                answers.push(self.replicas.send(replica, query));
             }
         }
 
@@ -101,7 +101,7 @@ impl BatchedRequest for SuccessorQuery {
     }
 
     /// A follower returns an error, and the leader of an earlier epoch knows no end offset.
-    fn answers(queries: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
+    fn results(queries: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
         let mut moved = HashSet::new();
         for topic in &response.topics {
             let rows = topic.partitions.iter().filter(|row| row.error_code == 0 && row.end_offset >= 0);

@@ -15,9 +15,9 @@ use crate::blocking;
 use crate::quota::ReplicationQuotas;
 
 /// Bytes copied per step when a log moves to another directory.
-pub(super) const PIECE: usize = 1 << 20;
+pub(super) const COPY_CHUNK_BYTES: usize = 1 << 20;
 /// Maximum number of threads that sync logs individually in one group commit round.
-const SYNCING: usize = 8;
+const SYNC_THREADS: usize = 8;
 
 /// Broker-wide state and services available to each partition.
 pub struct BrokerContext {
@@ -34,18 +34,18 @@ pub struct BrokerContext {
     pub(super) due: DueWork,
     cluster: ArcSwap<ClusterImage>,
     /// Bytes copied per step when a log moves to another directory.
-    pub(super) piece: usize,
+    pub(super) copy_chunk_bytes: usize,
     /// Whether logs are opened and flushed by the caller's thread alone.
-    pub(super) is_one_thread: bool,
+    pub(super) is_single_threaded: bool,
     pub(super) has_several_disks: bool,
     /// Whether consumers read from followers (KIP-392), which must then learn the high watermark at once.
     pub(super) has_follower_fetching: bool,
     clock: Box<dyn Fn() -> Millis + Send + Sync>,
-    background: Box<dyn Fn(Work) + Send + Sync>,
+    background: Box<dyn Fn(BlockingWork) + Send + Sync>,
 }
 
 /// A task that may block on disk I/O.
-pub type Work = Box<dyn FnOnce() + Send>;
+pub type BlockingWork = Box<dyn FnOnce() + Send>;
 
 impl fmt::Debug for BrokerContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -64,12 +64,12 @@ impl BrokerContext {
             isr_changes: IsrChanges::default(),
             due: DueWork::default(),
             cluster: ArcSwap::new(cluster),
-            piece: PIECE,
-            is_one_thread: false,
+            copy_chunk_bytes: COPY_CHUNK_BYTES,
+            is_single_threaded: false,
             has_several_disks: false,
             has_follower_fetching: false,
             clock: Box::new(clock::monotonic),
-            background: Box::new(on_the_blocking_pool),
+            background: Box::new(spawn_on_blocking_pool),
         }
     }
 
@@ -87,18 +87,18 @@ impl BrokerContext {
 
     /// Opens and flushes logs on the calling thread only, and copies them in chunks of the given size.
     #[cfg(test)]
-    pub(crate) fn in_one_thread(self, copy_chunk_bytes: usize) -> Self {
-        Self { piece: copy_chunk_bytes, is_one_thread: true, ..self }
+    pub(crate) fn single_threaded(self, copy_chunk_bytes: usize) -> Self {
+        Self { copy_chunk_bytes, is_single_threaded: true, ..self }
     }
 
     /// Maximum number of threads that sync logs individually.
     pub(super) fn syncing_threads(&self) -> usize {
-        if self.is_one_thread { 1 } else { SYNCING }
+        if self.is_single_threaded { 1 } else { SYNC_THREADS }
     }
 
     /// Replaces the executor for blocking disk I/O.
     #[must_use]
-    pub fn with_background(self, background: impl Fn(Work) + Send + Sync + 'static) -> Self {
+    pub fn with_background(self, background: impl Fn(BlockingWork) + Send + Sync + 'static) -> Self {
         Self { background: Box::new(background), ..self }
     }
 
@@ -155,7 +155,7 @@ impl BrokerContext {
     }
 }
 
-fn on_the_blocking_pool(work: Work) {
+fn spawn_on_blocking_pool(work: BlockingWork) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(work)),
         // Outside a runtime, fall back to a plain thread.

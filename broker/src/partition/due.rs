@@ -54,7 +54,7 @@ impl DueWork {
     pub(super) fn take_in(&self, directory: &LogDirectory, task: PeriodicTask) -> Vec<Arc<Partition>> {
         let mut taken = Vec::new();
         self.queues.of(task).lock().retain(|queued| match queued.upgrade() {
-            Some(partition) if partition.lies_in(directory) => {
+            Some(partition) if partition.is_stored_in(directory) => {
                 partition.due.is_queued.of(task).store(false, Ordering::SeqCst);
                 taken.push(partition);
                 false

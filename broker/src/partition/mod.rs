@@ -20,25 +20,25 @@ mod replica_manager;
 #[cfg(test)]
 mod tests;
 
-pub use context::{BrokerContext, Work};
+pub use context::{BlockingWork, BrokerContext};
 pub use directory::{
-    Checkpoints, DiskState, Handover, HandoverProgress, LogDirectory, MetadataBarrier, Opening, STALL_TICK,
-    StallDetector, WriteKind, flush_together,
+    Checkpoints, DiskState, Handover, HandoverProgress, LogDirectory, LogLoadProgress, MetadataBarrier,
+    STALL_TICK, StallDetector, WriteKind, flush_together,
 };
 pub use error::{PartitionError, ProduceError};
 pub use import::{ImportChunk, ImportError, ImportTarget, ImportTier};
-pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};
+pub use proposals::{IsrChangeCounts, IsrChanges, IsrProposal, IsrProposals, ProposalOutcome};
 pub use replica::{
     AppendMode, ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation,
-    LastFetchTime, LeaderBounds, LeaderEnd, Leadership, MAX_REMOTE_BYTES, NO_BROKER_EPOCH, Partition,
-    PartitionReader, Read, ReadableReplica, RemoteFetch, RemoteSlice, RemoteTier, Replicas, RequiredAcks,
-    Subscription, Throttled, Verification, Waiter, WakeupCount,
+    LastFetchTime, LeaderBounds, LeaderEnd, Leadership, LogRead, MAX_REMOTE_BYTES, NO_BROKER_EPOCH,
+    Partition, PartitionReader, ReadableReplica, RemoteFetch, RemoteSlice, RemoteTier, Replicas,
+    RequiredAcks, Subscription, Throttled, Verification, Waiter, WakeupCount,
 };
 pub(crate) use replica_manager::{Assigner, BackgroundTask, topic_config};
 pub use replica_manager::{FutureReplica, MoveError, MoveMetrics, Placement, ReplicaManager};
 
 #[cfg(test)]
-pub(crate) use directory::count_names;
+pub(crate) use directory::set_deterministic_names;
 
 use std::fmt;
 

@@ -10,7 +10,7 @@ use super::Partition;
 
 /// An ISR change that the leader proposes to the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proposal {
+pub struct IsrProposal {
     /// Distinguishes the response to this proposal from responses to older ones.
     pub version: u64,
     /// The epoch under which this broker leads.
@@ -21,10 +21,10 @@ pub struct Proposal {
     /// This broker's own epoch is never in it.
     pub isr: Vec<(i32, i64)>,
     /// True for an ISR expansion, false for a shrink.
-    pub grows: bool,
+    pub is_expansion: bool,
 }
 
-impl Proposal {
+impl IsrProposal {
     /// The node IDs of the proposed ISR.
     pub(super) fn members(&self) -> Vec<i32> {
         self.isr.iter().map(|(id, _)| *id).collect()
@@ -33,7 +33,7 @@ impl Proposal {
 
 /// The controller's response to a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum ProposalOutcome {
     /// The change was committed. Contains the partition's new state.
     Accepted {
         /// Its leader epoch.
@@ -44,35 +44,35 @@ pub enum Answer {
         isr: Vec<i32>,
     },
     /// Nothing changed: a member is ineligible, or the operation was not attempted.
-    Refused,
+    Rejected,
     /// The controller has newer partition state, which this broker will get with a metadata update.
-    Overtaken,
+    Stale,
     /// The proposal can be resent.
-    Again,
+    Retry,
 }
 
 /// The unsent proposals of all partitions, in submission order. At most one per partition is current.
 #[derive(Debug, Default)]
 pub struct IsrProposals {
-    waiting: Mutex<Vec<(Weak<Partition>, Proposal)>>,
-    more: Notify,
+    waiting: Mutex<Vec<(Weak<Partition>, IsrProposal)>>,
+    notify: Notify,
 }
 
 impl IsrProposals {
     /// Queues a proposal and wakes the sender.
-    pub fn submit(&self, partition: Weak<Partition>, proposal: Proposal) {
+    pub fn submit(&self, partition: Weak<Partition>, proposal: IsrProposal) {
         self.waiting.lock().push((partition, proposal));
-        self.more.notify_one();
+        self.notify.notify_one();
     }
 
     /// Drains the queue.
-    pub fn take(&self) -> Vec<(Weak<Partition>, Proposal)> {
+    pub fn take(&self) -> Vec<(Weak<Partition>, IsrProposal)> {
         std::mem::take(&mut *self.waiting.lock())
     }
 
     /// Waits until the queue may be nonempty.
     pub async fn submitted(&self) {
-        self.more.notified().await;
+        self.notify.notified().await;
     }
 }
 
@@ -98,18 +98,18 @@ pub struct IsrChangeCounts {
 impl IsrChanges {
     /// Counts a controller response. As in Kafka, changes that the controller makes itself when a broker goes
     /// down are not counted.
-    pub(super) fn count(&self, proposal: &Proposal, outcome: &Answer) {
+    pub(super) fn count(&self, proposal: &IsrProposal, outcome: &ProposalOutcome) {
         let counter = match outcome {
-            Answer::Accepted { .. } if proposal.grows => &self.expands,
-            Answer::Accepted { .. } => &self.shrinks,
-            Answer::Refused | Answer::Overtaken => &self.failed,
-            Answer::Again => return,
+            ProposalOutcome::Accepted { .. } if proposal.is_expansion => &self.expands,
+            ProposalOutcome::Accepted { .. } => &self.shrinks,
+            ProposalOutcome::Rejected | ProposalOutcome::Stale => &self.failed,
+            ProposalOutcome::Retry => return,
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
     /// The current counts.
-    pub fn counted(&self) -> IsrChangeCounts {
+    pub fn counts(&self) -> IsrChangeCounts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         IsrChangeCounts {
             shrinks: read(&self.shrinks),
@@ -126,26 +126,26 @@ mod tests {
     #[test]
     fn counts_proposal_outcomes() {
         let changes = IsrChanges::default();
-        let accepted = Answer::Accepted { leader_epoch: 1, partition_epoch: 1, isr: Vec::new() };
+        let accepted = ProposalOutcome::Accepted { leader_epoch: 1, partition_epoch: 1, isr: Vec::new() };
 
         for (is_expansion, outcome) in [
             (true, &accepted),
             (false, &accepted),
             (false, &accepted),
-            (true, &Answer::Refused),
-            (false, &Answer::Overtaken),
-            (true, &Answer::Again),
+            (true, &ProposalOutcome::Rejected),
+            (false, &ProposalOutcome::Stale),
+            (true, &ProposalOutcome::Retry),
         ] {
-            let proposal = Proposal {
+            let proposal = IsrProposal {
                 version: 1,
                 leader_epoch: 1,
                 partition_epoch: 1,
                 isr: Vec::new(),
-                grows: is_expansion,
+                is_expansion,
             };
             changes.count(&proposal, outcome);
         }
 
-        assert_eq!(changes.counted(), IsrChangeCounts { shrinks: 2, expands: 1, failed: 2 });
+        assert_eq!(changes.counts(), IsrChangeCounts { shrinks: 2, expands: 1, failed: 2 });
     }
 }

@@ -5,30 +5,30 @@ use std::collections::HashMap;
 use ottla_quorum::image::SecurityImage;
 use ottla_wire::Str;
 
-use super::{Payer, QuotaKind};
+use super::{ChargedEntity, QuotaKind};
 
 /// The user or client ID that a quota is configured for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Holder {
+enum EntityName {
     /// Applies to every name without a quota of its own.
     Default,
     Named(Str),
 }
 
-type Key = (Option<Holder>, Option<Holder>);
+type Key = (Option<EntityName>, Option<EntityName>);
 
 /// Limits by user and client id.
 #[derive(Debug, Default)]
-pub(super) struct Limits(HashMap<QuotaKind, HashMap<Key, f64>>);
+pub(super) struct ClientQuotaLimits(HashMap<QuotaKind, HashMap<Key, f64>>);
 
-impl Limits {
+impl ClientQuotaLimits {
     /// The limits for users and clients in the image.
-    pub(super) fn of(image: &SecurityImage) -> Self {
+    pub(super) fn from_image(image: &SecurityImage) -> Self {
         let mut limits = Self::default();
         for (entity, values) in &image.quotas {
             let entity_name = |kind: &str| {
                 let (_, name) = entity.iter().find(|(found, _)| &**found == kind)?;
-                Some(name.clone().map_or(Holder::Default, Holder::Named))
+                Some(name.clone().map_or(EntityName::Default, EntityName::Named))
             };
             let key = (entity_name("user"), entity_name("client-id"));
             for kind in QuotaKind::ALL {
@@ -46,13 +46,13 @@ impl Limits {
     }
 
     /// The limit that applies to a client, and the entity that its usage is charged to.
-    pub(super) fn find(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<(Payer, f64)> {
+    pub(super) fn find(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<(ChargedEntity, f64)> {
         let limits = self.0.get(&kind)?;
 
         let client = Str::from(client);
-        let user_named = Some(Holder::Named(user.clone()));
-        let client_named = Some(Holder::Named(client.clone()));
-        let default = Some(Holder::Default);
+        let user_named = Some(EntityName::Named(user.clone()));
+        let client_named = Some(EntityName::Named(client.clone()));
+        let default = Some(EntityName::Default);
         let order = [
             (&user_named, &client_named),
             (&user_named, &default),
@@ -68,7 +68,7 @@ impl Limits {
             let key = (user.clone(), client.clone());
             limits.get(&key).map(|limit| (key, *limit))
         })?;
-        let entity = Payer { user: key.0.map(|_| user.clone()), client: key.1.map(|_| client) };
+        let entity = ChargedEntity { user: key.0.map(|_| user.clone()), client: key.1.map(|_| client) };
         Some((entity, limit))
     }
 }
@@ -94,7 +94,7 @@ mod tests {
         set(&[("user", Some("u"))], 5.0);
         set(&[("client-id", Some("c")), ("user", Some("u"))], 6.0);
 
-        let limits = Limits::of(&image);
+        let limits = ClientQuotaLimits::from_image(&image);
         let find = |user: &'static str, client: &str| {
             let (charged, limit) = limits.find(QuotaKind::Produce, &Str::from(user), client).unwrap();
             (limit, charged.user.is_some(), charged.client.is_some())
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(find("v", "c"), (3.0, true, false), "the user default overrides a client ID");
 
         image.quotas.retain(|entity, _| entity.len() == 1 && &*entity[0].0 == "client-id");
-        let limits = Limits::of(&image);
+        let limits = ClientQuotaLimits::from_image(&image);
         let find = |client: &str| limits.find(QuotaKind::Produce, &Str::from("v"), client).unwrap().1;
         assert_eq!((find("c"), find("x")), (2.0, 1.0));
         assert!(limits.find(QuotaKind::Fetch, &Str::from("v"), "c").is_none());

@@ -24,10 +24,10 @@ use ottla_wire::Str;
 use parking_lot::Mutex;
 
 use crate::config;
-use addresses::Addresses;
-pub use addresses::addresses_of;
+use addresses::IpQuotas;
+pub use addresses::resolve_host;
 use entities::QuotaEntities;
-use limits::Limits;
+use limits::ClientQuotaLimits;
 use mutations::Buckets;
 pub use mutations::MutationQuota;
 pub use mute::Mute;
@@ -64,7 +64,7 @@ impl QuotaKind {
 /// The entity that usage is charged to: a user and client ID pair, all clients of a user, or all users of a
 /// client ID.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Payer {
+struct ChargedEntity {
     user: Option<Str>,
     client: Option<Str>,
 }
@@ -73,10 +73,10 @@ struct Payer {
 #[derive(Debug)]
 pub struct Quotas {
     window: Window,
-    limits: ArcSwap<Limits>,
-    rates: Mutex<QuotaEntities<(QuotaKind, Payer), Rate>>,
+    limits: ArcSwap<ClientQuotaLimits>,
+    rates: Mutex<QuotaEntities<(QuotaKind, ChargedEntity), Rate>>,
     buckets: Arc<Buckets>,
-    addresses: Mutex<Addresses>,
+    addresses: Mutex<IpQuotas>,
 }
 
 impl Quotas {
@@ -95,36 +95,36 @@ impl Quotas {
 
     /// Applies the image's limits. May block on DNS, so it must not run on an async task.
     pub fn set(&self, image: &SecurityImage) {
-        self.limits.store(Limits::of(image).into());
-        let addresses = addresses::Limits::of(image);
-        self.addresses.lock().limit(addresses);
+        self.limits.store(ClientQuotaLimits::from_image(image).into());
+        let addresses = addresses::IpLimits::from_image(image);
+        self.addresses.lock().set_limits(addresses);
     }
 
     /// Records `bytes`. Returns the throttle time, which is zero if the client is within its quota or has
     /// none.
     pub fn record(&self, kind: QuotaKind, user: &Str, client: &str, bytes: usize, now: Instant) -> Duration {
-        self.count(kind, user, client, float(bytes), now)
+        self.record_amount(kind, user, client, float(bytes), now)
     }
 
     /// Undoes the recording of `bytes`, for a response that is not sent.
-    pub fn take_back(&self, kind: QuotaKind, user: &Str, client: &str, bytes: usize) {
+    pub fn unrecord(&self, kind: QuotaKind, user: &Str, client: &str, bytes: usize) {
         let Some((entity, _)) = self.limits.load().find(kind, user, client) else { return };
         if let Some(rate) = self.rates.lock().get_mut(&(kind, entity)) {
-            rate.take_back(float(bytes));
+            rate.unrecord(float(bytes));
         }
     }
 
     /// The bytes that the quota allows over the whole window, which caps a single request. `None` without a
     /// quota.
-    pub fn largest(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<usize> {
+    pub fn max_bytes_in_window(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<usize> {
         let (_, limit) = self.limits.load().find(kind, user, client)?;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturation is intended")]
-        let max_bytes = self.window.holds(limit) as usize;
+        let max_bytes = self.window.capacity(limit) as usize;
         Some(max_bytes)
     }
 
     /// Whether any `request_percentage` quota is configured.
-    pub fn limits_time(&self) -> bool {
+    pub fn has_request_quota(&self) -> bool {
         self.limits.load().any(QuotaKind::Request)
     }
 
@@ -132,7 +132,7 @@ impl Quotas {
     /// sample.
     pub fn record_time(&self, user: &Str, client: &str, spent: Duration, now: Instant) -> Duration {
         let percent = spent.as_secs_f64() * 100.0;
-        self.count(QuotaKind::Request, user, client, percent, now).min(self.window.sample)
+        self.record_amount(QuotaKind::Request, user, client, percent, now).min(self.window.sample)
     }
 
     /// The quota for a request that changes topics. It is `strict` if the request version supports
@@ -145,17 +145,24 @@ impl Quotas {
     }
 
     /// Records a new connection. If its address exceeds the quota, returns the delay after which to close it.
-    pub fn connect(&self, address: IpAddr, now: Instant) -> Option<Duration> {
-        self.addresses.lock().connect(address, self.window, now)
+    pub fn record_connection(&self, address: IpAddr, now: Instant) -> Option<Duration> {
+        self.addresses.lock().record_connection(address, self.window, now)
     }
 
-    fn count(&self, kind: QuotaKind, user: &Str, client: &str, amount: f64, now: Instant) -> Duration {
+    fn record_amount(
+        &self,
+        kind: QuotaKind,
+        user: &Str,
+        client: &str,
+        amount: f64,
+        now: Instant,
+    ) -> Duration {
         let Some((entity, limit)) = self.limits.load().find(kind, user, client) else {
             return Duration::ZERO;
         };
 
         let mut rates = self.rates.lock();
-        let rate = rates.of((kind, entity), |rate| rate.is_silent(self.window, now));
+        let rate = rates.of((kind, entity), |rate| rate.is_idle(self.window, now));
         rate.record(amount, self.window, now);
         rate.throttle(limit, self.window, now)
     }

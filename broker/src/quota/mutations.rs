@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ottla_controller::{MutationLimit, QuotaExceeded};
 use parking_lot::Mutex;
 
-use super::Payer;
+use super::ChargedEntity;
 use super::entities::QuotaEntities;
 use super::rate::Window;
 use super::token_bucket::TokenBucket;
@@ -16,21 +16,21 @@ use super::token_bucket::TokenBucket;
 #[derive(Debug)]
 pub(super) struct Buckets {
     window: Window,
-    buckets: Mutex<QuotaEntities<Payer, TokenBucket>>,
+    buckets: Mutex<QuotaEntities<ChargedEntity, TokenBucket>>,
 }
 
 /// The mutation quota that applies to one request.
 #[derive(Debug, Clone, Default)]
-pub struct MutationQuota(Option<Arc<Charged>>);
+pub struct MutationQuota(Option<Arc<BoundedQuota>>);
 
 #[derive(Debug)]
-struct Charged {
+struct BoundedQuota {
     buckets: Arc<Buckets>,
-    payer: Payer,
+    entity: ChargedEntity,
     rate: f64,
     strict: bool,
     /// The throttle time, and when it was computed.
-    pause: Mutex<Option<(Duration, Instant)>>,
+    throttle: Mutex<Option<(Duration, Instant)>>,
 }
 
 impl Buckets {
@@ -45,14 +45,14 @@ impl MutationQuota {
         Self::default()
     }
 
-    pub(super) fn new(buckets: &Arc<Buckets>, entity: Payer, rate: f64, strict: bool) -> Self {
+    pub(super) fn new(buckets: &Arc<Buckets>, entity: ChargedEntity, rate: f64, strict: bool) -> Self {
         let buckets = Arc::clone(buckets);
-        Self(Some(Arc::new(Charged { buckets, payer: entity, rate, strict, pause: Mutex::default() })))
+        Self(Some(Arc::new(BoundedQuota { buckets, entity, rate, strict, throttle: Mutex::default() })))
     }
 
     /// The remaining throttle time.
-    pub fn pause(&self, now: Instant) -> Duration {
-        let throttle = self.0.as_ref().and_then(|quota| *quota.pause.lock());
+    pub fn throttle_time(&self, now: Instant) -> Duration {
+        let throttle = self.0.as_ref().and_then(|quota| *quota.throttle.lock());
         throttle.map_or(Duration::ZERO, |(throttle, at)| {
             throttle.saturating_sub(now.saturating_duration_since(at))
         })
@@ -66,22 +66,22 @@ impl MutationLimit for MutationQuota {
     }
 }
 
-impl Charged {
+impl BoundedQuota {
     fn charge(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
         let window = self.buckets.window;
         let mut buckets = self.buckets.buckets.lock();
-        let bucket = buckets.of(self.payer.clone(), |bucket| bucket.is_full(window, now));
+        let bucket = buckets.of(self.entity.clone(), |bucket| bucket.is_full(window, now));
 
-        let before = bucket.debt(self.rate, window, now);
+        let before = bucket.throttle_time(self.rate, window, now);
         if self.strict && !before.is_zero() {
-            *self.pause.lock() = Some((before, now));
+            *self.throttle.lock() = Some((before, now));
             return Err(QuotaExceeded);
         }
 
         bucket.take(super::float(mutations), self.rate, window, now);
-        let after = bucket.debt(self.rate, window, now);
+        let after = bucket.throttle_time(self.rate, window, now);
         if !self.strict && !after.is_zero() {
-            *self.pause.lock() = Some((after, now));
+            *self.throttle.lock() = Some((after, now));
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ mod tests {
 
     fn quota(strict: bool) -> MutationQuota {
         let window = Window { sample: Duration::from_secs(1), samples: 10 };
-        let entity = Payer { user: None, client: Some("c".into()) };
+        let entity = ChargedEntity { user: None, client: Some("c".into()) };
         MutationQuota::new(&Arc::new(Buckets::new(window)), entity, 1.0, strict)
     }
 
@@ -102,11 +102,11 @@ mod tests {
         let quota = quota(true);
         let now = Instant::now();
         assert_eq!(quota.charge(15, now), Ok(()), "the first overdraft is allowed");
-        assert_eq!(quota.pause(now), Duration::ZERO);
+        assert_eq!(quota.throttle_time(now), Duration::ZERO);
 
         assert_eq!(quota.charge(1, now), Err(QuotaExceeded));
-        assert_eq!(quota.pause(now), Duration::from_secs(5));
-        assert_eq!(quota.pause(now + Duration::from_secs(2)), Duration::from_secs(3));
+        assert_eq!(quota.throttle_time(now), Duration::from_secs(5));
+        assert_eq!(quota.throttle_time(now + Duration::from_secs(2)), Duration::from_secs(3));
         assert_eq!(quota.charge(1, now + Duration::from_secs(5)), Ok(()));
     }
 
@@ -114,8 +114,8 @@ mod tests {
     fn a_permissive_quota_only_throttles() {
         let quota = quota(false);
         let now = Instant::now();
-        assert_eq!((quota.charge(15, now), quota.pause(now)), (Ok(()), Duration::from_secs(5)));
-        assert_eq!((quota.charge(1, now), quota.pause(now)), (Ok(()), Duration::from_secs(6)));
+        assert_eq!((quota.charge(15, now), quota.throttle_time(now)), (Ok(()), Duration::from_secs(5)));
+        assert_eq!((quota.charge(1, now), quota.throttle_time(now)), (Ok(()), Duration::from_secs(6)));
         assert_eq!(MutationQuota::unlimited().charge(1 << 20, now), Ok(()));
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct Window {
 
 impl Window {
     /// The maximum amount per window that does not exceed the limit.
-    pub(super) fn holds(&self, limit: f64) -> f64 {
+    pub(super) fn capacity(&self, limit: f64) -> f64 {
         limit * self.sample.as_secs_f64() * f64::from(self.samples.saturating_sub(1).max(1))
     }
 
@@ -41,7 +41,7 @@ impl Rate {
     }
 
     /// Undoes the recording of an amount in the current sample.
-    pub(super) fn take_back(&mut self, amount: f64) {
+    pub(super) fn unrecord(&mut self, amount: f64) {
         if let Some((_, sum)) = self.samples.back_mut() {
             *sum -= amount;
         }
@@ -50,9 +50,9 @@ impl Rate {
     /// The throttle time that brings the rate back to `limit` per second.
     pub(super) fn throttle(&mut self, limit: f64, window: Window, now: Instant) -> Duration {
         self.expire(window, now);
-        let seconds = self.seconds(window, now);
+        let seconds = self.elapsed_seconds(window, now);
         let rate = self.samples.iter().map(|(_, sum)| sum).sum::<f64>() / seconds;
-        if rate > limit { pause((rate - limit) / limit * seconds) } else { Duration::ZERO }
+        if rate > limit { round_to_millis((rate - limit) / limit * seconds) } else { Duration::ZERO }
     }
 
     /// The sum of the amounts in the window, and the time since its oldest sample.
@@ -63,7 +63,7 @@ impl Rate {
     }
 
     /// Whether nothing was recorded within the window.
-    pub(super) fn is_silent(&mut self, window: Window, now: Instant) -> bool {
+    pub(super) fn is_idle(&mut self, window: Window, now: Instant) -> bool {
         self.expire(window, now);
         self.samples.is_empty()
     }
@@ -77,7 +77,7 @@ impl Rate {
 
     /// The denominator of the rate: the time since the oldest sample, but at least the window minus one
     /// sample. Otherwise a new client's first requests would look like a burst.
-    fn seconds(&self, window: Window, now: Instant) -> f64 {
+    fn elapsed_seconds(&self, window: Window, now: Instant) -> f64 {
         let oldest = self.samples.front().map_or(now, |(start, _)| *start);
         let elapsed = now.saturating_duration_since(oldest);
         let full = elapsed.as_millis() / window.sample.as_millis().max(1);
@@ -88,7 +88,7 @@ impl Rate {
 }
 
 /// Rounds to milliseconds, as in responses.
-pub(super) fn pause(seconds: f64) -> Duration {
+pub(super) fn round_to_millis(seconds: f64) -> Duration {
     Duration::try_from_secs_f64((seconds * 1e3).round() / 1e3).unwrap_or(Duration::MAX)
 }
 
@@ -116,8 +116,8 @@ mod tests {
         let after = start + Duration::from_secs(11);
         rate.record(10.0, WINDOW, after);
         assert_eq!(rate.throttle(1000.0, WINDOW, after), Duration::ZERO);
-        assert!(!rate.is_silent(WINDOW, after));
-        assert!(rate.is_silent(WINDOW, after + Duration::from_secs(11)));
+        assert!(!rate.is_idle(WINDOW, after));
+        assert!(rate.is_idle(WINDOW, after + Duration::from_secs(11)));
     }
 
     #[test]
@@ -127,9 +127,9 @@ mod tests {
         rate.record(20_000.0, WINDOW, now);
         assert!(rate.throttle(1000.0, WINDOW, now) > Duration::ZERO);
 
-        rate.take_back(20_000.0);
+        rate.unrecord(20_000.0);
         assert_eq!(rate.throttle(1000.0, WINDOW, now), Duration::ZERO);
-        assert!((WINDOW.holds(1000.0) - 10_000.0).abs() < 1e-6);
+        assert!((WINDOW.capacity(1000.0) - 10_000.0).abs() < 1e-6);
     }
 
     #[test]
@@ -139,6 +139,6 @@ mod tests {
         let mut rate = Rate::default();
         rate.record(30.0, window, now);
         assert_eq!(rate.throttle(10.0, window, now), Duration::from_secs(1));
-        assert!((window.holds(10.0) - 20.0).abs() < 1e-6);
+        assert!((window.capacity(10.0) - 20.0).abs() < 1e-6);
     }
 }

@@ -33,7 +33,7 @@ impl ReplicationQuotas {
             follower: ReplicationQuota::new(window),
             moves: ReplicationQuota::new(moves),
         };
-        quotas.limit(config);
+        quotas.configure(config);
         quotas
     }
 
@@ -45,10 +45,10 @@ impl ReplicationQuotas {
     }
 
     /// Applies the configured rates.
-    pub fn limit(&self, config: &Replication) {
-        self.leader.limit(config.leader_throttled_rate);
-        self.follower.limit(config.follower_throttled_rate);
-        self.moves.limit(config.alter_log_dirs_rate);
+    pub fn configure(&self, config: &Replication) {
+        self.leader.set_limit(config.leader_throttled_rate);
+        self.follower.set_limit(config.follower_throttled_rate);
+        self.moves.set_limit(config.alter_log_dirs_rate);
     }
 }
 
@@ -58,11 +58,11 @@ pub struct ReplicationQuota {
     window: Window,
     /// Stands for `Millis(0)`. Any instant will do: a rate uses only differences.
     origin: Instant,
-    measured: Mutex<Measured>,
+    state: Mutex<QuotaState>,
 }
 
 #[derive(Debug, Default)]
-struct Measured {
+struct QuotaState {
     /// Bytes per second, if there is a limit.
     limit: Option<i64>,
     rate: Rate,
@@ -71,11 +71,11 @@ struct Measured {
 impl ReplicationQuota {
     #[expect(clippy::disallowed_methods, reason = "an `Instant` can only be made from the clock")]
     fn new(window: Window) -> Self {
-        Self { window, origin: Instant::now(), measured: Mutex::default() }
+        Self { window, origin: Instant::now(), state: Mutex::default() }
     }
 
     /// A quota without a limit, measured over `samples` windows.
-    pub fn over(sample: Duration, samples: u32) -> Self {
+    pub fn with_window(sample: Duration, samples: u32) -> Self {
         Self::new(Window { sample, samples })
     }
 
@@ -84,18 +84,18 @@ impl ReplicationQuota {
     }
 
     /// Limits the rate to `bytes` per second. `i64::MAX` means no limit.
-    pub fn limit(&self, bytes: i64) {
-        self.measured.lock().limit = (bytes != i64::MAX).then_some(bytes);
+    pub fn set_limit(&self, bytes: i64) {
+        self.state.lock().limit = (bytes != i64::MAX).then_some(bytes);
     }
 
     /// Whether there is a limit.
     pub fn is_limited(&self) -> bool {
-        self.measured.lock().limit.is_some()
+        self.state.lock().limit.is_some()
     }
 
     /// Counts bytes, if there is a limit.
     pub fn record(&self, bytes: usize, now: Millis) {
-        let mut state = self.measured.lock();
+        let mut state = self.state.lock();
         if state.limit.is_some() {
             state.rate.record(super::float(bytes), self.window, self.instant(now));
         }
@@ -103,7 +103,7 @@ impl ReplicationQuota {
 
     /// Whether the rate is above its limit.
     pub fn is_exceeded(&self, now: Millis) -> bool {
-        let mut state = self.measured.lock();
+        let mut state = self.state.lock();
         #[expect(clippy::cast_precision_loss, reason = "rates are below 2^52")]
         let Some(limit) = state.limit.map(|limit| limit as f64) else { return false };
 
@@ -118,7 +118,7 @@ mod tests {
 
     fn quota(limit: i64) -> ReplicationQuota {
         let quota = ReplicationQuota::new(Window { sample: Duration::from_secs(1), samples: 11 });
-        quota.limit(limit);
+        quota.set_limit(limit);
         quota
     }
 
@@ -150,7 +150,7 @@ mod tests {
         quota.record(1 << 40, start);
         assert!(!quota.is_limited() && !quota.is_exceeded(start));
 
-        quota.limit(1);
+        quota.set_limit(1);
         assert!(quota.is_limited() && !quota.is_exceeded(start));
     }
 }

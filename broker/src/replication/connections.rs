@@ -4,37 +4,44 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_client::{CallError, Connection, Options, Security, address};
+use ottla_client::{CallError, Connection, ConnectionOptions, ConnectionSecurity, address};
 use ottla_common::peer::{Connect, Peer, PeerError};
 use ottla_quorum::MetadataImage;
 use ottla_security::connect_to_node;
 use ottla_wire::{Request, Str};
 
 /// Effectively unlimited, because a response's first batch may exceed the requested size.
-const LONGEST_ANSWER: usize = i32::MAX as usize;
+const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 
 /// Returns the current metadata image.
-type Image = Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>;
+type ImageSource = Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>;
 
 /// Creates connections to other brokers.
 #[derive(Clone)]
 pub struct Connections {
-    image: Image,
+    image: ImageSource,
     listener: Str,
-    options: Options,
+    options: ConnectionOptions,
 }
 
 impl Connections {
     /// Connects to the brokers' `listener` addresses in the latest `image`. Requests time out after
     /// `deadline` (`replica.socket.timeout.ms`).
-    pub fn new(image: Image, listener: Str, client_id: Str, deadline: Duration, security: Security) -> Self {
-        let options = Options { client_id, deadline, longest_answer: LONGEST_ANSWER, security };
+    pub fn new(
+        image: ImageSource,
+        listener: Str,
+        client_id: Str,
+        deadline: Duration,
+        security: ConnectionSecurity,
+    ) -> Self {
+        let options =
+            ConnectionOptions { client_id, deadline, max_response_bytes: MAX_RESPONSE_BYTES, security };
         Self { image, listener, options }
     }
 
     /// Caps the request timeout at `deadline`.
     #[must_use]
-    pub fn within(mut self, deadline: Duration) -> Self {
+    pub fn with_max_timeout(mut self, deadline: Duration) -> Self {
         self.options.deadline = deadline.min(self.options.deadline);
         self
     }
@@ -140,12 +147,12 @@ mod tests {
             "INTERNAL".into(),
             "broker-2".into(),
             timeout,
-            Security::default(),
+            ConnectionSecurity::default(),
         )
     }
 
     /// A broker that closes the connection at every third request.
-    async fn third_fails() -> (String, Arc<AtomicUsize>) {
+    async fn flaky_broker() -> (String, Arc<AtomicUsize>) {
         let requests = AtomicUsize::new(0);
         let respond = move |key, version, id| {
             let third = requests.fetch_add(1, Ordering::SeqCst) % 3 == 2;
@@ -156,8 +163,8 @@ mod tests {
 
     #[tokio::test]
     async fn reuses_a_connection_until_it_fails_then_uses_the_current_address() {
-        let first = third_fails().await;
-        let second = third_fails().await;
+        let first = flaky_broker().await;
+        let second = flaky_broker().await;
         let newest = Arc::new(Mutex::new(image(&first.0)));
         let mut peer = connections(&newest).peer(1);
 
@@ -175,7 +182,7 @@ mod tests {
 
     #[tokio::test]
     async fn builds_the_request_for_the_negotiated_version() {
-        let (address, _) = third_fails().await;
+        let (address, _) = flaky_broker().await;
         let mut peer = connections(&Arc::new(Mutex::new(image(&address)))).peer(1);
         let mut negotiated = None;
         let request = |version| {
@@ -210,7 +217,7 @@ mod tests {
                 "INTERNAL".into(),
                 "2".into(),
                 deadline,
-                Security::default(),
+                ConnectionSecurity::default(),
             );
 
             let mut peer = connections.peer(1);

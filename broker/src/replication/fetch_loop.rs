@@ -16,47 +16,47 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::fetcher::{Action, Command, FetchSettings, Fetcher, Followed, Step};
-use super::follow::{LogWork, Positions};
+use super::fetcher::{FetchSettings, Fetcher, FetcherStep, FollowerAssignment, LogAction, LogCommand};
+use super::follow::{FetchPositions, LogWork};
 use super::session::FollowedKey;
 use super::slow_work::SlowWork;
 use crate::partition::{FollowerPosition, LogDirectory, ReplicaManager, TopicPartition};
 
 /// Grace period for an in-flight fetch once a partition is added. Without new records, the leader would delay
 /// its response.
-const LAST_MOMENT_MS: i64 = 10;
+const ABANDON_GRACE_MS: i64 = 10;
 /// How often a paused fetcher checks whether its disk has recovered, in ms.
 const STALL_BACKOFF_MS: i64 = 100;
 
 /// Assignment changes from the supervisor to a running fetcher.
 #[derive(Debug, Default)]
-pub(crate) struct Orders {
-    changes: Mutex<Vec<(FollowedKey, Option<Followed>)>>,
+pub(crate) struct FetcherInbox {
+    changes: Mutex<Vec<(FollowedKey, Option<FollowerAssignment>)>>,
     changed: Notify,
     /// The driver ends the loop when this is cancelled.
     pub(crate) stop: CancellationToken,
 }
 
-impl Orders {
+impl FetcherInbox {
     /// Queues adding or updating a partition, or removing it if `followed` is `None`.
-    pub(super) fn give(&self, key: FollowedKey, followed: Option<Followed>) {
+    pub(super) fn push(&self, key: FollowedKey, followed: Option<FollowerAssignment>) {
         self.changes.lock().push((key, followed));
         self.changed.notify_one();
     }
 
     /// Waits until there may be new changes.
-    pub(crate) async fn given(&self) {
+    pub(crate) async fn notified(&self) {
         self.changed.notified().await;
     }
 
-    fn name_more_to_follow(&self) -> bool {
+    fn has_additions(&self) -> bool {
         self.changes.lock().iter().any(|(_, followed)| followed.is_some())
     }
 }
 
 /// The driver's next action.
 #[derive(Debug)]
-pub(crate) enum Output {
+pub(crate) enum FetchAction {
     /// Send this request, [adapted](super::requests::adapt_to_version) to the version, and call
     /// [`FetchLoop::on_fetch_response`]. While waiting, check [`FetchLoop::should_abandon_fetch`] at each
     /// assignment change and at the deadline.
@@ -76,45 +76,45 @@ pub(crate) enum Output {
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
-    TakeOrders,
+    ReadInbox,
     /// A request follows each batch of assignment changes, so that constant changes cannot starve fetching.
-    Ask,
-    CarryOut(Vec<Command>),
+    Request,
+    Apply(Vec<LogCommand>),
 }
 
 /// Follows some partitions of one leader over one connection.
 #[derive(Debug)]
 pub(crate) struct FetchLoop {
     pub(crate) leader: i32,
-    pub(crate) orders: Arc<Orders>,
+    pub(crate) inbox: Arc<FetcherInbox>,
     pub(crate) partitions: Arc<ReplicaManager>,
     pub(crate) directory: Option<Arc<LogDirectory>>,
     fetcher: Fetcher,
     slow_work: SlowWork,
     /// Assignment changes that wait for their partitions' background work, which changes the log end offsets.
-    postponed: Vec<(FollowedKey, Option<Followed>)>,
+    postponed: Vec<(FollowedKey, Option<FollowerAssignment>)>,
     stage: Stage,
     deadline: Option<Millis>,
     connected: bool,
     /// The last fetch was abandoned, so the next one is not, even if partitions are added. Otherwise a slow
     /// response, from a distant leader or with many records, might never arrive.
-    gave_up: bool,
+    abandoned_last_fetch: bool,
 }
 
 impl FetchLoop {
     pub(super) fn new(leader: i32, settings: FetchSettings, partitions: Arc<ReplicaManager>) -> Self {
         Self {
             leader,
-            orders: Arc::default(),
+            inbox: Arc::default(),
             partitions,
             directory: None,
             slow_work: SlowWork::new(settings.max_bytes),
             postponed: Vec::new(),
             fetcher: Fetcher::new(settings),
-            stage: Stage::TakeOrders,
+            stage: Stage::ReadInbox,
             deadline: None,
             connected: true,
-            gave_up: false,
+            abandoned_last_fetch: false,
         }
     }
 
@@ -125,26 +125,26 @@ impl FetchLoop {
     }
 
     /// Returns the next action. `broker_epoch` identifies this broker's incarnation to the leader.
-    pub(crate) fn turn(&mut self, broker_epoch: i64, now: Millis) -> Output {
+    pub(crate) fn next_action(&mut self, broker_epoch: i64, now: Millis) -> FetchAction {
         self.deadline = None;
         if self.directory.as_ref().is_some_and(|directory| directory.is_stalled()) {
             self.deadline = Some(now.plus(STALL_BACKOFF_MS));
             // This wait can consume the notification of an assignment change.
-            self.take_orders_before_asking();
-            return Output::Wait;
+            self.recheck_inbox();
+            return FetchAction::Wait;
         }
 
         if let Some(commands) = self.slow_work.start() {
-            return Output::Background(LogWork::Slow(commands));
+            return FetchAction::Background(LogWork::Slow(commands));
         }
 
         match take(&mut self.stage) {
-            Stage::CarryOut(commands) if !commands.is_empty() => {
-                self.count_what_is_throttled(&commands, now);
-                Output::Work(LogWork::CarryOut(commands))
+            Stage::Apply(commands) if !commands.is_empty() => {
+                self.record_throttled_bytes(&commands, now);
+                FetchAction::Work(LogWork::Apply(commands))
             }
-            Stage::Ask => self.ask(broker_epoch, now),
-            _ => self.take_orders().unwrap_or_else(|| self.ask(broker_epoch, now)),
+            Stage::Request => self.next_request(broker_epoch, now),
+            _ => self.read_inbox().unwrap_or_else(|| self.next_request(broker_epoch, now)),
         }
     }
 
@@ -155,37 +155,41 @@ impl FetchLoop {
 
     /// Whether to abandon the in-flight fetch. A slow fetch is abandoned when partitions are added, because
     /// it would delay their producers.
-    pub(crate) fn gives_up(&mut self, now: Millis) -> bool {
-        if self.gave_up || !self.orders.name_more_to_follow() {
+    pub(crate) fn should_abandon_fetch(&mut self, now: Millis) -> bool {
+        if self.abandoned_last_fetch || !self.inbox.has_additions() {
             return false;
         }
 
-        self.gave_up = *self.deadline.get_or_insert(now.plus(LAST_MOMENT_MS)) <= now;
-        if self.gave_up {
-            self.fetcher.given_up();
+        self.abandoned_last_fetch = *self.deadline.get_or_insert(now.plus(ABANDON_GRACE_MS)) <= now;
+        if self.abandoned_last_fetch {
+            self.fetcher.abandon_fetch();
         }
-        self.gave_up
+        self.abandoned_last_fetch
     }
 
     /// Handles the response to [`FetchAction::Fetch`].
-    pub(crate) fn fetched(&mut self, result: Result<FetchResponse, PeerError>, now: Millis) {
-        self.gave_up = false;
-        if let Some(response) = self.answered(result, now) {
-            self.stage = Stage::CarryOut(self.fetcher.fetched(response, now));
+    pub(crate) fn on_fetch_response(&mut self, result: Result<FetchResponse, PeerError>, now: Millis) {
+        self.abandoned_last_fetch = false;
+        if let Some(response) = self.track_connectivity(result, now) {
+            self.stage = Stage::Apply(self.fetcher.on_fetch_response(response, now));
         }
     }
 
     /// Handles the responses to [`FetchAction::Bounds`].
-    pub(crate) fn bounded(&mut self, result: Result<[ListOffsetsResponse; 2], PeerError>, now: Millis) {
-        if let Some([latest, earliest]) = self.answered(result, now) {
-            self.stage = Stage::CarryOut(self.fetcher.bounded(&latest, &earliest, now));
+    pub(crate) fn on_bounds_responses(
+        &mut self,
+        result: Result<[ListOffsetsResponse; 2], PeerError>,
+        now: Millis,
+    ) {
+        if let Some([latest, earliest]) = self.track_connectivity(result, now) {
+            self.stage = Stage::Apply(self.fetcher.on_bounds_responses(&latest, &earliest, now));
         }
     }
 
     /// Handles the result of [`FetchAction::Work`] or [`FetchAction::Background`].
-    pub(crate) fn worked(&mut self, positions: Positions, now: Millis) {
+    pub(crate) fn on_work_done(&mut self, positions: FetchPositions, now: Millis) {
         match positions {
-            Positions::Found(found) => {
+            FetchPositions::Found(found) => {
                 for (key, found) in found {
                     match found {
                         Some((followed, position)) => self.fetcher.follow(key, followed, position),
@@ -193,32 +197,32 @@ impl FetchLoop {
                     }
                 }
             }
-            Positions::Reached { reached, deferred } => {
+            FetchPositions::Reached { reached, deferred } => {
                 self.resume(reached, now);
                 self.slow_work.add(deferred, now);
             }
-            Positions::Finished(reached) => {
+            FetchPositions::Finished(reached) => {
                 self.slow_work.finish(reached.iter().map(|(command, _)| command));
                 self.resume(reached, now);
-                self.take_orders_before_asking();
+                self.recheck_inbox();
             }
         }
     }
 
-    fn resume(&mut self, reached: Vec<(Command, Option<FollowerPosition>)>, now: Millis) {
+    fn resume(&mut self, reached: Vec<(LogCommand, Option<FollowerPosition>)>, now: Millis) {
         for (command, position) in reached {
-            self.fetcher.done(&command, position, now);
+            self.fetcher.complete_command(&command, position, now);
         }
     }
 
-    fn take_orders_before_asking(&mut self) {
-        if matches!(self.stage, Stage::Ask) {
-            self.stage = Stage::TakeOrders;
+    fn recheck_inbox(&mut self) {
+        if matches!(self.stage, Stage::Request) {
+            self.stage = Stage::ReadInbox;
         }
     }
 
-    fn take_orders(&mut self) -> Option<Output> {
-        let all = take(&mut self.postponed).into_iter().chain(take(&mut *self.orders.changes.lock()));
+    fn read_inbox(&mut self) -> Option<FetchAction> {
+        let all = take(&mut self.postponed).into_iter().chain(take(&mut *self.inbox.changes.lock()));
         let (postponed, changes): (Vec<_>, Vec<_>) = all.partition(|(key, _)| self.slow_work.contains(key));
         self.postponed = postponed;
 
@@ -226,45 +230,45 @@ impl FetchLoop {
             return None;
         }
 
-        self.stage = Stage::Ask;
-        Some(Output::Work(LogWork::Find(changes)))
+        self.stage = Stage::Request;
+        Some(FetchAction::Work(LogWork::Find(changes)))
     }
 
-    fn ask(&mut self, broker_epoch: i64, now: Millis) -> Output {
+    fn next_request(&mut self, broker_epoch: i64, now: Millis) -> FetchAction {
         self.deadline = self.slow_work.grace_deadline(now);
         if self.deadline.is_some() || self.slow_work.is_full() {
-            return Output::Wait;
+            return FetchAction::Wait;
         }
 
         self.fetcher.set_broker_epoch(broker_epoch);
         let partitions = &self.partitions;
         match partitions.context().quotas.follower.is_exceeded(now) {
-            true => self.fetcher.hold(|name| is_throttled(partitions, name)),
-            false => self.fetcher.hold_nothing(),
+            true => self.fetcher.throttle(|name| is_throttled(partitions, name)),
+            false => self.fetcher.unthrottle(),
         }
 
         match self.fetcher.step(now) {
-            Step::Fetch(mut request) => {
+            FetcherStep::Fetch(mut request) => {
                 request.max_wait_ms = request.max_wait_ms.min(self.slow_work.max_wait_ms(now));
-                Output::Fetch(request)
+                FetchAction::Fetch(request)
             }
-            Step::Bounds { latest, earliest } => Output::Bounds([latest, earliest]),
-            Step::Wait(until) => {
+            FetcherStep::Bounds { latest, earliest } => FetchAction::Bounds([latest, earliest]),
+            FetcherStep::Wait(until) => {
                 // `replica.fetch.backoff.ms` may be 0. The driver must sleep nevertheless.
                 self.deadline = until.map(|until| until.max(now.plus(1)));
-                Output::Wait
+                FetchAction::Wait
             }
         }
     }
 
-    fn count_what_is_throttled(&self, commands: &[Command], now: Millis) {
+    fn record_throttled_bytes(&self, commands: &[LogCommand], now: Millis) {
         let quota = &self.partitions.context().quotas.follower;
         if !quota.is_limited() {
             return;
         }
 
         for command in commands {
-            if let Action::Append { records, .. } = &command.action
+            if let LogAction::Append { records, .. } = &command.action
                 && is_throttled(&self.partitions, &command.name)
             {
                 quota.record(records.len(), now);
@@ -273,7 +277,7 @@ impl FetchLoop {
     }
 
     /// Backs off after a failure. Logs only when the leader becomes unreachable or reachable again.
-    fn answered<R>(&mut self, result: Result<R, PeerError>, now: Millis) -> Option<R> {
+    fn track_connectivity<R>(&mut self, result: Result<R, PeerError>, now: Millis) -> Option<R> {
         let was_connected = replace(&mut self.connected, result.is_ok());
         match &result {
             Ok(_) if was_connected => {}
@@ -283,7 +287,7 @@ impl FetchLoop {
                     warn!(leader = self.leader, %error, "failed to fetch from the leader; retrying. If this \
                         persists, check that broker and the network");
                 }
-                self.fetcher.failed(now);
+                self.fetcher.on_request_failed(now);
             }
         }
         result.ok()

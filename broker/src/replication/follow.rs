@@ -5,50 +5,51 @@ use std::sync::Arc;
 use ottla_log::TimestampMs;
 use tracing::{debug, error, warn};
 
-use super::fetcher::{Action, Command, Followed};
+use super::fetcher::{FollowerAssignment, LogAction, LogCommand};
 use super::session::FollowedKey;
 use crate::partition::{
     AppendMode, FollowError, FollowerPosition, Partition, ReplicaManager, TopicPartition, flush_together,
 };
 
 /// More bytes than this are not appended on a thread that serves connections.
-const LARGE: usize = 1 << 20;
+const MAX_INLINE_BYTES: usize = 1 << 20;
 
 /// Log operations that a fetcher hands to its driver.
 #[derive(Debug)]
 pub(crate) enum LogWork {
     /// Look up the fetch positions of added partitions. Those with `None` are removed.
-    Find(Vec<(FollowedKey, Option<Followed>)>),
+    Find(Vec<(FollowedKey, Option<FollowerAssignment>)>),
     /// Execute commands, but defer any that could delay the others.
-    CarryOut(Vec<Command>),
+    Apply(Vec<LogCommand>),
     /// Execute deferred commands, which may block.
-    Slow(Vec<Command>),
+    Slow(Vec<LogCommand>),
 }
 
 /// Each log's fetch position after [`LogWork`], or `None` where the work failed.
 #[derive(Debug)]
-pub(crate) enum Positions {
-    Found(Vec<(FollowedKey, Option<(Followed, FollowerPosition)>)>),
-    Reached { reached: Vec<(Command, Option<FollowerPosition>)>, deferred: Vec<Command> },
-    Finished(Vec<(Command, Option<FollowerPosition>)>),
+pub(crate) enum FetchPositions {
+    Found(Vec<(FollowedKey, Option<(FollowerAssignment, FollowerPosition)>)>),
+    Reached { reached: Vec<(LogCommand, Option<FollowerPosition>)>, deferred: Vec<LogCommand> },
+    Finished(Vec<(LogCommand, Option<FollowerPosition>)>),
 }
 
 impl LogWork {
     /// Whether the work takes long or waits for a disk.
     pub(crate) fn may_block(&self, partitions: &ReplicaManager) -> bool {
-        let Self::CarryOut(commands) = self else { return true };
+        let Self::Apply(commands) = self else { return true };
 
         let mut bytes = 0;
         commands.iter().any(|command| {
-            let Action::Append { records, .. } = &command.action else { return true };
+            let LogAction::Append { records, .. } = &command.action else { return true };
             bytes += records.len();
-            let needs_flush = |partition: Arc<Partition>| partition.leadership().flushed;
-            bytes >= LARGE || find(partitions, &command.key, &command.name).is_some_and(needs_flush)
+            let needs_flush = |partition: Arc<Partition>| partition.leadership().durable_acks;
+            bytes >= MAX_INLINE_BYTES
+                || find(partitions, &command.key, &command.name).is_some_and(needs_flush)
         })
     }
 
-    pub(crate) fn run(self, partitions: &ReplicaManager, now: TimestampMs) -> Positions {
-        let position = |key, followed: Followed| {
+    pub(crate) fn run(self, partitions: &ReplicaManager, now: TimestampMs) -> FetchPositions {
+        let position = |key, followed: FollowerAssignment| {
             let position = find(partitions, &key, &followed.name)?.follower_position(now).ok()?;
             Some((followed, position))
         };
@@ -57,9 +58,9 @@ impl LogWork {
         };
 
         match self {
-            Self::Find(changes) => Positions::Found(changes.into_iter().map(found).collect()),
-            Self::CarryOut(commands) => append_quickly(partitions, commands, now),
-            Self::Slow(commands) => Positions::Finished(carry_out(partitions, commands, now)),
+            Self::Find(changes) => FetchPositions::Found(changes.into_iter().map(found).collect()),
+            Self::Apply(commands) => append_quickly(partitions, commands, now),
+            Self::Slow(commands) => FetchPositions::Finished(execute_commands(partitions, commands, now)),
         }
     }
 }
@@ -70,11 +71,15 @@ fn find(partitions: &ReplicaManager, key: &FollowedKey, name: &TopicPartition) -
 }
 
 /// Executes the appends that only write to the page cache, and defers the other commands.
-fn append_quickly(partitions: &ReplicaManager, commands: Vec<Command>, now: TimestampMs) -> Positions {
+fn append_quickly(
+    partitions: &ReplicaManager,
+    commands: Vec<LogCommand>,
+    now: TimestampMs,
+) -> FetchPositions {
     let mut outcomes = Vec::with_capacity(commands.len());
     let mut deferred = Vec::new();
     for command in commands {
-        let Action::Append { from, records, leader } = &command.action else {
+        let LogAction::Append { from, records, leader } = &command.action else {
             deferred.push(command);
             continue;
         };
@@ -93,42 +98,43 @@ fn append_quickly(partitions: &ReplicaManager, commands: Vec<Command>, now: Time
         match appended {
             Some(Err(FollowError::WouldBlock)) => deferred.push(command),
             Some(Err(error)) => {
-                tell(&command, &error);
+                log_failure(&command, &error);
                 outcomes.push((command, partition.filter(|_| matches!(error, FollowError::Moved { .. }))));
             }
             _ => outcomes.push((command, partition)),
         }
     }
 
-    Positions::Reached { reached: positions(outcomes, now), deferred }
+    FetchPositions::Reached { reached: positions(outcomes, now), deferred }
 }
 
 /// Executes all commands. Returns each log's new fetch position, or `None` if its command failed. Truncations
 /// are checkpointed before anything more is appended to those logs.
-pub fn carry_out(
+pub fn execute_commands(
     partitions: &ReplicaManager,
-    commands: Vec<Command>,
+    commands: Vec<LogCommand>,
     now: TimestampMs,
-) -> Vec<(Command, Option<FollowerPosition>)> {
+) -> Vec<(LogCommand, Option<FollowerPosition>)> {
     let mut needs_checkpoint = false;
     let mut outcomes = Vec::with_capacity(commands.len());
     for command in commands {
         let partition = find(partitions, &command.key, &command.name);
-        needs_checkpoint |= !matches!(command.action, Action::Append { .. });
-        let done = partition.filter(|partition| match act(partitions, partition, &command, now) {
-            Ok(()) => true,
-            Err(error) => {
-                tell(&command, &error);
-                needs_checkpoint |= matches!(error, FollowError::NotNoted);
-                // An earlier command truncated the log and then failed, so continue from the new log end.
-                matches!(error, FollowError::Moved { .. })
-            }
-        });
+        needs_checkpoint |= !matches!(command.action, LogAction::Append { .. });
+        let done =
+            partition.filter(|partition| match execute_command(partitions, partition, &command, now) {
+                Ok(()) => true,
+                Err(error) => {
+                    log_failure(&command, &error);
+                    needs_checkpoint |= matches!(error, FollowError::TruncationNotCheckpointed);
+                    // An earlier command truncated the log and then failed, so continue from the new log end.
+                    matches!(error, FollowError::Moved { .. })
+                }
+            });
         outcomes.push((command, done));
     }
 
     let affected = outcomes.iter().filter_map(|(command, _)| find(partitions, &command.key, &command.name));
-    if needs_checkpoint && !partitions.note_cuts_of(affected) {
+    if needs_checkpoint && !partitions.checkpoint_truncations_of(affected) {
         warn!(
             "failed to checkpoint log truncations; replication of the truncated partitions is paused until \
              it succeeds. Check this broker's disk health and free space"
@@ -138,49 +144,49 @@ pub fn carry_out(
     positions(outcomes, now)
 }
 
-fn act(
+fn execute_command(
     partitions: &ReplicaManager,
     partition: &Arc<Partition>,
-    command: &Command,
+    command: &LogCommand,
     now: TimestampMs,
 ) -> Result<(), FollowError> {
     let epoch = command.leader_epoch;
     let requested = (command.fetch_offset, command.last_epoch);
 
     match &command.action {
-        Action::Append { from, records, leader } => {
+        LogAction::Append { from, records, leader } => {
             let append = |from| partition.append_as_follower(epoch, from, records.clone(), *leader, now);
             match append(*from) {
-                Err(FollowError::BeginsBefore(base)) => {
-                    partition.begin_at(epoch, base, now)?;
-                    partitions.note_cuts_of([Arc::clone(partition)]);
+                Err(FollowError::OverlappingBatch(base)) => {
+                    partition.truncate_to_batch_start(epoch, base, now)?;
+                    partitions.checkpoint_truncations_of([Arc::clone(partition)]);
                     append(base)
                 }
                 other => other,
             }
         }
-        Action::Truncate { epoch: diverging_epoch, end } => partition
+        LogAction::Truncate { epoch: diverging_epoch, end } => partition
             .truncate_if_at(requested, || partition.truncate_to_leader(epoch, (*diverging_epoch, *end), now)),
-        Action::Bootstrap if partition.log_end_offset() != command.fetch_offset => {
+        LogAction::Bootstrap if partition.log_end_offset() != command.fetch_offset => {
             Err(FollowError::Moved { asked: command.fetch_offset, end: partition.log_end_offset() })
         }
-        Action::Bootstrap => {
+        LogAction::Bootstrap => {
             partition.request_bootstrap();
             Ok(())
         }
-        Action::Fit { start, end } => {
-            partition.truncate_if_at(requested, || partition.fit_into_leader(epoch, *start, *end, now))
+        LogAction::ResetToRange { start, end } => {
+            partition.truncate_if_at(requested, || partition.reset_to_leader_range(epoch, *start, *end, now))
         }
     }
 }
 
-fn tell(command: &Command, error: &FollowError) {
+fn log_failure(command: &LogCommand, error: &FollowError) {
     let partition = &command.name;
     match error {
         FollowError::NotFollower(_) | FollowError::Moved { .. } => {
             debug!(%partition, %error, "discarded a stale fetch response");
         }
-        FollowError::NoSpace | FollowError::NotNoted => {
+        FollowError::NoSpace | FollowError::TruncationNotCheckpointed => {
             warn!(%partition, %error, "failed to replicate partition from the leader; \
                  retrying. Check this broker's free disk space");
         }
@@ -195,10 +201,10 @@ fn tell(command: &Command, error: &FollowError) {
     }
 }
 
-type Outcome = (Command, Option<Arc<Partition>>);
+type Outcome = (LogCommand, Option<Arc<Partition>>);
 
 /// The logs' fetch positions. Logs with durable acknowledgments are first flushed together.
-fn positions(outcomes: Vec<Outcome>, now: TimestampMs) -> Vec<(Command, Option<FollowerPosition>)> {
+fn positions(outcomes: Vec<Outcome>, now: TimestampMs) -> Vec<(LogCommand, Option<FollowerPosition>)> {
     flush_together(outcomes.iter().filter_map(|(_, partition)| partition.as_ref()));
     let position = |(command, partition): Outcome| {
         let position = partition.and_then(|partition| partition.follower_position(now).ok());

@@ -7,17 +7,17 @@ use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Records};
 use tracing::{debug, warn};
 
-use super::fetcher::{Action, FetchSettings, Followed};
-use super::session::Ask;
+use super::fetcher::{FetchSettings, FollowerAssignment, LogAction};
+use super::session::FetchParams;
 use crate::partition::{FollowerPosition, LeaderBounds};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FetchState {
     Fetching,
     /// Backing off after an error, until the given time.
-    Resting(Millis),
+    Backoff(Millis),
     /// The leader's log start and end offsets are needed.
-    Lost,
+    OutOfRange,
     /// A command is being executed on the log.
     Busy,
     /// The leader has a newer epoch. Fetching resumes after a metadata update.
@@ -26,50 +26,50 @@ pub(super) enum FetchState {
 
 #[derive(Debug)]
 pub(super) struct FollowedPartition {
-    pub(super) followed: Followed,
+    pub(super) assignment: FollowerAssignment,
     pub(super) position: FollowerPosition,
-    pub(super) told: Option<LeaderBounds>,
+    pub(super) leader_bounds: Option<LeaderBounds>,
     pub(super) state: FetchState,
     /// Consecutive errors caused by differing metadata on leader and follower, or by remote records.
-    pub(super) refusals: u32,
+    pub(super) retries: u32,
     /// Omitted from fetches, because it is out of sync and the replication quota is exceeded.
-    pub(super) held: bool,
+    pub(super) is_throttled: bool,
 }
 
 impl FollowedPartition {
-    pub(super) fn new(assignment: Followed, position: FollowerPosition) -> Self {
+    pub(super) fn new(assignment: FollowerAssignment, position: FollowerPosition) -> Self {
         Self {
-            followed: assignment,
+            assignment,
             position,
-            told: None,
+            leader_bounds: None,
             state: FetchState::Fetching,
-            refusals: 0,
-            held: false,
+            retries: 0,
+            is_throttled: false,
         }
     }
 
     /// The parameters of the next fetch, or `None` if it must omit this partition.
-    pub(super) fn next_ask(&self) -> Option<Ask> {
-        let params = Ask { leader_epoch: self.followed.leader_epoch, position: self.position };
-        (self.state == FetchState::Fetching && !self.held).then_some(params)
+    pub(super) fn next_params(&self) -> Option<FetchParams> {
+        let params = FetchParams { leader_epoch: self.assignment.leader_epoch, position: self.position };
+        (self.state == FetchState::Fetching && !self.is_throttled).then_some(params)
     }
 
     /// Whether a response to `requested` still applies.
-    pub(super) fn asks(&self, requested: Ask) -> bool {
+    pub(super) fn is_awaiting(&self, requested: FetchParams) -> bool {
         self.state == FetchState::Fetching
-            && self.followed.leader_epoch == requested.leader_epoch
+            && self.assignment.leader_epoch == requested.leader_epoch
             && self.position == requested.position
     }
 
     /// Whether the log has reached the leader's last reported high watermark.
     pub(super) fn is_in_sync(&self) -> bool {
-        self.told.is_some_and(|leader| self.position.offset >= leader.high_watermark)
+        self.leader_bounds.is_some_and(|leader| self.position.offset >= leader.high_watermark)
     }
 
-    pub(super) fn refused(&mut self, error: ErrorCode, settings: &FetchSettings, now: Millis) {
-        let partition = &self.followed.name;
+    pub(super) fn handle_error(&mut self, error: ErrorCode, settings: &FetchSettings, now: Millis) {
+        let partition = &self.assignment.name;
         self.state = match error {
-            ErrorCode::OffsetOutOfRange => FetchState::Lost,
+            ErrorCode::OffsetOutOfRange => FetchState::OutOfRange,
             ErrorCode::FencedLeaderEpoch => FetchState::Fenced,
             // The leader's or the follower's metadata is behind.
             ErrorCode::NotLeaderOrFollower
@@ -78,9 +78,9 @@ impl FollowedPartition {
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::InconsistentTopicId => {
                 debug!(%partition, %error, "the leader rejected a partition fetch");
-                let backoff_ms = settings.rest_ms(self.refusals);
-                self.refusals = self.refusals.saturating_add(1);
-                FetchState::Resting(now.plus(backoff_ms))
+                let backoff_ms = settings.backoff_after(self.retries);
+                self.retries = self.retries.saturating_add(1);
+                FetchState::Backoff(now.plus(backoff_ms))
             }
             _ => {
                 warn!(
@@ -88,19 +88,19 @@ impl FollowedPartition {
                     "this follower's fetch failed on the partition's leader; retrying. If it persists, check \
                      that broker"
                 );
-                FetchState::Resting(now.plus(settings.backoff_ms))
+                FetchState::Backoff(now.plus(settings.backoff_ms))
             }
         };
 
-        self.told = None;
+        self.leader_bounds = None;
     }
 
-    pub(super) fn digest(&mut self, data: PartitionData) -> Option<Action> {
-        self.refusals = 0;
+    pub(super) fn handle_data(&mut self, data: PartitionData) -> Option<LogAction> {
+        self.retries = 0;
         if data.diverging_epoch.epoch >= 0 && data.diverging_epoch.end_offset >= 0 {
             let epoch = LeaderEpoch(data.diverging_epoch.epoch);
             let end = Offset(data.diverging_epoch.end_offset);
-            return Some(Action::Truncate { epoch, end });
+            return Some(LogAction::Truncate { epoch, end });
         }
 
         let leader = LeaderBounds {
@@ -111,11 +111,11 @@ impl FollowedPartition {
             Some(Records::Bytes(records)) => records,
             _ => Bytes::new(),
         };
-        if records.is_empty() && self.told == Some(leader) {
+        if records.is_empty() && self.leader_bounds == Some(leader) {
             return None;
         }
 
-        self.told = Some(leader);
-        Some(Action::Append { from: self.position.offset, records, leader })
+        self.leader_bounds = Some(leader);
+        Some(LogAction::Append { from: self.position.offset, records, leader })
     }
 }

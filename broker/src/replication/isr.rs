@@ -11,33 +11,33 @@ use ottla_wire::messages::alter_partition_request::{BrokerState, PartitionData, 
 use ottla_wire::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use tracing::{debug, warn};
 
-use crate::partition::{Answer, BrokerContext, Partition, Proposal};
+use crate::partition::{BrokerContext, IsrProposal, Partition, ProposalOutcome};
 
 /// From this version on the members of an ISR come with their broker epochs (KIP-903).
 const BROKER_EPOCHS_FROM: i16 = 3;
-const AGAIN_MS: i64 = 50;
+const RETRY_BACKOFF_MS: i64 = 50;
 
-type PartitionProposal = (Arc<Partition>, Proposal);
+type PartitionProposal = (Arc<Partition>, IsrProposal);
 
 /// Batches ISR proposals for the controller, and delivers their outcomes to the partitions.
 #[derive(Debug)]
-pub(crate) struct Proposer {
+pub(crate) struct IsrProposer {
     context: Arc<BrokerContext>,
     /// The proposals in the current request.
-    asked: Vec<PartitionProposal>,
+    in_flight: Vec<PartitionProposal>,
     /// The end of the backoff, and the proposals to return to their partitions for a retry at that time. No
     /// request is sent until then.
-    again: Option<(Millis, Vec<(PartitionProposal, Answer)>)>,
+    retry: Option<(Millis, Vec<(PartitionProposal, ProposalOutcome)>)>,
 }
 
-impl Proposer {
+impl IsrProposer {
     pub(crate) fn new(context: Arc<BrokerContext>) -> Self {
-        Self { context, asked: Vec::new(), again: None }
+        Self { context, in_flight: Vec::new(), retry: None }
     }
 
     /// Returns a builder that takes the API version. Pass the response to [`IsrProposer::handle_response`]
     /// before calling this again. On `None`, the driver waits for a proposal or the deadline.
-    pub(crate) fn turn(
+    pub(crate) fn next_request(
         &mut self,
         broker_epoch: i64,
         now: Millis,
@@ -46,47 +46,47 @@ impl Proposer {
             return None;
         }
 
-        if let Some((_, retries)) = self.again.take() {
-            tell(retries);
+        if let Some((_, retries)) = self.retry.take() {
+            deliver_outcomes(retries);
         }
 
-        self.asked = take(&self.context);
+        self.in_flight = drain_proposals(&self.context);
         let node_id = self.context.node_id;
-        let proposals = self.asked.clone();
+        let proposals = self.in_flight.clone();
         (!proposals.is_empty()).then_some(move |version| request(node_id, broker_epoch, &proposals, version))
     }
 
     /// Delivers the final outcomes, and schedules a retry for the other proposals.
-    pub(crate) fn answered(&mut self, result: Result<AlterPartitionResponse, PeerError>, now: Millis) {
-        let proposals = std::mem::take(&mut self.asked);
+    pub(crate) fn handle_response(&mut self, result: Result<AlterPartitionResponse, PeerError>, now: Millis) {
+        let proposals = std::mem::take(&mut self.in_flight);
         let answers = match result {
-            Ok(response) => answers(&response, proposals),
+            Ok(response) => parse_outcomes(&response, proposals),
             Err(error) => {
                 debug!(%error, "failed to send ISR changes to the controller");
-                proposals.into_iter().map(|proposal| (proposal, Answer::Again)).collect()
+                proposals.into_iter().map(|proposal| (proposal, ProposalOutcome::Retry)).collect()
             }
         };
 
         let (retries, decided): (Vec<_>, Vec<_>) =
-            answers.into_iter().partition(|(_, outcome)| *outcome == Answer::Again);
-        tell(decided);
-        self.again = (!retries.is_empty()).then_some((now.plus(AGAIN_MS), retries));
+            answers.into_iter().partition(|(_, outcome)| *outcome == ProposalOutcome::Retry);
+        deliver_outcomes(decided);
+        self.retry = (!retries.is_empty()).then_some((now.plus(RETRY_BACKOFF_MS), retries));
     }
 
     /// The end of the retry backoff.
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
-        self.again.as_ref().map(|(at, _)| *at)
+        self.retry.as_ref().map(|(at, _)| *at)
     }
 }
 
-fn tell(outcomes: Vec<(PartitionProposal, Answer)>) {
+fn deliver_outcomes(outcomes: Vec<(PartitionProposal, ProposalOutcome)>) {
     for ((partition, proposal), outcome) in outcomes {
-        partition.isr_answered(&proposal, outcome);
+        partition.complete_isr_proposal(&proposal, outcome);
     }
 }
 
 /// Drains the queue, keeping the newest proposal of each partition that still exists.
-fn take(context: &BrokerContext) -> Vec<PartitionProposal> {
+fn drain_proposals(context: &BrokerContext) -> Vec<PartitionProposal> {
     let mut proposals: Vec<PartitionProposal> = Vec::new();
     for (partition, proposal) in context.proposals.take() {
         let Some(partition) = partition.upgrade() else { continue };
@@ -135,10 +135,10 @@ fn request(
 }
 
 /// The outcome of each proposal. It is retried if the whole request failed or the response omits it.
-fn answers(
+fn parse_outcomes(
     response: &AlterPartitionResponse,
     proposals: Vec<PartitionProposal>,
-) -> Vec<(PartitionProposal, Answer)> {
+) -> Vec<(PartitionProposal, ProposalOutcome)> {
     if response.error_code != 0 {
         let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
         warn!(%error, "the controller rejected ISR changes; retrying");
@@ -146,37 +146,37 @@ fn answers(
 
     let outcome = |proposal: &PartitionProposal| {
         if response.error_code != 0 {
-            return Answer::Again;
+            return ProposalOutcome::Retry;
         }
 
         let topic = response.topics.iter().find(|topic| topic.topic_id == proposal.0.topic_id());
         let index = proposal.0.name().partition;
         let row = topic.and_then(|topic| topic.partitions.iter().find(|row| row.partition_index == index));
-        let Some(row) = row else { return Answer::Again };
+        let Some(row) = row else { return ProposalOutcome::Retry };
 
         match ErrorCode::try_from(row.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-            ErrorCode::None => Answer::Accepted {
+            ErrorCode::None => ProposalOutcome::Accepted {
                 leader_epoch: row.leader_epoch,
                 partition_epoch: row.partition_epoch,
                 isr: row.isr.clone(),
             },
-            error => refused(&proposal.0, error),
+            error => classify_error(&proposal.0, error),
         }
     };
 
     proposals.into_iter().map(|proposal| (proposal.clone(), outcome(&proposal))).collect()
 }
 
-fn refused(partition: &Partition, error: ErrorCode) -> Answer {
+fn classify_error(partition: &Partition, error: ErrorCode) -> ProposalOutcome {
     debug!(partition = %partition.name(), %error, "the controller rejected an ISR change");
     match error {
-        ErrorCode::OperationNotAttempted | ErrorCode::IneligibleReplica => Answer::Refused,
+        ErrorCode::OperationNotAttempted | ErrorCode::IneligibleReplica => ProposalOutcome::Rejected,
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId
         | ErrorCode::FencedLeaderEpoch
         | ErrorCode::InvalidUpdateVersion
         | ErrorCode::InvalidRequest
-        | ErrorCode::NewLeaderElected => Answer::Overtaken,
-        _ => Answer::Again,
+        | ErrorCode::NewLeaderElected => ProposalOutcome::Stale,
+        _ => ProposalOutcome::Retry,
     }
 }

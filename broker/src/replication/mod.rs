@@ -33,9 +33,9 @@ pub use run::{Replication, propose};
 
 #[cfg(test)]
 pub(crate) use {
-    fetch_loop::{FetchLoop, Output},
-    fetcher::Action,
-    follow::{LogWork, Positions},
-    isr::Proposer,
-    supervisor::Supervisor,
+    fetch_loop::{FetchAction, FetchLoop},
+    fetcher::LogAction,
+    follow::{FetchPositions, LogWork},
+    isr::IsrProposer,
+    supervisor::FetcherSupervisor,
 };

@@ -4,8 +4,8 @@ use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenT
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_wire::messages::{FetchRequest, ListOffsetsRequest};
 
-use super::fetcher::{FetchSettings, Followed};
-use super::session::{Ask, SessionRequest};
+use super::fetcher::{FetchSettings, FollowerAssignment};
+use super::session::{FetchParams, SessionRequest};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -18,7 +18,7 @@ pub(super) fn fetch(
     max_wait_ms: i32,
 ) -> FetchRequest {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for (key, Ask { leader_epoch, position }) in session.asks {
+    for (key, FetchParams { leader_epoch, position }) in session.partitions {
         let partition = FetchPartition {
             partition: key.partition,
             current_leader_epoch: leader_epoch,
@@ -71,10 +71,10 @@ pub(super) fn fetch(
 /// Returns `None` if there are none.
 pub(super) fn bounds<'a>(
     settings: &FetchSettings,
-    out_of_range: impl Iterator<Item = &'a Followed>,
+    out_of_range: impl Iterator<Item = &'a FollowerAssignment>,
 ) -> Option<(ListOffsetsRequest, ListOffsetsRequest)> {
     let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-    for Followed { name, leader_epoch } in out_of_range {
+    for FollowerAssignment { name, leader_epoch } in out_of_range {
         let partition = ListOffsetsPartition {
             partition_index: name.partition,
             current_leader_epoch: *leader_epoch,
@@ -109,7 +109,7 @@ pub(super) fn bounds<'a>(
 
 /// Adapts the request to an older leader. Before version 15, the replica ID is a top-level field and there is
 /// no broker epoch.
-pub fn fit(request: FetchRequest, version: i16) -> FetchRequest {
+pub fn adapt_to_version(request: FetchRequest, version: i16) -> FetchRequest {
     if version >= 15 {
         return request;
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ottla_common::clock;
-use ottla_common::peer::{AsksForIsrs, Connect, Peer};
+use ottla_common::peer::{AlterPartitionClient, Connect, Peer};
 use ottla_quorum::image::MetadataImage;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -14,11 +14,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::error;
 
-use super::fetch_loop::{FetchLoop, Output};
-use super::follow::{LogWork, Positions};
-use super::isr::Proposer;
-use super::requests::fit;
-use super::supervisor::Supervisor;
+use super::fetch_loop::{FetchAction, FetchLoop};
+use super::follow::{FetchPositions, LogWork};
+use super::isr::IsrProposer;
+use super::requests::adapt_to_version;
+use super::supervisor::FetcherSupervisor;
 use crate::config::Config;
 use crate::partition::{BrokerContext, ReplicaManager, WriteKind};
 use crate::{blocking, timer};
@@ -26,7 +26,7 @@ use crate::{blocking, timer};
 /// The fetchers of this broker.
 #[derive(Debug)]
 pub struct Replication<C> {
-    supervisor: Mutex<Supervisor>,
+    supervisor: Mutex<FetcherSupervisor>,
     broker_epoch: Arc<AtomicI64>,
     connect: C,
     runtime: Handle,
@@ -42,13 +42,13 @@ impl<C: Connect> Replication<C> {
         runtime: Handle,
         tracker: TaskTracker,
     ) -> Self {
-        let supervisor = Mutex::new(Supervisor::new(config, partitions));
+        let supervisor = Mutex::new(FetcherSupervisor::new(config, partitions));
         Self { supervisor, broker_epoch: Arc::new(AtomicI64::new(-1)), connect, runtime, tracker }
     }
 
     /// Sets the source of this broker's current epoch, which identifies its incarnation to leaders.
     #[must_use]
-    pub fn registered(self, broker_epoch: Arc<AtomicI64>) -> Self {
+    pub fn with_broker_epoch(self, broker_epoch: Arc<AtomicI64>) -> Self {
         Self { broker_epoch, ..self }
     }
 
@@ -71,7 +71,7 @@ impl<C: Connect> Replication<C> {
 
     fn start(&self, loops: Vec<FetchLoop>) {
         for fetch_loop in loops {
-            let stop = fetch_loop.orders.stop.clone();
+            let stop = fetch_loop.inbox.stop.clone();
             let peer = self.connect.peer(fetch_loop.leader);
             let fetching = fetch(fetch_loop, peer, Arc::clone(&self.broker_epoch));
             self.tracker.spawn_on(stop.run_until_cancelled_owned(fetching), &self.runtime);
@@ -80,35 +80,35 @@ impl<C: Connect> Replication<C> {
 }
 
 async fn fetch(mut fetch_loop: FetchLoop, mut peer: impl Peer, broker_epoch: Arc<AtomicI64>) {
-    let mut background: JoinSet<Option<Positions>> = JoinSet::new();
+    let mut background: JoinSet<Option<FetchPositions>> = JoinSet::new();
     loop {
         while let Some(finished) = background.try_join_next() {
             report(&mut fetch_loop, finished.ok().flatten());
         }
 
-        match fetch_loop.turn(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
-            Output::Fetch(request) => {
-                let mut response = pin!(peer.call(move |version| fit(request, version)));
+        match fetch_loop.next_action(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
+            FetchAction::Fetch(request) => {
+                let mut response = pin!(peer.call(move |version| adapt_to_version(request, version)));
                 loop {
                     tokio::select! {
                         biased;
-                        response = &mut response => break fetch_loop.fetched(response, clock::monotonic()),
-                        () = timer::wait(fetch_loop.orders.given(), fetch_loop.next_deadline()) => {}
+                        response = &mut response => break fetch_loop.on_fetch_response(response, clock::monotonic()),
+                        () = timer::wait(fetch_loop.inbox.notified(), fetch_loop.next_deadline()) => {}
                     }
-                    if fetch_loop.gives_up(clock::monotonic()) {
+                    if fetch_loop.should_abandon_fetch(clock::monotonic()) {
                         break;
                     }
                 }
             }
-            Output::Bounds([latest, earliest]) => {
+            FetchAction::Bounds([latest, earliest]) => {
                 let responses = async { Ok([peer.call(|_| latest).await?, peer.call(|_| earliest).await?]) };
-                fetch_loop.bounded(responses.await, clock::monotonic());
+                fetch_loop.on_bounds_responses(responses.await, clock::monotonic());
             }
-            Output::Work(work) => change_logs(&mut fetch_loop, work).await,
-            Output::Background(work) => drop(background.spawn(in_background(&fetch_loop, work))),
-            Output::Wait => tokio::select! {
+            FetchAction::Work(work) => change_logs(&mut fetch_loop, work).await,
+            FetchAction::Background(work) => drop(background.spawn(in_background(&fetch_loop, work))),
+            FetchAction::Wait => tokio::select! {
                 Some(finished) = background.join_next() => report(&mut fetch_loop, finished.ok().flatten()),
-                () = timer::wait(fetch_loop.orders.given(), fetch_loop.next_deadline()) => {}
+                () = timer::wait(fetch_loop.inbox.notified(), fetch_loop.next_deadline()) => {}
             },
         }
     }
@@ -124,7 +124,10 @@ async fn change_logs(fetch_loop: &mut FetchLoop, work: LogWork) {
     report(fetch_loop, positions.ok());
 }
 
-fn in_background(fetch_loop: &FetchLoop, work: LogWork) -> impl Future<Output = Option<Positions>> + use<> {
+fn in_background(
+    fetch_loop: &FetchLoop,
+    work: LogWork,
+) -> impl Future<Output = Option<FetchPositions>> + use<> {
     let partitions = Arc::clone(&fetch_loop.partitions);
     let directory = fetch_loop.directory.clone();
 
@@ -134,13 +137,13 @@ fn in_background(fetch_loop: &FetchLoop, work: LogWork) -> impl Future<Output = 
             Some(directory) => directory.write_permit(WriteKind::SlowReplication, || false).await,
             None => None,
         };
-        blocking::holding(permit, move || work.run(&partitions, clock::now())).await.ok()
+        blocking::run_holding_permit(permit, move || work.run(&partitions, clock::now())).await.ok()
     }
 }
 
-fn report(fetch_loop: &mut FetchLoop, positions: Option<Positions>) {
+fn report(fetch_loop: &mut FetchLoop, positions: Option<FetchPositions>) {
     match positions {
-        Some(positions) => fetch_loop.worked(positions, clock::monotonic()),
+        Some(positions) => fetch_loop.on_work_done(positions, clock::monotonic()),
         None => error!(
             leader = fetch_loop.leader,
             "internal error: a replica fetcher task panicked, so replication from this leader may stall. \
@@ -154,16 +157,16 @@ fn report(fetch_loop: &mut FetchLoop, positions: Option<Positions>) {
 pub async fn propose(
     context: Arc<BrokerContext>,
     broker_epoch: Arc<AtomicI64>,
-    mut controller: impl AsksForIsrs,
+    mut controller: impl AlterPartitionClient,
     stopping: CancellationToken,
 ) {
-    let mut proposer = Proposer::new(Arc::clone(&context));
+    let mut proposer = IsrProposer::new(Arc::clone(&context));
     let proposing = async {
         loop {
-            match proposer.turn(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
+            match proposer.next_request(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
                 Some(request) => {
                     let response = controller.alter_partition(request).await;
-                    proposer.answered(response, clock::monotonic());
+                    proposer.handle_response(response, clock::monotonic());
                 }
                 None => timer::wait(context.proposals.submitted(), proposer.next_deadline()).await,
             }

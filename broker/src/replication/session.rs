@@ -17,7 +17,7 @@ pub struct FollowedKey {
 
 /// One partition's parameters in a fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Ask {
+pub(super) struct FetchParams {
     pub(super) leader_epoch: i32,
     pub(super) position: FollowerPosition,
 }
@@ -25,12 +25,12 @@ pub(super) struct Ask {
 /// The next request's session ID and epoch, and the parameters that the leader has cached. Epoch 0 closes the
 /// session with that ID and opens a new one.
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(super) struct FollowerSession {
     id: i32,
     epoch: i32,
-    asked: BTreeMap<FollowedKey, Ask>,
+    sent: BTreeMap<FollowedKey, FetchParams>,
     /// Partitions whose response was discarded. An incremental fetch would not repeat it.
-    unheard: BTreeSet<FollowedKey>,
+    discarded: BTreeSet<FollowedKey>,
 }
 
 /// The session-related fields of one fetch request.
@@ -38,51 +38,51 @@ pub(super) struct Session {
 pub(super) struct SessionRequest {
     pub(super) id: i32,
     pub(super) epoch: i32,
-    pub(super) asks: Vec<(FollowedKey, Ask)>,
+    pub(super) partitions: Vec<(FollowedKey, FetchParams)>,
     pub(super) forgotten: Vec<FollowedKey>,
 }
 
-impl Session {
+impl FollowerSession {
     /// The next request. `changes` has, in order, the partitions that may have changed since the last one,
     /// with `None` for those that are not to be fetched.
-    pub(super) fn turn(
+    pub(super) fn next_request(
         &mut self,
-        changes: impl IntoIterator<Item = (FollowedKey, Option<Ask>)>,
+        changes: impl IntoIterator<Item = (FollowedKey, Option<FetchParams>)>,
     ) -> SessionRequest {
         let mut partitions = Vec::new();
         let mut forgotten = Vec::new();
         for (key, params) in changes {
             match params {
                 Some(params) => partitions
-                    .extend((self.asked.insert(key, params) != Some(params)).then_some((key, params))),
-                None => forgotten.extend(self.asked.remove(&key).map(|_| key)),
+                    .extend((self.sent.insert(key, params) != Some(params)).then_some((key, params))),
+                None => forgotten.extend(self.sent.remove(&key).map(|_| key)),
             }
         }
 
-        if std::mem::take(&mut self.unheard).iter().any(|key| self.asked.contains_key(key)) {
+        if std::mem::take(&mut self.discarded).iter().any(|key| self.sent.contains_key(key)) {
             self.epoch = 0;
         }
         if self.epoch == 0 {
-            partitions = self.asked.iter().map(|(key, params)| (*key, *params)).collect();
+            partitions = self.sent.iter().map(|(key, params)| (*key, *params)).collect();
             forgotten.clear();
         }
 
-        SessionRequest { id: self.id, epoch: self.epoch, asks: partitions, forgotten }
+        SessionRequest { id: self.id, epoch: self.epoch, partitions, forgotten }
     }
 
     /// Records that the partition's response was discarded. If the next request includes the partition, it
     /// starts a new session, so that the leader sends that data again.
-    pub(super) fn unheard(&mut self, key: FollowedKey) {
-        self.unheard.insert(key);
+    pub(super) fn mark_discarded(&mut self, key: FollowedKey) {
+        self.discarded.insert(key);
     }
 
     /// The parameters last sent for the partition.
-    pub(super) fn asked(&self, key: &FollowedKey) -> Option<Ask> {
-        self.asked.get(key).copied()
+    pub(super) fn last_sent(&self, key: &FollowedKey) -> Option<FetchParams> {
+        self.sent.get(key).copied()
     }
 
     /// Updates the session from a response. Returns whether its partition data is usable.
-    pub(super) fn answered(&mut self, error: ErrorCode, id: i32) -> bool {
+    pub(super) fn handle_response(&mut self, error: ErrorCode, id: i32) -> bool {
         match error {
             ErrorCode::None => {
                 (self.id, self.epoch) = match (id, self.epoch) {
@@ -104,7 +104,7 @@ impl Session {
     }
 
     /// Forces a full fetch, because the leader may or may not have received the last request.
-    pub(super) fn failed(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.epoch = 0;
     }
 }
@@ -119,79 +119,84 @@ mod tests {
         FollowedKey { topic_id: Uuid::from_bytes([1; 16]), partition }
     }
 
-    fn ask(offset: i64) -> Ask {
+    fn params(offset: i64) -> FetchParams {
         let position =
             FollowerPosition { offset: Offset(offset), last_epoch: LeaderEpoch(0), log_start: Offset(0) };
-        Ask { leader_epoch: 3, position }
+        FetchParams { leader_epoch: 3, position }
     }
 
     /// Of partitions 0 to 2, only these are fetched.
-    fn wanted(all: &[(i32, i64)]) -> [(FollowedKey, Option<Ask>); 3] {
+    fn wanted(all: &[(i32, i64)]) -> [(FollowedKey, Option<FetchParams>); 3] {
         [0, 1, 2]
-            .map(|index| (key(index), all.iter().find(|entry| entry.0 == index).map(|entry| ask(entry.1))))
+            .map(|index| (key(index), all.iter().find(|entry| entry.0 == index).map(|entry| params(entry.1))))
     }
 
     #[test]
     fn an_incremental_fetch_lists_only_changes() {
-        let mut session = Session::default();
-        let full = session.turn(wanted(&[(0, 10), (1, 20)]));
-        assert_eq!((full.id, full.epoch, full.asks.len()), (0, 0, 2));
+        let mut session = FollowerSession::default();
+        let full = session.next_request(wanted(&[(0, 10), (1, 20)]));
+        assert_eq!((full.id, full.epoch, full.partitions.len()), (0, 0, 2));
 
-        assert!(session.answered(ErrorCode::None, 7));
-        let next = session.turn(wanted(&[(0, 11), (1, 20)]));
-        let expected = SessionRequest { id: 7, epoch: 1, asks: vec![(key(0), ask(11))], forgotten: vec![] };
+        assert!(session.handle_response(ErrorCode::None, 7));
+        let next = session.next_request(wanted(&[(0, 11), (1, 20)]));
+        let expected =
+            SessionRequest { id: 7, epoch: 1, partitions: vec![(key(0), params(11))], forgotten: vec![] };
         assert_eq!(next, expected);
 
-        assert!(session.answered(ErrorCode::None, 7));
-        let next = session.turn(wanted(&[(1, 20), (2, 0)]));
-        let expected =
-            SessionRequest { id: 7, epoch: 2, asks: vec![(key(2), ask(0))], forgotten: vec![key(0)] };
+        assert!(session.handle_response(ErrorCode::None, 7));
+        let next = session.next_request(wanted(&[(1, 20), (2, 0)]));
+        let expected = SessionRequest {
+            id: 7,
+            epoch: 2,
+            partitions: vec![(key(2), params(0))],
+            forgotten: vec![key(0)],
+        };
         assert_eq!(next, expected);
     }
 
     #[test]
     fn a_lost_session_restarts_with_a_full_fetch() {
-        let mut session = Session::default();
-        session.turn(wanted(&[(0, 10)]));
-        session.answered(ErrorCode::None, 7);
+        let mut session = FollowerSession::default();
+        session.next_request(wanted(&[(0, 10)]));
+        session.handle_response(ErrorCode::None, 7);
 
-        session.failed();
-        let full = session.turn(wanted(&[(0, 10)]));
-        assert_eq!((full.id, full.epoch, full.asks.len()), (7, 0, 1), "the old one is closed");
+        session.reset();
+        let full = session.next_request(wanted(&[(0, 10)]));
+        assert_eq!((full.id, full.epoch, full.partitions.len()), (7, 0, 1), "the old one is closed");
 
-        session.answered(ErrorCode::None, 8);
-        session.turn(wanted(&[(0, 10)]));
-        assert!(!session.answered(ErrorCode::FetchSessionIdNotFound, 0));
-        let full = session.turn(wanted(&[(0, 10)]));
-        assert_eq!((full.id, full.epoch, full.asks.len()), (0, 0, 1));
+        session.handle_response(ErrorCode::None, 8);
+        session.next_request(wanted(&[(0, 10)]));
+        assert!(!session.handle_response(ErrorCode::FetchSessionIdNotFound, 0));
+        let full = session.next_request(wanted(&[(0, 10)]));
+        assert_eq!((full.id, full.epoch, full.partitions.len()), (0, 0, 1));
 
-        assert!(session.answered(ErrorCode::None, 0), "no slot for a session");
-        assert_eq!(session.turn(wanted(&[(0, 10)])).asks.len(), 1);
+        assert!(session.handle_response(ErrorCode::None, 0), "no slot for a session");
+        assert_eq!(session.next_request(wanted(&[(0, 10)])).partitions.len(), 1);
     }
 
     #[test]
     fn a_discarded_response_causes_a_full_fetch() {
-        let mut session = Session::default();
-        session.turn(wanted(&[(0, 10), (1, 20)]));
-        session.answered(ErrorCode::None, 7);
+        let mut session = FollowerSession::default();
+        session.next_request(wanted(&[(0, 10), (1, 20)]));
+        session.handle_response(ErrorCode::None, 7);
 
-        session.unheard(key(0));
-        let full = session.turn(wanted(&[(0, 5), (1, 20)]));
-        assert_eq!((full.id, full.epoch, full.asks.len()), (7, 0, 2));
+        session.mark_discarded(key(0));
+        let full = session.next_request(wanted(&[(0, 5), (1, 20)]));
+        assert_eq!((full.id, full.epoch, full.partitions.len()), (7, 0, 2));
 
-        session.answered(ErrorCode::None, 8);
-        session.unheard(key(0));
-        let without = session.turn(wanted(&[(1, 20)]));
+        session.handle_response(ErrorCode::None, 8);
+        session.mark_discarded(key(0));
+        let without = session.next_request(wanted(&[(1, 20)]));
         assert_eq!((without.epoch, without.forgotten), (1, vec![key(0)]));
 
-        session.answered(ErrorCode::None, 8);
-        assert_eq!(session.turn(wanted(&[(0, 5), (1, 20)])).asks, [(key(0), ask(5))]);
+        session.handle_response(ErrorCode::None, 8);
+        assert_eq!(session.next_request(wanted(&[(0, 5), (1, 20)])).partitions, [(key(0), params(5))]);
     }
 
     #[test]
     fn epochs_of_a_session_wrap_to_one() {
-        let mut session = Session { id: 7, epoch: i32::MAX, ..Session::default() };
-        session.answered(ErrorCode::None, 7);
-        assert_eq!(session.turn([]).epoch, 1);
+        let mut session = FollowerSession { id: 7, epoch: i32::MAX, ..FollowerSession::default() };
+        session.handle_response(ErrorCode::None, 7);
+        assert_eq!(session.next_request([]).epoch, 1);
     }
 }

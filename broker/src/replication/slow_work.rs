@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use ottla_common::clock::Millis;
 
-use super::fetcher::{Action, Command};
+use super::fetcher::{LogAction, LogCommand};
 use super::session::FollowedKey;
 
 /// The most jobs of one fetcher that run at a time.
@@ -19,7 +19,7 @@ const GRACE_MS: i64 = 20;
 /// Queues a fetcher's background jobs, and limits their threads and memory.
 #[derive(Debug, Default)]
 pub(super) struct SlowWork {
-    queued: VecDeque<Vec<Command>>,
+    queued: VecDeque<Vec<LogCommand>>,
     running: usize,
     /// The partitions with a queued or running command.
     partitions: BTreeSet<FollowedKey>,
@@ -37,7 +37,7 @@ impl SlowWork {
     }
 
     /// Each append becomes a job. The truncations share one, so that the checkpoints are written once.
-    pub(super) fn add(&mut self, commands: Vec<Command>, now: Millis) {
+    pub(super) fn add(&mut self, commands: Vec<LogCommand>, now: Millis) {
         if commands.is_empty() {
             return;
         }
@@ -48,7 +48,7 @@ impl SlowWork {
 
         let mut truncations = Vec::new();
         for mut command in commands {
-            if let Action::Append { records, .. } = &mut command.action {
+            if let LogAction::Append { records, .. } = &mut command.action {
                 // A slice would keep the whole response in memory.
                 *records = Bytes::copy_from_slice(records);
                 self.bytes += records.len();
@@ -63,19 +63,19 @@ impl SlowWork {
     }
 
     /// The next job, if one may start.
-    pub(super) fn start(&mut self) -> Option<Vec<Command>> {
+    pub(super) fn start(&mut self) -> Option<Vec<LogCommand>> {
         if self.running >= MAX_RUNNING {
             return None;
         }
         self.queued.pop_front().inspect(|_| self.running += 1)
     }
 
-    pub(super) fn finish<'a>(&mut self, job: impl Iterator<Item = &'a Command>) {
+    pub(super) fn finish<'a>(&mut self, job: impl Iterator<Item = &'a LogCommand>) {
         self.running -= 1;
         for command in job {
             self.partitions.remove(&command.key);
             self.latest.remove(&command.key);
-            if let Action::Append { records, .. } = &command.action {
+            if let LogAction::Append { records, .. } = &command.action {
                 self.bytes -= records.len();
             }
         }

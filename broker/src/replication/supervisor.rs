@@ -7,8 +7,8 @@ use std::sync::Arc;
 use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_wire::Uuid;
 
-use super::fetch_loop::{FetchLoop, Orders};
-use super::fetcher::{FetchSettings, Followed};
+use super::fetch_loop::{FetchLoop, FetcherInbox};
+use super::fetcher::{FetchSettings, FollowerAssignment};
 use super::session::FollowedKey;
 use crate::config::Config;
 use crate::partition::{LogDirectory, ReplicaManager, TopicPartition};
@@ -19,21 +19,21 @@ type FetcherId = (i32, usize, Uuid);
 
 /// Keeps a broker's fetchers consistent with the metadata.
 #[derive(Debug)]
-pub(crate) struct Supervisor {
+pub(crate) struct FetcherSupervisor {
     settings: FetchSettings,
     fetchers_per_leader: usize,
     partitions: Arc<ReplicaManager>,
-    followed: HashMap<FollowedKey, (FetcherId, Followed)>,
+    followed: HashMap<FollowedKey, (FetcherId, FollowerAssignment)>,
     running: BTreeMap<FetcherId, RunningFetcher>,
 }
 
 #[derive(Debug)]
 struct RunningFetcher {
-    orders: Arc<Orders>,
+    inbox: Arc<FetcherInbox>,
     partitions: usize,
 }
 
-impl Supervisor {
+impl FetcherSupervisor {
     pub(crate) fn new(config: &Config, partitions: Arc<ReplicaManager>) -> Self {
         let replication = &config.replication;
         Self {
@@ -72,7 +72,7 @@ impl Supervisor {
         for topic in new.topics.changed_since(&old.topics) {
             for (index, partition) in &topic.partitions {
                 let key = FollowedKey { topic_id: topic.id, partition: *index };
-                match self.wanted(topic, *index, partition) {
+                match self.desired_assignment(topic, *index, partition) {
                     Some((id, assignment)) => started.extend(self.follow(key, id, assignment)),
                     None => self.forget(key),
                 }
@@ -86,18 +86,19 @@ impl Supervisor {
     pub(super) fn stop(&mut self) {
         self.followed.clear();
         for running in std::mem::take(&mut self.running).into_values() {
-            running.orders.stop.cancel();
+            running.inbox.stop.cancel();
         }
     }
 
     /// The fetcher and assignment for a partition, if this broker hosts it and should follow another leader.
-    fn wanted(
+    fn desired_assignment(
         &self,
         topic: &TopicImage,
         index: i32,
         partition: &PartitionImage,
-    ) -> Option<(FetcherId, Followed)> {
-        let (leader, assignment) = Followed::by(self.settings.node_id, &topic.name, index, partition)?;
+    ) -> Option<(FetcherId, FollowerAssignment)> {
+        let (leader, assignment) =
+            FollowerAssignment::for_broker(self.settings.node_id, &topic.name, index, partition)?;
         let hosted = self.partitions.get(&assignment.name).filter(|hosted| hosted.topic_id() == topic.id)?;
         if hosted.directory().is_offline() || self.partitions.is_deferred(&assignment.name) {
             return None;
@@ -108,7 +109,7 @@ impl Supervisor {
         let assigned = partition.directory_of(self.settings.node_id);
         let directory =
             assigned.filter(|id| self.directory(*id).is_some()).unwrap_or(hosted.directory().id());
-        Some(((leader, spread(&assignment.name, self.fetchers_per_leader), directory), assignment))
+        Some(((leader, fetcher_index(&assignment.name, self.fetchers_per_leader), directory), assignment))
     }
 
     fn directory(&self, id: Uuid) -> Option<Arc<LogDirectory>> {
@@ -120,7 +121,12 @@ impl Supervisor {
     }
 
     /// Assigns the partition to a fetcher, and returns that fetcher if it had to be created.
-    fn follow(&mut self, key: FollowedKey, id: FetcherId, assignment: Followed) -> Option<FetchLoop> {
+    fn follow(
+        &mut self,
+        key: FollowedKey,
+        id: FetcherId,
+        assignment: FollowerAssignment,
+    ) -> Option<FetchLoop> {
         let mut started = None;
         match self.followed.get(&key) {
             Some((known, same)) if *known == id && *same == assignment => return None,
@@ -133,14 +139,14 @@ impl Supervisor {
                     let fetch_loop =
                         FetchLoop::new(id.0, self.settings.clone(), Arc::clone(&self.partitions))
                             .writing_to(directory);
-                    RunningFetcher { orders: Arc::clone(&started.insert(fetch_loop).orders), partitions: 0 }
+                    RunningFetcher { inbox: Arc::clone(&started.insert(fetch_loop).inbox), partitions: 0 }
                 };
                 self.running.entry(id).or_insert_with(start).partitions += 1;
             }
         }
 
         if let Some(running) = self.running.get(&id) {
-            running.orders.give(key, Some(assignment.clone()));
+            running.inbox.push(key, Some(assignment.clone()));
         }
         self.followed.insert(key, (id, assignment));
         started
@@ -152,16 +158,16 @@ impl Supervisor {
 
         running.partitions -= 1;
         if running.partitions == 0 {
-            running.orders.stop.cancel();
+            running.inbox.stop.cancel();
             self.running.remove(&id);
         } else {
-            running.orders.give(key, None);
+            running.inbox.push(key, None);
         }
     }
 }
 
 /// Hashes a partition to one of `fetchers`, distributing each topic's partitions evenly.
-fn spread(name: &TopicPartition, fetchers: usize) -> usize {
+fn fetcher_index(name: &TopicPartition, fetchers: usize) -> usize {
     let hash =
         name.topic.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte)));
     let at = hash.wrapping_add(u64::try_from(name.partition).unwrap_or(0));

@@ -15,11 +15,11 @@ use ottla_wire::messages::list_offsets_response::{ListOffsetsPartitionResponse, 
 use ottla_wire::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
 use ottla_wire::{ErrorCode, Records, Str};
 
-use super::fetcher::{Action, Command};
-use super::follow::{LogWork, Positions, carry_out};
-use crate::api::fetch::reading::{self, Limits, Reading};
+use super::fetcher::{LogAction, LogCommand};
+use super::follow::{FetchPositions, LogWork, execute_commands};
+use crate::api::fetch::reading::{self, FetchLimits, FetchResult};
 use crate::api::fetch::{self, pending::PendingFetch};
-use crate::fetch_session::{Context, FetchTarget, PartitionKey, Sessions};
+use crate::fetch_session::{FetchSessionCache, FetchSessionContext, FetchTarget, PartitionKey};
 use crate::partition::{BrokerContext, Isolation, Partition, ReplicaManager};
 
 /// A fetch at the broker that serves it.
@@ -32,12 +32,12 @@ impl ServedFetch {
     /// Starts serving a fetch, and records the follower's progress.
     pub(crate) fn begin(
         find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
-        sessions: &Sessions,
+        sessions: &FetchSessionCache,
         request: FetchRequest,
         context: &Arc<BrokerContext>,
     ) -> Result<Self, FetchResponse> {
         let version = if request.replica_state.replica_id < 0 { 13 } else { 18 };
-        let limits = Limits::within(i32::MAX, version, &request);
+        let limits = FetchLimits::capped_at(i32::MAX, version, &request);
         let session = (request.session_id, request.session_epoch);
         let (wanted, forgotten) = fetch::partitions(request);
 
@@ -48,15 +48,15 @@ impl ServedFetch {
     }
 
     /// Reads the data that is currently available to the client.
-    pub(crate) fn read(&self) -> Reading {
+    pub(crate) fn read(&self) -> FetchResult {
         self.read_targets(&self.pending.targets)
     }
 
-    fn read_targets(&self, targets: &[FetchTarget]) -> Reading {
-        let (mut reading, mut access) = (reading::Reading::of(targets), reading::DiskAccess::None);
+    fn read_targets(&self, targets: &[FetchTarget]) -> FetchResult {
+        let (mut reading, mut access) = (reading::FetchResult::of(targets), reading::DiskAccess::None);
         loop {
-            let rows = targets.iter().skip(reading.answers.len()).map(|target| (target, None));
-            match reading::pass(&mut reading, rows, &self.pending.limits, access) {
+            let rows = targets.iter().skip(reading.responses.len()).map(|target| (target, None));
+            match reading::read_partitions(&mut reading, rows, &self.pending.limits, access) {
                 Some(device) => access = reading::DiskAccess::Device(device),
                 None => return reading,
             }
@@ -65,7 +65,7 @@ impl ServedFetch {
 
     /// Whether the client has sent a later request in this session.
     pub(crate) fn is_abandoned(&self) -> bool {
-        matches!(&self.pending.session, Context::Incremental(session) if session.idle().is_none())
+        matches!(&self.pending.session, FetchSessionContext::Incremental(session) if session.idle().is_none())
     }
 
     /// Reads the partitions that the session skips, and describes the first one with an unreported change.
@@ -73,12 +73,12 @@ impl ServedFetch {
         &self,
         find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
     ) -> Option<String> {
-        let Context::Incremental(session) = &self.pending.session else { return None };
-        session.idle()?.into_iter().find_map(|(wanted, log_start)| {
-            let known = (wanted.offset, log_start);
-            let partition = find(&wanted.key);
-            let reading = self.read_targets(&[FetchTarget { wanted, partition }]);
-            let (key, data) = &reading.answers[0];
+        let FetchSessionContext::Incremental(session) = &self.pending.session else { return None };
+        session.idle()?.into_iter().find_map(|(params, log_start)| {
+            let known = (params.offset, log_start);
+            let partition = find(&params.key);
+            let reading = self.read_targets(&[FetchTarget { params, partition }]);
+            let (key, data) = &reading.responses[0];
 
             let is_missed = match ErrorCode::try_from(data.error_code).unwrap() {
                 ErrorCode::None => reading.bytes > 0 || (data.high_watermark, data.log_start_offset) != known,
@@ -91,7 +91,7 @@ impl ServedFetch {
     }
 
     /// Builds the response, with its records in memory.
-    pub(crate) fn finish(self, sessions: &Sessions, reading: Reading) -> FetchResponse {
+    pub(crate) fn finish(self, sessions: &FetchSessionCache, reading: FetchResult) -> FetchResponse {
         let (session_id, rows) = self.pending.finish(sessions, reading, &self.context, Instant::now());
 
         let mut responses = Vec::new();
@@ -108,7 +108,7 @@ impl ServedFetch {
 /// Serves a fetch for topic `t` without waiting.
 pub(super) fn fetch(
     partitions: &ReplicaManager,
-    sessions: &Sessions,
+    sessions: &FetchSessionCache,
     request: FetchRequest,
 ) -> FetchResponse {
     let find = |key: &PartitionKey| partitions.find("t", key.partition).ok_or(ErrorCode::UnknownTopicId);
@@ -154,23 +154,27 @@ pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsReq
 }
 
 /// Runs the work like a faulty follower that ignores divergence and continues from its log end offset.
-pub(crate) fn run_without_cuts(work: LogWork, partitions: &ReplicaManager, now: TimestampMs) -> Positions {
+pub(crate) fn run_without_truncations(
+    work: LogWork,
+    partitions: &ReplicaManager,
+    now: TimestampMs,
+) -> FetchPositions {
     let LogWork::Slow(commands) = work else { return work.run(partitions, now) };
-    let is_truncation = |command: &Command| matches!(command.action, Action::Truncate { .. });
+    let is_truncation = |command: &LogCommand| matches!(command.action, LogAction::Truncate { .. });
     let (truncations, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_truncation);
 
-    let mut reached = carry_out(partitions, others, now);
+    let mut reached = execute_commands(partitions, others, now);
     for command in truncations {
         let mut position =
             partitions.get(&command.name).and_then(|partition| partition.follower_position(now).ok());
         position.iter_mut().for_each(|position| position.last_epoch = LeaderEpoch::NONE);
         reached.push((command, position));
     }
-    Positions::Finished(reached)
+    FetchPositions::Finished(reached)
 }
 
 /// Counts the deferred commands whose action matches `predicate`.
-pub(crate) fn count(work: &LogWork, predicate: impl Fn(&Action) -> bool) -> usize {
+pub(crate) fn count(work: &LogWork, predicate: impl Fn(&LogAction) -> bool) -> usize {
     let LogWork::Slow(commands) = work else { return 0 };
     commands.iter().filter(|command| predicate(&command.action)).count()
 }

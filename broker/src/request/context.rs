@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_security::{Client, Evidence, Principal};
+use ottla_security::{AuthMethod, Client, Principal};
 use ottla_wire::{ApiKey, Str};
 
 use crate::config::ListenerName;
@@ -25,7 +25,7 @@ pub struct RequestContext {
     /// The principal that sent the request.
     pub principal: Principal,
     /// The kind of credential that the client authenticated with.
-    pub evidence: Evidence,
+    pub evidence: AuthMethod,
     /// The listener on which the request arrived.
     pub listener: ListenerName,
     /// The client's address.
@@ -48,7 +48,7 @@ impl RequestContext {
             correlation_id: 77,
             client_id: Some("their client".into()),
             principal: Principal { kind: "User".into(), name: "ada".into() },
-            evidence: Evidence::Own,
+            evidence: AuthMethod::Direct,
             listener: ListenerName::new("PLAINTEXT"),
             client_address: IpAddr::from([10, 1, 2, 3]),
             client_host: "/10.1.2.3".into(),

@@ -4,7 +4,7 @@ use ottla_wire::{ApiKey, DecodeError, EncodeError, ErrorCode};
 
 /// An error that closes the connection instead of producing a response.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum FatalRequestError {
     /// There is no such API, or it is not served.
     #[error("the request's API key {0} is not supported on this listener")]
     UnknownApi(i16),

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The limit for the client software name and version together.
-const LONGEST_SOFTWARE: usize = 256;
+const MAX_SOFTWARE_BYTES: usize = 256;
 /// A former member that still commits after this time without rejoining is assumed to assign partitions
 /// manually.
 const REJOIN_MS: i64 = 30_000;
@@ -25,7 +25,7 @@ struct LostMembership {
 #[derive(Debug, Default)]
 pub struct Lifetime {
     ended: CancellationToken,
-    witnessed: AtomicI64,
+    last_heartbeat_epoch: AtomicI64,
     /// The client's port.
     pub port: u16,
     software: OnceLock<(Box<str>, Box<str>)>,
@@ -40,8 +40,8 @@ impl Lifetime {
     }
 
     /// Records the client software name and version (KIP-511), unless they are empty or too long.
-    pub(crate) fn note_software(&self, name: &str, version: &str) {
-        if (1..=LONGEST_SOFTWARE).contains(&(name.len() + version.len())) {
+    pub(crate) fn record_software(&self, name: &str, version: &str) {
+        if (1..=MAX_SOFTWARE_BYTES).contains(&(name.len() + version.len())) {
             self.software.get_or_init(|| (name.into(), version.into()));
         }
     }
@@ -52,12 +52,12 @@ impl Lifetime {
     }
 
     /// Records that a restored cluster does not know this client as a member of the group.
-    pub(crate) fn note_lost_membership(&self, group: &str) {
+    pub(crate) fn record_lost_membership(&self, group: &str) {
         *self.lost_group.lock() = Some(LostMembership { group: group.into(), first_rejection: None });
     }
 
     /// Records that the client joins the group, after which it fetches the committed offsets.
-    pub(crate) fn note_join(&self, group: &str) {
+    pub(crate) fn record_join(&self, group: &str) {
         self.lost_group.lock().take_if(|lost| *lost.group == *group);
     }
 
@@ -79,8 +79,8 @@ impl Lifetime {
     }
 
     /// Whether this is the first heartbeat with this broker epoch on the connection.
-    pub fn is_first_of(&self, epoch: i64) -> bool {
-        self.witnessed.swap(epoch, Ordering::Relaxed) != epoch
+    pub fn is_first_heartbeat(&self, epoch: i64) -> bool {
+        self.last_heartbeat_epoch.swap(epoch, Ordering::Relaxed) != epoch
     }
 }
 
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn a_former_member_that_never_joins_can_commit_again() {
         let lifetime = Lifetime::default();
-        lifetime.note_lost_membership("g");
+        lifetime.record_lost_membership("g");
         assert!(!lifetime.rejects_commit("other", Millis(0)));
 
         let first = Millis(10 * REJOIN_MS);

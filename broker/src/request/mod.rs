@@ -7,5 +7,5 @@ mod fatal_error;
 mod lifetime;
 
 pub use context::RequestContext;
-pub use fatal_error::Refusal;
+pub use fatal_error::FatalRequestError;
 pub use lifetime::Lifetime;

@@ -8,9 +8,9 @@ use std::io;
 
 use bytes::Bytes;
 use ottla_common::clock;
-use ottla_coordinators::share_state::{Limits, Span};
+use ottla_coordinators::share_state::{DeliverySettings, Span};
 use ottla_log::compression::decompress_bounded;
-use ottla_log::{LeaderEpoch, Origin};
+use ottla_log::{AppendOrigin, LeaderEpoch};
 use ottla_quorum::MetadataImage;
 use ottla_wire::batch::{BatchBuilder, Record, RecordIter, batches};
 use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -19,12 +19,12 @@ use ottla_wire::messages::{CreateTopicsRequest, ProduceRequest, ProduceResponse}
 use ottla_wire::{ErrorCode, Str, Uuid};
 use tracing::warn;
 
-use super::{Hosted, Sharing, patiently};
-use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, told};
-use crate::partition::{Read, RequiredAcks, topic_config};
+use super::{HostedSharePartition, SharePartitionManager, retry_with_backoff};
+use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, response_error};
+use crate::partition::{LogRead, RequiredAcks, topic_config};
 
 /// The topic config that allows a topic to be used as a DLQ.
-const ENABLED: &str = "errors.deadletterqueue.group.enable";
+const DLQ_ENABLE_CONFIG: &str = "errors.deadletterqueue.group.enable";
 /// The bytes of source records to read at a time.
 const READ_BYTES: usize = 256 << 10;
 /// The maximum decompressed size of a source batch.
@@ -33,15 +33,19 @@ const MAX_BODY_BYTES: usize = 256 << 20;
 const TIMEOUT_MS: i32 = 10_000;
 
 /// The keys and values of records, by offset.
-type Originals = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
+type SourceRecords = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
 
-impl Hosted {
+impl HostedSharePartition {
     /// Writes the DLQ records for `span`, whose value is the delivery count. On success, the source records
     /// may be archived.
-    pub(super) async fn send_dead_letters(&self, span: Span<i16>, limits: &Limits) -> Result<(), ErrorCode> {
-        let Some(topic) = &limits.dead_letters else { return Ok(()) };
+    pub(super) async fn send_dead_letters(
+        &self,
+        span: Span<i16>,
+        limits: &DeliverySettings,
+    ) -> Result<(), ErrorCode> {
+        let Some(topic) = &limits.dlq_topic else { return Ok(()) };
 
-        let sent = match self.home.fault_of(topic) {
+        let sent = match self.manager.dlq_topic_problem(topic) {
             None => self
                 .send_all(topic, span, limits)
                 .await
@@ -62,18 +66,23 @@ impl Hosted {
         Ok(())
     }
 
-    async fn send_all(&self, topic: &Str, span: Span<i16>, limits: &Limits) -> Result<(), ErrorCode> {
+    async fn send_all(
+        &self,
+        topic: &Str,
+        span: Span<i16>,
+        limits: &DeliverySettings,
+    ) -> Result<(), ErrorCode> {
         let mut first = span.first;
         while first <= span.last {
-            let mut copies = Originals::new();
-            if limits.copies_dead_letters {
+            let mut copies = SourceRecords::new();
+            if limits.copies_records_to_dlq {
                 let read = || {
                     self.read(first, limits, (READ_BYTES, true), move |read| {
-                        originals(read, first, span.last)
+                        source_records(read, first, span.last)
                     })
                 };
                 // The records may have to be downloaded first.
-                copies = patiently(read, |error| error == ErrorCode::ReplicaNotAvailable).await?;
+                copies = retry_with_backoff(read, |error| error == ErrorCode::ReplicaNotAvailable).await?;
             }
 
             let last = copies.keys().next_back().copied().unwrap_or(span.last);
@@ -86,13 +95,15 @@ impl Hosted {
                     headers: self.headers(offset, span.value, limits),
                 }
             };
-            self.home.post(topic, self.key.partition, (first..=last).map(dlq_record).collect()).await?;
+            self.manager
+                .produce_dlq_records(topic, self.key.partition, (first..=last).map(dlq_record).collect())
+                .await?;
             first = last + 1;
         }
         Ok(())
     }
 
-    fn headers(&self, offset: i64, deliveries: i16, limits: &Limits) -> Vec<(Str, Option<Bytes>)> {
+    fn headers(&self, offset: i64, deliveries: i16, limits: &DeliverySettings) -> Vec<(Str, Option<Bytes>)> {
         let message = match deliveries >= limits.deliveries {
             true => "Offset delivery count exceeded the threshold.",
             false => "Offset rejected by client.",
@@ -109,13 +120,13 @@ impl Hosted {
     }
 }
 
-impl Sharing {
+impl SharePartitionManager {
     /// The reason why a topic cannot be used as a DLQ, if any. Without this check, a user who can configure a
     /// group could write to any topic.
-    fn fault_of(&self, topic: &Str) -> Option<String> {
+    fn dlq_topic_problem(&self, topic: &Str) -> Option<String> {
         let image = self.image();
         let share_config = &self.config.group.share;
-        let dynamic = |key| self.dynamic(&image, key);
+        let dynamic = |key| self.dynamic_config(&image, key);
         let prefix = dynamic("errors.deadletterqueue.topic.name.prefix")
             .unwrap_or_else(|| share_config.dead_letter_prefix.clone());
         let auto_create = dynamic("errors.deadletterqueue.auto.create.topics.enable");
@@ -127,30 +138,37 @@ impl Sharing {
                 "the topic name must start with errors.deadletterqueue.topic.name.prefix, which is \
                  {prefix:?}, and must not start with __"
             )),
-            Some(_) if !topic_config(&self.config, &image, topic).takes_dead_letters => {
-                Some(format!("the topic requires the config {ENABLED}=true"))
+            Some(_) if !topic_config(&self.config, &image, topic).is_dlq_enabled => {
+                Some(format!("the topic requires the config {DLQ_ENABLE_CONFIG}=true"))
             }
-            None if !auto_create => Some(format!("the topic does not exist: create it with {ENABLED}=true")),
+            None if !auto_create => {
+                Some(format!("the topic does not exist: create it with {DLQ_ENABLE_CONFIG}=true"))
+            }
             _ => None,
         }
     }
 
-    fn dynamic(&self, image: &MetadataImage, key: &str) -> Option<String> {
+    fn dynamic_config(&self, image: &MetadataImage, key: &str) -> Option<String> {
         let layers = [image.configs.broker(self.config.node_id), image.configs.default_broker()];
         layers.iter().find_map(|values| Some(values.get(key)?.trim().to_owned()))
     }
 
     /// Writes DLQ records in order. A record that is too large for the topic is written without its key and
     /// value.
-    async fn post(&self, topic: &Str, source_partition: i32, records: Vec<Record>) -> Result<(), ErrorCode> {
+    async fn produce_dlq_records(
+        &self,
+        topic: &Str,
+        source_partition: i32,
+        records: Vec<Record>,
+    ) -> Result<(), ErrorCode> {
         let mut pending = vec![records];
         while let Some(mut records) = pending.pop() {
             let mut batch = BatchBuilder::new(0);
             records.iter().cloned().for_each(|record| batch.push(record));
             let batch = batch.build();
 
-            match patiently(
-                || self.post_once(topic, source_partition, batch.clone()),
+            match retry_with_backoff(
+                || self.try_produce(topic, source_partition, batch.clone()),
                 ErrorCode::is_retriable,
             )
             .await
@@ -174,36 +192,37 @@ impl Sharing {
         Ok(())
     }
 
-    async fn post_once(&self, topic: &Str, source_partition: i32, batch: Bytes) -> Result<(), ErrorCode> {
+    async fn try_produce(&self, topic: &Str, source_partition: i32, batch: Bytes) -> Result<(), ErrorCode> {
         let image = self.image();
         let Some(found) = image.topics.by_name(topic) else {
-            return self.create(topic).await.and(Err(ErrorCode::UnknownTopicOrPartition));
+            return self.create_dlq_topic(topic).await.and(Err(ErrorCode::UnknownTopicOrPartition));
         };
 
         let partition =
             source_partition.checked_rem(i32::try_from(found.partitions.len()).unwrap_or(1)).unwrap_or(0);
         let node = leader(&image, topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
         if node != self.config.node_id {
-            let item = Parcel { topic: topic.clone(), topic_id: found.id, partition, batch };
-            return self.letters.ask(node, item).await.unwrap_or(Err(ErrorCode::NetworkException));
+            let item = DlqBatch { topic: topic.clone(), topic_id: found.id, partition, batch };
+            return self.dlq_sender.send(node, item).await.unwrap_or(Err(ErrorCode::NetworkException));
         }
 
         let local = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let epoch = LeaderEpoch(local.leadership().epoch);
         let append = local.append_unless_blocked(|replica| {
-            replica.append(batch, Origin::Client, RequiredAcks::All, clock::now())
+            replica.append(batch, AppendOrigin::Client, RequiredAcks::All, clock::now())
         });
         let appended = append.await.map_err(|error| error.code())?;
         local.wait_committed_under(epoch, appended.last_offset.plus(1)).await.map_err(|error| error.code())
     }
 
-    async fn create(&self, name: &Str) -> Result<(), ErrorCode> {
+    async fn create_dlq_topic(&self, name: &Str) -> Result<(), ErrorCode> {
         let config = |(name, value): (&str, &str)| CreatableTopicConfig {
             name: name.into(),
             value: Some(value.into()),
             ..Default::default()
         };
-        let configs = [(ENABLED, "true"), ("message.timestamp.type", "CreateTime")].map(config).into();
+        let configs =
+            [(DLQ_ENABLE_CONFIG, "true"), ("message.timestamp.type", "CreateTime")].map(config).into();
         let topic = CreatableTopic {
             name: name.clone(),
             num_partitions: -1,
@@ -216,7 +235,7 @@ impl Sharing {
             CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
         let response =
             self.channel.clone().call(move |_| request).await.map_err(|_| ErrorCode::NotController)?;
-        match told(response.topics.first().map(|result| &result.error_code)) {
+        match response_error(response.topics.first().map(|result| &result.error_code)) {
             ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
             error => Err(error),
         }
@@ -224,8 +243,8 @@ impl Sharing {
 }
 
 /// Reads the source records `first..=last`. Blocks on disk I/O.
-fn originals(read: Read, first: i64, last: i64) -> io::Result<Originals> {
-    let mut found = Originals::new();
+fn source_records(read: LogRead, first: i64, last: i64) -> io::Result<SourceRecords> {
+    let mut found = SourceRecords::new();
     let mut bytes = 0;
     for batch in batches(&read.records.read()?) {
         let batch = batch.map_err(io::Error::other)?;
@@ -248,14 +267,14 @@ fn originals(read: Read, first: i64, last: i64) -> io::Result<Originals> {
 }
 
 /// A batch of DLQ records to produce to another broker.
-pub(super) struct Parcel {
+pub(super) struct DlqBatch {
     topic: Str,
     topic_id: Uuid,
     partition: i32,
     batch: Bytes,
 }
 
-impl BatchedRequest for Parcel {
+impl BatchedRequest for DlqBatch {
     type Request = ProduceRequest;
     /// All batches share one key, so each gets its own request.
     type Key = ();
@@ -286,8 +305,8 @@ impl BatchedRequest for Parcel {
         }
     }
 
-    fn answers(_: &[Self], response: &ProduceResponse) -> Vec<Self::Output> {
-        let error = told(
+    fn results(_: &[Self], response: &ProduceResponse) -> Vec<Self::Output> {
+        let error = response_error(
             response
                 .responses
                 .iter()

@@ -6,35 +6,37 @@ use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffse
 use ottla_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_wire::{ErrorCode, Str};
 
-use super::{RETRY_TIMEOUT, Sharing};
-use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, told};
+use super::{RETRY_TIMEOUT, SharePartitionManager};
+use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, response_error};
 
 /// The ListOffsets timestamp for the latest offset, and the replica ID that consumers send.
 const LATEST: i64 = -1;
 const CONSUMER: i32 = -1;
 
-impl Sharing {
+impl SharePartitionManager {
     /// The high watermark of a partition.
     ///
     /// # Errors
     /// The partition has no leader, or the request to the leader failed.
-    pub async fn end_of(&self, topic: &Str, partition: i32) -> Result<i64, ErrorCode> {
+    pub async fn end_offset(&self, topic: &Str, partition: i32) -> Result<i64, ErrorCode> {
         let node = leader(&self.image(), topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
         if node == self.config.node_id {
             let local = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
             return Ok(local.high_watermark().0);
         }
 
-        let response =
-            tokio::time::timeout(RETRY_TIMEOUT, self.ends.ask(node, Question(topic.clone(), partition)));
+        let response = tokio::time::timeout(
+            RETRY_TIMEOUT,
+            self.end_offset_sender.send(node, EndOffsetQuery(topic.clone(), partition)),
+        );
         response.await.ok().flatten().unwrap_or(Err(ErrorCode::NetworkException))
     }
 }
 
 /// A topic and a partition.
-pub(super) struct Question(Str, i32);
+pub(super) struct EndOffsetQuery(Str, i32);
 
-impl BatchedRequest for Question {
+impl BatchedRequest for EndOffsetQuery {
     type Request = ListOffsetsRequest;
     type Key = (Str, i32);
     type Output = Result<i64, ErrorCode>;
@@ -59,7 +61,7 @@ impl BatchedRequest for Question {
         }
     }
 
-    fn answers(queries: &[Self], response: &ListOffsetsResponse) -> Vec<Self::Output> {
+    fn results(queries: &[Self], response: &ListOffsetsResponse) -> Vec<Self::Output> {
         let rows = response
             .topics
             .iter()
@@ -68,7 +70,7 @@ impl BatchedRequest for Question {
 
         let result_for = |Self(topic, partition): &Self| match rows.get(&(topic, *partition)) {
             Some(row) if row.error_code == 0 => Ok(row.offset),
-            other => Err(told(other.map(|row| &row.error_code))),
+            other => Err(response_error(other.map(|row| &row.error_code))),
         };
         queries.iter().map(result_for).collect()
     }

@@ -7,30 +7,31 @@ use std::sync::{Arc, Weak};
 
 use ottla_common::clock;
 use ottla_coordinators::share_state::{
-    Acknowledgement, Key, Limits, SharePartition, Span, UNCHOSEN, Update, state_batches,
+    Acknowledgement, DeliverySettings, SharePartition, SharePartitionKey, ShareStateUpdate, Span,
+    UNSET_START_OFFSET, state_batches,
 };
 use ottla_log::TimestampMs;
 use ottla_wire::{ErrorCode, Str};
 use parking_lot::Mutex;
 use tracing::warn;
 
-use super::{LONGEST_PAUSE, Sharing};
+use super::{MAX_BACKOFF, SharePartitionManager};
 use crate::config::OffsetReset;
 use crate::partition::{Isolation, Partition, Waiter};
 
 /// One share group's in-memory state for a partition that this broker leads.
 #[derive(Debug)]
-pub struct Hosted {
-    pub(super) home: Arc<Sharing>,
-    pub(super) key: Key,
+pub struct HostedSharePartition {
+    pub(super) manager: Arc<SharePartitionManager>,
+    pub(super) key: SharePartitionKey,
     pub(super) partition: Arc<Partition>,
     /// The leader epoch with which the state was read. It stays valid while this broker leads.
     leader_epoch: i32,
     inner: Mutex<Inner>,
     /// One fetch reads at a time, since all would read the same records.
-    pub(super) reading: tokio::sync::Mutex<()>,
+    pub(super) read_lock: tokio::sync::Mutex<()>,
     /// Allows one update in flight. The next update includes all changes made in the meantime.
-    storing: tokio::sync::Mutex<()>,
+    write_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -39,11 +40,11 @@ struct Inner {
     /// Fetches that wait for a record to become available.
     waiters: Vec<Weak<Waiter>>,
     /// Whether a background task is persisting changes and writing DLQ records.
-    is_settling: bool,
+    is_flushing: bool,
     /// The start offset that the share coordinator has.
     stored_start: i64,
     /// The state must be read again before the next write.
-    is_in_doubt: bool,
+    needs_verification: bool,
 }
 
 #[derive(Debug, Default)]
@@ -53,36 +54,33 @@ enum Phase {
     /// The loaded state and its state epoch.
     Ready(SharePartition, i32),
     /// Loading failed. Members receive this error.
-    Refused(ErrorCode),
+    LoadFailed(ErrorCode),
     /// Persisting an update failed.
-    Lost(ErrorCode),
+    WriteFailed(ErrorCode),
 }
 
-impl Hosted {
+impl HostedSharePartition {
     /// Starts loading the state in the background.
-    pub(super) fn load(manager: Arc<Sharing>, key: Key, partition: Arc<Partition>) -> Arc<Self> {
+    pub(super) fn load(
+        manager: Arc<SharePartitionManager>,
+        key: SharePartitionKey,
+        partition: Arc<Partition>,
+    ) -> Arc<Self> {
         let leader_epoch = partition.leadership().epoch;
         let (inner, read_lock, write_lock) = Default::default();
-        let hosted = Arc::new(Self {
-            home: manager,
-            key,
-            partition,
-            leader_epoch,
-            inner,
-            reading: read_lock,
-            storing: write_lock,
-        });
+        let hosted = Arc::new(Self { manager, key, partition, leader_epoch, inner, read_lock, write_lock });
 
         let weak = Arc::downgrade(&hosted);
         tokio::spawn(async move {
             while let Some(hosted) = weak.upgrade().filter(|hosted| hosted.is_valid()) {
-                let _permit = hosted.home.loads.acquire().await;
+                let _permit = hosted.manager.load_permits.acquire().await;
                 match Box::pin(hosted.read_state()).await {
                     // Retry, because clients do not expect this error in a fetch response.
-                    Err(ErrorCode::CoordinatorNotAvailable) => tokio::time::sleep(LONGEST_PAUSE).await,
+                    Err(ErrorCode::CoordinatorNotAvailable) => tokio::time::sleep(MAX_BACKOFF).await,
                     loaded => {
-                        return hosted
-                            .enter(loaded.unwrap_or_else(|error| Phase::Refused(hosted.told(error))));
+                        return hosted.set_phase(
+                            loaded.unwrap_or_else(|error| Phase::LoadFailed(hosted.client_error(error))),
+                        );
                     }
                 }
             }
@@ -97,8 +95,8 @@ impl Hosted {
     }
 
     /// The error, if loading the state failed.
-    pub fn refusal(&self) -> Option<ErrorCode> {
-        if let Phase::Refused(error) = self.inner.lock().phase { Some(error) } else { None }
+    pub fn load_error(&self) -> Option<ErrorCode> {
+        if let Phase::LoadFailed(error) = self.inner.lock().phase { Some(error) } else { None }
     }
 
     /// The name of the partition's topic.
@@ -119,9 +117,10 @@ impl Hosted {
         &self,
         member: &Str,
         spans: &[Span<Acknowledgement>],
-        limits: &Limits,
+        limits: &DeliverySettings,
     ) -> Result<(), ErrorCode> {
-        let result = self.with(limits, |records, now| records.acknowledge(member, spans, limits, now));
+        let result =
+            self.update_records(limits, |records, now| records.acknowledge(member, spans, limits, now));
         result.unwrap_or(Err(ErrorCode::InvalidRecordState))
     }
 
@@ -131,13 +130,13 @@ impl Hosted {
     /// The changes may not have been persisted, and are discarded from memory.
     pub async fn store(self: &Arc<Self>) -> Result<(), ErrorCode> {
         let stored = self.store_changes().await;
-        self.settle();
+        self.flush_in_background();
         stored
     }
 
     /// Registers `waiter` to be woken when records may be available. Returns the next lock expiry on the
     /// monotonic clock.
-    pub fn watch(&self, waiter: &Arc<Waiter>, limits: &Limits) -> Option<i64> {
+    pub fn watch(&self, waiter: &Arc<Waiter>, limits: &DeliverySettings) -> Option<i64> {
         let mut inner = self.inner.lock();
         inner.waiters.retain(|waiter| waiter.strong_count() > 0);
         inner.waiters.push(Arc::downgrade(waiter));
@@ -149,16 +148,16 @@ impl Hosted {
 
         if !is_full {
             let isolation = isolation(limits);
-            self.partition.watch(Arc::downgrade(waiter), isolation, self.partition.told(isolation));
+            self.partition.watch(Arc::downgrade(waiter), isolation, self.partition.wakeup_count(isolation));
         }
         deadline
     }
 
     /// Whether the group has finished with every readable record, and all of that is stored.
-    pub(super) fn is_drained(&self, limits: &Limits) -> bool {
+    pub(super) fn is_drained(&self, limits: &DeliverySettings) -> bool {
         let inner = self.inner.lock();
         let Phase::Ready(records, _) = &inner.phase else { return false };
-        let is_settled = records.next_deadline().is_none() && !inner.is_unsettled();
+        let is_settled = records.next_deadline().is_none() && !inner.needs_flush();
         let next = records.next_offset(limits).filter(|_| is_settled);
         drop(inner);
 
@@ -166,33 +165,33 @@ impl Hosted {
     }
 
     pub(super) fn is_held_by(&self, member: &Str) -> bool {
-        self.look(|records, _| records.is_held_by(member)).unwrap_or(false)
+        self.with_state(|records, _| records.is_held_by(member)).unwrap_or(false)
     }
 
     /// Releases the records whose acquisition lock has expired. Returns the next expiry.
-    pub(super) fn expire(self: &Arc<Self>, limits: &Limits) -> Option<i64> {
-        let next = self.with(limits, |records, _| records.next_deadline());
-        self.settle();
+    pub(super) fn expire(self: &Arc<Self>, limits: &DeliverySettings) -> Option<i64> {
+        let next = self.update_records(limits, |records, _| records.next_deadline());
+        self.flush_in_background();
         next?
     }
 
-    pub(super) fn release(self: &Arc<Self>, member: &Str, limits: &Limits) {
-        self.with(limits, |records, _| records.release(member, limits));
-        self.settle();
+    pub(super) fn release(self: &Arc<Self>, member: &Str, limits: &DeliverySettings) {
+        self.update_records(limits, |records, _| records.release(member, limits));
+        self.flush_in_background();
     }
 
     /// Schedules a check that the share coordinator still has the state that was loaded.
     pub(super) fn verify(self: &Arc<Self>) {
-        self.inner.lock().is_in_doubt = true;
-        if self.look(|records, _| records.touch()).is_ok() {
-            self.settle();
+        self.inner.lock().needs_verification = true;
+        if self.with_state(|records, _| records.touch()).is_ok() {
+            self.flush_in_background();
         }
     }
 
     /// Applies lock expiry and the log start offset, then runs `change`. `None` if the state is not loaded.
-    pub(super) fn with<T>(
+    pub(super) fn update_records<T>(
         &self,
-        limits: &Limits,
+        limits: &DeliverySettings,
         change: impl FnOnce(&mut SharePartition, i64) -> T,
     ) -> Option<T> {
         let now = clock::monotonic_ms();
@@ -212,15 +211,15 @@ impl Hosted {
     }
 
     /// Spawns a task, if needed, to persist the changes that no request waits for and to write DLQ records.
-    pub(super) fn settle(self: &Arc<Self>) {
+    pub(super) fn flush_in_background(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
         // If a write is in progress, its caller runs this again afterward.
-        if !inner.is_settling && inner.is_unsettled() && self.storing.try_lock().is_ok() {
-            inner.is_settling = true;
+        if !inner.is_flushing && inner.needs_flush() && self.write_lock.try_lock().is_ok() {
+            inner.is_flushing = true;
             let hosted = Arc::clone(self);
             tokio::spawn(async move {
-                let succeeded = Box::pin(hosted.settle_once()).await.is_ok();
-                hosted.inner.lock().is_settling = false;
+                let succeeded = Box::pin(hosted.flush_once()).await.is_ok();
+                hosted.inner.lock().is_flushing = false;
                 if succeeded {
                     hosted.settle();
                 }
@@ -228,29 +227,29 @@ impl Hosted {
         }
     }
 
-    async fn settle_once(&self) -> Result<(), ErrorCode> {
+    async fn flush_once(&self) -> Result<(), ErrorCode> {
         self.store_changes().await?;
-        for span in self.look(|records, _| records.dead_letters())? {
-            let limits = self.home.limits(&self.key.group);
+        for span in self.with_state(|records, _| records.pending_dlq_records())? {
+            let limits = self.manager.limits(&self.key.group);
             self.send_dead_letters(span, &limits).await?;
-            self.with(&limits, |records, _| records.bury(span));
+            self.update_records(&limits, |records, _| records.on_dlq_written(span));
         }
         Ok(())
     }
 
     async fn store_changes(&self) -> Result<(), ErrorCode> {
-        let (target_version, _) = self.look(|records, _| records.versions())?;
-        let _guard = self.storing.lock().await;
-        let due = self.look(|records, epoch| {
+        let (target_version, _) = self.with_state(|records, _| records.versions())?;
+        let _guard = self.write_lock.lock().await;
+        let due = self.with_state(|records, epoch| {
             (records.versions().1 < target_version).then(|| (records.update(), epoch))
         })?;
         let Some((update, state_epoch)) = due else { return Ok(()) };
 
         match self.write(state_epoch, &update).await {
-            Ok(()) => self.look(|records, _| records.on_stored(update.version)),
+            Ok(()) => self.with_state(|records, _| records.on_stored(update.version)),
             Err(error) => {
-                let error = self.told(error);
-                self.enter(Phase::Lost(error));
+                let error = self.client_error(error);
+                self.set_phase(Phase::WriteFailed(error));
                 Err(error)
             }
         }
@@ -258,30 +257,33 @@ impl Hosted {
 
     /// A re-created group reuses state epochs, so the share coordinator cannot fence a write that is based on
     /// the deleted group's state. Such a write would make the new group skip records.
-    async fn write(&self, state_epoch: i32, update: &Update) -> Result<(), ErrorCode> {
-        let needs_verification = std::mem::take(&mut self.inner.lock().is_in_doubt);
+    async fn write(&self, state_epoch: i32, update: &ShareStateUpdate) -> Result<(), ErrorCode> {
+        let needs_verification = std::mem::take(&mut self.inner.lock().needs_verification);
         if needs_verification {
-            let stored = Box::pin(self.home.persister.read(&self.key, self.leader_epoch)).await?;
+            let stored = Box::pin(self.manager.persister.read(&self.key, self.leader_epoch)).await?;
             if (stored.state_epoch, stored.start_offset) != (state_epoch, self.inner.lock().stored_start) {
                 return Err(ErrorCode::FencedStateEpoch);
             }
         }
 
-        self.home.persister.write(&self.key, (self.leader_epoch, state_epoch), update).await?;
+        self.manager.persister.write(&self.key, (self.leader_epoch, state_epoch), update).await?;
         self.inner.lock().stored_start = update.start;
         Ok(())
     }
 
     async fn read_state(&self) -> Result<Phase, ErrorCode> {
-        let stored = self.home.persister.read(&self.key, self.leader_epoch).await?;
-        let start =
-            if stored.start_offset == UNCHOSEN { self.first_offset().await? } else { stored.start_offset };
+        let stored = self.manager.persister.read(&self.key, self.leader_epoch).await?;
+        let start = if stored.start_offset == UNSET_START_OFFSET {
+            self.first_offset().await?
+        } else {
+            stored.start_offset
+        };
         let records = SharePartition::new(start, &state_batches!(stored.state_batches));
 
-        if stored.start_offset == UNCHOSEN {
+        if stored.start_offset == UNSET_START_OFFSET {
             // Persist the start offset. Otherwise the next leader would choose again and skip the records
             // appended in between.
-            self.home
+            self.manager
                 .persister
                 .write(&self.key, (self.leader_epoch, stored.state_epoch), &records.update())
                 .await?;
@@ -295,10 +297,10 @@ impl Hosted {
     async fn first_offset(&self) -> Result<i64, ErrorCode> {
         let partition = Arc::clone(&self.partition);
         let end = self.partition.high_watermark().0;
-        match self.home.limits(&self.key.group).reset {
+        match self.manager.limits(&self.key.group).reset {
             OffsetReset::Earliest => Ok(partition.log_start_offset().0),
             // A new leader's high watermark may be behind for a moment.
-            _ if !partition.is_settled() => Err(ErrorCode::CoordinatorNotAvailable),
+            _ if !partition.is_high_watermark_current() => Err(ErrorCode::CoordinatorNotAvailable),
             OffsetReset::Latest => Ok(end),
             OffsetReset::ByDuration(ms) => {
                 let since = TimestampMs(clock::now().0.saturating_sub(ms).max(0));
@@ -311,15 +313,15 @@ impl Hosted {
         }
     }
 
-    fn look<T>(&self, read: impl FnOnce(&mut SharePartition, i32) -> T) -> Result<T, ErrorCode> {
+    fn with_state<T>(&self, read: impl FnOnce(&mut SharePartition, i32) -> T) -> Result<T, ErrorCode> {
         match &mut self.inner.lock().phase {
             Phase::Ready(records, state_epoch) => Ok(read(records, *state_epoch)),
-            Phase::Refused(error) | Phase::Lost(error) => Err(*error),
+            Phase::LoadFailed(error) | Phase::WriteFailed(error) => Err(*error),
             Phase::Loading => Err(ErrorCode::InvalidRecordState),
         }
     }
 
-    fn enter(&self, phase: Phase) {
+    fn set_phase(&self, phase: Phase) {
         let mut inner = self.inner.lock();
         let was_ready = matches!(std::mem::replace(&mut inner.phase, phase), Phase::Ready(..));
         inner.wake();
@@ -327,12 +329,12 @@ impl Hosted {
 
         if was_ready {
             // Sessions in which the partition is idle watch only the log.
-            self.partition.tell_changed();
+            self.partition.notify_changed();
         }
     }
 
     /// Maps a share coordinator error to the error that members receive.
-    fn told(&self, error: ErrorCode) -> ErrorCode {
+    fn client_error(&self, error: ErrorCode) -> ErrorCode {
         match error {
             ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
             ErrorCode::CoordinatorNotAvailable
@@ -356,19 +358,19 @@ impl Inner {
         self.waiters.drain(..).filter_map(|waiter| waiter.upgrade()).for_each(|waiter| waiter.wake());
     }
 
-    fn is_unsettled(&self) -> bool {
+    fn needs_flush(&self) -> bool {
         let Phase::Ready(records, _) = &self.phase else { return false };
         let (version, stored) = records.versions();
-        stored < version || !records.dead_letters().is_empty()
+        stored < version || !records.pending_dlq_records().is_empty()
     }
 }
 
-impl Drop for Hosted {
+impl Drop for HostedSharePartition {
     fn drop(&mut self) {
-        self.home.forget(&self.key);
+        self.manager.remove_if_unused(&self.key);
     }
 }
 
-pub(super) fn isolation(limits: &Limits) -> Isolation {
+pub(super) fn isolation(limits: &DeliverySettings) -> Isolation {
     if limits.reads_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }

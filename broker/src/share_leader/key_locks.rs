@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ottla_coordinators::share_state::Key;
+use ottla_coordinators::share_state::SharePartitionKey;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 /// The locks. Waiters acquire a lock in the order of their arrival.
 #[derive(Debug, Default, Clone)]
-pub(super) struct KeyLocks(Arc<Mutex<HashMap<Key, Lock>>>);
+pub(super) struct KeyLocks(Arc<Mutex<HashMap<SharePartitionKey, Lock>>>);
 
 #[derive(Debug, Default)]
 struct Lock {
@@ -22,12 +22,12 @@ struct Lock {
 #[derive(Debug)]
 pub(super) struct KeyGuard {
     locks: KeyLocks,
-    key: Key,
+    key: SharePartitionKey,
     held: Option<OwnedMutexGuard<()>>,
 }
 
 impl KeyLocks {
-    pub(super) async fn lock(&self, key: &Key) -> KeyGuard {
+    pub(super) async fn lock(&self, key: &SharePartitionKey) -> KeyGuard {
         let mutex = {
             let mut locks = self.0.lock();
             let lock = locks.entry(key.clone()).or_default();
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn a_lock_is_removed_with_its_last_user() {
         let locks = KeyLocks::default();
-        let key = Key { group: "g".into(), topic_id: Uuid::ZERO, partition: 0 };
+        let key = SharePartitionKey { group: "g".into(), topic_id: Uuid::ZERO, partition: 0 };
         let held = locks.lock(&key).now_or_never().unwrap();
         for _ in 0..2 {
             assert!(locks.lock(&key).now_or_never().is_none());

@@ -24,19 +24,19 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_controller::ControllerChannel;
-use ottla_coordinators::share_state::{Key, Limits, ShareState};
+use ottla_coordinators::share_state::{DeliverySettings, SharePartitionKey, ShareState};
 use ottla_quorum::MetadataImage;
 use ottla_wire::{ErrorCode, Str};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-pub use hosted::Hosted;
+pub use hosted::HostedSharePartition;
 pub use persister::Persister;
-pub use reading::Fetched;
-pub use requests::{StateRequest, decide};
+pub use reading::ShareFetchResult;
+pub use requests::{StateRequest, execute_locally};
 pub use session_partitions::{ActivePartitions, ShareSessionPartitions};
-pub use sessions::{CLOSING_EPOCH, OPENING_EPOCH, Session, Sessions};
+pub use sessions::{CLOSING_EPOCH, OPENING_EPOCH, ShareSession, ShareSessionCache};
 
 use crate::cluster_client::inter_broker_sender::{Images, InterBrokerSender};
 use crate::config::Config;
@@ -47,28 +47,28 @@ use crate::replication::Connections;
 /// How long a request to another broker is retried. Clients wait 30 s for a response.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The range of the exponential retry backoff.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
 /// The maximum number of share partitions that load at once.
-const LOADS: usize = 512;
+const MAX_CONCURRENT_LOADS: usize = 512;
 
 /// The broker's share group components, other than the group coordinator.
-pub struct Sharing {
+pub struct SharePartitionManager {
     /// The members' share sessions.
-    pub sessions: Sessions,
+    pub sessions: ShareSessionCache,
     /// The client for share coordinators.
     pub persister: Persister,
     config: Arc<Config>,
     images: Images,
     channel: ControllerChannel,
     partitions: Arc<ReplicaManager>,
-    hosted: Mutex<HashMap<Key, Weak<Hosted>>>,
-    loads: Semaphore,
-    letters: Arc<InterBrokerSender<dead_letters::Parcel, Connections>>,
-    ends: Arc<InterBrokerSender<end_offsets::Question, Connections>>,
+    hosted: Mutex<HashMap<SharePartitionKey, Weak<HostedSharePartition>>>,
+    load_permits: Semaphore,
+    dlq_sender: Arc<InterBrokerSender<dead_letters::DlqBatch, Connections>>,
+    end_offset_sender: Arc<InterBrokerSender<end_offsets::EndOffsetQuery, Connections>>,
 }
 
-impl Sharing {
+impl SharePartitionManager {
     /// Creates a manager without sessions. `states` is this broker's share coordinator.
     pub fn new(
         config: Arc<Config>,
@@ -77,7 +77,7 @@ impl Sharing {
         states: Coordinator<ShareState>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            sessions: Sessions::new(usize::try_from(config.group.share.max_sessions).unwrap_or(1)),
+            sessions: ShareSessionCache::new(usize::try_from(config.group.share.max_sessions).unwrap_or(1)),
             persister: Persister::new(
                 Arc::clone(&config),
                 images.clone(),
@@ -90,25 +90,29 @@ impl Sharing {
             channel,
             partitions,
             hosted: Mutex::default(),
-            loads: Semaphore::new(LOADS),
-            letters: InterBrokerSender::new(connections.clone()),
-            ends: InterBrokerSender::new(connections),
+            load_permits: Semaphore::new(MAX_CONCURRENT_LOADS),
+            dlq_sender: InterBrokerSender::new(connections.clone()),
+            end_offset_sender: InterBrokerSender::new(connections),
         })
     }
 
     /// The settings of a group.
-    pub fn limits(&self, group: &Str) -> Limits {
-        Limits::of(group, &self.config, &self.image())
+    pub fn limits(&self, group: &Str) -> DeliverySettings {
+        DeliverySettings::for_group(group, &self.config, &self.image())
     }
 
     /// The share partition, if a session has loaded it and it is still valid.
-    pub fn find(&self, key: &Key) -> Option<Arc<Hosted>> {
+    pub fn find(&self, key: &SharePartitionKey) -> Option<Arc<HostedSharePartition>> {
         let found = self.hosted.lock().get(key)?.upgrade();
         found.filter(|hosted| hosted.is_valid())
     }
 
     /// Returns or loads the share partition, for a session that starts fetching from a local leader.
-    pub fn host(self: &Arc<Self>, key: Key, partition: Arc<Partition>) -> Arc<Hosted> {
+    pub fn get_or_load(
+        self: &Arc<Self>,
+        key: SharePartitionKey,
+        partition: Arc<Partition>,
+    ) -> Arc<HostedSharePartition> {
         let mut all = self.hosted.lock();
         let found = all.get(&key).and_then(Weak::upgrade);
         if let Some(hosted) = found.as_ref().filter(|hosted| hosted.is_valid()) {
@@ -118,14 +122,14 @@ impl Sharing {
             return Arc::clone(hosted);
         }
 
-        let hosted = Hosted::load(Arc::clone(self), key.clone(), partition);
+        let hosted = HostedSharePartition::load(Arc::clone(self), key.clone(), partition);
         all.insert(key, Arc::downgrade(&hosted));
         // Unlock first, because dropping `found` can take the same lock.
         drop(all);
         hosted
     }
 
-    fn forget(&self, key: &Key) {
+    fn remove_if_unused(&self, key: &SharePartitionKey) {
         let mut all = self.hosted.lock();
         if all.get(key).is_some_and(|hosted| hosted.strong_count() == 0) {
             all.remove(key);
@@ -137,14 +141,14 @@ impl Sharing {
     }
 }
 
-impl std::fmt::Debug for Sharing {
+impl std::fmt::Debug for SharePartitionManager {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Sharing").finish_non_exhaustive()
     }
 }
 
 /// Retries `attempt` with exponential backoff while its error `is_retriable`, for up to `RETRY_TIMEOUT`.
-async fn patiently<T, A>(
+async fn retry_with_backoff<T, A>(
     mut attempt: impl FnMut() -> A,
     is_retriable: impl Fn(ErrorCode) -> bool,
 ) -> Result<T, ErrorCode>
@@ -152,7 +156,7 @@ where
     A: Future<Output = Result<T, ErrorCode>>,
 {
     let deadline = Instant::now() + RETRY_TIMEOUT;
-    let mut backoff = FIRST_PAUSE;
+    let mut backoff = INITIAL_BACKOFF;
     loop {
         match tokio::time::timeout_at(deadline, attempt()).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) {
             Err(error) if is_retriable(error) && Instant::now() + backoff < deadline => {
@@ -160,6 +164,6 @@ where
             }
             outcome => return outcome,
         }
-        backoff = (backoff * 2).min(LONGEST_PAUSE);
+        backoff = (backoff * 2).min(MAX_BACKOFF);
     }
 }

@@ -6,25 +6,25 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_coordinators::share_state::{AcquireRequest, Batch, Limits, Span};
+use ottla_coordinators::share_state::{AcquireRequest, Batch, DeliverySettings, Span};
 use ottla_log::Offset;
 use ottla_wire::batch::{BatchHeader, HEADER_LEN};
 use ottla_wire::{ErrorCode, FileRegion, Records};
 
-use super::hosted::{Hosted, isolation};
+use super::hosted::{HostedSharePartition, isolation};
 use crate::blocking;
-use crate::partition::{PartitionError, Read};
+use crate::partition::{LogRead, PartitionError};
 
 /// After a batch of at most this size, read ahead instead of reading only the next header.
 const SMALL_BATCH: usize = 2 << 10;
-const WINDOW: usize = 32 << 10;
+const READ_AHEAD_BYTES: usize = 32 << 10;
 /// The size limit of one read from tiered storage. All its bytes are copied, even if few records are
 /// acquired.
 const REMOTE_BYTES: usize = 256 << 10;
 
 /// The result of a share fetch for one partition.
 #[derive(Debug, Default)]
-pub struct Fetched {
+pub struct ShareFetchResult {
     /// Whole batches. They may have records that the member has not acquired.
     pub records: Records,
     /// The offsets that it has acquired, with their delivery counts.
@@ -33,13 +33,13 @@ pub struct Fetched {
 
 /// Batches read from the log, with the byte range of each in `records`.
 #[derive(Default)]
-struct Found {
+struct ScannedBatches {
     records: Records,
     batches: Vec<Batch>,
-    places: Vec<Range<usize>>,
+    byte_ranges: Vec<Range<usize>>,
 }
 
-impl Hosted {
+impl HostedSharePartition {
     /// Acquires records from batches totaling at most `max_bytes`. With `min_one`, the first batch may be
     /// larger.
     ///
@@ -48,19 +48,21 @@ impl Hosted {
     pub async fn fetch(
         self: &Arc<Self>,
         request: &AcquireRequest,
-        limits: &Limits,
+        limits: &DeliverySettings,
         (max_bytes, min_one): (usize, bool),
-    ) -> Result<Fetched, ErrorCode> {
-        let mut fetched = Fetched::default();
+    ) -> Result<ShareFetchResult, ErrorCode> {
+        let mut fetched = ShareFetchResult::default();
         let mut last = None;
         if self.next_readable(limits).is_some() {
-            let _guard = self.reading.lock().await;
+            let _guard = self.read_lock.lock().await;
             // A round may find nothing but markers and aborted batches.
             while fetched.acquired.is_empty()
                 && let Some(from) =
                     self.next_readable(limits).filter(|from| last.replace(*from) != Some(*from))
             {
-                let count = self.with(limits, |records, _| records.reach(from, request.records)).unwrap_or(0);
+                let count = self
+                    .update_records(limits, |records, _| records.offsets_to_read(from, request.records))
+                    .unwrap_or(0);
                 let read = self.read(from, limits, (max_bytes, min_one), move |read| scan(read, from, count));
                 let scanned = match read.await {
                     // Tiered storage wakes the request when the records arrive.
@@ -68,19 +70,19 @@ impl Hosted {
                     scanned => scanned?,
                 };
 
-                let acquired = self.with(limits, |records, now| {
+                let acquired = self.update_records(limits, |records, now| {
                     records.acquire(request, from, &scanned.batches, limits, now)
                 });
-                fetched = scanned.around(acquired.unwrap_or_default());
+                fetched = scanned.trim_to(acquired.unwrap_or_default());
             }
         }
 
-        self.settle();
+        self.flush_in_background();
         Ok(fetched)
     }
 
     /// The number of bytes that a fetch would find, up to about `max_bytes`.
-    pub async fn readable_bytes(&self, limits: &Limits, max_bytes: usize) -> usize {
+    pub async fn readable_bytes(&self, limits: &DeliverySettings, max_bytes: usize) -> usize {
         let Some(from) = self.next_readable(limits) else { return 0 };
         if self.partition.is_remote(Offset(from)) {
             return max_bytes;
@@ -89,13 +91,13 @@ impl Hosted {
     }
 
     /// The first available offset, if it is readable.
-    fn next_readable(&self, limits: &Limits) -> Option<i64> {
-        let next = self.with(limits, |records, _| records.next_offset(limits))??;
+    fn next_readable(&self, limits: &DeliverySettings) -> Option<i64> {
+        let next = self.update_records(limits, |records, _| records.next_offset(limits))??;
         (next < self.readable_end(limits)?).then_some(next)
     }
 
     /// The offset below which the group may read. `None` if the log is closed or offline.
-    pub(super) fn readable_end(&self, limits: &Limits) -> Option<i64> {
+    pub(super) fn readable_end(&self, limits: &DeliverySettings) -> Option<i64> {
         let end = if limits.reads_committed {
             self.partition.reader().ok()?.last_stable_offset()
         } else {
@@ -109,9 +111,9 @@ impl Hosted {
     pub(super) async fn read<T: Default + Send + 'static>(
         &self,
         from: i64,
-        limits: &Limits,
+        limits: &DeliverySettings,
         (max_bytes, min_one): (usize, bool),
-        process: impl FnOnce(Read) -> io::Result<T> + Send + 'static,
+        process: impl FnOnce(LogRead) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let partition = Arc::clone(&self.partition);
         let isolation = isolation(limits);
@@ -120,7 +122,7 @@ impl Hosted {
 
         let read = move || {
             // The lookup detects corruption, which the read below reports.
-            drop(partition.reader().map(|reader| reader.look_up(Offset(from), max_bytes)));
+            drop(partition.reader().map(|reader| reader.prepare_read(Offset(from), max_bytes)));
             match partition.read(Offset(from), max_bytes, isolation, min_one) {
                 Ok(read) => process(read).map(Ok),
                 Err(PartitionError::OffsetOutOfRange(_)) => Ok(Ok(T::default())),
@@ -132,8 +134,8 @@ impl Hosted {
 }
 
 /// Finds the batches that contain the first `remaining` records starting at `from`. Blocks on disk I/O.
-fn scan(read: Read, from: i64, mut remaining: i64) -> io::Result<Found> {
-    let mut scanned = Found { records: read.records, ..Found::default() };
+fn scan(read: LogRead, from: i64, mut remaining: i64) -> io::Result<ScannedBatches> {
+    let mut scanned = ScannedBatches { records: read.records, ..ScannedBatches::default() };
     let mut position = 0;
     let mut window = (0, Bytes::new());
     let mut ahead = HEADER_LEN;
@@ -142,7 +144,8 @@ fn scan(read: Read, from: i64, mut remaining: i64) -> io::Result<Found> {
         if position + HEADER_LEN > window.0 + window.1.len() {
             window = (
                 position,
-                part(&scanned.records, position..scanned.records.len().min(position + ahead)).read()?,
+                slice_records(&scanned.records, position..scanned.records.len().min(position + ahead))
+                    .read()?,
             );
         }
         let header = match BatchHeader::parse(window.1.get(position - window.0..).unwrap_or_default()) {
@@ -162,25 +165,28 @@ fn scan(read: Read, from: i64, mut remaining: i64) -> io::Result<Found> {
         let has_records = header.record_count > 0 && !header.is_control() && !is_aborted;
 
         scanned.batches.push(Span { first, last, value: has_records });
-        scanned.places.push(position..position + size);
+        scanned.byte_ranges.push(position..position + size);
         remaining -= if has_records { last + 1 - first.max(from) } else { 0 };
-        (position, ahead) = (position + size, if size <= SMALL_BATCH { WINDOW } else { HEADER_LEN });
+        (position, ahead) =
+            (position + size, if size <= SMALL_BATCH { READ_AHEAD_BYTES } else { HEADER_LEN });
     }
     Ok(scanned)
 }
 
-impl Found {
+impl ScannedBatches {
     /// The batches from the first acquired offset to the last.
-    fn around(self, acquired: Vec<Span<i16>>) -> Fetched {
-        let range_of = |offset| self.places.get(self.batches.partition_point(|batch| batch.last < offset));
+    fn trim_to(self, acquired: Vec<Span<i16>>) -> ShareFetchResult {
+        let range_of =
+            |offset| self.byte_ranges.get(self.batches.partition_point(|batch| batch.last < offset));
         let first = acquired.first().and_then(|span| range_of(span.first));
         let last = acquired.last().and_then(|span| range_of(span.last));
-        let records = first.zip(last).map(|(first, last)| part(&self.records, first.start..last.end));
-        Fetched { records: records.unwrap_or_default(), acquired }
+        let records =
+            first.zip(last).map(|(first, last)| slice_records(&self.records, first.start..last.end));
+        ShareFetchResult { records: records.unwrap_or_default(), acquired }
     }
 }
 
-fn part(records: &Records, range: Range<usize>) -> Records {
+fn slice_records(records: &Records, range: Range<usize>) -> Records {
     let range = range.start.min(records.len())..range.end.min(records.len());
     match records {
         Records::Bytes(bytes) => Records::Bytes(bytes.slice(range)),

@@ -2,7 +2,9 @@
 
 use ottla_common::peer::Connect;
 use ottla_coordinators::runtime::WriteContext;
-use ottla_coordinators::share_state::{Key, ShareState, UNCHOSEN, Update, state_batches};
+use ottla_coordinators::share_state::{
+    SharePartitionKey, ShareState, ShareStateUpdate, UNSET_START_OFFSET, state_batches,
+};
 use ottla_wire::messages::{
     DeleteShareGroupStateRequest as Delete, InitializeShareGroupStateRequest as Initialize,
     ReadShareGroupStateRequest as Read, ReadShareGroupStateSummaryRequest as Summary,
@@ -36,9 +38,9 @@ pub trait StateRequest: Request + Send + Sync + Sized + 'static {
     /// Builds a response row from the coordinator's result.
     fn row(partition: i32, result: Result<Self::ResponseRow, ErrorCode>) -> Self::ResponseRow;
     /// Applies one row to the coordinator's state.
-    fn decide(
+    fn apply(
         states: &mut ShareState,
-        key: &Key,
+        key: &SharePartitionKey,
         data: Self::RequestRow,
         context: &mut WriteContext<ShareState>,
     ) -> Result<Self::ResponseRow, ErrorCode>;
@@ -47,12 +49,12 @@ pub trait StateRequest: Request + Send + Sync + Sized + 'static {
 }
 
 /// Executes one row on this broker's coordinator.
-pub fn decide<R: StateRequest>(
+pub fn execute_locally<R: StateRequest>(
     coordinator: &Coordinator<ShareState>,
-    key: Key,
+    key: SharePartitionKey,
     data: R::RequestRow,
 ) -> impl Future<Output = Result<R::ResponseRow, ErrorCode>> + use<R> {
-    coordinator.decide(&key.to_string(), move |states, context| R::decide(states, &key, data, context))
+    coordinator.execute(&key.to_string(), move |states, context| R::apply(states, &key, data, context))
 }
 
 macro_rules! state_request {
@@ -109,7 +111,7 @@ macro_rules! state_request {
 
             fn decide(
                 states: &mut ShareState,
-                key: &Key,
+                key: &SharePartitionKey,
                 data: Self::RequestRow,
                 context: &mut WriteContext<ShareState>,
             ) -> Result<Self::ResponseRow, ErrorCode> {
@@ -127,8 +129,8 @@ state_request!(
     Initialize,
     initialize_share_group_state_request::InitializeStateData,
     initialize_share_group_state_response::InitializeStateResult,
-    initialise,
-    initialisations
+    initialize,
+    initializations
 );
 state_request!(
     Read,
@@ -161,23 +163,23 @@ state_request!(
 
 pub(super) type RequestRow<R> = <R as StateRequest>::RequestRow;
 pub(super) type ResponseRow<R> = <R as StateRequest>::ResponseRow;
-type Decided<R> = Result<ResponseRow<R>, ErrorCode>;
+type RowResult<R> = Result<ResponseRow<R>, ErrorCode>;
 
-fn initialise(
+fn initialize(
     states: &mut ShareState,
-    key: &Key,
+    key: &SharePartitionKey,
     data: &RequestRow<Initialize>,
     context: &mut WriteContext<ShareState>,
-) -> Decided<Initialize> {
-    states.initialise(key, data.state_epoch, data.start_offset, context).map(|()| Default::default())
+) -> RowResult<Initialize> {
+    states.initialize(key, data.state_epoch, data.start_offset, context).map(|()| Default::default())
 }
 
 fn read(
     states: &mut ShareState,
-    key: &Key,
+    key: &SharePartitionKey,
     data: &RequestRow<Read>,
     context: &mut WriteContext<ShareState>,
-) -> Decided<Read> {
+) -> RowResult<Read> {
     let state = states.read(key, data.leader_epoch, context)?;
     let state_batches =
         state_batches!(state.delivery_states() => messages::read_share_group_state_response::StateBatch);
@@ -191,37 +193,42 @@ fn read(
 
 fn write(
     states: &mut ShareState,
-    key: &Key,
+    key: &SharePartitionKey,
     data: &RequestRow<Write>,
     context: &mut WriteContext<ShareState>,
-) -> Decided<Write> {
+) -> RowResult<Write> {
     let start = data.start_offset;
-    let done = data.delivery_complete_count;
-    let update = Update { version: 0, start, done, delivery_states: state_batches!(data.state_batches) };
+    let completed = data.delivery_complete_count;
+    let update = ShareStateUpdate {
+        version: 0,
+        start,
+        completed,
+        delivery_states: state_batches!(data.state_batches),
+    };
     states.write(key, (data.leader_epoch, data.state_epoch), &update, context).map(|()| Default::default())
 }
 
 fn delete(
     states: &mut ShareState,
-    key: &Key,
+    key: &SharePartitionKey,
     _: &RequestRow<Delete>,
     context: &mut WriteContext<ShareState>,
-) -> Decided<Delete> {
+) -> RowResult<Delete> {
     states.delete(key, context).map(|()| Default::default())
 }
 
 fn summary(
     states: &ShareState,
-    key: &Key,
+    key: &SharePartitionKey,
     _: &RequestRow<Summary>,
     context: &WriteContext<ShareState>,
-) -> Decided<Summary> {
-    let none = ResponseRow::<Summary> { start_offset: UNCHOSEN, ..Default::default() };
+) -> RowResult<Summary> {
+    let none = ResponseRow::<Summary> { start_offset: UNSET_START_OFFSET, ..Default::default() };
     Ok(states.summary(key, context)?.map_or(none, |state| ResponseRow::<Summary> {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch,
         start_offset: state.start,
-        delivery_complete_count: state.done,
+        delivery_complete_count: state.completed,
         ..Default::default()
     }))
 }

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_coordinators::group::modern::TopicPartition;
-use ottla_coordinators::share_state::Limits;
+use ottla_coordinators::share_state::DeliverySettings;
 use ottla_wire::{ErrorCode, Str};
 
-use super::hosted::{Hosted, isolation};
+use super::hosted::{HostedSharePartition, isolation};
 use crate::partition::{ChangeFeed, Isolation, Subscription, Waiter};
 
 /// The partitions that may have changed, each with its state or the error that prevents reading it.
-pub type ActivePartitions = Vec<(TopicPartition, Result<Arc<Hosted>, ErrorCode>)>;
+pub type ActivePartitions = Vec<(TopicPartition, Result<Arc<HostedSharePartition>, ErrorCode>)>;
 
 /// The active and idle partitions of a share session.
 #[derive(Debug, Default)]
@@ -31,17 +31,17 @@ pub struct ShareSessionPartitions {
 
 #[derive(Debug, Default)]
 struct Slot {
-    hosted: Option<Arc<Hosted>>,
+    hosted: Option<Arc<HostedSharePartition>>,
     /// False for a forgotten partition, which stays in the session while the member holds locks in it.
     is_fetched: bool,
     /// The error code of the last response that included this partition.
-    told: Option<ErrorCode>,
+    last_error: Option<ErrorCode>,
 }
 
 impl ShareSessionPartitions {
     /// Applies a request's added and forgotten partitions. Returns the number of fetched partitions that are
     /// not `known`.
-    pub fn change(
+    pub fn update(
         &mut self,
         member: &Str,
         added: &[TopicPartition],
@@ -54,7 +54,7 @@ impl ShareSessionPartitions {
         for key in forgotten {
             self.activate(*key);
             if let Some(slot) = self.active.get_mut(key) {
-                (slot.is_fetched, slot.told) = (false, None);
+                (slot.is_fetched, slot.last_error) = (false, None);
             }
         }
 
@@ -65,7 +65,7 @@ impl ShareSessionPartitions {
     }
 
     /// Activates the partitions that have changed, and registers `waiter` for further changes.
-    pub fn refresh(&mut self, limits: &Limits, acl_version: usize, waiter: Option<&Arc<Waiter>>) {
+    pub fn refresh(&mut self, limits: &DeliverySettings, acl_version: usize, waiter: Option<&Arc<Waiter>>) {
         let reader = (isolation(limits), acl_version);
         if self.reader.replace(reader) != Some(reader) {
             self.activate_all();
@@ -87,11 +87,14 @@ impl ShareSessionPartitions {
     /// valid.
     pub fn active(
         &mut self,
-        mut find: impl FnMut(TopicPartition, Option<Arc<Hosted>>) -> Result<Arc<Hosted>, ErrorCode>,
+        mut find: impl FnMut(
+            TopicPartition,
+            Option<Arc<HostedSharePartition>>,
+        ) -> Result<Arc<HostedSharePartition>, ErrorCode>,
     ) -> ActivePartitions {
         let resolve = |(key, slot): (&TopicPartition, &mut Slot)| {
             let load_error =
-                slot.hosted.take_if(|hosted| !hosted.is_valid()).and_then(|hosted| hosted.refusal());
+                slot.hosted.take_if(|hosted| !hosted.is_valid()).and_then(|hosted| hosted.load_error());
             let found = load_error.map_or_else(|| find(*key, slot.hosted.clone()), Err);
             // A member that temporarily cannot read keeps its acquired records.
             slot.hosted = found.as_ref().ok().cloned().or(slot.hosted.take());
@@ -106,21 +109,22 @@ impl ShareSessionPartitions {
     }
 
     /// Whether `error` differs from the partition's error code in the last response.
-    pub fn is_news(&self, key: &TopicPartition, error: ErrorCode) -> bool {
-        self.active.get(key).is_some_and(|slot| slot.told != Some(error))
+    pub fn error_changed(&self, key: &TopicPartition, error: ErrorCode) -> bool {
+        self.active.get(key).is_some_and(|slot| slot.last_error != Some(error))
     }
 
     /// Records the error code sent for a partition.
-    pub fn tell(&mut self, key: &TopicPartition, error: ErrorCode) {
+    pub fn record_response(&mut self, key: &TopicPartition, error: ErrorCode) {
         self.activate(*key);
         if let Some(slot) = self.active.get_mut(key) {
-            slot.told = Some(error);
+            slot.last_error = Some(error);
         }
     }
 
     /// Skips the partition until it changes, if the group has finished with all its records.
-    pub fn try_idle(&mut self, key: TopicPartition, limits: &Limits) {
-        let slot = self.active.get(&key).filter(|slot| slot.is_fetched && slot.told == Some(ErrorCode::None));
+    pub fn try_idle(&mut self, key: TopicPartition, limits: &DeliverySettings) {
+        let slot =
+            self.active.get(&key).filter(|slot| slot.is_fetched && slot.last_error == Some(ErrorCode::None));
         let Some(hosted) =
             slot.and_then(|slot| slot.hosted.as_ref()).filter(|hosted| hosted.is_drained(limits))
         else {
@@ -137,12 +141,12 @@ impl ShareSessionPartitions {
     }
 
     /// The partitions in which the member may hold records.
-    pub(super) fn with_locks(&self) -> Vec<Arc<Hosted>> {
+    pub(super) fn with_locks(&self) -> Vec<Arc<HostedSharePartition>> {
         self.active.values().filter_map(|slot| slot.hosted.clone()).collect()
     }
 
     /// Empties the session.
-    pub(super) fn take_all(&mut self) -> Vec<(TopicPartition, Arc<Hosted>)> {
+    pub(super) fn take_all(&mut self) -> Vec<(TopicPartition, Arc<HostedSharePartition>)> {
         self.activate_all();
         std::mem::take(&mut self.active)
             .into_iter()
@@ -151,7 +155,7 @@ impl ShareSessionPartitions {
     }
 
     /// Inherits the partitions of the member's previous session, without fetching them.
-    pub(super) fn inherit(&mut self, held: Vec<(TopicPartition, Arc<Hosted>)>) {
+    pub(super) fn inherit(&mut self, held: Vec<(TopicPartition, Arc<HostedSharePartition>)>) {
         let slot = |(key, hosted)| (key, Slot { hosted: Some(hosted), ..Slot::default() });
         self.active.extend(held.into_iter().map(slot));
     }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::Sharing;
+use super::SharePartitionManager;
 use super::session_partitions::ShareSessionPartitions;
 use crate::request::Lifetime;
 use crate::timer::left_until;
@@ -22,19 +22,19 @@ pub const OPENING_EPOCH: i32 = 0;
 pub const CLOSING_EPOCH: i32 = -1;
 
 /// Batches the expiry of locks whose deadlines are close together.
-const SHORTEST_SLEEP: Duration = Duration::from_millis(500);
+const MIN_EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The sessions on this broker, by group and member.
 #[derive(Debug)]
-pub struct Sessions {
-    most: usize,
-    all: Mutex<HashMap<(Str, Str), Arc<Session>>>,
+pub struct ShareSessionCache {
+    max_sessions: usize,
+    all: Mutex<HashMap<(Str, Str), Arc<ShareSession>>>,
     closed: Notify,
 }
 
 /// One member's session.
 #[derive(Debug)]
-pub struct Session {
+pub struct ShareSession {
     /// The group's id.
     pub group: Str,
     /// The member's id.
@@ -47,17 +47,17 @@ pub struct Session {
     pub partitions: Mutex<ShareSessionPartitions>,
 }
 
-impl Sessions {
+impl ShareSessionCache {
     pub(super) fn new(max_sessions: usize) -> Self {
-        Self { most: max_sessions, all: Mutex::default(), closed: Notify::new() }
+        Self { max_sessions, all: Mutex::default(), closed: Notify::new() }
     }
 
     /// Waits until there are fewer sessions than the limit.
-    pub async fn has_room(&self) {
+    pub async fn wait_for_capacity(&self) {
         loop {
             // Created before the check, so that no wakeup is lost.
             let closed = self.closed.notified();
-            if self.all.lock().len() < self.most {
+            if self.all.lock().len() < self.max_sessions {
                 return;
             }
             closed.await;
@@ -68,7 +68,7 @@ impl Sessions {
     ///
     /// # Errors
     /// The session does not exist, or expects another epoch.
-    pub fn resume(&self, group: &Str, member: &Str, epoch: i32) -> Result<Arc<Session>, ErrorCode> {
+    pub fn resume(&self, group: &Str, member: &Str, epoch: i32) -> Result<Arc<ShareSession>, ErrorCode> {
         let session = self.all.lock().get(&(group.clone(), member.clone())).cloned();
         let session = session.ok_or(ErrorCode::ShareSessionNotFound)?;
 
@@ -83,7 +83,7 @@ impl Sessions {
     }
 }
 
-impl Sharing {
+impl SharePartitionManager {
     /// Opens a session that lasts as long as `connection`. The member keeps the records acquired in its
     /// previous session.
     ///
@@ -94,13 +94,13 @@ impl Sharing {
         group: Str,
         member: Str,
         connection: Arc<Lifetime>,
-    ) -> Result<Arc<Session>, ErrorCode> {
+    ) -> Result<Arc<ShareSession>, ErrorCode> {
         let key = (group.clone(), member.clone());
         let (ended, partitions) = Default::default();
-        let session = Arc::new(Session { group, member, ended, epoch: Mutex::new(1), partitions });
+        let session = Arc::new(ShareSession { group, member, ended, epoch: Mutex::new(1), partitions });
 
         let mut all = self.sessions.all.lock();
-        if all.len() >= self.sessions.most && !all.contains_key(&key) {
+        if all.len() >= self.sessions.max_sessions && !all.contains_key(&key) {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
 
@@ -116,7 +116,7 @@ impl Sharing {
             tokio::select! {
               () = watched.ended.cancelled() => {}
               () = connection.ended() => manager.close(&watched),
-              () = manager.end_locks(&watched) => {}
+              () = manager.expire_locks(&watched) => {}
             }
         });
         Ok(session)
@@ -124,7 +124,7 @@ impl Sharing {
 
     /// Expires acquisition locks even if no member is fetching, because the last delivery's expiry may
     /// produce a DLQ record.
-    async fn end_locks(&self, session: &Session) {
+    async fn expire_locks(&self, session: &ShareSession) {
         loop {
             let limits = self.limits(&session.group);
             let all = session.partitions.lock().with_locks();
@@ -132,7 +132,7 @@ impl Sharing {
             let latest =
                 clock::monotonic_ms() + i64::from(self.config.group.share.lock_ms.1.0.min(limits.lock_ms));
             let next = all.into_iter().filter_map(|hosted| hosted.expire(&limits)).fold(latest, i64::min);
-            tokio::time::sleep(left_until(Millis(next)).max(SHORTEST_SLEEP)).await;
+            tokio::time::sleep(left_until(Millis(next)).max(MIN_EXPIRY_INTERVAL)).await;
         }
     }
 
@@ -143,7 +143,7 @@ impl Sharing {
     }
 
     /// Ends a session, and releases its records.
-    pub fn close(&self, session: &Arc<Session>) {
+    pub fn close(&self, session: &Arc<ShareSession>) {
         let key = (session.group.clone(), session.member.clone());
         let mut all = self.sessions.all.lock();
         if all.get(&key).is_some_and(|current| Arc::ptr_eq(current, session)) {

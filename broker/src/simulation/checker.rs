@@ -40,19 +40,19 @@ struct Batch {
 
 /// The known history of one partition.
 #[derive(Default)]
-pub(super) struct Part {
+pub(super) struct PartitionHistory {
     /// The batches that were seen below a high watermark, by base offset.
     committed: BTreeMap<i64, Batch>,
     end: i64,
     /// The batches acknowledged to clients, by base offset: next offset and content digest.
     acked: BTreeMap<i64, (i64, u64)>,
     /// The committed ISR and ELR, or the last known leader if both are empty.
-    keep: BTreeSet<i32>,
+    electable: BTreeSet<i32>,
     /// The electable replicas that have not lost data.
     intact: BTreeSet<i32>,
-    pub(super) is_void: bool,
+    pub(super) is_exempt: bool,
     /// The last known leader, while the ISR is empty.
-    led_last: BTreeSet<i32>,
+    last_known_leader: BTreeSet<i32>,
     /// The offset up to which a leader has deleted records. Records below it are not checked. A replica that
     /// has not persisted its log start offset exposes them again after a crash, and they may belong to an
     /// epoch that the leader no longer knows.
@@ -60,23 +60,23 @@ pub(super) struct Part {
     /// The offset up to which each node's log has been compared.
     compared: BTreeMap<i32, i64>,
     /// The latest leader epoch whose leader was checked.
-    led: i32,
+    checked_epoch: i32,
     /// The most recently seen last stable offset, by leader epoch.
     stable: BTreeMap<i32, Offset>,
 }
 
 /// A shutdown that the controller has permitted.
-pub(super) struct Plan {
+pub(super) struct PlannedStop {
     pub(super) node: i32,
     /// No fault overlaps with the shutdown.
-    pub(super) calm: bool,
+    pub(super) is_fault_free: bool,
 }
 
 #[derive(Default)]
-pub(super) struct Books {
+pub(super) struct Checker {
     pub(super) durable: bool,
     /// Whether retention deletes old records.
-    retains: bool,
+    has_retention: bool,
     /// Whether compaction makes the replicas of `atomic` differ in their batches. The ledger compares their
     /// visible records instead.
     cleans_markers: bool,
@@ -85,13 +85,13 @@ pub(super) struct Books {
     votes: BTreeMap<(ReplicaKey, i32), ReplicaKey>,
     images: BTreeMap<i64, MetadataImage>,
     /// The newest committed metadata on any node.
-    pub(super) truth: MetadataImage,
+    pub(super) latest_image: MetadataImage,
     leaders: BTreeMap<(Str, i32, i32), i32>,
-    pub(super) parts: BTreeMap<PartitionId, Part>,
+    pub(super) histories: BTreeMap<PartitionId, PartitionHistory>,
     /// Each group's highest acknowledged offset commit for partition 0 of `t`.
     pub(super) groups: BTreeMap<Str, i64>,
     pub(super) generations: Generations,
-    pub(super) plan: Option<Plan>,
+    pub(super) planned_stop: Option<PlannedStop>,
     /// The brokers that lost data, each with its broker epoch at the time. Until such a broker registers
     /// again, a leader that adds it to the ISR does not know about the loss.
     lost: BTreeMap<i32, i64>,
@@ -108,14 +108,14 @@ fn digest(batch: &[u8]) -> u64 {
     digest
 }
 
-impl Books {
+impl Checker {
     pub(super) fn new(settings: &Settings) -> Self {
-        let Settings { durable, retains: has_retention, cleans_markers, .. } = *settings;
-        Self { durable, retains: has_retention, cleans_markers, ..Self::default() }
+        let Settings { durable, has_retention, cleans_markers, .. } = *settings;
+        Self { durable, has_retention, cleans_markers, ..Self::default() }
     }
 
     /// Checks that a voter grants at most one vote per epoch.
-    pub(super) fn voted(
+    pub(super) fn check_vote(
         &mut self,
         voter: ReplicaKey,
         epoch: i32,
@@ -145,19 +145,19 @@ impl Books {
         if offset > before {
             let same = self.images.entry(offset).or_insert_with(|| image.clone());
             ensure(same == image, || format!("node {id} has other metadata at {offset}"))?;
-            if offset > self.truth.offset() {
-                self.learn(image.clone())?;
+            if offset > self.latest_image.offset() {
+                self.record_image(image.clone())?;
             }
         }
         Ok(offset)
     }
 
     /// Checks and records newly committed metadata.
-    fn learn(&mut self, image: MetadataImage) -> Result<(), Violation> {
+    fn record_image(&mut self, image: MetadataImage) -> Result<(), Violation> {
         for topic in image.topics.iter() {
             for (index, state) in &topic.partitions {
                 let id = (topic.name.clone(), *index);
-                let before = self.truth.partition(&topic.name, *index);
+                let before = self.latest_image.partition(&topic.name, *index);
                 let is_unfenced = state.leader < 0
                     || image.cluster.brokers.get(&state.leader).is_some_and(|broker| !broker.fenced);
                 ensure(is_unfenced, || {
@@ -184,7 +184,7 @@ impl Books {
                 }
 
                 let min = state.replicas.len().min(2);
-                if let Some(stop) = self.plan.as_ref().filter(|stop| stop.calm) {
+                if let Some(stop) = self.planned_stop.as_ref().filter(|stop| stop.is_fault_free) {
                     ensure(state.isr.len() >= min, || {
                         format!("{id:?} is below its min ISR while only {} is down", stop.node)
                     })?;
@@ -194,20 +194,21 @@ impl Books {
                     let registered = image.cluster.brokers.get(&node).map(|broker| broker.epoch);
                     registered.is_some() && registered == self.lost.get(&node).copied()
                 };
-                let new = || Part { is_void: &*topic.name == KEYED, ..Part::default() };
-                self.parts.entry(id).or_insert_with(new).keep(state, has_lost);
+                let new =
+                    || PartitionHistory { is_exempt: &*topic.name == KEYED, ..PartitionHistory::default() };
+                self.histories.entry(id).or_insert_with(new).update_electable(state, has_lost);
             }
         }
 
-        self.truth = image;
-        self.count_voids();
+        self.latest_image = image;
+        self.update_exemptions();
         Ok(())
     }
 
-    fn count_voids(&mut self) {
-        for (id, history) in &mut self.parts {
-            if !history.is_void && history.intact.is_empty() {
-                history.is_void = true;
+    fn update_exemptions(&mut self) {
+        for (id, history) in &mut self.histories {
+            if !history.is_exempt && history.intact.is_empty() {
+                history.is_exempt = true;
                 self.counters.exempt_partitions += 1;
                 if &*id.0 == OFFSETS_TOPIC {
                     self.groups.clear();
@@ -217,63 +218,63 @@ impl Books {
     }
 
     /// Whether a partition would become exempt if the node lost its data.
-    pub(super) fn would_void(&self, node: i32, affected: impl Fn(&PartitionId) -> bool) -> bool {
+    pub(super) fn would_exempt(&self, node: i32, affected: impl Fn(&PartitionId) -> bool) -> bool {
         let depends_on_node =
-            |history: &Part| !history.is_void && history.intact.iter().all(|id| *id == node);
-        self.parts.iter().any(|(id, history)| affected(id) && depends_on_node(history))
+            |history: &PartitionHistory| !history.is_exempt && history.intact.iter().all(|id| *id == node);
+        self.histories.iter().any(|(id, history)| affected(id) && depends_on_node(history))
     }
 
     /// Records that the node has lost its unsynced writes.
-    pub(super) fn lost_power(&mut self, node: i32) {
+    pub(super) fn record_power_loss(&mut self, node: i32) {
         if !self.durable {
-            self.lost(node, |_| true);
+            self.record_data_loss(node, |_| true);
         }
     }
 
     /// Records that the node has lost data of the `affected` partitions.
-    pub(super) fn lost(&mut self, node: i32, affected: impl Fn(&PartitionId) -> bool) {
-        if let Some(broker) = self.truth.cluster.brokers.get(&node) {
+    pub(super) fn record_data_loss(&mut self, node: i32, affected: impl Fn(&PartitionId) -> bool) {
+        if let Some(broker) = self.latest_image.cluster.brokers.get(&node) {
             self.lost.insert(node, broker.epoch);
         }
 
-        for (_, history) in self.parts.iter_mut().filter(|(id, _)| affected(id)) {
+        for (_, history) in self.histories.iter_mut().filter(|(id, _)| affected(id)) {
             history.intact.remove(&node);
         }
-        self.count_voids();
+        self.update_exemptions();
     }
 
     /// Records that a replica has moved to another directory, so that its log is compared again.
-    pub(super) fn looks_anew(&mut self, node: i32, name: &TopicPartition) {
-        if let Some(history) = self.parts.get_mut(&(name.topic.clone(), name.partition)) {
+    pub(super) fn record_move(&mut self, node: i32, name: &TopicPartition) {
+        if let Some(history) = self.histories.get_mut(&(name.topic.clone(), name.partition)) {
             history.compared.remove(&node);
         }
     }
 
     /// Records that the node has restarted, so that all of its logs are compared again.
-    pub(super) fn started(&mut self, node: i32) {
-        for history in self.parts.values_mut() {
+    pub(super) fn record_start(&mut self, node: i32) {
+        for history in self.histories.values_mut() {
             history.compared.remove(&node);
         }
     }
 
     /// Records that a batch was acknowledged to a client.
-    pub(super) fn acked(&mut self, id: &PartitionId, base: i64, next: i64, batch: &[u8]) {
-        let Some(history) = self.parts.get_mut(id) else { return };
+    pub(super) fn record_ack(&mut self, id: &PartitionId, base: i64, next: i64, batch: &[u8]) {
+        let Some(history) = self.histories.get_mut(id) else { return };
         self.counters.acked += 1;
         history.acked.insert(base, (next, digest(batch)));
     }
 
     /// Records that a leader has deleted the records before an offset.
-    pub(super) fn deleted(&mut self, id: &PartitionId, before: i64) {
-        let Some(history) = self.parts.get_mut(id) else { return };
+    pub(super) fn record_deletion(&mut self, id: &PartitionId, before: i64) {
+        let Some(history) = self.histories.get_mut(id) else { return };
         self.counters.deletions += 1;
         history.deleted = history.deleted.max(before);
     }
 
     /// Records that an offset commit was acknowledged.
-    pub(super) fn committed(&mut self, group: Str, offset: i64) {
+    pub(super) fn record_commit(&mut self, group: Str, offset: i64) {
         self.counters.commits += 1;
-        if !self.is_void(OFFSETS_TOPIC) {
+        if !self.is_exempt(OFFSETS_TOPIC) {
             let known = self.groups.entry(group).or_insert(offset);
             *known = (*known).max(offset);
         }
@@ -281,26 +282,26 @@ impl Books {
 
     /// Whether `image` has the current leader and leader epoch of the offsets partition, and that partition
     /// is not exempt.
-    pub(super) fn leads_offsets(&self, image: &MetadataImage) -> bool {
+    pub(super) fn has_current_offsets_leader(&self, image: &MetadataImage) -> bool {
         let leader_of = |image: &MetadataImage| {
             image.partition(OFFSETS_TOPIC, 0).map(|state| (state.leader, state.leader_epoch))
         };
-        leader_of(image) == leader_of(&self.truth) && !self.is_void(OFFSETS_TOPIC)
+        leader_of(image) == leader_of(&self.latest_image) && !self.is_exempt(OFFSETS_TOPIC)
     }
 
     /// Whether partition 0 of the topic is exempt from the durability checks.
-    pub(super) fn is_void(&self, topic: &str) -> bool {
-        self.is_part_void(topic, 0)
+    pub(super) fn is_exempt(&self, topic: &str) -> bool {
+        self.is_partition_exempt(topic, 0)
     }
 
     /// Whether the partition is exempt from the durability checks.
-    pub(super) fn is_part_void(&self, topic: &str, index: i32) -> bool {
-        self.parts.get(&(Str::from(topic), index)).is_some_and(|history| history.is_void)
+    pub(super) fn is_partition_exempt(&self, topic: &str, index: i32) -> bool {
+        self.histories.get(&(Str::from(topic), index)).is_some_and(|history| history.is_exempt)
     }
 
     /// The highest high watermark of each partition.
     pub(super) fn committed_ends(&self) -> BTreeMap<PartitionId, i64> {
-        self.parts.iter().map(|(id, history)| (id.clone(), history.end)).collect()
+        self.histories.iter().map(|(id, history)| (id.clone(), history.end)).collect()
     }
 
     /// Checks that a restored log has exactly the committed batches in `offsets`, and that only deleted
@@ -315,7 +316,7 @@ impl Books {
             return Ok(());
         }
 
-        let history = &self.parts[id];
+        let history = &self.histories[id];
         let mut next = offsets.start;
         ensure(next <= history.deleted, || format!("{id:?} is restored only from {next} on"))?;
 
@@ -338,19 +339,21 @@ impl Books {
         let id = (partition.name().topic.clone(), partition.name().partition);
         let leadership = partition.leadership();
         let key = (id.0.clone(), id.1, leadership.epoch);
-        if leadership.here {
+        if leadership.is_leader {
             let known = *self.leaders.entry(key).or_insert(node);
             let epoch = leadership.epoch;
             ensure(known == node, || format!("{id:?}: epoch {epoch} is led by {known} and {node}"))?;
         }
 
-        let newest = self.truth.partition(&id.0, id.1).map(|state| (state.leader, state.leader_epoch));
-        let Some(history) = self.parts.get_mut(&id).filter(|history| !history.is_void) else { return Ok(()) };
+        let newest = self.latest_image.partition(&id.0, id.1).map(|state| (state.leader, state.leader_epoch));
+        let Some(history) = self.histories.get_mut(&id).filter(|history| !history.is_exempt) else {
+            return Ok(());
+        };
         if partition.directory().is_offline() {
             return Ok(());
         }
 
-        if leadership.here {
+        if leadership.is_leader {
             history.check_stable(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
         if self.cleans_markers && &*id.0 == ATOMIC {
@@ -359,12 +362,13 @@ impl Books {
 
         let start = partition.log_start_offset().0;
         let high_watermark = partition.high_watermark().0;
-        let max_start = if self.retains && &*id.0 != OFFSETS_TOPIC { history.end } else { history.deleted };
+        let max_start =
+            if self.has_retention && &*id.0 != OFFSETS_TOPIC { history.end } else { history.deleted };
         // The share coordinator prunes its own log. The share group's checks cover the remaining records.
         ensure(start <= max_start || &*id.0 == SHARE_STATE_TOPIC, || {
             format!("{id:?} on {node} begins at {start}, but may only begin at or before {max_start}")
         })?;
-        if leadership.here {
+        if leadership.is_leader {
             history.deleted = history.deleted.max(start);
         }
 
@@ -379,9 +383,9 @@ impl Books {
         }
         history.compared.insert(node, to);
 
-        let leads = leadership.here && newest == Some((node, leadership.epoch));
-        if leads && history.led < leadership.epoch {
-            history.led = leadership.epoch;
+        let leads = leadership.is_leader && newest == Some((node, leadership.epoch));
+        if leads && history.checked_epoch < leadership.epoch {
+            history.checked_epoch = leadership.epoch;
             history.check_leader(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
         Ok(())
@@ -399,30 +403,31 @@ fn batches(partition: &Partition, from: i64, to: i64) -> Vec<(i64, Batch)> {
     content(partition, Offset(from), Offset(to)).iter().map(batch).collect()
 }
 
-impl Part {
-    fn keep(&mut self, state: &PartitionImage, has_lost: impl Fn(i32) -> bool) {
+impl PartitionHistory {
+    fn update_electable(&mut self, state: &PartitionImage, has_lost: impl Fn(i32) -> bool) {
         let mut electable: BTreeSet<i32> = state.isr.iter().chain(&state.elr).copied().collect();
         if electable.is_empty() {
             electable.extend(&state.last_known_elr);
         }
-        if electable == self.keep {
-            self.led_last = state.last_known_elr.iter().copied().collect();
+        if electable == self.electable {
+            self.last_known_leader = state.last_known_elr.iter().copied().collect();
             return;
         }
 
-        let is_new = self.keep.is_empty();
+        let is_new = self.electable.is_empty();
         if is_new || !self.intact.is_empty() {
             // The last known leader has not caught up with any replica. It is elected again only because all
             // eligible replicas came back from an unclean shutdown (KIP-966).
-            let caught_up =
-                |id: &i32| !self.keep.contains(id) && !self.led_last.contains(id) && !has_lost(*id);
+            let caught_up = |id: &i32| {
+                !self.electable.contains(id) && !self.last_known_leader.contains(id) && !has_lost(*id)
+            };
             let joined: Vec<i32> = state.isr.iter().chain(&state.elr).copied().filter(caught_up).collect();
             self.intact.extend(joined);
         }
 
         self.intact.retain(|id| electable.contains(id));
-        self.keep = electable;
-        self.led_last = state.last_known_elr.iter().copied().collect();
+        self.electable = electable;
+        self.last_known_leader = state.last_known_elr.iter().copied().collect();
     }
 
     /// Compares a range of a log with the history, and returns its end offset. If `committed`, batches beyond

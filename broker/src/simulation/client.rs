@@ -7,26 +7,26 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use ottla_common::clock;
-use ottla_controller::permits::Verdict;
-use ottla_controller::simulated::{ask_permit, create_topic};
-use ottla_coordinators::group::shard::{Commit, CommitPartition};
+use ottla_controller::permits::PermitDecision;
+use ottla_controller::simulated::{create_topic, request_permit};
+use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_coordinators::placement::OFFSETS_TOPIC;
-use ottla_coordinators::runtime::Answer;
-use ottla_log::{Offset, Origin};
-use ottla_quorum::testing::next_change_of_voters;
+use ottla_coordinators::runtime::ReplyFuture;
+use ottla_log::{AppendOrigin, Offset};
+use ottla_quorum::testing::next_voter_change;
 use ottla_quorum::{MetadataImage, QuorumResponse};
 use ottla_wire::ErrorCode;
 use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::{Str, Uuid};
 
 use super::actors::Actors;
-use super::checker::{PartitionId, Plan, Violation, ensure};
-use super::coordinator::{heard, only};
+use super::checker::{PartitionId, PlannedStop, Violation, ensure};
+use super::coordinator::{poll_once, single_result};
 use super::members::Members;
 use super::node::{Node, endpoint};
-use super::topics::{GROWING, PARTITIONS, TOPIC, Wanted, wanted};
+use super::topics::{GROWING, PARTITIONS, TOPIC, TopicSpec, required_topics};
 use super::world::{World, below};
-use super::{Broken, Further};
+use super::{ExtraTopic, Scenario};
 use crate::partition::{ProduceError, RequiredAcks};
 
 const GROUPS: usize = 3;
@@ -35,9 +35,9 @@ const PRODUCE_TIMEOUT_MS: i64 = 6_000;
 #[derive(Default)]
 pub(super) struct Client {
     pub(super) next_at: i64,
-    pending: Vec<Pending>,
-    commits: Vec<Committing>,
-    admin: Vec<Admin>,
+    pending: Vec<PendingProduce>,
+    commits: Vec<PendingCommit>,
+    admin: Vec<PendingAdminRequest>,
     values: u64,
     roll: Roll,
     /// The partitions that have acknowledged a write since the faults ended.
@@ -50,9 +50,9 @@ pub(super) struct Client {
     pub(super) unfenced: BTreeSet<i32>,
 }
 
-struct Pending {
+struct PendingProduce {
     node: i32,
-    life: u64,
+    incarnation: u64,
     id: PartitionId,
     base: i64,
     next: i64,
@@ -62,24 +62,24 @@ struct Pending {
     future: Pin<Box<dyn Future<Output = Result<(), ProduceError>> + Send>>,
 }
 
-struct Committing {
+struct PendingCommit {
     node: i32,
-    life: u64,
+    incarnation: u64,
     group: Str,
     offset: i64,
-    answer: Answer<Vec<ErrorCode>>,
+    response: ReplyFuture<Vec<ErrorCode>>,
 }
 
-struct Admin {
+struct PendingAdminRequest {
     node: i32,
-    life: u64,
-    future: Pin<Box<dyn Future<Output = Outcome> + Send>>,
+    incarnation: u64,
+    future: Pin<Box<dyn Future<Output = AdminOutcome> + Send>>,
 }
 
-pub(super) enum Outcome {
+pub(super) enum AdminOutcome {
     Nothing,
     Voters(bool),
-    Permit(i32, Option<Box<(Verdict, MetadataImage)>>),
+    Permit(i32, Option<Box<(PermitDecision, MetadataImage)>>),
 }
 
 /// The state of a rolling restart.
@@ -87,67 +87,68 @@ pub(super) enum Outcome {
 enum Roll {
     #[default]
     Idle,
-    Asking,
-    Leaving(i32),
-    Returning(i32),
+    AwaitingPermit,
+    Stopping(i32),
+    Restarting(i32),
 }
 
 impl World {
     /// Performs one random client action.
-    pub(super) fn client(&mut self) -> Result<(), Violation> {
+    pub(super) fn run_client(&mut self) -> Result<(), Violation> {
         self.client.next_at = self.now + 10 + below(&mut self.rng, 150);
         if self.faulty {
-            self.mend_disks();
+            self.repair_disks();
         }
-        self.roll();
+        self.advance_roll();
         self.hand_back()?;
-        if self.settings.broken == Broken::NothingWhileQuorumStalls {
+        if self.settings.scenario == Scenario::StalledQuorum {
             self.check_not_fenced()?;
         }
 
-        let is_missing = |topic: &Wanted| self.books.truth.topics.by_name(topic.name).is_none();
-        if let Some(missing) = wanted(&self.settings).into_iter().find(is_missing) {
+        let is_missing = |topic: &TopicSpec| self.checker.latest_image.topics.by_name(topic.name).is_none();
+        if let Some(missing) = required_topics(&self.settings).into_iter().find(is_missing) {
             return self.create(missing);
         }
 
-        self.members_act()?;
-        if self.settings.further == Further::Transactions {
-            self.let_actors_go_on()?;
+        self.run_members()?;
+        if self.settings.extra_topic == ExtraTopic::Transactions {
+            self.run_actors()?;
         }
-        if self.settings.broken == Broken::NothingWithBackup && self.faulty && self.rng.one_in(2) {
+        if self.settings.scenario == Scenario::Backup && self.faulty && self.rng.one_in(2) {
             self.produce_keyed()?;
         }
-        if self.settings.further == Further::Growing && self.faulty && self.rng.one_in(4) {
+        if self.settings.extra_topic == ExtraTopic::Growing && self.faulty && self.rng.one_in(4) {
             self.grow()?;
         }
 
         if !self.faulty {
-            return if self.rng.one_in(4) { self.administer() } else { self.produce() };
+            return if self.rng.one_in(4) { self.repair_voters() } else { self.produce() };
         }
         // Commit more often, because a commit is rarely in flight when the coordinator changes.
-        if self.settings.broken == Broken::ForgetEpoch && self.rng.one_in(2) {
+        if self.settings.scenario == Scenario::IgnoreLeaderEpoch && self.rng.one_in(2) {
             return self.commit();
         }
 
         match self.rng.below(68) {
             0..=38 => self.produce(),
             39..=50 => self.commit(),
-            51..=53 => self.administer(),
-            54..=58 => self.ask_permit(),
+            51..=53 => self.repair_voters(),
+            54..=58 => self.request_stop_permit(),
             59 => self.delete_records(),
             60..=61 => self.reassign(),
-            62 if self.settings.further == Further::Growing => self.change_minimum(),
+            62 if self.settings.extra_topic == ExtraTopic::Growing => self.change_min_isr(),
             _ => self.move_replica(),
         }
     }
 
-    pub(super) fn active(&self) -> Option<usize> {
+    pub(super) fn active_controller(&self) -> Option<usize> {
         self.nodes.iter().position(|node| node.up.as_ref().is_some_and(|up| up.controller.is_active()))
     }
 
-    fn create(&mut self, topic: Wanted) -> Result<(), Violation> {
-        let serving = self.books.truth.cluster.brokers.values().filter(|broker| broker.is_active()).count();
-        let Some(node_index) = self.active().filter(|_| serving >= 3) else { return Ok(()) };
+    fn create(&mut self, topic: TopicSpec) -> Result<(), Violation> {
+        let serving =
+            self.checker.latest_image.cluster.brokers.values().filter(|broker| broker.is_active()).count();
+        let Some(node_index) = self.active_controller().filter(|_| serving >= 3) else { return Ok(()) };
         let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
 
         let size = (topic.partitions, topic.replicas);
@@ -155,31 +156,31 @@ impl World {
         let created = create_topic(handle, topic.name, size, topic.configs, Uuid::from_bytes(topic.id));
         let future = async move {
             created.await;
-            Outcome::Nothing
+            AdminOutcome::Nothing
         };
-        self.ask_controller(node_index, Box::pin(future))
+        self.send_admin_request(node_index, Box::pin(future))
     }
 
-    pub(super) fn ask_controller(
+    pub(super) fn send_admin_request(
         &mut self,
         node_index: usize,
-        future: Pin<Box<dyn Future<Output = Outcome> + Send>>,
+        future: Pin<Box<dyn Future<Output = AdminOutcome> + Send>>,
     ) -> Result<(), Violation> {
         let node = self.nodes[node_index].id;
-        let incarnation = self.nodes[node_index].life;
+        let incarnation = self.nodes[node_index].incarnation;
         self.nodes[node_index].set_clock(self.now);
 
-        let mut admin = Admin { node, life: incarnation, future };
+        let mut admin = PendingAdminRequest { node, incarnation, future };
         // The first poll sends the request, which must happen before the node runs.
         if let Poll::Ready(outcome) = admin.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return self.outcome(outcome);
+            return self.on_admin_outcome(outcome);
         }
 
         self.client.admin.push(admin);
-        self.touch(node_index)
+        self.run_node(node_index)
     }
 
-    pub(super) fn up_and_running(&mut self) -> Option<usize> {
+    pub(super) fn random_running_node(&mut self) -> Option<usize> {
         let now = self.now;
         let running =
             |node: &Node| node.paused_until <= now && node.up.as_ref().is_some_and(|up| up.broker.is_some());
@@ -191,10 +192,10 @@ impl World {
 
     /// Writes to one of the topics.
     fn produce(&mut self) -> Result<(), Violation> {
-        let needs_truncations = self.settings.broken == Broken::RememberCleaned;
-        match self.settings.further {
-            Further::Growing if self.faulty && self.rng.one_in(2) => return self.produce_to(GROWING, 0),
-            Further::Compacted if self.faulty && (needs_truncations || self.rng.one_in(2)) => {
+        let needs_truncations = self.settings.scenario == Scenario::StaleCleanerCheckpoint;
+        match self.settings.extra_topic {
+            ExtraTopic::Growing if self.faulty && self.rng.one_in(2) => return self.produce_to(GROWING, 0),
+            ExtraTopic::Compacted if self.faulty && (needs_truncations || self.rng.one_in(2)) => {
                 return self.produce_keyed();
             }
             _ => {}
@@ -209,8 +210,8 @@ impl World {
 
     fn produce_to(&mut self, topic: &str, index: i32) -> Result<(), Violation> {
         // Usually pick the leader, and sometimes a random broker, which may be a stale leader.
-        let leader = self.books.truth.partition(topic, index).map_or(-1, |state| state.leader);
-        let any = self.up_and_running();
+        let leader = self.checker.latest_image.partition(topic, index).map_or(-1, |state| state.leader);
+        let any = self.random_running_node();
         let chosen = self.nodes.iter().position(|node| node.id == leader).filter(|_| !self.rng.one_in(4));
         let Some(node_index) = chosen.or(any) else { return Ok(()) };
         let node = &self.nodes[node_index];
@@ -220,7 +221,7 @@ impl World {
 
         node.set_clock(self.now);
         let id = node.id;
-        let incarnation = node.life;
+        let incarnation = node.incarnation;
         let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(topic, index)) else {
             return Ok(());
@@ -235,8 +236,8 @@ impl World {
         }
         let batch = batch.build();
 
-        let appended = partition.append(batch.clone(), Origin::Client, RequiredAcks::All, clock::now());
-        self.trace.note(self.now, &[6, id.into(), index.into()], || {
+        let appended = partition.append(batch.clone(), AppendOrigin::Client, RequiredAcks::All, clock::now());
+        self.trace.record(self.now, &[6, id.into(), index.into()], || {
             format!("produce to {topic}-{index} on {id}: {appended:?}")
         });
         let Ok(appended) = appended else { return Ok(()) };
@@ -245,15 +246,15 @@ impl World {
         let base = appended.base_offset.0;
         let next = appended.last_offset.0 + 1;
         let name = (Str::from(topic), index);
-        if self.settings.broken == Broken::AckAtOwnEnd {
-            self.books.acked(&name, base, next, &batch);
+        if self.settings.scenario == Scenario::AckUnreplicated {
+            self.checker.record_ack(&name, base, next, &batch);
             self.client.written.extend((!self.faulty).then_some(index));
         } else {
             let epoch = appended.leader_epoch;
             let future = async move { partition.wait_committed_under(epoch, Offset(next)).await };
-            self.client.pending.push(Pending {
+            self.client.pending.push(PendingProduce {
                 node: id,
-                life: incarnation,
+                incarnation,
                 id: name,
                 base,
                 next,
@@ -264,13 +265,13 @@ impl World {
             });
         }
 
-        self.touch(node_index)
+        self.run_node(node_index)
     }
 
     /// Deletes some of the oldest records. The leader responds once its new log start offset is on disk.
     fn delete_records(&mut self) -> Result<(), Violation> {
         let index = i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap();
-        let leader = self.books.truth.partition(TOPIC, index).map_or(-1, |state| state.leader);
+        let leader = self.checker.latest_image.partition(TOPIC, index).map_or(-1, |state| state.leader);
         let is_there = |node: &Node| node.id == leader && node.paused_until <= self.now;
         let Some(node_index) = self.nodes.iter().position(is_there) else { return Ok(()) };
 
@@ -283,20 +284,20 @@ impl World {
         let deletable = usize::try_from(partition.high_watermark().0 - start).unwrap_or(0);
         let before = start + below(&mut self.rng, deletable + 1);
         let deleted = partition.delete_records(Some(Offset(before)));
-        self.trace.note(self.now, &[13, leader.into(), before], || {
+        self.trace.record(self.now, &[13, leader.into(), before], || {
             format!("{TOPIC}-{index} is deleted up to {before} on {leader}: {deleted:?}")
         });
 
         if deleted.is_ok() {
             drop(broker.partitions.checkpoint_all());
-            self.books.deleted(&(Str::from(TOPIC), index), before);
+            self.checker.record_deletion(&(Str::from(TOPIC), index), before);
         }
-        self.touch(node_index)
+        self.run_node(node_index)
     }
 
     /// Moves a replica to a random directory of its node, which may be its current one.
     fn move_replica(&mut self) -> Result<(), Violation> {
-        let Some(node_index) = self.up_and_running() else { return Ok(()) };
+        let Some(node_index) = self.random_running_node() else { return Ok(()) };
         let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
         let path = node.disks[self.rng.below(node.disks.len())].path.clone();
@@ -308,20 +309,20 @@ impl World {
 
         let name = all[self.rng.below(all.len())].name().clone();
         let result = broker.move_to(&name, &path);
-        self.trace.note(self.now, &[15, node.id.into()], || {
+        self.trace.record(self.now, &[15, node.id.into()], || {
             format!("{name} is to lie in {}: {result:?}", path.display())
         });
-        self.books.counters.canceled_moves += u64::from(matches!(result, Ok(true)));
-        self.touch(node_index)
+        self.checker.counters.canceled_moves += u64::from(matches!(result, Ok(true)));
+        self.run_node(node_index)
     }
 
     fn commit(&mut self) -> Result<(), Violation> {
-        let Some(node_index) = self.up_and_running() else { return Ok(()) };
+        let Some(node_index) = self.random_running_node() else { return Ok(()) };
         let group = Str::from(format!("g{}", self.rng.below(GROUPS)));
         let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
         let id = node.id;
-        let incarnation = node.life;
+        let incarnation = node.incarnation;
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
 
         let next = self.client.offsets.entry(group.clone()).or_insert(0);
@@ -335,33 +336,33 @@ impl World {
             leader_epoch: -1,
             metadata: Str::default(),
         };
-        let commit = Commit {
+        let commit = CommitOffsets {
             group: group.clone(),
             member_id: Str::default(),
             instance_id: None,
             generation: -1,
             retention_ms: None,
-            knows_consumer_groups: true,
+            supports_member_epochs: true,
             partitions: vec![partition],
         };
 
-        let response = broker.groups.ask(&group, |shard, context, reply| {
+        let response = broker.groups.submit(&group, |shard, context, reply| {
             let results = shard.commit(commit, context);
-            context.answer(reply, results);
+            context.respond(reply, results);
         });
-        self.trace.note(self.now, &[7, id.into()], || format!("{group} commits {offset} on {id}"));
-        self.client.commits.push(Committing { node: id, life: incarnation, group, offset, answer: response });
-        self.touch(node_index)
+        self.trace.record(self.now, &[7, id.into()], || format!("{group} commits {offset} on {id}"));
+        self.client.commits.push(PendingCommit { node: id, incarnation, group, offset, response });
+        self.run_node(node_index)
     }
 
     /// Checks after a rejected commit that the coordinator's state matches its log.
-    fn check_refused(&mut self, node_index: usize, group: &Str) -> Result<(), Violation> {
+    fn check_rejected_commit(&mut self, node_index: usize, group: &Str) -> Result<(), Violation> {
         let Some(broker) = self.nodes[node_index].up.as_ref().and_then(|up| up.broker.as_ref()) else {
             return Ok(());
         };
         let Some(replayed) = broker.groups.replayed(group, &TOPIC.into(), 0) else { return Ok(()) };
 
-        self.books.counters.refused_commits += 1;
+        self.checker.counters.refused_commits += 1;
         let known = broker.groups.committed(group, &TOPIC.into(), 0).flatten();
         ensure(known == replayed, || {
             format!("{group} has {known:?} in its coordinator, {replayed:?} in the log")
@@ -369,15 +370,16 @@ impl World {
     }
 
     /// Polls the pending client requests to a node, and handles the completed ones.
-    pub(super) fn hear_back(&mut self, node_index: usize) -> Result<(), Violation> {
+    pub(super) fn poll_client_requests(&mut self, node_index: usize) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
-        let incarnation = self.nodes[node_index].life;
+        let incarnation = self.nodes[node_index].incarnation;
         let now = self.now;
         let is_up = self.nodes[node_index].up.is_some();
 
         let mut next = 0;
         while let Some(pending) = self.client.pending.get_mut(next) {
-            let lost = pending.until < now || (pending.node == id && (pending.life != incarnation || !is_up));
+            let lost =
+                pending.until < now || (pending.node == id && (pending.incarnation != incarnation || !is_up));
             if !lost && pending.node != id {
                 next += 1;
                 continue;
@@ -395,8 +397,8 @@ impl World {
             let done = self.client.pending.swap_remove(next);
             if outcome.is_ok() {
                 self.trace
-                    .note(now, &[8, id.into(), done.base], || format!("{:?} acked {}", done.id, done.base));
-                self.books.acked(&done.id, done.base, done.next, &done.batch);
+                    .record(now, &[8, id.into(), done.base], || format!("{:?} acked {}", done.id, done.base));
+                self.checker.record_ack(&done.id, done.base, done.next, &done.batch);
                 let is_written = done.healed && &*done.id.0 == TOPIC;
                 self.client.written.extend(is_written.then_some(done.id.1));
             }
@@ -409,39 +411,39 @@ impl World {
                 continue;
             }
 
-            let is_lost = commit.life != incarnation || !is_up;
+            let is_lost = commit.incarnation != incarnation || !is_up;
             let response =
-                if is_lost { Some(Err(ErrorCode::NotCoordinator)) } else { heard(&mut commit.answer) };
+                if is_lost { Some(Err(ErrorCode::NotCoordinator)) } else { poll_once(&mut commit.response) };
             let Some(response) = response else {
                 next += 1;
                 continue;
             };
 
             let done = self.client.commits.swap_remove(next);
-            if only(response).is_ok() {
+            if single_result(response).is_ok() {
                 self.check_commit(&done.group, done.offset)?;
-                self.books.committed(done.group, done.offset);
+                self.checker.record_commit(done.group, done.offset);
             } else {
-                self.check_refused(node_index, &done.group)?;
+                self.check_rejected_commit(node_index, &done.group)?;
             }
         }
 
-        self.members_hear(node_index)?;
-        self.hear_admin(node_index, is_up)
+        self.poll_member_requests(node_index)?;
+        self.poll_admin_requests(node_index, is_up)
     }
 
-    fn hear_admin(&mut self, node_index: usize, is_up: bool) -> Result<(), Violation> {
+    fn poll_admin_requests(&mut self, node_index: usize, is_up: bool) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
-        let incarnation = self.nodes[node_index].life;
+        let incarnation = self.nodes[node_index].incarnation;
         let mut next = 0;
         while let Some(admin) = self.client.admin.get_mut(next) {
             if admin.node != id {
                 next += 1;
                 continue;
             }
-            if admin.life != incarnation || !is_up {
+            if admin.incarnation != incarnation || !is_up {
                 self.client.admin.swap_remove(next);
-                if self.client.roll == Roll::Asking {
+                if self.client.roll == Roll::AwaitingPermit {
                     self.client.roll = Roll::Idle;
                 }
                 continue;
@@ -451,103 +453,111 @@ impl World {
                 Poll::Pending => next += 1,
                 Poll::Ready(outcome) => {
                     self.client.admin.swap_remove(next);
-                    self.outcome(outcome)?;
+                    self.on_admin_outcome(outcome)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn outcome(&mut self, outcome: Outcome) -> Result<(), Violation> {
+    fn on_admin_outcome(&mut self, outcome: AdminOutcome) -> Result<(), Violation> {
         match outcome {
-            Outcome::Nothing => Ok(()),
-            Outcome::Voters(changed) => {
-                self.books.counters.voter_changes += u64::from(changed);
+            AdminOutcome::Nothing => Ok(()),
+            AdminOutcome::Voters(changed) => {
+                self.checker.counters.voter_changes += u64::from(changed);
                 Ok(())
             }
-            Outcome::Permit(node, response) => self.permitted(node, response.as_deref()),
+            AdminOutcome::Permit(node, response) => self.on_permit_response(node, response.as_deref()),
         }
     }
 
     /// Makes a node with a new disk a voter again: removes its old replica key, then adds the new one.
-    fn administer(&mut self) -> Result<(), Violation> {
-        let Some(node_index) = self.active() else { return Ok(()) };
+    fn repair_voters(&mut self) -> Result<(), Violation> {
+        let Some(node_index) = self.active_controller() else { return Ok(()) };
         let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
 
         let voters = up.controller.quorum().status().voters;
         let count = self.settings.voters;
         let mut controllers = self.nodes.iter().filter(|node| node.id <= count && node.up.is_some());
-        let change = |node: &Node| next_change_of_voters(&voters, node.key(), endpoint(node.id));
+        let change = |node: &Node| next_voter_change(&voters, node.key(), endpoint(node.id));
         let Some(request) = controllers.find_map(change) else { return Ok(()) };
 
         let handle = up.controller.handle().clone();
         let future = async move {
-            Outcome::Voters(match handle.quorum_request(request).await {
+            AdminOutcome::Voters(match handle.quorum_request(request).await {
                 Ok(QuorumResponse::AddRaftVoter(response)) => response.error_code == 0,
                 Ok(QuorumResponse::RemoveRaftVoter(response)) => response.error_code == 0,
                 _ => false,
             })
         };
-        self.ask_controller(node_index, Box::pin(future))
+        self.send_admin_request(node_index, Box::pin(future))
     }
 
-    fn ask_permit(&mut self) -> Result<(), Violation> {
-        if self.client.roll != Roll::Idle || self.settings.broken == Broken::NothingWhileQuorumStalls {
+    fn request_stop_permit(&mut self) -> Result<(), Violation> {
+        if self.client.roll != Roll::Idle || self.settings.scenario == Scenario::StalledQuorum {
             return Ok(());
         }
 
-        let Some(node_index) = self.active() else { return Ok(()) };
+        let Some(node_index) = self.active_controller() else { return Ok(()) };
         let id = self.nodes[self.rng.below(self.nodes.len())].id;
         let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
         let handle = up.controller.handle().clone();
 
-        self.client.roll = Roll::Asking;
-        let request = ask_permit(handle, id);
-        let future = async move { Outcome::Permit(id, request.await.map(Box::new)) };
-        self.ask_controller(node_index, Box::pin(future))
+        self.client.roll = Roll::AwaitingPermit;
+        let request = request_permit(handle, id);
+        let future = async move { AdminOutcome::Permit(id, request.await.map(Box::new)) };
+        self.send_admin_request(node_index, Box::pin(future))
     }
 
-    fn permitted(&mut self, node: i32, response: Option<&(Verdict, MetadataImage)>) -> Result<(), Violation> {
+    fn on_permit_response(
+        &mut self,
+        node: i32,
+        response: Option<&(PermitDecision, MetadataImage)>,
+    ) -> Result<(), Violation> {
         self.client.roll = Roll::Idle;
         let verdict = response.map(|(verdict, _)| verdict);
-        self.trace.note(self.now, &[9, node.into()], || format!("may {node} stop: {verdict:?}"));
-        let Some((Verdict::Granted { cost, .. }, image)) = response else { return Ok(()) };
+        self.trace.record(self.now, &[9, node.into()], || format!("may {node} stop: {verdict:?}"));
+        let Some((PermitDecision::Granted { cost, .. }, image)) = response else { return Ok(()) };
 
-        self.books.counters.permits += 1;
+        self.checker.counters.permits += 1;
         if cost.partitions.is_empty() {
-            may_stop(image, node)?;
+            check_safe_to_stop(image, node)?;
         }
 
-        let no_recent_fault = self.now - self.last_fault > 20_000 && !self.network.has_cuts() && self.is_calm;
-        let all_serving = self.nodes.iter().all(|node| node.up.as_ref().is_some_and(super::node::Up::serves));
+        let no_recent_fault =
+            self.now - self.last_fault > 20_000 && !self.network.has_cuts() && self.starts_fault_free;
+        let all_serving =
+            self.nodes.iter().all(|node| node.up.as_ref().is_some_and(super::node::NodeProcess::is_serving));
         let is_fault_free = no_recent_fault && all_serving && cost.partitions.is_empty() && !cost.majority;
         let Some(node_index) = self.nodes.iter().position(|other| other.id == node && other.up.is_some())
         else {
             return Ok(());
         };
 
-        self.tell_to_stop(node_index);
-        self.client.roll = Roll::Leaving(node);
-        self.books.plan = Some(Plan { node, calm: is_fault_free });
+        self.begin_shutdown(node_index);
+        self.client.roll = Roll::Stopping(node);
+        self.checker.planned_stop = Some(PlannedStop { node, is_fault_free });
         Ok(())
     }
 
     /// Tracks a permitted restart until the node is back in all ISRs.
-    fn roll(&mut self) {
+    fn advance_roll(&mut self) {
         let by_id = |id: i32| self.nodes.iter().find(|node| node.id == id);
         match self.client.roll {
-            Roll::Leaving(id) if by_id(id).is_some_and(|node| node.up.is_none()) => {
-                self.client.roll = Roll::Returning(id);
+            Roll::Stopping(id) if by_id(id).is_some_and(|node| node.up.is_none()) => {
+                self.client.roll = Roll::Restarting(id);
             }
-            Roll::Returning(id) => {
-                let serves = by_id(id).and_then(|node| node.up.as_ref()).is_some_and(super::node::Up::serves);
-                let topics = self.books.truth.topics.iter();
+            Roll::Restarting(id) => {
+                let serves = by_id(id)
+                    .and_then(|node| node.up.as_ref())
+                    .is_some_and(super::node::NodeProcess::is_serving);
+                let topics = self.checker.latest_image.topics.iter();
                 let mut partitions = topics.flat_map(|topic| topic.partitions.values());
                 let is_in_sync =
                     partitions.all(|state| !state.replicas.contains(&id) || state.isr.contains(&id));
                 if serves && is_in_sync {
-                    self.books.counters.planned_stops += 1;
-                    self.books.plan = None;
+                    self.checker.counters.planned_stops += 1;
+                    self.checker.planned_stop = None;
                     self.client.roll = Roll::Idle;
                 }
             }
@@ -557,10 +567,11 @@ impl World {
 
     /// Checks that the current coordinator, if it has loaded the group, knows an acknowledged commit.
     pub(super) fn check_commit(&self, group: &Str, offset: i64) -> Result<(), Violation> {
-        let Some(state) = self.books.truth.partition(OFFSETS_TOPIC, 0) else { return Ok(()) };
+        let Some(state) = self.checker.latest_image.partition(OFFSETS_TOPIC, 0) else { return Ok(()) };
         let newest = self.nodes.iter().find(|node| node.id == state.leader).and_then(|node| node.up.as_ref());
         let Some(broker) = newest.and_then(|up| up.broker.as_ref()) else { return Ok(()) };
-        if self.books.is_void(OFFSETS_TOPIC) || broker.groups.leader_epoch(group) != Some(state.leader_epoch)
+        if self.checker.is_exempt(OFFSETS_TOPIC)
+            || broker.groups.leader_epoch(group) != Some(state.leader_epoch)
         {
             return Ok(());
         }
@@ -585,12 +596,12 @@ impl World {
         }
 
         broker.loaded.clear();
-        self.books.counters.loads += 1;
-        if !self.books.leads_offsets(&broker.image) {
+        self.checker.counters.loads += 1;
+        if !self.checker.has_current_offsets_leader(&broker.image) {
             return Ok(());
         }
 
-        for (group, offset) in &self.books.groups {
+        for (group, offset) in &self.checker.groups {
             let known = broker.groups.committed(group, &TOPIC.into(), 0);
             ensure(known.is_none_or(|known| known.is_some_and(|known| known >= *offset)), || {
                 format!("node {id} coordinates {group} and has {known:?}, {offset} was acknowledged")
@@ -600,14 +611,14 @@ impl World {
     }
 
     pub(super) fn is_all_written(&self) -> bool {
-        let exempt = (0..PARTITIONS).filter(|index| self.books.is_part_void(TOPIC, *index)).count();
+        let exempt = (0..PARTITIONS).filter(|index| self.checker.is_partition_exempt(TOPIC, *index)).count();
         self.client.written.len() + exempt >= usize::try_from(PARTITIONS).unwrap()
             && self.client.pending.is_empty()
     }
 }
 
 /// Checks that the node can stop safely according to the metadata on which the permit was based.
-fn may_stop(image: &MetadataImage, node: i32) -> Result<(), Violation> {
+fn check_safe_to_stop(image: &MetadataImage, node: i32) -> Result<(), Violation> {
     if image.broker(node).is_none_or(|broker| broker.fenced) {
         return Ok(());
     }

@@ -5,7 +5,9 @@ use std::sync::{Arc, mpsc};
 use futures::FutureExt as _;
 use ottla_common::clock::Now;
 use ottla_coordinators::group::shard::Shard;
-use ottla_coordinators::runtime::{Answer, Job, Reply, Runtime, Settings, Start, StateMachine, WriteContext};
+use ottla_coordinators::runtime::{
+    CoordinatorSettings, Job, Reply, ReplyFuture, Runtime, RuntimeParams, StateMachine, WriteContext,
+};
 use ottla_quorum::MetadataImage;
 use ottla_wire::{ErrorCode, Str};
 use tokio_util::sync::CancellationToken;
@@ -17,15 +19,15 @@ use crate::partition::ReplicaManager;
 /// The state machines of the coordinator partitions that a simulated broker leads.
 pub(super) struct SimulatedCoordinator<M: StateMachine> {
     pub(super) coordinator: Arc<Coordinator<M>>,
-    config: (M::Config, Settings),
-    spawned: mpsc::Receiver<(Task<M>, Start<M>)>,
+    config: (M::Config, CoordinatorSettings),
+    spawned: mpsc::Receiver<(Task<M>, RuntimeParams<M>)>,
     tasks: Vec<(Task<M>, Runtime<M>)>,
     /// Commands to execute. Each runs until its token is canceled, at the latest when its task stops.
     pub(super) commands: Vec<(CancellationToken, M::Command)>,
 }
 
 impl<M: StateMachine> SimulatedCoordinator<M> {
-    pub(super) fn new(node_id: i32, config: M::Config, settings: Settings) -> Self {
+    pub(super) fn new(node_id: i32, config: M::Config, settings: CoordinatorSettings) -> Self {
         let (spawn, spawned) = mpsc::channel();
         let spawn = Box::new(move |task, start| drop(spawn.send((task, start))));
         let coordinator = Arc::new(Coordinator::new(node_id, config.clone(), settings, spawn));
@@ -40,22 +42,22 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
     }
 
     /// Runs every task until it is idle. Returns the partitions that have just become ready.
-    pub(super) fn turn(&mut self) -> Vec<i32> {
-        self.turn_where(|_| true)
+    pub(super) fn run_tasks(&mut self) -> Vec<i32> {
+        self.run_tasks_where(|_| true)
     }
 
-    fn turn_where(&mut self, is_due: impl Fn(&Runtime<M>) -> bool) -> Vec<i32> {
+    fn run_tasks_where(&mut self, is_due: impl Fn(&Runtime<M>) -> bool) -> Vec<i32> {
         let mut loaded = Vec::new();
         self.tasks.retain_mut(|(task, runtime)| {
-            let was_ready = runtime.serves();
-            let commands = if is_due(runtime) { task.turn(runtime, None) } else { Some(Vec::new()) };
+            let was_ready = runtime.is_ready();
+            let commands = if is_due(runtime) { task.run_once(runtime, None) } else { Some(Vec::new()) };
             let Some(commands) = commands else {
                 task.stop.cancel();
                 return false;
             };
 
             self.commands.extend(commands.into_iter().map(|command| (task.stop.child_token(), command)));
-            loaded.extend((!was_ready && runtime.serves()).then_some(task.index));
+            loaded.extend((!was_ready && runtime.is_ready()).then_some(task.index));
             true
         });
         loaded
@@ -66,13 +68,13 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
     }
 
     /// Sends a request to the coordinator of a key, which handles it immediately.
-    pub(super) fn ask<T: Send + 'static>(
+    pub(super) fn submit<T: Send + 'static>(
         &mut self,
         group: &str,
         request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>) + Send + 'static,
-    ) -> Answer<T> {
-        let response = self.coordinator.ask(group, request);
-        self.turn_where(Runtime::serves);
+    ) -> ReplyFuture<T> {
+        let response = self.coordinator.submit(group, request);
+        self.run_tasks_where(Runtime::is_ready);
         response
     }
 
@@ -80,14 +82,14 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
     pub(super) fn report(&mut self, key: &str, result: Job<M>) {
         let index = self.coordinator.partition_for(key);
         if let Some((_, runtime)) = self.tasks.iter_mut().find(|(task, _)| Some(task.index) == index) {
-            runtime.decide(Now::read(), result);
+            runtime.execute(Now::read(), result);
         }
-        self.turn_where(Runtime::serves);
+        self.run_tasks_where(Runtime::is_ready);
     }
 
     /// The leader epoch in which this broker coordinates the group, if it does.
     pub(super) fn leader_epoch(&self, group: &str) -> Option<i32> {
-        self.serving(group).map(|(task, _)| task.log.since.0)
+        self.serving(group).map(|(task, _)| task.log.start_epoch.0)
     }
 
     /// The state machine for a key, if this broker coordinates it.
@@ -97,7 +99,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
 
     fn serving(&self, group: &str) -> Option<&(Task<M>, Runtime<M>)> {
         let index = self.coordinator.partition_for(group)?;
-        self.tasks.iter().find(|(task, runtime)| task.index == index && runtime.serves())
+        self.tasks.iter().find(|(task, runtime)| task.index == index && runtime.is_ready())
     }
 }
 
@@ -123,20 +125,20 @@ impl SimulatedCoordinator<Shard> {
     /// Rebuilds the state of a group's coordinator from its log.
     pub(super) fn replay(&self, group: &str) -> Option<Shard> {
         let (task, _) =
-            self.serving(group).filter(|(task, _)| task.log.partition.leads_since(task.log.since.0))?;
+            self.serving(group).filter(|(task, _)| task.log.partition.leads_since(task.log.start_epoch.0))?;
         let log = Arc::clone(&task.log) as _;
         let (config, settings) = self.config.clone();
-        let start = Start::<Shard> { log, config, settings, image: Arc::default(), epoch: 0 };
+        let start = RuntimeParams::<Shard> { log, config, settings, image: Arc::default(), epoch: 0 };
         Some(Runtime::load(start, Now::read()).ok()?.machine)
     }
 }
 
 /// The outcome of a request about one member or partition.
-pub(super) fn only(results: Result<Vec<ErrorCode>, ErrorCode>) -> Result<(), ErrorCode> {
+pub(super) fn single_result(results: Result<Vec<ErrorCode>, ErrorCode>) -> Result<(), ErrorCode> {
     results?.into_iter().find(|code| *code != ErrorCode::None).map_or(Ok(()), Err)
 }
 
 /// Polls a future once, and returns its output if it is ready.
-pub(super) fn heard<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
+pub(super) fn poll_once<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
     future.now_or_never()
 }

@@ -3,23 +3,23 @@
 use std::collections::BTreeSet;
 
 use ottla_coordinators::placement::OFFSETS_TOPIC;
-use ottla_testkit::Weather;
+use ottla_testkit::NetworkConditions;
 
 use super::checker::{PartitionId, Violation};
 use super::node::LogDisk;
-use super::packet::{Caller, Parcel, Reply};
-use super::topics::{GROWING, KEYED, wanted};
+use super::packet::{Caller, Packet, RpcResponse};
+use super::topics::{GROWING, KEYED, required_topics};
 use super::world::{World, below};
-use super::{Broken, Further};
+use super::{ExtraTopic, Scenario};
 
 impl World {
-    pub(super) fn fault(&mut self) -> Result<(), Violation> {
-        if self.settings.broken == Broken::NothingWhileQuorumStalls {
+    pub(super) fn inject_fault(&mut self) -> Result<(), Violation> {
+        if self.settings.scenario == Scenario::StalledQuorum {
             return self.stall_quorum();
         }
 
         self.next_fault = self.now + 50 + below(&mut self.rng, 2_500);
-        if self.settings.broken == Broken::NothingWhileCoordinatorMoves {
+        if self.settings.scenario == Scenario::MovingCoordinator {
             return Ok(());
         }
         if self.rng.one_in(4) {
@@ -27,15 +27,15 @@ impl World {
             self.next_fault = self.now + below(&mut self.rng, 20);
         }
 
-        self.unplanned();
-        let node_index = self.victim();
-        if self.settings.broken == Broken::NothingWithSlowDisks && self.rng.one_in(2) {
+        self.record_disruption();
+        let node_index = self.pick_victim();
+        if self.settings.scenario == Scenario::SlowDisks && self.rng.one_in(2) {
             return self.slow_down_disk(node_index);
         }
 
         let kind = self.rng.below(25);
         let id = self.nodes[node_index].id;
-        self.trace.note(self.now, &[10, id.into(), i64::try_from(kind).unwrap()], || {
+        self.trace.record(self.now, &[10, id.into(), i64::try_from(kind).unwrap()], || {
             format!("fault {kind} for {id}")
         });
 
@@ -56,14 +56,14 @@ impl World {
             11..=13 => self.cut_links(node_index),
             14..=17 => self.network.heal(),
             18 => self.fill_disk(node_index),
-            19 => self.replace_disks(node_index),
+            19 => self.replace_random_disks(node_index),
             24 => self.break_disk(node_index),
-            20 => self.tell_to_stop(node_index),
+            20 => self.begin_shutdown(node_index),
             21 | 22 => {
-                self.books.counters.pauses += 1;
+                self.checker.counters.pauses += 1;
                 self.nodes[node_index].paused_until = self.now + 200 + below(&mut self.rng, 10_000);
             }
-            _ => self.nodes[node_index].clock.wall_off += below(&mut self.rng, 7_200_000) - 3_600_000,
+            _ => self.nodes[node_index].clock.wall_offset += below(&mut self.rng, 7_200_000) - 3_600_000,
         }
         Ok(())
     }
@@ -71,18 +71,18 @@ impl World {
     /// Picks a random node, biased toward the one on which the extra topic's records depend. For the growing
     /// topic, that is the replica that joined the ISR last, and then the original one. For the compacted
     /// topic, it is the leader, once the follower has left the ISR.
-    fn victim(&mut self) -> usize {
+    fn pick_victim(&mut self) -> usize {
         // In a large cluster, the controllers would seldom be hit.
         let candidates = if self.nodes.len() > 4 && self.rng.one_in(2) { 3 } else { self.nodes.len() };
         let any = self.rng.below(candidates);
 
-        let truth = &self.books.truth;
-        let chosen = match self.settings.further {
-            Further::Growing => truth
+        let truth = &self.checker.latest_image;
+        let chosen = match self.settings.extra_topic {
+            ExtraTopic::Growing => truth
                 .partition(GROWING, 0)
                 .filter(|state| state.is_reassigning() && state.isr.len() + state.elr.len() > 1),
-            Further::Compacted => truth.partition(KEYED, 0).filter(|state| state.isr.len() == 1),
-            Further::Nothing | Further::Transactions => None,
+            ExtraTopic::Compacted => truth.partition(KEYED, 0).filter(|state| state.isr.len() == 1),
+            ExtraTopic::Nothing | ExtraTopic::Transactions => None,
         };
 
         let last = chosen.and_then(|state| state.isr.last().copied()).filter(|_| self.rng.one_in(2));
@@ -90,10 +90,10 @@ impl World {
     }
 
     /// Records an unplanned disruption.
-    pub(super) fn unplanned(&mut self) {
+    pub(super) fn record_disruption(&mut self) {
         self.last_fault = self.now;
-        if let Some(stop) = &mut self.books.plan {
-            stop.calm = false;
+        if let Some(stop) = &mut self.checker.planned_stop {
+            stop.is_fault_free = false;
         }
     }
 
@@ -107,9 +107,9 @@ impl World {
         let epoch = up.member.epoch();
         drop(up);
         (node.up_at, node.is_silent, node.paused_until) = (now + downtime_ms, is_silent, 0);
-        self.books.counters.kills += 1;
-        self.trace.note(now, &[11, id.into()], || format!("node {id} is gone"));
-        self.unplanned();
+        self.checker.counters.kills += 1;
+        self.trace.record(now, &[11, id.into()], || format!("node {id} is gone"));
+        self.record_disruption();
 
         if is_silent {
             return;
@@ -117,7 +117,7 @@ impl World {
         for other in 0..self.nodes.len() {
             let node = &self.nodes[other];
             let to = node.id;
-            let incarnation = node.life;
+            let incarnation = node.incarnation;
             if self.network.is_cut(id, to) {
                 continue;
             }
@@ -129,19 +129,19 @@ impl World {
                 self.network.post(
                     arrival,
                     to,
-                    Parcel::Answer(Caller { node: to, life: incarnation, call }, Reply::Broken),
+                    Packet::Response(Caller { node: to, incarnation, call }, RpcResponse::Disconnected),
                 );
             }
             if epoch >= 0 {
                 let arrival = now + 20 + below(&mut self.rng, 150);
-                self.network.post(arrival, to, Parcel::Gone(id, epoch));
+                self.network.post(arrival, to, Packet::BrokerDown(id, epoch));
             }
         }
     }
 
     fn cut_power(&mut self, node_index: usize, downtime_ms: i64) {
         let id = self.nodes[node_index].id;
-        if !self.settings.durable && self.books.would_void(id, |_| true) && !self.rng.one_in(30) {
+        if !self.settings.durable && self.checker.would_exempt(id, |_| true) && !self.rng.one_in(30) {
             return;
         }
 
@@ -149,8 +149,8 @@ impl World {
         for disk in &self.nodes[node_index].disks {
             disk.disk.cut_power(self.rng.next_u64()).expect("the disk is in memory");
         }
-        self.books.counters.power_cuts += 1;
-        self.books.lost_power(id);
+        self.checker.counters.power_cuts += 1;
+        self.checker.record_power_loss(id);
     }
 
     /// Cuts the power to all nodes, but only with durable acknowledgements, where that must not lose data.
@@ -166,7 +166,7 @@ impl World {
 
     /// Cuts some of a node's links, in one direction or both.
     fn cut_links(&mut self, node_index: usize) {
-        self.books.counters.cuts += 1;
+        self.checker.counters.cuts += 1;
         let id = self.nodes[node_index].id;
         for other in 0..self.nodes.len() {
             let other = self.nodes[other].id;
@@ -180,7 +180,7 @@ impl World {
     }
 
     fn fill_disk(&mut self, node_index: usize) {
-        self.books.counters.full_disks += 1;
+        self.checker.counters.full_disks += 1;
         let left = self.rng.below(3_000);
         let until = self.now + 500 + below(&mut self.rng, 4_000);
 
@@ -199,13 +199,13 @@ impl World {
         let disks = &mut self.nodes[node_index].disks;
         let disk_index = self.rng.below(disks.len());
         if disk_index > 0 && !disks[disk_index].is_broken() {
-            self.books.counters.broken_disks += 1;
+            self.checker.counters.broken_disks += 1;
             disks[disk_index].fail(until);
         }
     }
 
     /// Acts as the administrator: frees space on full disks, and repairs or replaces failed ones.
-    pub(super) fn mend_disks(&mut self) {
+    pub(super) fn repair_disks(&mut self) {
         for node_index in 0..self.nodes.len() {
             let node = &mut self.nodes[node_index];
             if node.full_until > 0 && node.full_until <= self.now {
@@ -221,9 +221,9 @@ impl World {
                 }
 
                 self.kill(node_index, false, 100);
-                self.nodes[node_index].disks[disk_index].mend();
+                self.nodes[node_index].disks[disk_index].repair();
                 if self.rng.one_in(2) {
-                    self.replace(node_index, &[disk_index]);
+                    self.replace_disks_if_safe(node_index, &[disk_index]);
                 }
             }
         }
@@ -231,13 +231,13 @@ impl World {
 
     /// Restarts a node with some empty disks, which have new directory IDs. The metadata disk is replaced
     /// only if the remaining voters are a majority and have the whole log.
-    fn replace_disks(&mut self, node_index: usize) {
+    fn replace_random_disks(&mut self, node_index: usize) {
         let count = self.nodes[node_index].disks.len();
         let replaced: Vec<usize> = (0..count).filter(|_| !self.rng.one_in(3)).collect();
-        if replaced.contains(&0) && !self.may_lose_metadata() || self.nodes[node_index].is_ailing() {
+        if replaced.contains(&0) && !self.may_lose_metadata() || self.nodes[node_index].has_disk_fault() {
             return;
         }
-        self.replace(node_index, &replaced);
+        self.replace_disks_if_safe(node_index, &replaced);
     }
 
     fn may_lose_metadata(&self) -> bool {
@@ -255,22 +255,23 @@ impl World {
     }
 
     /// Replaces the given disks, unless they store the last intact replica of a partition.
-    fn replace(&mut self, node_index: usize, replaced: &[usize]) {
+    fn replace_disks_if_safe(&mut self, node_index: usize, replaced: &[usize]) {
         let node = &self.nodes[node_index];
         let id = node.id;
         let is_kept = |(topic, index): &PartitionId| {
             let disks = node.disks_with(&format!("{topic}-{index}"));
             !disks.is_empty() && !disks.iter().any(|disk| replaced.contains(disk))
         };
-        let affected: BTreeSet<_> = self.books.parts.keys().filter(|id| !is_kept(id)).cloned().collect();
-        if replaced.is_empty() || self.books.would_void(id, |partition| affected.contains(partition)) {
+        let affected: BTreeSet<_> =
+            self.checker.histories.keys().filter(|id| !is_kept(id)).cloned().collect();
+        if replaced.is_empty() || self.checker.would_exempt(id, |partition| affected.contains(partition)) {
             return;
         }
 
-        self.books.counters.new_disks += 1;
+        self.checker.counters.new_disks += 1;
         let downtime_ms = 100 + below(&mut self.rng, 1_000);
         self.kill(node_index, false, downtime_ms);
-        self.books.lost(id, |partition| affected.contains(partition));
+        self.checker.record_data_loss(id, |partition| affected.contains(partition));
 
         let settings = self.settings;
         replaced.iter().for_each(|disk_index| self.nodes[node_index].replace_disk(&settings, *disk_index));
@@ -279,9 +280,9 @@ impl World {
 
     /// Ends all faults.
     pub(super) fn heal(&mut self) {
-        self.unplanned();
+        self.record_disruption();
         self.faulty = false;
-        self.weather = Weather::FINE;
+        self.conditions = NetworkConditions::RELIABLE;
         self.network.heal();
 
         for node_index in 0..self.nodes.len() {
@@ -297,20 +298,20 @@ impl World {
         for node in &mut self.nodes {
             for disk in &mut node.disks {
                 disk.disk.set_space_left(None);
-                disk.mend();
+                disk.repair();
             }
             (node.full_until, node.paused_until) = (0, 0);
             node.up_at = node.up_at.min(self.now + 10);
         }
-        self.trace.note(self.now, &[12], || "the faults are over".to_owned());
+        self.trace.record(self.now, &[12], || "the faults are over".to_owned());
     }
 
     /// Returns the reason if the cluster has not converged.
-    pub(super) fn lacks(&self) -> Option<String> {
+    pub(super) fn cluster_unconverged(&self) -> Option<String> {
         let mut controllers = Vec::new();
         for node in &self.nodes {
-            let Some(up) = node.up.as_ref().filter(|up| up.serves()) else {
-                let state = node.up.as_ref().map(|up| up.member.standing());
+            let Some(up) = node.up.as_ref().filter(|up| up.is_serving()) else {
+                let state = node.up.as_ref().map(|up| up.member.state());
                 return Some(format!("node {} does not serve: {state:?}", node.id));
             };
             if up.controller.is_active() {
@@ -346,23 +347,23 @@ impl World {
             return Some(format!("node {} is no voter", node.id));
         }
 
-        if self.books.truth.topics.iter().count() < wanted(&self.settings).len() {
+        if self.checker.latest_image.topics.iter().count() < required_topics(&self.settings).len() {
             return Some("there are no topics".to_owned());
         }
 
         let members_unconverged = || {
-            let reason = self.client.members.lack();
-            reason.filter(|_| !self.books.is_void(OFFSETS_TOPIC))
+            let reason = self.client.members.unconverged();
+            reason.filter(|_| !self.checker.is_exempt(OFFSETS_TOPIC))
         };
-        self.lacks_replicas()
+        self.replicas_unconverged()
             .or_else(members_unconverged)
             .or_else(|| (!self.is_all_written()).then(|| "not every partition is written".to_owned()))
     }
 
-    fn lacks_replicas(&self) -> Option<String> {
-        for topic in self.books.truth.topics.iter() {
+    fn replicas_unconverged(&self) -> Option<String> {
+        for topic in self.checker.latest_image.topics.iter() {
             for (index, state) in &topic.partitions {
-                if &*topic.name != KEYED && self.books.is_part_void(&topic.name, *index) {
+                if &*topic.name != KEYED && self.checker.is_partition_exempt(&topic.name, *index) {
                     continue;
                 }
                 if state.isr.len() < state.replicas.len() || state.leader < 0 || state.is_reassigning() {

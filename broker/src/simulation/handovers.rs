@@ -7,7 +7,7 @@ use ottla_controller::simulated::elect_leader;
 use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
 
 use super::checker::{Violation, ensure};
-use super::client::Outcome;
+use super::client::AdminOutcome;
 use super::world::{World, below};
 
 /// Longer than a broker's session, and shorter than the time after which the active controller resigns.
@@ -17,18 +17,18 @@ impl World {
     /// Pauses the transaction coordinator, and moves its partition to another broker and back meanwhile.
     pub(super) fn hand_over_and_back(&mut self, node_index: usize) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
-        let Some(state) = self.books.truth.partition(TRANSACTIONS_TOPIC, 0) else { return Ok(()) };
+        let Some(state) = self.checker.latest_image.partition(TRANSACTIONS_TOPIC, 0) else { return Ok(()) };
         let Some(other) = state.isr.iter().copied().find(|other| *other != id) else { return Ok(()) };
-        if self.is_calm
+        if self.starts_fault_free
             || state.leader != id
-            || self.active() == Some(node_index)
+            || self.active_controller() == Some(node_index)
             || self.client.hand_back.is_some()
         {
             return Ok(());
         }
 
-        self.books.counters.handovers += 1;
-        self.unplanned();
+        self.checker.counters.handovers += 1;
+        self.record_disruption();
         let back_at = self.now + 200 + below(&mut self.rng, 500);
         self.nodes[node_index].paused_until = self.nodes[node_index].paused_until.max(back_at + 400);
 
@@ -49,22 +49,26 @@ impl World {
 
     fn elect(&mut self, leader: i32) -> Result<(), Violation> {
         let Some(node_index) =
-            self.active().filter(|node_index| self.nodes[*node_index].paused_until <= self.now)
+            self.active_controller().filter(|node_index| self.nodes[*node_index].paused_until <= self.now)
         else {
             return Ok(());
         };
         let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
-        self.trace.note(self.now, &[19, leader.into()], || format!("{leader} is to coordinate transactions"));
+        self.trace
+            .record(self.now, &[19, leader.into()], || format!("{leader} is to coordinate transactions"));
         let elected = elect_leader(up.controller.handle().clone(), TRANSACTIONS_TOPIC, leader);
-        self.ask_controller(node_index, Box::pin(futures::FutureExt::map(elected, |()| Outcome::Nothing)))
+        self.send_admin_request(
+            node_index,
+            Box::pin(futures::FutureExt::map(elected, |()| AdminOutcome::Nothing)),
+        )
     }
 
     /// Pauses the standby controllers, so that the active one cannot commit the write that follows.
     pub(super) fn stall_quorum(&mut self) -> Result<(), Violation> {
         self.next_fault = self.now + STALL_MS + 3_000 + below(&mut self.rng, 2_000);
-        let Some(active) = self.active() else { return Ok(()) };
+        let Some(active) = self.active_controller() else { return Ok(()) };
         for standby in (0..3).filter(|node_index| *node_index != active) {
-            self.books.counters.pauses += 1;
+            self.checker.counters.pauses += 1;
             self.nodes[standby].paused_until = self.now + STALL_MS;
         }
         self.reassign()
@@ -72,7 +76,7 @@ impl World {
 
     /// No broker that runs without a pause is fenced, once it has served.
     pub(super) fn check_not_fenced(&mut self) -> Result<(), Violation> {
-        let brokers = self.books.truth.cluster.brokers.iter();
+        let brokers = self.checker.latest_image.cluster.brokers.iter();
         let unfenced: BTreeSet<i32> = brokers
             .filter(|(id, broker)| **id > self.settings.voters && !broker.fenced)
             .map(|(id, _)| *id)

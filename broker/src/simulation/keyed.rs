@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ottla_common::clock;
-use ottla_log::{Offset, Origin};
+use ottla_log::{AppendOrigin, Offset};
 use ottla_wire::batch::{Batch, BatchBuilder, Record, RecordIter};
 
 use super::checker::{Violation, ensure};
@@ -19,7 +19,7 @@ const KEYS: usize = 5;
 impl World {
     /// Writes values or tombstones for random keys to the current leader.
     pub(super) fn produce_keyed(&mut self) -> Result<(), Violation> {
-        let leader = self.books.truth.partition(KEYED, 0).map_or(-1, |state| state.leader);
+        let leader = self.checker.latest_image.partition(KEYED, 0).map_or(-1, |state| state.leader);
         let Some(node_index) = self.nodes.iter().position(|node| node.id == leader) else { return Ok(()) };
         let node = &self.nodes[node_index];
         if node.paused_until > self.now {
@@ -39,9 +39,10 @@ impl World {
             batch.push(Record { timestamp: clock::now().0, key, value, ..Record::default() });
         }
 
-        let written = partition.append(batch.build(), Origin::Client, RequiredAcks::Leader, clock::now());
-        self.trace.note(self.now, &[17, leader.into()], || format!("{KEYED} on {leader}: {written:?}"));
-        self.touch(node_index)
+        let written =
+            partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::Leader, clock::now());
+        self.trace.record(self.now, &[17, leader.into()], || format!("{KEYED} on {leader}: {written:?}"));
+        self.run_node(node_index)
     }
 }
 

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use ottla_coordinators::group::classic::{
-    Identity, Join, JoinRefused, Joined, Leaving, Protocol, Sync, Synced,
+    JoinRejection, JoinRequest, JoinResponse, LeavingMember, MemberRef, Protocol, SyncRequest, SyncResponse,
 };
-use ottla_coordinators::group::shard::{Commit, CommitPartition, Shard};
+use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition, Shard};
 use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::checker::{Violation, ensure};
-use super::coordinator::{SimulatedCoordinator, heard, only};
+use super::coordinator::{SimulatedCoordinator, poll_once, single_result};
 use super::node::Node;
 use super::topics::TOPIC;
 use super::world::{World, below};
@@ -28,18 +28,18 @@ const RESPONSE_TIMEOUT_MS: i64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct Members {
-    seats: Vec<Seat>,
-    named: u64,
-    asked: Vec<PendingRequest>,
+    slots: Vec<MemberSlot>,
+    request_count: u64,
+    pending: Vec<PendingRequest>,
 }
 
 /// A slot that one member at a time can occupy.
-struct Seat {
+struct MemberSlot {
     group: Str,
-    is_taken: bool,
+    is_occupied: bool,
     next_at: i64,
     /// The number of the current request. Responses to earlier requests are stale.
-    asking: u64,
+    current_request: u64,
     member: Member,
 }
 
@@ -48,13 +48,13 @@ struct Member {
     /// Empty until the coordinator assigns an ID.
     id: Str,
     generation: i32,
-    standing: Standing,
+    state: MemberState,
 }
 
 #[derive(Default)]
-enum Standing {
+enum MemberState {
     #[default]
-    Outside,
+    Unjoined,
     /// Contains the IDs of all members if this member is the leader.
     Joined(Vec<Str>),
     Assigned,
@@ -68,45 +68,45 @@ enum MemberRequest {
     Leave,
 }
 
-enum Heard {
-    Joined(Result<Joined, JoinRefused>),
-    Synced(Synced),
+enum MemberResponse {
+    Joined(Result<JoinResponse, JoinRejection>),
+    Synced(SyncResponse),
     Done,
 }
 
 struct PendingRequest {
-    seat: usize,
+    slot: usize,
     number: u64,
     node: i32,
-    life: u64,
+    incarnation: u64,
     /// The coordinator's leader epoch.
     leader_epoch: i32,
     until: i64,
-    what: MemberRequest,
-    answer: BoxFuture<'static, Result<Heard, ErrorCode>>,
+    request: MemberRequest,
+    response: BoxFuture<'static, Result<MemberResponse, ErrorCode>>,
 }
 
 impl Members {
-    fn fill(&mut self) {
+    fn create_slots(&mut self) {
         let group = |slot_index: usize| Str::from(format!("m{}", slot_index % GROUPS));
-        let slot = |slot_index: usize| Seat {
+        let slot = |slot_index: usize| MemberSlot {
             group: group(slot_index),
-            is_taken: false,
+            is_occupied: false,
             next_at: 0,
-            asking: 0,
+            current_request: 0,
             member: Member::default(),
         };
-        self.seats = (0..GROUPS * MEMBERS).map(slot).collect();
+        self.slots = (0..GROUPS * MEMBERS).map(slot).collect();
     }
 
     /// Returns the reason if a group has not converged. All its members must be assigned in the same
     /// generation.
-    pub(super) fn lack(&self) -> Option<String> {
+    pub(super) fn unconverged(&self) -> Option<String> {
         let mut generations = BTreeMap::new();
-        for slot in self.seats.iter().filter(|slot| slot.is_taken) {
+        for slot in self.slots.iter().filter(|slot| slot.is_occupied) {
             let group = &slot.group;
             let member = &slot.member;
-            if !matches!(member.standing, Standing::Assigned) {
+            if !matches!(member.state, MemberState::Assigned) {
                 return Some(format!("member {:?} of {group} has no assignment", member.id));
             }
             let known = *generations.entry(group.clone()).or_insert(member.generation);
@@ -118,65 +118,65 @@ impl Members {
     }
 }
 
-fn who_assigned(leader: &Str, generation: i32, member: &Str) -> Bytes {
+fn encode_assignment(leader: &Str, generation: i32, member: &Str) -> Bytes {
     Bytes::from(format!("{leader}/{generation}/{member}"))
 }
 
 impl World {
     /// Runs every member whose next action is due.
-    pub(super) fn members_act(&mut self) -> Result<(), Violation> {
-        if self.client.members.seats.is_empty() {
-            self.client.members.fill();
+    pub(super) fn run_members(&mut self) -> Result<(), Violation> {
+        if self.client.members.slots.is_empty() {
+            self.client.members.create_slots();
         }
 
-        for slot in 0..self.client.members.seats.len() {
-            if self.client.members.seats[slot].next_at <= self.now {
-                self.member_acts(slot)?;
+        for slot in 0..self.client.members.slots.len() {
+            if self.client.members.slots[slot].next_at <= self.now {
+                self.run_member(slot)?;
             }
         }
         Ok(())
     }
 
-    fn member_acts(&mut self, slot_index: usize) -> Result<(), Violation> {
+    fn run_member(&mut self, slot_index: usize) -> Result<(), Violation> {
         let chance = self.rng.below(100);
         let next_at = self.now + 200 + below(&mut self.rng, 1_500);
         let faulty = self.faulty;
-        let slot = &mut self.client.members.seats[slot_index];
+        let slot = &mut self.client.members.slots[slot_index];
         slot.next_at = next_at;
-        if !slot.is_taken {
-            slot.is_taken = faulty && chance < 40;
-            (slot.member, slot.asking) = (Member::default(), 0);
+        if !slot.is_occupied {
+            slot.is_occupied = faulty && chance < 40;
+            (slot.member, slot.current_request) = (Member::default(), 0);
             return Ok(());
         }
 
-        let request = match &slot.member.standing {
+        let request = match &slot.member.state {
             // The member crashes without sending LeaveGroup.
             _ if faulty && chance < 3 => {
-                slot.is_taken = false;
-                self.books.counters.member_deaths += 1;
+                slot.is_occupied = false;
+                self.checker.counters.member_deaths += 1;
                 return Ok(());
             }
-            Standing::Outside => MemberRequest::Join,
-            Standing::Joined(_) => MemberRequest::Sync,
-            Standing::Assigned if faulty && chance < 6 => MemberRequest::Leave,
-            Standing::Assigned if chance < 40 => {
+            MemberState::Unjoined => MemberRequest::Join,
+            MemberState::Joined(_) => MemberRequest::Sync,
+            MemberState::Assigned if faulty && chance < 6 => MemberRequest::Leave,
+            MemberState::Assigned if chance < 40 => {
                 let next = self.client.offsets.entry(slot.group.clone()).or_insert(0);
                 *next += 1;
                 MemberRequest::Commit(*next)
             }
-            Standing::Assigned => MemberRequest::Heartbeat,
+            MemberState::Assigned => MemberRequest::Heartbeat,
         };
 
-        let leader = self.books.truth.partition(OFFSETS_TOPIC, 0).map_or(-1, |state| state.leader);
-        let any = self.up_and_running();
+        let leader = self.checker.latest_image.partition(OFFSETS_TOPIC, 0).map_or(-1, |state| state.leader);
+        let any = self.random_running_node();
         let chosen = self.nodes.iter().position(|node| node.id == leader).filter(|_| !self.rng.one_in(5));
         match chosen.or(any) {
-            Some(node) => self.member_asks(slot_index, node, request),
+            Some(node) => self.send_member_request(slot_index, node, request),
             None => Ok(()),
         }
     }
 
-    fn member_asks(
+    fn send_member_request(
         &mut self,
         slot_index: usize,
         node_index: usize,
@@ -184,57 +184,57 @@ impl World {
     ) -> Result<(), Violation> {
         let now = self.now;
         let members = &mut self.client.members;
-        members.named += 1;
-        let slot = &mut members.seats[slot_index];
-        let number = members.named;
+        members.request_count += 1;
+        let slot = &mut members.slots[slot_index];
+        let number = members.request_count;
 
         let node = &mut self.nodes[node_index];
         node.set_clock(now);
-        let Some(broker) = running(node, now) else { return Ok(()) };
+        let Some(broker) = running_broker(node, now) else { return Ok(()) };
         let Some(leader_epoch) = broker.groups.leader_epoch(&slot.group) else { return Ok(()) };
 
-        let response = slot.ask(&mut broker.groups, &request, number);
-        slot.asking = number;
+        let response = slot.send(&mut broker.groups, &request, number);
+        slot.current_request = number;
         if matches!(request, MemberRequest::Join | MemberRequest::Sync) {
             slot.next_at = now + RESPONSE_TIMEOUT_MS;
         }
         if matches!(request, MemberRequest::Leave) {
-            slot.is_taken = false;
+            slot.is_occupied = false;
         }
 
         let id = node.id;
-        let incarnation = node.life;
+        let incarnation = node.incarnation;
         let until = now + RESPONSE_TIMEOUT_MS;
-        members.asked.push(PendingRequest {
-            seat: slot_index,
+        members.pending.push(PendingRequest {
+            slot: slot_index,
             number,
             node: id,
-            life: incarnation,
+            incarnation,
             leader_epoch,
             until,
-            what: request,
-            answer: response,
+            request,
+            response,
         });
-        self.touch(node_index)
+        self.run_node(node_index)
     }
 
     /// Polls the members' pending requests to a node, and handles the completed ones.
-    pub(super) fn members_hear(&mut self, node_index: usize) -> Result<(), Violation> {
+    pub(super) fn poll_member_requests(&mut self, node_index: usize) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
-        let incarnation = self.nodes[node_index].life;
+        let incarnation = self.nodes[node_index].incarnation;
         let is_up = self.nodes[node_index].up.is_some();
 
         let mut next = 0;
-        while let Some(pending) = self.client.members.asked.get_mut(next) {
-            let is_lost =
-                pending.until < self.now || (pending.node == id && (pending.life != incarnation || !is_up));
+        while let Some(pending) = self.client.members.pending.get_mut(next) {
+            let is_lost = pending.until < self.now
+                || (pending.node == id && (pending.incarnation != incarnation || !is_up));
             let response = match is_lost {
                 true => None,
                 false if pending.node != id => {
                     next += 1;
                     continue;
                 }
-                false => match heard(&mut pending.answer) {
+                false => match poll_once(&mut pending.response) {
                     None => {
                         next += 1;
                         continue;
@@ -243,20 +243,20 @@ impl World {
                 },
             };
 
-            let pending = self.client.members.asked.swap_remove(next);
-            self.member_hears(&pending, response)?;
+            let pending = self.client.members.pending.swap_remove(next);
+            self.on_member_response(&pending, response)?;
         }
         Ok(())
     }
 
-    fn member_hears(
+    fn on_member_response(
         &mut self,
         pending: &PendingRequest,
-        response: Option<Result<Heard, ErrorCode>>,
+        response: Option<Result<MemberResponse, ErrorCode>>,
     ) -> Result<(), Violation> {
         let now = self.now;
-        let slot = &mut self.client.members.seats[pending.seat];
-        let is_current = slot.is_taken && slot.asking == pending.number;
+        let slot = &mut self.client.members.slots[pending.slot];
+        let is_current = slot.is_occupied && slot.current_request == pending.number;
         if is_current {
             slot.next_at = slot.next_at.min(now + 50 + below(&mut self.rng, 400));
         }
@@ -264,20 +264,20 @@ impl World {
         let group = slot.group.clone();
         let Some(response) = response else { return Ok(()) };
         let error = match &response {
-            Ok(Heard::Joined(Err(rejection))) => Some(rejection.error),
+            Ok(MemberResponse::Joined(Err(rejection))) => Some(rejection.error),
             other => other.as_ref().err().copied(),
         };
 
         if error.is_none() {
-            self.books.coordinates(pending.node, pending.leader_epoch)?;
+            self.checker.check_coordinator(pending.node, pending.leader_epoch)?;
         }
-        if let (MemberRequest::Leave, None) = (&pending.what, error) {
-            self.books.counters.departures += 1;
+        if let (MemberRequest::Leave, None) = (&pending.request, error) {
+            self.checker.counters.departures += 1;
         }
-        if let (MemberRequest::Commit(offset), None) = (&pending.what, error) {
-            self.books.counters.member_commits += 1;
+        if let (MemberRequest::Commit(offset), None) = (&pending.request, error) {
+            self.checker.counters.member_commits += 1;
             self.check_commit(&group, *offset)?;
-            self.books.committed(group, *offset);
+            self.checker.record_commit(group, *offset);
             return Ok(());
         }
 
@@ -286,39 +286,39 @@ impl World {
         }
 
         match response {
-            Ok(Heard::Joined(Ok(joined))) => {
-                self.books.led(&group, pending.leader_epoch, &joined)?;
-                slot.member.join(joined);
+            Ok(MemberResponse::Joined(Ok(joined))) => {
+                self.checker.check_join(&group, pending.leader_epoch, &joined)?;
+                slot.member.on_joined(joined);
             }
-            Ok(Heard::Joined(Err(rejection))) if rejection.error == ErrorCode::MemberIdRequired => {
+            Ok(MemberResponse::Joined(Err(rejection))) if rejection.error == ErrorCode::MemberIdRequired => {
                 slot.member.id = rejection.member_id;
             }
-            Ok(Heard::Synced(synced)) => {
-                slot.member.standing = Standing::Assigned;
+            Ok(MemberResponse::Synced(synced)) => {
+                slot.member.state = MemberState::Assigned;
                 let member = &slot.member;
-                self.books.assigned(&group, member.generation, &member.id, &synced.assignment)?;
+                self.checker.check_assignment(&group, member.generation, &member.id, &synced.assignment)?;
             }
-            _ => slot.member.refused(error),
+            _ => slot.member.on_error(error),
         }
         Ok(())
     }
 }
 
 /// The node's broker, unless it is down or paused.
-fn running(node: &mut Node, now: i64) -> Option<&mut super::broker::Broker> {
+fn running_broker(node: &mut Node, now: i64) -> Option<&mut super::broker::Broker> {
     if node.paused_until > now {
         return None;
     }
     node.up.as_mut()?.broker.as_mut()
 }
 
-impl Seat {
-    fn ask(
+impl MemberSlot {
+    fn send(
         &self,
         groups: &mut SimulatedCoordinator<Shard>,
         request: &MemberRequest,
         number: u64,
-    ) -> BoxFuture<'static, Result<Heard, ErrorCode>> {
+    ) -> BoxFuture<'static, Result<MemberResponse, ErrorCode>> {
         let group = self.group.clone();
         let member = &self.member;
         let member_id = member.id.clone();
@@ -326,46 +326,52 @@ impl Seat {
 
         let results = match request {
             MemberRequest::Join => {
-                let join = member.joining(number);
-                let response = groups
-                    .ask(&self.group, move |shard, context, reply| shard.join(&group, join, reply, context));
-                return response.map(|joined| joined.map(Heard::Joined)).boxed();
+                let join = member.join_request(number);
+                let response = groups.submit(&self.group, move |shard, context, reply| {
+                    shard.join(&group, join, reply, context)
+                });
+                return response.map(|joined| joined.map(MemberResponse::Joined)).boxed();
             }
             MemberRequest::Sync => {
-                let sync = member.syncing();
-                let response = groups
-                    .ask(&self.group, move |shard, context, reply| shard.sync(&group, sync, reply, context));
-                return response.map(|synced| synced.map(Heard::Synced)).boxed();
+                let sync = member.sync_request();
+                let response = groups.submit(&self.group, move |shard, context, reply| {
+                    shard.sync(&group, sync, reply, context)
+                });
+                return response.map(|synced| synced.map(MemberResponse::Synced)).boxed();
             }
-            MemberRequest::Heartbeat => groups.ask(&self.group, move |shard, context, reply| {
-                let from = Identity { member_id: &member_id, instance_id: None };
+            MemberRequest::Heartbeat => groups.submit(&self.group, move |shard, context, reply| {
+                let from = MemberRef { member_id: &member_id, instance_id: None };
                 reply.send(shard.heartbeat(&group, from, generation, context).map(|()| Vec::new()));
             }),
-            MemberRequest::Leave => groups.ask(&self.group, move |shard, context, reply| {
-                reply.send(Ok(shard.leave(&group, &[Leaving { member_id, instance_id: None }], context)));
+            MemberRequest::Leave => groups.submit(&self.group, move |shard, context, reply| {
+                reply.send(Ok(shard.leave(
+                    &group,
+                    &[LeavingMember { member_id, instance_id: None }],
+                    context,
+                )));
             }),
             MemberRequest::Commit(offset) => {
-                let commit = member.committing(group, *offset);
-                groups.ask(&self.group, |shard, context, reply| {
+                let commit = member.commit_request(group, *offset);
+                groups.submit(&self.group, |shard, context, reply| {
                     let results = shard.commit(commit, context);
-                    context.answer(reply, results);
+                    context.respond(reply, results);
                 })
             }
         };
 
-        results.map(|results| only(results).map(|()| Heard::Done)).boxed()
+        results.map(|results| single_result(results).map(|()| MemberResponse::Done)).boxed()
     }
 }
 
 impl Member {
-    fn committing(&self, group: Str, offset: i64) -> Commit {
-        Commit {
+    fn commit_request(&self, group: Str, offset: i64) -> CommitOffsets {
+        CommitOffsets {
             group,
             member_id: self.id.clone(),
             instance_id: None,
             generation: self.generation,
             retention_ms: None,
-            knows_consumer_groups: true,
+            supports_member_epochs: true,
             partitions: vec![CommitPartition {
                 topic: TOPIC.into(),
                 topic_id: Uuid::from_bytes([7; 16]),
@@ -377,8 +383,8 @@ impl Member {
         }
     }
 
-    fn joining(&self, number: u64) -> Join {
-        Join {
+    fn join_request(&self, number: u64) -> JoinRequest {
+        JoinRequest {
             member_id: self.id.clone(),
             fresh_member_id: Str::from(format!("member-{number}")),
             instance_id: None,
@@ -394,19 +400,20 @@ impl Member {
         }
     }
 
-    fn join(&mut self, joined: Joined) {
+    fn on_joined(&mut self, joined: JoinResponse) {
         self.id = joined.member_id;
         self.generation = joined.generation;
-        self.standing = Standing::Joined(joined.members.into_iter().map(|member| member.member_id).collect());
+        self.state = MemberState::Joined(joined.members.into_iter().map(|member| member.member_id).collect());
     }
 
-    fn syncing(&self) -> Sync {
-        let all = match &self.standing {
-            Standing::Joined(all) => all.as_slice(),
+    fn sync_request(&self) -> SyncRequest {
+        let all = match &self.state {
+            MemberState::Joined(all) => all.as_slice(),
             _ => &[],
         };
-        let assignment = |member: &Str| (member.clone(), who_assigned(&self.id, self.generation, member));
-        Sync {
+        let assignment =
+            |member: &Str| (member.clone(), encode_assignment(&self.id, self.generation, member));
+        SyncRequest {
             member_id: self.id.clone(),
             instance_id: None,
             generation: self.generation,
@@ -417,11 +424,11 @@ impl Member {
     }
 
     /// Handles an error as a real client does.
-    fn refused(&mut self, error: Option<ErrorCode>) {
+    fn on_error(&mut self, error: Option<ErrorCode>) {
         match error {
             Some(ErrorCode::UnknownMemberId) => *self = Self::default(),
             Some(ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration) => {
-                self.standing = Standing::Outside;
+                self.state = MemberState::Unjoined;
             }
             _ => {}
         }
@@ -435,22 +442,22 @@ pub(super) struct Generations {
     coordinators: BTreeMap<i32, i32>,
     /// The group leader by group, leader epoch and generation. The key includes the epoch because a
     /// generation is not persisted until it has an assignment.
-    led: BTreeMap<(Str, i32, i32), Str>,
+    leaders: BTreeMap<(Str, i32, i32), Str>,
     /// The leader that computed each generation's assignment.
     assigned: BTreeMap<(Str, i32), Str>,
 }
 
-impl super::checker::Books {
+impl super::checker::Checker {
     /// Checks that only one coordinator responds in each leader epoch.
-    fn coordinates(&mut self, node: i32, leader_epoch: i32) -> Result<(), Violation> {
+    fn check_coordinator(&mut self, node: i32, leader_epoch: i32) -> Result<(), Violation> {
         let known = *self.generations.coordinators.entry(leader_epoch).or_insert(node);
         ensure(known == node, || format!("{known} and {node} coordinate in epoch {leader_epoch}"))
     }
 
     /// Checks a JoinGroup response: a generation has one leader, and only the leader gets the member list.
-    fn led(&mut self, group: &Str, leader_epoch: i32, joined: &Joined) -> Result<(), Violation> {
+    fn check_join(&mut self, group: &Str, leader_epoch: i32, joined: &JoinResponse) -> Result<(), Violation> {
         let key = (group.clone(), leader_epoch, joined.generation);
-        let known = self.generations.led.entry(key).or_insert_with(|| joined.leader.clone());
+        let known = self.generations.leaders.entry(key).or_insert_with(|| joined.leader.clone());
         ensure(*known == joined.leader, || {
             format!("generation {} of {group} is led by {known} and {}", joined.generation, joined.leader)
         })?;
@@ -467,14 +474,14 @@ impl super::checker::Books {
     }
 
     /// Checks a SyncGroup response: the assignment is for this member and from the generation's leader.
-    fn assigned(
+    fn check_assignment(
         &mut self,
         group: &Str,
         generation: i32,
         member: &Str,
         found: &Bytes,
     ) -> Result<(), Violation> {
-        if self.is_void(OFFSETS_TOPIC) {
+        if self.is_exempt(OFFSETS_TOPIC) {
             return Ok(());
         }
 
@@ -485,7 +492,7 @@ impl super::checker::Books {
             Str::from(assignor)
         });
 
-        let is_expected = *found == who_assigned(known, generation, member);
+        let is_expected = *found == encode_assignment(known, generation, member);
         ensure(is_expected, || {
             format!("{member} of {group} gets {text:?} in {generation}, which {known} has assigned")
         })

@@ -28,77 +28,72 @@ mod world;
 
 use std::time::Instant;
 
-use ottla_common::fault_injection::{Invariant, breaking};
-use ottla_log::testing::{Rule as LogRule, breaking as breaking_log};
-use ottla_quorum::testing::{Rule as QuorumRule, breaking as breaking_quorum};
-use ottla_testkit::seeds::{Told, asked, fresh, from_environment};
+use ottla_common::fault_injection::{Invariant, with_disabled};
+use ottla_log::testing::{LogInvariant as LogRule, breaking as breaking_log};
+use ottla_quorum::testing::{RaftInvariant as QuorumRule, with_disabled as breaking_quorum};
+use ottla_testkit::seeds::{SeedGuard, env_number, fresh, from_environment};
 
 use world::World;
 
 const SEED: &str = "OTTLA_SIMULATION_SEED";
 /// The minimum number of events before the faults end.
-const EVENTS: u64 = 5_000;
+const MIN_EVENTS: u64 = 5_000;
 /// The default number of seeds. There is no time limit, so that a slow machine finds the same failures.
 const SCHEDULES: u64 = 300;
 /// An injected bug must be detected within this many seeds.
-const FOUND_WITHIN: u64 = 3_000;
+const MAX_SEEDS_TO_DETECT: u64 = 3_000;
 
 /// The variant of a run: an injected bug, or a special workload without one. Quorum bugs are injected in
 /// `ottla_quorum`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Broken {
-    Nothing,
+pub(crate) enum Scenario {
+    Baseline,
     /// Bug: the leader acknowledges a write before it is replicated.
-    AckAtOwnEnd,
+    AckUnreplicated,
     /// Bug: a follower fetches from its log end without truncating a divergent tail.
     NoTruncation,
     /// Bug: unsynced writes are treated as durable.
     CountUnsynced,
     /// Bug: the leader ignores adding replicas in the effective min ISR, while the controller counts them.
-    MissAdding,
+    IgnoreAddingReplicas,
     /// Bug: truncation does not move the cleaner checkpoint back.
-    RememberCleaned,
+    StaleCleanerCheckpoint,
     /// Bug: the high watermark confirms an offset commit regardless of the leader epoch.
-    ForgetEpoch,
+    IgnoreLeaderEpoch,
     /// Transactions and a consumer group.
-    NoTransactionRule,
+    Transactions,
     /// A share group and a streams group.
-    NoSharingRule,
+    ShareAndStreams,
     /// Bug: a leader appends a transaction's first batch without verifying it with the coordinator.
     NoVerification,
     /// Bug: in transaction version 1, an EndTxn arrives during the next transaction.
-    LateEnd,
+    LateEndTxn,
     /// Bug: a coordinator returns a stable offset without confirming that it is still the leader.
     NoLeadershipCheck,
     /// A cluster of 30 brokers instead of three or four.
-    NothingInLargeCluster,
+    LargeCluster,
     /// A cluster of 30 brokers whose only fault is that the standby controllers pause.
-    NothingWhileQuorumStalls,
+    StalledQuorum,
     /// Transactions without node failures, where the coordinator often misses a leader change.
-    NothingWhileCoordinatorMoves,
+    MovingCoordinator,
     /// Transactions, a compacted topic and a backup.
-    NothingWithBackup,
+    Backup,
     /// Half of the faults are slow or stalled disks.
-    NothingWithSlowDisks,
+    SlowDisks,
 }
 
-impl Broken {
-    const OF_TRANSACTIONS: [Self; 3] = [Self::NoVerification, Self::LateEnd, Self::NoLeadershipCheck];
+impl Scenario {
+    const TRANSACTION_BUGS: [Self; 3] = [Self::NoVerification, Self::LateEndTxn, Self::NoLeadershipCheck];
 
     fn needs_transactions(self) -> bool {
-        matches!(
-            self,
-            Self::NoTransactionRule
-                | Self::NoSharingRule
-                | Self::NothingWhileCoordinatorMoves
-                | Self::NothingWithBackup
-        ) || Self::OF_TRANSACTIONS.contains(&self)
+        matches!(self, Self::Transactions | Self::ShareAndStreams | Self::MovingCoordinator | Self::Backup)
+            || Self::TRANSACTION_BUGS.contains(&self)
     }
 }
 
 /// An additional topic that only some runs have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Further {
+enum ExtraTopic {
     Nothing,
     /// A topic that starts with one replica.
     Growing,
@@ -115,18 +110,18 @@ struct Settings {
     durable: bool,
     elr: bool,
     /// Whether retention deletes old records.
-    retains: bool,
+    has_retention: bool,
     /// Whether a broker delays its shutdown while the cluster cannot stay available without it.
-    patient: bool,
+    delays_shutdown: bool,
     /// The number of log directories per node, each on its own disk.
     directories: usize,
-    further: Further,
+    extra_topic: ExtraTopic,
     /// Whether the transactional topic is compacted, with a short retention for markers.
     cleans_markers: bool,
     /// The level of `transaction.version`. At level 0 the log does not record a transaction's version, and a
     /// new coordinator assumes version 1.
     transaction_version: i16,
-    broken: Broken,
+    scenario: Scenario,
 }
 
 ottla_testkit::counters! {
@@ -204,13 +199,13 @@ impl Counters {
     }
 }
 
-fn run(seed: u64, scenario: Broken) -> Result<Counters, String> {
-    let printed = asked(SEED).is_some();
+fn run(seed: u64, scenario: Scenario) -> Result<Counters, String> {
+    let printed = env_number(SEED).is_some();
     let run = || World::new(seed, scenario, printed)?.run().map(|(counters, _)| counters);
     match scenario {
-        Broken::MissAdding => breaking(Invariant::CountAdding, run),
-        Broken::RememberCleaned => breaking_log(LogRule::ForgetCleaned, run),
-        Broken::ForgetEpoch => breaking(Invariant::AskForEpoch, run),
+        Scenario::IgnoreAddingReplicas => with_disabled(Invariant::CountAdding, run),
+        Scenario::StaleCleanerCheckpoint => breaking_log(LogRule::ResetCleanerOffset, run),
+        Scenario::IgnoreLeaderEpoch => with_disabled(Invariant::CheckLeaderEpoch, run),
         _ => run(),
     }
 }
@@ -221,11 +216,11 @@ fn a_cluster_loses_no_data_and_converges() {
         drop(tracing_subscriber::fmt().with_writer(std::io::stdout).without_time().try_init());
     }
 
-    let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
+    let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
     let seeds = from_environment("OTTLA_SIMULATION", first, SCHEDULES);
     println!("seeds from {first} on");
 
-    let is_baseline = asked("OTTLA_SIMULATION_TRANSACTIONS").is_none();
+    let is_baseline = env_number("OTTLA_SIMULATION_TRANSACTIONS").is_none();
     let began = Instant::now();
     let mut total = Counters::default();
     let is_covered = |total: &Counters| seeds.len() < 50 || !is_baseline || total.all_happened();
@@ -237,8 +232,8 @@ fn a_cluster_loses_no_data_and_converges() {
             break;
         }
 
-        let _seed_guard = Told(SEED, seed);
-        match run(seed, if is_baseline { Broken::Nothing } else { Broken::NoTransactionRule }) {
+        let _seed_guard = SeedGuard(SEED, seed);
+        match run(seed, if is_baseline { Scenario::Baseline } else { Scenario::Transactions }) {
             Ok(counters) => total.add(&counters),
             Err(violation) => panic!("{SEED}={seed}: {violation}"),
         }
@@ -252,11 +247,11 @@ fn a_cluster_loses_no_data_and_converges() {
 }
 
 /// Runs `schedules` seeds, unless the environment sets another number, and panics at the first violation.
-fn run_seeds(scenario: Broken, schedules: u64) -> Counters {
-    let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
+fn run_seeds(scenario: Scenario, schedules: u64) -> Counters {
+    let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
     let mut total = Counters::default();
     for seed in from_environment("OTTLA_SIMULATION", first, schedules) {
-        let _seed_guard = Told(SEED, seed);
+        let _seed_guard = SeedGuard(SEED, seed);
         total.add(&run(seed, scenario).unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));
     }
 
@@ -266,14 +261,14 @@ fn run_seeds(scenario: Broken, schedules: u64) -> Counters {
 
 #[test]
 fn slow_and_stalled_disks_lose_nothing_and_their_replicas_rejoin() {
-    let total = run_seeds(Broken::NothingWithSlowDisks, SCHEDULES / 3);
+    let total = run_seeds(Scenario::SlowDisks, SCHEDULES / 3);
     let events = [total.fetches_during_slow_work, total.stall_handovers, total.stall_rejoins];
     assert!(total.schedules < 100 || !events.contains(&0), "something never happens: {total:?}");
 }
 
 #[test]
 fn share_groups_and_streams_groups_keep_their_invariants() {
-    let total = run_seeds(Broken::NoSharingRule, SCHEDULES / 3);
+    let total = run_seeds(Scenario::ShareAndStreams, SCHEDULES / 3);
     assert!(
         total.schedules < 10
             || ![total.acquired_tasks, total.finished_records, total.redeliveries].contains(&0)
@@ -284,9 +279,9 @@ fn share_groups_and_streams_groups_keep_their_invariants() {
 fn detects_injected_share_group_and_streams_group_bugs() {
     use Invariant::{AcknowledgeOwn, AwaitRevocation, AwaitTask, FenceShareLeader, LimitDeliveries};
     for invariant in [AwaitTask, AwaitRevocation, AcknowledgeOwn, LimitDeliveries, FenceShareLeader] {
-        found(&format!("{invariant:?}"), |seed| {
-            let baseline = || run(seed, Broken::NoSharingRule);
-            breaking(invariant, baseline)
+        assert_detected(&format!("{invariant:?}"), |seed| {
+            let baseline = || run(seed, Scenario::ShareAndStreams);
+            with_disabled(invariant, baseline)
                 .or_else(|violation| baseline().map_or(Ok(Counters::default()), |_| Err(violation)))
         });
     }
@@ -295,20 +290,20 @@ fn detects_injected_share_group_and_streams_group_bugs() {
 #[test]
 fn the_same_seed_produces_the_same_trace() {
     for (seed, scenario) in
-        (0..9).zip([Broken::Nothing, Broken::NoTransactionRule, Broken::NoSharingRule].repeat(3))
+        (0..9).zip([Scenario::Baseline, Scenario::Transactions, Scenario::ShareAndStreams].repeat(3))
     {
         let digest = || World::new(seed, scenario, false)?.run().map(|(_, digest)| digest);
-        let _seed_guard = Told(SEED, seed);
+        let _seed_guard = SeedGuard(SEED, seed);
         assert_eq!(digest(), digest());
     }
 }
 
 /// Asserts that some seed fails with the injected bug, and passes without it.
-fn found(bug: &str, run_with_bug: impl Fn(u64) -> Result<Counters, String>) {
-    let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or(0);
+fn assert_detected(bug: &str, run_with_bug: impl Fn(u64) -> Result<Counters, String>) {
+    let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or(0);
     let fails =
-        |seed: u64| Some((seed, run_with_bug(seed).err()?)).filter(|_| run(seed, Broken::Nothing).is_ok());
-    let Some((seed, violation)) = (first..first + FOUND_WITHIN).find_map(fails) else {
+        |seed: u64| Some((seed, run_with_bug(seed).err()?)).filter(|_| run(seed, Scenario::Baseline).is_ok());
+    let Some((seed, violation)) = (first..first + MAX_SEEDS_TO_DETECT).find_map(fails) else {
         panic!("{bug} is not detected by any seed")
     };
     println!("{bug}: seed {seed}: {violation}");
@@ -316,32 +311,39 @@ fn found(bug: &str, run_with_bug: impl Fn(u64) -> Result<Counters, String>) {
 
 #[test]
 fn detects_injected_replication_bugs() {
-    for scenario in [Broken::AckAtOwnEnd, Broken::NoTruncation, Broken::CountUnsynced, Broken::MissAdding] {
-        found(&format!("{scenario:?}"), |seed| run(seed, scenario));
+    for scenario in [
+        Scenario::AckUnreplicated,
+        Scenario::NoTruncation,
+        Scenario::CountUnsynced,
+        Scenario::IgnoreAddingReplicas,
+    ] {
+        assert_detected(&format!("{scenario:?}"), |seed| run(seed, scenario));
     }
 }
 
 #[test]
 fn detects_injected_compaction_and_offset_commit_bugs() {
-    for scenario in [Broken::RememberCleaned, Broken::ForgetEpoch] {
-        found(&format!("{scenario:?}"), |seed| run(seed, scenario));
+    for scenario in [Scenario::StaleCleanerCheckpoint, Scenario::IgnoreLeaderEpoch] {
+        assert_detected(&format!("{scenario:?}"), |seed| run(seed, scenario));
     }
 }
 
 #[test]
 fn detects_injected_coordinator_bugs() {
-    for invariant in [Invariant::AnswerReplicated, Invariant::UndoRefused] {
-        found(&format!("{invariant:?}"), |seed| breaking(invariant, || run(seed, Broken::Nothing)));
+    for invariant in [Invariant::AwaitReplication, Invariant::RollBackFailedAppend] {
+        assert_detected(&format!("{invariant:?}"), |seed| {
+            with_disabled(invariant, || run(seed, Scenario::Baseline))
+        });
     }
 }
 
 /// Like `assert_detected`, with transactions and a consumer group. `run_with_bug` receives the baseline run.
-fn found_by_actors(
+fn assert_detected_by_actors(
     bug: impl std::fmt::Debug,
     run_with_bug: impl Fn(u64, &dyn Fn() -> Result<Counters, String>) -> Result<Counters, String>,
 ) {
-    found(&format!("{bug:?}"), |seed| {
-        let baseline = || run(seed, Broken::NoTransactionRule);
+    assert_detected(&format!("{bug:?}"), |seed| {
+        let baseline = || run(seed, Scenario::Transactions);
         run_with_bug(seed, &baseline)
             .or_else(|violation| baseline().map_or(Ok(Counters::default()), |_| Err(violation)))
     });
@@ -349,26 +351,26 @@ fn found_by_actors(
 
 #[test]
 fn detects_injected_transaction_bugs() {
-    for scenario in Broken::OF_TRANSACTIONS {
-        found_by_actors(scenario, |seed, _| run(seed, scenario));
+    for scenario in Scenario::TRANSACTION_BUGS {
+        assert_detected_by_actors(scenario, |seed, _| run(seed, scenario));
     }
 
     for invariant in [
         Invariant::ResumeMarkers,
-        Invariant::RepeatMarkers,
+        Invariant::RetryMarkers,
         Invariant::MarkThroughGroups,
         Invariant::AbortOverdue,
         Invariant::SkipDeleted,
     ] {
-        found_by_actors(invariant, |_, baseline| breaking(invariant, baseline));
+        assert_detected_by_actors(invariant, |_, baseline| with_disabled(invariant, baseline));
     }
 }
 
 #[test]
 fn a_late_marker_is_found_within_200_seeds() {
-    found_within_200_seeds(
+    assert_detected_within_200_seeds(
         Invariant::FenceLateMarkers,
-        Broken::NoTransactionRule,
+        Scenario::Transactions,
         &["has the offset", "shows"],
     );
 }
@@ -376,24 +378,28 @@ fn a_late_marker_is_found_within_200_seeds() {
 #[test]
 fn a_stale_coordinator_epoch_is_found_within_200_seeds() {
     let symptoms = ["current transaction coordinator is refused"];
-    found_within_200_seeds(Invariant::DoubtSkippedEpochs, Broken::NothingWhileCoordinatorMoves, &symptoms);
+    assert_detected_within_200_seeds(Invariant::DetectSkippedEpochs, Scenario::MovingCoordinator, &symptoms);
 }
 
 #[test]
 fn a_fetch_session_that_misses_a_wakeup_or_a_change_is_found() {
-    found_within_200_seeds(Invariant::WakeFetchSessions, Broken::Nothing, &["was not woken"]);
-    found_within_200_seeds(Invariant::MarkFetchSessions, Broken::Nothing, &["a fetch session skips"]);
+    assert_detected_within_200_seeds(Invariant::WakeFetchSessions, Scenario::Baseline, &["was not woken"]);
+    assert_detected_within_200_seeds(
+        Invariant::MarkFetchSessions,
+        Scenario::Baseline,
+        &["a fetch session skips"],
+    );
 }
 
 #[test]
 fn transactions_survive_a_coordinator_that_moves_away_and_back() {
-    let total = run_seeds(Broken::NothingWhileCoordinatorMoves, SCHEDULES / 10);
+    let total = run_seeds(Scenario::MovingCoordinator, SCHEDULES / 10);
     assert!(total.schedules < 10 || total.handovers > 0);
 }
 
 #[test]
 fn every_point_of_a_backup_restores_consistently() {
-    let total = run_seeds(Broken::NothingWithBackup, SCHEDULES / 5);
+    let total = run_seeds(Scenario::Backup, SCHEDULES / 5);
     assert!(
         total.schedules < 10 || (total.schedules..total.restored_points).contains(&total.complete_points)
     );
@@ -401,8 +407,9 @@ fn every_point_of_a_backup_restores_consistently() {
 
 #[test]
 fn detects_injected_backup_bugs_within_200_seeds() {
-    let find =
-        |invariant, symptoms: &[&str]| found_within_200_seeds(invariant, Broken::NothingWithBackup, symptoms);
+    let find = |invariant, symptoms: &[&str]| {
+        assert_detected_within_200_seeds(invariant, Scenario::Backup, symptoms)
+    };
     find(Invariant::HoldCoordinators, &["shows in", "has the offset"]);
     find(Invariant::SampleOffsetsFirst, &["is beyond the data"]);
     find(
@@ -413,11 +420,14 @@ fn detects_injected_backup_bugs_within_200_seeds() {
 }
 
 /// The violation must have one of the `symptoms`, so that an unrelated bug does not count.
-fn found_within_200_seeds(invariant: Invariant, scenario: Broken, symptoms: &[&str]) {
-    let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or(0);
+fn assert_detected_within_200_seeds(invariant: Invariant, scenario: Scenario, symptoms: &[&str]) {
+    let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or(0);
     let violation = |seed| {
         let baseline = || run(seed, scenario);
-        breaking(invariant, baseline).err().filter(|_| baseline().is_ok()).map(|violation| (seed, violation))
+        with_disabled(invariant, baseline)
+            .err()
+            .filter(|_| baseline().is_ok())
+            .map(|violation| (seed, violation))
     };
 
     let found = (first..first + 200).find_map(violation);
@@ -429,9 +439,9 @@ fn found_within_200_seeds(invariant: Invariant, scenario: Broken, symptoms: &[&s
 
 #[test]
 fn thirty_brokers_lose_nothing_and_a_stalled_quorum_fences_none() {
-    let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
+    let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
     for seed in from_environment("OTTLA_LARGE_SIMULATION", first, 10) {
-        for scenario in [Broken::NothingInLargeCluster, Broken::NothingWhileQuorumStalls] {
+        for scenario in [Scenario::LargeCluster, Scenario::StalledQuorum] {
             let outcome = run(seed, scenario);
             assert!(outcome.is_ok(), "OTTLA_LARGE_SIMULATION_SEED={seed}, {scenario:?}: {outcome:?}");
         }
@@ -441,28 +451,32 @@ fn thirty_brokers_lose_nothing_and_a_stalled_quorum_fences_none() {
 #[test]
 fn detects_log_recovery_that_loses_transaction_state() {
     for invariant in [LogRule::SnapshotTransactions, LogRule::ReplayAborted] {
-        found_by_actors(invariant, |_, baseline| breaking_log(invariant, baseline));
+        assert_detected_by_actors(invariant, |_, baseline| breaking_log(invariant, baseline));
     }
 }
 
 #[test]
 fn detects_injected_consumer_group_bugs() {
     for invariant in [Invariant::AwaitRelease, Invariant::AwaitRevocation, Invariant::CommitOwn] {
-        found_by_actors(invariant, |_, baseline| breaking(invariant, baseline));
+        assert_detected_by_actors(invariant, |_, baseline| with_disabled(invariant, baseline));
     }
 }
 
 #[test]
 fn detects_injected_log_directory_move_bugs() {
-    for invariant in [Invariant::Fit, Invariant::CatchUp, Invariant::TellController] {
-        found(&format!("{invariant:?}"), |seed| breaking(invariant, || run(seed, Broken::Nothing)));
+    for invariant in [Invariant::TruncateFutureLog, Invariant::CatchUp, Invariant::NotifyController] {
+        assert_detected(&format!("{invariant:?}"), |seed| {
+            with_disabled(invariant, || run(seed, Scenario::Baseline))
+        });
     }
 }
 
 #[test]
 fn detects_injected_quorum_bugs() {
-    use QuorumRule::{AskMajority, CountFlushed, NewEpoch, RememberVotes, Truncate};
-    for invariant in [RememberVotes, NewEpoch, CountFlushed, Truncate, AskMajority] {
-        found(&format!("{invariant:?}"), |seed| breaking_quorum(invariant, || run(seed, Broken::Nothing)));
+    use QuorumRule::{CountFlushed, NewEpoch, PersistVotes, RequireMajority, Truncate};
+    for invariant in [PersistVotes, NewEpoch, CountFlushed, Truncate, RequireMajority] {
+        assert_detected(&format!("{invariant:?}"), |seed| {
+            breaking_quorum(invariant, || run(seed, Scenario::Baseline))
+        });
     }
 }

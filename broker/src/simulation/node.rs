@@ -21,8 +21,8 @@ use tokio::sync::Notify;
 
 use super::Settings;
 use super::broker::Broker;
-use super::packet::{Call, Caller, Reply};
-use crate::broker::member::{Member, Wanted};
+use super::packet::{Call, Caller, RpcResponse};
+use crate::broker::member::{BrokerMembership, DesiredBrokerState};
 use crate::config::Config;
 use crate::partition::LogDirectory;
 use crate::storage::FileSystem;
@@ -35,8 +35,8 @@ pub(super) struct Node {
     /// The first disk stores the metadata log.
     pub(super) disks: Vec<LogDisk>,
     /// The number of times that the node has started.
-    pub(super) life: u64,
-    pub(super) up: Option<Up>,
+    pub(super) incarnation: u64,
+    pub(super) up: Option<NodeProcess>,
     pub(super) up_at: i64,
     /// While the node is down, requests to it time out instead of failing immediately.
     pub(super) is_silent: bool,
@@ -57,20 +57,20 @@ pub(super) struct LogDisk {
     pub(super) broken_until: i64,
 }
 
-pub(super) struct Up {
+pub(super) struct NodeProcess {
     pub(super) config: Arc<Config>,
     pub(super) controller: SimulatedController,
-    pub(super) member: Member,
-    pub(super) wanted: Wanted,
+    pub(super) member: BrokerMembership,
+    pub(super) wanted: DesiredBrokerState,
     /// The time after which the broker shuts down even if that reduces availability, in simulation ms.
-    pub(super) insists_from: i64,
-    pub(super) beating: bool,
+    pub(super) force_stop_at: i64,
+    pub(super) heartbeat_in_flight: bool,
     /// The time of the next heartbeat, in monotonic ms.
-    pub(super) beat_at: i64,
+    pub(super) heartbeat_at: i64,
     pub(super) broker: Option<Broker>,
     pub(super) calls: BTreeMap<u64, Call>,
     pub(super) next_call: u64,
-    pub(super) served: Vec<Served>,
+    pub(super) inbound: Vec<InboundRequest>,
     /// When the controller allowed the shutdown, in simulation ms.
     pub(super) may_stop_since: Option<i64>,
     /// When the broker lost its registration.
@@ -79,11 +79,11 @@ pub(super) struct Up {
     pub(super) seen: (i64, i64),
 }
 
-pub(super) struct Served {
+pub(super) struct InboundRequest {
     pub(super) caller: Caller,
     /// For a Vote request, the epoch and the candidate.
     pub(super) vote: Option<(i32, ReplicaKey)>,
-    pub(super) future: Pin<Box<dyn Future<Output = Reply> + Send>>,
+    pub(super) future: Pin<Box<dyn Future<Output = RpcResponse> + Send>>,
 }
 
 fn directory(id: i32, disk_index: usize, generation: u8) -> Uuid {
@@ -108,7 +108,7 @@ impl Node {
             id,
             clock: NodeClock::default(),
             disks: (0..settings.directories).map(|disk_index| LogDisk::new(id, disk_index)).collect(),
-            life: 0,
+            incarnation: 0,
             up: None,
             up_at: 0,
             is_silent: false,
@@ -130,13 +130,13 @@ impl Node {
     }
 
     /// Whether a disk is full or has failed, so that I/O errors are expected.
-    pub(super) fn is_ailing(&self) -> bool {
+    pub(super) fn has_disk_fault(&self) -> bool {
         self.full_until > 0 || self.disks.iter().any(LogDisk::is_broken)
     }
 
     /// The indexes of the disks that have a directory for the partition.
     pub(super) fn disks_with(&self, name: &str) -> Vec<usize> {
-        let has = |disk_index: &usize| self.disks[*disk_index].has(name);
+        let has = |disk_index: &usize| self.disks[*disk_index].has_directory(name);
         (0..self.disks.len()).filter(has).collect()
     }
 
@@ -183,13 +183,13 @@ impl Node {
 
     /// Starts the node's process.
     pub(super) fn start(&mut self, settings: &Settings, now: i64) -> Result<(), String> {
-        self.life += 1;
+        self.incarnation += 1;
         self.set_clock(now);
         let config = Arc::new(self.config(settings));
 
         let mut incarnation = [9; 16];
         incarnation[0] = u8::try_from(self.id).unwrap();
-        incarnation[8..].copy_from_slice(&self.life.to_be_bytes());
+        incarnation[8..].copy_from_slice(&self.incarnation.to_be_bytes());
         let incarnation_id = Uuid::from_bytes(incarnation);
         let identity =
             ControllerIdentity { cluster_id: CLUSTER.into(), directory_id: self.directory(), incarnation_id };
@@ -211,18 +211,18 @@ impl Node {
             SimulatedController::open(controller_settings, disk).map_err(|error| error.to_string())?;
 
         let seen = (-1, controller.quorum().next_offset());
-        self.up = Some(Up {
+        self.up = Some(NodeProcess {
             config,
             controller,
-            member: Member::new(registration.request(CLUSTER.into())),
-            wanted: Wanted::default(),
-            insists_from: 0,
-            beating: false,
-            beat_at: 0,
+            member: BrokerMembership::new(registration.request(CLUSTER.into())),
+            wanted: DesiredBrokerState::default(),
+            force_stop_at: 0,
+            heartbeat_in_flight: false,
+            heartbeat_at: 0,
             broker: None,
             calls: BTreeMap::new(),
             next_call: 0,
-            served: Vec::new(),
+            inbound: Vec::new(),
             may_stop_since: None,
             removed_since: None,
             seen,
@@ -232,7 +232,7 @@ impl Node {
     }
 
     /// Whether the directory is online and its disk is healthy.
-    pub(super) fn works(&self, directory: &LogDirectory) -> bool {
+    pub(super) fn is_healthy(&self, directory: &LogDirectory) -> bool {
         !directory.is_offline()
             && self.disks.iter().any(|disk| disk.path == directory.path() && !disk.is_broken())
     }
@@ -277,7 +277,7 @@ impl Node {
             listeners += &format!(",CONTROLLER://node-{id}:9093");
         }
 
-        let durable = settings.durable && settings.broken != super::Broken::CountUnsynced;
+        let durable = settings.durable && settings.scenario != super::Scenario::CountUnsynced;
         let overrides = [
             ("process.roles", if is_voter { "broker,controller" } else { "broker" }),
             ("node.id", &*id),
@@ -335,23 +335,23 @@ impl LogDisk {
     }
 
     /// Ends the failure. The data is intact.
-    pub(super) fn mend(&mut self) {
+    pub(super) fn repair(&mut self) {
         self.broken_until = 0;
         self.disk.set_broken(None);
     }
 
     /// Whether the disk has a directory with this name. False while the disk is broken.
-    fn has(&self, name: &str) -> bool {
+    fn has_directory(&self, name: &str) -> bool {
         self.disk.len(&self.path.join(name)).is_ok_and(|len| len.is_some())
     }
 }
 
-impl Up {
+impl NodeProcess {
     /// The process's next deadline, in monotonic ms.
     pub(super) fn next_deadline(&self) -> i64 {
         let mut due = self.controller.next_deadline();
-        if !self.beating {
-            due = due.min(self.beat_at);
+        if !self.heartbeat_in_flight {
+            due = due.min(self.heartbeat_at);
         }
         self.broker.as_ref().map_or(due, |broker| due.min(broker.next_deadline()))
     }

@@ -7,59 +7,59 @@ use ottla_wire::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 
-use crate::broker::member::Wanted;
+use crate::broker::member::DesiredBrokerState;
 
 /// Identifies a request by the sending node, its incarnation and the call number.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     pub(super) node: i32,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) call: u64,
 }
 
 #[derive(Clone)]
-pub(super) enum Question {
+pub(super) enum RpcRequest {
     Quorum(Box<QuorumRequest>),
     Register(Box<BrokerRegistrationRequest>),
-    Beat(Box<BrokerHeartbeatRequest>),
-    Isrs(Box<AlterPartitionRequest>),
+    Heartbeat(Box<BrokerHeartbeatRequest>),
+    AlterPartition(Box<AlterPartitionRequest>),
     Fetch(Box<FetchRequest>),
-    Bounds(Box<[ListOffsetsRequest; 2]>),
-    Places(Box<AssignReplicasToDirsRequest>),
+    ListOffsets(Box<[ListOffsetsRequest; 2]>),
+    AssignDirs(Box<AssignReplicasToDirsRequest>),
 }
 
 #[derive(Clone)]
-pub(super) enum Reply {
+pub(super) enum RpcResponse {
     Quorum(Box<QuorumResponse>),
-    Registered(Box<BrokerRegistrationResponse>),
-    Beaten(Box<BrokerHeartbeatResponse>),
-    Isrs(Box<AlterPartitionResponse>),
-    Fetched(Box<FetchResponse>),
-    Bounds(Box<[ListOffsetsResponse; 2]>),
-    Placed(Box<AssignReplicasToDirsResponse>),
+    Register(Box<BrokerRegistrationResponse>),
+    Heartbeat(Box<BrokerHeartbeatResponse>),
+    AlterPartition(Box<AlterPartitionResponse>),
+    Fetch(Box<FetchResponse>),
+    ListOffsets(Box<[ListOffsetsResponse; 2]>),
+    AssignDirs(Box<AssignReplicasToDirsResponse>),
     /// The connection was closed.
-    Broken,
+    Disconnected,
 }
 
 #[derive(Clone)]
-pub(super) enum Parcel {
-    Ask(Caller, Question),
-    Answer(Caller, Reply),
+pub(super) enum Packet {
+    Request(Caller, RpcRequest),
+    Response(Caller, RpcResponse),
     /// The broker with this ID and epoch has disconnected, and its listeners refuse connections.
-    Gone(i32, i64),
+    BrokerDown(i32, i64),
 }
 
 /// Determines how a node handles the response to a call.
-pub(super) enum Kind {
+pub(super) enum CallKind {
     Quorum { known_as: i32, correlation: Correlation },
     Register,
-    Beat(Wanted),
-    Broker(Asker),
+    Heartbeat(DesiredBrokerState),
+    Broker(Requester),
 }
 
 /// The broker loop that sent a request. A fetcher's requests are numbered, because it may abandon one.
 #[derive(Clone, Copy)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     Fetcher(u64),
     Proposer,
     Assigner,
@@ -67,13 +67,13 @@ pub(super) enum Asker {
 
 /// An outgoing request that awaits its response.
 pub(super) struct Call {
-    pub(super) kind: Kind,
+    pub(super) kind: CallKind,
     pub(super) to: i32,
     /// In simulation ms.
     pub(super) deadline: i64,
 }
 
-impl Question {
+impl RpcRequest {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Quorum(request) => match **request {
@@ -85,15 +85,15 @@ impl Question {
                 _ => "change of voters",
             },
             Self::Register(_) => "BrokerRegistration",
-            Self::Beat(_) => "BrokerHeartbeat",
-            Self::Isrs(_) => "AlterPartition",
+            Self::Heartbeat(_) => "BrokerHeartbeat",
+            Self::AlterPartition(_) => "AlterPartition",
             Self::Fetch(_) => "Fetch",
-            Self::Bounds(_) => "ListOffsets",
-            Self::Places(_) => "AssignReplicasToDirs",
+            Self::ListOffsets(_) => "ListOffsets",
+            Self::AssignDirs(_) => "AssignReplicasToDirs",
         }
     }
 
-    pub(super) fn patience(&self) -> i64 {
+    pub(super) fn timeout_ms(&self) -> i64 {
         match self {
             Self::Quorum(_) => 4_000,
             _ => 1_500,

@@ -6,9 +6,9 @@ use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePa
 use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, IncrementalAlterConfigsRequest};
 
-use super::Broken;
+use super::Scenario;
 use super::checker::Violation;
-use super::client::Outcome;
+use super::client::AdminOutcome;
 use super::topics::{GROWING, PARTITIONS, TOPIC};
 use super::world::World;
 
@@ -16,7 +16,7 @@ impl World {
     /// Reassigns a random partition, or cancels its reassignment. Skipped in runs that test undisturbed
     /// rolling restarts.
     pub(super) fn reassign(&mut self) -> Result<(), Violation> {
-        if self.is_calm {
+        if self.starts_fault_free {
             return Ok(());
         }
 
@@ -24,13 +24,14 @@ impl World {
             true => (OFFSETS_TOPIC, 0),
             false => (TOPIC, i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap()),
         };
-        let replicas = (!self.rng.one_in(5)).then(|| self.some_nodes());
-        self.ask_for(name, partition_index, replicas)
+        let replicas = (!self.rng.one_in(5)).then(|| self.random_replicas());
+        self.request_reassignment(name, partition_index, replicas)
     }
 
     /// Adds replicas to the growing topic if it has only one, and otherwise shrinks it back to one.
     pub(super) fn grow(&mut self) -> Result<(), Violation> {
-        let Some(state) = self.books.truth.partition(GROWING, 0).filter(|state| !state.is_reassigning())
+        let Some(state) =
+            self.checker.latest_image.partition(GROWING, 0).filter(|state| !state.is_reassigning())
         else {
             return Ok(());
         };
@@ -44,23 +45,25 @@ impl World {
         }
 
         let replicas = if is_alone {
-            let others = self.some_nodes().into_iter().filter(|id| !current.contains(id));
+            let others = self.random_replicas().into_iter().filter(|id| !current.contains(id));
             current.iter().copied().chain(others).collect()
         } else {
             vec![current[self.rng.below(current.len())]]
         };
-        self.ask_for(GROWING, 0, Some(replicas))
+        self.request_reassignment(GROWING, 0, Some(replicas))
     }
 
     /// Changes `min.insync.replicas` of the growing topic.
-    pub(super) fn change_minimum(&mut self) -> Result<(), Violation> {
+    pub(super) fn change_min_isr(&mut self) -> Result<(), Violation> {
         // With a min ISR of 1, ignoring the adding replicas would make no difference.
-        let Some(node_index) = self.active().filter(|_| self.settings.broken != Broken::MissAdding) else {
+        let Some(node_index) =
+            self.active_controller().filter(|_| self.settings.scenario != Scenario::IgnoreAddingReplicas)
+        else {
             return Ok(());
         };
 
         let value = if self.rng.one_in(2) { "1" } else { "2" };
-        self.trace.note(self.now, &[18], || format!("{GROWING} is to have {value} in sync"));
+        self.trace.record(self.now, &[18], || format!("{GROWING} is to have {value} in sync"));
         let config = AlterableConfig {
             name: "min.insync.replicas".into(),
             value: Some(value.into()),
@@ -78,19 +81,19 @@ impl World {
         let handle = up.controller.handle().clone();
         let future = async move {
             drop(handle.incremental_alter_configs(request).await);
-            Outcome::Nothing
+            AdminOutcome::Nothing
         };
-        self.ask_controller(node_index, Box::pin(future))
+        self.send_admin_request(node_index, Box::pin(future))
     }
 
-    fn ask_for(
+    fn request_reassignment(
         &mut self,
         name: &str,
         partition_index: i32,
         replicas: Option<Vec<i32>>,
     ) -> Result<(), Violation> {
-        let Some(node_index) = self.active() else { return Ok(()) };
-        self.trace.note(self.now, &[16, partition_index.into()], || {
+        let Some(node_index) = self.active_controller() else { return Ok(()) };
+        self.trace.record(self.now, &[16, partition_index.into()], || {
             format!("{name}-{partition_index} is to have the replicas {replicas:?}")
         });
 
@@ -101,16 +104,16 @@ impl World {
 
         let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
         let handle = up.controller.handle().clone();
-        self.unplanned();
+        self.record_disruption();
         let future = async move {
             drop(handle.alter_partition_reassignments(request).await);
-            Outcome::Nothing
+            AdminOutcome::Nothing
         };
-        self.ask_controller(node_index, Box::pin(future))
+        self.send_admin_request(node_index, Box::pin(future))
     }
 
     /// Picks at least two nodes, usually three, in random order.
-    fn some_nodes(&mut self) -> Vec<i32> {
+    fn random_replicas(&mut self) -> Vec<i32> {
         let mut remaining: Vec<i32> = self.nodes.iter().map(|node| node.id).collect();
         let count = if self.rng.one_in(3) { 2 + self.rng.below(remaining.len() - 1) } else { 3 };
         let pick = |_| {

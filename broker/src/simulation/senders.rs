@@ -18,14 +18,14 @@ use crate::config::Config;
 use crate::coordinator::Coordinator;
 use crate::share_leader::Persister;
 use crate::telemetry::Metrics;
-use crate::transaction_rpc::{LeadershipCheck, MarkerFence, Markers, Verifier};
+use crate::transaction_rpc::{LeadershipCheck, MarkerFence, MarkerSender, Verifier};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Senders {
     pub(super) mailbox: Mailbox,
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
-    pub(super) markers: Markers<Mailbox>,
+    pub(super) markers: MarkerSender<Mailbox>,
     pub(super) marker_fence: Arc<MarkerFence>,
     pub(super) verifier: Arc<Verifier<Mailbox>>,
     pub(super) leadership_check: Arc<LeadershipCheck<Mailbox, Mailbox>>,
@@ -50,10 +50,10 @@ impl Senders {
         let controller = ControllerChannel::new(ControllerHandle::detached(), "none".into(), REQUEST_TIMEOUT);
 
         Self {
-            markers: Markers::new(mailbox.clone(), changes.clone(), id),
+            markers: MarkerSender::new(mailbox.clone(), changes.clone(), id),
             marker_fence: Arc::default(),
             verifier: Arc::new(verifier),
-            leadership_check: Arc::new(LeadershipCheck::over(mailbox.clone(), mailbox.clone())),
+            leadership_check: Arc::new(LeadershipCheck::with_connections(mailbox.clone(), mailbox.clone())),
             persister: Arc::new(Persister::new(Arc::clone(config), changes, controller, &mailbox, states)),
             mailbox,
             images,

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use ottla_common::clock::{self, Millis};
-use ottla_log::Appended;
+use ottla_log::LogAppendInfo;
 use ottla_wire::Uuid;
 use ottla_wire::messages::BrokerHeartbeatResponse;
 
 use super::checker::{Violation, ensure};
 use super::world::{World, below};
-use crate::broker::member::Wanted;
+use crate::broker::member::DesiredBrokerState;
 use crate::partition::{
     Handover, HandoverProgress, LogDirectory, MetadataBarrier, Partition, ReplicaManager, STALL_TICK,
     TopicPartition,
@@ -92,7 +92,11 @@ impl SlowDisks {
     }
 
     /// A leader that was replaced during a stall acknowledges nothing with acks=1.
-    pub(super) fn check_append(&self, partition: &Partition, appended: &Appended) -> Result<(), Violation> {
+    pub(super) fn check_append(
+        &self,
+        partition: &Partition,
+        appended: &LogAppendInfo,
+    ) -> Result<(), Violation> {
         let successor = self.successors.get(&(partition.directory().id(), partition.name().clone()));
         let is_replaced = successor.is_some_and(|epoch| *epoch > appended.leader_epoch.0);
 
@@ -104,7 +108,7 @@ impl SlowDisks {
     /// `committed` replaces the offset that a real broker asks for if it gets no confirmation.
     pub(super) fn heartbeat_answered(
         &mut self,
-        sent: &Wanted,
+        sent: &DesiredBrokerState,
         mut response: BrokerHeartbeatResponse,
         committed: i64,
     ) {
@@ -164,7 +168,7 @@ impl World {
         };
         let now = clock::monotonic();
         let lasts = 300 + below(&mut self.rng, 14_000);
-        self.trace.note(self.now, &[40, node.id.into(), lasts], || {
+        self.trace.record(self.now, &[40, node.id.into(), lasts], || {
             format!("{} is {kind:?} for {lasts} ms", directory.path().display())
         });
 
@@ -172,7 +176,7 @@ impl World {
         let pending_write = Some(begin_write(Arc::clone(&directory)));
         broker.engine.disks.fault =
             Some(Fault { kind, directory, until: now.plus(lasts), next_tick: now, pending_write });
-        self.touch(node_index)
+        self.run_node(node_index)
     }
 
     /// Takes the place of the node's disk watchdog.
@@ -186,7 +190,7 @@ impl World {
         broker.engine.disks.tick(&broker.partitions, clock::monotonic())?;
 
         if up.wanted.stall_report.update(broker.partitions.directories()) {
-            up.beat_at = 0;
+            up.heartbeat_at = 0;
         }
         broker.engine.disks.advance_handovers(
             &broker.partitions,
@@ -194,14 +198,14 @@ impl World {
             broker.image.offset(),
         );
 
-        self.unplanned();
+        self.record_disruption();
         Ok(())
     }
 
     fn record_handovers(&mut self, node_index: usize) {
         let id = self.nodes[node_index].id;
-        let truth = &self.books.truth;
-        let counters = &mut self.books.counters;
+        let truth = &self.checker.latest_image;
+        let counters = &mut self.checker.counters;
         let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) else {
             return;
         };

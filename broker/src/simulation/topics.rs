@@ -3,7 +3,7 @@
 use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_wire::Uuid;
 
-use super::{Broken, Further, Settings};
+use super::{ExtraTopic, Scenario, Settings};
 
 /// The main topic, for which clients produce records and commit offsets.
 pub(super) const TOPIC: &str = "t";
@@ -22,7 +22,7 @@ pub(super) const DELETED: &str = "deleted";
 const TOPIC_ID: u8 = 7;
 const ATOMIC_ID: u8 = 11;
 
-const RETENTION: &[(&str, &str)] = &[("retention.ms", "20000")];
+const SHORT_RETENTION: &[(&str, &str)] = &[("retention.ms", "20000")];
 /// Compacted like the real offsets topic, but never cleaned, so that its batches can be compared.
 const OFFSETS: &[(&str, &str)] = &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "1")];
 const COMPACTED: &[(&str, &str)] = &[
@@ -31,9 +31,9 @@ const COMPACTED: &[(&str, &str)] = &[
     ("segment.ms", "1500"),
     ("unclean.leader.election.enable", "true"),
 ];
-const KEPT: &[(&str, &str)] = &[("retention.ms", "-1")];
+const UNLIMITED_RETENTION: &[(&str, &str)] = &[("retention.ms", "-1")];
 /// Removes transaction markers so quickly that a follower can miss them while it is down.
-const HASTY: &[(&str, &str)] = &[
+const AGGRESSIVE_COMPACTION: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "0"),
     ("segment.ms", "300"),
@@ -42,7 +42,7 @@ const HASTY: &[(&str, &str)] = &[
 
 /// A topic to create.
 #[derive(Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct TopicSpec {
     pub(super) name: &'static str,
     pub(super) partitions: i32,
     pub(super) replicas: i16,
@@ -51,9 +51,9 @@ pub(super) struct Wanted {
 }
 
 /// The topics that a run with these settings needs.
-pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
-    let retention = if settings.retains { RETENTION } else { &[] };
-    let topic = |name, partitions, replicas, configs, id| Wanted {
+pub(super) fn required_topics(settings: &Settings) -> Vec<TopicSpec> {
+    let retention = if settings.has_retention { SHORT_RETENTION } else { &[] };
+    let topic = |name, partitions, replicas, configs, id| TopicSpec {
         name,
         partitions,
         replicas,
@@ -63,29 +63,29 @@ pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
 
     let mut topics =
         vec![topic(TOPIC, PARTITIONS, 3, retention, TOPIC_ID), topic(OFFSETS_TOPIC, 1, 3, OFFSETS, 8)];
-    match settings.further {
-        Further::Nothing => {}
-        Further::Transactions => topics.extend([
+    match settings.extra_topic {
+        ExtraTopic::Nothing => {}
+        ExtraTopic::Transactions => topics.extend([
             topic(
                 ATOMIC,
                 ATOMIC_PARTITIONS,
                 3,
-                if settings.cleans_markers { HASTY } else { KEPT },
+                if settings.cleans_markers { AGGRESSIVE_COMPACTION } else { UNLIMITED_RETENTION },
                 ATOMIC_ID,
             ),
             topic(TRANSACTIONS_TOPIC, 1, 3, OFFSETS, 12),
         ]),
-        Further::Growing => topics.push(topic(GROWING, 1, 1, &[], 9)),
-        Further::Compacted => topics.push(topic(KEYED, 1, 2, COMPACTED, 10)),
+        ExtraTopic::Growing => topics.push(topic(GROWING, 1, 1, &[], 9)),
+        ExtraTopic::Compacted => topics.push(topic(KEYED, 1, 2, COMPACTED, 10)),
     }
 
     // Only half of the backup runs have this topic. It often has no leader, which makes restore points
     // partial.
-    if settings.broken == Broken::NothingWithBackup && settings.patient {
+    if settings.scenario == Scenario::Backup && settings.delays_shutdown {
         topics.push(topic(KEYED, 1, 2, COMPACTED, 10));
     }
-    if settings.broken == Broken::NoSharingRule {
-        topics.push(topic(SHARE_STATE_TOPIC, 1, 3, KEPT, 13));
+    if settings.scenario == Scenario::ShareAndStreams {
+        topics.push(topic(SHARE_STATE_TOPIC, 1, 3, UNLIMITED_RETENTION, 13));
     }
     topics
 }

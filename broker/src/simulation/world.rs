@@ -6,112 +6,113 @@ use std::task::{Context, Poll, Waker};
 use ottla_common::clock::{self, Millis};
 use ottla_common::peer::PeerError;
 use ottla_quorum::{Failure, Inbound, MetadataImage, QuorumRequest, QuorumResponse, ReplicaKey};
-use ottla_testkit::{Network, NodeClock, Rng, Trace, Weather};
+use ottla_testkit::{Network, NetworkConditions, NodeClock, Rng, Trace};
 
-use super::broker::{Broker, Moved};
-use super::checker::{Books, Violation, ensure};
+use super::broker::{Broker, CompletedMove};
+use super::checker::{Checker, Violation, ensure};
 use super::client::Client;
 use super::keyed::check_cleaned;
-use super::node::{Node, Served, Up, node_of};
-use super::packet::{Call, Caller, Kind, Parcel, Question, Reply};
+use super::node::{InboundRequest, Node, NodeProcess, node_of};
+use super::packet::{Call, CallKind, Caller, Packet, RpcRequest, RpcResponse};
 use super::topics::KEYED;
-use super::{Broken, Counters, EVENTS, Further, Settings};
-use crate::broker::member::{Beat, BrokerState};
-use crate::partition::count_names;
+use super::{Counters, ExtraTopic, MIN_EVENTS, Scenario, Settings};
+use crate::broker::member::{BrokerState, HeartbeatAttempt};
+use crate::partition::set_deterministic_names;
 use crate::replication::test_support;
 
-const BEAT_MS: i64 = 500;
+const HEARTBEAT_INTERVAL_MS: i64 = 500;
 /// The longest time that a broker delays its shutdown.
 const SHUTDOWN_TIMEOUT_MS: i64 = 20_000;
 /// The time that the cluster has to converge after the faults end.
-const HEALED_MS: i64 = 90_000;
+const CONVERGENCE_TIMEOUT_MS: i64 = 90_000;
 /// The default of `unclean.leader.election.interval.ms`. Only that periodic check elects a replica on a new
 /// disk whose broker reports the directory after it is unfenced.
 const UNCLEAN_ELECTION_MS: i64 = 300_000;
 /// How long the administrator waits before restarting a broker whose registration was taken by another
 /// incarnation, which still had the replaced disk.
-const REMOVED_MS: i64 = 10_000;
+const RESTART_UNREGISTERED_MS: i64 = 10_000;
 /// Detects livelocks: far more events than any normal run has.
 const MAX_EVENTS: u64 = 400_000;
 /// The network conditions while faults are injected.
-const ROUGH: Weather = Weather { lost: 200, doubled: 60, slow: 60, slow_ms: 800, delay_ms: 8 };
+const LOSSY_NETWORK: NetworkConditions =
+    NetworkConditions { lost: 200, duplicated: 60, slow: 60, slow_ms: 800, delay_ms: 8 };
 
 pub(super) struct World {
     pub(super) rng: Rng,
     pub(super) now: i64,
     pub(super) settings: Settings,
     pub(super) nodes: Vec<Node>,
-    pub(super) network: Network<Parcel>,
-    pub(super) weather: Weather,
-    pub(super) books: Books,
+    pub(super) network: Network<Packet>,
+    pub(super) conditions: NetworkConditions,
+    pub(super) checker: Checker,
     pub(super) client: Client,
     pub(super) trace: Trace,
     pub(super) faulty: bool,
     /// Whether the run starts with a long fault-free period.
-    pub(super) is_calm: bool,
+    pub(super) starts_fault_free: bool,
     pub(super) next_fault: i64,
     pub(super) last_fault: i64,
 }
 
 /// A response with its recipient and, for a Vote request, the epoch and the candidate.
-type Answered = (Caller, Option<(i32, ReplicaKey)>, Reply);
+type OutgoingResponse = (Caller, Option<(i32, ReplicaKey)>, RpcResponse);
 
 pub(super) fn below(rng: &mut Rng, bound: usize) -> i64 {
     i64::try_from(rng.below(bound)).unwrap()
 }
 
 impl World {
-    pub(super) fn new(seed: u64, scenario: Broken, printed: bool) -> Result<Self, Violation> {
+    pub(super) fn new(seed: u64, scenario: Scenario, printed: bool) -> Result<Self, Violation> {
         let mut rng = Rng::new(seed);
-        let starts_fault_free = rng.one_in(4) && scenario == Broken::Nothing;
-        let stalls = scenario == Broken::NothingWhileQuorumStalls;
-        let is_large = stalls || scenario == Broken::NothingInLargeCluster;
+        let starts_fault_free = rng.one_in(4) && scenario == Scenario::Baseline;
+        let stalls = scenario == Scenario::StalledQuorum;
+        let is_large = stalls || scenario == Scenario::LargeCluster;
         let nodes = if is_large { 30 } else { 3 + i32::from(rng.one_in(3)) };
-        let durable = scenario == Broken::CountUnsynced || rng.one_in(2);
-        let elr = !rng.one_in(3) || scenario == Broken::MissAdding;
+        let durable = scenario == Scenario::CountUnsynced || rng.one_in(2);
+        let elr = !rng.one_in(3) || scenario == Scenario::IgnoreAddingReplicas;
         let has_retention = rng.one_in(3);
         let directories = 1 + rng.below(3).min(1) + usize::from(rng.one_in(4));
         let delays_shutdown = rng.one_in(2);
         let extra_topic = match (rng.below(4), scenario) {
-            _ if scenario.needs_transactions() => Further::Transactions,
-            (_, Broken::MissAdding) => Further::Growing,
-            (_, Broken::RememberCleaned) => Further::Compacted,
-            _ if stalls => Further::Nothing,
-            (0, _) if !starts_fault_free => Further::Growing,
-            (1, _) if !starts_fault_free => Further::Compacted,
-            (2, Broken::Nothing | Broken::NothingInLargeCluster | Broken::NothingWithSlowDisks) => {
-                Further::Transactions
+            _ if scenario.needs_transactions() => ExtraTopic::Transactions,
+            (_, Scenario::IgnoreAddingReplicas) => ExtraTopic::Growing,
+            (_, Scenario::StaleCleanerCheckpoint) => ExtraTopic::Compacted,
+            _ if stalls => ExtraTopic::Nothing,
+            (0, _) if !starts_fault_free => ExtraTopic::Growing,
+            (1, _) if !starts_fault_free => ExtraTopic::Compacted,
+            (2, Scenario::Baseline | Scenario::LargeCluster | Scenario::SlowDisks) => {
+                ExtraTopic::Transactions
             }
-            _ => Further::Nothing,
+            _ => ExtraTopic::Nothing,
         };
-        let cleans_markers = extra_topic == Further::Transactions && rng.one_in(2);
-        let is_upgraded = scenario == Broken::NothingWhileCoordinatorMoves || !seed.is_multiple_of(3);
+        let cleans_markers = extra_topic == ExtraTopic::Transactions && rng.one_in(2);
+        let is_upgraded = scenario == Scenario::MovingCoordinator || !seed.is_multiple_of(3);
 
         let settings = Settings {
             voters: 3,
             durable,
             elr,
-            retains: has_retention,
-            patient: delays_shutdown,
+            has_retention,
+            delays_shutdown,
             directories,
-            further: extra_topic,
+            extra_topic,
             cleans_markers,
             transaction_version: if is_upgraded { 2 } else { 0 },
-            broken: scenario,
+            scenario,
         };
 
-        count_names(true);
+        set_deterministic_names(true);
         let mut world = Self {
             nodes: (1..=nodes).map(|id| Node::new(id, &settings)).collect(),
             now: 1_000,
             settings,
             network: Network::default(),
-            weather: if starts_fault_free || stalls { Weather::FINE } else { ROUGH },
-            books: Books::new(&settings),
+            conditions: if starts_fault_free || stalls { NetworkConditions::RELIABLE } else { LOSSY_NETWORK },
+            checker: Checker::new(&settings),
             client: Client::default(),
             trace: Trace::new(printed),
             faulty: true,
-            is_calm: starts_fault_free,
+            starts_fault_free,
             next_fault: if starts_fault_free { 75_000 } else { 6_000 },
             last_fault: 0,
             rng,
@@ -120,31 +121,31 @@ impl World {
         for node_index in 0..world.nodes.len() {
             let drift = if world.rng.one_in(3) { below(&mut world.rng, 41) - 20 } else { 0 };
             let wall_offset = below(&mut world.rng, 20_000) - 10_000;
-            world.nodes[node_index].clock = NodeClock { drift, wall_off: wall_offset };
+            world.nodes[node_index].clock = NodeClock { drift, wall_offset };
             world.start(node_index)?;
         }
         Ok(world)
     }
 
     pub(super) fn run(mut self) -> Result<(Counters, u64), Violation> {
-        let outcome = self.live();
+        let outcome = self.run_until_converged();
         clock::set(None);
-        count_names(false);
+        set_deterministic_names(false);
         outcome?;
 
-        let (lost, doubled) = self.network.lost_and_doubled();
-        let counters = Counters { schedules: 1, lost, doubled, ..self.books.counters };
+        let (lost, doubled) = self.network.lost_and_duplicated();
+        let counters = Counters { schedules: 1, lost, doubled, ..self.checker.counters };
         Ok((counters, self.trace.digest()))
     }
 
-    fn live(&mut self) -> Result<(), Violation> {
-        let faults_end = |world: &Self| world.books.counters.events >= EVENTS && world.now >= 20_000;
+    fn run_until_converged(&mut self) -> Result<(), Violation> {
+        let faults_end = |world: &Self| world.checker.counters.events >= MIN_EVENTS && world.now >= 20_000;
         while !faults_end(self) {
             self.step()?;
         }
 
         self.heal();
-        let deadline = self.now + HEALED_MS;
+        let deadline = self.now + CONVERGENCE_TIMEOUT_MS;
         let mut until = deadline;
         loop {
             for _ in 0..20 {
@@ -152,16 +153,16 @@ impl World {
             }
 
             if self.now >= deadline
-                && self.books.truth.partition(KEYED, 0).is_some_and(|state| state.leader < 0)
+                && self.checker.latest_image.partition(KEYED, 0).is_some_and(|state| state.leader < 0)
             {
                 until = deadline + UNCLEAN_ELECTION_MS;
             }
             match self
-                .sharing_lack()
-                .or_else(|| self.transactions_lack())
-                .or_else(|| self.lacks())
-                .or_else(|| self.consumers_lack())
-                .or_else(|| self.backup_lack())
+                .share_and_streams_unconverged()
+                .or_else(|| self.transactions_unconverged())
+                .or_else(|| self.cluster_unconverged())
+                .or_else(|| self.consumers_unconverged())
+                .or_else(|| self.backup_unconverged())
             {
                 None => return self.check_transactions(),
                 Some(reason) => ensure(self.now < until, || format!("does not converge: {reason}"))?,
@@ -177,40 +178,42 @@ impl World {
         }
         next = self.nodes.iter().map(Node::next_at).fold(next, i64::min);
         self.now = next.max(self.now);
-        self.books.counters.events += 1;
-        ensure(self.books.counters.events < MAX_EVENTS, || format!("time does not advance at {}", self.now))?;
+        self.checker.counters.events += 1;
+        ensure(self.checker.counters.events < MAX_EVENTS, || {
+            format!("time does not advance at {}", self.now)
+        })?;
 
         if let Some((to, packet)) = self.network.take(self.now) {
             self.deliver(to, packet)?;
-            return if self.client.actors.have_begun() { self.let_actors_go_on() } else { Ok(()) };
+            return if self.client.actors.have_started() { self.run_actors() } else { Ok(()) };
         }
 
         if let Some(node_index) = self.nodes.iter().position(|node| node.next_at() <= self.now) {
-            self.trace.note(self.now, &[1, self.nodes[node_index].id.into()], || {
+            self.trace.record(self.now, &[1, self.nodes[node_index].id.into()], || {
                 format!("node {} wakes", node_index + 1)
             });
             let node = &mut self.nodes[node_index];
             node.set_clock(self.now);
             // The cleaner may clean another log while this one's disk is broken.
             let keyed = node.up.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(KEYED, 0));
-            let keyed = keyed.filter(|partition| node.works(&partition.directory()));
+            let keyed = keyed.filter(|partition| node.is_healthy(&partition.directory()));
             let Some(up) = &mut node.up else { return self.start(node_index) };
             if let Some(broker) = &mut up.broker {
                 if broker.clean() {
-                    self.books.counters.cleanings += 1;
+                    self.checker.counters.cleanings += 1;
                     keyed.map_or(Ok(()), |cleaned| check_cleaned(node.id, &cleaned))?;
                 }
                 let moved = broker.engine.run_background_tasks(2 + below(&mut self.rng, 30));
                 self.check_moved(node_index, moved)?;
             }
-            return self.touch(node_index);
+            return self.run_node(node_index);
         }
 
         if self.now >= self.client.next_at {
-            return self.client();
+            return self.run_client();
         }
         if self.faulty && self.now >= self.next_fault {
-            return self.fault();
+            return self.inject_fault();
         }
         Ok(())
     }
@@ -220,83 +223,83 @@ impl World {
         let now = self.now;
         let node = &mut self.nodes[node_index];
         let id = node.id;
-        self.books.started(id);
+        self.checker.record_start(id);
 
         if let Err(error) = node.start(&settings, now) {
-            ensure(node.is_ailing(), || format!("node {id} does not start: {error}"))?;
+            ensure(node.has_disk_fault(), || format!("node {id} does not start: {error}"))?;
             node.up_at = now + 500;
             return Ok(());
         }
 
-        self.trace.note(now, &[2, id.into()], || format!("node {id} starts"));
-        self.touch(node_index)
+        self.trace.record(now, &[2, id.into()], || format!("node {id} starts"));
+        self.run_node(node_index)
     }
 
     /// Runs a node's pending work, sends its messages, and checks the invariants.
-    pub(super) fn touch(&mut self, node_index: usize) -> Result<(), Violation> {
+    pub(super) fn run_node(&mut self, node_index: usize) -> Result<(), Violation> {
         self.nodes[node_index].set_clock(self.now);
-        self.expire(node_index);
+        self.expire_calls(node_index);
         let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
 
-        let mut replies = poll(&mut up.served);
+        let mut replies = poll_inbound(&mut up.inbound);
         let stepped = up.controller.step();
-        replies.extend(poll(&mut up.served));
+        replies.extend(poll_inbound(&mut up.inbound));
         if let Err(error) = stepped {
             let node = &self.nodes[node_index];
-            ensure(node.is_ailing(), || format!("node {}: {error}", node.id))?;
+            ensure(node.has_disk_fault(), || format!("node {}: {error}", node.id))?;
             self.kill(node_index, false, 500);
             return Ok(());
         }
 
-        self.send_requests_of_the_quorum(node_index);
-        if self.settings.broken == Broken::NothingWithSlowDisks {
+        self.send_quorum_requests(node_index);
+        if self.settings.scenario == Scenario::SlowDisks {
             self.watch_disks(node_index)?;
         }
-        self.join(node_index)?;
-        self.serve(node_index, &mut replies)?;
+        self.run_lifecycle(node_index)?;
+        self.run_broker(node_index, &mut replies)?;
 
         for (caller, vote, reply) in replies {
-            if let (Some((epoch, candidate)), Reply::Quorum(response)) = (vote, &reply)
-                && grants(response)
+            if let (Some((epoch, candidate)), RpcResponse::Quorum(response)) = (vote, &reply)
+                && grants_vote(response)
             {
-                self.books.voted(self.nodes[node_index].key(), epoch, candidate)?;
+                self.checker.check_vote(self.nodes[node_index].key(), epoch, candidate)?;
             }
-            self.answer(node_index, caller, reply);
+            self.send_response(node_index, caller, reply);
         }
 
-        self.hear_back(node_index)?;
-        self.check(node_index)?;
+        self.poll_client_requests(node_index)?;
+        self.check_node(node_index)?;
 
         let node = &mut self.nodes[node_index];
         if let Some(up) = &node.up {
             let call_deadline = up.calls.values().map(|call| call.deadline).min().unwrap_or(i64::MAX);
-            node.due = node.clock.when(up.next_deadline()).max(self.now + 1).min(call_deadline);
+            node.due = node.clock.simulation_time(up.next_deadline()).max(self.now + 1).min(call_deadline);
         }
         Ok(())
     }
 
-    fn send_requests_of_the_quorum(&mut self, node_index: usize) {
+    fn send_quorum_requests(&mut self, node_index: usize) {
         let Some(up) = &mut self.nodes[node_index].up else { return };
         for (to, correlation, request) in up.controller.take_sent() {
             let is_snapshot = matches!(request, QuorumRequest::FetchSnapshot(_));
-            self.books.counters.snapshots += u64::from(is_snapshot);
-            let kind = Kind::Quorum { known_as: to.id, correlation };
-            self.ask(node_index, node_of(&to.host), kind, Question::Quorum(Box::new(request)));
+            self.checker.counters.snapshots += u64::from(is_snapshot);
+            let kind = CallKind::Quorum { known_as: to.id, correlation };
+            self.send_request(node_index, node_of(&to.host), kind, RpcRequest::Quorum(Box::new(request)));
         }
     }
 
     /// Runs the broker lifecycle: registration, heartbeats, startup and shutdown.
-    fn join(&mut self, node_index: usize) -> Result<(), Violation> {
+    fn run_lifecycle(&mut self, node_index: usize) -> Result<(), Violation> {
         let mono = clock::monotonic_ms();
         let node = &mut self.nodes[node_index];
         let id = node.id;
-        let has_disk_fault = node.is_ailing();
+        let has_disk_fault = node.has_disk_fault();
         let directories = node.log_directories();
         let Some(up) = &mut node.up else { return Ok(()) };
 
         let image = up.controller.handle().image();
-        if up.member.registers_again(image.broker(id).map(|broker| &**broker)) {
-            up.beat_at = mono;
+        if up.member.reset_if_displaced(image.broker(id).map(|broker| &**broker)) {
+            up.heartbeat_at = mono;
         }
         let epoch = up.member.epoch();
         if let Some(broker) = up.broker.as_mut().filter(|_| epoch >= 0) {
@@ -304,9 +307,9 @@ impl World {
         }
 
         if up.broker.is_none() && epoch >= 0 && image.offset() >= epoch && !up.wanted.stop {
-            match Broker::load(&up.config, directories, image, epoch, self.settings.broken) {
+            match Broker::load(&up.config, directories, image, epoch, self.settings.scenario) {
                 Ok(broker) => {
-                    self.books.counters.resumed_moves += broker.partitions.future_replicas().len() as u64;
+                    self.checker.counters.resumed_moves += broker.partitions.future_replicas().len() as u64;
                     up.broker = Some(broker);
                 }
                 Err(error) => {
@@ -316,56 +319,56 @@ impl World {
                 }
             }
             up.wanted.serve = true;
-            up.beat_at = mono;
-            return self.check_places(node_index);
+            up.heartbeat_at = mono;
+            return self.check_log_locations(node_index);
         }
 
-        if up.member.standing() == BrokerState::MayStop {
-            return self.leave(node_index);
+        if up.member.state() == BrokerState::MayStop {
+            return self.finish_shutdown(node_index);
         }
-        ensure(!matches!(up.member.standing(), BrokerState::Refused(_)), || format!("node {id} is refused"))?;
-        let is_removed = up.member.standing() == BrokerState::Removed;
-        if is_removed && self.now - *up.removed_since.get_or_insert(self.now) > REMOVED_MS {
+        ensure(!matches!(up.member.state(), BrokerState::Refused(_)), || format!("node {id} is refused"))?;
+        let is_removed = up.member.state() == BrokerState::Removed;
+        if is_removed && self.now - *up.removed_since.get_or_insert(self.now) > RESTART_UNREGISTERED_MS {
             self.kill(node_index, false, 100);
             return Ok(());
         }
 
-        if up.beating || up.beat_at > mono {
+        if up.heartbeat_in_flight || up.heartbeat_at > mono {
             return Ok(());
         }
         let leader = up.controller.handle().leader().borrow().id;
         let Some(leader) = leader.filter(|_| !is_removed) else {
-            up.beat_at = mono + if is_removed { REMOVED_MS } else { 100 };
+            up.heartbeat_at = mono + if is_removed { RESTART_UNREGISTERED_MS } else { 100 };
             return Ok(());
         };
 
-        up.beating = true;
-        up.wanted.insists = up.wanted.stop && up.insists_from <= self.now;
+        up.heartbeat_in_flight = true;
+        up.wanted.force_stop = up.wanted.stop && up.force_stop_at <= self.now;
         let (kind, rpc) = if epoch < 0 {
-            (Kind::Register, Question::Register(Box::new(up.member.registration())))
+            (CallKind::Register, RpcRequest::Register(Box::new(up.member.registration())))
         } else {
             let offset = up.broker.as_ref().map_or(-1, |broker| broker.image.offset());
             let heartbeat = up.member.heartbeat(&up.wanted, offset);
-            (Kind::Beat(up.wanted.clone()), Question::Beat(Box::new(heartbeat)))
+            (CallKind::Heartbeat(up.wanted.clone()), RpcRequest::Heartbeat(Box::new(heartbeat)))
         };
-        self.ask(node_index, leader, kind, rpc);
+        self.send_request(node_index, leader, kind, rpc);
         Ok(())
     }
 
     /// Starts a controlled shutdown of the node's broker.
-    pub(super) fn tell_to_stop(&mut self, node_index: usize) {
-        let max_delay_ms = if self.settings.patient { SHUTDOWN_TIMEOUT_MS } else { 0 };
+    pub(super) fn begin_shutdown(&mut self, node_index: usize) {
+        let max_delay_ms = if self.settings.delays_shutdown { SHUTDOWN_TIMEOUT_MS } else { 0 };
         let Some(up) = self.nodes[node_index].up.as_mut().filter(|up| !up.wanted.stop) else { return };
-        (up.wanted.stop, up.beat_at, up.insists_from) = (true, 0, self.now + max_delay_ms);
+        (up.wanted.stop, up.heartbeat_at, up.force_stop_at) = (true, 0, self.now + max_delay_ms);
     }
 
     /// Completes a controlled shutdown.
-    fn leave(&mut self, node_index: usize) -> Result<(), Violation> {
+    fn finish_shutdown(&mut self, node_index: usize) -> Result<(), Violation> {
         let now = self.now;
         let id = self.nodes[node_index].id;
         let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
         let since = *up.may_stop_since.get_or_insert(now);
-        up.beat_at = clock::monotonic_ms() + 50;
+        up.heartbeat_at = clock::monotonic_ms() + 50;
         let has_seen_shutdown =
             up.broker.as_ref().is_none_or(|broker| broker.image.active_broker(id).is_none());
         if !has_seen_shutdown && now - since < 1_000 {
@@ -376,36 +379,40 @@ impl World {
             broker.partitions.close(broker.epoch, 1, clock::now());
         }
         let resigned = up.controller.resign();
-        self.send_requests_of_the_quorum(node_index);
+        self.send_quorum_requests(node_index);
 
         let downtime_ms = 100 + below(&mut self.rng, 3_000);
         let node = &mut self.nodes[node_index];
-        let has_disk_fault = node.is_ailing();
+        let has_disk_fault = node.has_disk_fault();
         let Some(up) = node.up.take() else { return Ok(()) };
         let closed = resigned.and_then(|()| up.controller.close());
         (node.up_at, node.due) = (now + downtime_ms, i64::MAX);
 
-        self.books.counters.stops += 1;
-        self.trace.note(now, &[3, id.into()], || format!("node {id} has stopped"));
+        self.checker.counters.stops += 1;
+        self.trace.record(now, &[3, id.into()], || format!("node {id} has stopped"));
         ensure(has_disk_fault || closed.is_ok(), || format!("node {id} does not close: {closed:?}"))
     }
 
     /// Runs the node's broker, sends its requests, and collects its responses.
-    fn serve(&mut self, node_index: usize, replies: &mut Vec<Answered>) -> Result<(), Violation> {
-        let is_late = self.rng.one_in(4) || self.settings.broken == Broken::ForgetEpoch;
+    fn run_broker(
+        &mut self,
+        node_index: usize,
+        replies: &mut Vec<OutgoingResponse>,
+    ) -> Result<(), Violation> {
+        let is_late = self.rng.one_in(4) || self.settings.scenario == Scenario::IgnoreLeaderEpoch;
         let late = if self.faulty && is_late { 3_000 } else { 15 };
         let delays = (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, late));
 
         let node = &mut self.nodes[node_index];
         let id = node.id;
-        let has_disk_fault = node.is_ailing();
+        let has_disk_fault = node.has_disk_fault();
         let Some(up) = &mut node.up else { return Ok(()) };
         let newest = up.controller.handle().image();
         let leader = up.controller.handle().leader().borrow().id;
         let Some(broker) = &mut up.broker else { return Ok(()) };
 
         let before = broker.image.offset();
-        let out = broker.turn(&newest, delays);
+        let out = broker.run_due(&newest, delays);
         broker.fetch_violation.take().map_or(Ok(()), |violation| Err(format!("node {id}: {violation}")))?;
 
         if let Some(failed) = broker.failed_directories() {
@@ -413,78 +420,78 @@ impl World {
             broker.partitions.directories_failed();
             let is_fatal = failed.iter().any(|directory| directory.path() == up.config.metadata_log_dir);
             up.wanted.offline.extend(failed.iter().map(|directory| directory.id()));
-            up.beat_at = 0;
+            up.heartbeat_at = 0;
             if is_fatal {
                 self.kill(node_index, false, 500);
                 return Ok(());
             }
         }
 
-        self.books.counters.truncations += std::mem::take(&mut broker.engine.truncations);
-        self.books.counters.truncations_below_clean += u64::from(broker.was_cut_below_clean());
+        self.checker.counters.truncations += std::mem::take(&mut broker.engine.truncations);
+        self.checker.counters.truncations_below_clean += u64::from(broker.was_truncated_below_clean());
         let leaving = |peer: &ottla_quorum::image::BrokerImage| peer.in_controlled_shutdown && !peer.fenced;
         if broker.image.offset() != before && broker.image.cluster.brokers.values().any(|peer| leaving(peer))
         {
-            up.beat_at = 0;
+            up.heartbeat_at = 0;
         }
 
         replies.extend(out.replies.into_iter().map(|(caller, reply)| (caller, None, reply)));
-        for (to, requester, rpc) in out.questions {
+        for (to, requester, rpc) in out.requests {
             match to.or(leader) {
-                Some(to) => self.ask(node_index, to, Kind::Broker(requester), rpc),
+                Some(to) => self.send_request(node_index, to, CallKind::Broker(requester), rpc),
                 None => {
                     let broker = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut());
-                    broker.unwrap().engine.answered(requester, None);
+                    broker.unwrap().engine.on_response(requester, None);
                 }
             }
         }
         Ok(())
     }
 
-    fn check_moved(&mut self, node_index: usize, moved: Vec<Moved>) -> Result<(), Violation> {
+    fn check_moved(&mut self, node_index: usize, moved: Vec<CompletedMove>) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
-        for Moved { name, before, after } in moved {
-            self.books.counters.moves += 1;
-            self.trace.note(self.now, &[14, id.into()], || format!("{name} has moved on {id}"));
+        for CompletedMove { name, before, after } in moved {
+            self.checker.counters.moves += 1;
+            self.trace.record(self.now, &[14, id.into()], || format!("{name} has moved on {id}"));
             ensure(after >= before, || {
                 format!("{name} on {id} ended at {before}, and at {after} once moved")
             })?;
-            self.books.looks_anew(id, &name);
-            self.check_places(node_index)?;
+            self.checker.record_move(id, &name);
+            self.check_log_locations(node_index)?;
         }
         Ok(())
     }
 
-    fn ask(&mut self, node_index: usize, to: i32, kind: Kind, rpc: Question) {
+    fn send_request(&mut self, node_index: usize, to: i32, kind: CallKind, rpc: RpcRequest) {
         let node = &mut self.nodes[node_index];
         let from = node.id;
-        let incarnation = node.life;
+        let incarnation = node.incarnation;
         let Some(up) = &mut node.up else { return };
         up.next_call += 1;
-        let caller = Caller { node: from, life: incarnation, call: up.next_call };
-        up.calls.insert(up.next_call, Call { kind, to, deadline: self.now + rpc.patience() });
+        let caller = Caller { node: from, incarnation, call: up.next_call };
+        up.calls.insert(up.next_call, Call { kind, to, deadline: self.now + rpc.timeout_ms() });
 
-        let packet = Parcel::Ask(caller, rpc);
+        let packet = Packet::Request(caller, rpc);
         if from == to {
             self.network.post(self.now + 1, to, packet);
         } else {
             let link = (from, to);
-            self.network.send_maybe_twice(&mut self.rng, &self.weather, self.now, link, packet);
+            self.network.send_maybe_twice(&mut self.rng, &self.conditions, self.now, link, packet);
         }
     }
 
-    fn answer(&mut self, node_index: usize, caller: Caller, reply: Reply) {
+    fn send_response(&mut self, node_index: usize, caller: Caller, reply: RpcResponse) {
         let from = self.nodes[node_index].id;
         let to = caller.node;
-        let packet = Parcel::Answer(caller, reply);
+        let packet = Packet::Response(caller, reply);
         if from == to {
             self.network.post(self.now + 1, to, packet);
         } else {
-            self.network.send(&mut self.rng, &self.weather, self.now, (from, to), packet);
+            self.network.send(&mut self.rng, &self.conditions, self.now, (from, to), packet);
         }
     }
 
-    fn deliver(&mut self, to: i32, packet: Parcel) -> Result<(), Violation> {
+    fn deliver(&mut self, to: i32, packet: Packet) -> Result<(), Violation> {
         let node_index = usize::try_from(to - 1).unwrap();
         let node = &self.nodes[node_index];
         if node.up.is_some() && node.paused_until > self.now {
@@ -494,108 +501,110 @@ impl World {
 
         node.set_clock(self.now);
         match packet {
-            Parcel::Ask(caller, rpc) => {
+            Packet::Request(caller, rpc) => {
                 let numbers = [4, to.into(), caller.node.into()];
-                self.trace.note(self.now, &numbers, || format!("{} asks {to}: {}", caller.node, rpc.name()));
+                self.trace
+                    .record(self.now, &numbers, || format!("{} asks {to}: {}", caller.node, rpc.name()));
                 if node.up.is_none() {
                     if !node.is_silent {
-                        self.answer(node_index, caller, Reply::Broken);
+                        self.send_response(node_index, caller, RpcResponse::Disconnected);
                     }
                     return Ok(());
                 }
-                self.take_question(node_index, caller, rpc);
+                self.handle_request(node_index, caller, rpc);
             }
-            Parcel::Answer(caller, reply) => {
-                self.trace.note(self.now, &[5, to.into()], || format!("{to} is answered"));
-                if caller.life == node.life {
-                    self.take_answer(node_index, caller.call, reply, Failure::Disconnected);
+            Packet::Response(caller, reply) => {
+                self.trace.record(self.now, &[5, to.into()], || format!("{to} is answered"));
+                if caller.incarnation == node.incarnation {
+                    self.handle_response(node_index, caller.call, reply, Failure::Disconnected);
                 }
             }
-            Parcel::Gone(id, epoch) => {
+            Packet::BrokerDown(id, epoch) => {
                 let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
                 let handle = up.controller.handle().clone();
                 let since = clock::monotonic_ms();
                 let future = async move {
-                    drop(handle.broker_gone(id, epoch, since).await);
-                    Reply::Broken
+                    drop(handle.fence_dead_broker(id, epoch, since).await);
+                    RpcResponse::Disconnected
                 };
-                let no_caller = Caller { node: to, life: 0, call: 0 };
-                up.served.push(Served { caller: no_caller, vote: None, future: Box::pin(future) });
+                let no_caller = Caller { node: to, incarnation: 0, call: 0 };
+                up.inbound.push(InboundRequest { caller: no_caller, vote: None, future: Box::pin(future) });
             }
         }
-        self.touch(node_index)
+        self.run_node(node_index)
     }
 
-    fn take_question(&mut self, node_index: usize, caller: Caller, rpc: Question) {
+    fn handle_request(&mut self, node_index: usize, caller: Caller, rpc: RpcRequest) {
         let Some(up) = &mut self.nodes[node_index].up else { return };
         let handle = up.controller.handle().clone();
-        let vote = asked_vote(&rpc);
-        let future: Pin<Box<dyn Future<Output = Reply> + Send>> =
-            match rpc {
-                Question::Quorum(request) => Box::pin(async move {
-                    let response = handle.quorum_request(*request).await;
-                    response.map_or(Reply::Broken, |response| Reply::Quorum(Box::new(response)))
-                }),
-                Question::Register(request) => Box::pin(async move {
-                    Reply::Registered(Box::new(handle.broker_registration(*request, 4).await))
-                }),
-                Question::Beat(request) => {
-                    let arrived = clock::monotonic_ms();
-                    Box::pin(async move {
-                        Reply::Beaten(Box::new(handle.broker_heartbeat(*request, arrived).await))
-                    })
+        let vote = requested_vote(&rpc);
+        let future: Pin<Box<dyn Future<Output = RpcResponse> + Send>> = match rpc {
+            RpcRequest::Quorum(request) => Box::pin(async move {
+                let response = handle.quorum_request(*request).await;
+                response.map_or(RpcResponse::Disconnected, |response| RpcResponse::Quorum(Box::new(response)))
+            }),
+            RpcRequest::Register(request) => Box::pin(async move {
+                RpcResponse::Register(Box::new(handle.broker_registration(*request, 4).await))
+            }),
+            RpcRequest::Heartbeat(request) => {
+                let arrived = clock::monotonic_ms();
+                Box::pin(async move {
+                    RpcResponse::Heartbeat(Box::new(handle.broker_heartbeat(*request, arrived).await))
+                })
+            }
+            RpcRequest::AlterPartition(request) => Box::pin(async move {
+                RpcResponse::AlterPartition(Box::new(handle.alter_partition(*request, 3).await))
+            }),
+            RpcRequest::AssignDirs(request) => Box::pin(async move {
+                RpcResponse::AssignDirs(Box::new(handle.assign_replicas_to_dirs(*request).await))
+            }),
+            RpcRequest::Fetch(request) => {
+                let Some(broker) = &mut up.broker else {
+                    return self.send_response(node_index, caller, RpcResponse::Disconnected);
+                };
+                if let Some(reply) = broker.handle_fetch(caller, *request) {
+                    self.send_response(node_index, caller, reply);
                 }
-                Question::Isrs(request) => {
-                    Box::pin(async move { Reply::Isrs(Box::new(handle.alter_partition(*request, 3).await)) })
-                }
-                Question::Places(request) => Box::pin(async move {
-                    Reply::Placed(Box::new(handle.assign_replicas_to_dirs(*request).await))
-                }),
-                Question::Fetch(request) => {
-                    let Some(broker) = &mut up.broker else {
-                        return self.answer(node_index, caller, Reply::Broken);
-                    };
-                    if let Some(reply) = broker.serve(caller, *request) {
-                        self.answer(node_index, caller, reply);
-                    }
-                    return;
-                }
-                Question::Bounds(both) => {
-                    let Some(broker) = &up.broker else {
-                        return self.answer(node_index, caller, Reply::Broken);
-                    };
-                    let bounds = both.map(|request| test_support::list_offsets(&broker.partitions, &request));
-                    return self.answer(node_index, caller, Reply::Bounds(Box::new(bounds)));
-                }
-            };
+                return;
+            }
+            RpcRequest::ListOffsets(both) => {
+                let Some(broker) = &up.broker else {
+                    return self.send_response(node_index, caller, RpcResponse::Disconnected);
+                };
+                let bounds = both.map(|request| test_support::list_offsets(&broker.partitions, &request));
+                return self.send_response(node_index, caller, RpcResponse::ListOffsets(Box::new(bounds)));
+            }
+        };
 
-        up.served.push(Served { caller, vote, future });
+        up.inbound.push(InboundRequest { caller, vote, future });
     }
 
-    fn take_answer(&mut self, node_index: usize, call: u64, reply: Reply, failure: Failure) {
+    fn handle_response(&mut self, node_index: usize, call: u64, reply: RpcResponse, failure: Failure) {
         let Some(up) = &mut self.nodes[node_index].up else { return };
         let Some(Call { kind, .. }) = up.calls.remove(&call) else { return };
         let mono = Millis(clock::monotonic_ms());
         let disconnected = || PeerError("gone".into());
-        let reply = Some(reply).filter(|reply| !matches!(reply, Reply::Broken));
+        let reply = Some(reply).filter(|reply| !matches!(reply, RpcResponse::Disconnected));
 
         match kind {
-            Kind::Quorum { known_as: from, correlation } => up.controller.answered(match reply {
-                Some(Reply::Quorum(response)) => Inbound::Response { from, correlation, response: *response },
+            CallKind::Quorum { known_as: from, correlation } => up.controller.deliver_response(match reply {
+                Some(RpcResponse::Quorum(response)) => {
+                    Inbound::Response { from, correlation, response: *response }
+                }
                 _ => Inbound::Failed { from, correlation, failure },
             }),
-            Kind::Register => {
+            CallKind::Register => {
                 let result = match reply {
-                    Some(Reply::Registered(response)) => Ok(*response),
+                    Some(RpcResponse::Register(response)) => Ok(*response),
                     _ => Err(disconnected()),
                 };
-                let state = up.member.registered(result, &up.wanted, mono);
-                up.beating = false;
-                up.beat_at = mono.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
+                let state = up.member.on_registration_response(result, &up.wanted, mono);
+                up.heartbeat_in_flight = false;
+                up.heartbeat_at = mono.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
             }
-            Kind::Beat(wanted) => {
+            CallKind::Heartbeat(wanted) => {
                 let result = match reply {
-                    Some(Reply::Beaten(response)) => Ok(*response),
+                    Some(RpcResponse::Heartbeat(response)) => Ok(*response),
                     _ => Err(disconnected()),
                 };
                 if let Some(broker) = &mut up.broker
@@ -604,43 +613,47 @@ impl World {
                     broker.engine.disks.heartbeat_answered(
                         &wanted,
                         response.clone(),
-                        self.books.truth.offset(),
+                        self.checker.latest_image.offset(),
                     );
                 }
 
-                let others = up.member.others_serve(&up.controller.handle().image());
-                up.member.beaten(result, Beat { wanted: &wanted, sent: mono, others }, mono);
-                up.beating = false;
-                let interval = std::time::Duration::from_millis(BEAT_MS.unsigned_abs());
-                let pause = up.member.pause(&up.wanted, interval).as_millis();
-                up.beat_at = mono.0 + i64::try_from(pause).unwrap();
+                let has_active_peers = up.member.has_active_peers(&up.controller.handle().image());
+                up.member.on_heartbeat_response(
+                    result,
+                    HeartbeatAttempt { desired: &wanted, sent_at: mono, has_active_peers },
+                    mono,
+                );
+                up.heartbeat_in_flight = false;
+                let interval = std::time::Duration::from_millis(HEARTBEAT_INTERVAL_MS.unsigned_abs());
+                let pause = up.member.next_heartbeat_delay(&up.wanted, interval).as_millis();
+                up.heartbeat_at = mono.0 + i64::try_from(pause).unwrap();
             }
-            Kind::Broker(requester) => {
+            CallKind::Broker(requester) => {
                 if let Some(broker) = &mut up.broker {
-                    broker.engine.answered(requester, reply);
+                    broker.engine.on_response(requester, reply);
                 }
             }
         }
     }
 
     /// Fails the node's calls that have timed out.
-    fn expire(&mut self, node_index: usize) {
+    fn expire_calls(&mut self, node_index: usize) {
         let Some(up) = &self.nodes[node_index].up else { return };
         let expired = up.calls.iter().filter(|(_, call)| call.deadline <= self.now).map(|(call, _)| *call);
         for call in expired.collect::<Vec<_>>() {
-            self.take_answer(node_index, call, Reply::Broken, Failure::TimedOut);
+            self.handle_response(node_index, call, RpcResponse::Disconnected, Failure::TimedOut);
         }
     }
 
     /// Checks that each hosted partition has exactly one complete log, in the directory that the broker
     /// reports.
-    fn check_places(&self, node_index: usize) -> Result<(), Violation> {
+    fn check_log_locations(&self, node_index: usize) -> Result<(), Violation> {
         let node = &self.nodes[node_index];
         let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
         for partition in broker.partitions.all() {
             let name = partition.name();
             let directory = partition.directory();
-            if !node.works(&directory) {
+            if !node.is_healthy(&directory) {
                 continue;
             }
 
@@ -653,23 +666,23 @@ impl World {
         Ok(())
     }
 
-    fn check(&mut self, node_index: usize) -> Result<(), Violation> {
+    fn check_node(&mut self, node_index: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[node_index];
         let Some(up) = &mut node.up else { return Ok(()) };
         let quorum = up.controller.quorum();
-        let checker = &mut self.books;
+        let checker = &mut self.checker;
         let end = quorum.next_offset();
         checker.counters.truncations += u64::from(end < up.seen.1);
-        let before = self.trace.is_printed().then(|| checker.truth.clone());
+        let before = self.trace.is_printed().then(|| checker.latest_image.clone());
         up.seen = (checker.check_quorum(node.id, quorum, up.seen.0)?, end);
-        if let Some(before) = before.filter(|before| before.offset() < checker.truth.offset()) {
-            print_changes(&before, &checker.truth);
+        if let Some(before) = before.filter(|before| before.offset() < checker.latest_image.offset()) {
+            print_changes(&before, &checker.latest_image);
         }
 
         let node = &self.nodes[node_index];
         if let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) {
             let all = broker.partitions.all().into_iter();
-            for partition in all.filter(|partition| node.works(&partition.directory())) {
+            for partition in all.filter(|partition| node.is_healthy(&partition.directory())) {
                 checker.check_partition(node.id, &partition)?;
             }
         }
@@ -695,15 +708,15 @@ fn print_changes(old: &MetadataImage, new: &MetadataImage) {
 }
 
 /// Removes the completed requests, and returns their responses.
-fn poll(inbound: &mut Vec<Served>) -> Vec<Answered> {
+fn poll_inbound(inbound: &mut Vec<InboundRequest>) -> Vec<OutgoingResponse> {
     let mut done = Vec::new();
     let mut index = 0;
     while let Some(waiting) = inbound.get_mut(index) {
         match waiting.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => index += 1,
             Poll::Ready(reply) => {
-                let Served { caller, vote, .. } = inbound.remove(index);
-                if caller.life > 0 {
+                let InboundRequest { caller, vote, .. } = inbound.remove(index);
+                if caller.incarnation > 0 {
                     done.push((caller, vote, reply));
                 }
             }
@@ -712,21 +725,21 @@ fn poll(inbound: &mut Vec<Served>) -> Vec<Answered> {
     done
 }
 
-fn asked_vote(rpc: &Question) -> Option<(i32, ReplicaKey)> {
-    let Question::Quorum(request) = rpc else { return None };
+fn requested_vote(rpc: &RpcRequest) -> Option<(i32, ReplicaKey)> {
+    let RpcRequest::Quorum(request) = rpc else { return None };
     let QuorumRequest::Vote(request) = &**request else { return None };
     let partition = request.topics.first()?.partitions.first()?;
     let key = ReplicaKey::new(partition.replica_id, partition.replica_directory_id);
     (!partition.pre_vote).then_some((partition.replica_epoch, key))
 }
 
-fn grants(response: &QuorumResponse) -> bool {
+fn grants_vote(response: &QuorumResponse) -> bool {
     let QuorumResponse::Vote(response) = response else { return false };
     response.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.vote_granted)
 }
 
-impl Up {
-    pub(super) fn serves(&self) -> bool {
-        self.member.standing() == BrokerState::Serving && self.broker.is_some()
+impl NodeProcess {
+    pub(super) fn is_serving(&self) -> bool {
+        self.member.state() == BrokerState::Serving && self.broker.is_some()
     }
 }

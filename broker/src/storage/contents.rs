@@ -8,14 +8,14 @@ use ottla_quorum::METADATA_DIR;
 
 /// Whether the directory has a metadata log: records, or a snapshot other than the one written by formatting.
 pub(super) fn has_metadata(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
-    const FIRST: &str = "00000000000000000000-0000000000.checkpoint";
-    let is_snapshot = |name: &String| name.ends_with(".checkpoint") && name != FIRST;
+    const INITIAL_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
+    let is_snapshot = |name: &String| name.ends_with(".checkpoint") && name != INITIAL_SNAPSHOT;
     let metadata = dir.join(METADATA_DIR);
-    Ok(list(disk, &metadata)?.iter().any(is_snapshot) || is_written(disk, &metadata)?)
+    Ok(list(disk, &metadata)?.iter().any(is_snapshot) || has_nonempty_segment(disk, &metadata)?)
 }
 
 /// Whether the metadata log's directory is missing or empty.
-pub(super) fn is_without_metadata(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+pub(super) fn is_metadata_dir_empty(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     list(disk, &dir.join(METADATA_DIR)).map(|names| names.is_empty())
 }
 
@@ -25,14 +25,14 @@ pub(super) fn has_records(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
         name.rsplit_once('-').is_some_and(|(topic, index)| !topic.is_empty() && index.parse::<u32>().is_ok())
     };
     for name in list(disk, dir)?.iter().filter(|name| is_partition(name)) {
-        if is_written(disk, &dir.join(name))? {
+        if has_nonempty_segment(disk, &dir.join(name))? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn is_written(disk: &dyn Disk, partition: &Path) -> io::Result<bool> {
+fn has_nonempty_segment(disk: &dyn Disk, partition: &Path) -> io::Result<bool> {
     for name in list(disk, partition)?.iter().filter(|name| name.ends_with(".log")) {
         if disk.len(&partition.join(name))?.is_some_and(|len| len > 0) {
             return Ok(true);

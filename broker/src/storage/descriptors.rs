@@ -20,15 +20,15 @@ pub fn log_files() -> usize {
         }
     }
 
-    share(limit.current)
+    log_share(limit.current)
 }
 
 /// The limit on open temporary files for slow requests: a quarter of the descriptors not reserved for logs.
 pub fn spool_files() -> usize {
-    (share(getrlimit(Resource::Nofile).current) / 12).max(1)
+    (log_share(getrlimit(Resource::Nofile).current) / 12).max(1)
 }
 
-fn share(limit: Option<u64>) -> usize {
+fn log_share(limit: Option<u64>) -> usize {
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     (limit / 4).saturating_mul(3)
 }
@@ -39,8 +39,8 @@ mod tests {
 
     #[test]
     fn logs_get_three_quarters_of_the_limit() {
-        assert_eq!((share(Some(20_000)), share(Some(1024)), share(Some(0))), (15_000, 768, 0));
-        assert!(share(None) > 1 << 30);
+        assert_eq!((log_share(Some(20_000)), log_share(Some(1024)), log_share(Some(0))), (15_000, 768, 0));
+        assert!(log_share(None) > 1 << 30);
         assert!(log_files() > 0);
     }
 }

@@ -13,8 +13,8 @@ use ottla_wire::{Str, Uuid};
 use rustix::fs::FlockOperation;
 use thiserror::Error;
 
-use super::format::{self, Controllers, FormatError, Plan};
-use super::new_directories::{self, Joining};
+use super::format::{self, FormatError, FormatOptions, InitialQuorum};
+use super::new_directories::{self, JoiningRole};
 use crate::config::Config;
 
 /// An error that makes the log directories unusable.
@@ -26,7 +26,7 @@ pub enum StorageError {
         /// The directory.
         path: PathBuf,
         /// The node's role, which selects the advice in the message.
-        joining: Joining,
+        joining: JoiningRole,
     },
     /// The metadata log is not in the configured directory.
     #[error(
@@ -56,7 +56,7 @@ pub enum StorageError {
         "log directory {} contains records but no meta.properties. Restore that file (version=1, node.id, cluster.id, directory.id). If you reformat instead, the node will not recognize its topics",
         .0.display()
     )]
-    Nameless(PathBuf),
+    MissingMetaProperties(PathBuf),
     /// A directory's cluster ID differs from the configured ID or from that of the other directories.
     #[error("{}: cluster.id is {found}, expected {expected}: it belongs to another cluster. Check the \
         cluster ID, log.dirs and which disk is mounted there", path.display())]
@@ -112,7 +112,7 @@ pub enum StorageError {
 
 impl StorageError {
     /// Whether this is an I/O failure, as opposed to unexpected directory contents.
-    fn is_of_the_system(&self) -> bool {
+    fn is_io_failure(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Log(LogError::Io { .. }))
     }
 
@@ -174,7 +174,7 @@ impl Directories {
                     locks.push(lock);
                     paths.push(path);
                 }
-                Err(error) if error.is_of_the_system() && path != config.metadata_log_dir => {
+                Err(error) if error.is_io_failure() && path != config.metadata_log_dir => {
                     failed.push((path, error));
                 }
                 Err(error) => return Err(error),
@@ -188,22 +188,22 @@ impl Directories {
         }
 
         let mut found = read_all(disk, &paths)?;
-        new_directories::check_metadata_place(config, disk, &paths)?;
+        new_directories::check_metadata_location(config, disk, &paths)?;
         if failed.is_empty() && found.iter().all(|(_, meta)| meta.is_none()) && config.format_if_empty {
-            new_directories::check_nameless(disk, &paths)?;
-            format::run(&plan(config)?, disk, now).map_err(Box::new)?;
+            new_directories::check_no_records(disk, &paths)?;
+            format::run(&auto_format_options(config)?, disk, now).map_err(Box::new)?;
             found = read_all(disk, &paths)?;
         }
 
         if found.iter().any(|(path, meta)| meta.is_none() && *path == config.metadata_log_dir) {
-            new_directories::check_nameless(disk, std::slice::from_ref(&config.metadata_log_dir))?;
+            new_directories::check_no_records(disk, std::slice::from_ref(&config.metadata_log_dir))?;
         }
         new_directories::check_metadata(config, disk, &paths)?;
-        let cluster_id = check(config, &found)?;
+        let cluster_id = check_identities(config, &found)?;
 
         let all =
             found.into_iter().map(|(path, meta)| directory(path, meta)).collect::<Result<Vec<_>, _>>()?;
-        check_different(&all)?;
+        check_unique_ids(&all)?;
         let metadata = all.iter().find(|directory| directory.path == config.metadata_log_dir);
         let metadata_id = metadata.map(|directory| directory.id).unwrap_or_default();
         Ok(Directories {
@@ -251,15 +251,15 @@ pub(super) fn paths(config: &Config) -> Vec<PathBuf> {
     paths
 }
 
-type Found = (PathBuf, Option<MetaProperties>);
+type DirectoryMeta = (PathBuf, Option<MetaProperties>);
 
-pub(super) fn read_all(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<Found>, StorageError> {
+pub(super) fn read_all(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<DirectoryMeta>, StorageError> {
     let read = |path: &PathBuf| Ok((path.clone(), MetaProperties::read(disk, path)?));
     paths.iter().map(read).collect()
 }
 
 /// The options for automatically formatting empty directories.
-fn plan(config: &Config) -> Result<Plan<'_>, StorageError> {
+fn auto_format_options(config: &Config) -> Result<FormatOptions<'_>, StorageError> {
     let cluster_id = match &config.cluster_id {
         Some(id) => id.clone(),
         None => {
@@ -269,8 +269,8 @@ fn plan(config: &Config) -> Result<Plan<'_>, StorageError> {
     };
 
     let controllers =
-        if config.quorum.voters.is_empty() { Controllers::Standalone } else { Controllers::Configured };
-    Ok(Plan {
+        if config.quorum.voters.is_empty() { InitialQuorum::Standalone } else { InitialQuorum::Static };
+    Ok(FormatOptions {
         config,
         cluster_id,
         controllers,
@@ -283,7 +283,7 @@ fn plan(config: &Config) -> Result<Plan<'_>, StorageError> {
 
 /// Checks that the metadata log directory is formatted, and that all formatted directories belong to this
 /// node and one cluster. Returns the cluster ID.
-fn check(config: &Config, found: &[Found]) -> Result<String, StorageError> {
+fn check_identities(config: &Config, found: &[DirectoryMeta]) -> Result<String, StorageError> {
     let mut cluster = config.cluster_id.clone();
     for (path, meta) in found {
         let Some(meta) = meta else {
@@ -292,16 +292,16 @@ fn check(config: &Config, found: &[Found]) -> Result<String, StorageError> {
             }
             continue;
         };
-        cluster = Some(check_one(config, path, meta, cluster)?);
+        cluster = Some(check_identity(config, path, meta, cluster)?);
     }
     cluster.ok_or_else(|| not_formatted(config))
 }
 
 fn not_formatted(config: &Config) -> StorageError {
-    StorageError::NotFormatted { path: config.metadata_log_dir.clone(), joining: Joining::of(config) }
+    StorageError::NotFormatted { path: config.metadata_log_dir.clone(), joining: JoiningRole::of(config) }
 }
 
-pub(super) fn check_one(
+pub(super) fn check_identity(
     config: &Config,
     path: &Path,
     meta: &MetaProperties,
@@ -337,7 +337,7 @@ fn directory(path: PathBuf, meta: Option<MetaProperties>) -> Result<Directory, S
     }
 }
 
-fn check_different(all: &[Directory]) -> Result<(), StorageError> {
+fn check_unique_ids(all: &[Directory]) -> Result<(), StorageError> {
     for (index, one) in all.iter().enumerate() {
         if let Some(other) = all.iter().skip(index + 1).find(|other| other.id == one.id) {
             return Err(StorageError::SameDirectory(one.path.clone(), other.path.clone()));

@@ -12,19 +12,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use ottla_log::disk::{Disk, OpenMode, Space};
+use ottla_log::disk::{Disk, DiskSpace, OpenMode};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 /// The emergency reserve file.
-const LAST_BLOCKS: &str = ".ottla-reserve";
+const RESERVE_FILE: &str = ".ottla-reserve";
 /// The default reserve is the file system's size divided by this.
-const PART: u64 = 20;
-const MOST: u64 = 1 << 30;
-const HELD: u64 = 16 << 20;
+const DEFAULT_RESERVE_DIVISOR: u64 = 20;
+const MAX_DEFAULT_RESERVE_BYTES: u64 = 1 << 30;
+const MAX_RESERVE_FILE_BYTES: u64 = 16 << 20;
 
 /// The headroom while free space is unknown or the reserve is disabled.
-const PLENTY: i64 = i64::MAX / 2;
+const UNLIMITED: i64 = i64::MAX / 2;
 
 /// The origin of a write, which determines whether it may use the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,20 +45,20 @@ pub struct FileSystem {
     /// The configured reserve in bytes. 0 disables the reserve.
     configured: Option<u64>,
     /// Free bytes above the reserve. Negative while the reserve is in use.
-    left: AtomicI64,
+    headroom: AtomicI64,
     available: AtomicI64,
     reserve: AtomicI64,
     low: AtomicBool,
-    refused: AtomicBool,
-    held: Mutex<Held>,
+    has_rejected: AtomicBool,
+    reserve_file: Mutex<ReserveFileState>,
 }
 
 /// Whether [`RESERVE_FILE`] is allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Held {
+enum ReserveFileState {
     Unknown,
-    Yes,
-    No,
+    Allocated,
+    Released,
 }
 
 impl FileSystem {
@@ -69,12 +69,12 @@ impl FileSystem {
             disk,
             dir: dir.to_owned(),
             configured,
-            left: AtomicI64::new(PLENTY),
+            headroom: AtomicI64::new(UNLIMITED),
             available: AtomicI64::new(0),
             reserve: AtomicI64::new(0),
             low: AtomicBool::new(false),
-            refused: AtomicBool::new(false),
-            held: Mutex::new(Held::Unknown),
+            has_rejected: AtomicBool::new(false),
+            reserve_file: Mutex::new(ReserveFileState::Unknown),
         })
     }
 
@@ -84,7 +84,11 @@ impl FileSystem {
     }
 
     /// The file system of each of `dirs`, in order. Directories on the same device share an instance.
-    pub fn below(disk: &Arc<dyn Disk>, dirs: &[PathBuf], configured: Option<u64>) -> Vec<Arc<Self>> {
+    pub fn for_directories(
+        disk: &Arc<dyn Disk>,
+        dirs: &[PathBuf],
+        configured: Option<u64>,
+    ) -> Vec<Arc<Self>> {
         let mut known: Vec<(Option<u64>, Arc<Self>)> = Vec::new();
         for dir in dirs {
             let device = disk.space(dir).ok().map(|space| space.device);
@@ -99,7 +103,7 @@ impl FileSystem {
     }
 
     /// Accounts for bytes that are about to be written. Returns false if the write must be rejected.
-    pub fn take(&self, bytes: usize, writer: Writer) -> bool {
+    pub fn try_consume(&self, bytes: usize, writer: Writer) -> bool {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         if writer == Writer::Client && self.is_low() {
             return false;
@@ -110,9 +114,9 @@ impl FileSystem {
             Writer::Coordinator => -(self.reserve.load(Ordering::Relaxed) / 2),
         };
         let fits = |headroom: i64| headroom.checked_sub(bytes).filter(|after| *after >= floor);
-        let is_allowed = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok();
+        let is_allowed = self.headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok();
         if !is_allowed && writer == Writer::Client {
-            self.refused.store(true, Ordering::Relaxed);
+            self.has_rejected.store(true, Ordering::Relaxed);
         }
         is_allowed
     }
@@ -120,7 +124,7 @@ impl FileSystem {
     /// Whether `bytes` more would leave half of the reserve free. Does not account for them.
     pub fn has_room_for(&self, bytes: u64) -> bool {
         let half = self.reserve() / 2;
-        self.left.load(Ordering::Relaxed).saturating_sub(signed(bytes)) >= -half
+        self.headroom.load(Ordering::Relaxed).saturating_sub(signed(bytes)) >= -half
     }
 
     /// Whether client writes are being rejected.
@@ -131,7 +135,7 @@ impl FileSystem {
     /// Whether the file system is over 75% full, at which point retention holds are overridden. Blocks on
     /// disk I/O.
     pub fn is_mostly_full(&self) -> bool {
-        self.space().is_ok_and(Space::is_mostly_full)
+        self.space().is_ok_and(DiskSpace::is_mostly_full)
     }
 
     /// The size of the reserve in bytes.
@@ -145,9 +149,9 @@ impl FileSystem {
     }
 
     /// Releases the emergency reserve file if the disk is full. Call this at startup, before any write.
-    pub fn look_at_start(&self) {
+    pub fn check_space_at_startup(&self) {
         match self.space() {
-            Ok(space) => self.let_go_if_full(space),
+            Ok(space) => self.release_reserve_file_if_full(space),
             Err(error) => {
                 warn!(
                     directory = %self.dir.display(), %error,
@@ -158,7 +162,7 @@ impl FileSystem {
     }
 
     /// Refreshes the free space. Blocks, so it must not run on an async task.
-    pub fn look(&self) {
+    pub fn check_space(&self) {
         let space = match self.space() {
             Ok(space) => space,
             // Reads and writes detect a failed disk, so only warn here.
@@ -171,14 +175,14 @@ impl FileSystem {
 
         let reserve = self.reserve_of(space);
         let headroom =
-            if reserve == 0 { PLENTY } else { signed(space.available).saturating_sub(signed(reserve)) };
+            if reserve == 0 { UNLIMITED } else { signed(space.available).saturating_sub(signed(reserve)) };
         let before = self.available.swap(signed(space.available), Ordering::Relaxed);
         self.reserve.store(signed(reserve), Ordering::Relaxed);
-        self.left.store(headroom, Ordering::Relaxed);
+        self.headroom.store(headroom, Ordering::Relaxed);
 
         // A rejection is outdated if space has been freed since.
         let has_grown = signed(space.available).saturating_sub(before) > signed(reserve / 16);
-        let has_rejected = self.refused.swap(false, Ordering::Relaxed) && !has_grown;
+        let has_rejected = self.has_rejected.swap(false, Ordering::Relaxed) && !has_grown;
         let was_low = self.is_low();
         // Recovery requires slightly more than the reserve, so that the state does not flap.
         let low = if was_low {
@@ -196,35 +200,36 @@ impl FileSystem {
             info!(%directory, available, reserve, "disk space recovered: accepting produce requests again");
         }
 
-        self.let_go_if_full(space);
-        if !low && space.available > reserve.saturating_add(held(reserve)) {
-            self.hold(held(reserve));
+        self.release_reserve_file_if_full(space);
+        if !low && space.available > reserve.saturating_add(reserve_file_bytes(reserve)) {
+            self.allocate_reserve_file(reserve_file_bytes(reserve));
         }
     }
 
-    fn space(&self) -> io::Result<Space> {
+    fn space(&self) -> io::Result<DiskSpace> {
         self.disk.space(&self.dir)
     }
 
     /// A file system that does not report its size has no reserve by default.
-    fn reserve_of(&self, space: Space) -> u64 {
-        self.configured.unwrap_or_else(|| (space.total / PART).min(MOST))
+    fn reserve_of(&self, space: DiskSpace) -> u64 {
+        self.configured
+            .unwrap_or_else(|| (space.total / DEFAULT_RESERVE_DIVISOR).min(MAX_DEFAULT_RESERVE_BYTES))
     }
 
     /// Deletes the emergency reserve file if the disk is full, so that essential writes succeed.
-    fn let_go_if_full(&self, space: Space) {
-        let path = self.dir.join(LAST_BLOCKS);
-        let mut state = self.held.lock();
+    fn release_reserve_file_if_full(&self, space: DiskSpace) {
+        let path = self.dir.join(RESERVE_FILE);
+        let mut state = self.reserve_file.lock();
         let reserve = self.reserve_of(space);
-        let full = space.available < held(reserve) || reserve == 0;
-        if !full || *state == Held::No {
+        let full = space.available < reserve_file_bytes(reserve) || reserve == 0;
+        if !full || *state == ReserveFileState::Released {
             return;
         }
 
         let existed = self.disk.len(&path).map(|len| len.is_some());
         match existed.and_then(|existed| self.disk.remove_file(&path).map(|()| existed)) {
             Ok(existed) => {
-                *state = Held::No;
+                *state = ReserveFileState::Released;
                 if existed && reserve > 0 {
                     error!(
                         file = %path.display(), available = space.available,
@@ -240,16 +245,16 @@ impl FileSystem {
         }
     }
 
-    fn hold(&self, bytes: u64) {
-        let mut state = self.held.lock();
-        if *state == Held::Yes || bytes == 0 {
+    fn allocate_reserve_file(&self, bytes: u64) {
+        let mut state = self.reserve_file.lock();
+        if *state == ReserveFileState::Allocated || bytes == 0 {
             return;
         }
 
-        let path = self.dir.join(LAST_BLOCKS);
+        let path = self.dir.join(RESERVE_FILE);
         let file = self.disk.open(&path, OpenMode::Create);
         match file.and_then(|file| file.reserve(bytes)) {
-            Ok(()) => *state = Held::Yes,
+            Ok(()) => *state = ReserveFileState::Allocated,
             Err(error) => {
                 warn!(file = %path.display(), %error, "failed to allocate the emergency disk reserve file; \
                      retrying at the next disk space check");
@@ -262,8 +267,8 @@ impl FileSystem {
 }
 
 /// The part of `reserve` that is preallocated in [`RESERVE_FILE`].
-fn held(reserve: u64) -> u64 {
-    (reserve / 8).min(HELD)
+fn reserve_file_bytes(reserve: u64) -> u64 {
+    (reserve / 8).min(MAX_RESERVE_FILE_BYTES)
 }
 
 fn signed(bytes: u64) -> i64 {
@@ -288,30 +293,30 @@ mod tests {
     #[test]
     fn clients_stop_at_the_reserve_and_coordinators_at_half_of_it() {
         let (_dir, disk, file_system) = file_system(Some(8 << 20));
-        assert!(file_system.take(100 * MB, Writer::Client), "unlimited before the first check");
+        assert!(file_system.try_consume(100 * MB, Writer::Client), "unlimited before the first check");
 
         disk.set_space_left(Some(11 * MB));
-        file_system.look();
+        file_system.check_space();
         let headroom = 11 * MB - MB - 8 * MB;
-        assert!(disk.root().join(LAST_BLOCKS).exists(), "an eighth of the reserve is preallocated");
+        assert!(disk.root().join(RESERVE_FILE).exists(), "an eighth of the reserve is preallocated");
 
-        file_system.look();
-        assert!(file_system.take(headroom - 1, Writer::Client));
-        assert!(!file_system.take(2, Writer::Client), "writes are counted between checks");
-        assert!(file_system.take(4 * MB, Writer::Coordinator));
-        assert!(!file_system.take(2, Writer::Coordinator));
+        file_system.check_space();
+        assert!(file_system.try_consume(headroom - 1, Writer::Client));
+        assert!(!file_system.try_consume(2, Writer::Client), "writes are counted between checks");
+        assert!(file_system.try_consume(4 * MB, Writer::Coordinator));
+        assert!(!file_system.try_consume(2, Writer::Coordinator));
 
         disk.set_space_left(Some(7 * MB));
-        file_system.look();
-        assert!(file_system.is_low() && !file_system.take(0, Writer::Client));
+        file_system.check_space();
+        assert!(file_system.is_low() && !file_system.try_consume(0, Writer::Client));
 
         disk.set_space_left(Some(8 * MB + 10));
-        file_system.look();
+        file_system.check_space();
         assert!(file_system.is_low(), "still within the hysteresis margin");
 
         disk.set_space_left(Some(9 * MB));
-        file_system.look();
-        assert!(!file_system.is_low() && file_system.take(100, Writer::Client));
+        file_system.check_space();
+        assert!(!file_system.is_low() && file_system.try_consume(100, Writer::Client));
     }
 
     #[test]
@@ -319,11 +324,11 @@ mod tests {
         for (free, is_low) in [(10 * MB, true), (30 * MB, false)] {
             let (_dir, disk, file_system) = file_system(Some(8 << 20));
             disk.set_space_left(Some(10 * MB));
-            file_system.look();
-            assert!(!file_system.take(3 * MB, Writer::Client));
+            file_system.check_space();
+            assert!(!file_system.try_consume(3 * MB, Writer::Client));
 
             disk.set_space_left(Some(free));
-            file_system.look();
+            file_system.check_space();
             assert_eq!(file_system.is_low(), is_low);
         }
     }
@@ -331,30 +336,30 @@ mod tests {
     #[test]
     fn the_reserve_file_is_released_on_a_full_disk_and_reallocated_later() {
         let (dir, disk, file_system) = file_system(Some(8 << 20));
-        let file_exists = || dir.path().join(LAST_BLOCKS).exists();
+        let file_exists = || dir.path().join(RESERVE_FILE).exists();
         disk.set_space_left(Some(20 * MB));
-        file_system.look();
+        file_system.check_space();
         assert!(file_exists());
 
         disk.set_space_left(Some(2 * MB));
-        file_system.look();
+        file_system.check_space();
         assert!(file_exists() && file_system.is_low(), "essential writes still have space");
 
         disk.set_space_left(Some(MB - 1));
-        file_system.look();
+        file_system.check_space();
         assert!(!file_exists());
 
         disk.set_space_left(Some(8 * MB));
-        file_system.look();
+        file_system.check_space();
         assert!(!file_exists(), "not reallocated until the reserve is free");
 
         disk.set_space_left(Some(20 * MB));
-        file_system.look();
+        file_system.check_space();
         assert!(file_exists());
 
         let next = FileSystem::new(Arc::new(disk.clone()), dir.path(), Some(8 << 20));
         disk.set_space_left(Some(0));
-        next.look_at_start();
+        next.check_space_at_startup();
         assert!(!file_exists(), "a node that starts on a full disk has room to start");
     }
 
@@ -362,11 +367,11 @@ mod tests {
     fn the_default_reserve_is_five_percent_and_zero_disables_it() {
         let (_dir, disk, off) = file_system(Some(0));
         disk.set_space_left(Some(10));
-        off.look();
-        assert!(!off.is_low() && off.take(10, Writer::Client));
+        off.check_space();
+        assert!(!off.is_low() && off.try_consume(10, Writer::Client));
 
         let (_dir, _disk, default) = file_system(None);
-        default.look();
+        default.check_space();
         let total = ottla_log::disk::StdDisk.space(default.dir.as_path()).expect("a file system").total;
         assert_eq!(default.reserve(), signed((total / 20).min(1 << 30)));
     }

@@ -18,7 +18,7 @@ use ottla_wire::{Str, Uuid};
 use thiserror::Error;
 
 use super::directories::{self, StorageError};
-use super::initial_users::FirstUser;
+use super::initial_users::InitialScramUser;
 use super::{contents, new_directories};
 use crate::config::Config;
 use crate::storage::FormatArgs;
@@ -81,32 +81,32 @@ pub enum FormatError {
 
 /// The source of the quorum's initial voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Controllers {
+pub enum InitialQuorum {
     /// A static quorum, from `controller.quorum.voters`.
-    Configured,
+    Static,
     /// This node alone.
     Standalone,
     /// No voters are written, because the node joins an existing quorum.
-    Elsewhere,
+    Existing,
     /// `id@host:port:directory-id,…`
-    Initial(String),
+    Listed(String),
 }
 
 /// The parameters of formatting.
 #[derive(Debug)]
-pub struct Plan<'a> {
+pub struct FormatOptions<'a> {
     /// The node's configuration.
     pub config: &'a Config,
     /// The cluster ID.
     pub cluster_id: String,
     /// The initial voters.
-    pub controllers: Controllers,
+    pub controllers: InitialQuorum,
     /// The release that determines the default feature levels. Defaults to the latest.
     pub release: Option<String>,
     /// Overrides for individual features.
     pub features: Vec<(String, i16)>,
     /// The initial SCRAM users.
-    pub users: Vec<FirstUser>,
+    pub users: Vec<InitialScramUser>,
     /// Whether to skip directories that are already formatted.
     pub ignore_formatted: bool,
 }
@@ -121,7 +121,7 @@ pub fn command(
     disk: &dyn Disk,
     now: TimestampMs,
 ) -> Result<Vec<String>, FormatError> {
-    let options = Plan {
+    let options = FormatOptions {
         config,
         cluster_id: args.cluster_id.clone(),
         controllers: controllers(args, config)?,
@@ -133,16 +133,16 @@ pub fn command(
     run(&options, disk, now)
 }
 
-fn controllers(args: &FormatArgs, config: &Config) -> Result<Controllers, FormatError> {
+fn controllers(args: &FormatArgs, config: &Config) -> Result<InitialQuorum, FormatError> {
     let has_quorum_option =
         args.standalone || args.no_initial_controllers || args.initial_controllers.is_some();
     match &args.initial_controllers {
         _ if has_quorum_option && !config.quorum.voters.is_empty() => Err(FormatError::StaticVoters),
-        Some(list) => Ok(Controllers::Initial(list.clone())),
-        None if args.standalone => Ok(Controllers::Standalone),
-        None if args.no_initial_controllers => Ok(Controllers::Elsewhere),
+        Some(list) => Ok(InitialQuorum::Listed(list.clone())),
+        None if args.standalone => Ok(InitialQuorum::Standalone),
+        None if args.no_initial_controllers => Ok(InitialQuorum::Existing),
         None if config.quorum.voters.is_empty() && config.roles.controller => Err(FormatError::NoControllers),
-        None => Ok(Controllers::Configured),
+        None => Ok(InitialQuorum::Static),
     }
 }
 
@@ -150,7 +150,11 @@ fn controllers(args: &FormatArgs, config: &Config) -> Result<Controllers, Format
 ///
 /// # Errors
 /// See [`FormatError`].
-pub fn run(options: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<String>, FormatError> {
+pub fn run(
+    options: &FormatOptions<'_>,
+    disk: &dyn Disk,
+    now: TimestampMs,
+) -> Result<Vec<String>, FormatError> {
     check_cluster_id(&options.cluster_id)?;
     let bootstrap = bootstrap(options)?;
 
@@ -160,7 +164,7 @@ pub fn run(options: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<
         match meta {
             None => empty.push(path),
             Some(meta) => {
-                directories::check_one(options.config, &path, &meta, Some(options.cluster_id.clone()))?;
+                directories::check_identity(options.config, &path, &meta, Some(options.cluster_id.clone()))?;
                 if !options.ignore_formatted {
                     return Err(FormatError::AlreadyFormatted(path));
                 }
@@ -171,7 +175,7 @@ pub fn run(options: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<
         return Ok(vec!["all log directories are already formatted".into()]);
     }
 
-    new_directories::check_metadata_place(options.config, disk, &paths)?;
+    new_directories::check_metadata_location(options.config, disk, &paths)?;
     let metadata_id = random_uuid()?;
     let voters = voters(options, metadata_id)?;
     let creates_quorum = voters.set.is_some() && empty.contains(&options.config.metadata_log_dir);
@@ -189,19 +193,19 @@ pub fn run(options: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<
 }
 
 /// The initial voters and this node's directory ID.
-struct FirstVoters {
+struct InitialVoters {
     set: Option<VoterSet>,
     directory_id: Uuid,
 }
 
 /// Writes `meta.properties` last, so that a partially formatted directory is formatted again.
 fn format_one(
-    options: &Plan<'_>,
+    options: &FormatOptions<'_>,
     disk: &dyn Disk,
     now: TimestampMs,
     path: PathBuf,
     bootstrap: &Bootstrap,
-    voters: &FirstVoters,
+    voters: &InitialVoters,
 ) -> Result<String, FormatError> {
     let is_metadata = path == options.config.metadata_log_dir;
     disk.create_dir_all(&path)?;
@@ -234,7 +238,7 @@ fn check_cluster_id(id: &str) -> Result<(), FormatError> {
 
 /// The default features, as in Kafka. Each level is paired with the first `metadata.version` in which it is
 /// the default (4.0-IV0 and -IV2, 4.2-IV0 and -IV1, 4.4-IV0).
-const BY_DEFAULT: [(&str, &[(i16, i16)]); 4] = [
+const DEFAULT_FEATURES: [(&str, &[(i16, i16)]); 4] = [
     (features::GROUP_VERSION, &[(1, 22)]),
     (features::SHARE_VERSION, &[(1, 28), (2, 31)]),
     (features::STREAMS_VERSION, &[(1, 29)]),
@@ -242,7 +246,7 @@ const BY_DEFAULT: [(&str, &[(i16, i16)]); 4] = [
 ];
 
 /// Builds the bootstrap records. Only features that this broker supports are finalized.
-fn bootstrap(options: &Plan<'_>) -> Result<Bootstrap, FormatError> {
+fn bootstrap(options: &FormatOptions<'_>) -> Result<Bootstrap, FormatError> {
     let release = match &options.release {
         Some(name) => MetadataVersion::from_name(name).ok_or_else(|| FormatError::Release(name.clone()))?,
         None => MetadataVersion::LATEST,
@@ -265,7 +269,7 @@ fn bootstrap(options: &Plan<'_>) -> Result<Bootstrap, FormatError> {
         }
     }
 
-    for (feature, levels) in BY_DEFAULT {
+    for (feature, levels) in DEFAULT_FEATURES {
         if let Some((default, _)) = levels.iter().rfind(|(_, from)| level.level() >= *from)
             && options.features.iter().all(|(chosen, _)| chosen != feature)
         {
@@ -285,8 +289,8 @@ fn bootstrap(options: &Plan<'_>) -> Result<Bootstrap, FormatError> {
 }
 
 /// `kraft.version` depends on whether the quorum is static or dynamic, and is not in the bootstrap records.
-fn check_kraft_version(options: &Plan<'_>, level: i16) -> Result<(), FormatError> {
-    let is_static = options.controllers == Controllers::Configured;
+fn check_kraft_version(options: &FormatOptions<'_>, level: i16) -> Result<(), FormatError> {
+    let is_static = options.controllers == InitialQuorum::Static;
     if is_static == (level == 0) {
         return Ok(());
     }
@@ -298,10 +302,10 @@ fn check_kraft_version(options: &Plan<'_>, level: i16) -> Result<(), FormatError
     }))
 }
 
-fn voters(options: &Plan<'_>, directory_id: Uuid) -> Result<FirstVoters, FormatError> {
+fn voters(options: &FormatOptions<'_>, directory_id: Uuid) -> Result<InitialVoters, FormatError> {
     match &options.controllers {
-        Controllers::Configured | Controllers::Elsewhere => Ok(FirstVoters { set: None, directory_id }),
-        Controllers::Standalone => {
+        InitialQuorum::Static | InitialQuorum::Existing => Ok(InitialVoters { set: None, directory_id }),
+        InitialQuorum::Standalone => {
             let listeners = options.config.advertised_controller_listeners.iter();
             let endpoints = listeners.map(|listener| VoterEndpoint {
                 name: listener.name.as_str().into(),
@@ -309,9 +313,9 @@ fn voters(options: &Plan<'_>, directory_id: Uuid) -> Result<FirstVoters, FormatE
                 port: listener.port,
             });
             let voter = Voter::standalone(options.config.node_id, directory_id, endpoints.collect());
-            Ok(FirstVoters { set: Some(VoterSet::of_one(voter)), directory_id })
+            Ok(InitialVoters { set: Some(VoterSet::single(voter)), directory_id })
         }
-        Controllers::Initial(list) => {
+        InitialQuorum::Listed(list) => {
             initial_voters(options.config, list, directory_id).map_err(FormatError::InitialControllers)
         }
     }
@@ -319,7 +323,7 @@ fn voters(options: &Plan<'_>, directory_id: Uuid) -> Result<FirstVoters, FormatE
 
 /// Parses `id@host:port:directory-id,…`. A controller uses the directory ID from its entry. A broker-only
 /// node may be given the list too, to find the quorum, and uses `fallback_id`.
-fn initial_voters(config: &Config, list: &str, fallback_id: Uuid) -> Result<FirstVoters, String> {
+fn initial_voters(config: &Config, list: &str, fallback_id: Uuid) -> Result<InitialVoters, String> {
     let listener = config.controller_listener_names.first().map(ToString::to_string).unwrap_or_default();
     let mut set = VoterSet::default();
     for entry in list.split(',').map(str::trim) {
@@ -333,7 +337,7 @@ fn initial_voters(config: &Config, list: &str, fallback_id: Uuid) -> Result<Firs
 
     let own = set.get(config.node_id).map(|voter| voter.directory_id);
     match own {
-        Some(directory_id) if config.roles.controller => Ok(FirstVoters { set: Some(set), directory_id }),
+        Some(directory_id) if config.roles.controller => Ok(InitialVoters { set: Some(set), directory_id }),
         Some(_) => Err(format!(
             "node {} is listed, but its process.roles does not include controller",
             config.node_id
@@ -342,7 +346,7 @@ fn initial_voters(config: &Config, list: &str, fallback_id: Uuid) -> Result<Firs
             "this controller (node {}) is missing from the list of initial controllers",
             config.node_id
         )),
-        None => Ok(FirstVoters { set: Some(set), directory_id: fallback_id }),
+        None => Ok(InitialVoters { set: Some(set), directory_id: fallback_id }),
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::initial_users::FirstUser;
+use super::initial_users::InitialScramUser;
 
 /// Options of `format`.
 #[derive(Debug, Clone, Args)]
@@ -26,7 +26,7 @@ pub struct FormatArgs {
     pub features: Vec<(String, i16)>,
     /// Initial SCRAM user, for example SCRAM-SHA-512=[name=admin,password=secret]. Can be repeated.
     #[arg(short = 'S', long, value_name = "MECHANISM=[name=…,password=…]", value_parser = FirstUser::parse)]
-    pub add_scram: Vec<FirstUser>,
+    pub add_scram: Vec<InitialScramUser>,
     /// Create a new quorum with this controller as its only voter.
     #[arg(short = 's', long, conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]
     pub standalone: bool,

@@ -8,23 +8,23 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use ottla_quorum::VersionedRecord;
 use ottla_quorum::metadata_version::MetadataVersion;
-use ottla_security::sasl::{FEWEST_ITERATIONS, MOST_ITERATIONS, ScramCredential, scram_code};
+use ottla_security::sasl::{MAX_SCRAM_ITERATIONS, MIN_SCRAM_ITERATIONS, ScramCredential, scram_code};
 use ottla_wire::Str;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 
 use crate::config::Mechanism;
 
-const SALT: usize = 24;
+const SALT_BYTES: usize = 24;
 
 /// A user name with its SCRAM credential.
 #[derive(Debug, Clone)]
-pub struct FirstUser {
+pub struct InitialScramUser {
     mechanism: Mechanism,
     name: String,
     credential: ScramCredential,
 }
 
-impl FirstUser {
+impl InitialScramUser {
     /// Reads `MECHANISM=[name=…,password=…,iterations=…,salt=…,saltedpassword=…]`. Values may be quoted.
     ///
     /// # Errors
@@ -41,11 +41,12 @@ impl FirstUser {
         let name = take("name").filter(|name| !name.is_empty()).ok_or("name is missing")?;
         let password = take("password");
         let salted = take("saltedpassword");
-        let iterations = take("iterations").map_or(Ok(FEWEST_ITERATIONS), |value| value.parse());
+        let iterations = take("iterations").map_or(Ok(MIN_SCRAM_ITERATIONS), |value| value.parse());
         let iterations =
-            iterations.ok().filter(|count| (FEWEST_ITERATIONS..=MOST_ITERATIONS).contains(count));
-        let iterations = iterations
-            .ok_or_else(|| format!("iterations must be from {FEWEST_ITERATIONS} to {MOST_ITERATIONS}"))?;
+            iterations.ok().filter(|count| (MIN_SCRAM_ITERATIONS..=MAX_SCRAM_ITERATIONS).contains(count));
+        let iterations = iterations.ok_or_else(|| {
+            format!("iterations must be from {MIN_SCRAM_ITERATIONS} to {MAX_SCRAM_ITERATIONS}")
+        })?;
         let decode =
             |text: String| BASE64.decode(text).map_err(|_| "salt and saltedpassword must be base64-encoded");
         let salt = take("salt").map(decode).transpose()?;
@@ -59,11 +60,11 @@ impl FirstUser {
                 return Err("saltedpassword requires the salt that was used to compute it".to_owned());
             }
             (None, Some(salted), Some(salt)) => {
-                ScramCredential::of(mechanism, &decode(salted)?, salt, iterations)
+                ScramCredential::from_salted_password(mechanism, &decode(salted)?, salt, iterations)
             }
             (Some(password), None, salt) => {
                 let salt = salt.map_or_else(random_salt, Ok)?;
-                ScramCredential::of_password(mechanism, &password, salt, iterations)
+                ScramCredential::from_password(mechanism, &password, salt, iterations)
             }
         };
 
@@ -99,7 +100,7 @@ impl FirstUser {
 }
 
 fn random_salt() -> Result<Vec<u8>, String> {
-    let mut salt = vec![0; SALT];
+    let mut salt = vec![0; SALT_BYTES];
     aws_lc_rs::rand::fill(&mut salt).map_err(|_| {
         "cannot create the SCRAM credential: failed to get random bytes from the operating system".to_owned()
     })?;
@@ -135,15 +136,15 @@ mod tests {
 
     #[test]
     fn parses_the_syntax_of_kafka_storage() {
-        let salted = FirstUser::parse("SCRAM-SHA-256=[name=alice,salt=\"MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3g0Mw==\",saltedpassword=\"mT0yyUUxnlJaC99HXgRTSYlbuqa4FSGtJCJfTMvjYCE=\",iterations=8192]").unwrap();
-        let same = FirstUser::parse("SCRAM-SHA-256=[ name=alice, iterations=8192, password=alice-secret, salt=MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3g0Mw== ]").unwrap();
+        let salted = InitialScramUser::parse("SCRAM-SHA-256=[name=alice,salt=\"MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3g0Mw==\",saltedpassword=\"mT0yyUUxnlJaC99HXgRTSYlbuqa4FSGtJCJfTMvjYCE=\",iterations=8192]").unwrap();
+        let same = InitialScramUser::parse("SCRAM-SHA-256=[ name=alice, iterations=8192, password=alice-secret, salt=MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3g0Mw== ]").unwrap();
         assert_eq!((&*salted.name, salted.credential.iterations), ("alice", 8192));
         assert_eq!((same.credential.stored_key.len(), same.credential.server_key.len()), (32, 32));
 
-        let comma = FirstUser::parse("SCRAM-SHA-512=[name=\"a,b\",password=\"x=,y\"]").unwrap();
+        let comma = InitialScramUser::parse("SCRAM-SHA-512=[name=\"a,b\",password=\"x=,y\"]").unwrap();
         assert_eq!(
             (&*comma.name, comma.credential.iterations, comma.credential.salt.len()),
-            ("a,b", 4096, SALT)
+            ("a,b", 4096, SALT_BYTES)
         );
     }
 
@@ -159,7 +160,7 @@ mod tests {
             ("SCRAM-SHA-256=[name=a,password=secret,iterations=1]", "from 4096 to 16384"),
             ("SCRAM-SHA-256=[name=a,password=secret,color=red]", "unknown field color"),
         ] {
-            let error = FirstUser::parse(text).unwrap_err();
+            let error = InitialScramUser::parse(text).unwrap_err();
             assert!(error.contains(expected) && !error.contains("=secret]]"), "{text}: {error}");
         }
     }

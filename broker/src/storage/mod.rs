@@ -17,4 +17,4 @@ pub use directories::{Directories, Directory, StorageError};
 pub use file_system::{FileSystem, Writer};
 pub use format_args::FormatArgs;
 pub(crate) use format_args::key_and_value;
-pub use new_directories::Joining;
+pub use new_directories::JoiningRole;

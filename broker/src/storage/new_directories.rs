@@ -11,7 +11,7 @@ use crate::config::Config;
 
 /// The role of an unformatted node, which determines how to format its directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Joining {
+pub enum JoiningRole {
     /// A controller in a dynamic quorum (KIP-853).
     Controller,
     /// One of `controller.quorum.voters`.
@@ -20,7 +20,7 @@ pub enum Joining {
     Broker,
 }
 
-impl Joining {
+impl JoiningRole {
     pub(super) fn of(config: &Config) -> Self {
         match config.roles.controller {
             true if config.quorum.voters.is_empty() => Self::Controller,
@@ -46,7 +46,7 @@ impl Joining {
 
 /// Fails if the metadata log is in a directory other than the configured one. The node would otherwise start
 /// without any topics.
-pub(super) fn check_metadata_place(
+pub(super) fn check_metadata_location(
     config: &Config,
     disk: &dyn Disk,
     paths: &[PathBuf],
@@ -86,7 +86,7 @@ pub(super) fn check_metadata(
     let configured = &config.metadata_log_dir;
     let failed = |path: &Path, source| StorageError::Io { path: path.into(), source };
     if !config.roles.controller
-        || !contents::is_without_metadata(disk, configured).map_err(|e| failed(configured, e))?
+        || !contents::is_metadata_dir_empty(disk, configured).map_err(|e| failed(configured, e))?
     {
         return Ok(());
     }
@@ -112,11 +112,11 @@ pub(super) fn check_metadata(
 }
 
 /// Checks that directories without `meta.properties` contain no records.
-pub(super) fn check_nameless(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(), StorageError> {
+pub(super) fn check_no_records(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(), StorageError> {
     for path in paths {
         let has_records = contents::has_records(disk, path);
         if has_records.map_err(|source| StorageError::Io { path: path.clone(), source })? {
-            return Err(StorageError::Nameless(path.clone()));
+            return Err(StorageError::MissingMetaProperties(path.clone()));
         }
     }
     Ok(())

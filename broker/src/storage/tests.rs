@@ -8,7 +8,7 @@ use ottla_quorum::bootstrap;
 use tempfile::TempDir;
 
 use super::directories::{Directories, StorageError};
-use super::format::{self, Controllers, FormatError, Plan, run};
+use super::format::{self, FormatError, FormatOptions, InitialQuorum, run};
 use crate::config::{Config, Sources};
 use crate::storage::FormatArgs;
 
@@ -16,7 +16,7 @@ const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 const NOW: TimestampMs = TimestampMs(1_795_230_374_876);
 
 /// Two log directories, the metadata log in the second.
-fn node(root: &Path, changes: &[(&str, &str)]) -> Config {
+fn node_config(root: &Path, changes: &[(&str, &str)]) -> Config {
     let dirs = format!("{},{}", root.join("a").display(), root.join("b").display());
     let metadata = root.join("b").display().to_string();
     let mut overrides = vec![("log.dirs", dirs.as_str()), ("metadata.log.dir", &metadata), ("node.id", "3")];
@@ -24,11 +24,11 @@ fn node(root: &Path, changes: &[(&str, &str)]) -> Config {
     Config::from_overrides(&overrides).unwrap()
 }
 
-fn plan(config: &Config) -> Plan<'_> {
-    Plan {
+fn default_options(config: &Config) -> FormatOptions<'_> {
+    FormatOptions {
         config,
         cluster_id: CLUSTER.into(),
-        controllers: Controllers::Standalone,
+        controllers: InitialQuorum::Standalone,
         release: None,
         features: Vec::new(),
         users: Vec::new(),
@@ -74,9 +74,9 @@ const FIRST_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-00000000
 #[test]
 fn formatting_writes_the_same_files_as_kafka() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
+    let config = node_config(root.path(), &[]);
 
-    let output = run(&plan(&config), &StdDisk, NOW).unwrap();
+    let output = run(&default_options(&config), &StdDisk, NOW).unwrap();
     assert_eq!(output.len(), 2, "{output:?}");
     assert!(output[0].ends_with("/a with metadata.version 4.4-IV2"), "{output:?}");
 
@@ -107,15 +107,16 @@ fn formatting_writes_the_same_files_as_kafka() {
 #[test]
 fn a_formatted_directory_is_not_formatted_again() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
-    run(&plan(&config), &StdDisk, NOW).unwrap();
+    let config = node_config(root.path(), &[]);
+    run(&default_options(&config), &StdDisk, NOW).unwrap();
     let before = meta(&root.path().join("a"));
 
-    assert!(matches!(run(&plan(&config), &StdDisk, NOW), Err(FormatError::AlreadyFormatted(_))));
-    let again = Plan { ignore_formatted: true, ..plan(&config) };
+    assert!(matches!(run(&default_options(&config), &StdDisk, NOW), Err(FormatError::AlreadyFormatted(_))));
+    let again = FormatOptions { ignore_formatted: true, ..default_options(&config) };
     assert_eq!(run(&again, &StdDisk, NOW).unwrap(), ["all log directories are already formatted"]);
 
-    let other = Plan { ignore_formatted: true, cluster_id: "another".into(), ..plan(&config) };
+    let other =
+        FormatOptions { ignore_formatted: true, cluster_id: "another".into(), ..default_options(&config) };
     let error = run(&other, &StdDisk, NOW).unwrap_err().to_string();
     assert!(
         error.contains(CLUSTER) && error.contains("another") && error.contains("meta.properties"),
@@ -153,7 +154,7 @@ fn validates_the_initial_controller_options() {
 
 const BROKER: &str = "process.roles=broker\nnode.id=4\nlisteners=PLAINTEXT://:9092\n\
     controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=localhost:9093,other:9093\n";
-const THREE: &str =
+const THREE_VOTERS: &str =
     "1@a:9093:JEXY6aqzQY-32P5TStzaFg,2@b:9093:CGYqMXzsS5ib6Q_kxO9xJw,3@[::1]:9093:nNT7LmHcSOKrhvlAJG7rRA";
 
 #[test]
@@ -165,7 +166,7 @@ fn all_nodes_given_the_initial_controllers_write_the_same_snapshot() {
         let root = TempDir::new().unwrap();
         let properties = properties.replace("node.id=1", &format!("node.id={id}"));
         let initial = FormatArgs {
-            initial_controllers: Some(THREE.into()),
+            initial_controllers: Some(THREE_VOTERS.into()),
             features: vec![("eligible.leader.replicas.version".into(), 1), ("kraft.version".into(), 1)],
             ..format_args(root.path(), &properties)
         };
@@ -173,7 +174,11 @@ fn all_nodes_given_the_initial_controllers_write_the_same_snapshot() {
 
         snapshots.push(std::fs::read(root.path().join("a").join(FIRST_SNAPSHOT)).unwrap());
         let own = meta(&root.path().join("a")).directory_id.expect("an id");
-        assert_eq!(THREE.contains(&format!("{id}@")), THREE.contains(&own), "node {id} has {own}");
+        assert_eq!(
+            THREE_VOTERS.contains(&format!("{id}@")),
+            THREE_VOTERS.contains(&own),
+            "node {id} has {own}"
+        );
         let found =
             bootstrap::read(&StdDisk, &root.path().join("a")).unwrap().expect("a bootstrap.checkpoint");
         assert_eq!((found.records.len(), found.level("eligible.leader.replicas.version")), (6, 1));
@@ -206,13 +211,18 @@ fn static_voters_and_nodes_that_join_get_no_first_snapshot() {
 #[test]
 fn feature_levels_are_chosen_and_checked() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
-    let with = |release: Option<&str>, features: &[(&str, i16)], controllers: Controllers| {
+    let config = node_config(root.path(), &[]);
+    let with = |release: Option<&str>, features: &[(&str, i16)], controllers: InitialQuorum| {
         let features = features.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect();
-        let plan = Plan { release: release.map(str::to_owned), features, controllers, ..plan(&config) };
+        let plan = FormatOptions {
+            release: release.map(str::to_owned),
+            features,
+            controllers,
+            ..default_options(&config)
+        };
         run(&plan, &StdDisk, NOW).map(|_| ()).map_err(|error| error.to_string())
     };
-    let standalone = || Controllers::Standalone;
+    let standalone = || InitialQuorum::Standalone;
 
     for (release, features, expected) in [
         (Some("4.5"), &[][..], "unknown release 4.5: supported versions are 3.3-IV3 to 4.4-IV2"),
@@ -237,9 +247,7 @@ fn feature_levels_are_chosen_and_checked() {
     }
 
     assert!(
-        with(None, &[("kraft.version", 1)], Controllers::Configured)
-            .unwrap_err()
-            .contains("omit the feature")
+        with(None, &[("kraft.version", 1)], InitialQuorum::Static).unwrap_err().contains("omit the feature")
     );
     assert!(!root.path().join("a").exists());
 
@@ -252,9 +260,10 @@ fn feature_levels_are_chosen_and_checked() {
 #[test]
 fn rejects_invalid_cluster_ids() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
+    let config = node_config(root.path(), &[]);
     for bad in ["", "a b", "a\n", "ä", &"x".repeat(129)] {
-        let result = run(&Plan { cluster_id: bad.into(), ..plan(&config) }, &StdDisk, NOW);
+        let result =
+            run(&FormatOptions { cluster_id: bad.into(), ..default_options(&config) }, &StdDisk, NOW);
         assert!(matches!(result, Err(FormatError::ClusterId(_))), "{bad:?}");
     }
 }
@@ -262,7 +271,7 @@ fn rejects_invalid_cluster_ids() {
 #[test]
 fn formats_automatically_only_if_process_roles_is_unset() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
+    let config = node_config(root.path(), &[]);
     let opened = Directories::open(&config, &StdDisk, NOW).unwrap();
     assert_eq!(opened.all.len(), 2);
     assert_eq!(meta(&root.path().join("b")).directory_id, Some(opened.metadata_id.to_string()));
@@ -284,17 +293,17 @@ fn formats_automatically_only_if_process_roles_is_unset() {
 #[test]
 fn rejects_directories_with_a_wrong_identity() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
-    run(&plan(&config), &StdDisk, NOW).unwrap();
+    let config = node_config(root.path(), &[]);
+    run(&default_options(&config), &StdDisk, NOW).unwrap();
     let open = |config: &Config| {
         Directories::open(config, &StdDisk, NOW).map(|_| ()).map_err(|error| error.to_string())
     };
 
     assert_eq!(open(&config), Ok(()));
-    let error = open(&node(root.path(), &[("node.id", "4")])).unwrap_err();
+    let error = open(&node_config(root.path(), &[("node.id", "4")])).unwrap_err();
     assert!(error.contains("node.id is 3, expected 4"), "{error}");
 
-    let other = Config { cluster_id: Some("another".into()), ..node(root.path(), &[]) };
+    let other = Config { cluster_id: Some("another".into()), ..node_config(root.path(), &[]) };
     assert!(open(&other).unwrap_err().contains("expected another"));
 
     let b = meta(&root.path().join("b"));
@@ -308,8 +317,8 @@ fn rejects_directories_with_a_wrong_identity() {
 #[test]
 fn a_new_directory_gets_its_id_only_after_validation() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
-    run(&plan(&config), &StdDisk, NOW).unwrap();
+    let config = node_config(root.path(), &[]);
+    run(&default_options(&config), &StdDisk, NOW).unwrap();
     let a = root.path().join("a");
     std::fs::remove_file(a.join("meta.properties")).unwrap();
 
@@ -362,18 +371,18 @@ fn write_log(partition: &Path) {
 #[test]
 fn reports_a_metadata_log_in_another_directory() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
-    run(&plan(&config), &StdDisk, NOW).unwrap();
+    let config = node_config(root.path(), &[]);
+    run(&default_options(&config), &StdDisk, NOW).unwrap();
     write_log(&root.path().join("b/__cluster_metadata-0"));
     let a = root.path().join("a");
     let b = root.path().join("b");
 
-    let swapped = node(root.path(), &[("metadata.log.dir", &a.display().to_string())]);
+    let swapped = node_config(root.path(), &[("metadata.log.dir", &a.display().to_string())]);
     let error = Directories::open(&swapped, &StdDisk, NOW).unwrap_err().to_string();
     assert!(error.ends_with(&format!("set metadata.log.dir={}", b.display())), "{error}");
 
     std::fs::remove_file(a.join("meta.properties")).unwrap();
-    let again = Plan { ignore_formatted: true, ..plan(&swapped) };
+    let again = FormatOptions { ignore_formatted: true, ..default_options(&swapped) };
     assert!(run(&again, &StdDisk, NOW).unwrap_err().to_string().contains("set metadata.log.dir="));
     assert!(Directories::open(&config, &StdDisk, NOW).is_ok());
 }
@@ -405,7 +414,7 @@ fn the_only_controller_does_not_start_with_records_but_no_metadata() {
 #[test]
 fn existing_records_prevent_formatting_a_new_cluster() {
     let root = TempDir::new().unwrap();
-    let config = node(root.path(), &[]);
+    let config = node_config(root.path(), &[]);
     let topic = root.path().join("a/orders-0");
     std::fs::create_dir_all(&topic).unwrap();
     std::fs::write(root.path().join("a/notes-1"), "no directory").unwrap();
@@ -418,14 +427,15 @@ fn existing_records_prevent_formatting_a_new_cluster() {
     }
 
     let error = Directories::open(&config, &StdDisk, NOW).unwrap_err();
-    assert!(matches!(&error, StorageError::Nameless(path) if path.ends_with("a")), "{error}");
-    assert!(matches!(run(&plan(&config), &StdDisk, NOW), Err(FormatError::HasRecords(_))));
+    assert!(matches!(&error, StorageError::MissingMetaProperties(path) if path.ends_with("a")), "{error}");
+    assert!(matches!(run(&default_options(&config), &StdDisk, NOW), Err(FormatError::HasRecords(_))));
 
-    let joins = Plan { controllers: Controllers::Elsewhere, ..plan(&config) };
+    let joins = FormatOptions { controllers: InitialQuorum::Existing, ..default_options(&config) };
     run(&joins, &StdDisk, NOW).expect("a joining node gets its metadata from the quorum");
 
     // Adding a data directory while the metadata log directory is formatted creates no new cluster.
     std::fs::remove_dir_all(root.path().join("a")).unwrap();
     write_log(&root.path().join("b/orders-1"));
-    run(&Plan { ignore_formatted: true, ..plan(&config) }, &StdDisk, NOW).expect("adding a disk is allowed");
+    run(&FormatOptions { ignore_formatted: true, ..default_options(&config) }, &StdDisk, NOW)
+        .expect("adding a disk is allowed");
 }

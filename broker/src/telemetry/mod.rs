@@ -18,7 +18,7 @@ use prometheus_client::registry::Registry;
 
 pub use locality::LocalityMetrics;
 pub use network::{ConnectionGauge, NetworkMetrics};
-pub use requests::{RequestMetrics, Timing};
+pub use requests::{RequestMetrics, RequestTiming};
 pub use topics::TopicMetrics;
 pub use verifications::VerificationMetrics;
 

@@ -24,7 +24,7 @@ pub(super) const QUANTILES: [(f64, &str); 5] =
 
 /// A request that is being measured.
 #[derive(Debug, Clone, Copy)]
-pub struct Timing {
+pub struct RequestTiming {
     /// The request's API.
     pub api: ApiKey,
     /// The API version.
@@ -68,7 +68,7 @@ struct Histograms {
 
 impl RequestMetrics {
     /// Records a request whose response was sent.
-    pub fn done(&self, timing: &Timing) {
+    pub fn record(&self, timing: &RequestTiming) {
         let request = timing.api.name();
         self.requests.get_or_create(&VersionLabel { request, version: i32::from(timing.version) }).inc();
 
@@ -93,20 +93,20 @@ impl RequestMetrics {
 #[derive(Debug)]
 pub(super) struct Histogram {
     pub(super) count: u64,
-    began: Instant,
+    window_start: Instant,
     newer: BTreeMap<u32, u64>,
     older: BTreeMap<u32, u64>,
 }
 
 impl Histogram {
     pub(super) fn new(now: Instant) -> Self {
-        Self { count: 0, began: now, newer: BTreeMap::new(), older: BTreeMap::new() }
+        Self { count: 0, window_start: now, newer: BTreeMap::new(), older: BTreeMap::new() }
     }
 
     pub(super) fn add(&mut self, value: u64, now: Instant) {
-        if now.saturating_duration_since(self.began) >= WINDOW {
+        if now.saturating_duration_since(self.window_start) >= WINDOW {
             self.older = std::mem::take(&mut self.newer);
-            self.began = now;
+            self.window_start = now;
         }
 
         self.count += 1;
@@ -125,7 +125,7 @@ impl Histogram {
         for (bucket, count) in buckets {
             remaining -= count as f64;
             if remaining <= 0.0 {
-                return upper(bucket) as f64;
+                return upper_bound(bucket) as f64;
             }
         }
         0.0
@@ -143,7 +143,7 @@ fn bucket(value: u64) -> u32 {
 }
 
 /// The largest value of a bucket.
-fn upper(bucket: u32) -> u64 {
+fn upper_bound(bucket: u32) -> u64 {
     if bucket < STEPS {
         return u64::from(bucket);
     }
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn buckets_are_an_eighth_wide() {
         for value in [0, 1, 7, 8, 9, 15, 16, 17, 100, 1000, 123_456, 10_000_000, u64::MAX / 2] {
-            let upper = upper(bucket(value));
+            let upper = upper_bound(bucket(value));
             assert!(upper >= value, "{value} is above its bucket's end {upper}");
             assert!(upper - value <= value / 8 + 1, "{value} is far below its bucket's end {upper}");
         }

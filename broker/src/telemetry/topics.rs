@@ -2,7 +2,7 @@
 
 use std::fmt::Error;
 
-use ottla_log::Appended;
+use ottla_log::LogAppendInfo;
 use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Records};
 use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
@@ -43,7 +43,7 @@ pub struct TopicMetrics {
 
 impl TopicMetrics {
     /// Counts one partition of a produce request.
-    pub fn produced(&self, topic: &str, outcome: Result<&Appended, ErrorCode>) {
+    pub fn record_produce(&self, topic: &str, outcome: Result<&LogAppendInfo, ErrorCode>) {
         let topic_label = TopicLabel { topic: Some(topic.to_owned()) };
         let exists = !matches!(
             outcome,
@@ -71,7 +71,7 @@ impl TopicMetrics {
 
     /// Counts the partitions of one topic that a fetch has read. `topic` is `None` if it does not exist. As
     /// in Kafka, bytes out excludes replication traffic.
-    pub fn fetched<'a>(
+    pub fn record_fetch<'a>(
         &self,
         topic: Option<&str>,
         partitions: impl Iterator<Item = &'a PartitionData>,
@@ -99,7 +99,7 @@ impl TopicMetrics {
     }
 
     /// Counts bytes that a share group has fetched.
-    pub fn shared(&self, topic: &str, bytes: usize) {
+    pub fn record_share_fetch(&self, topic: &str, bytes: usize) {
         for label in [&TopicLabel::ALL, &TopicLabel { topic: Some(topic.to_owned()) }] {
             self.bytes_out.get_or_create(label).inc_by(bytes as u64);
         }

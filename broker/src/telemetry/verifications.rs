@@ -21,16 +21,16 @@ const TIME: &str = "kafka_server_addpartitionstotxnmanager_verificationtimems";
 #[derive(Debug, Default)]
 pub struct VerificationMetrics {
     failures: Counter,
-    micros: Times,
+    micros: LatencyHistogram,
 }
 
 /// `None` before the first verification.
 #[derive(Debug, Default, Clone)]
-struct Times(Arc<Mutex<Option<Histogram>>>);
+struct LatencyHistogram(Arc<Mutex<Option<Histogram>>>);
 
 impl VerificationMetrics {
     /// Records a verification. `failed` is the number of partitions that were not confirmed.
-    pub fn done(&self, elapsed: Duration, failed: usize) {
+    pub fn record(&self, elapsed: Duration, failed: usize) {
         self.failures.inc_by(failed as u64);
         let now = Instant::now();
         let micros = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
@@ -44,7 +44,7 @@ impl VerificationMetrics {
     }
 }
 
-impl Collector for Times {
+impl Collector for LatencyHistogram {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(micros) = &*self.0.lock() else { return Ok(()) };
 

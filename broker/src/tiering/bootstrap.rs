@@ -51,7 +51,7 @@ impl TieredPartition {
             let end = partition.restart_after(leader.1, &prefix, now)?;
             info!(partition = %partition.name(), %start, %end, "this follower continues after the records in tiered storage");
             // If this fails, the fetcher writes the checkpoints before its next append.
-            partitions.note_cuts_of([partition]);
+            partitions.checkpoint_truncations_of([partition]);
             Ok(())
         };
         storage.blocking(restart).await

@@ -22,9 +22,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::state::{Position, StateView};
 use super::{Environment, StateLog, TaskError, TaskFuture};
-use crate::cluster_client::inter_broker_sender::told;
+use crate::cluster_client::inter_broker_sender::response_error;
 use crate::cluster_client::{ClusterLinks, ReadMetadata as _};
-use crate::partition::{TopicPartition, Work};
+use crate::partition::{BlockingWork, TopicPartition};
 use crate::replication::Connections;
 
 /// How long a request to an internal topic is retried, and how long its records may take to come back.
@@ -60,7 +60,7 @@ pub(super) fn checked<T>(name: &TopicPartition, node: i32, row: Option<(i16, T)>
     match row {
         Some((0, value)) => Ok(value),
         row => {
-            let error = told(row.as_ref().map(|(code, _)| code));
+            let error = response_error(row.as_ref().map(|(code, _)| code));
             Err(TaskError::Unavailable(format!("broker {node} rejected a request for {name}: {error}")))
         }
     }
@@ -164,7 +164,7 @@ impl Environment for ClusterEnvironment {
         self.runtime.spawn(task);
     }
 
-    fn spawn_blocking(&self, work: Work) {
+    fn spawn_blocking(&self, work: BlockingWork) {
         self.runtime.spawn_blocking(work);
     }
 

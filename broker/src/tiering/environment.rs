@@ -12,7 +12,7 @@ use ottla_tiering::metadata::MetadataError;
 use ottla_wire::Uuid;
 
 use super::StateLog;
-use crate::partition::{FollowError, PartitionError, TopicPartition, Work};
+use crate::partition::{BlockingWork, FollowError, PartitionError, TopicPartition};
 
 /// An operation that ends within a time limit.
 pub type TaskFuture<'a, T> = BoxFuture<'a, Result<T, TaskError>>;
@@ -85,7 +85,7 @@ pub trait Environment: Send + Sync {
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
     /// Runs work that waits for a disk.
-    fn spawn_blocking(&self, work: Work);
+    fn spawn_blocking(&self, work: BlockingWork);
 
     /// The cluster metadata with everything that was committed before this call.
     fn fresh_image(&self) -> TaskFuture<'_, Arc<MetadataImage>>;

@@ -24,7 +24,7 @@ impl TieredStorage {
 
         let mut result = Ok(());
         for segment in samples {
-            result = self.look_for(&segment).await;
+            result = self.check_segment_exists(&segment).await;
             if !matches!(result, Err(TaskError::WrongLocation(_))) {
                 break;
             }
@@ -51,14 +51,14 @@ impl TieredStorage {
         let newest =
             own.into_iter().filter_map(|id| self.last_segment(id)).max_by_key(|segment| segment.changed);
         let Some(newest) = newest else { return Ok(()) };
-        self.look_for(&newest).await
+        self.check_segment_exists(&newest).await
     }
 
     fn last_segment(&self, id: PartitionId) -> Option<Arc<RemoteSegment>> {
         self.state.remote_log(self.log_of(id), id)?.finished().next_back().cloned()
     }
 
-    async fn look_for(&self, segment: &RemoteSegment) -> Result<(), TaskError> {
+    async fn check_segment_exists(&self, segment: &RemoteSegment) -> Result<(), TaskError> {
         let missing = match self.segments.check_manifest(segment).await {
             Err(TieringError::Store(error)) if error.kind == StoreErrorKind::NotFound => error,
             // A damaged manifest is in the right place.

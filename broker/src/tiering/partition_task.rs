@@ -142,7 +142,7 @@ impl TieredPartition {
         let remote = self.remote_log();
         let trusted =
             remote.as_ref().filter(|log| !self.may_be_deleted(log) && self.storage.ownership.is_confirmed());
-        let is_leader = self.partition.leadership().here;
+        let is_leader = self.partition.leadership().is_leader;
         let uploaded_end = match trusted {
             Some(remote) if is_leader => remote.uploaded_end(&lineage),
             Some(remote) => remote.covered_end(&lineage),

@@ -31,7 +31,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The longest pause between two checks of the prefix's owner, and after a failure.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Failures of other nodes are logged only after this time, because every leader change causes some.
-const QUIET: Duration = Duration::from_secs(10);
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// An error that prevents tiered storage from starting.
 #[derive(Debug, thiserror::Error)]
@@ -293,7 +293,8 @@ impl Retry {
         let failing = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let is_transient =
             matches!(error, TaskError::Unavailable(_) | TaskError::Partition(_) | TaskError::Follow(_));
-        if (is_transient && failing < QUIET) || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
+        if (is_transient && failing < WARN_AFTER) || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND)
+        {
             debug!(%subject, %error, "a tiered storage task failed; retrying");
         } else {
             self.logged = Some(Instant::now());

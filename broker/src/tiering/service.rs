@@ -71,8 +71,8 @@ impl TieredStorage {
             reads: PendingReads::new(responses),
             copiers: ConcurrencyLimit::default(),
             deleters: ConcurrencyLimit::default(),
-            copy_quota: ReplicationQuota::over(config.copy_quota_window, config.copy_quota_windows),
-            fetch_quota: ReplicationQuota::over(config.fetch_quota_window, config.fetch_quota_windows),
+            copy_quota: ReplicationQuota::with_window(config.copy_quota_window, config.copy_quota_windows),
+            fetch_quota: ReplicationQuota::with_window(config.fetch_quota_window, config.fetch_quota_windows),
             config: ArcSwap::from_pointee(config.clone()),
             cleanups: Mutex::default(),
             hosted: Mutex::default(),
@@ -87,8 +87,8 @@ impl TieredStorage {
 
     /// Applies the dynamic properties.
     pub fn configure(&self, config: &RemoteStorageConfig) {
-        self.copy_quota.limit(config.copy_bytes_per_second);
-        self.fetch_quota.limit(config.fetch_bytes_per_second);
+        self.copy_quota.set_limit(config.copy_bytes_per_second);
+        self.fetch_quota.set_limit(config.fetch_bytes_per_second);
         self.config.store(Arc::new(config.clone()));
     }
 
@@ -138,7 +138,7 @@ impl TieredStorage {
             stats.counters = tiered.counters.clone();
             stats.blocked_bytes += tiered.health.lock().blocked_bytes;
             stats.partitions.extend(
-                tiered.partition.leadership().here.then(|| (tiered.id.partition, *tiered.stats.lock())),
+                tiered.partition.leadership().is_leader.then(|| (tiered.id.partition, *tiered.stats.lock())),
             );
         }
         all

@@ -12,7 +12,7 @@ use ottla_wire::{ErrorCode, Records};
 use super::cluster::{ClusterEnvironment, checked, locate};
 use super::state::Position;
 use super::{StateLog, TaskError, TieredStorage};
-use crate::cluster_client::inter_broker_sender::told;
+use crate::cluster_client::inter_broker_sender::response_error;
 use crate::config::RemoteStorageConfig;
 
 /// A new subscription waits for the running fetch, so fetches are short.
@@ -57,7 +57,7 @@ impl ClusterEnvironment {
                 "cannot create {}: {}. It needs {} running brokers \
                  (rlmm.config.remote.log.metadata.topic.replication.factor)",
                 row.name,
-                told(Some(&row.error_code)),
+                response_error(Some(&row.error_code)),
                 config.metadata_replication_factor
             ))),
         }

@@ -24,11 +24,11 @@ use crate::replication::Connections;
 /// How long a response waits for the replicas. It equals the default timeout of a write.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval for querying a replica again, and for rechecking whether it is still electable.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Confirms this broker's leadership of a coordinator partition with the partition's other replicas.
 pub struct LeadershipCheck<C: Connect = Connections, M = FreshMetadata> {
-    replicas: Arc<InterBrokerSender<Question, C>>,
+    replicas: Arc<InterBrokerSender<EpochQuery, C>>,
     metadata: M,
 }
 
@@ -36,12 +36,12 @@ impl LeadershipCheck {
     /// Creates a check that uses dedicated connections.
     pub fn new(connections: Connections, metadata: FreshMetadata) -> Self {
         // The timeout keeps a request to a dead broker from blocking requests after its restart.
-        Self::over(connections.within(CHECK_TIMEOUT), metadata)
+        Self::with_connections(connections.with_max_timeout(CHECK_TIMEOUT), metadata)
     }
 }
 
 impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
-    pub(crate) fn over(connections: C, metadata: M) -> Self {
+    pub(crate) fn with_connections(connections: C, metadata: M) -> Self {
         Self { replicas: InterBrokerSender::new(connections), metadata }
     }
 
@@ -52,14 +52,16 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
     pub(crate) async fn confirm(&self, log: Option<Arc<PartitionLog>>) -> Result<(), ErrorCode> {
         let log = log.ok_or(ErrorCode::NotCoordinator)?;
 
-        let all = join_all(log.partition.electable_replicas().into_iter().map(|id| self.hear(&log, id)));
+        let all = join_all(
+            log.partition.electable_replicas().into_iter().map(|id| self.confirm_with_replica(&log, id)),
+        );
         let is_confirmed = tokio::select! {
             biased;
             result = timeout(CHECK_TIMEOUT, all) => result.is_ok(),
-            () = self.hear_quorum(&log) => true,
+            () = self.confirm_with_quorum(&log) => true,
         };
 
-        match log.partition.leads_since(log.since.0) {
+        match log.partition.leads_since(log.start_epoch.0) {
             true if is_confirmed => Ok(()),
             true => Err(ErrorCode::CoordinatorNotAvailable),
             false => Err(ErrorCode::NotCoordinator),
@@ -68,9 +70,9 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
 
     /// Waits until a linearizable metadata read shows this broker's leader epoch. The replicas get a head
     /// start.
-    async fn hear_quorum(&self, log: &PartitionLog) {
+    async fn confirm_with_quorum(&self, log: &PartitionLog) {
         let name = log.partition.name();
-        let mut backoff = PAUSE;
+        let mut backoff = POLL_INTERVAL;
         loop {
             sleep(backoff).await;
             let image = Box::pin(self.metadata.read()).await;
@@ -84,23 +86,23 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
     }
 
     /// Waits until the replica has confirmed the leadership or is no longer electable.
-    async fn hear(&self, log: &PartitionLog, replica: i32) {
+    async fn confirm_with_replica(&self, log: &PartitionLog, replica: i32) {
         let partition = &log.partition;
         let name = log.partition.name();
-        let query = || Question {
+        let query = || EpochQuery {
             topic: name.topic.clone(),
             index: name.partition,
             epoch: partition.leadership().epoch,
         };
 
         let confirms = async {
-            while self.replicas.ask(replica, query()).await != Some(true) {
-                sleep(PAUSE).await;
+            while self.replicas.send(replica, query()).await != Some(true) {
+                sleep(POLL_INTERVAL).await;
             }
         };
         let leaves = async {
             while partition.electable_replicas().contains(&replica) {
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
 
@@ -119,13 +121,13 @@ impl<C: Connect, M> std::fmt::Debug for LeadershipCheck<C, M> {
 }
 
 /// Checks that a replica knows no leader epoch after `epoch`.
-struct Question {
+struct EpochQuery {
     topic: Str,
     index: i32,
     epoch: i32,
 }
 
-impl BatchedRequest for Question {
+impl BatchedRequest for EpochQuery {
     type Request = OffsetForLeaderEpochRequest;
     type Key = ();
     type Output = bool;
@@ -158,7 +160,7 @@ impl BatchedRequest for Question {
         OffsetForLeaderEpochRequest { topics: topics.into_iter().map(topic).collect(), ..Default::default() }
     }
 
-    fn answers(queries: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
+    fn results(queries: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
         let rows =
             response.topics.iter().flat_map(|topic| topic.partitions.iter().map(|row| (&topic.topic, row)));
         let behind = rows.filter(|(_, row)| row.error_code == ErrorCode::UnknownLeaderEpoch.code());
@@ -175,13 +177,13 @@ mod tests {
 
     use super::*;
 
-    fn about(index: i32, epoch: i32) -> Question {
-        Question { topic: "t".into(), index, epoch }
+    fn query(index: i32, epoch: i32) -> EpochQuery {
+        EpochQuery { topic: "t".into(), index, epoch }
     }
 
     #[test]
     fn queries_for_one_partition_share_a_row_with_the_lowest_epoch() {
-        let request = Question::request(&[about(0, 5), about(1, 9), about(0, 4), about(0, 6)]);
+        let request = EpochQuery::request(&[query(0, 5), query(1, 9), query(0, 4), query(0, 6)]);
         let rows = request.topics.iter().flat_map(|topic| &topic.partitions);
         let rows: Vec<_> = rows.map(|row| (row.partition, row.current_leader_epoch)).collect();
         assert_eq!(rows, [(0, 5), (1, 10)]);
@@ -200,7 +202,7 @@ mod tests {
         let topics = vec![OffsetForLeaderTopicResult { topic: "t".into(), partitions, ..Default::default() }];
         let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
 
-        let queries = [0, 1, 2, 3, 4, 0].map(|index| about(index, 1));
-        assert_eq!(Question::answers(&queries, &response), [true, false, false, false, false, true]);
+        let queries = [0, 1, 2, 3, 4, 0].map(|index| query(index, 1));
+        assert_eq!(EpochQuery::results(&queries, &response), [true, false, false, false, false, true]);
     }
 }

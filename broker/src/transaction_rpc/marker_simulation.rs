@@ -1,8 +1,9 @@
 //! A seeded simulation of markers in transaction version 1, in virtual time.
 //!
-//! It runs the shipped [`Markers`], its request queues and [`MarkerFence`]. The network delays requests past
-//! timeouts and resets, leaders move, and the coordinator's metadata lags. A partition is modeled by each
-//! producer's open transaction. `OTTLA_MARKER_SEED=n` replays one seed, and `OTTLA_MARKER_SEEDS=n` runs many.
+//! It runs the shipped [`MarkerSender`], its request queues and [`MarkerFence`]. The network delays requests
+//! past timeouts and resets, leaders move, and the coordinator's metadata lags. A partition is modeled by
+//! each producer's open transaction. `OTTLA_MARKER_SEED=n` replays one seed, and `OTTLA_MARKER_SEEDS=n` runs
+//! many.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::tests::marked;
-use super::{MarkerFence, MarkerToken, Markers};
+use super::tests::markers_response;
+use super::{MarkerFence, MarkerSender, MarkerToken};
 
 const BROKERS: usize = 3;
 const PARTITIONS: usize = 3;
@@ -140,7 +141,7 @@ impl Peer for FaultyLink {
             sleep(delay).await;
             let markers = request.markers.clone();
             let marker_of = |producer| markers.iter().find(|marker| marker.producer_id == producer).unwrap();
-            marked(request, &mut |producer, index| {
+            markers_response(request, &mut |producer, index| {
                 world.lock().append(node, marker_of(producer), index).code()
             })
         });
@@ -169,7 +170,7 @@ async fn move_leaders(world: SharedWorld, metadata: watch::Sender<Arc<MetadataIm
     }
 }
 
-async fn run_transactions(world: &SharedWorld, markers: &Markers<SharedWorld>, producer_id: i64) {
+async fn run_transactions(world: &SharedWorld, markers: &MarkerSender<SharedWorld>, producer_id: i64) {
     for number in 0..TRANSACTIONS {
         let (partitions, duration) = {
             let mut world = world.0.lock();
@@ -205,7 +206,7 @@ fn violations(seed: u64, ignored: Ignored) -> Vec<String> {
     let world = MarkerWorld { rng: Rng::new(seed), ignored, partitions, fences, violations };
     let (metadata, images) = watch::channel(world.image());
     let world = SharedWorld(Arc::new(Mutex::new(world)));
-    let markers = Markers::new(world.clone(), images, 1);
+    let markers = MarkerSender::new(world.clone(), images, 1);
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {

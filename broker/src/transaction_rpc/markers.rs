@@ -22,15 +22,15 @@ use tracing::warn;
 use super::by_topic;
 use super::marker_fence::{MarkerGenerations, MarkerToken};
 use crate::cluster_client::inter_broker_sender::{
-    BatchedRequest, Handler, Images, InterBrokerSender, leader, told, until,
+    BatchedRequest, Handler, Images, InterBrokerSender, leader, response_error, wait_for_image,
 };
 use crate::replication::Connections;
 
 /// The range of the exponential backoff for resending a marker.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
 /// How often to warn about a marker that is still not written.
-const LATE: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A partition has seen a newer coordinator epoch or producer epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -38,14 +38,14 @@ const LATE: Duration = Duration::from_secs(60);
 pub struct Fenced;
 
 /// Sends markers for the coordinators of this broker. Clones share their queues.
-pub struct Markers<C: Connect = Connections> {
+pub struct MarkerSender<C: Connect = Connections> {
     requests: Arc<InterBrokerSender<Delivery, C>>,
     images: Images,
     sender: u64,
     generations: Arc<MarkerGenerations>,
 }
 
-impl<C: Connect> Clone for Markers<C> {
+impl<C: Connect> Clone for MarkerSender<C> {
     fn clone(&self) -> Self {
         let requests = Arc::clone(&self.requests);
         let generations = Arc::clone(&self.generations);
@@ -53,7 +53,7 @@ impl<C: Connect> Clone for Markers<C> {
     }
 }
 
-impl<C: Connect> fmt::Debug for Markers<C> {
+impl<C: Connect> fmt::Debug for MarkerSender<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Markers").finish_non_exhaustive()
     }
@@ -72,17 +72,17 @@ struct Delivery {
 type ByLeader = BTreeMap<i32, Vec<(Str, i32)>>;
 
 /// A partition that still needs its marker, with the last error.
-type Lacking = ((Str, i32), ErrorCode);
+type PendingPartition = ((Str, i32), ErrorCode);
 
-impl<C: Connect> Markers<C> {
+impl<C: Connect> MarkerSender<C> {
     /// Looks up leaders in `images`. `sender` is a random ID of this process.
     pub fn new(connections: C, images: Images, sender: u64) -> Self {
         Self { requests: InterBrokerSender::new(connections), images, sender, generations: Arc::default() }
     }
 
     /// Routes requests for this broker, `node`, directly to `handler`.
-    pub fn serve_here(&self, node: i32, handler: Handler<WriteTxnMarkersRequest>) {
-        self.requests.serve_here(node, handler);
+    pub fn set_local_handler(&self, node: i32, handler: Handler<WriteTxnMarkersRequest>) {
+        self.requests.set_local_handler(node, handler);
     }
 
     /// Retries until every partition has replicated the marker or has been deleted. Dropping the future stops
@@ -91,7 +91,7 @@ impl<C: Connect> Markers<C> {
     /// # Errors
     /// A partition permanently rejected the marker. Other partitions may have written it.
     pub async fn write(&self, marker: Marker, mut partitions: Vec<(Str, i32)>) -> Result<(), Fenced> {
-        let mut backoff = FIRST_PAUSE;
+        let mut backoff = INITIAL_BACKOFF;
         let mut last_warning = Instant::now();
         loop {
             let image = Arc::clone(&self.images.borrow());
@@ -99,12 +99,12 @@ impl<C: Connect> Markers<C> {
             let deliveries = led.into_iter().map(|(node, led)| self.deliver(&image, node, marker, led));
             pending.extend(try_join_all(deliveries).await?.into_iter().flatten());
             let Some(((topic, partition), error)) =
-                pending.first().filter(|_| is_enforced(Invariant::RepeatMarkers))
+                pending.first().filter(|_| is_enforced(Invariant::RetryMarkers))
             else {
                 return Ok(());
             };
 
-            if last_warning.elapsed() >= LATE {
+            if last_warning.elapsed() >= WARN_INTERVAL {
                 warn!(producer = marker.producer_id, %topic, partition, %error,
                     "failed to write a transaction marker; still retrying. The transaction cannot complete \
                      until then: check the partition's leader and ISR");
@@ -113,7 +113,7 @@ impl<C: Connect> Markers<C> {
 
             partitions = pending.into_iter().map(|(partition, _)| partition).collect();
             tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(LONGEST_PAUSE);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -124,7 +124,7 @@ impl<C: Connect> Markers<C> {
         node: i32,
         marker: Marker,
         partitions: Vec<(Str, i32)>,
-    ) -> Result<Vec<Lacking>, Fenced> {
+    ) -> Result<Vec<PendingPartition>, Fenced> {
         let mut attempt = self.generations.begin(node);
         let sender = self.sender;
         let generation = attempt.generation;
@@ -138,19 +138,19 @@ impl<C: Connect> Markers<C> {
         let can_abandon = |image: &MetadataImage| can_abandon(image, node, marker, &partitions);
         let codes = tokio::select! {
             biased;
-            codes = self.requests.ask(node, Delivery { marker, partitions: partitions.clone(), tokens }) => codes,
-            () = until(&self.images, can_abandon) => None,
+            codes = self.requests.send(node, Delivery { marker, partitions: partitions.clone(), tokens }) => codes,
+            () = wait_for_image(&self.images, can_abandon) => None,
         };
 
         attempt.has_response = codes.is_some();
         let codes = codes.unwrap_or_else(|| vec![ErrorCode::NetworkException; partitions.len()]);
-        still_lacking(partitions, codes)
+        partitions_to_retry(partitions, codes)
     }
 }
 
 /// Whether the marker's producer epoch already makes a leader reject a late copy.
 fn is_harmless_late(marker: Marker) -> bool {
-    marker.has_own_epoch() || !is_enforced(Invariant::FenceLateMarkers)
+    marker.bumps_epoch() || !is_enforced(Invariant::FenceLateMarkers)
 }
 
 /// Whether to stop waiting for the response of the broker `node`, although the request may still arrive.
@@ -172,7 +172,7 @@ fn can_abandon(image: &MetadataImage, node: i32, marker: Marker, partitions: &[(
 }
 
 /// The partitions by their leader, and those without one. Deleted partitions are in neither.
-fn route(image: &MetadataImage, partitions: Vec<(Str, i32)>) -> (ByLeader, Vec<Lacking>) {
+fn route(image: &MetadataImage, partitions: Vec<(Str, i32)>) -> (ByLeader, Vec<PendingPartition>) {
     let mut by_leader = ByLeader::new();
     let mut leaderless = Vec::new();
     for (topic, index) in partitions {
@@ -187,7 +187,10 @@ fn route(image: &MetadataImage, partitions: Vec<(Str, i32)>) -> (ByLeader, Vec<L
 
 /// The partitions to retry. Unexpected errors count as retriable, because giving up would leave the
 /// transaction open forever.
-fn still_lacking(partitions: Vec<(Str, i32)>, codes: Vec<ErrorCode>) -> Result<Vec<Lacking>, Fenced> {
+fn partitions_to_retry(
+    partitions: Vec<(Str, i32)>,
+    codes: Vec<ErrorCode>,
+) -> Result<Vec<PendingPartition>, Fenced> {
     let mut pending = Vec::new();
     for (partition, code) in partitions.into_iter().zip(codes) {
         match code {
@@ -240,7 +243,7 @@ impl BatchedRequest for Delivery {
         is_harmless_late(self.marker)
     }
 
-    fn answers(deliveries: &[Self], response: &WriteTxnMarkersResponse) -> Vec<Vec<ErrorCode>> {
+    fn results(deliveries: &[Self], response: &WriteTxnMarkersResponse) -> Vec<Vec<ErrorCode>> {
         let mut codes = HashMap::new();
         for marker in &response.markers {
             for topic in &marker.topics {
@@ -251,7 +254,8 @@ impl BatchedRequest for Delivery {
         }
 
         let result_for = |Self { marker, partitions, .. }: &Self| {
-            let code = |(topic, index): &(Str, i32)| told(codes.get(&(marker.producer_id, topic, *index)));
+            let code =
+                |(topic, index): &(Str, i32)| response_error(codes.get(&(marker.producer_id, topic, *index)));
             partitions.iter().map(code).collect()
         };
         deliveries.iter().map(result_for).collect()
@@ -264,7 +268,8 @@ mod tests {
 
     #[test]
     fn retries_every_failure_except_fencing() {
-        let lacking = |code| still_lacking(vec![("t".into(), 0)], vec![code]).map(|pending| pending.len());
+        let lacking =
+            |code| partitions_to_retry(vec![("t".into(), 0)], vec![code]).map(|pending| pending.len());
         for done in [ErrorCode::None, ErrorCode::UnsupportedForMessageFormat, ErrorCode::UnsupportedVersion] {
             assert_eq!(lacking(done), Ok(0), "{done}");
         }

@@ -20,7 +20,7 @@ mod verifier;
 
 pub use leadership_check::LeadershipCheck;
 pub use marker_fence::{MalformedTokens, MarkerFence, MarkerToken};
-pub use markers::{Fenced, Markers};
+pub use markers::{Fenced, MarkerSender};
 pub use verifier::Verifier;
 
 use std::collections::HashMap;

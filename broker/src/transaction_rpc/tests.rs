@@ -25,18 +25,18 @@ use tokio::time::{Instant, sleep, timeout};
 use super::*;
 use crate::config::Config;
 
-const STATES: &str = "__transaction_state";
+const STATE_TOPIC: &str = "__transaction_state";
 /// A broker that never responds.
-const SILENT: i32 = 9;
+const UNRESPONSIVE: i32 = 9;
 const SENDER: u64 = 77;
-const LONG: Duration = Duration::from_secs(20);
-const MOMENT: Duration = Duration::from_millis(50);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+const SHORT_DELAY: Duration = Duration::from_millis(50);
 const MARKER: Marker =
     Marker { producer_id: 7, producer_epoch: 1, coordinator_epoch: 2, commit: true, transaction_version: 2 };
 
 /// All other brokers.
 #[derive(Clone, Default)]
-struct Brokers(Arc<Mutex<Script>>);
+struct MockBrokers(Arc<Mutex<Script>>);
 
 #[derive(Default)]
 struct Script {
@@ -50,17 +50,17 @@ struct Script {
     tokens: Vec<Option<MarkerToken>>,
 }
 
-struct Link(i32, Brokers);
+struct MockPeer(i32, MockBrokers);
 
-impl Connect for Brokers {
-    type Peer = Link;
+impl Connect for MockBrokers {
+    type Peer = MockPeer;
 
-    fn peer(&self, node: i32) -> Link {
-        Link(node, self.clone())
+    fn peer(&self, node: i32) -> MockPeer {
+        MockPeer(node, self.clone())
     }
 }
 
-impl Peer for Link {
+impl Peer for MockPeer {
     async fn call<R: Request + Send>(
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
@@ -75,7 +75,7 @@ impl Peer for Link {
             self.1.0.lock().tokens.extend(tokens);
         }
 
-        if self.0 == SILENT {
+        if self.0 == UNRESPONSIVE {
             std::future::pending::<()>().await;
         }
         let mut script = self.1.0.lock();
@@ -90,10 +90,14 @@ impl Peer for Link {
             script.errors.get(&index).map_or(0, |error| error.code())
         };
         let response = match R::KEY {
-            ApiKey::WriteTxnMarkers => {
-                encode_to_bytes(&marked(decode_exact(request, version).unwrap(), &mut code), version)
-            }
-            _ => encode_to_bytes(&added(decode_exact(request, version).unwrap(), &mut code), version),
+            ApiKey::WriteTxnMarkers => encode_to_bytes(
+                &markers_response(decode_exact(request, version).unwrap(), &mut code),
+                version,
+            ),
+            _ => encode_to_bytes(
+                &add_partitions_response(decode_exact(request, version).unwrap(), &mut code),
+                version,
+            ),
         };
 
         script.seen.push((self.0, rows));
@@ -101,7 +105,7 @@ impl Peer for Link {
     }
 }
 
-pub(super) fn marked(
+pub(super) fn markers_response(
     request: WriteTxnMarkersRequest,
     code: &mut impl FnMut(i64, i32) -> i16,
 ) -> WriteTxnMarkersResponse {
@@ -126,7 +130,7 @@ pub(super) fn marked(
     response
 }
 
-fn added(
+fn add_partitions_response(
     request: AddPartitionsToTxnRequest,
     code: &mut impl FnMut(i64, i32) -> i16,
 ) -> AddPartitionsToTxnResponse {
@@ -159,8 +163,8 @@ fn image(topic: &str, leaders: &[i32]) -> Arc<MetadataImage> {
     let topic_id = Uuid::from_bytes([7; 16]);
     image.apply(&TopicRecord { name: topic.into(), topic_id, ..Default::default() }.into()).unwrap();
     for (partition_id, leader) in (0..).zip(leaders.iter().copied()) {
-        let replicas = vec![1, 2, SILENT];
-        let isr = vec![1, 2, SILENT];
+        let replicas = vec![1, 2, UNRESPONSIVE];
+        let isr = vec![1, 2, UNRESPONSIVE];
         let partition =
             PartitionRecord { partition_id, topic_id, leader, replicas, isr, ..Default::default() };
         image.apply(&partition.into()).unwrap();
@@ -168,27 +172,30 @@ fn image(topic: &str, leaders: &[i32]) -> Arc<MetadataImage> {
     Arc::new(image)
 }
 
-fn of_t(indexes: &[i32]) -> Vec<(Str, i32)> {
+fn topic_partitions(indexes: &[i32]) -> Vec<(Str, i32)> {
     indexes.iter().map(|index| (Str::from("t"), *index)).collect()
 }
 
 type Metadata = watch::Sender<Arc<MetadataImage>>;
 
-fn verifier(coordinators: &[i32], overrides: &[(&str, &str)]) -> (Verifier<Brokers>, Brokers, Metadata) {
-    let brokers = Brokers::default();
-    let (metadata, images) = watch::channel(image(STATES, coordinators));
+fn verifier(
+    coordinators: &[i32],
+    overrides: &[(&str, &str)],
+) -> (Verifier<MockBrokers>, MockBrokers, Metadata) {
+    let brokers = MockBrokers::default();
+    let (metadata, images) = watch::channel(image(STATE_TOPIC, coordinators));
     let config = Config::from_overrides(overrides).unwrap();
     (Verifier::new(brokers.clone(), images, &config.producers, Arc::default()), brokers, metadata)
 }
 
-fn markers(leaders: &[i32]) -> (Markers<Brokers>, Brokers, Metadata) {
-    let brokers = Brokers::default();
+fn markers(leaders: &[i32]) -> (MarkerSender<MockBrokers>, MockBrokers, Metadata) {
+    let brokers = MockBrokers::default();
     let (metadata, images) = watch::channel(image("t", leaders));
-    (Markers::new(brokers.clone(), images, SENDER), brokers, metadata)
+    (MarkerSender::new(brokers.clone(), images, SENDER), brokers, metadata)
 }
 
-async fn verify(verifier: &Verifier<Brokers>, verify_only: bool) -> ErrorCode {
-    verifier.verify(&"id".into(), 7, 0, verify_only, of_t(&[0])).await[0]
+async fn verify(verifier: &Verifier<MockBrokers>, verify_only: bool) -> ErrorCode {
+    verifier.verify(&"id".into(), 7, 0, verify_only, topic_partitions(&[0])).await[0]
 }
 
 #[tokio::test]
@@ -200,7 +207,7 @@ async fn verifications_are_batched_by_coordinator_with_separate_results() {
     let requests = [("b", 1, vec![5, 6]), ("b", 2, vec![6]), ("d", 3, vec![5]), ("a", 4, vec![6])];
     let verifier = &verifier;
     let send = |(id, producer, indexes): (&'static str, i64, Vec<i32>)| async move {
-        verifier.verify(&id.into(), producer, 0, true, of_t(&indexes)).await
+        verifier.verify(&id.into(), producer, 0, true, topic_partitions(&indexes)).await
     };
 
     let none = ErrorCode::None;
@@ -220,12 +227,12 @@ async fn verification_does_not_hang_on_a_missing_failing_or_replaced_coordinator
     let (verifier, brokers, metadata) = verifier(&[-1], &[]);
     assert_eq!(verify(&verifier, true).await, ErrorCode::CoordinatorNotAvailable);
 
-    metadata.send_replace(image(STATES, &[SILENT]));
+    metadata.send_replace(image(STATE_TOPIC, &[UNRESPONSIVE]));
     let replace = async {
-        sleep(MOMENT).await;
-        metadata.send_replace(image(STATES, &[1]));
+        sleep(SHORT_DELAY).await;
+        metadata.send_replace(image(STATE_TOPIC, &[1]));
     };
-    let (code, ()) = tokio::join!(timeout(LONG, verify(&verifier, true)), replace);
+    let (code, ()) = tokio::join!(timeout(TEST_TIMEOUT, verify(&verifier, true)), replace);
     assert_eq!(code, Ok(ErrorCode::CoordinatorNotAvailable));
 
     for (failures, code) in [(1, ErrorCode::None), (2, ErrorCode::NetworkException)] {
@@ -271,45 +278,48 @@ async fn verifying_can_be_switched_off_and_adding_cannot() {
 
 #[tokio::test]
 async fn a_marker_follows_its_partitions_to_their_next_leaders() {
-    let (markers, brokers, metadata) = markers(&[1, SILENT, -1, 1]);
+    let (markers, brokers, metadata) = markers(&[1, UNRESPONSIVE, -1, 1]);
     brokers.0.lock().errors.insert(3, ErrorCode::UnknownTopicOrPartition);
     let elect_and_delete = async {
-        sleep(MOMENT).await;
+        sleep(SHORT_DELAY).await;
         metadata.send_replace(image("t", &[1, 2, 2]));
     };
 
-    let (written, ()) =
-        tokio::join!(timeout(LONG, markers.write(MARKER, of_t(&[0, 1, 2, 3, 4]))), elect_and_delete);
+    let (written, ()) = tokio::join!(
+        timeout(TEST_TIMEOUT, markers.write(MARKER, topic_partitions(&[0, 1, 2, 3, 4]))),
+        elect_and_delete
+    );
     assert_eq!(written, Ok(Ok(())));
     assert_eq!(brokers.0.lock().seen, [(1, vec![(7, 0), (7, 3)]), (2, vec![(7, 2), (7, 1)])]);
 }
 
 #[tokio::test]
 async fn a_marker_without_its_own_epoch_is_not_resent_until_its_broker_is_fenced() {
-    let (markers, brokers, metadata) = markers(&[SILENT, SILENT]);
+    let (markers, brokers, metadata) = markers(&[UNRESPONSIVE, UNRESPONSIVE]);
     let publish = |leaders: &[i32], fenced| {
         let mut image = Arc::unwrap_or_clone(image("t", leaders));
-        let broker = RegisterBrokerRecord { broker_id: SILENT, fenced, ..Default::default() };
+        let broker = RegisterBrokerRecord { broker_id: UNRESPONSIVE, fenced, ..Default::default() };
         image.apply(&broker.into()).unwrap();
         metadata.send_replace(Arc::new(image));
     };
 
-    let mut written = Box::pin(markers.write(Marker { transaction_version: 0, ..MARKER }, of_t(&[0, 1])));
+    let mut written =
+        Box::pin(markers.write(Marker { transaction_version: 0, ..MARKER }, topic_partitions(&[0, 1])));
     for (leaders, fenced) in
-        [([SILENT, SILENT], false), ([SILENT, 1], false), ([1, 1], false), ([-1, 1], true)]
+        [([UNRESPONSIVE, UNRESPONSIVE], false), ([UNRESPONSIVE, 1], false), ([1, 1], false), ([-1, 1], true)]
     {
         publish(&leaders, fenced);
-        assert!(timeout(MOMENT, &mut written).await.is_err());
+        assert!(timeout(SHORT_DELAY, &mut written).await.is_err());
         assert_eq!(brokers.0.lock().seen, [], "{leaders:?}");
     }
 
     publish(&[1, 1], true);
-    assert_eq!(timeout(LONG, written).await, Ok(Ok(())));
+    assert_eq!(timeout(TEST_TIMEOUT, written).await, Ok(Ok(())));
 }
 
 #[tokio::test]
 async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
-    let (markers, brokers, _metadata) = markers(&[1, SILENT]);
+    let (markers, brokers, _metadata) = markers(&[1, UNRESPONSIVE]);
     let marker = Marker { transaction_version: 0, ..MARKER };
     let generations = || {
         let tokens = std::mem::take(&mut brokers.0.lock().tokens);
@@ -318,12 +328,12 @@ async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
 
     brokers.0.lock().failures = 2;
     for _ in 0..2 {
-        assert_eq!(markers.write(marker, of_t(&[0])).await, Ok(()));
+        assert_eq!(markers.write(marker, topic_partitions(&[0])).await, Ok(()));
     }
     assert_eq!(generations(), [0, 1, 2, 2].map(Some), "lost connections");
 
     for generation in 0..2 {
-        let written = markers.write(marker, of_t(&[1]));
+        let written = markers.write(marker, topic_partitions(&[1]));
         let sent = async {
             while brokers.0.lock().tokens.is_empty() {
                 sleep(Duration::from_millis(1)).await;
@@ -333,7 +343,7 @@ async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
         assert_eq!(generations(), [Some(generation)], "cancelled writes");
     }
 
-    assert_eq!(markers.write(MARKER, of_t(&[0])).await, Ok(()));
+    assert_eq!(markers.write(MARKER, topic_partitions(&[0])).await, Ok(()));
     assert_eq!(generations(), [None], "version 2 needs no token");
 }
 
@@ -341,21 +351,21 @@ async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
 async fn a_marker_is_retried_until_fenced_or_canceled() {
     let (markers, brokers, _metadata) = markers(&[1]);
     brokers.0.lock().errors.insert(0, ErrorCode::NotEnoughReplicas);
-    assert!(timeout(MOMENT * 10, markers.write(MARKER, of_t(&[0]))).await.is_err());
-    sleep(MOMENT).await;
+    assert!(timeout(SHORT_DELAY * 10, markers.write(MARKER, topic_partitions(&[0]))).await.is_err());
+    sleep(SHORT_DELAY).await;
     assert!((2..=10).contains(&std::mem::take(&mut brokers.0.lock().seen).len()));
 
-    sleep(MOMENT * 6).await;
+    sleep(SHORT_DELAY * 6).await;
     assert_eq!(brokers.0.lock().seen, []);
 
     brokers.0.lock().errors.insert(0, ErrorCode::TransactionCoordinatorFenced);
-    assert_eq!(markers.write(MARKER, of_t(&[0])).await, Err(Fenced));
+    assert_eq!(markers.write(MARKER, topic_partitions(&[0])).await, Err(Fenced));
 }
 
 #[tokio::test]
 async fn markers_of_many_transactions_share_requests() {
     let (markers, brokers, _metadata) = markers(&[1]);
-    let write = |producer_id| markers.write(Marker { producer_id, ..MARKER }, of_t(&[0]));
+    let write = |producer_id| markers.write(Marker { producer_id, ..MARKER }, topic_partitions(&[0]));
     assert!(join_all((0..1000).map(write)).await.iter().all(Result::is_ok));
     let sizes: Vec<_> = brokers.0.lock().seen.iter().map(|(_, rows)| rows.len()).collect();
     assert!(sizes.iter().sum::<usize>() == 1000 && sizes.len() < 20, "{sizes:?}");

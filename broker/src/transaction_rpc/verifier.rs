@@ -19,22 +19,22 @@ use tokio::time::Instant;
 
 use super::by_topic;
 use crate::cluster_client::inter_broker_sender::{
-    BatchedRequest, Handler, Images, InterBrokerSender, leader, told, until,
+    BatchedRequest, Handler, Images, InterBrokerSender, leader, response_error, wait_for_image,
 };
 use crate::config::Producers;
 use crate::replication::Connections;
 use crate::telemetry::Metrics;
 
 /// The initial backoff while the previous transaction completes, which takes only a few replicated writes.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(1);
 
 /// Sends AddPartitionsToTxn requests for the partitions that this broker leads.
 pub struct Verifier<C: Connect = Connections> {
-    requests: Arc<InterBrokerSender<Question, C>>,
+    requests: Arc<InterBrokerSender<VerificationItem, C>>,
     images: Images,
     is_enabled: AtomicBool,
-    longest_pause: Duration,
-    patience: Duration,
+    max_backoff: Duration,
+    retry_timeout: Duration,
     metrics: Arc<Metrics>,
 }
 
@@ -46,7 +46,7 @@ impl<C: Connect> fmt::Debug for Verifier<C> {
 
 /// One transaction's entry in an AddPartitionsToTxn request.
 #[derive(Debug, Clone)]
-struct Question {
+struct VerificationItem {
     transactional_id: Str,
     producer_id: i64,
     producer_epoch: i16,
@@ -61,15 +61,15 @@ impl<C: Connect> Verifier<C> {
             requests: InterBrokerSender::new(connections),
             images,
             is_enabled: AtomicBool::new(config.verifies_transactions),
-            longest_pause: config.add_partitions_backoff,
-            patience: config.add_partitions_patience,
+            max_backoff: config.add_partitions_backoff,
+            retry_timeout: config.add_partitions_timeout,
             metrics,
         }
     }
 
     /// Routes requests for this broker, `node`, directly to `handler`.
-    pub fn serve_here(&self, node: i32, handler: Handler<AddPartitionsToTxnRequest>) {
-        self.requests.serve_here(node, handler);
+    pub fn set_local_handler(&self, node: i32, handler: Handler<AddPartitionsToTxnRequest>) {
+        self.requests.set_local_handler(node, handler);
     }
 
     /// Applies dynamic config changes.
@@ -79,7 +79,7 @@ impl<C: Connect> Verifier<C> {
 
     /// Whether a request to the coordinator is needed. Verification can be disabled, but adding partitions
     /// cannot.
-    pub fn asks(&self, verify_only: bool) -> bool {
+    pub fn needs_coordinator(&self, verify_only: bool) -> bool {
         !verify_only || self.is_enabled.load(Ordering::Relaxed)
     }
 
@@ -95,29 +95,30 @@ impl<C: Connect> Verifier<C> {
         verify_only: bool,
         partitions: Vec<(Str, i32)>,
     ) -> Vec<ErrorCode> {
-        if partitions.is_empty() || !self.asks(verify_only) {
+        if partitions.is_empty() || !self.needs_coordinator(verify_only) {
             return vec![ErrorCode::None; partitions.len()];
         }
 
         let transactional_id = transactional_id.clone();
-        let item = Question { transactional_id, producer_id, producer_epoch, verify_only, partitions };
+        let item =
+            VerificationItem { transactional_id, producer_id, producer_epoch, verify_only, partitions };
         let start = Instant::now();
-        let mut backoff = FIRST_PAUSE;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
-            let codes = self.ask(&item).await;
-            let remaining = self.patience.saturating_sub(start.elapsed());
+            let codes = self.send_once(&item).await;
+            let remaining = self.retry_timeout.saturating_sub(start.elapsed());
             if verify_only || remaining.is_zero() || !codes.contains(&ErrorCode::ConcurrentTransactions) {
                 let failed = codes.iter().filter(|code| **code != ErrorCode::None).count();
-                self.metrics.verifications.done(start.elapsed(), failed);
+                self.metrics.verifications.record(start.elapsed(), failed);
                 return codes;
             }
 
             tokio::time::sleep(backoff.min(remaining)).await;
-            backoff = (backoff * 2).min(self.longest_pause);
+            backoff = (backoff * 2).min(self.max_backoff);
         }
     }
 
-    async fn ask(&self, item: &Question) -> Vec<ErrorCode> {
+    async fn send_once(&self, item: &VerificationItem) -> Vec<ErrorCode> {
         let for_all = |code| vec![code; item.partitions.len()];
         let id = &item.transactional_id;
         let Some(node) = coordinator(&self.images.borrow(), id) else {
@@ -126,10 +127,10 @@ impl<C: Connect> Verifier<C> {
 
         tokio::select! {
             biased;
-            codes = self.requests.ask(node, item.clone()) => {
+            codes = self.requests.send(node, item.clone()) => {
                 codes.unwrap_or_else(|| for_all(ErrorCode::NetworkException))
             }
-            () = until(&self.images, |image| coordinator(image, id) != Some(node)) => {
+            () = wait_for_image(&self.images, |image| coordinator(image, id) != Some(node)) => {
                 for_all(ErrorCode::CoordinatorNotAvailable)
             }
         }
@@ -141,7 +142,7 @@ fn coordinator(image: &MetadataImage, transactional_id: &str) -> Option<i32> {
     leader(image, TRANSACTIONS_TOPIC, partition_of(transactional_id, count)?)
 }
 
-impl BatchedRequest for Question {
+impl BatchedRequest for VerificationItem {
     type Request = AddPartitionsToTxnRequest;
     type Key = Str;
     type Output = Vec<ErrorCode>;
@@ -165,7 +166,7 @@ impl BatchedRequest for Question {
         AddPartitionsToTxnRequest { transactions, ..Default::default() }
     }
 
-    fn answers(items: &[Self], response: &AddPartitionsToTxnResponse) -> Vec<Vec<ErrorCode>> {
+    fn results(items: &[Self], response: &AddPartitionsToTxnResponse) -> Vec<Vec<ErrorCode>> {
         let mut codes = HashMap::new();
         for transaction in &response.results_by_transaction {
             for topic in &transaction.topic_results {
@@ -180,7 +181,7 @@ impl BatchedRequest for Question {
         let result_for = |item: &Self| {
             let id = &item.transactional_id;
             let code = |(topic, index): &(Str, i32)| {
-                told(top_level_error.or_else(|| codes.get(&(id, topic, *index))))
+                response_error(top_level_error.or_else(|| codes.get(&(id, topic, *index))))
             };
             item.partitions.iter().map(code).collect()
         };

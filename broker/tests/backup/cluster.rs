@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use ottla_broker::config::Config;
 use ottla_broker::node;
-use ottla_broker::storage::format::Controllers;
+use ottla_broker::storage::format::InitialQuorum;
 use ottla_wire::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -14,7 +14,7 @@ use ottla_wire::messages::{AlterUserScramCredentialsRequest, DeleteAclsRequest};
 
 use super::*;
 use crate::common::pair::format_node;
-use crate::configs::topic::{alter, alter_topic, record};
+use crate::configs::topic::{alter_broker, alter_topic, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_gets_records_offsets_and_configs() {
@@ -22,7 +22,7 @@ async fn a_new_cluster_gets_records_offsets_and_configs() {
     let (node, mut client) = store.source(&[("ottla.backup.enable", "false")], &["a", "b"]).await;
     commit_offset(&mut client, "t", 1).await;
     alter_topic(&mut client, "t", "max.message.bytes", Some("2000")).await.unwrap();
-    alter(&mut client, "", "message.max.bytes", Some("5000")).await.unwrap();
+    alter_broker(&mut client, "", "message.max.bytes", Some("5000")).await.unwrap();
     assert!(!status(&mut client).await.is_coordinator && files_in(store.0.path(), "").is_empty());
     destroy(node.restart(&store.backup(&[])).await).await;
 
@@ -55,8 +55,8 @@ fn formatted(store: &Store, dir: &TempDir, id: &str, quorum: &str) -> Config {
     let data = dir.path().join(id);
     let plain = "PLAINTEXT://127.0.0.1:0";
     let (roles, listeners, controllers) = match id {
-        "1" => ("broker,controller", format!("{plain},CONTROLLER://{quorum}"), Controllers::Standalone),
-        _ => ("broker", plain.to_owned(), Controllers::Elsewhere),
+        "1" => ("broker,controller", format!("{plain},CONTROLLER://{quorum}"), InitialQuorum::Standalone),
+        _ => ("broker", plain.to_owned(), InitialQuorum::Existing),
     };
 
     let settings = store.restore(&[

@@ -23,7 +23,7 @@ async fn a_deletion_through_any_broker_takes_a_last_point() {
     let settings = store.backup(&[HOURLY_POINTS]);
     let pair = Pair::start_with(&settings, &settings).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
-    client.create_on("t", &[1]).await;
+    client.create_topic_on("t", &[1]).await;
     take_point(&mut client).await;
     until("the other broker knows the topic", || pair.broker.broker().image().topics.by_name("t").is_some())
         .await;

@@ -24,8 +24,8 @@ use ottla_wire::ErrorCode;
 use tempfile::{TempDir, tempdir};
 
 use self::requests::*;
-use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, node_on, now_ms};
-use crate::configs::topic::{Pairs, SOON, files_in, until};
+use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, now_ms, start_node_on};
+use crate::configs::topic::{FAST_RETENTION_CHECKS, Pairs, files_in, until};
 
 const ONE_COORDINATOR: (&str, &str) = ("transaction.state.log.num.partitions", "1");
 /// After the first point, there are only those on demand.
@@ -82,8 +82,8 @@ impl Store {
             ("rlmm.config.remote.log.metadata.topic.min.isr", "1"),
             ("rsm.config.storage.backend.class", "directory"),
             ("rsm.config.storage.root", self.root()),
-            SOON[0],
-            SOON[1],
+            FAST_RETENTION_CHECKS[0],
+            FAST_RETENTION_CHECKS[1],
         ]
     }
 
@@ -139,7 +139,7 @@ async fn restored(settings: &[(&str, &str)]) -> String {
 async fn assert_start_fails(dir: &TempDir, settings: &[(&str, &str)], cause: &str) {
     let data = dir.path().join("data");
     let settings = [settings, &[("log.dirs", data.to_str().unwrap())]].concat();
-    let started = tokio::time::timeout(TEST_TIMEOUT, node_on(Arc::new(StdDisk), &settings)).await;
+    let started = tokio::time::timeout(TEST_TIMEOUT, start_node_on(Arc::new(StdDisk), &settings)).await;
     assert_fails(started.expect("the node exits"), cause);
 }
 

@@ -122,8 +122,8 @@ async fn a_partial_point_needs_consent() {
     let store = Store::new();
     let pair = Pair::start_with(&store.backup(&[]), &store.backup(&[])).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
-    client.create_on("t", &[1]).await;
-    client.create_on("offline", &[2]).await;
+    client.create_topic_on("t", &[1]).await;
+    client.create_topic_on("offline", &[2]).await;
     append(&mut client, "t", &["a"]).await;
     next_point(&mut client).await;
     pair.broker.stop().await;

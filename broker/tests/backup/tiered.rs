@@ -86,7 +86,7 @@ async fn no_replica_stores_the_history_and_each_learns_its_epochs() {
     let settings = store.backup(&tier.tiering());
     let pair = Pair::start_with(&settings, &settings).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
-    client.create_on("t", &[1, 2]).await;
+    client.create_topic_on("t", &[1, 2]).await;
     alter_topic(&mut client, "t", "remote.storage.enable", Some("true")).await.unwrap();
     append(&mut client, "t", &["a", "b"]).await;
     next_point(&mut client).await;
@@ -108,7 +108,7 @@ async fn a_new_leader_finishes_the_copy() {
     let pair = Pair::start_with(&settings, &settings).await;
     let image = || pair.controller.broker().image();
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
-    client.create_on("t", &[1, 2]).await;
+    client.create_topic_on("t", &[1, 2]).await;
     alter_topic(&mut client, "t", "remote.storage.enable", Some("true")).await.unwrap();
     for value in ["first", "second"] {
         append(&mut client, "t", &[value]).await;

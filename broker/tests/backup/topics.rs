@@ -73,7 +73,7 @@ async fn a_share_group_gets_its_backlog_back_or_is_named() {
     assert_eq!(restore_topic(&mut client, request("t")).await.unwrap().groups, [("g".to_owned(), true)]);
     until_downloaded(&mut client).await;
     let mut member = Member::join(&node, "m").await;
-    let fetched = member.ask(&[], 60_000).await;
+    let fetched = member.share_fetch(&[], 60_000).await;
     assert_eq!(fetched.responses[0].partitions[0].acquired_records[0].first_offset, 1);
 
     let copy = restore_topic(&mut client, request("copy")).await.unwrap();

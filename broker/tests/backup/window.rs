@@ -5,7 +5,7 @@ use ottla_backup::protocol::{BackupCall as _, RetentionHoldChange, TopicRestore}
 use ottla_backup::state;
 
 use super::*;
-use crate::configs::topic::{DAY, SOON, record};
+use crate::configs::topic::{DAY, FAST_RETENTION_CHECKS, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn points_follow_the_interval() {
@@ -75,7 +75,7 @@ async fn retention_is_held_after_a_restore() {
     create_expired(&mut client, "t").await;
     destroy(node).await;
 
-    let (node, mut client) = start(&store.restore(&SOON)).await;
+    let (node, mut client) = start(&store.restore(&FAST_RETENTION_CHECKS)).await;
     until_downloaded(&mut client).await;
     // Two deletions in a row show that retention has visited every topic.
     for topic in ["first", "second"] {
@@ -85,7 +85,11 @@ async fn retention_is_held_after_a_restore() {
     assert_eq!(consume(&mut client, "t", 0).await, "0:x");
     node.stop().await;
 
-    let settings = store.restore(&[SOON[0], SOON[1], ("ottla.restore.hold.retention.ms", "0")]);
+    let settings = store.restore(&[
+        FAST_RETENTION_CHECKS[0],
+        FAST_RETENTION_CHECKS[1],
+        ("ottla.restore.hold.retention.ms", "0"),
+    ]);
     let (node, mut client) = start(&settings).await;
     until_expired(&mut client, "t").await;
     node.stop().await;
@@ -104,7 +108,7 @@ async fn the_hold_is_shown_and_can_be_changed_and_ended() {
     client.create_topic("empty", 1, &[]).await;
     destroy(node).await;
 
-    let (node, mut client) = start(&store.restore(&SOON)).await;
+    let (node, mut client) = start(&store.restore(&FAST_RETENTION_CHECKS)).await;
     assert_eq!(client.produce("empty", 0, record(now_ms() - 30 * DAY, 1)).await.error_code, 0);
     until_expired(&mut client, "empty").await;
 

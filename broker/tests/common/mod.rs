@@ -47,8 +47,8 @@ impl TestNode {
 
     pub async fn start_with(overrides: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let node = node_in(dir.path(), overrides).await;
-        Self::of(node, dir)
+        let node = start_node_in(dir.path(), overrides).await;
+        Self::new(node, dir)
     }
 
     /// Restarts the node with the same data directory.
@@ -58,8 +58,8 @@ impl TestNode {
 
     /// Starts a node with the data directory of a stopped node.
     pub async fn start_in(dir: TempDir, overrides: &[(&str, &str)]) -> Self {
-        let node = node_in(dir.path(), overrides).await;
-        Self::of(node, dir)
+        let node = start_node_in(dir.path(), overrides).await;
+        Self::new(node, dir)
     }
 
     pub async fn stop(self) -> TempDir {
@@ -71,14 +71,14 @@ impl TestNode {
         Client::connect(self.address).await
     }
 
-    fn of(node: Node, dir: TempDir) -> Self {
+    fn new(node: Node, dir: TempDir) -> Self {
         let address = node.address("PLAINTEXT").unwrap();
         Self { node, dir, address }
     }
 }
 
 /// Starts a node on the given `Disk` implementation. The overrides must include `log.dirs`.
-pub async fn node_on(
+pub async fn start_node_on(
     disk: Arc<dyn ottla_log::disk::Disk>,
     overrides: &[(&str, &str)],
 ) -> Result<Node, String> {
@@ -95,7 +95,7 @@ pub async fn node_on(
     node::start_on(config, disk).await.map_err(|error| error.to_string())
 }
 
-async fn node_in(dir: &Path, overrides: &[(&str, &str)]) -> Node {
+async fn start_node_in(dir: &Path, overrides: &[(&str, &str)]) -> Node {
     let dir = dir.join("data");
     let mut settings = vec![
         ("log.dirs", dir.to_str().unwrap()),
@@ -113,21 +113,21 @@ async fn node_in(dir: &Path, overrides: &[(&str, &str)]) -> Node {
 /// One connection; requests may be pipelined.
 pub struct Client {
     pub socket: TcpStream,
-    next: i32,
+    correlation_id: i32,
 }
 
 impl Client {
     pub async fn connect(address: SocketAddr) -> Self {
-        Self { socket: TcpStream::connect(address).await.unwrap(), next: 0 }
+        Self { socket: TcpStream::connect(address).await.unwrap(), correlation_id: 0 }
     }
 
     /// Sends a request without waiting; returns its correlation id.
     pub async fn send<R: Request>(&mut self, request: &R, version: i16) -> i32 {
-        self.next += 1;
+        self.correlation_id += 1;
         let client_id = Some(Str::from_static("test"));
-        let parts = ottla_wire::encode_request(request, version, self.next, client_id).unwrap();
+        let parts = ottla_wire::encode_request(request, version, self.correlation_id, client_id).unwrap();
         self.send_frame(&parts.into_bytes().unwrap()).await;
-        self.next
+        self.correlation_id
     }
 
     pub async fn send_frame(&mut self, frame: &[u8]) {
@@ -159,13 +159,13 @@ impl Client {
 
     /// Like [`Client::send`], but returns `None` if the connection is broken.
     pub async fn try_send<R: Request>(&mut self, request: &R, version: i16) -> Option<i32> {
-        self.next += 1;
-        let parts = ottla_wire::encode_request(request, version, self.next, None).unwrap();
+        self.correlation_id += 1;
+        let parts = ottla_wire::encode_request(request, version, self.correlation_id, None).unwrap();
         let frame = parts.into_bytes().unwrap();
         let length = i32::try_from(frame.len()).unwrap().to_be_bytes();
 
         self.socket.write_all(&[&length[..], &frame].concat()).await.ok()?;
-        Some(self.next)
+        Some(self.correlation_id)
     }
 
     /// Like [`Client::receive`], but returns `None` if the connection is broken.
@@ -214,7 +214,7 @@ impl Client {
     }
 
     /// Creates a topic with one partition on the given brokers. The first broker is the leader.
-    pub async fn create_on(&mut self, name: &str, broker_ids: &[i32]) {
+    pub async fn create_topic_on(&mut self, name: &str, broker_ids: &[i32]) {
         let assignment = CreatableReplicaAssignment { broker_ids: broker_ids.to_vec(), ..Default::default() };
         let topic = CreatableTopic {
             name: Str::from(name),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ottla_broker::config::Config;
 use ottla_broker::node::{self, Node};
-use ottla_broker::storage::format::{self, Controllers, Plan};
+use ottla_broker::storage::format::{self, FormatOptions, InitialQuorum};
 use ottla_common::clock;
 use ottla_log::disk::StdDisk;
 
@@ -53,8 +53,8 @@ impl Pair {
         let second = [&second, broker].concat();
 
         let configs = [
-            formatted(&dir.path().join("1"), &first, Controllers::Standalone),
-            formatted(&dir.path().join("2"), &second, Controllers::Elsewhere),
+            format_with_defaults(&dir.path().join("1"), &first, InitialQuorum::Standalone),
+            format_with_defaults(&dir.path().join("2"), &second, InitialQuorum::Existing),
         ];
 
         let controller = node::start(configs[0].clone()).await.unwrap();
@@ -74,7 +74,7 @@ impl Pair {
     }
 }
 
-fn formatted(dir: &Path, overrides: &[(&str, &str)], controllers: Controllers) -> Config {
+fn format_with_defaults(dir: &Path, overrides: &[(&str, &str)], controllers: InitialQuorum) -> Config {
     let mut settings = vec![
         ("log.dirs", dir.to_str().unwrap()),
         ("advertised.listeners", "PLAINTEXT://127.0.0.1:0"),
@@ -88,9 +88,9 @@ fn formatted(dir: &Path, overrides: &[(&str, &str)], controllers: Controllers) -
 }
 
 /// Formats the log directories of a node with these settings.
-pub fn format_node(settings: &[(&str, &str)], cluster_id: &str, controllers: Controllers) -> Config {
+pub fn format_node(settings: &[(&str, &str)], cluster_id: &str, controllers: InitialQuorum) -> Config {
     let config = Config::from_overrides(settings).unwrap();
-    let plan = Plan {
+    let plan = FormatOptions {
         config: &config,
         cluster_id: cluster_id.to_owned(),
         controllers,

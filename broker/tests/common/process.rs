@@ -6,12 +6,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// A running broker; killed when dropped.
-pub struct Process {
+pub struct BrokerProcess {
     child: Child,
     pub address: SocketAddr,
 }
 
-impl Process {
+impl BrokerProcess {
     /// Starts the broker on `port` and the next two ports, and waits until it accepts connections. Its data
     /// and log output go to `dir`. `descriptors` limits its open files.
     pub async fn start(dir: &Path, port: u16, overrides: &[&str], descriptors: Option<usize>) -> Self {
@@ -51,7 +51,7 @@ impl Process {
     }
 
     /// Anonymous resident memory, which excludes file-backed pages.
-    pub fn resident(&self) -> usize {
+    pub fn resident_bytes(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
         line.trim().strip_suffix(" kB").unwrap().parse::<usize>().unwrap() * 1024
@@ -75,7 +75,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for BrokerProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

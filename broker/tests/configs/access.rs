@@ -13,7 +13,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ("sasl.enabled.mechanisms", "PLAIN"),
 ];
 
-pub fn may(principal: &str, operation: i8, topic: &str) -> AclCreation {
+pub fn allow_acl(principal: &str, operation: i8, topic: &str) -> AclCreation {
     AclCreation {
         resource_type: 2,
         resource_name: topic.into(),
@@ -26,7 +26,7 @@ pub fn may(principal: &str, operation: i8, topic: &str) -> AclCreation {
     }
 }
 
-const ALL: DeleteAclsFilter = DeleteAclsFilter {
+const MATCH_ALL: DeleteAclsFilter = DeleteAclsFilter {
     resource_type_filter: 1,
     resource_name_filter: None,
     pattern_type_filter: 1,
@@ -46,7 +46,11 @@ async fn acls_are_enforced() {
     assert_eq!(ada.produce("orders", 0, batch(&["a"], None)).await.error_code, 29);
     assert!(ada.call(&MetadataRequest { topics: None, ..Default::default() }, 9).await.topics.is_empty());
 
-    let creations = vec![may("User:ada", 4, "orders"), may("User:ada", 4, "orders"), may("ada", 4, "orders")];
+    let creations = vec![
+        allow_acl("User:ada", 4, "orders"),
+        allow_acl("User:ada", 4, "orders"),
+        allow_acl("ada", 4, "orders"),
+    ];
     let response = admin.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await;
     let codes: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
     assert_eq!(codes, [0, 0, 42]);
@@ -74,7 +78,7 @@ async fn acls_are_enforced() {
     let mut ada = authenticated(&node, "ada", "lovelace").await;
     assert_eq!(ada.produce("orders", 0, batch(&["c"], None)).await.error_code, 0, "ACLs survive a restart");
 
-    let removed = admin.call(&DeleteAclsRequest { filters: vec![ALL], ..Default::default() }, 3).await;
+    let removed = admin.call(&DeleteAclsRequest { filters: vec![MATCH_ALL], ..Default::default() }, 3).await;
     assert_eq!(removed.filter_results[0].matching_acls.len(), 1);
     assert_eq!(ada.produce("orders", 0, batch(&["d"], None)).await.error_code, 29);
     node.stop().await;
@@ -84,7 +88,7 @@ async fn acls_are_enforced() {
 async fn acls_cannot_be_created_without_an_authorizer() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
-    let creations = vec![may("User:ada", 4, "orders")];
+    let creations = vec![allow_acl("User:ada", 4, "orders")];
     let response = client.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await;
     assert_eq!(response.results[0].error_code, 54);
     node.stop().await;

@@ -7,16 +7,16 @@ use ottla_wire::ErrorCode;
 use ottla_wire::batch::{BatchBuilder, Record};
 
 use crate::common::now_ms;
-use crate::configs::topic::{HOUR, Pairs, Topic, alter, alter_topic, places, until};
+use crate::configs::topic::{HOUR, Pairs, TestTopic, alter_broker, alter_topic, config_cases, until};
 
-const OFTEN: (&str, &str) = ("log.cleaner.backoff.ms", "20");
+const SHORT_BACKOFF: (&str, &str) = ("log.cleaner.backoff.ms", "20");
 const CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
 /// Any dirty log is cleaned, so a cleaner run in the middle of the test's writes is followed by another.
-const ALL: (&str, &str) = ("log.cleaner.min.cleanable.ratio", "0");
+const ZERO_DIRTY_RATIO: (&str, &str) = ("log.cleaner.min.cleanable.ratio", "0");
 
 /// Long enough for many cleaner runs.
-const WHILE: Duration = Duration::from_millis(400);
+const CLEANER_WAIT: Duration = Duration::from_millis(400);
 
 fn keyed(key: &str, value: Option<&str>, timestamp: i64) -> Bytes {
     let mut builder = BatchBuilder::new(0);
@@ -29,19 +29,19 @@ fn keyed(key: &str, value: Option<&str>, timestamp: i64) -> Bytes {
     builder.build()
 }
 
-async fn compacted(broker: &[(&str, &str)], topic: &[(&str, &str)]) -> Topic {
+async fn compacted_topic(broker: &[(&str, &str)], topic: &[(&str, &str)]) -> TestTopic {
     // Each batch gets its own segment, so that all but the last can be cleaned.
     let mut configs = vec![("cleanup.policy", "compact"), ("internal.segment.bytes", "150")];
     configs.extend_from_slice(topic);
     let mut broker = broker.to_vec();
-    if !broker.iter().any(|(key, _)| *key == OFTEN.0) {
-        broker.push(OFTEN);
+    if !broker.iter().any(|(key, _)| *key == SHORT_BACKOFF.0) {
+        broker.push(SHORT_BACKOFF);
     }
 
-    Topic::new(&broker, &configs).await
+    TestTopic::new(&broker, &configs).await
 }
 
-impl Topic {
+impl TestTopic {
     /// Produces `count` records with the same key, then one with a different key.
     async fn overwrite(&mut self, count: usize, timestamp: i64) {
         self.produce_all((0..count).map(|i| keyed("k", Some(&format!("{i:0>50}")), timestamp))).await;
@@ -60,35 +60,37 @@ impl Topic {
         until(&format!("cleaned up to {end}"), || self.checkpointed(CHECKPOINT, end)).await;
     }
 
-    async fn stays_uncleaned(&self) {
-        tokio::time::sleep(WHILE).await;
-        assert!(self.files(".log").len() > 5 && !self.data().join(CHECKPOINT).exists(), "cleaned");
+    async fn assert_stays_uncleaned(&self) {
+        tokio::time::sleep(CLEANER_WAIT).await;
+        assert!(self.files(".log").len() > 5 && !self.data_dir().join(CHECKPOINT).exists(), "cleaned");
     }
 }
 
 /// Writes ten records with the same key for each case. A case consists of the broker config, the topic
 /// config, and whether the records should be compacted.
-async fn cleaned_if(
+async fn assert_cleaning(
     cases: impl IntoIterator<Item = (Pairs<'_>, Pairs<'_>, bool)>,
     extra_config: &[(&str, &str)],
     timestamp: i64,
 ) {
     for (mut broker, topic, cleaned) in cases {
         broker.extend_from_slice(extra_config);
-        let mut topic = compacted(&broker, &topic).await;
+        let mut topic = compacted_topic(&broker, &topic).await;
         topic.overwrite(10, timestamp).await;
 
         if cleaned {
             topic.until_cleaned(10).await;
             assert!(topic.contains(&format!("{:0>50}", 9)) && !topic.contains(&format!("{:0>50}", 8)));
         } else {
-            topic.stays_uncleaned().await;
+            topic.assert_stays_uncleaned().await;
         }
         topic.node.stop().await;
     }
 }
 
-fn not<'a>(cases: [(Pairs<'a>, Pairs<'a>, bool); 4]) -> impl Iterator<Item = (Pairs<'a>, Pairs<'a>, bool)> {
+fn invert_cases<'a>(
+    cases: [(Pairs<'a>, Pairs<'a>, bool); 4],
+) -> impl Iterator<Item = (Pairs<'a>, Pairs<'a>, bool)> {
     cases.into_iter().map(|(broker, topic, set)| (broker, topic, !set))
 }
 
@@ -98,31 +100,33 @@ async fn logs_are_cleaned_only_if_the_cleaner_is_enabled() {
         (vec![("log.cleaner.enable", "false")], vec![], false),
         (vec![("log.cleaner.enable", "true")], vec![], true),
     ];
-    cleaned_if(cases, &[ALL], now_ms()).await;
+    assert_cleaning(cases, &[ZERO_DIRTY_RATIO], now_ms()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cleaner_waits_for_the_configured_backoff() {
-    let mut topic = compacted(&[("log.cleaner.backoff.ms", "3600000"), ALL], &[]).await;
-    tokio::time::sleep(WHILE).await;
+    let mut topic = compacted_topic(&[("log.cleaner.backoff.ms", "3600000"), ZERO_DIRTY_RATIO], &[]).await;
+    tokio::time::sleep(CLEANER_WAIT).await;
     topic.overwrite(10, now_ms()).await;
-    topic.stays_uncleaned().await;
+    topic.assert_stays_uncleaned().await;
 
-    alter(&mut topic.client, "", OFTEN.0, Some(OFTEN.1)).await.unwrap();
+    alter_broker(&mut topic.client, "", SHORT_BACKOFF.0, Some(SHORT_BACKOFF.1)).await.unwrap();
     topic.until_cleaned(10).await;
     topic.node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_are_cleaned_only_above_the_min_dirty_ratio() {
-    for (broker, topic, set) in places("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio", "1") {
-        let mut topic = compacted(&broker, &topic).await;
+    for (broker, topic, set) in
+        config_cases("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio", "1")
+    {
+        let mut topic = compacted_topic(&broker, &topic).await;
         topic.overwrite(10, now_ms()).await;
 
         if set {
-            topic.stays_uncleaned().await;
+            topic.assert_stays_uncleaned().await;
         } else {
-            until("a cleaning", || topic.data().join(CHECKPOINT).exists()).await;
+            until("a cleaning", || topic.data_dir().join(CHECKPOINT).exists()).await;
         }
         topic.node.stop().await;
     }
@@ -131,23 +135,31 @@ async fn logs_are_cleaned_only_above_the_min_dirty_ratio() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_within_the_min_compaction_lag_are_not_cleaned() {
     let lag = HOUR.to_string();
-    let cases = || not(places("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms", &lag));
-    cleaned_if(cases(), &[ALL], now_ms()).await;
-    cleaned_if([(vec![], vec![("min.compaction.lag.ms", &*lag)], true)], &[ALL], now_ms() - 2 * HOUR).await;
+    let cases =
+        || invert_cases(config_cases("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms", &lag));
+    assert_cleaning(cases(), &[ZERO_DIRTY_RATIO], now_ms()).await;
+    assert_cleaning(
+        [(vec![], vec![("min.compaction.lag.ms", &*lag)], true)],
+        &[ZERO_DIRTY_RATIO],
+        now_ms() - 2 * HOUR,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_max_compaction_lag_forces_cleaning() {
     let lag = HOUR.to_string();
-    let cases = places("log.cleaner.max.compaction.lag.ms", "max.compaction.lag.ms", &lag);
-    cleaned_if(cases, &[("log.cleaner.min.cleanable.ratio", "1")], now_ms() - 2 * HOUR).await;
+    let cases = config_cases("log.cleaner.max.compaction.lag.ms", "max.compaction.lag.ms", &lag);
+    assert_cleaning(cases, &[("log.cleaner.min.cleanable.ratio", "1")], now_ms() - 2 * HOUR).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tombstones_are_removed_after_the_delete_retention() {
-    for (mut broker, topic, set) in places("log.cleaner.delete.retention.ms", "delete.retention.ms", "0") {
-        broker.push(ALL);
-        let mut topic = compacted(&broker, &topic).await;
+    for (mut broker, topic, set) in
+        config_cases("log.cleaner.delete.retention.ms", "delete.retention.ms", "0")
+    {
+        broker.push(ZERO_DIRTY_RATIO);
+        let mut topic = compacted_topic(&broker, &topic).await;
         topic
             .produce_all([keyed("gone-key", Some("value"), now_ms()), keyed("gone-key", None, now_ms())])
             .await;
@@ -171,14 +183,14 @@ async fn the_dedupe_buffer_size_limits_the_offset_map() {
     // The map has ten slots and fills nine, so each run cleans nine keys, as long as most of the log is
     // dirty.
     for (broker, all_keys_fit) in [(vec![("log.cleaner.dedupe.buffer.size", "240")], false), (vec![], true)] {
-        let mut topic = compacted(&broker, &[]).await;
+        let mut topic = compacted_topic(&broker, &[]).await;
         let written: Vec<_> =
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
         topic.produce_all(written).await;
 
-        let ends = |topic: &Topic| (18..=39).filter(|end| topic.checkpointed(CHECKPOINT, *end)).max();
+        let ends = |topic: &TestTopic| (18..=39).filter(|end| topic.checkpointed(CHECKPOINT, *end)).max();
         until("half is clean", || ends(&topic).is_some()).await;
-        tokio::time::sleep(WHILE).await;
+        tokio::time::sleep(CLEANER_WAIT).await;
         let end = ends(&topic).unwrap();
         assert!(all_keys_fit || end < 30, "{end}");
         topic.node.stop().await;
@@ -188,12 +200,12 @@ async fn the_dedupe_buffer_size_limits_the_offset_map() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_load_factor_limits_offset_map_utilization() {
     for (broker, max_percent) in [(vec![("log.cleaner.io.buffer.load.factor", "0.3")], 30), (vec![], 90)] {
-        let mut topic = compacted(&broker, &[("min.cleanable.dirty.ratio", "0.9")]).await;
+        let mut topic = compacted_topic(&broker, &[("min.cleanable.dirty.ratio", "0.9")]).await;
         let written: Vec<_> =
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
         topic.produce_all(written).await;
 
-        let utilization = |topic: &Topic| {
+        let utilization = |topic: &TestTopic| {
             let metrics = topic.node.node.broker().cleaner.metrics();
             metrics.iter().find(|(name, ..)| name.contains("max_buffer_utilization")).unwrap().2
         };
@@ -210,25 +222,27 @@ async fn the_load_factor_limits_offset_map_utilization() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cleaner_io_is_throttled() {
     // Cleaning reads and writes a few KB, and the throttle allows an initial burst of one second's quota.
-    let broker = [("log.cleaner.io.max.bytes.per.second", "100"), ALL];
-    let mut topic = compacted(&broker, &[]).await;
+    let broker = [("log.cleaner.io.max.bytes.per.second", "100"), ZERO_DIRTY_RATIO];
+    let mut topic = compacted_topic(&broker, &[]).await;
     topic.overwrite(10, now_ms()).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!topic.checkpointed(CHECKPOINT, 10), "cleaned");
 
-    alter(&mut topic.client, "", "log.cleaner.io.max.bytes.per.second", Some("1000000")).await.unwrap();
+    alter_broker(&mut topic.client, "", "log.cleaner.io.max.bytes.per.second", Some("1000000"))
+        .await
+        .unwrap();
     topic.until_cleaned(10).await;
     topic.node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cleaner_thread_count_is_configurable() {
-    let mut topic = compacted(&[("log.cleaner.threads", "2"), ALL], &[]).await;
-    let threads = |topic: &Topic| topic.node.node.broker().cleaner.thread_count();
+    let mut topic = compacted_topic(&[("log.cleaner.threads", "2"), ZERO_DIRTY_RATIO], &[]).await;
+    let threads = |topic: &TestTopic| topic.node.node.broker().cleaner.thread_count();
     assert_eq!(threads(&topic), 2);
 
     for wanted in [3, 1] {
-        alter(&mut topic.client, "", "log.cleaner.threads", Some(&wanted.to_string())).await.unwrap();
+        alter_broker(&mut topic.client, "", "log.cleaner.threads", Some(&wanted.to_string())).await.unwrap();
         until(&format!("{wanted} threads"), || threads(&topic) == wanted).await;
     }
 
@@ -239,7 +253,7 @@ async fn the_cleaner_thread_count_is_configurable() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_log_is_skipped_and_the_others_are_cleaned() {
-    let mut topic = compacted(&[ALL], &[]).await;
+    let mut topic = compacted_topic(&[ZERO_DIRTY_RATIO], &[]).await;
     let configs = [
         ("cleanup.policy", "compact"),
         ("internal.segment.bytes", "150"),
@@ -252,7 +266,7 @@ async fn a_corrupt_log_is_skipped_and_the_others_are_cleaned() {
         assert_eq!(ErrorCode::try_from(code).unwrap(), ErrorCode::None);
     }
 
-    let path = topic.data().join("bad-0").join("00000000000000000001.log");
+    let path = topic.data_dir().join("bad-0").join("00000000000000000001.log");
     let mut raw = std::fs::read(&path).unwrap();
     let last = raw.len() - 3;
     raw[last] ^= 1;

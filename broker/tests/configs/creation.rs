@@ -12,9 +12,9 @@ use ottla_wire::messages::{
 use ottla_wire::{ErrorCode, Str};
 
 use crate::common::{Client, TestNode};
-use crate::configs::topic::{Topic, alter};
+use crate::configs::topic::{TestTopic, alter_broker};
 
-async fn partitions(client: &mut Client, name: &str) -> Result<usize, ErrorCode> {
+async fn partition_count(client: &mut Client, name: &str) -> Result<usize, ErrorCode> {
     let topic = MetadataRequestTopic { name: Some(Str::from(name)), ..Default::default() };
     let request =
         MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation: true, ..Default::default() };
@@ -37,7 +37,7 @@ async fn partitions(client: &mut Client, name: &str) -> Result<usize, ErrorCode>
 async fn topics_are_auto_created_only_if_enabled() {
     for (value, expected) in [("true", Ok(1)), ("false", Err(ErrorCode::UnknownTopicOrPartition))] {
         let node = TestNode::start_with(&[("auto.create.topics.enable", value)]).await;
-        assert_eq!(partitions(&mut node.client().await, "new").await, expected);
+        assert_eq!(partition_count(&mut node.client().await, "new").await, expected);
         node.stop().await;
     }
 }
@@ -66,7 +66,7 @@ async fn a_topic_gets_the_configured_partitions_and_replicas() {
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_can_be_deleted_only_if_enabled() {
     for (value, expected) in [("true", ErrorCode::None), ("false", ErrorCode::TopicDeletionDisabled)] {
-        let mut topic = Topic::new(&[("delete.topic.enable", value)], &[]).await;
+        let mut topic = TestTopic::new(&[("delete.topic.enable", value)], &[]).await;
         let state = DeleteTopicState { name: Some("t".into()), ..Default::default() };
         let request = DeleteTopicsRequest { topics: vec![state], timeout_ms: 5000, ..Default::default() };
         let response = topic.client.call(&request, 6).await;
@@ -89,7 +89,7 @@ async fn create_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCod
     created.topics.iter().map(|result| result.error_code.try_into().unwrap()).collect()
 }
 
-async fn grow_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCode> {
+async fn add_partitions(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCode> {
     let topic = |(name, count): &(&str, i32)| CreatePartitionsTopic {
         name: (*name).into(),
         count: *count,
@@ -112,17 +112,19 @@ async fn topics_with_a_prefix_stay_within_its_partition_limit() {
 
     let topics = [("shop.a", 3), ("shop.b", 3), ("shop.c", 1), ("shop", 9), ("shops", 9)];
     assert_eq!(create_all(client, &topics).await, [Accepted, Rejected, Accepted, Accepted, Accepted]);
-    assert_eq!(grow_all(client, &[("shop.a", 4), ("shop.c", 2)]).await, [Accepted, Rejected]);
-    assert!(partitions(client, "shop.automatic").await.is_err());
+    assert_eq!(add_partitions(client, &[("shop.a", 4), ("shop.c", 2)]).await, [Accepted, Rejected]);
+    assert!(partition_count(client, "shop.automatic").await.is_err());
 
     for invalid in ["shop.", "shop.:-1", ":5", "shop.*:5"] {
-        assert!(alter(client, "", KEY, Some(invalid)).await.unwrap_err().contains("prefix:partitions"));
+        assert!(
+            alter_broker(client, "", KEY, Some(invalid)).await.unwrap_err().contains("prefix:partitions")
+        );
     }
 
-    alter(client, "", KEY, Some("shop.:7, shop.c:1")).await.unwrap();
-    assert_eq!(grow_all(client, &[("shop.c", 2), ("shop.a", 6)]).await, [Rejected, Accepted]);
+    alter_broker(client, "", KEY, Some("shop.:7, shop.c:1")).await.unwrap();
+    assert_eq!(add_partitions(client, &[("shop.c", 2), ("shop.a", 6)]).await, [Rejected, Accepted]);
 
-    alter(client, "", KEY, Some("shop.:0")).await.unwrap();
-    assert_eq!(partitions(client, "shop.a").await, Ok(6), "a lower limit removes nothing");
+    alter_broker(client, "", KEY, Some("shop.:0")).await.unwrap();
+    assert_eq!(partition_count(client, "shop.a").await, Ok(6), "a lower limit removes nothing");
     node.stop().await;
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use ottla_wire::ErrorCode;
 
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, now_ms};
-use crate::configs::network::{SHORT, is_served};
-use crate::configs::topic::{Topic, alter, record, until};
+use crate::configs::network::{SHORT_TIMEOUT, is_served};
+use crate::configs::topic::{TestTopic, alter_broker, record, until};
 use crate::memory_limits;
 
-async fn served(node: &TestNode) -> Option<Client> {
+async fn try_connect(node: &TestNode) -> Option<Client> {
     let mut client = node.client().await;
-    let attempt = tokio::spawn(async move { is_served(&mut client, SHORT).await.then_some(client) });
+    let attempt = tokio::spawn(async move { is_served(&mut client, SHORT_TIMEOUT).await.then_some(client) });
     // The client panics if the broker closes the connection immediately.
     attempt.await.unwrap_or(None)
 }
@@ -32,12 +32,12 @@ async fn connection_limits_apply_immediately() {
         ("1", OVERRIDES, "localhost:1"),
     ] {
         assert!(is_served(&mut node.client().await, TEST_TIMEOUT).await, "without a limit");
-        memory_limits::until(&node, memory_limits::OPEN, |open| open == 1).await;
+        memory_limits::until_gauge(&node, memory_limits::OPEN_CONNECTIONS, |open| open == 1).await;
 
-        alter(&mut first, broker, key, Some(value)).await.unwrap();
-        assert!(served(&node).await.is_none(), "{key}");
+        alter_broker(&mut first, broker, key, Some(value)).await.unwrap();
+        assert!(try_connect(&node).await.is_none(), "{key}");
 
-        alter(&mut first, broker, key, None).await.unwrap();
+        alter_broker(&mut first, broker, key, None).await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     node.stop().await;
@@ -51,7 +51,7 @@ async fn a_lower_limit_closes_connections_and_survives_a_restart() {
     let mut second = node.client().await;
     assert!(is_served(&mut second, TEST_TIMEOUT).await);
 
-    alter(&mut second, "1", "max.connections", Some("1")).await.unwrap();
+    alter_broker(&mut second, "1", "max.connections", Some("1")).await.unwrap();
     assert!(first.is_closed().await, "the least recently used");
     assert!(is_served(&mut second, TEST_TIMEOUT).await);
 
@@ -59,7 +59,7 @@ async fn a_lower_limit_closes_connections_and_survives_a_restart() {
     let node = node.restart(&[]).await;
     let mut first = node.client().await;
     assert!(is_served(&mut first, TEST_TIMEOUT).await);
-    assert!(served(&node).await.is_none());
+    assert!(try_connect(&node).await.is_none());
     node.stop().await;
 }
 
@@ -67,7 +67,7 @@ async fn a_lower_limit_closes_connections_and_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_most_specific_topic_default_applies() {
     const KEY: &str = "message.max.bytes";
-    let mut topic = Topic::new(&[(KEY, "2000")], &[]).await;
+    let mut topic = TestTopic::new(&[(KEY, "2000")], &[]).await;
     for (broker, value, largest) in [
         ("", Some("1000"), 1000),
         ("1", Some("3000"), 3000),
@@ -75,7 +75,7 @@ async fn the_most_specific_topic_default_applies() {
         ("1", None, 4000),
         ("", None, 2000),
     ] {
-        alter(&mut topic.client, broker, KEY, value).await.unwrap();
+        alter_broker(&mut topic.client, broker, KEY, value).await.unwrap();
         assert_eq!(
             topic.produce(record(now_ms(), largest - 200)).await,
             ErrorCode::None,
@@ -94,8 +94,8 @@ async fn producer_id_expiration_is_dynamic() {
         ("producer.id.expiration.check.interval.ms", "20"),
         ("replica.high.watermark.checkpoint.interval.ms", "200"),
     ];
-    let mut topic = Topic::new(&broker, &[]).await;
-    alter(&mut topic.client, "", "producer.id.expiration.ms", Some("50")).await.unwrap();
+    let mut topic = TestTopic::new(&broker, &[]).await;
+    alter_broker(&mut topic.client, "", "producer.id.expiration.ms", Some("50")).await.unwrap();
 
     topic.produce_all([batch(&["x"], Some((1, 0, 0)))]).await;
     until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
@@ -146,11 +146,11 @@ async fn invalid_dynamic_changes_are_rejected_with_the_reason() {
         ),
         ("2", "max.connections", "3", "No broker with id 2"),
     ] {
-        let error = alter(&mut client, broker, key, Some(value)).await.unwrap_err();
+        let error = alter_broker(&mut client, broker, key, Some(value)).await.unwrap_err();
         assert!(error.contains(expected), "{key}: {error}");
     }
 
     // A known property that has no effect is accepted with a warning, as in the config file.
-    alter(&mut client, "", "background.threads", Some("3")).await.unwrap();
+    alter_broker(&mut client, "", "background.threads", Some("3")).await.unwrap();
     node.stop().await;
 }

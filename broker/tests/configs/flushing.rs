@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use crate::common::now_ms;
-use crate::configs::topic::{HOUR, Pairs, SOON, Topic, first_tasks, places, record, until};
+use crate::configs::topic::{
+    FAST_RETENTION_CHECKS, HOUR, Pairs, TestTopic, config_cases, record, until, wait_for_initial_tasks,
+};
 
 /// Observes flushes through the recovery point, which is the end of the flushed data.
 #[tokio::test(flavor = "multi_thread")]
@@ -13,10 +15,10 @@ async fn a_log_is_flushed_as_often_as_configured() {
         ("replica.high.watermark.checkpoint.interval.ms", "20"),
         ("log.initial.task.delay.ms", "0"),
     ];
-    let mut cases = places("log.flush.interval.messages", "flush.messages", "1").to_vec();
+    let mut cases = config_cases("log.flush.interval.messages", "flush.messages", "1").to_vec();
     let scheduler = ("log.flush.scheduler.interval.ms", "20");
     // If unset, the flush interval defaults to the scheduler interval.
-    for (mut broker, topic, set) in places("log.flush.interval.ms", "flush.ms", "3600000") {
+    for (mut broker, topic, set) in config_cases("log.flush.interval.ms", "flush.ms", "3600000") {
         broker.push(scheduler);
         cases.push((broker, topic, !set));
     }
@@ -25,7 +27,7 @@ async fn a_log_is_flushed_as_often_as_configured() {
 
     for (mut broker, topic, set) in cases {
         broker.extend(checkpoints);
-        let mut topic = Topic::new(&broker, &topic).await;
+        let mut topic = TestTopic::new(&broker, &topic).await;
         topic.produce_all([record(now_ms(), 1)]).await;
 
         let flushed = || topic.checkpointed("recovery-point-offset-checkpoint", 1);
@@ -54,13 +56,13 @@ async fn checkpoints_are_written_as_often_as_configured() {
                 ("log.flush.interval.messages", "1"),
                 ("log.retention.ms", "1000"),
             ];
-            broker.extend(SOON);
+            broker.extend(FAST_RETENTION_CHECKS);
             if !often {
                 broker.push((key, "3600000"));
             }
 
-            let mut topic = Topic::new(&broker, &[]).await;
-            first_tasks().await;
+            let mut topic = TestTopic::new(&broker, &[]).await;
+            wait_for_initial_tasks().await;
             topic.produce_all([record(now_ms() - HOUR, 1)]).await;
             topic.until_earliest(1).await;
 

@@ -42,7 +42,7 @@ async fn join(client: &mut Client, group: &str, session_timeout_ms: i32) -> Join
     panic!("no coordinator");
 }
 
-const AT_ONCE: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
+const NO_REBALANCE_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_timeout_is_within_the_configured_bounds() {
@@ -52,7 +52,7 @@ async fn a_session_timeout_is_within_the_configured_bounds() {
         (&[], 60_000, true),
         (&[("group.max.session.timeout.ms", "59999")], 60_000, false),
     ] {
-        let node = TestNode::start_with(&[settings, &[AT_ONCE]].concat()).await;
+        let node = TestNode::start_with(&[settings, &[NO_REBALANCE_DELAY]].concat()).await;
         let code = join(&mut node.client().await, "g", timeout).await.error_code;
         let expected = if accepted { ErrorCode::None } else { ErrorCode::InvalidSessionTimeout };
         assert_eq!(code, expected.code(), "{settings:?} {timeout}");
@@ -79,7 +79,7 @@ async fn the_first_rebalance_waits_for_the_initial_delay() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_group_size_is_limited() {
     for (settings, rejected) in [(&[][..], false), (&[("group.max.size", "1")], true)] {
-        let node = TestNode::start_with(&[settings, &[AT_ONCE]].concat()).await;
+        let node = TestNode::start_with(&[settings, &[NO_REBALANCE_DELAY]].concat()).await;
         let mut first = node.client().await;
         let joined = join(&mut first, "g", 10_000).await;
 
@@ -118,7 +118,7 @@ async fn the_offset_metadata_size_is_limited() {
         (&[][..], ErrorCode::None),
         (&[("offset.metadata.max.bytes", "3")], ErrorCode::OffsetMetadataTooLarge),
     ] {
-        let node = TestNode::start_with(&[settings, &[AT_ONCE]].concat()).await;
+        let node = TestNode::start_with(&[settings, &[NO_REBALANCE_DELAY]].concat()).await;
         let mut client = node.client().await;
         client.create_topic("t", 1, &[]).await;
         let joined = join(&mut client, "g", 1).await;
@@ -189,7 +189,8 @@ async fn the_consumer_protocol_is_supported_only_if_enabled() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_above_the_batch_limit_fits_if_it_is_compressed() {
     for (codec, expected) in [("0", ErrorCode::UnknownServerError), ("1", ErrorCode::None)] {
-        let node = TestNode::start_with(&[AT_ONCE, ("offsets.topic.compression.codec", codec)]).await;
+        let node =
+            TestNode::start_with(&[NO_REBALANCE_DELAY, ("offsets.topic.compression.codec", codec)]).await;
         let mut client = node.client().await;
         let JoinGroupResponse { member_id, generation_id, .. } = join(&mut client, "g", 10_000).await;
 

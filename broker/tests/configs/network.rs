@@ -21,7 +21,7 @@ pub async fn is_served(client: &mut Client, timeout: Duration) -> bool {
 }
 
 /// After this long without a response, a connection counts as not served.
-pub const SHORT: Duration = Duration::from_millis(300);
+pub const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_request_size_is_limited() {
@@ -29,7 +29,7 @@ async fn the_request_size_is_limited() {
         let node = TestNode::start_with(settings).await;
         let mut client = node.client().await;
         client.socket.write_all(&200_i32.to_be_bytes()).await.unwrap();
-        let ended = tokio::time::timeout(SHORT, client.is_closed()).await;
+        let ended = tokio::time::timeout(SHORT_TIMEOUT, client.is_closed()).await;
         assert_eq!(ended.is_ok_and(|closed| closed), closed);
         node.stop().await;
     }
@@ -43,7 +43,7 @@ async fn idle_connections_are_closed_after_the_configured_time() {
 
     let node = TestNode::start().await;
     let mut client = node.client().await;
-    assert!(tokio::time::timeout(SHORT, client.is_closed()).await.is_err());
+    assert!(tokio::time::timeout(SHORT_TIMEOUT, client.is_closed()).await.is_err());
     node.stop().await;
 }
 
@@ -62,7 +62,7 @@ async fn connection_limits_are_enforced() {
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
 
         let mut second = node.client().await;
-        let attempt = tokio::spawn(async move { is_served(&mut second, SHORT).await });
+        let attempt = tokio::spawn(async move { is_served(&mut second, SHORT_TIMEOUT).await });
         assert_eq!(attempt.await.unwrap_or(false), second_is_served, "{settings:?}");
         node.stop().await;
     }
@@ -81,12 +81,12 @@ async fn requests_share_the_configured_memory() {
         let mut first = node.client().await;
         first.socket.write_all(&1_000_000_i32.to_be_bytes()).await.unwrap();
         first.socket.write_all(&[0; 50_000]).await.unwrap();
-        memory_limits::until(&node, memory_limits::USED, |used| used > 0).await;
+        memory_limits::until_gauge(&node, memory_limits::MEMORY_USED, |used| used > 0).await;
 
         let request = produce_request("t", 0, batch(&["x".repeat(100_000).as_str()], None), -1);
         second.send(&request, 9).await;
         let response = tokio::time::timeout(
-            if served { TEST_TIMEOUT } else { SHORT },
+            if served { TEST_TIMEOUT } else { SHORT_TIMEOUT },
             second.receive::<ProduceRequest>(9),
         )
         .await;
@@ -123,7 +123,7 @@ async fn inter_broker_connections_are_exempt_from_max_connections() {
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
 
         let mut second = Client::connect(node.node.address("SSL").unwrap()).await;
-        let timeout = if served { TEST_TIMEOUT } else { SHORT };
+        let timeout = if served { TEST_TIMEOUT } else { SHORT_TIMEOUT };
         assert_eq!(is_served(&mut second, timeout).await, served, "{settings:?}");
         if served {
             assert!(first.is_closed().await, "the least recently used client is closed");
@@ -159,7 +159,7 @@ async fn the_listen_backlog_is_configurable() {
 
         let mut waiting = Vec::new();
         for _ in 0..8 {
-            waiting.extend(tokio::time::timeout(SHORT, TcpStream::connect(node.address)).await);
+            waiting.extend(tokio::time::timeout(SHORT_TIMEOUT, TcpStream::connect(node.address)).await);
         }
         assert_eq!(waiting.len() == 8, all_connect, "{settings:?}: {}", waiting.len());
         drop(waiting);
@@ -188,7 +188,7 @@ async fn the_receive_buffer_is_as_large_as_configured() {
 
         let mut second = TcpStream::from_std(small_socket(&node)).unwrap();
         let mut buffered = 0;
-        while let Ok(written) = tokio::time::timeout(SHORT, second.write(&[0; 1024])).await {
+        while let Ok(written) = tokio::time::timeout(SHORT_TIMEOUT, second.write(&[0; 1024])).await {
             buffered += written.unwrap();
         }
         node.stop().await;

@@ -202,7 +202,7 @@ async fn produce_fails_when_free_space_is_below_the_reserve() {
 
 /// Makes the node the only in-sync replica of a partition, by placing the other replica on a fake broker that
 /// never fetches. The fake broker stays alive as long as the returned connection is open.
-async fn need_the_node(node: &TestNode) -> Client {
+async fn make_last_in_sync_replica(node: &TestNode) -> Client {
     let mut controller = Client::connect(node.node.address("CONTROLLER").unwrap()).await;
     let registration = registration(7, node.node.broker().cluster_id.clone());
     let broker_epoch = controller.call(&registration, 4).await.broker_epoch;
@@ -214,11 +214,11 @@ async fn need_the_node(node: &TestNode) -> Client {
     };
     assert!(!controller.call(&heartbeat, 1).await.is_fenced);
 
-    controller.create_on("t", &[1, 7]).await;
+    controller.create_topic_on("t", &[1, 7]).await;
     let is_needed = |image: &ottla_quorum::MetadataImage| {
         image.partition("t", 0).is_some_and(|partition| partition.isr == [1])
     };
-    node.node.broker().until(is_needed).await;
+    node.node.broker().wait_for_metadata(is_needed).await;
     controller
 }
 
@@ -227,7 +227,7 @@ async fn the_last_in_sync_replica_delays_its_shutdown_as_configured() {
     let lag = ("replica.lag.time.max.ms", "500");
     for (max_delay, is_needed) in [("2000", true), ("60000", false), ("0", true)] {
         let node = TestNode::start_with(&[("ottla.stop.patience.ms", max_delay), lag]).await;
-        let _other = if is_needed { Some(need_the_node(&node).await) } else { None };
+        let _other = if is_needed { Some(make_last_in_sync_replica(&node).await) } else { None };
 
         let began = Instant::now();
         node.stop().await;

@@ -13,8 +13,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::sasl::{choose, connect, node};
-use super::tls::Authority;
+use super::sasl::{connect, handshake, node};
+use super::tls::TestCa;
 use crate::common::{TestNode, now_ms};
 
 const JWKS: &str = "listener.name.sasl_plaintext.oauthbearer.sasl.oauthbearer.jwks.endpoint.url";
@@ -22,16 +22,16 @@ const TRUST: &str = "ottla.oauthbearer.truststore.certificates";
 
 /// An HTTPS server that records all requests and returns `response` for each, or status 503 if that is
 /// `null`.
-struct Provider {
+struct MockProvider {
     url: String,
-    authority: String,
-    answer: Mutex<Value>,
+    ca_pem: String,
+    response: Mutex<Value>,
     requests: Mutex<Vec<String>>,
 }
 
-impl Provider {
+impl MockProvider {
     async fn start(initial_response: Value) -> Arc<Self> {
-        let ca = Authority::new();
+        let ca = TestCa::new();
         let (certificate, key) = ca.sign("provider");
         let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
         let config = rustls::ServerConfig::builder().with_no_client_auth();
@@ -42,8 +42,8 @@ impl Provider {
         let url = format!("https://localhost:{}/realm", listener.local_addr().unwrap().port());
         let provider = Arc::new(Self {
             url,
-            authority: ca.0.pem(),
-            answer: initial_response.into(),
+            ca_pem: ca.0.pem(),
+            response: initial_response.into(),
             requests: Mutex::default(),
         });
 
@@ -55,7 +55,7 @@ impl Provider {
                 stream.read_buf(&mut request).await.unwrap();
                 serving.requests.lock().push(String::from_utf8(request).unwrap());
 
-                let body = serving.answer.lock().to_string();
+                let body = serving.response.lock().to_string();
                 let status = if body == "null" { 503 } else { 200 };
                 let response = format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                 stream.write_all(response.as_bytes()).await.unwrap();
@@ -70,7 +70,7 @@ impl Provider {
             ("sasl.enabled.mechanisms", "OAUTHBEARER"),
             ("sasl.oauthbearer.expected.issuer", "us"),
             ("sasl.oauthbearer.expected.audience", "kafka,queues"),
-            (TRUST, &self.authority),
+            (TRUST, &self.ca_pem),
             (key, &self.url),
         ];
         node(&[&settings, more].concat()).await
@@ -78,14 +78,14 @@ impl Provider {
 }
 
 /// A key ID and its key pair.
-struct Key(&'static str, KeyPair);
+struct SigningKey(&'static str, KeyPair);
 
-impl Key {
+impl SigningKey {
     fn new(id: &'static str) -> Self {
         Self(id, KeyPair::generate().unwrap())
     }
 
-    fn published(&self) -> Value {
+    fn jwks(&self) -> Value {
         let (x, y) = self.1.public_key_raw()[1..].split_at(32);
         let jwk =
             json!({"kty": "EC", "crv": "P-256", "kid": self.0, "x": BASE64.encode(x), "y": BASE64.encode(y)});
@@ -100,12 +100,13 @@ impl Key {
 }
 
 fn claims(mut changes: Value) -> Value {
-    let mut claims = json!({"iss": "us", "aud": ["mail", "kafka"], "sub": "ada", "exp": after(600)});
+    let mut claims =
+        json!({"iss": "us", "aud": ["mail", "kafka"], "sub": "ada", "exp": seconds_from_now(600)});
     claims.as_object_mut().unwrap().append(changes.as_object_mut().unwrap());
     claims
 }
 
-fn after(seconds: i64) -> i64 {
+fn seconds_from_now(seconds: i64) -> i64 {
     now_ms() / 1000 + seconds
 }
 
@@ -113,7 +114,7 @@ fn after(seconds: i64) -> i64 {
 async fn login(node: &TestNode, token: &str) -> Result<i64, &'static str> {
     let message = |text: String| SaslAuthenticateRequest { auth_bytes: text.into(), ..Default::default() };
     let mut client = connect(node).await;
-    choose(&mut client, "OAUTHBEARER").await;
+    handshake(&mut client, "OAUTHBEARER").await;
     client.send(&message(format!("n,a=ada,\x01auth=Bearer {token}\x01\x01")), 2).await;
 
     let (_, response) = client.try_receive::<SaslAuthenticateRequest>(2).await.ok_or("closed")?;
@@ -129,19 +130,19 @@ async fn login(node: &TestNode, token: &str) -> Result<i64, &'static str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_tokens_with_a_valid_signature_and_claims_are_accepted() {
-    let key = Key::new("one");
-    let provider = Provider::start(key.published()).await;
+    let key = SigningKey::new("one");
+    let provider = MockProvider::start(key.jwks()).await;
     let node = provider.node(JWKS, &[]).await;
     assert_eq!(login(&node, &key.sign(json!({}))).await, Ok(10));
     assert_eq!(login(&node, &key.sign(json!({"aud": "queues"}))).await, Ok(10));
 
     let invalid = json!([
         {"iss": "them"}, {"iss": null}, {"aud": "mail"}, {"aud": null}, {"sub": ""}, {"sub": "bob"},
-        {"exp": after(-60)}, {"exp": null}, {"nbf": after(300)}, {"padding": "x".repeat(370_000)},
+        {"exp": seconds_from_now(-60)}, {"exp": null}, {"nbf": seconds_from_now(300)}, {"padding": "x".repeat(370_000)},
     ]);
     let valid = claims(json!({}));
     let forged = [
-        Key::new("one").sign(json!({})),
+        SigningKey::new("one").sign(json!({})),
         format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(valid.to_string())),
         jsonwebtoken::encode(&Header::default(), &valid, &EncodingKey::from_secret(&[7; 32]).unwrap())
             .unwrap(),
@@ -158,24 +159,24 @@ async fn only_tokens_with_a_valid_signature_and_claims_are_accepted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signing_keys_are_refreshed_from_the_provider() {
-    let old = Key::new("old");
-    let new = Key::new("new");
+    let old = SigningKey::new("old");
+    let new = SigningKey::new("new");
     let old_token = old.sign(json!({}));
     let new_token = new.sign(json!({}));
-    let provider = Provider::start(old.published()).await;
+    let provider = MockProvider::start(old.jwks()).await;
     let node = provider.node(JWKS, &[]).await;
 
     assert_eq!(join_all((0..40).map(|_| login(&node, &new_token))).await, [Err("denied"); 40]);
     assert!(provider.requests.lock().len() <= 4, "unknown keys do not flood the provider");
 
-    *provider.answer.lock() = new.published();
+    *provider.response.lock() = new.jwks();
     assert_eq!(login(&node, &new_token).await, Ok(10), "the first token with a new key is accepted");
     node.stop().await;
 
     let node = provider.node(JWKS, &[("sasl.oauthbearer.jwks.endpoint.refresh.ms", "0")]).await;
     assert_eq!(login(&node, &new_token).await, Ok(10));
 
-    *provider.answer.lock() = Value::Null;
+    *provider.response.lock() = Value::Null;
     assert_eq!(tokio::join!(login(&node, &new_token), login(&node, &old_token)), (Ok(10), Err("closed")));
 
     let request_count = provider.requests.lock().len();
@@ -187,7 +188,7 @@ async fn signing_keys_are_refreshed_from_the_provider() {
         "logins with a known key wait for the provider"
     );
 
-    *provider.answer.lock() = old.published();
+    *provider.response.lock() = old.jwks();
     // The keys are refreshed without any login. A refresh starts only after the previous one has been
     // applied.
     let request_count = provider.requests.lock().len();
@@ -203,7 +204,7 @@ async fn signing_keys_are_refreshed_from_the_provider() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checks_are_as_lenient_as_configured() {
-    let key = Key::new("one");
+    let key = SigningKey::new("one");
     let lenient = [
         ("sasl.oauthbearer.expected.issuer", ""),
         ("sasl.oauthbearer.allow.unverified.issuer", "true"),
@@ -212,9 +213,10 @@ async fn checks_are_as_lenient_as_configured() {
         ("sasl.oauthbearer.clock.skew.seconds", "600"),
         ("sasl.oauthbearer.sub.claim.name", "name"),
     ];
-    let node = Provider::start(key.published()).await.node(JWKS, &lenient).await;
+    let node = MockProvider::start(key.jwks()).await.node(JWKS, &lenient).await;
 
-    let token = key.sign(json!({"iss": "them", "aud": "mail", "nbf": after(300), "sub": "7", "name": "ada"}));
+    let token = key
+        .sign(json!({"iss": "them", "aud": "mail", "nbf": seconds_from_now(300), "sub": "7", "name": "ada"}));
     assert_eq!(login(&node, &token).await, Ok(10));
     node.stop().await;
 }
@@ -226,18 +228,18 @@ async fn opaque_tokens_are_introspected() {
         ("ottla.oauthbearer.introspection.client.id", "a"),
         ("ottla.oauthbearer.introspection.client.secret", "b"),
     ];
-    let provider = Provider::start(Value::Null).await;
+    let provider = MockProvider::start(Value::Null).await;
     let node = provider.node(url, &client).await;
     assert_eq!(login(&node, "x&y=z").await, Err("closed"));
 
-    *provider.answer.lock() = claims(json!({"active": true}));
+    *provider.response.lock() = claims(json!({"active": true}));
     assert_eq!(join_all((0..5).map(|_| login(&node, "x&y=z"))).await, [Ok(10); 5]);
     let [_, request] = provider.requests.lock().clone().try_into().unwrap();
     assert!(request.contains("Basic YTpi") && request.contains("token=x%26y%3Dz&"), "{request}");
 
     for (token, response) in [("a", json!({"active": false})), ("b", json!({"active": true, "aud": "mail"}))]
     {
-        *provider.answer.lock() = claims(response);
+        *provider.response.lock() = claims(response);
         assert_eq!(login(&node, token).await, Err("denied"));
     }
     node.stop().await;

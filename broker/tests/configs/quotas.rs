@@ -5,7 +5,7 @@ use ottla_wire::messages::CreateTopicsRequest;
 use ottla_wire::messages::create_topics_request::CreatableTopic;
 
 use crate::common::{TestNode, batch, produce_request};
-use crate::quotas::alter;
+use crate::quotas::alter_quota;
 
 const CLIENT: [(&str, Option<&str>); 1] = [("client-id", Some("test"))];
 
@@ -19,7 +19,7 @@ async fn the_quota_window_determines_the_burst_size() {
         let node = TestNode::start_with(settings).await;
         let mut client = node.client().await;
         client.create_topic("t", 1, &[]).await;
-        alter(&mut client, &CLIENT, "producer_byte_rate", Some(1000.0)).await;
+        alter_quota(&mut client, &CLIENT, "producer_byte_rate", Some(1000.0)).await;
 
         let records = batch(&["x".repeat(2000).as_str()], None);
         let produced = client.call(&produce_request("t", 0, records, -1), 9).await;
@@ -39,7 +39,7 @@ async fn the_controller_quota_window_determines_the_mutation_burst() {
     ] {
         let node = TestNode::start_with(settings).await;
         let mut client = node.client().await;
-        alter(&mut client, &CLIENT, "controller_mutation_rate", Some(0.1)).await;
+        alter_quota(&mut client, &CLIENT, "controller_mutation_rate", Some(0.1)).await;
 
         let topic = |name: &str| CreatableTopic {
             name: name.into(),

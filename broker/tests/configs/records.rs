@@ -6,12 +6,12 @@ use ottla_wire::batch::{BatchBuilder, Compression, Record, batches};
 use ottla_wire::{ErrorCode, Records};
 
 use crate::common::{batch, now_ms};
-use crate::configs::topic::{HOUR, Pairs, Topic, places, record, until};
+use crate::configs::topic::{HOUR, Pairs, TestTopic, config_cases, record, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_batch_size_is_limited() {
-    for (broker, topic, set) in places("message.max.bytes", "max.message.bytes", "1000") {
-        let mut topic = Topic::new(&broker, &topic).await;
+    for (broker, topic, set) in config_cases("message.max.bytes", "max.message.bytes", "1000") {
+        let mut topic = TestTopic::new(&broker, &topic).await;
         let expected = if set { ErrorCode::MessageTooLarge } else { ErrorCode::None };
         assert_eq!(topic.produce(record(now_ms(), 1000)).await, expected, "{broker:?}");
         topic.node.stop().await;
@@ -26,8 +26,8 @@ async fn the_decompressed_record_size_is_limited() {
     let gzip = |body: &[u8]| compress(Compression::Gzip, CompressionLevels::default(), body);
     let batch = builder.build_with(Compression::Gzip, gzip).unwrap();
 
-    for (broker, topic, set) in places(key, key, "500") {
-        let mut topic = Topic::new(&broker, &topic).await;
+    for (broker, topic, set) in config_cases(key, key, "500") {
+        let mut topic = TestTopic::new(&broker, &topic).await;
         let expected = if set { ErrorCode::InvalidRecord } else { ErrorCode::None };
         assert_eq!(topic.produce(batch.clone()).await, expected, "{broker:?}");
         topic.node.stop().await;
@@ -37,9 +37,9 @@ async fn the_decompressed_record_size_is_limited() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_timestamp_type_is_configurable() {
     for (broker, topic, set) in
-        places("log.message.timestamp.type", "message.timestamp.type", "LogAppendTime")
+        config_cases("log.message.timestamp.type", "message.timestamp.type", "LogAppendTime")
     {
-        let mut topic = Topic::new(&broker, &topic).await;
+        let mut topic = TestTopic::new(&broker, &topic).await;
         let produced = topic.client.produce("t", 0, record(now_ms() - HOUR, 1)).await;
         assert_eq!(produced.log_append_time_ms != -1, set, "{broker:?}");
         topic.node.stop().await;
@@ -53,8 +53,8 @@ async fn timestamps_too_far_from_the_broker_clock_are_rejected() {
         ("log.message.timestamp.after.max.ms", "message.timestamp.after.max.ms", HOUR / 2),
     ];
     for (broker_key, topic_key, distance) in cases {
-        for (broker, topic, set) in places(broker_key, topic_key, "60000") {
-            let mut topic = Topic::new(&broker, &topic).await;
+        for (broker, topic, set) in config_cases(broker_key, topic_key, "60000") {
+            let mut topic = TestTopic::new(&broker, &topic).await;
             let expected = if set { ErrorCode::InvalidTimestamp } else { ErrorCode::None };
             assert_eq!(topic.produce(record(now_ms() + distance, 1)).await, expected, "{broker:?}");
             topic.node.stop().await;
@@ -64,7 +64,7 @@ async fn timestamps_too_far_from_the_broker_clock_are_rejected() {
 
 /// Produces a text of `size` numbers, and returns the codec and size of the stored batch.
 async fn stored(broker: &[(&str, &str)], topic: &[(&str, &str)], size: usize) -> (Compression, usize) {
-    let mut topic = Topic::new(broker, topic).await;
+    let mut topic = TestTopic::new(broker, topic).await;
     let mut builder = BatchBuilder::new(0);
     let text: Vec<u8> = (0..size).flat_map(|i| format!("{} ", i * i % 7919).into_bytes()).collect();
     builder.push(Record { timestamp: now_ms(), value: Some(text.into()), ..Default::default() });
@@ -80,7 +80,7 @@ async fn stored(broker: &[(&str, &str)], topic: &[(&str, &str)], size: usize) ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_are_stored_with_the_configured_codec() {
-    for (broker, topic, set) in places("compression.type", "compression.type", "lz4") {
+    for (broker, topic, set) in config_cases("compression.type", "compression.type", "lz4") {
         let expected = if set { Compression::Lz4 } else { Compression::None };
         assert_eq!(stored(&broker, &topic, 100).await.0, expected, "{broker:?}");
     }
@@ -116,7 +116,7 @@ async fn idle_producer_ids_expire_as_configured() {
             ("producer.id.expiration.check.interval.ms", interval),
             ("replica.high.watermark.checkpoint.interval.ms", "200"),
         ];
-        let mut topic = Topic::new(&broker, &[]).await;
+        let mut topic = TestTopic::new(&broker, &[]).await;
         topic.produce_all([batch(&["x"], Some((1, 0, 0)))]).await;
         until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
 

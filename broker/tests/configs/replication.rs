@@ -16,7 +16,7 @@ pub const BROKER: i8 = 4;
 /// A batch size at which each fetch response holds only one batch.
 const LARGE: usize = 700_000;
 
-pub async fn set(client: &mut Client, resource_type: i8, name: &str, configs: &[(&str, &str)]) {
+pub async fn set_configs(client: &mut Client, resource_type: i8, name: &str, configs: &[(&str, &str)]) {
     let config = |(key, value): &(&str, &str)| AlterableConfig {
         name: Str::from(*key),
         value: Some(Str::from(*value)),
@@ -41,12 +41,12 @@ fn in_sync(pair: &Pair, topic: &str) -> bool {
 
 /// Creates the topics `throttled` and `free` on node 1, each with three large batches, and starts
 /// reassignments that add a replica on node 2.
-async fn begin_moves(configuration: &[(&str, &str)], throttled: (&str, &str)) -> Pair {
+async fn start_reassignments(configuration: &[(&str, &str)], throttled: (&str, &str)) -> Pair {
     let pair = Pair::start_with(configuration, configuration).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     let topics = ["throttled", "free"];
     for topic in topics {
-        client.create_on(topic, &[1]).await;
+        client.create_topic_on(topic, &[1]).await;
         for _ in 0..3 {
             let produced = client.produce(topic, 0, batch(&[&"x".repeat(LARGE)], None)).await;
             assert_eq!(produced.error_code, 0);
@@ -56,9 +56,9 @@ async fn begin_moves(configuration: &[(&str, &str)], throttled: (&str, &str)) ->
     let (side, replicas) = throttled;
     let key = format!("{side}.replication.throttled.replicas");
     let rate = format!("{side}.replication.throttled.rate");
-    set(&mut client, TOPIC, "throttled", &[(&key, replicas)]).await;
+    set_configs(&mut client, TOPIC, "throttled", &[(&key, replicas)]).await;
     for node in ["1", "2"] {
-        set(&mut client, BROKER, node, &[(&rate, "1000")]).await;
+        set_configs(&mut client, BROKER, node, &[(&rate, "1000")]).await;
     }
 
     let both = ReassignablePartition { replicas: Some(vec![1, 2]), ..Default::default() };
@@ -79,14 +79,14 @@ async fn begin_moves(configuration: &[(&str, &str)], throttled: (&str, &str)) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn out_of_sync_replicas_are_throttled() {
     for (side, replicas) in [("leader", "0:1"), ("leader", "*"), ("follower", "0:2")] {
-        let pair = begin_moves(&[], (side, replicas)).await;
+        let pair = start_reassignments(&[], (side, replicas)).await;
         until("the other topic is in sync", || in_sync(&pair, "free")).await;
         assert!(!in_sync(&pair, "throttled"), "{side} {replicas}");
 
         let mut client = pair.client().await;
         for node in ["1", "2"] {
             let rate = format!("{side}.replication.throttled.rate");
-            set(&mut client, BROKER, node, &[(&rate, "1000000000")]).await;
+            set_configs(&mut client, BROKER, node, &[(&rate, "1000000000")]).await;
         }
         until("in sync at a higher rate", || in_sync(&pair, "throttled")).await;
         pair.stop().await;
@@ -96,7 +96,7 @@ async fn out_of_sync_replicas_are_throttled() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_listed_replicas_are_throttled() {
     for (side, replicas) in [("leader", "0:2,1:1"), ("follower", "0:1")] {
-        let pair = begin_moves(&[], (side, replicas)).await;
+        let pair = start_reassignments(&[], (side, replicas)).await;
         until("both are in sync", || in_sync(&pair, "free") && in_sync(&pair, "throttled")).await;
         pair.stop().await;
     }
@@ -109,9 +109,9 @@ async fn the_replication_rate_is_measured_over_the_configured_window() {
     let window = |num: &'static str, seconds: &'static str| {
         [("replication.quota.window.num", num), ("replication.quota.window.size.seconds", seconds)]
     };
-    let short = begin_moves(&window("1", "1"), ("leader", "*")).await;
-    let many = begin_moves(&window("3600", "1"), ("leader", "*")).await;
-    let long = begin_moves(&window("3600", "3600"), ("leader", "*")).await;
+    let short = start_reassignments(&window("1", "1"), ("leader", "*")).await;
+    let many = start_reassignments(&window("3600", "1"), ("leader", "*")).await;
+    let long = start_reassignments(&window("3600", "3600"), ("leader", "*")).await;
 
     until("in sync after three seconds", || in_sync(&short, "throttled")).await;
     until("in sync, as the hourly rate is low", || in_sync(&long, "throttled")).await;
@@ -132,7 +132,7 @@ async fn the_rack_aware_selector_redirects_consumers_to_their_rack() {
         }
         let pair = Pair::start_with(&first, &[("broker.rack", "b")]).await;
         let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
-        client.create_on("t", &[1, 2]).await;
+        client.create_topic_on("t", &[1, 2]).await;
         assert_eq!(client.produce("t", 0, batch(&["x"], None)).await.error_code, 0);
 
         let request = FetchRequest { rack_id: "b".into(), ..fetch_request("t", 0, 0) };
@@ -163,7 +163,7 @@ async fn a_consumer_without_a_rack_gets_the_rack_of_its_subnet() {
     ];
     let pair = Pair::start_with(&first, &[("broker.rack", "b")]).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
-    client.create_on("t", &[1, 2]).await;
+    client.create_topic_on("t", &[1, 2]).await;
     assert_eq!(client.produce("t", 0, batch(&["x"], None)).await.error_code, 0);
 
     let wait_for = async |client: &mut Client, rack: &str, version, expected| {
@@ -194,7 +194,7 @@ async fn a_consumer_without_a_rack_gets_the_rack_of_its_subnet() {
     wait_for(&mut client, "a", 11, -1).await;
     assert_eq!(counts(), [true, true, false]);
 
-    crate::configs::topic::alter(&mut client, "", LISTENERS, Some("OTHER")).await.unwrap();
+    crate::configs::topic::alter_broker(&mut client, "", LISTENERS, Some("OTHER")).await.unwrap();
     wait_for(&mut client, "", 12, -1).await;
     assert_eq!(counts(), [true; 3]);
     pair.stop().await;

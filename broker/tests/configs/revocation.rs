@@ -7,11 +7,11 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, date_time_ymd
 use rustls::HandshakeKind;
 use tokio::io::AsyncReadExt as _;
 
-use super::tls::{Authority, Keys, asked, is_served};
+use super::tls::{TestCa, TlsStores, is_served, request_metadata};
 use crate::common::{TEST_TIMEOUT, TestNode};
 
 /// A certificate of `CN=<name>` that is valid from the start of `year`.
-fn issue(authority: &Authority, name: &str, year: i32) -> Option<(String, String)> {
+fn issue(authority: &TestCa, name: &str, year: i32) -> Option<(String, String)> {
     let mut params = CertificateParams::default();
     let key = KeyPair::generate().unwrap();
     params.not_before = date_time_ymd(year, 1, 1);
@@ -21,8 +21,8 @@ fn issue(authority: &Authority, name: &str, year: i32) -> Option<(String, String
 }
 
 /// Writes a list that revokes the certificates of `CN=ada` from before 2022.
-fn revoke(keys: &Keys) -> String {
-    let (_, ca) = x509_parser::parse_x509_certificate(keys.authority.0.der()).unwrap();
+fn revoke(keys: &TlsStores) -> String {
+    let (_, ca) = x509_parser::parse_x509_certificate(keys.ca.0.der()).unwrap();
     let issuer = fingerprint(ca.subject().as_raw());
     let before = date_time_ymd(2022, 1, 1).unix_timestamp();
     let text = format!("issuer {issuer}\nsubject {before} {} CN=ada\n", i64::MAX);
@@ -30,7 +30,7 @@ fn revoke(keys: &Keys) -> String {
     text
 }
 
-async fn start(keys: &Keys, version: &str) -> TestNode {
+async fn start(keys: &TlsStores, version: &str) -> TestNode {
     let path = keys.file("security.properties");
     std::fs::write(&path, format!("ssl.client.auth=required\nssl.enabled.protocols={version}")).unwrap();
     keys.node(&[("ottla.security.config.path", &path)]).await
@@ -38,19 +38,19 @@ async fn start(keys: &Keys, version: &str) -> TestNode {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn revoked_certificates_are_rejected_and_their_connections_closed() {
-    let keys = Keys::new();
-    let other = Authority::named("other");
-    std::fs::write(keys.file("trust.pem"), keys.authority.0.pem() + &other.0.pem()).unwrap();
+    let keys = TlsStores::new();
+    let other = TestCa::named("other");
+    std::fs::write(keys.file("trust.pem"), keys.ca.0.pem() + &other.0.pem()).unwrap();
     let node = start(&keys, "TLSv1.3").await;
-    let [first, renewed, recreated] = [2020, 2021, 2022].map(|year| issue(&keys.authority, "ada", year));
+    let [first, renewed, recreated] = [2020, 2021, 2022].map(|year| issue(&keys.ca, "ada", year));
     let mut ada = keys.connect(&node, first.clone()).await.unwrap();
-    let mut bob = keys.connect(&node, issue(&keys.authority, "bob", 2020)).await.unwrap();
-    asked(&mut ada).await.unwrap();
+    let mut bob = keys.connect(&node, issue(&keys.ca, "bob", 2020)).await.unwrap();
+    request_metadata(&mut ada).await.unwrap();
 
     // The node finds the file by itself, and closes the connection although it is idle.
     let text = revoke(&keys);
     assert!(tokio::time::timeout(TEST_TIMEOUT, ada.read_u8()).await.unwrap().is_err());
-    asked(&mut bob).await.unwrap();
+    request_metadata(&mut bob).await.unwrap();
     node.node.broker().access.reload();
     assert_eq!(node.node.broker().access.report().revocations, Some(fingerprint(text.as_bytes())));
     for revoked in [first.clone(), renewed] {
@@ -69,12 +69,12 @@ async fn revoked_certificates_are_rejected_and_their_connections_closed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_session_does_not_bypass_the_revocation() {
     for version in ["TLSv1.2", "TLSv1.3"] {
-        let keys = Keys::new();
+        let keys = TlsStores::new();
         let node = start(&keys, version).await;
-        let client = Arc::new(keys.client(issue(&keys.authority, "ada", 2020)));
+        let client = Arc::new(keys.client(issue(&keys.ca, "ada", 2020)));
         let connect = async || {
-            let mut stream = Keys::connect_with(&node, Arc::clone(&client)).await.unwrap();
-            (stream.get_ref().1.handshake_kind().unwrap(), asked(&mut stream).await.is_ok())
+            let mut stream = TlsStores::connect_with(&node, Arc::clone(&client)).await.unwrap();
+            (stream.get_ref().1.handshake_kind().unwrap(), request_metadata(&mut stream).await.is_ok())
         };
 
         assert!(connect().await.1);

@@ -10,7 +10,7 @@ use ottla_wire::messages::{
 };
 use tokio::io::AsyncWriteExt as _;
 
-use super::network::SHORT;
+use super::network::SHORT_TIMEOUT;
 use crate::common::{Client, TestNode};
 
 pub const LISTENERS: [(&str, &str); 3] = [
@@ -31,12 +31,12 @@ pub async fn connect(node: &TestNode) -> Client {
     Client::connect(node.node.address("SASL_PLAINTEXT").unwrap()).await
 }
 
-pub async fn choose(client: &mut Client, mechanism: &str) -> i16 {
+pub async fn handshake(client: &mut Client, mechanism: &str) -> i16 {
     let request = SaslHandshakeRequest { mechanism: mechanism.into() };
     client.call(&request, 1).await.error_code
 }
 
-async fn prove(client: &mut Client, user: &str, password: &str) -> SaslAuthenticateResponse {
+async fn authenticate_plain(client: &mut Client, user: &str, password: &str) -> SaslAuthenticateResponse {
     let auth_bytes = format!("\0{user}\0{password}").into();
     client.call(&SaslAuthenticateRequest { auth_bytes, ..Default::default() }, 2).await
 }
@@ -45,8 +45,8 @@ async fn prove(client: &mut Client, user: &str, password: &str) -> SaslAuthentic
 pub async fn authenticated(node: &TestNode, user: &str, password: &str) -> Client {
     let mut client = connect(node).await;
     client.call(&ApiVersionsRequest::default(), 0).await;
-    assert_eq!(choose(&mut client, "PLAIN").await, 0);
-    assert_eq!(prove(&mut client, user, password).await.error_code, 0);
+    assert_eq!(handshake(&mut client, "PLAIN").await, 0);
+    assert_eq!(authenticate_plain(&mut client, user, password).await.error_code, 0);
     client
 }
 
@@ -55,11 +55,11 @@ async fn clients_choose_among_the_configured_mechanisms() {
     let node = node(&[PLAIN]).await;
     let mut client = authenticated(&node, "ada", "lovelace").await;
     assert_eq!(client.call(&MetadataRequest::default(), 9).await.brokers.len(), 1);
-    assert_eq!(choose(&mut client, "PLAIN").await, 34, "already authenticated");
+    assert_eq!(handshake(&mut client, "PLAIN").await, 34, "already authenticated");
     client.call(&MetadataRequest::default(), 9).await;
 
     let mut client = connect(&node).await;
-    assert_eq!(choose(&mut client, "SCRAM-SHA-256").await, 33);
+    assert_eq!(handshake(&mut client, "SCRAM-SHA-256").await, 33);
     assert!(client.is_closed().await);
 
     let mut client = connect(&node).await;
@@ -67,7 +67,7 @@ async fn clients_choose_among_the_configured_mechanisms() {
     assert!(client.is_closed().await, "authentication must come first");
 
     let mut plaintext = node.client().await;
-    assert_eq!(choose(&mut plaintext, "PLAIN").await, 34, "this listener has no SASL");
+    assert_eq!(handshake(&mut plaintext, "PLAIN").await, 34, "this listener has no SASL");
     plaintext.call(&MetadataRequest::default(), 9).await;
     node.stop().await;
 }
@@ -79,7 +79,7 @@ async fn plain_checks_scram_credentials_if_configured() {
         mechanism,
         iterations: 4096,
         salt: vec![1; 16].into(),
-        salted_password: hash.salted("stored", &[1; 16], 4096.try_into().unwrap()).into(),
+        salted_password: hash.salted_password("stored", &[1; 16], 4096.try_into().unwrap()).into(),
         ..Default::default()
     };
 
@@ -100,8 +100,8 @@ async fn plain_checks_scram_credentials_if_configured() {
             ("nobody", "stored", false),
         ] {
             let mut client = connect(&node).await;
-            choose(&mut client, "PLAIN").await;
-            let code = prove(&mut client, name, password).await.error_code;
+            handshake(&mut client, "PLAIN").await;
+            let code = authenticate_plain(&mut client, name, password).await.error_code;
             assert_eq!(code, if is_accepted { 0 } else { 58 }, "{name}, {password}");
         }
         node.stop().await;
@@ -130,10 +130,10 @@ async fn a_failed_authentication_is_reported_after_the_configured_delay() {
     {
         let node = node(settings).await;
         let mut client = connect(&node).await;
-        choose(&mut client, "PLAIN").await;
+        handshake(&mut client, "PLAIN").await;
 
         let began = Instant::now();
-        let response = prove(&mut client, "ada", "byron").await;
+        let response = authenticate_plain(&mut client, "ada", "byron").await;
         let message = response.error_message.unwrap();
         assert_eq!(
             (response.error_code, &*message),
@@ -150,13 +150,13 @@ async fn clients_must_reauthenticate_after_the_session_lifetime() {
     for (settings, lifetime) in [(&[PLAIN][..], 0), (&[PLAIN, ("connections.max.reauth.ms", "1100")], 1100)] {
         let node = node(settings).await;
         let mut client = connect(&node).await;
-        choose(&mut client, "PLAIN").await;
-        assert_eq!(prove(&mut client, "ada", "lovelace").await.session_lifetime_ms, lifetime);
+        handshake(&mut client, "PLAIN").await;
+        assert_eq!(authenticate_plain(&mut client, "ada", "lovelace").await.session_lifetime_ms, lifetime);
 
         tokio::time::sleep(Duration::from_millis(1200)).await;
         if lifetime > 0 {
-            assert_eq!(choose(&mut client, "PLAIN").await, 0);
-            assert_eq!(prove(&mut client, "ada", "lovelace").await.error_code, 0);
+            assert_eq!(handshake(&mut client, "PLAIN").await, 0);
+            assert_eq!(authenticate_plain(&mut client, "ada", "lovelace").await.error_code, 0);
             client.call(&MetadataRequest::default(), 9).await;
 
             tokio::time::sleep(Duration::from_millis(1200)).await;
@@ -178,7 +178,7 @@ async fn the_message_size_before_authentication_is_limited() {
         let mut client = connect(&node).await;
 
         client.socket.write_all(&2000_i32.to_be_bytes()).await.unwrap();
-        let ended = tokio::time::timeout(SHORT, client.is_closed()).await;
+        let ended = tokio::time::timeout(SHORT_TIMEOUT, client.is_closed()).await;
         assert_eq!(ended.is_ok_and(|closed| closed), closed);
         node.stop().await;
     }
@@ -198,7 +198,7 @@ async fn a_newer_client_can_retry_api_versions_before_authenticating() {
 async fn api_versions_after_the_handshake_gets_an_error_before_the_connection_ends() {
     let node = node(&[PLAIN]).await;
     let mut client = connect(&node).await;
-    assert_eq!(choose(&mut client, "PLAIN").await, 0);
+    assert_eq!(handshake(&mut client, "PLAIN").await, 0);
     assert_eq!(client.call(&ApiVersionsRequest::default(), 0).await.error_code, 34);
     assert!(client.is_closed().await);
     node.stop().await;

@@ -1,12 +1,12 @@
 //! Enabling and disabling TLS, authentication and ACLs at runtime through the security config file.
 
-use ottla_client::admin::{AccessReport, Lack, fingerprint};
+use ottla_client::admin::{AccessReport, MissingSecurity, fingerprint};
 use ottla_wire::messages::{ApiVersionsRequest, CreateAclsRequest, MetadataRequest};
 use tempfile::NamedTempFile;
 
-use super::access::may;
+use super::access::allow_acl;
 use super::sasl::{self, PLAIN, authenticated};
-use super::tls::{Keys, is_served};
+use super::tls::{TlsStores, is_served};
 use crate::common::{Client, TestNode, batch};
 
 const PATH: &str = "ottla.security.config.path";
@@ -18,13 +18,13 @@ fn file(text: &str) -> NamedTempFile {
 }
 
 /// Rewrites the file and makes the node reload it immediately.
-fn set(node: &TestNode, file: &NamedTempFile, text: &str) -> AccessReport {
+fn reload_with(node: &TestNode, file: &NamedTempFile, text: &str) -> AccessReport {
     std::fs::write(file, text).unwrap();
     node.node.broker().access.reload();
     node.node.broker().access.report()
 }
 
-async fn is_answered(client: &mut Client) -> bool {
+async fn gets_response(client: &mut Client) -> bool {
     client.try_send(&MetadataRequest::default(), 9).await.is_some()
         && client.try_receive::<MetadataRequest>(9).await.is_some()
 }
@@ -33,14 +33,14 @@ async fn is_answered(client: &mut Client) -> bool {
 async fn tls_is_enabled_and_disabled_without_a_restart() {
     let unsecured = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:PLAINTEXT";
     let secured = "ssl.client.auth=required\nlistener.name.ssl.ottla.plaintext.enable=true";
-    let keys = Keys::new();
+    let keys = TlsStores::new();
     let file = file(unsecured);
     let node = keys.node(&[(PATH, file.path().to_str().unwrap())]).await;
     let plain = async || Client::connect(node.node.address("SSL").unwrap()).await;
     let accepted = async || {
-        let ada = Some(keys.authority.sign("ada"));
+        let ada = Some(keys.ca.sign("ada"));
         [
-            is_answered(&mut plain().await).await,
+            gets_response(&mut plain().await).await,
             is_served(&keys, &node, None).await,
             is_served(&keys, &node, ada).await,
         ]
@@ -49,28 +49,28 @@ async fn tls_is_enabled_and_disabled_without_a_restart() {
     let mut old = plain().await;
     assert_eq!(accepted().await, [true, false, false]);
 
-    set(&node, &file, &format!("{secured}\nlistener.name.ssl.ottla.anonymous.enable=true"));
-    assert!(is_answered(&mut old).await);
+    reload_with(&node, &file, &format!("{secured}\nlistener.name.ssl.ottla.anonymous.enable=true"));
+    assert!(gets_response(&mut old).await);
     let seen = node.node.broker().access.report().open_clients;
     assert_eq!(
         seen.iter().map(|client| client.what.lacks).collect::<Vec<_>>(),
-        [Lack::Tls, Lack::Authentication]
+        [MissingSecurity::Tls, MissingSecurity::Authentication]
     );
     assert_eq!(accepted().await, [true; 3]);
 
     for (text, problems) in
         [(secured, 0), ("", 1), ("ssl.client.auth=maybe", 1), ("ssl.keystore.location=/nowhere", 1)]
     {
-        let report = set(&node, &file, text);
+        let report = reload_with(&node, &file, text);
         assert_eq!(
             (report.in_force, report.problems.len()),
             (Some(fingerprint(secured.as_bytes())), problems)
         );
         assert_eq!(accepted().await, [false, false, true], "{text}");
     }
-    assert!(!is_answered(&mut old).await, "existing connections are rejected too");
+    assert!(!gets_response(&mut old).await, "existing connections are rejected too");
 
-    set(&node, &file, unsecured);
+    reload_with(&node, &file, unsecured);
     assert_eq!(accepted().await, [true, false, false]);
     node.stop().await;
 }
@@ -91,14 +91,14 @@ async fn sasl_is_optional_while_anonymous_clients_are_enabled() {
     assert_eq!(anonymous.produce("orders", 0, longer_than_a_login).await.error_code, 0);
     assert_eq!(node.node.broker().access.report().open_clients.len(), 1);
 
-    sasl::choose(&mut authenticating, "PLAIN").await;
-    assert!(!is_answered(&mut authenticating).await, "a client that starts SASL must complete it");
+    sasl::handshake(&mut authenticating, "PLAIN").await;
+    assert!(!gets_response(&mut authenticating).await, "a client that starts SASL must complete it");
 
-    set(&node, &file, "# closed");
+    reload_with(&node, &file, "# closed");
     assert!(
-        is_answered(&mut ada).await
-            && !is_answered(&mut anonymous).await
-            && !is_answered(&mut undecided).await
+        gets_response(&mut ada).await
+            && !gets_response(&mut anonymous).await
+            && !gets_response(&mut undecided).await
     );
     node.stop().await;
 }
@@ -108,7 +108,7 @@ async fn permissive_mode_allows_and_records_denied_operations() {
     let enforced = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:ANONYMOUS";
     let file = file(&format!("{enforced}\nottla.authorizer.trial.enable=true"));
     let node = sasl::node(&[PLAIN, (PATH, file.path().to_str().unwrap())]).await;
-    let creations = vec![may("User:ada", 5, "orders")];
+    let creations = vec![allow_acl("User:ada", 5, "orders")];
     node.client().await.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await;
 
     let mut ada = authenticated(&node, "ada", "lovelace").await;
@@ -116,7 +116,7 @@ async fn permissive_mode_allows_and_records_denied_operations() {
     let mut produce = async || ada.produce("orders", 0, batch(&["a"], None)).await.error_code;
     assert_eq!(produce().await, 0);
 
-    let denials = set(&node, &file, enforced).denials;
+    let denials = reload_with(&node, &file, enforced).denials;
     let denials: Vec<_> = denials
         .iter()
         .map(|denial| [&denial.what.principal, &denial.what.operation, &denial.what.resource])
@@ -124,7 +124,7 @@ async fn permissive_mode_allows_and_records_denied_operations() {
     assert_eq!(denials, [["User:ada", "Write", "orders"]], "no cluster-level denial is recorded");
     assert_eq!(produce().await, 29);
 
-    set(&node, &file, &format!("{enforced};User:ada"));
+    reload_with(&node, &file, &format!("{enforced};User:ada"));
     assert_eq!(produce().await, 0);
     node.stop().await;
 }

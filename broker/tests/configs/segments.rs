@@ -1,18 +1,18 @@
 //! Segments and their indexes.
 
 use crate::common::now_ms;
-use crate::configs::topic::{DAY, HOUR, Topic, files_in, places, record};
+use crate::configs::topic::{DAY, HOUR, TestTopic, config_cases, files_in, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_segment_is_rolled_at_the_configured_size() {
-    for (broker, topic, set) in places("log.segment.bytes", "segment.bytes", "1048576") {
-        let mut topic = Topic::new(&broker, &topic).await;
+    for (broker, topic, set) in config_cases("log.segment.bytes", "segment.bytes", "1048576") {
+        let mut topic = TestTopic::new(&broker, &topic).await;
         topic.produce_all((0..5).map(|_| record(now_ms(), 400_000))).await;
         assert_eq!(topic.files(".log").len(), if set { 3 } else { 1 }, "{broker:?}");
         topic.node.stop().await;
     }
 
-    let mut topic = Topic::new(&[], &[("internal.segment.bytes", "200")]).await;
+    let mut topic = TestTopic::new(&[], &[("internal.segment.bytes", "200")]).await;
     topic.produce_all((0..3).map(|_| record(now_ms(), 100))).await;
     assert_eq!(topic.files(".log").len(), 3);
     topic.node.stop().await;
@@ -21,11 +21,11 @@ async fn a_segment_is_rolled_at_the_configured_size() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_segment_is_rolled_at_the_configured_age() {
     let hour = HOUR.to_string();
-    let mut cases = places("log.roll.ms", "segment.ms", &hour).to_vec();
+    let mut cases = config_cases("log.roll.ms", "segment.ms", &hour).to_vec();
     cases.push((vec![("log.roll.hours", "1")], vec![], true));
 
     for (broker, topic, set) in cases {
-        let mut topic = Topic::new(&broker, &topic).await;
+        let mut topic = TestTopic::new(&broker, &topic).await;
         topic.produce_all([record(now_ms() - 2 * HOUR, 1), record(now_ms(), 1)]).await;
         assert_eq!(topic.files(".log").len(), if set { 2 } else { 1 }, "{broker:?}");
         topic.node.stop().await;
@@ -35,11 +35,11 @@ async fn a_segment_is_rolled_at_the_configured_age() {
 #[tokio::test(flavor = "multi_thread")]
 async fn jitter_rolls_a_segment_earlier() {
     let week = (7 * DAY).to_string();
-    let mut cases = places("log.roll.jitter.ms", "segment.jitter.ms", &week).to_vec();
+    let mut cases = config_cases("log.roll.jitter.ms", "segment.jitter.ms", &week).to_vec();
     cases.push((vec![("log.roll.jitter.hours", "168")], vec![], true));
 
     for (broker, topic, set) in cases {
-        let mut topic = Topic::new(&broker, &topic).await;
+        let mut topic = TestTopic::new(&broker, &topic).await;
         // The records are less than a week apart, so only the jitter can cause a roll. A segment's jitter is
         // deterministic.
         topic.produce_all([record(now_ms() - 7 * DAY + HOUR, 1), record(now_ms(), 1)]).await;
@@ -50,8 +50,8 @@ async fn jitter_rolls_a_segment_earlier() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_index_interval_is_configurable() {
-    for (broker, topic, set) in places("log.index.interval.bytes", "index.interval.bytes", "0") {
-        let mut topic = Topic::new(&broker, &topic).await;
+    for (broker, topic, set) in config_cases("log.index.interval.bytes", "index.interval.bytes", "0") {
+        let mut topic = TestTopic::new(&broker, &topic).await;
         topic.produce_all((0..5).map(|_| record(now_ms(), 10))).await;
         let dir = topic.node.stop().await;
         let index = files_in(&dir.path().join("data/t-0"), ".index").remove(0);
@@ -61,9 +61,9 @@ async fn the_index_interval_is_configurable() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_index_rolls_the_segment() {
-    for (mut broker, topic, set) in places("log.index.size.max.bytes", "segment.index.bytes", "24") {
+    for (mut broker, topic, set) in config_cases("log.index.size.max.bytes", "segment.index.bytes", "24") {
         broker.push(("log.index.interval.bytes", "0"));
-        let mut topic = Topic::new(&broker, &topic).await;
+        let mut topic = TestTopic::new(&broker, &topic).await;
         topic.produce_all((0..9).map(|_| record(now_ms(), 10))).await;
         assert_eq!(topic.files(".log").len() > 1, set, "{broker:?}");
         topic.node.stop().await;
@@ -73,9 +73,9 @@ async fn a_full_index_rolls_the_segment() {
 #[tokio::test(flavor = "multi_thread")]
 async fn segments_are_preallocated_if_enabled() {
     use std::os::unix::fs::MetadataExt as _;
-    for (mut broker, topic, set) in places("log.preallocate", "preallocate", "true") {
+    for (mut broker, topic, set) in config_cases("log.preallocate", "preallocate", "true") {
         broker.push(("log.segment.bytes", "1048576"));
-        let mut topic = Topic::new(&broker, &topic).await;
+        let mut topic = TestTopic::new(&broker, &topic).await;
         // The second record starts a new segment, which is created after all properties have been set.
         topic.produce_all([record(now_ms(), 600_000), record(now_ms(), 600_000)]).await;
 

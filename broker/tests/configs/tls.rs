@@ -22,9 +22,9 @@ use tokio_rustls::client::TlsStream;
 use crate::common::{TEST_TIMEOUT, TestNode, batch, fetch_request, values};
 
 /// A CA that issues certificates as `(certificate, key)` pairs in PEM format.
-pub struct Authority(pub CertifiedIssuer<'static, KeyPair>);
+pub struct TestCa(pub CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl TestCa {
     pub fn new() -> Self {
         Self::named("CA")
     }
@@ -52,21 +52,21 @@ impl Authority {
 }
 
 /// A node's keystore and truststore files, and their CA.
-pub struct Keys {
+pub struct TlsStores {
     dir: tempfile::TempDir,
-    pub authority: Authority,
+    pub ca: TestCa,
 }
 
-impl Keys {
+impl TlsStores {
     pub fn new() -> Self {
-        let keys = Self { dir: tempfile::tempdir().unwrap(), authority: Authority::new() };
+        let keys = Self { dir: tempfile::tempdir().unwrap(), ca: TestCa::new() };
         keys.renew("node");
-        std::fs::write(keys.dir.path().join("trust.pem"), keys.authority.0.pem()).unwrap();
+        std::fs::write(keys.dir.path().join("trust.pem"), keys.ca.0.pem()).unwrap();
         keys
     }
 
     fn renew(&self, name: &str) {
-        let (certificate, key) = self.authority.sign(name);
+        let (certificate, key) = self.ca.sign(name);
         std::fs::write(self.dir.path().join("node.pem"), certificate + &key).unwrap();
     }
 
@@ -99,7 +99,7 @@ impl Keys {
     /// Connections that share a client config resume each other's TLS sessions.
     pub fn client(&self, client_cert: Option<(String, String)>) -> ClientConfig {
         let mut roots = RootCertStore::empty();
-        roots.add(self.authority.0.der().clone()).unwrap();
+        roots.add(self.ca.0.der().clone()).unwrap();
 
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config =
@@ -126,7 +126,7 @@ impl Keys {
 }
 
 /// Fails if the node has closed the connection.
-pub async fn asked(stream: &mut TlsStream<TcpStream>) -> io::Result<MetadataResponse> {
+pub async fn request_metadata(stream: &mut TlsStream<TcpStream>) -> io::Result<MetadataResponse> {
     call(stream, &MetadataRequest { topics: None, ..Default::default() }).await
 }
 
@@ -147,22 +147,22 @@ async fn call<R: Request>(stream: &mut TlsStream<TcpStream>, request: &R) -> io:
     Ok(R::Response::decode(&mut decoder, 9).unwrap())
 }
 
-pub async fn is_served(keys: &Keys, node: &TestNode, client_cert: Option<(String, String)>) -> bool {
+pub async fn is_served(keys: &TlsStores, node: &TestNode, client_cert: Option<(String, String)>) -> bool {
     match keys.connect(node, client_cert).await {
-        Ok(mut stream) => asked(&mut stream).await.is_ok(),
+        Ok(mut stream) => request_metadata(&mut stream).await.is_ok(),
         Err(_) => false,
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn client_certificates_are_checked_as_ssl_client_auth_specifies() {
-    let keys = Keys::new();
-    let untrusted_ca = Authority::new();
+    let keys = TlsStores::new();
+    let untrusted_ca = TestCa::new();
     for (client_auth, accepts_none, accepts_untrusted) in
         [("none", true, true), ("requested", true, false), ("required", false, false)]
     {
         let node = keys.node(&[("ssl.client.auth", client_auth)]).await;
-        assert!(is_served(&keys, &node, Some(keys.authority.sign("ada"))).await);
+        assert!(is_served(&keys, &node, Some(keys.ca.sign("ada"))).await);
         assert_eq!(is_served(&keys, &node, None).await, accepts_none, "{client_auth}");
         assert_eq!(
             is_served(&keys, &node, Some(untrusted_ca.sign("ada"))).await,
@@ -175,7 +175,7 @@ async fn client_certificates_are_checked_as_ssl_client_auth_specifies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mapping_rules_derive_the_principal_from_the_certificate() {
-    let keys = Keys::new();
+    let keys = TlsStores::new();
     let access = [
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", "User:ANONYMOUS;User:ada"),
@@ -185,16 +185,16 @@ async fn mapping_rules_derive_the_principal_from_the_certificate() {
     for (rules, is_ada) in [("DEFAULT", false), ("RULE:^CN=(.*?)(,.*)?$/$1/", true)] {
         let node = keys.node(&[&access[..], &[("ssl.principal.mapping.rules", rules)]].concat()).await;
         node.client().await.create_topic("orders", 1, &[]).await;
-        let mut stream = keys.connect(&node, Some(keys.authority.sign("ada"))).await.unwrap();
-        assert_eq!(asked(&mut stream).await.unwrap().topics.len(), usize::from(is_ada), "{rules}");
+        let mut stream = keys.connect(&node, Some(keys.ca.sign("ada"))).await.unwrap();
+        assert_eq!(request_metadata(&mut stream).await.unwrap().topics.len(), usize::from(is_ada), "{rules}");
         node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keystore_is_read_from_inline_pem_or_reloaded_from_its_file() {
-    let keys = Keys::new();
-    let (certificate, key) = keys.authority.sign("text");
+    let keys = TlsStores::new();
+    let (certificate, key) = keys.ca.sign("text");
     let inline_pem = [
         ("ssl.keystore.location", ""),
         ("ssl.keystore.key", key.as_str()),
@@ -226,7 +226,7 @@ async fn the_keystore_is_read_from_inline_pem_or_reloaded_from_its_file() {
     tokio::time::timeout(TEST_TIMEOUT, until_changed).await.unwrap();
     let second = server_cert(&node).await;
 
-    let (expired, key) = keys.authority.sign_for("node", "localhost", 2020);
+    let (expired, key) = keys.ca.sign_for("node", "localhost", 2020);
     for (invalid, reason) in
         [("nothing".to_owned(), "neither PEM"), (expired + &key, "is expired or not yet valid")]
     {
@@ -236,13 +236,13 @@ async fn the_keystore_is_read_from_inline_pem_or_reloaded_from_its_file() {
         assert_eq!(server_cert(&node).await, second);
     }
 
-    asked(&mut existing).await.unwrap();
+    request_metadata(&mut existing).await.unwrap();
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listener_uses_the_configured_protocols_and_cipher_suites() {
-    let keys = Keys::new();
+    let keys = TlsStores::new();
     for (settings, version, suite) in [
         (&[][..], "TLSv1_3", "TLS13_AES_256_GCM_SHA384"),
         (&[("ssl.enabled.protocols", "TLSv1.2")][..], "TLSv1_2", "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"),
@@ -250,7 +250,7 @@ async fn a_listener_uses_the_configured_protocols_and_cipher_suites() {
     ] {
         let node = keys.node(settings).await;
         let mut stream = keys.connect(&node, None).await.unwrap();
-        asked(&mut stream).await.unwrap();
+        request_metadata(&mut stream).await.unwrap();
 
         let session = stream.get_ref().1;
         assert_eq!(format!("{:?}", session.protocol_version().unwrap()), version);
@@ -261,16 +261,21 @@ async fn a_listener_uses_the_configured_protocols_and_cipher_suites() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_but_unused_truststore_does_not_prevent_startup() {
-    let keys = Keys::new();
+    let keys = TlsStores::new();
     std::fs::write(keys.dir.path().join("trust.pem"), "no store").unwrap();
     let node = keys.node(&[]).await;
-    asked(&mut keys.connect(&node, None).await.unwrap()).await.unwrap();
+    request_metadata(&mut keys.connect(&node, None).await.unwrap()).await.unwrap();
     node.stop().await;
 }
 
 /// Changes the listener's keystore with IncrementalAlterConfigs. Returns the error message, which is empty on
 /// success.
-async fn replace(keys: &Keys, node: &TestNode, file: &str, (certificate, key): (String, String)) -> String {
+async fn replace_keystore(
+    keys: &TlsStores,
+    node: &TestNode,
+    file: &str,
+    (certificate, key): (String, String),
+) -> String {
     std::fs::write(keys.file(file), certificate + &key).unwrap();
 
     let name = "listener.name.ssl.ssl.keystore.location".into();
@@ -296,18 +301,18 @@ async fn replace(keys: &Keys, node: &TestNode, file: &str, (certificate, key): (
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_changes_the_keystore_of_a_running_listener() {
-    let keys = Keys::new();
-    let sign = |name, host| keys.authority.sign_for(name, host, 2100);
+    let keys = TlsStores::new();
+    let sign = |name, host| keys.ca.sign_for(name, host, 2100);
     let node = keys.node(&[]).await;
     let next = sign("node", "localhost");
-    assert_eq!(replace(&keys, &node, "next.pem", next.clone()).await, "");
+    assert_eq!(replace_keystore(&keys, &node, "next.pem", next.clone()).await, "");
 
     for (invalid, reason) in [
         (sign("other", "localhost"), "ssl.allow.dn.changes"),
         (sign("node", "elsewhere"), "ssl.allow.san.changes"),
         ((next.0.clone(), sign("node", "localhost").1), "does not match"),
     ] {
-        assert!(replace(&keys, &node, "wrong.pem", invalid).await.contains(reason), "{reason}");
+        assert!(replace_keystore(&keys, &node, "wrong.pem", invalid).await.contains(reason), "{reason}");
     }
 
     let stream = keys.connect(&node, None).await.unwrap();
@@ -318,13 +323,13 @@ async fn a_request_changes_the_keystore_of_a_running_listener() {
     node.stop().await;
 
     let node = keys.node(&[("ssl.allow.dn.changes", "true"), ("ssl.allow.san.changes", "true")]).await;
-    assert_eq!(replace(&keys, &node, "next.pem", sign("other", "elsewhere")).await, "");
+    assert_eq!(replace_keystore(&keys, &node, "next.pem", sign("other", "elsewhere")).await, "");
     node.stop().await;
 }
 
 #[tokio::test]
 async fn records_of_all_sizes_arrive_intact_in_one_response() {
-    let keys = Keys::new();
+    let keys = TlsStores::new();
     let node = keys.node(&[]).await;
     let mut client = node.client().await;
     let mut request = fetch_request("t", 0, 0);

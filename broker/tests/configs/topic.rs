@@ -18,12 +18,16 @@ pub const HOUR: i64 = 3_600_000;
 pub const DAY: i64 = 24 * HOUR;
 
 /// Marks a broker property that is set as a dynamic cluster-wide default after startup.
-const RUNNING: &str = "running ";
+const DYNAMIC_PREFIX: &str = "running ";
 
 /// Four test cases for a property: unset, static broker config, topic config and dynamic broker config. Each
 /// case consists of the broker config, the topic config, and whether the property is set.
-pub fn places<'a>(broker: &'a str, topic: &'a str, value: &'a str) -> [(Pairs<'a>, Pairs<'a>, bool); 4] {
-    let dynamic_key = format!("{RUNNING}{broker}").leak();
+pub fn config_cases<'a>(
+    broker: &'a str,
+    topic: &'a str,
+    value: &'a str,
+) -> [(Pairs<'a>, Pairs<'a>, bool); 4] {
+    let dynamic_key = format!("{DYNAMIC_PREFIX}{broker}").leak();
     [
         (vec![], vec![], false),
         (vec![(broker, value)], vec![], true),
@@ -32,24 +36,24 @@ pub fn places<'a>(broker: &'a str, topic: &'a str, value: &'a str) -> [(Pairs<'a
     ]
 }
 
-pub struct Topic {
+pub struct TestTopic {
     pub node: TestNode,
     pub client: Client,
 }
 
-impl Topic {
+impl TestTopic {
     /// Starts a node and creates the topic `t` with one partition.
-    pub async fn new(broker: &[(&str, &str)], topic: &[(&str, &str)]) -> Topic {
-        let is_dynamic = |pair: &&(&str, &str)| pair.0.starts_with(RUNNING);
+    pub async fn new(broker: &[(&str, &str)], topic: &[(&str, &str)]) -> TestTopic {
+        let is_dynamic = |pair: &&(&str, &str)| pair.0.starts_with(DYNAMIC_PREFIX);
         let static_config: Vec<_> = broker.iter().filter(|pair| !is_dynamic(pair)).copied().collect();
         let node = TestNode::start_with(&static_config).await;
         let mut client = node.client().await;
         client.create_topic("t", 1, topic).await;
 
         for (key, value) in broker.iter().filter(is_dynamic) {
-            alter(&mut client, "", key.trim_start_matches(RUNNING), Some(value)).await.unwrap();
+            alter_broker(&mut client, "", key.trim_start_matches(DYNAMIC_PREFIX), Some(value)).await.unwrap();
         }
-        Topic { node, client }
+        TestTopic { node, client }
     }
 
     pub async fn produce(&mut self, batch: Bytes) -> ErrorCode {
@@ -62,18 +66,18 @@ impl Topic {
         }
     }
 
-    pub fn data(&self) -> PathBuf {
+    pub fn data_dir(&self) -> PathBuf {
         self.node.dir.path().join("data")
     }
 
     /// The partition's files whose names end with `suffix`.
     pub fn files(&self, suffix: &str) -> Vec<PathBuf> {
-        files_in(&self.data().join("t-0"), suffix)
+        files_in(&self.data_dir().join("t-0"), suffix)
     }
 
     /// Whether a checkpoint file has this offset for the partition.
     pub fn checkpointed(&self, file: &str, offset: i64) -> bool {
-        let text = std::fs::read_to_string(self.data().join(file)).unwrap_or_default();
+        let text = std::fs::read_to_string(self.data_dir().join(file)).unwrap_or_default();
         text.lines().any(|line| line == format!("t 0 {offset}"))
     }
 
@@ -111,16 +115,21 @@ pub fn record(timestamp: i64, size: usize) -> Bytes {
     builder.build()
 }
 
-pub const SOON: [(&str, &str); 2] =
+pub const FAST_RETENTION_CHECKS: [(&str, &str); 2] =
     [("log.retention.check.interval.ms", "30"), ("log.initial.task.delay.ms", "0")];
 
 /// Waits for the first run of the periodic log tasks, assuming `log.initial.task.delay.ms=0`.
-pub async fn first_tasks() {
+pub async fn wait_for_initial_tasks() {
     tokio::time::sleep(Duration::from_millis(500)).await;
 }
 
 /// Sets or deletes a dynamic broker property. An empty `broker` means the cluster-wide default.
-pub async fn alter(client: &mut Client, broker: &str, key: &str, value: Option<&str>) -> Result<(), String> {
+pub async fn alter_broker(
+    client: &mut Client,
+    broker: &str,
+    key: &str,
+    value: Option<&str>,
+) -> Result<(), String> {
     const BROKER: i8 = 4;
     alter_resource(client, (BROKER, broker), key, value).await
 }

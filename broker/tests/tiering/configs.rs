@@ -5,7 +5,7 @@ use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
 
 use super::*;
 use crate::common::now_ms;
-use crate::common::process::{Process, free_port};
+use crate::common::process::{BrokerProcess, free_port};
 use crate::configs::topic::{HOUR, record};
 
 /// A tiered topic with four segments. The first is two hours old, and the others are new.
@@ -29,7 +29,7 @@ async fn a_topic_is_tiered_only_where_enabled() {
 
     let node = node.restart(&store.settings(&[])).await;
     let mut client = node.client().await;
-    set(&mut client, TOPIC, "t", &[ENABLED]).await;
+    set_configs(&mut client, TOPIC, "t", &[ENABLED]).await;
     client.until_offset("t", 0, LATEST_TIERED, 1).await;
     assert_eq!(["plain", "t"].map(|topic| store.objects(topic).len()), [0, 6]);
     node.stop().await;
@@ -52,7 +52,7 @@ async fn local_retention_deletes_uploaded_segments() {
 
     for (key, value, local_start) in cases {
         assert_eq!(client.offset(key, 0, EARLIEST_LOCAL).await, Ok(local_start));
-        alter(&mut client, "", &format!("log.{key}"), Some(value)).await.unwrap();
+        alter_broker(&mut client, "", &format!("log.{key}"), Some(value)).await.unwrap();
         client.until_offset("inherits", 0, EARLIEST_LOCAL, local_start).await;
     }
 
@@ -78,7 +78,7 @@ async fn uploads_wait_for_the_copy_lag() {
 
     for (key, value, uploaded) in cases {
         assert_eq!(client.offset(key, 0, LATEST_TIERED).await, Ok(uploaded));
-        alter(&mut client, "", &format!("log.{key}"), Some(value)).await.unwrap();
+        alter_broker(&mut client, "", &format!("log.{key}"), Some(value)).await.unwrap();
         client.until_offset("inherits", 0, LATEST_TIERED, uploaded).await;
     }
     node.stop().await;
@@ -95,10 +95,10 @@ async fn a_gap_is_uploaded_only_when_allowed() {
 
     let node = TestNode::start_in(dir, &store.settings(&[])).await;
     let mut client = node.client().await;
-    set(&mut client, TOPIC, "t", &TIERED).await;
+    set_configs(&mut client, TOPIC, "t", &TIERED).await;
     until_an_upload_fails(&node.node).await;
     assert_eq!(store.objects("t").len(), 0);
-    set(&mut client, BROKER, "", &[("ottla.remote.allow.gaps", "true")]).await;
+    set_configs(&mut client, BROKER, "", &[("ottla.remote.allow.gaps", "true")]).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
     assert_eq!(values(&client.next_records(&fetch_many([("t", 0, 1)])).await), expected(2..3));
     node.stop().await;
@@ -108,8 +108,13 @@ async fn a_gap_is_uploaded_only_when_allowed() {
 async fn disabling_keeps_or_deletes_remote_data() {
     let store = Directory::new();
     let (node, mut client) = start_filled(&store.settings(&[]), 3).await;
-    set(&mut client, TOPIC, "t", &[("remote.log.copy.disable", "true"), ("local.retention.bytes", "-2")])
-        .await;
+    set_configs(
+        &mut client,
+        TOPIC,
+        "t",
+        &[("remote.log.copy.disable", "true"), ("local.retention.bytes", "-2")],
+    )
+    .await;
     client.append("t", 0, 3..5).await;
     let error = alter_topic(&mut client, "t", ENABLED.0, Some("false")).await.unwrap_err();
     assert!(error.contains("remote.log.delete.on.disable"), "{error}");
@@ -117,7 +122,8 @@ async fn disabling_keeps_or_deletes_remote_data() {
     assert_eq!(store.objects("t").len(), 6);
     client.assert_reads(0..5).await;
 
-    set(&mut client, TOPIC, "t", &[(ENABLED.0, "false"), ("remote.log.delete.on.disable", "true")]).await;
+    set_configs(&mut client, TOPIC, "t", &[(ENABLED.0, "false"), ("remote.log.delete.on.disable", "true")])
+        .await;
     until("the objects are deleted", || store.objects("t").is_empty()).await;
     assert_eq!(client.offset("t", 0, EARLIEST).await, Ok(2));
     assert_eq!(client.fetch("t", 0, 0).await.error_code, ErrorCode::OffsetOutOfRange.code());
@@ -154,7 +160,7 @@ async fn unsupported_plugins_are_reported() {
         let settings = store.settings(&[(key, "com.example.Plugin")]);
         let settings: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let settings: Vec<_> = settings.iter().map(String::as_str).collect();
-        let _process = Process::start(dir.path(), free_port(), &settings, None).await;
+        let _process = BrokerProcess::start(dir.path(), free_port(), &settings, None).await;
 
         let reason = format!("{key}=com.example.Plugin is not supported");
         let is_report = |line: &str| line.contains("tiered storage is off") && line.contains(&reason);

@@ -19,7 +19,7 @@ async fn fill(client: &mut Client, partitions: i32) {
         }
     }
 
-    set(client, TOPIC, "t", &[ENABLED, ("local.retention.ms", "1000")]).await;
+    set_configs(client, TOPIC, "t", &[ENABLED, ("local.retention.ms", "1000")]).await;
     for partition in 0..partitions {
         client.until_offset("t", partition, EARLIEST_LOCAL, RECORDS).await;
     }
@@ -95,7 +95,8 @@ async fn parallel_reads_take_at_most_a_second_of_the_fetch_quota() {
 
 async fn limit_consumers(node: &TestNode, value: f64) {
     let mut client = node.client().await;
-    let altered = quotas::alter(&mut client, &[("client-id", None)], "consumer_byte_rate", Some(value)).await;
+    let altered =
+        quotas::alter_quota(&mut client, &[("client-id", None)], "consumer_byte_rate", Some(value)).await;
     assert_eq!(altered.0, ErrorCode::None);
 }
 

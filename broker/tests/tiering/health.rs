@@ -21,7 +21,7 @@ async fn denied_deletions_are_reported_until_they_succeed() {
         if deletes_topic {
             client.delete_topic("t").await;
         } else {
-            set(&mut client, TOPIC, "t", &[("retention.bytes", "1")]).await;
+            set_configs(&mut client, TOPIC, "t", &[("retention.bytes", "1")]).await;
         }
         let message = until_state(&node.node, StoreState::Unreachable).await;
         assert!(message.contains("failed to delete"), "{message}");
@@ -102,7 +102,7 @@ async fn a_broker_whose_clock_is_ahead_of_the_stores_deletes_no_segment() {
     let mut client = node.client().await;
     client.until_offset("t", 0, EARLIEST, 0).await;
 
-    set(&mut client, TOPIC, "t", &[("retention.ms", TWENTY_YEARS_MS)]).await;
+    set_configs(&mut client, TOPIC, "t", &[("retention.ms", TWENTY_YEARS_MS)]).await;
     client.append("t", 0, 3..4).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 4).await;
     let_tasks_run().await;

@@ -49,7 +49,7 @@ async fn remote_reads_time_out() {
     let own_timeout = ListOffsetsRequest { timeout_ms: 50, ..list_request("t", 0, 0) };
     let response = client.call(&own_timeout, 11).await;
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::RequestTimedOut.code());
-    set(&mut client, BROKER, "", &[("remote.list.offsets.request.timeout.ms", "50")]).await;
+    set_configs(&mut client, BROKER, "", &[("remote.list.offsets.request.timeout.ms", "50")]).await;
     assert_eq!(client.offset("t", 0, 0).await, Err(ErrorCode::RequestTimedOut));
     node.stop().await;
 }
@@ -88,7 +88,7 @@ async fn store_concurrency_is_limited() {
     assert_eq!(values(&client.next_records(&fetch_request("t", 5, 0)).await), expected(0..1));
 
     store.hold(Operation::Delete);
-    set(&mut client, TOPIC, "t", &[("retention.bytes", "1")]).await;
+    set_configs(&mut client, TOPIC, "t", &[("retention.bytes", "1")]).await;
     assert_in_flight(Operation::Delete, 4).await;
     until("all segments expire", || store.segment_objects() == 0).await;
     node.stop().await;
@@ -131,7 +131,7 @@ async fn check_quota(kind: &str, window: (&str, &str)) {
         until_eq(&what, 1, &mut progress).await;
         sleep(Duration::from_millis(1500)).await;
         assert_eq!(progress().await, 1, "{what}");
-        set(&mut node.client().await, BROKER, "", &[(&rate, "1000000")]).await;
+        set_configs(&mut node.client().await, BROKER, "", &[(&rate, "1000000")]).await;
     }
     until_eq(&what, 3, progress).await;
     node.stop().await;

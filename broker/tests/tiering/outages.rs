@@ -8,8 +8,8 @@ use ottla_wire::messages::ElectLeadersRequest;
 
 use super::replicas::{create_tiered, local_start, reassign};
 use super::*;
-use crate::common::node_on;
 use crate::common::pair::Pair;
+use crate::common::start_node_on;
 
 async fn until_lag(node: &Node, segments: f64) {
     for (name, lag) in [("remotecopylagsegments", segments), ("remotecopylagbytes", segments * BATCH_BYTES)] {
@@ -64,7 +64,7 @@ async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
 
     // So the claim on the prefix must also be written to the full disk.
     store.unmount();
-    let node = node_on(Arc::new(disk.clone()), &settings).await.unwrap();
+    let node = start_node_on(Arc::new(disk.clone()), &settings).await.unwrap();
     let mut client = connect(&node).await;
     client.create_topic("t", 1, &TIERED).await;
     client.append("t", 0, 0..4).await;

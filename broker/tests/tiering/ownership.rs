@@ -45,7 +45,7 @@ async fn a_takeover_replaces_the_named_claim() {
     let (second, mut client) = start_second(&store).await;
     let report = store_report(&second.node);
     assert_eq!((report.state, report.takeover), (StoreState::Fenced, newest.parse().ok()));
-    set(&mut client, BROKER, "", &takeover).await;
+    set_configs(&mut client, BROKER, "", &takeover).await;
     client.until_offset("second", 0, EARLIEST_LOCAL, 1).await;
     assert_eq!(store_report(&second.node).state, StoreState::Ready);
 
@@ -74,7 +74,7 @@ async fn a_changed_location_stops_uploads_until_it_is_confirmed() {
     until_fenced(&node).await;
     assert_eq!(other.objects("t").len(), 0);
 
-    set(&mut client, BROKER, "", &[("ottla.remote.takeover", "0")]).await;
+    set_configs(&mut client, BROKER, "", &[("ottla.remote.takeover", "0")]).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
     node.stop().await;
 }

@@ -155,11 +155,11 @@ async fn a_share_group_reads_remote_records() {
     let store = Directory::new();
     let (node, mut client) =
         start_filled(&store.settings(&[("group.share.assignment.interval.ms", "0")]), 4).await;
-    set(&mut client, GROUP, "g", &[("share.auto.offset.reset", "earliest")]).await;
+    set_configs(&mut client, GROUP, "g", &[("share.auto.offset.reset", "earliest")]).await;
     let mut member = Member::join(&node, "member").await;
 
     for offset in 0..4 {
-        let row = member.ask(&[], 60_000).await.responses.remove(0).partitions.remove(0);
+        let row = member.share_fetch(&[], 60_000).await.responses.remove(0).partitions.remove(0);
         let acquired: Vec<_> = row
             .acquired_records
             .iter()
@@ -217,9 +217,9 @@ async fn a_move_between_log_directories_keeps_a_transaction_across_the_local_sta
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client) = log_dir_moves::start(dir.path(), &store.settings(&[UNVERIFIED])).await;
     abort_across_the_local_start(&mut client).await;
-    let target = log_dir_moves::other(dir.path(), 0);
+    let target = log_dir_moves::move_target(dir.path(), 0);
     assert_eq!(
-        log_dir_moves::alter(&mut client, log_dir_moves::path(dir.path(), target), "t", 0).await,
+        log_dir_moves::move_replica(&mut client, log_dir_moves::path(dir.path(), target), "t", 0).await,
         ErrorCode::None
     );
     log_dir_moves::until_moved(&mut client, dir.path(), target, 0).await;

@@ -33,8 +33,8 @@ pub(super) fn local_start(node: &Node) -> i64 {
 pub(super) async fn create_tiered(nodes: &[&Node], configs: &[(&str, &str)]) -> Client {
     let ids: Vec<_> = nodes.iter().map(|node| node.broker().partitions.context().node_id).collect();
     let mut client = connect(nodes[0]).await;
-    client.create_on("t", &ids).await;
-    set(&mut client, TOPIC, "t", configs).await;
+    client.create_topic_on("t", &ids).await;
+    set_configs(&mut client, TOPIC, "t", configs).await;
 
     let is_tiered = |node: &&Node| {
         node.broker().partitions.find("t", 0).is_some_and(|partition| partition.is_tiered() == Some(true))
@@ -86,7 +86,7 @@ async fn an_empty_follower_skips_uploaded_segments() {
 async fn a_restart_keeps_the_log_start_below_the_local_start() {
     let store = Directory::new();
     let (node, mut client) = start_filled(&store.settings(&[]), 4).await;
-    set(&mut client, TOPIC, "t", &[("retention.bytes", "2000")]).await;
+    set_configs(&mut client, TOPIC, "t", &[("retention.bytes", "2000")]).await;
     until("the first segment expires", || store.objects("t").len() == 6).await;
 
     for (name, percent) in [("", (BATCH_BYTES * 3.0 / 20.0).floor()), ("local", BATCH_BYTES * 100.0)] {

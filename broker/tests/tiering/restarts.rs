@@ -26,7 +26,7 @@ async fn an_upload_that_stops_at_any_object_leaves_no_orphan_and_is_not_counted(
         client.assert_reads(0..2).await;
         let size = async || topic_metric(&node.node, "remotelogsizebytes").await;
         until_eq("the remote size", Some(BATCH_BYTES), size).await;
-        set(&mut client, TOPIC, "t", &[("retention.bytes", "1")]).await;
+        set_configs(&mut client, TOPIC, "t", &[("retention.bytes", "1")]).await;
         until("both attempts are deleted", || store.segment_objects() == 0).await;
         node.stop().await;
     }

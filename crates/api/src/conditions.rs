@@ -174,7 +174,7 @@ fn condition(
 }
 
 /// Builds a single condition. `why` is its reason and message, and defaults to `AsExpected`.
-pub fn about(
+pub fn build(
     type_: ConditionType,
     is_true: bool,
     why: Option<(&'static str, String)>,
@@ -186,7 +186,7 @@ pub fn about(
 }
 
 /// Copies the conditions of `previous` whose types are missing from `conditions`.
-pub fn keep(conditions: &mut Vec<Condition>, previous: &[Condition]) {
+pub fn carry_over(conditions: &mut Vec<Condition>, previous: &[Condition]) {
     let is_missing = |c: &&Condition| conditions.iter().all(|now| now.type_ != c.type_);
     let kept: Vec<_> = previous.iter().filter(is_missing).cloned().collect();
     conditions.extend(kept);
@@ -212,28 +212,28 @@ pub fn problems(condition: &Condition) -> Vec<(&str, &str)> {
 }
 
 /// The condition of this type.
-pub fn of(type_: ConditionType, conditions: &[Condition]) -> Option<&Condition> {
+pub fn find(type_: ConditionType, conditions: &[Condition]) -> Option<&Condition> {
     conditions.iter().find(|c| c.type_ == type_.as_str())
 }
 
 /// Whether the condition is present, is not `True`, and has this reason.
-pub fn lacks(type_: ConditionType, reason: &str, conditions: &[Condition]) -> bool {
-    of(type_, conditions).is_some_and(|c| c.status != "True" && c.reason == reason)
+pub fn is_false_with_reason(type_: ConditionType, reason: &str, conditions: &[Condition]) -> bool {
+    find(type_, conditions).is_some_and(|c| c.status != "True" && c.reason == reason)
 }
 
 /// Whether the condition is present and `True`.
-pub fn holds(type_: ConditionType, conditions: &[Condition]) -> bool {
-    of(type_, conditions).is_some_and(|c| c.status == "True")
+pub fn is_true(type_: ConditionType, conditions: &[Condition]) -> bool {
+    find(type_, conditions).is_some_and(|c| c.status == "True")
 }
 
 /// The generation of the last fully applied spec, from the `Ready` condition.
-pub fn carried_out(conditions: &[Condition]) -> Option<i64> {
-    of(ConditionType::Ready, conditions)?.observed_generation
+pub fn applied_generation(conditions: &[Condition]) -> Option<i64> {
+    find(ConditionType::Ready, conditions)?.observed_generation
 }
 
 /// Whether `conditions` has `Ready` = `True`.
 pub fn is_ready(conditions: &[Condition]) -> bool {
-    holds(ConditionType::Ready, conditions)
+    is_true(ConditionType::Ready, conditions)
 }
 
 /// Whether the condition reports a problem or unfinished work. An unknown type is expected to be `True`.
@@ -309,7 +309,7 @@ mod tests {
         let listeners_ready = |problem: Option<&str>, previous: &[Condition], second| {
             let problem = problem.map(|message| ("AddressPending", message.to_owned()));
             let is_resolved = problem.is_none();
-            super::about(
+            super::build(
                 ConditionType::ListenersReady,
                 is_resolved,
                 problem,
@@ -331,10 +331,10 @@ mod tests {
         );
 
         let mut conditions = Outcome::ready("x").conditions(&[], None, at(4));
-        keep(&mut conditions, std::slice::from_ref(&resolved));
+        carry_over(&mut conditions, std::slice::from_ref(&resolved));
         assert_eq!(conditions.last(), Some(&resolved));
 
-        keep(&mut conditions, &[listeners_ready(Some("Service c"), &[], 5)]);
+        carry_over(&mut conditions, &[listeners_ready(Some("Service c"), &[], 5)]);
         assert_eq!((conditions.len(), conditions.last()), (4, Some(&resolved)));
     }
 }

@@ -10,11 +10,11 @@ pub const REPLACED_FOR: &str = "ottla.dev/replaced-for";
 /// The start of the entry in `status.warnings` about earlier backups of a new cluster's name.
 pub const STARTED_EMPTY: &str = "this cluster started empty";
 /// A CA Secret continues an exported CA if one of these keys has it: it is the same, or was rotated since.
-pub const CA_LINEAGE_KEYS: [&str; 2] = [names::AUTHORITIES_FILE, "old.crt"];
+pub const CA_LINEAGE_KEYS: [&str; 2] = [names::CA_FILE, "old.crt"];
 
 /// The Secrets with a cluster's two CAs.
 pub fn ca_secrets(cluster: &str) -> [String; 2] {
-    [names::authority_secret(cluster), names::clients_authority_secret(cluster)]
+    [names::cluster_ca_secret(cluster), names::clients_ca_secret(cluster)]
 }
 
 /// Whether this Secret has one of the cluster's CAs, or its truststore.

@@ -132,12 +132,12 @@ pub const CERTIFICATE_FILE: &str = "tls.crt";
 /// In a Secret: the private key.
 pub const KEY_FILE: &str = "tls.key";
 /// In a Secret: the trusted CA certificates.
-pub const AUTHORITIES_FILE: &str = "ca.crt";
+pub const CA_FILE: &str = "ca.crt";
 
 /// In the Secret of a node with TLS: its private key and certificate, as a Kafka PEM key store.
 pub const KEY_STORE_FILE: &str = "tls.pem";
 /// In the Secret of a node with mutual TLS: the trusted clients CA certificates.
-pub const CLIENTS_AUTHORITIES_FILE: &str = "clients-ca.crt";
+pub const CLIENTS_CA_FILE: &str = "clients-ca.crt";
 /// In a node's Secret: the security properties, which the node reloads without a restart.
 pub const SECURITY_FILE: &str = "security.properties";
 /// In a node's Secret: the `--command-config` of the tools in its pod.
@@ -189,7 +189,7 @@ pub fn node_labels(cluster: &str, pool: &str, node: NodeId) -> BTreeMap<String, 
 }
 
 /// Labels of a node's PVCs. They omit `INSTANCE`, because a retained PVC has no owner reference.
-pub fn claim_labels(cluster: &str, pool: &str, node: NodeId) -> BTreeMap<String, String> {
+pub fn pvc_labels(cluster: &str, pool: &str, node: NodeId) -> BTreeMap<String, String> {
     let mut labels = node_labels(cluster, pool, node);
     labels.remove(INSTANCE);
     labels
@@ -221,13 +221,13 @@ pub fn pod(node_name: &str) -> String {
 }
 
 /// The PVC of one volume of a node.
-pub fn claim(node_name: &str, volume: i32) -> String {
+pub fn pvc(node_name: &str, volume: i32) -> String {
     format!("data-{volume}-{node_name}")
 }
 
 /// Parses a PVC name into volume ID, pool and node ID. Returns `None` if it is not a PVC name of this
 /// cluster.
-pub fn claimed(cluster: &str, pvc_name: &str) -> Option<(i32, String, NodeId)> {
+pub fn parse_pvc_name(cluster: &str, pvc_name: &str) -> Option<(i32, String, NodeId)> {
     let (volume, node) = pvc_name.strip_prefix("data-")?.split_once('-')?;
     let (pool, id) = node.strip_prefix(cluster)?.strip_prefix('-')?.rsplit_once('-')?;
     Some((volume.parse().ok()?, pool.to_owned(), NodeId(id.parse().ok()?)))
@@ -293,12 +293,12 @@ pub fn last_valid_spec(cluster: &str) -> String {
 }
 
 /// The Secret with the certificate and private key of the cluster CA, which signs node certificates.
-pub fn authority_secret(cluster: &str) -> String {
+pub fn cluster_ca_secret(cluster: &str) -> String {
     format!("{cluster}-admin-ca")
 }
 
 /// The Secret with the certificate and private key of the clients CA, which signs user certificates.
-pub fn clients_authority_secret(cluster: &str) -> String {
+pub fn clients_ca_secret(cluster: &str) -> String {
     format!("{cluster}-clients-ca")
 }
 
@@ -401,13 +401,13 @@ mod tests {
 
     #[test]
     fn pvc_names_round_trip() {
-        let name = claim(&node("demo", "quick-ssd", NodeId(12)), 3);
-        assert_eq!(claimed("demo", &name), Some((3, "quick-ssd".to_owned(), NodeId(12))));
+        let name = pvc(&node("demo", "quick-ssd", NodeId(12)), 3);
+        assert_eq!(parse_pvc_name("demo", &name), Some((3, "quick-ssd".to_owned(), NodeId(12))));
 
         for other in
             ["data-0-demos-main-0", "data-0-demo-0", "data-x-demo-main-0", "data-0-demo-main-x", "old"]
         {
-            assert_eq!(claimed("demo", other), None, "{other}");
+            assert_eq!(parse_pvc_name("demo", other), None, "{other}");
         }
     }
 

@@ -386,15 +386,15 @@ pub struct Resources {
 fn quantities<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Quantity>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Given {
+    enum RawQuantity {
         Text(String),
         Number(i64),
     }
 
-    let raw = BTreeMap::<String, Given>::deserialize(deserializer)?;
+    let raw = BTreeMap::<String, RawQuantity>::deserialize(deserializer)?;
     let quantity = |raw| match raw {
-        Given::Text(text) => Quantity(text),
-        Given::Number(number) => Quantity(number.to_string()),
+        RawQuantity::Text(text) => Quantity(text),
+        RawQuantity::Number(number) => Quantity(number.to_string()),
     };
     Ok(raw.into_iter().map(|(name, raw)| (name, quantity(raw))).collect())
 }
@@ -418,7 +418,7 @@ pub(super) fn annotations_schema(_: &mut SchemaGenerator) -> Schema {
 impl PodSettings {
     /// Merges a pool's settings over `base`, the cluster's settings.
     #[must_use]
-    pub fn over(&self, base: &Self) -> Self {
+    pub fn merged_over(&self, base: &Self) -> Self {
         let own = self.clone();
         Self {
             metadata: Metadata {
@@ -437,8 +437,8 @@ impl PodSettings {
             termination_grace_period_seconds: own
                 .termination_grace_period_seconds
                 .or(base.termination_grace_period_seconds),
-            env: named(&base.env, own.env, |v| &v.name),
-            volumes: named(&base.volumes, own.volumes, |v| &v.name),
+            env: merge_by_name(&base.env, own.env, |v| &v.name),
+            volumes: merge_by_name(&base.volumes, own.volumes, |v| &v.name),
             liveness_probe: own.liveness_probe.or(base.liveness_probe),
             readiness_probe: own.readiness_probe.or(base.readiness_probe),
         }
@@ -455,7 +455,7 @@ fn merged(base: &BTreeMap<String, String>, own: BTreeMap<String, String>) -> BTr
 }
 
 /// Returns the entries of `base` that `own` does not override, followed by `own`.
-fn named<T: Clone>(base: &[T], own: Vec<T>, name: impl Fn(&T) -> &String) -> Vec<T> {
+fn merge_by_name<T: Clone>(base: &[T], own: Vec<T>, name: impl Fn(&T) -> &String) -> Vec<T> {
     let kept = base.iter().filter(|b| own.iter().all(|o| name(o) != name(b))).cloned();
     kept.collect::<Vec<_>>().into_iter().chain(own).collect()
 }
@@ -495,9 +495,9 @@ mod tests {
             "env": [{"name": "B", "value": "1"}, {"name": "A", "value": "2"}],
             "livenessProbe": {"failureThreshold": 9},
         }));
-        assert_eq!(pool.over(&cluster), expected);
-        assert_eq!(PodSettings::default().over(&cluster), cluster);
-        assert_eq!(cluster.over(&PodSettings::default()), cluster);
+        assert_eq!(pool.merged_over(&cluster), expected);
+        assert_eq!(PodSettings::default().merged_over(&cluster), cluster);
+        assert_eq!(cluster.merged_over(&PodSettings::default()), cluster);
     }
 
     #[test]

@@ -49,7 +49,7 @@ pub struct Rollout {
 
 impl Rollout {
     /// The maximum number of nodes that restart at the same time.
-    pub fn at_a_time(&self) -> usize {
+    pub fn max_concurrent_restarts(&self) -> usize {
         self.max_unavailable.and_then(|max| usize::try_from(max).ok()).unwrap_or(1)
     }
 

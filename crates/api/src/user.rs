@@ -365,8 +365,8 @@ pub struct KafkaUserStatus {
 
     /// ACLs, passwords and quotas that the operator has created for this resource. It deletes them when they
     /// are removed from the spec.
-    #[serde(default, skip_serializing_if = "Made::is_empty")]
-    pub made: Made,
+    #[serde(default, skip_serializing_if = "ManagedEntries::is_empty")]
+    pub made: ManagedEntries,
 
     /// ACLs of this user that were created outside this resource. They are in effect, and the operator does
     /// not change them.
@@ -376,7 +376,7 @@ pub struct KafkaUserStatus {
 
 /// ACLs, passwords and quotas that the operator has created for a user.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Made {
+pub struct ManagedEntries {
     /// ACLs, each as permission, operation, resource type, pattern type, host and resource name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acls: Vec<String>,
@@ -388,7 +388,7 @@ pub struct Made {
     pub quotas: Vec<String>,
 }
 
-impl Made {
+impl ManagedEntries {
     /// Whether the operator has created nothing.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -397,13 +397,13 @@ impl Made {
 
 impl KafkaUser {
     /// Whether its cluster is in another namespace.
-    pub fn is_of_tenant(&self) -> bool {
+    pub fn belongs_to_tenant(&self) -> bool {
         self.spec.cluster_namespace.is_some() && self.spec.cluster_namespace != self.metadata.namespace
     }
 
     /// A name that is unique within the cluster: `NAMESPACE/NAME` for a tenant's user, otherwise `NAME`.
     pub fn qualified_name(&self) -> String {
-        let namespace = self.metadata.namespace.as_deref().filter(|_| self.is_of_tenant());
+        let namespace = self.metadata.namespace.as_deref().filter(|_| self.belongs_to_tenant());
         names::qualify(namespace, &self.name_any())
     }
 

@@ -49,7 +49,7 @@ impl Mechanism {
 
 impl Login {
     /// The client's single message in the PLAIN mechanism.
-    pub(crate) fn plain(&self) -> Vec<u8> {
+    pub(crate) fn plain_message(&self) -> Vec<u8> {
         format!("\0{}\0{}", self.user, self.password).into_bytes()
     }
 }

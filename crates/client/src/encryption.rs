@@ -16,13 +16,13 @@ use crate::environment::Stream;
 const READ_BUFFER: usize = 32 * 1024;
 
 /// Returns the TLS config for a new connection, or `None` while no certificate is available.
-type Settings = dyn Fn() -> Option<Arc<ClientConfig>> + Send + Sync;
+type ConfigProvider = dyn Fn() -> Option<Arc<ClientConfig>> + Send + Sync;
 
 /// The TLS settings for connecting to a node.
 #[derive(Clone)]
 pub struct Encryption {
-    settings: Arc<Settings>,
-    is_needed: Arc<AtomicBool>,
+    settings: Arc<ConfigProvider>,
+    is_required: Arc<AtomicBool>,
     is_strict: bool,
     pub(crate) replaces_login: bool,
 }
@@ -36,7 +36,7 @@ impl Encryption {
     ) -> Self {
         Self {
             settings: Arc::new(settings),
-            is_needed: Arc::new(is_required.into()),
+            is_required: Arc::new(is_required.into()),
             is_strict: false,
             replaces_login: false,
         }
@@ -59,26 +59,30 @@ impl Encryption {
         let tls = error.get_ref().and_then(|inner| inner.downcast_ref());
         let is_rejected =
             matches!(tls, Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)));
-        !(self.is_needed() || (self.is_strict && is_rejected))
+        !(self.is_required() || (self.is_strict && is_rejected))
     }
 
     /// Sets whether future connections require TLS. This affects all clones.
-    pub fn set_needed(&self, is_required: bool) {
-        self.is_needed.store(is_required, Ordering::Relaxed);
+    pub fn set_required(&self, is_required: bool) {
+        self.is_required.store(is_required, Ordering::Relaxed);
     }
 
     /// Whether TLS is required or a certificate is available.
-    pub(crate) fn is_possible(&self) -> bool {
-        self.is_needed() || (self.settings)().is_some()
+    pub(crate) fn should_attempt(&self) -> bool {
+        self.is_required() || (self.settings)().is_some()
     }
 
-    pub(crate) fn is_needed(&self) -> bool {
-        self.is_needed.load(Ordering::Relaxed)
+    pub(crate) fn is_required(&self) -> bool {
+        self.is_required.load(Ordering::Relaxed)
     }
 
     /// Performs the TLS handshake. The node's certificate must be valid for the host in `address`
     /// (`host:port`).
-    pub(crate) async fn begin(&self, address: &str, socket: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
+    pub(crate) async fn handshake(
+        &self,
+        address: &str,
+        socket: Box<dyn Stream>,
+    ) -> io::Result<Box<dyn Stream>> {
         let settings = (self.settings)().ok_or_else(|| {
             io::Error::other(
                 "cannot connect with TLS: the connecting node has no valid TLS certificate; check its \
@@ -118,6 +122,6 @@ pub fn describe_io_error(error: &io::Error) -> String {
 
 impl fmt::Debug for Encryption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Encryption").field("is_needed", &self.is_needed).finish_non_exhaustive()
+        f.debug_struct("Encryption").field("is_needed", &self.is_required).finish_non_exhaustive()
     }
 }

@@ -11,12 +11,12 @@ use rustls::sign::CertifiedKey;
 pub struct Identity {
     pub(crate) certified: Arc<CertifiedKey>,
     pub(crate) roots: Arc<RootCertStore>,
-    pub(crate) authorities: Vec<CertificateDer<'static>>,
+    pub(crate) ca_certificates: Vec<CertificateDer<'static>>,
 }
 
 /// Identities are equal if they present and trust the same certificates.
 impl PartialEq for Identity {
     fn eq(&self, other: &Self) -> bool {
-        self.certified.cert == other.certified.cert && self.authorities == other.authorities
+        self.certified.cert == other.certified.cert && self.ca_certificates == other.ca_certificates
     }
 }

@@ -40,25 +40,25 @@ pub use credentials::{Login, Mechanism};
 pub use encryption::{Encryption, describe_io_error};
 use environment::Stream;
 pub use hash::ScramHash;
-pub use pipeline::Sent;
+pub use pipeline::InFlightRequest;
 pub use rustls::ClientConfig;
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ConnectionOptions {
     /// `client.id` of every request.
     pub client_id: Str,
     /// The timeout for connecting, and for each request.
     pub deadline: Duration,
     /// The maximum response size. The buffer grows as data arrives, and is not sized by the length prefix.
-    pub longest_answer: usize,
+    pub max_response_bytes: usize,
     /// The TLS and SASL settings.
-    pub security: Security,
+    pub security: ConnectionSecurity,
 }
 
 /// A connection's encryption and authentication. The default is unauthenticated plaintext.
 #[derive(Clone, Debug, Default)]
-pub struct Security {
+pub struct ConnectionSecurity {
     /// The TLS settings, or `None` for plaintext.
     pub encryption: Option<Encryption>,
     /// The SASL credentials, or `None` to skip SASL.
@@ -115,20 +115,20 @@ pub fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-async fn connect(address: &str, options: &Options) -> Result<Box<dyn Stream>, CallError> {
-    in_time(address, options, environment::connect(address)).await
+async fn connect(address: &str, options: &ConnectionOptions) -> Result<Box<dyn Stream>, CallError> {
+    with_timeout(address, options, environment::connect(address)).await
 }
 
-async fn in_time<T>(
+async fn with_timeout<T>(
     address: &str,
-    options: &Options,
+    options: &ConnectionOptions,
     operation: impl Future<Output = io::Result<T>>,
 ) -> Result<T, CallError> {
-    outcome(address, timeout(options.deadline, operation).await.ok())
+    into_call_result(address, timeout(options.deadline, operation).await.ok())
 }
 
 /// A `result` of `None` means that the operation timed out.
-fn outcome<T>(address: &str, result: Option<io::Result<T>>) -> Result<T, CallError> {
+fn into_call_result<T>(address: &str, result: Option<io::Result<T>>) -> Result<T, CallError> {
     let done = result.ok_or_else(|| CallError::Deadline(address.to_owned()))?;
     done.map_err(|source| CallError::Io { address: address.to_owned(), source })
 }
@@ -141,13 +141,13 @@ pub type Versions = HashMap<i16, (i16, i16)>;
 pub struct Connection {
     stream: Box<dyn Stream>,
     address: String,
-    options: Options,
+    options: ConnectionOptions,
     versions: Arc<Versions>,
     correlation_id: i32,
     /// Bytes that were received but not yet decoded.
     unread: BytesMut,
     /// The time at which SASL reauthentication is due.
-    renewed_at: Option<Instant>,
+    reauthenticate_at: Option<Instant>,
     is_encrypted: bool,
 }
 
@@ -156,30 +156,34 @@ impl Connection {
     ///
     /// # Errors
     /// The node cannot be reached in time, does not speak the Kafka protocol, or rejects the credentials.
-    pub async fn open(address: &str, options: Options) -> Result<Self, CallError> {
+    pub async fn open(address: &str, options: ConnectionOptions) -> Result<Self, CallError> {
         let socket = connect(address, &options).await?;
-        let Some(encryption) = options.security.encryption.clone().filter(Encryption::is_possible) else {
-            return Self::greet(socket, address, options).await;
+        let Some(encryption) = options.security.encryption.clone().filter(Encryption::should_attempt) else {
+            return Self::initialize(socket, address, options).await;
         };
 
         let encrypted = async {
-            let stream = in_time(address, &options, encryption.begin(address, socket)).await?;
+            let stream = with_timeout(address, &options, encryption.handshake(address, socket)).await?;
             let mut options = options.clone();
             options.security.login.take_if(|_| encryption.replaces_login);
-            Ok(Self { is_encrypted: true, ..Self::greet(stream, address, options).await? })
+            Ok(Self { is_encrypted: true, ..Self::initialize(stream, address, options).await? })
         };
 
         match encrypted.await {
             Err(CallError::Io { source, .. }) if encryption.may_fall_back(&source) => {
                 let socket = connect(address, &options).await?;
-                Self::greet(socket, address, options).await
+                Self::initialize(socket, address, options).await
             }
             result => result,
         }
     }
 
     /// Negotiates API versions and authenticates.
-    async fn greet(stream: Box<dyn Stream>, address: &str, options: Options) -> Result<Self, CallError> {
+    async fn initialize(
+        stream: Box<dyn Stream>,
+        address: &str,
+        options: ConnectionOptions,
+    ) -> Result<Self, CallError> {
         let address = address.to_owned();
         let versions = Arc::default();
         let unread = BytesMut::new();
@@ -190,11 +194,11 @@ impl Connection {
             versions,
             correlation_id: 0,
             unread,
-            renewed_at: None,
+            reauthenticate_at: None,
             is_encrypted: false,
         };
 
-        let response = connection.send_at(&ApiVersionsRequest::default(), 0).await?;
+        let response = connection.send_with_version(&ApiVersionsRequest::default(), 0).await?;
         if response.error_code != 0 {
             let code = ErrorCode::try_from(response.error_code);
             return Err(CallError::Versions(code.unwrap_or(ErrorCode::UnknownServerError)));
@@ -246,8 +250,8 @@ impl Connection {
     /// this future is dropped before it completes.
     pub async fn send<R: Request>(&mut self, request: &R) -> Result<R::Response, CallError> {
         let version = self.common_version::<R>()?;
-        self.renew().await?;
-        self.send_at(request, version).await
+        self.reauthenticate_if_due().await?;
+        self.send_with_version(request, version).await
     }
 
     /// Like [`Connection::send`], but `build` creates the request for the negotiated version.
@@ -259,14 +263,18 @@ impl Connection {
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, CallError> {
         let version = self.common_version::<R>()?;
-        self.renew().await?;
+        self.reauthenticate_if_due().await?;
 
         let body = self.encode(&build(version), version)?;
         let sent = self.write::<R>(body, version).await?;
         self.receive(&sent).await
     }
 
-    async fn send_at<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, CallError> {
+    async fn send_with_version<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, CallError> {
         let body = self.encode(request, version)?;
         let sent = self.write::<R>(body, version).await?;
         self.receive(&sent).await

@@ -7,7 +7,7 @@ use ottla_wire::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, Sa
 use tokio::time::Instant;
 
 use super::credentials::Mechanism;
-use super::scram::{Scram, is_proven};
+use super::scram::{ScramClient, is_valid_server_final};
 use super::{CallError, Connection};
 
 impl Connection {
@@ -16,7 +16,8 @@ impl Connection {
         let Some(login) = self.options.security.login.clone() else { return Ok(()) };
 
         let request = SaslHandshakeRequest { mechanism: Str::from(login.mechanism.name()) };
-        let handshake = self.send_at(&request, self.common_version::<SaslHandshakeRequest>()?).await?;
+        let handshake =
+            self.send_with_version(&request, self.common_version::<SaslHandshakeRequest>()?).await?;
         if handshake.error_code != 0 {
             let offered = handshake.mechanisms.join(", ");
             return Err(CallError::Denied(format!(
@@ -27,20 +28,20 @@ impl Connection {
         }
 
         let final_response = if login.mechanism == Mechanism::Plain {
-            self.prove(login.plain()).await?
+            self.send_sasl_message(login.plain_message()).await?
         } else {
-            let scram = Scram::begin(&login).ok_or(CallError::Protocol(
+            let scram = ScramClient::begin(&login).ok_or(CallError::Protocol(
                 "cannot start SCRAM authentication: the system's random number generator failed on the \
                  client's machine",
             ))?;
-            let challenge = self.prove(scram.first()).await?;
-            let client_final = scram.answer(&challenge.auth_bytes);
+            let challenge = self.send_sasl_message(scram.client_first()).await?;
+            let client_final = scram.client_final(&challenge.auth_bytes);
             let (proof, expected) = client_final.ok_or(CallError::Protocol(
                 "the node sent no valid SCRAM challenge: check the port and the SASL mechanism",
             ))?;
 
-            let final_response = self.prove(proof).await?;
-            if !is_proven(&final_response.auth_bytes, &expected) {
+            let final_response = self.send_sasl_message(proof).await?;
+            if !is_valid_server_final(&final_response.auth_bytes, &expected) {
                 return Err(CallError::Protocol(
                     "the node's SCRAM signature is invalid: \
                      it could not prove that it has this user's credential",
@@ -51,13 +52,14 @@ impl Connection {
 
         let lifetime = u64::try_from(final_response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
         // Reauthenticate at 90% of the session lifetime, so that the exchange completes before it expires.
-        self.renewed_at = lifetime.map(|ms| Instant::now() + Duration::from_millis(ms / 10 * 9));
+        self.reauthenticate_at = lifetime.map(|ms| Instant::now() + Duration::from_millis(ms / 10 * 9));
         Ok(())
     }
 
-    async fn prove(&mut self, message: Vec<u8>) -> Result<SaslAuthenticateResponse, CallError> {
+    async fn send_sasl_message(&mut self, message: Vec<u8>) -> Result<SaslAuthenticateResponse, CallError> {
         let request = SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() };
-        let response = self.send_at(&request, self.common_version::<SaslAuthenticateRequest>()?).await?;
+        let response =
+            self.send_with_version(&request, self.common_version::<SaslAuthenticateRequest>()?).await?;
         if response.error_code == 0 {
             return Ok(response);
         }
@@ -70,14 +72,14 @@ impl Connection {
 
     /// Whether the SASL session is about to expire.
     pub fn is_login_due(&self) -> bool {
-        self.renewed_at.is_some_and(|at| at <= Instant::now())
+        self.reauthenticate_at.is_some_and(|at| at <= Instant::now())
     }
 
     /// Reauthenticates if the session is about to expire. No request may be in flight in that case.
     ///
     /// # Errors
     /// See [`Connection::open`].
-    pub async fn renew(&mut self) -> Result<(), CallError> {
+    pub async fn reauthenticate_if_due(&mut self) -> Result<(), CallError> {
         if self.is_login_due() { self.log_in().await } else { Ok(()) }
     }
 }

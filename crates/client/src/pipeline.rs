@@ -11,18 +11,18 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{CallError, Connection};
 
-const LENGTH: usize = 4;
+const LENGTH_PREFIX_BYTES: usize = 4;
 /// The buffer size for a response whose length is not known yet.
-pub(super) const FIRST: usize = 4 * 1024;
+pub(super) const INITIAL_BUFFER_BYTES: usize = 4 * 1024;
 /// The response buffer grows by at most this many bytes at a time, or doubles if that is more.
-const STEP: usize = 64 * 1024;
+const BUFFER_GROWTH_BYTES: usize = 64 * 1024;
 
 /// A request that was sent and awaits its response.
 #[derive(Debug)]
-pub struct Sent<R> {
+pub struct InFlightRequest<R> {
     correlation_id: i32,
     version: i16,
-    due: Instant,
+    deadline: Instant,
     request: PhantomData<fn(R)>,
 }
 
@@ -32,7 +32,7 @@ impl Connection {
     ///
     /// # Errors
     /// See [`Connection::send`].
-    pub async fn submit<R: Request>(&mut self, request: &R) -> Result<Sent<R>, CallError> {
+    pub async fn submit<R: Request>(&mut self, request: &R) -> Result<InFlightRequest<R>, CallError> {
         let version = self.common_version::<R>()?;
         let body = self.encode(request, version)?;
         self.write(body, version).await
@@ -42,9 +42,9 @@ impl Connection {
     ///
     /// # Errors
     /// See [`Connection::send`].
-    pub async fn receive<R: Request>(&mut self, sent: &Sent<R>) -> Result<R::Response, CallError> {
-        let frame = timeout_at(sent.due, self.read_frame()).await;
-        let mut decoder = Decoder::new(crate::outcome(&self.address, frame.ok())?);
+    pub async fn receive<R: Request>(&mut self, sent: &InFlightRequest<R>) -> Result<R::Response, CallError> {
+        let frame = timeout_at(sent.deadline, self.read_frame()).await;
+        let mut decoder = Decoder::new(crate::into_call_result(&self.address, frame.ok())?);
 
         let header = ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(sent.version))?;
         if header.correlation_id != sent.correlation_id {
@@ -55,11 +55,15 @@ impl Connection {
     }
 
     /// Writes `body`, which must be the most recently encoded request.
-    pub(super) async fn write<R>(&mut self, body: Bytes, version: i16) -> Result<Sent<R>, CallError> {
+    pub(super) async fn write<R>(
+        &mut self,
+        body: Bytes,
+        version: i16,
+    ) -> Result<InFlightRequest<R>, CallError> {
         let deadline = Instant::now() + self.options.deadline;
         let written = timeout_at(deadline, self.write_frame(&body)).await;
-        crate::outcome(&self.address, written.ok())?;
-        Ok(Sent { correlation_id: self.correlation_id, version, due: deadline, request: PhantomData })
+        crate::into_call_result(&self.address, written.ok())?;
+        Ok(InFlightRequest { correlation_id: self.correlation_id, version, deadline, request: PhantomData })
     }
 
     async fn write_frame(&mut self, body: &Bytes) -> io::Result<()> {
@@ -71,12 +75,12 @@ impl Connection {
 
     async fn read_frame(&mut self) -> io::Result<Bytes> {
         if self.unread.is_empty() {
-            self.unread.reserve(FIRST);
+            self.unread.reserve(INITIAL_BUFFER_BYTES);
         }
 
-        self.read_until(LENGTH).await?;
+        self.read_until(LENGTH_PREFIX_BYTES).await?;
         let length = usize::try_from((&self.unread[..]).get_u32()).unwrap_or(usize::MAX);
-        if length > self.options.longest_answer {
+        if length > self.options.max_response_bytes {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
@@ -86,8 +90,8 @@ impl Connection {
             ));
         }
 
-        self.read_until(length.saturating_add(LENGTH)).await?;
-        self.unread.advance(LENGTH);
+        self.read_until(length.saturating_add(LENGTH_PREFIX_BYTES)).await?;
+        self.unread.advance(LENGTH_PREFIX_BYTES);
         let frame = self.unread.split_to(length).freeze();
         if self.unread.is_empty() {
             // An idle connection must not keep the buffer of its last response.
@@ -100,7 +104,7 @@ impl Connection {
     /// Reads until at least `length` bytes are buffered.
     async fn read_until(&mut self, length: usize) -> io::Result<()> {
         while self.unread.len() < length {
-            self.unread.reserve((length - self.unread.len()).min(self.unread.len().max(STEP)));
+            self.unread.reserve((length - self.unread.len()).min(self.unread.len().max(BUFFER_GROWTH_BYTES)));
             if self.stream.read_buf(&mut self.unread).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }

@@ -10,23 +10,23 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use super::credentials::{Login, Mechanism};
 use super::hash::ScramHash;
 
-const NONCE: usize = 24;
+const NONCE_BYTES: usize = 24;
 /// Challenges with a higher iteration count are rejected. Kafka uses at most 16,384.
-const MOST_ITERATIONS: u32 = 1 << 20;
+const MAX_ITERATIONS: u32 = 1 << 20;
 
 /// The state of one SCRAM exchange.
 #[derive(Debug)]
-pub(crate) struct Scram<'a> {
+pub(crate) struct ScramClient<'a> {
     login: &'a Login,
     /// The `client-first-message-bare`: the first message without its GS2 header.
     bare: String,
     nonce: String,
 }
 
-impl<'a> Scram<'a> {
+impl<'a> ScramClient<'a> {
     /// Starts an exchange with a random nonce. Returns `None` if the random number generator fails.
     pub(crate) fn begin(login: &'a Login) -> Option<Self> {
-        let mut random = [0; NONCE];
+        let mut random = [0; NONCE_BYTES];
         rand::fill(&mut random).ok()?;
         Some(Self::with_nonce(login, BASE64.encode(random)))
     }
@@ -38,24 +38,24 @@ impl<'a> Scram<'a> {
     }
 
     /// The `client-first-message`.
-    pub(crate) fn first(&self) -> Vec<u8> {
+    pub(crate) fn client_first(&self) -> Vec<u8> {
         format!("n,,{}", self.bare).into_bytes()
     }
 
     /// Returns the `client-final-message` and the expected `server-final-message`, or `None` if the challenge
     /// is invalid.
-    pub(crate) fn answer(&self, challenge: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    pub(crate) fn client_final(&self, challenge: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         let challenge = std::str::from_utf8(challenge).ok()?;
         let mut fields = challenge.split(',');
         let nonce = fields.next()?.strip_prefix("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
         let salt = BASE64.decode(fields.next()?.strip_prefix("s=")?).ok()?;
         let iterations: NonZeroU32 = fields.next()?.strip_prefix("i=")?.parse().ok()?;
-        if iterations.get() > MOST_ITERATIONS {
+        if iterations.get() > MAX_ITERATIONS {
             return None;
         }
 
         let hash = self.hash();
-        let salted = hash.salted(&self.login.password, &salt, iterations);
+        let salted = hash.salted_password(&self.login.password, &salt, iterations);
         let client_key = hash.client_key(&salted);
         let without_proof = format!("c=biws,r={nonce}");
         let auth_message = format!("{},{challenge},{without_proof}", self.bare);
@@ -76,7 +76,7 @@ impl<'a> Scram<'a> {
 }
 
 /// Compares the server's final message with the expected one in constant time.
-pub(crate) fn is_proven(received: &[u8], expected: &[u8]) -> bool {
+pub(crate) fn is_valid_server_final(received: &[u8], expected: &[u8]) -> bool {
     verify_slices_are_equal(received, expected).is_ok()
 }
 
@@ -89,16 +89,16 @@ mod tests {
         let user = "user".to_owned();
         let password = "pencil".to_owned();
         let login = Login { mechanism: Mechanism::ScramSha256, user, password, is_token: false };
-        let scram = Scram::with_nonce(&login, "rOprNGfwEbeRWgbNEkqO".to_owned());
-        assert_eq!(scram.first(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
+        let scram = ScramClient::with_nonce(&login, "rOprNGfwEbeRWgbNEkqO".to_owned());
+        assert_eq!(scram.client_first(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
 
         let challenge =
             "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-        let (proof, expected) = scram.answer(challenge.as_bytes()).unwrap();
+        let (proof, expected) = scram.client_final(challenge.as_bytes()).unwrap();
         let signed = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let expected_proof = format!("{signed},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
         assert_eq!(proof, expected_proof.as_bytes());
-        assert!(is_proven(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=", &expected));
+        assert!(is_valid_server_final(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=", &expected));
     }
 
     #[test]
@@ -106,9 +106,9 @@ mod tests {
         let user = "a=b,c".to_owned();
         let password = "x".to_owned();
         let login = Login { mechanism: Mechanism::ScramSha512, user, password, is_token: false };
-        let scram = Scram::with_nonce(&login, "mine".to_owned());
-        assert_eq!(scram.first(), b"n,,n=a=3Db=2Cc,r=mine");
-        assert!(scram.answer(b"r=mine+its,s=AAAA,i=4096").is_some());
+        let scram = ScramClient::with_nonce(&login, "mine".to_owned());
+        assert_eq!(scram.client_first(), b"n,,n=a=3Db=2Cc,r=mine");
+        assert!(scram.client_final(b"r=mine+its,s=AAAA,i=4096").is_some());
 
         for invalid in [
             "",
@@ -117,7 +117,7 @@ mod tests {
             "r=mine,s=AAAA,i=0",
             "r=mine,s=AAAA,i=4294967295",
         ] {
-            assert!(scram.answer(invalid.as_bytes()).is_none(), "{invalid}");
+            assert!(scram.client_final(invalid.as_bytes()).is_none(), "{invalid}");
         }
     }
 }

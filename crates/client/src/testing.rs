@@ -12,13 +12,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Returns the response frame for an API key, version and correlation ID. It is not called for ApiVersions.
-pub type Answer = Arc<dyn Fn(ApiKey, i16, i32) -> Option<Bytes> + Send + Sync>;
+pub type MockHandler = Arc<dyn Fn(ApiKey, i16, i32) -> Option<Bytes> + Send + Sync>;
 
-/// Like [`Answer`], but also receives the request body.
-pub type Served = Arc<dyn Fn(ApiKey, i16, i32, Decoder) -> Option<Bytes> + Send + Sync>;
+/// Like [`MockHandler`], but also receives the request body.
+pub type MockBodyHandler = Arc<dyn Fn(ApiKey, i16, i32, Decoder) -> Option<Bytes> + Send + Sync>;
 
 /// The APIs that the mock advertises.
-const OFFERED: [ApiKey; 16] = [
+const SUPPORTED_APIS: [ApiKey; 16] = [
     ApiKey::DescribeCluster,
     ApiKey::Metadata,
     ApiKey::DescribeConfigs,
@@ -39,12 +39,12 @@ const OFFERED: [ApiKey; 16] = [
 
 /// Starts a mock broker that advertises a few APIs up to `version`, and closes the connection if `handler`
 /// returns `None`. Returns its address and a count of accepted connections.
-pub async fn broker(version: i16, handler: Answer) -> (String, Arc<AtomicUsize>) {
-    serving(version, Arc::new(move |key, version, id, _| handler(key, version, id))).await
+pub async fn broker(version: i16, handler: MockHandler) -> (String, Arc<AtomicUsize>) {
+    broker_with_body_handler(version, Arc::new(move |key, version, id, _| handler(key, version, id))).await
 }
 
 /// Like [`broker`], with a handler that receives the request body.
-pub async fn serving(version: i16, handler: Served) -> (String, Arc<AtomicUsize>) {
+pub async fn broker_with_body_handler(version: i16, handler: MockBodyHandler) -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let connections = Arc::new(AtomicUsize::new(0));
@@ -60,7 +60,7 @@ pub async fn serving(version: i16, handler: Served) -> (String, Arc<AtomicUsize>
     (address, connections)
 }
 
-async fn serve(mut stream: TcpStream, version: i16, handler: Served) {
+async fn serve(mut stream: TcpStream, version: i16, handler: MockBodyHandler) {
     while let Ok(length) = stream.read_u32().await {
         // A TLS ClientHello looks like the start of a huge frame.
         let Some(length) = usize::try_from(length).ok().filter(|length| *length < 1 << 24) else { return };
@@ -70,7 +70,7 @@ async fn serve(mut stream: TcpStream, version: i16, handler: Served) {
         let key = ApiKey::try_from(header.request_api_key).unwrap();
 
         let response = match key {
-            ApiKey::ApiVersions => Some(offer(version, header.correlation_id)),
+            ApiKey::ApiVersions => Some(api_versions_response(version, header.correlation_id)),
             _ => handler(key, header.request_api_version, header.correlation_id, body),
         };
         let Some(response) = response else { return };
@@ -78,8 +78,8 @@ async fn serve(mut stream: TcpStream, version: i16, handler: Served) {
     }
 }
 
-fn offer(version: i16, correlation_id: i32) -> Bytes {
-    let api_keys = OFFERED.map(|key| ApiVersion {
+fn api_versions_response(version: i16, correlation_id: i32) -> Bytes {
+    let api_keys = SUPPORTED_APIS.map(|key| ApiVersion {
         api_key: key.code(),
         min_version: 0,
         max_version: version,

@@ -6,7 +6,7 @@ use ottla_wire::messages::{ElectLeadersRequest, MetadataRequest, MetadataRespons
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use super::pipeline::FIRST;
+use super::pipeline::INITIAL_BUFFER_BYTES;
 use super::testing::{broker, framed};
 use super::*;
 
@@ -15,7 +15,12 @@ async fn open(address: &str) -> Result<Connection, CallError> {
     let deadline = Duration::from_secs(10);
     Connection::open(
         address,
-        Options { client_id, deadline, longest_answer: 1 << 20, security: Security::default() },
+        ConnectionOptions {
+            client_id,
+            deadline,
+            max_response_bytes: 1 << 20,
+            security: ConnectionSecurity::default(),
+        },
     )
     .await
 }
@@ -65,7 +70,7 @@ async fn malformed_responses_are_errors() {
     ];
 
     for (case, respond) in cases {
-        let (address, _) = broker(4, Arc::new(move |key, version, id| Some(answer(key, version, id)))).await;
+        let (address, _) = broker(4, Arc::new(move |key, version, id| Some(respond(key, version, id)))).await;
         let result = open(&address).await.unwrap().send(&MetadataRequest::default()).await;
         assert!(result.is_err(), "{case}");
     }
@@ -87,7 +92,7 @@ async fn an_unresponsive_broker_times_out() {
 }
 
 /// Sends a request to a server that writes the response in these pieces, and returns the client's result.
-async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, CallError> {
+async fn receive_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, CallError> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (other, _) = broker(4, Arc::new(|_, _, _| None)).await;
@@ -108,7 +113,12 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
         let stream = tokio::net::TcpStream::connect(&address).await.unwrap();
         let client_id = Str::from_static("test");
         let deadline = Duration::from_secs(10);
-        let options = Options { client_id, deadline, longest_answer: 1 << 20, security: Security::default() };
+        let options = ConnectionOptions {
+            client_id,
+            deadline,
+            max_response_bytes: 1 << 20,
+            security: ConnectionSecurity::default(),
+        };
         let mut connection = Connection {
             stream: Box::new(stream),
             address: address.clone(),
@@ -116,7 +126,7 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
             versions,
             correlation_id: 0,
             unread: BytesMut::new(),
-            renewed_at: None,
+            reauthenticate_at: None,
             is_encrypted: false,
         };
         connection.send(&MetadataRequest::default()).await
@@ -131,20 +141,26 @@ async fn a_fragmented_response_is_reassembled() {
     let expected = MetadataResponse { cluster_id: Some(Str::from(&*cluster)), ..Default::default() };
     let frame = framed(&expected, ApiKey::Metadata, 4, 1);
 
-    for cuts in [vec![], vec![1], vec![4], vec![5, 17_000], vec![2, 4, FIRST, FIRST + 4, frame.len() - 1]] {
+    for cuts in [
+        vec![],
+        vec![1],
+        vec![4],
+        vec![5, 17_000],
+        vec![2, 4, INITIAL_BUFFER_BYTES, INITIAL_BUFFER_BYTES + 4, frame.len() - 1],
+    ] {
         let ends = cuts.iter().copied().chain([frame.len()]);
         let begins = [0].into_iter().chain(cuts.iter().copied());
         let pieces = begins.zip(ends).map(|(from, to)| frame.slice(from..to)).collect();
-        let response = answered_in_pieces(pieces).await.unwrap();
+        let response = receive_in_pieces(pieces).await.unwrap();
         assert_eq!(response.cluster_id, expected.cluster_id, "cut at {cuts:?}");
     }
 
     let half = frame.slice(..frame.len() / 2);
-    assert!(matches!(answered_in_pieces(vec![half]).await, Err(CallError::Io { .. })));
+    assert!(matches!(receive_in_pieces(vec![half]).await, Err(CallError::Io { .. })));
 }
 
 /// A TLS config that trusts no certificate.
-fn suspicious() -> Arc<rustls::ClientConfig> {
+fn config_without_roots() -> Arc<rustls::ClientConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     Arc::new(config.unwrap().with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth())
@@ -152,15 +168,18 @@ fn suspicious() -> Arc<rustls::ClientConfig> {
 
 #[tokio::test]
 async fn falls_back_to_plaintext_unless_tls_is_required() {
-    for (is_required, settings) in
-        [(false, Some(suspicious())), (true, Some(suspicious())), (false, None), (true, None)]
-    {
+    for (is_required, settings) in [
+        (false, Some(config_without_roots())),
+        (true, Some(config_without_roots())),
+        (false, None),
+        (true, None),
+    ] {
         let (address, _) = broker(4, Arc::new(|_, _, _| None)).await;
-        let options = Options {
+        let options = ConnectionOptions {
             client_id: Str::from_static("test"),
             deadline: Duration::from_secs(10),
-            longest_answer: 1 << 20,
-            security: Security {
+            max_response_bytes: 1 << 20,
+            security: ConnectionSecurity {
                 encryption: Some(Encryption::new(move || settings.clone(), is_required)),
                 login: None,
             },

@@ -33,7 +33,7 @@ pub fn now() -> TimestampMs {
 
 /// Time since the first call in this process. It does not jump when the system's clock is set.
 #[inline]
-pub fn running() -> Duration {
+pub fn uptime() -> Duration {
     #[cfg(feature = "testing")]
     if let Some((_, monotonic)) = SET.get() {
         return Duration::from_millis(u64::try_from(monotonic).unwrap_or(0));
@@ -46,7 +46,7 @@ pub fn running() -> Duration {
 /// [`uptime`] in milliseconds.
 #[inline]
 pub fn monotonic_ms() -> i64 {
-    i64::try_from(running().as_millis()).unwrap_or(i64::MAX)
+    i64::try_from(uptime().as_millis()).unwrap_or(i64::MAX)
 }
 
 /// A point in time on the monotonic clock, in milliseconds. Only the difference between two of them has a

@@ -7,30 +7,30 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Invariant {
     /// During a move between log directories, the future log is truncated along with the current log.
-    Fit,
+    TruncateFutureLog,
     /// A future log replaces the current log only when it has caught up.
     CatchUp,
     /// The controller learns a replica's new directory before the logs are swapped.
-    TellController,
+    NotifyController,
     /// Like the controller, a leader includes adding replicas when it computes the effective min ISR.
     CountAdding,
     /// The high watermark acknowledges an append only if this broker has been the leader ever since its
     /// epoch.
-    AskForEpoch,
+    CheckLeaderEpoch,
     /// A coordinator responds only after its records are replicated.
-    AnswerReplicated,
+    AwaitReplication,
     /// A coordinator rolls back its state when an append fails.
-    UndoRefused,
+    RollBackFailedAppend,
     /// A new coordinator sends the markers of the transactions that its predecessor prepared.
     ResumeMarkers,
     /// A failed marker write is retried.
-    RepeatMarkers,
+    RetryMarkers,
     /// A marker for the offsets topic is written by the group coordinator.
     MarkThroughGroups,
     /// A marker of transaction version 1 cannot arrive after its own retry.
     FenceLateMarkers,
     /// A leader that has missed a leader epoch assumes that another broker led in it.
-    DoubtSkippedEpochs,
+    DetectSkippedEpochs,
     /// A transaction that times out is aborted.
     AbortOverdue,
     /// A deleted partition needs no marker.
@@ -90,7 +90,7 @@ pub fn is_enforced(invariant: Invariant) -> bool {
 
 /// Runs `f` with the invariant disabled on this thread.
 #[cfg(feature = "testing")]
-pub fn breaking<T>(invariant: Invariant, f: impl FnOnce() -> T) -> T {
+pub fn with_disabled<T>(invariant: Invariant, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {

@@ -34,7 +34,7 @@ pub trait Connect: Send + Sync + 'static {
 }
 
 /// Sends a leader's ISR changes to the active controller.
-pub trait AsksForIsrs: Send + 'static {
+pub trait AlterPartitionClient: Send + 'static {
     /// Sends AlterPartition. `build` creates the request for the negotiated version.
     ///
     /// # Errors
@@ -45,7 +45,7 @@ pub trait AsksForIsrs: Send + 'static {
     ) -> impl Future<Output = Result<AlterPartitionResponse, PeerError>> + Send;
 }
 
-impl<P: Peer> AsksForIsrs for P {
+impl<P: Peer> AlterPartitionClient for P {
     async fn alter_partition(
         &mut self,
         build: impl FnOnce(i16) -> AlterPartitionRequest + Send,

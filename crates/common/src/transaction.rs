@@ -5,7 +5,7 @@ use ottla_log::TimestampMs;
 use ottla_wire::batch::{BatchBuilder, NO_SEQUENCE};
 
 /// From this transaction version on, a marker has a higher producer epoch than its data (KIP-890).
-const BUMPS_FROM: i8 = 2;
+const EPOCH_BUMP_VERSION: i8 = 2;
 
 /// The control record that commits or aborts a transaction in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub struct Marker {
 impl Marker {
     /// Whether its epoch is higher than that of the transaction's data.
     #[inline]
-    pub fn has_own_epoch(&self) -> bool {
-        self.transaction_version >= BUMPS_FROM
+    pub fn bumps_epoch(&self) -> bool {
+        self.transaction_version >= EPOCH_BUMP_VERSION
     }
 
     /// Encodes the control batch. The key has a version and the marker type, and the value has a version and

@@ -49,9 +49,9 @@ impl<K: Borrow<str> + Ord, V: AsRef<str>> Lookup for BTreeMap<K, V> {
 
 /// An empty set of configs.
 #[derive(Debug, Clone, Copy)]
-pub struct Nothing;
+pub struct NoConfigs;
 
-impl Lookup for Nothing {
+impl Lookup for NoConfigs {
     fn lookup(&self, _: &str) -> Option<&str> {
         None
     }
@@ -80,13 +80,13 @@ pub struct BrokerLayers<'a> {
     /// The dynamic cluster-wide defaults.
     pub cluster: &'a dyn Lookup,
     /// The static configuration from startup.
-    pub fixed: &'a Settings,
+    pub static_settings: &'a Settings,
 }
 
 impl<'a> BrokerLayers<'a> {
     /// Layers without any dynamic configs.
-    pub fn fixed(static_settings: &'a Settings) -> BrokerLayers<'a> {
-        BrokerLayers { broker: &Nothing, cluster: &Nothing, fixed: static_settings }
+    pub fn static_only(static_settings: &'a Settings) -> BrokerLayers<'a> {
+        BrokerLayers { broker: &NoConfigs, cluster: &NoConfigs, static_settings }
     }
 
     /// All values of these properties, including their defaults, highest precedence first.
@@ -95,7 +95,7 @@ impl<'a> BrokerLayers<'a> {
         let layers: [Layer<'_>; 4] = [
             (ConfigSource::DynamicBroker, &|name| self.broker.lookup(name).map(str::to_owned)),
             (ConfigSource::DynamicDefaultBroker, &|name| self.cluster.lookup(name).map(str::to_owned)),
-            (ConfigSource::StaticBroker, &|name| self.fixed.text(name).map(str::to_owned)),
+            (ConfigSource::StaticBroker, &|name| self.static_settings.text(name).map(str::to_owned)),
             (ConfigSource::Default, &|name| keys::broker(name)?.default_text().map(str::to_owned)),
         ];
 
@@ -110,15 +110,15 @@ impl<'a> BrokerLayers<'a> {
 /// Returns an error for each stored value of a known property that is invalid, for the caller to report.
 /// Another release may have written such values. If one of them controls the deletion of a topic's data,
 /// nothing is deleted (see `topic`).
-pub fn unreadable(scope: Scope, configs: &dyn Lookup) -> Vec<ConfigError> {
+pub fn invalid_stored_values(scope: Scope, configs: &dyn Lookup) -> Vec<ConfigError> {
     let validate = |name: &str| check(keys::find(scope, name)?, configs.lookup(name)?).err();
     configs.keys().into_iter().filter_map(validate).collect()
 }
 
 /// Normalizes a value for storage, so that all later readers parse it the same way. An invalid value is
 /// returned unchanged, for validation to reject.
-pub fn stored(scope: Scope, key: &str, value: &str) -> String {
-    let normalized = keys::find(scope, key).and_then(|key| key.understood(value).ok());
+pub fn normalize_value(scope: Scope, key: &str, value: &str) -> String {
+    let normalized = keys::find(scope, key).and_then(|key| key.normalize(value).ok());
     normalized.unwrap_or_else(|| value.to_owned())
 }
 
@@ -146,7 +146,10 @@ pub(super) fn changed<'a>(
 }
 
 /// Fails with the errors in `after` that are not in `before`.
-pub(super) fn only_new(before: Vec<ConfigError>, after: Vec<ConfigError>) -> Result<(), ConfigErrors> {
+pub(super) fn reject_new_errors(
+    before: Vec<ConfigError>,
+    after: Vec<ConfigError>,
+) -> Result<(), ConfigErrors> {
     let new: Vec<_> = after.into_iter().filter(|error| !before.contains(error)).collect();
     if new.is_empty() { Ok(()) } else { Err(ConfigErrors(new)) }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use crate::listener;
-use crate::value::{self, Type, Valid, Value};
+use crate::value::{self, Type, Value, ValueConstraint};
 
 /// The principals that bypass ACLs, separated by semicolons.
 pub(super) const SUPER_USERS: &str = "super.users";
@@ -83,7 +83,7 @@ pub struct Key {
     /// The default value.
     pub default: DefaultValue,
     /// Values that are allowed.
-    pub valid: Valid,
+    pub valid: ValueConstraint,
     /// The dynamic update mode.
     pub mode: UpdateMode,
     /// Whether it is public, internal or dynamic-only.
@@ -119,7 +119,7 @@ impl Key {
     /// Why the value is invalid, including the allowed range.
     pub fn parse(&self, text: &str) -> Result<Value, String> {
         let value = match (self.value_type.parse(text)?, &self.valid) {
-            (Value::List(list), Valid::List { .. }) => Value::List(value::distinct(list)),
+            (Value::List(list), ValueConstraint::List { .. }) => Value::List(value::distinct(list)),
             (value, _) => value,
         };
         self.valid.check(&value)?;
@@ -131,7 +131,7 @@ impl Key {
     ///
     /// # Errors
     /// As [`Key::parse`].
-    pub fn understood(&self, text: &str) -> Result<String, String> {
+    pub fn normalize(&self, text: &str) -> Result<String, String> {
         Ok(match self.parse(text)? {
             Value::Bool(flag) => flag.to_string(),
             Value::Number(number) => number.to_string(),
@@ -188,7 +188,7 @@ pub fn broker(name: &str) -> Option<&'static Key> {
 
 /// The broker property that `listener.name.<listener>.[<mechanism>.]<key>` overrides.
 pub fn of_listener_override(name: &str) -> Option<&'static Key> {
-    listener::overridden(name).and_then(|_| broker(listener::without_prefixes(name)))
+    listener::strip_listener_prefix(name).and_then(|_| broker(listener::without_prefixes(name)))
 }
 
 /// Looks up a topic property.
@@ -250,7 +250,7 @@ pub(super) fn scope(text: &str) -> Scope {
 /// Whether Kafka accepts `name` without defining it: per-listener overrides and plugin settings.
 pub fn passes_through(name: &str) -> bool {
     const PREFIXES: [&str; 6] = [
-        listener::OVERRIDES,
+        listener::LISTENER_PREFIX,
         "config.providers.",
         "rlmm.config.",
         "rsm.config.",
@@ -280,7 +280,7 @@ fn key(row: &Row, in_use: &BTreeMap<(Scope, &'static str), (&'static str, &'stat
         name,
         value_type: Type::from_name(column(row, 2)),
         default: default_value(column(row, 3)),
-        valid: Valid::from_text(column(row, 4)),
+        valid: ValueConstraint::from_text(column(row, 4)),
         mode: match column(row, 5) {
             "cluster-wide" => UpdateMode::ClusterWide,
             "per-broker" => UpdateMode::PerBroker,

@@ -29,25 +29,26 @@ use std::time::Duration;
 
 pub use broker::build::RACK_AWARE;
 pub use broker::client_racks::{CLIENT_RACK_LISTENERS, CLIENT_RACK_SUBNETS, ClientRacks};
-use broker::node::{self, Assumed};
+use broker::node::{self, AppliedDefaults};
 pub use broker::reconfigure::{validate_broker_config, validate_broker_configs};
-pub use broker::security_reload::is_security_by_request;
-pub use broker::validation::has_repeats;
+pub use broker::security_reload::is_dynamic_security_key;
+pub use broker::validation::has_duplicates;
 use broker::{build, conflicts, validation};
 pub use client_metrics::{Subscription, SubscriptionError};
 pub use dynamic::{
-    BrokerLayers, BrokerScope, ConfigSource, Lookup, Nothing, Synonym, is_dynamic, list_append,
-    list_subtract, stored, unreadable, validate_topic_config,
+    BrokerLayers, BrokerScope, ConfigSource, Lookup, NoConfigs, Synonym, invalid_stored_values, is_dynamic,
+    list_append, list_subtract, normalize_value, validate_topic_config,
 };
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use group::share::{OffsetReset, ShareCoordinator, ShareGroups};
 pub use group::{
-    Bounds, ConsumerGroups, Group, Membership, StreamsGroups, group_synonyms, validate_group_configs,
+    Bounds, ConsumerGroups, GroupCoordinatorConfig, Membership, StreamsGroups, group_synonyms,
+    validate_group_configs,
 };
 pub use keys::passes_through;
 pub use listener::{Listener, ListenerName, Mechanism, ProtocolMap, SecurityProtocol};
 pub use security::authorizer::AuthorizerConfig;
-pub use security::inter_node::{Calls, NodeLogin};
+pub use security::inter_node::{InterNodeSecurity, NodeLogin};
 use security::key_checks;
 pub use security::oauth::{OAuth, TokenCheck};
 pub use security::sasl::{DelegationTokens, ListenerSasl, Sasl};
@@ -95,9 +96,9 @@ pub struct Config {
     /// `ottla.security.config.path`: see [`Config::with_security`].
     pub security_file: Option<PathBuf>,
     /// TLS and SASL for connections to brokers.
-    pub to_brokers: Calls,
+    pub to_brokers: InterNodeSecurity,
     /// TLS and SASL for connections to controllers.
-    pub to_controllers: Calls,
+    pub to_controllers: InterNodeSecurity,
     /// Metadata quorum.
     pub quorum: Quorum,
     /// `log.dirs`, or `log.dir`: at least one.
@@ -113,7 +114,7 @@ pub struct Config {
     /// `__consumer_offsets`.
     pub offsets: Offsets,
     /// Consumer groups.
-    pub group: Group,
+    pub group: GroupCoordinatorConfig,
     /// `__transaction_state` and transaction timeouts.
     pub transaction_coordinator: TransactionCoordinator,
     /// Connections and requests.
@@ -144,12 +145,12 @@ pub struct Config {
     /// The admin port.
     pub admin: AdminPort,
     /// `ottla.nodes.plaintext.enable`: whether a node with a certificate also allows plaintext between nodes.
-    pub takes_plain_text_from_nodes: bool,
+    pub allows_plaintext_from_nodes: bool,
     /// `ottla.nodes.tls.skip.sasl`: whether a node certificate replaces the SASL login between nodes.
     pub node_tls_skips_sasl: bool,
     /// `ottla.stop.patience.ms`: the longest time that a broker delays its shutdown while the cluster would
     /// be unavailable without it.
-    pub stop_patience: Duration,
+    pub max_shutdown_delay: Duration,
     /// The cluster ID that the log directories must have. If it comes from the environment variable
     /// `CLUSTER_ID`, empty directories are formatted with it. `OTTLA_CLUSTER_ID` does not trigger formatting.
     pub cluster_id: Option<String>,
@@ -191,7 +192,7 @@ pub struct AdminPort {
     /// `ottla.admin.tls.key.path`.
     pub key: PathBuf,
     /// `ottla.admin.tls.ca.path`.
-    pub authorities: PathBuf,
+    pub ca: PathBuf,
 }
 
 /// The metadata quorum and its log.
@@ -445,7 +446,7 @@ pub struct Producers {
     /// `add.partitions.to.txn.retry.backoff.ms`: the maximum backoff between attempts.
     pub add_partitions_backoff: Duration,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: the total time for all attempts.
-    pub add_partitions_patience: Duration,
+    pub add_partitions_timeout: Duration,
 }
 
 /// How quotas are measured.
@@ -463,7 +464,7 @@ pub struct Quotas {
 
 /// A configuration, and warnings about it.
 #[derive(Debug, Clone)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The configuration.
     pub config: Config,
     /// Warnings, each naming its key.
@@ -475,39 +476,39 @@ impl Config {
     ///
     /// # Errors
     /// All invalid properties or, if there are none, the conflicts between properties.
-    pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
+    pub fn load(sources: &Sources) -> Result<LoadedConfig, ConfigErrors> {
         let mut warnings = Vec::new();
         let mut settings = Settings::gather(sources, &mut warnings)?;
-        let errors = validation::judge(&mut settings, sources.is_judged(), &mut warnings);
+        let errors = validation::validate_settings(&mut settings, sources.is_validate_only(), &mut warnings);
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }
 
         settings.mirror("node.id", "broker.id");
-        let defaults = node::assume_single_node(&mut settings);
+        let defaults = node::apply_single_node_defaults(&mut settings);
         let mut config = build::config(&settings, &sources.host_name)?;
 
-        let mut security_errors = key_checks::of_unknown_listeners(&settings, &settings);
-        security_errors.extend(key_checks::unmet_variables(&config, &sources.environment));
+        let mut security_errors = key_checks::unknown_listener_errors(&settings, &settings);
+        security_errors.extend(key_checks::ignored_variable_errors(&config, &sources.environment));
         if !security_errors.is_empty() {
             return Err(ConfigErrors(security_errors));
         }
 
         let mut tolerated = conflicts::tolerated(&settings);
         tolerated.extend(topic::tiering::conflicting_defaults(&settings));
-        if sources.is_judged() && !tolerated.is_empty() {
+        if sources.is_validate_only() && !tolerated.is_empty() {
             return Err(ConfigErrors(tolerated));
         }
         warnings.extend(tolerated.iter().map(ToString::to_string));
 
-        config.default_ports.controller = defaults == Assumed::NodeWithController;
+        config.default_ports.controller = defaults == AppliedDefaults::NodeWithController;
         config.cluster_id = environment::cluster_id(&sources.environment).map(str::to_owned);
         config.format_if_empty =
-            defaults != Assumed::Nothing || sources.file.is_none() || config.cluster_id.is_some();
+            defaults != AppliedDefaults::Nothing || sources.file.is_none() || config.cluster_id.is_some();
         let expected = || environment::expected_cluster_id(&sources.environment).map(str::to_owned);
         config.cluster_id = config.cluster_id.or_else(expected);
 
-        Ok(Loaded { config, warnings })
+        Ok(LoadedConfig { config, warnings })
     }
 
     /// Whether a listener is advertised under this host name.
@@ -517,7 +518,7 @@ impl Config {
     }
 
     /// Lets the OS choose the controller's port. Only for a single-node cluster.
-    pub fn let_controller_choose_port(&mut self) {
+    pub fn use_ephemeral_controller_port(&mut self) {
         let is_controller =
             |listener: &&mut Listener| self.controller_listener_names.contains(&listener.name);
         self.listeners.iter_mut().filter(is_controller).for_each(|listener| listener.port = 0);
@@ -533,7 +534,7 @@ impl Config {
 
     /// The broker's config layers, without dynamic configs.
     pub fn layers(&self) -> BrokerLayers<'_> {
-        BrokerLayers::fixed(&self.settings)
+        BrokerLayers::static_only(&self.settings)
     }
 
     /// Applies `overrides` to the single-node defaults. For tests and tools.

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use crate::value::list;
 
 /// The prefix of per-listener overrides.
-pub(super) const OVERRIDES: &str = "listener.name.";
+pub(super) const LISTENER_PREFIX: &str = "listener.name.";
 
 /// Per-listener flag: whether a TLS listener also accepts plaintext connections.
-pub(super) const TAKES_PLAIN_TEXT: &str = "ottla.plaintext.enable";
+pub(super) const PLAINTEXT_ENABLE: &str = "ottla.plaintext.enable";
 /// Per-listener flag: whether an authenticating listener also accepts anonymous clients.
-pub(super) const TAKES_ANONYMOUS: &str = "ottla.anonymous.enable";
+pub(super) const ANONYMOUS_ENABLE: &str = "ottla.anonymous.enable";
 
 /// Strips `listener.name.<listener>.` from a key. Returns `None` if it is not a per-listener override.
-pub(super) fn overridden(key: &str) -> Option<&str> {
-    Some(key.strip_prefix(OVERRIDES)?.split_once('.')?.1)
+pub(super) fn strip_listener_prefix(key: &str) -> Option<&str> {
+    Some(key.strip_prefix(LISTENER_PREFIX)?.split_once('.')?.1)
 }
 
 /// A listener name, normalized to uppercase.
@@ -36,7 +36,7 @@ impl ListenerName {
 
     /// The name of this listener's override of `key`.
     pub(super) fn key(&self, key: &str) -> String {
-        format!("{OVERRIDES}{}.{key}", self.0.to_lowercase())
+        format!("{LISTENER_PREFIX}{}.{key}", self.0.to_lowercase())
     }
 }
 
@@ -244,7 +244,7 @@ pub enum Mechanism {
 
 impl Mechanism {
     /// All supported mechanisms.
-    pub const EACH: [Self; 4] = [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer];
+    pub const ALL: [Self; 4] = [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer];
 
     /// Its registered name.
     pub fn name(self) -> &'static str {
@@ -258,7 +258,7 @@ impl Mechanism {
 
     /// Looks up a mechanism by its registered name.
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::EACH.into_iter().find(|mechanism| mechanism.name() == name)
+        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 }
 
@@ -270,9 +270,9 @@ impl fmt::Display for Mechanism {
 
 /// Strips the listener and SASL mechanism prefixes from a key.
 pub(super) fn without_prefixes(key: &str) -> &str {
-    let Some(key) = overridden(key) else { return key };
+    let Some(key) = strip_listener_prefix(key) else { return key };
     let is_mechanism =
-        |name: &str| Mechanism::EACH.iter().any(|mechanism| mechanism.name().to_lowercase() == name);
+        |name: &str| Mechanism::ALL.iter().any(|mechanism| mechanism.name().to_lowercase() == name);
     key.split_once('.').filter(|(first, _)| is_mechanism(first)).map_or(key, |(_, rest)| rest)
 }
 

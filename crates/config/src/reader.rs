@@ -23,7 +23,7 @@ macro_rules! bounded {
 bounded!(i16, i32, i64, u32, u64, usize);
 
 /// Converts to `T`, saturating at its bounds.
-pub(super) fn nearest<T: Bounded>(number: i64) -> T {
+pub(super) fn saturating_from<T: Bounded>(number: i64) -> T {
     T::try_from(number).unwrap_or(if number < 0 { T::LEAST } else { T::MOST })
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Reader<'a>(pub(super) &'a Settings);
 impl Reader<'_> {
     pub(super) fn number<T: Bounded>(&self, key: &str) -> T {
         match self.0.value(key) {
-            Some(Value::Number(number)) => nearest(number),
+            Some(Value::Number(number)) => saturating_from(number),
             _ => T::default(),
         }
     }
@@ -98,7 +98,7 @@ impl Reader<'_> {
     }
 
     /// Like `invalid`, but hides the value because it may contain a password.
-    pub(super) fn secret(&self, key: &str, reason: String) -> ConfigError {
+    pub(super) fn invalid_secret(&self, key: &str, reason: String) -> ConfigError {
         match self.invalid(key, reason) {
             ConfigError::Invalid { key, reason, origin, .. } => {
                 ConfigError::Invalid { key, value: "[hidden]".to_owned(), reason, origin }

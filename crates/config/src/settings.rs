@@ -45,7 +45,7 @@ impl Settings {
     }
 
     /// Applies a single-node default, unless the property is already set.
-    pub(super) fn assume(&mut self, key: &str, value: &str) {
+    pub(super) fn set_default(&mut self, key: &str, value: &str) {
         if !self.is_set(key) {
             self.set(key, value, Origin::SingleNode);
         }
@@ -85,7 +85,7 @@ impl Settings {
     }
 
     /// Replaces each value with the result of `change`, and removes the setting if that is `None`.
-    pub(super) fn amend(&mut self, mut change: impl FnMut(&str, &Setting) -> Option<String>) {
+    pub(super) fn retain_map(&mut self, mut change: impl FnMut(&str, &Setting) -> Option<String>) {
         self.by_key.retain(|key, setting| {
             let value = change(key, setting);
             value.map(|value| setting.value = value).is_some()

@@ -45,7 +45,7 @@ pub enum Value {
 
 /// The constraint on a property's values.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Valid {
+pub enum ValueConstraint {
     /// Any value of the type.
     Any,
     /// The inclusive minimum, the inclusive maximum, and one additional allowed value. Each is optional.
@@ -149,25 +149,25 @@ fn number(text: &str, min: i64, max: i64) -> Result<Value, String> {
     }
 }
 
-impl Valid {
+impl ValueConstraint {
     /// Parses a constraint from `keys.tsv`.
-    pub fn from_text(text: &'static str) -> Valid {
+    pub fn from_text(text: &'static str) -> ValueConstraint {
         let (kind, rest) = text.split_once(':').unwrap_or((text, ""));
         let names = || rest.split('|').filter(|name| !name.is_empty()).collect::<Vec<_>>();
         let mut bounds = rest.split(':').map(|bound| bound.parse().ok());
         let mut bound = || bounds.next().flatten();
 
         match kind {
-            "range" | "range-or" => Valid::Range(bound(), bound(), bound()),
-            "in" => Valid::In(names()),
-            "in-any-case" => Valid::InAnyCase(names()),
-            "list" => Valid::List { of: names(), empty: true },
-            "list-not-empty" => Valid::List { of: names(), empty: false },
-            "not-empty" => Valid::NotEmpty,
-            "throttled-replicas" => Valid::ThrottledReplicas,
-            "prefix-limits" => Valid::PrefixLimits,
-            "rack-subnets" => Valid::RackSubnets,
-            _ => Valid::Any,
+            "range" | "range-or" => ValueConstraint::Range(bound(), bound(), bound()),
+            "in" => ValueConstraint::In(names()),
+            "in-any-case" => ValueConstraint::InAnyCase(names()),
+            "list" => ValueConstraint::List { of: names(), empty: true },
+            "list-not-empty" => ValueConstraint::List { of: names(), empty: false },
+            "not-empty" => ValueConstraint::NotEmpty,
+            "throttled-replicas" => ValueConstraint::ThrottledReplicas,
+            "prefix-limits" => ValueConstraint::PrefixLimits,
+            "rack-subnets" => ValueConstraint::RackSubnets,
+            _ => ValueConstraint::Any,
         }
     }
 
@@ -175,22 +175,24 @@ impl Valid {
     /// A message that describes the allowed values.
     pub fn check(&self, value: &Value) -> Result<(), String> {
         let is_valid = match (self, value) {
-            (Valid::Range(min, max, or), value) => match as_number(value) {
+            (ValueConstraint::Range(min, max, or), value) => match as_number(value) {
                 Some(number) => {
                     *or == Some(number)
                         || (min.is_none_or(|min| number >= min) && max.is_none_or(|max| number <= max))
                 }
                 None => true,
             },
-            (Valid::In(names), Value::Text(text)) => names.contains(&text.as_str()),
-            (Valid::InAnyCase(names), Value::Text(text)) => {
+            (ValueConstraint::In(names), Value::Text(text)) => names.contains(&text.as_str()),
+            (ValueConstraint::InAnyCase(names), Value::Text(text)) => {
                 names.iter().any(|name| name.eq_ignore_ascii_case(text))
             }
-            (Valid::List { of, empty }, Value::List(list)) => return check_list(of, *empty, list),
-            (Valid::NotEmpty, Value::Text(text)) => !text.is_empty(),
-            (Valid::ThrottledReplicas, Value::List(list)) => throttled_replicas(list),
-            (Valid::PrefixLimits, Value::List(list)) => list.iter().all(|pair| prefix_limit(pair).is_some()),
-            (Valid::RackSubnets, Value::List(list)) => {
+            (ValueConstraint::List { of, empty }, Value::List(list)) => return check_list(of, *empty, list),
+            (ValueConstraint::NotEmpty, Value::Text(text)) => !text.is_empty(),
+            (ValueConstraint::ThrottledReplicas, Value::List(list)) => throttled_replicas(list),
+            (ValueConstraint::PrefixLimits, Value::List(list)) => {
+                list.iter().all(|pair| prefix_limit(pair).is_some())
+            }
+            (ValueConstraint::RackSubnets, Value::List(list)) => {
                 list.iter().all(|pair| subnet_and_rack(pair).is_some())
             }
             _ => true,
@@ -201,7 +203,7 @@ impl Valid {
 
     fn expected(&self) -> String {
         match self {
-            Valid::Range(min, max, or) => {
+            ValueConstraint::Range(min, max, or) => {
                 let mut text = String::from("must be ");
                 let _ = match (min, max) {
                     (Some(min), Some(max)) => write!(text, "from {min} to {max}"),
@@ -214,12 +216,16 @@ impl Valid {
                 }
                 text
             }
-            Valid::In(names) | Valid::InAnyCase(names) => format!("must be one of {}", names.join(", ")),
-            Valid::NotEmpty => "must not be empty".into(),
-            Valid::ThrottledReplicas => "must be * or a list of partition:broker".into(),
-            Valid::PrefixLimits => "must be a list of prefix:partitions, such as shop.:2000".into(),
-            Valid::RackSubnets => "must be a list of CIDR=rack, such as 10.0.0.0/19=eu-west-1a".into(),
-            Valid::List { .. } | Valid::Any => "is not allowed".into(),
+            ValueConstraint::In(names) | ValueConstraint::InAnyCase(names) => {
+                format!("must be one of {}", names.join(", "))
+            }
+            ValueConstraint::NotEmpty => "must not be empty".into(),
+            ValueConstraint::ThrottledReplicas => "must be * or a list of partition:broker".into(),
+            ValueConstraint::PrefixLimits => "must be a list of prefix:partitions, such as shop.:2000".into(),
+            ValueConstraint::RackSubnets => {
+                "must be a list of CIDR=rack, such as 10.0.0.0/19=eu-west-1a".into()
+            }
+            ValueConstraint::List { .. } | ValueConstraint::Any => "is not allowed".into(),
         }
     }
 }

@@ -10,11 +10,11 @@ use tracing::{debug, info};
 use crate::quorum::controller_registration;
 use crate::{ControllerChannel, ControllerHandle, ControllerSettings, auto_join};
 
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Registers this controller incarnation whenever it is missing from the metadata, and auto-joins the quorum
 /// if configured. Runs until `stopping` is canceled.
-pub async fn announce(
+pub async fn maintain_controller_registration(
     controller: ControllerHandle,
     channel: ControllerChannel,
     settings: ControllerSettings,
@@ -53,7 +53,7 @@ async fn keep_registered(
                 }
                 Err(error) => debug!(%error, "failed to register with the active controller; retrying"),
             }
-            channel.pause(AGAIN).await;
+            channel.back_off(RETRY_BACKOFF).await;
         } else if changes.changed().await.is_err() {
             return;
         }

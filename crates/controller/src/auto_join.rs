@@ -35,10 +35,11 @@ pub(super) async fn keep_voting(
 
         if can_join && voter != Some(settings.identity.directory_id) {
             let code = match voter {
-                Some(former) => {
-                    channel.remote(|_| removal(settings, former)).await.map(|response| response.error_code)
-                }
-                None => channel.remote(|_| addition(settings)).await.map(|response| response.error_code),
+                Some(former) => channel
+                    .call_remote(|_| removal(settings, former))
+                    .await
+                    .map(|response| response.error_code),
+                None => channel.call_remote(|_| addition(settings)).await.map(|response| response.error_code),
             };
 
             let outcome = code.ok().and_then(|code| ErrorCode::try_from(code).ok());
@@ -54,7 +55,7 @@ pub(super) async fn keep_voting(
             }
         }
 
-        channel.pause(PAUSE).await;
+        channel.back_off(PAUSE).await;
     }
 }
 
@@ -65,7 +66,7 @@ async fn warn_of_lost_vote(
     settings: &ControllerSettings,
 ) {
     while !controller.has_caught_up() {
-        channel.pause(PAUSE).await;
+        channel.back_off(PAUSE).await;
     }
     if let Ok(status) = controller.quorum_status().await
         && status.kraft_version == KRaftVersion::Dynamic

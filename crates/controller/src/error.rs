@@ -33,7 +33,7 @@ impl TopicError {
     }
 
     /// The error for a request with a zero or negative timeout.
-    pub(crate) fn out_of_time() -> Self {
+    pub(crate) fn timed_out() -> Self {
         Self::new(
             ErrorCode::RequestTimedOut,
             "the request timed out: its timeout left the controller no time to process it",
@@ -62,7 +62,7 @@ pub enum ControllerError {
     Quorum(#[from] QuorumError),
     /// The request was rejected with this error code.
     #[error("{0}")]
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }
 
 impl ControllerError {
@@ -70,7 +70,7 @@ impl ControllerError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Stopped | Self::Quorum(QuorumError::NotLeader) => ErrorCode::NotController,
-            Self::Refused(code) => *code,
+            Self::Rejected(code) => *code,
             Self::Quorum(QuorumError::TooLarge { .. }) => ErrorCode::PolicyViolation,
             Self::Quorum(QuorumError::Log(LogError::NoSpace { .. }) | QuorumError::Append(_)) => {
                 ErrorCode::KafkaStorageError

@@ -18,21 +18,21 @@ use tracing::{debug, info};
 use crate::ControllerHandle;
 
 /// The connect timeout of a probe. A broker that does not respond at all is fenced by session expiry instead.
-const PROBE: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time within which every live voter fetches from a new active controller, which notifies the voters.
-const FOUND_BY_VOTERS: Duration = Duration::from_millis(300);
+const VOTER_DISCOVERY_TIME: Duration = Duration::from_millis(300);
 /// The same for observers, which have to discover the new controller themselves.
-const FOUND_BY_OTHERS: Duration = Duration::from_secs(1);
+const OBSERVER_DISCOVERY_TIME: Duration = Duration::from_secs(1);
 /// The delay before each probe of a broker's listeners.
-const AGAIN_AFTER_MS: [u64; 5] = [0, 10, 40, 100, 250];
+const PROBE_DELAYS_MS: [u64; 5] = [0, 10, 40, 100, 250];
 
 /// Fences a broker whose heartbeat connection has closed, if its listeners also refuse connections.
-pub async fn connection_ended(controller: &ControllerHandle, id: i32, epoch: i64) {
+pub async fn on_heartbeat_connection_closed(controller: &ControllerHandle, id: i32, epoch: i64) {
     let image = controller.image();
     let since = clock::monotonic_ms();
     let broker = image.active_broker(id).filter(|broker| broker.epoch == epoch);
     if let Some(broker) = broker.filter(|_| controller.is_active())
-        && soon_refuses(broker).await
+        && probe_until_refused(broker).await
     {
         fence(controller, broker, since).await;
     }
@@ -45,12 +45,16 @@ pub async fn connection_ended(controller: &ControllerHandle, id: i32, epoch: i64
 /// terminating pod has already been removed from its Services. If half of the brokers or more refuse, this
 /// node is probably the one that is partitioned. The probes run concurrently, so a dead broker is fenced
 /// without waiting for the others.
-pub async fn look_when_active(controller: ControllerHandle, node_id: i32, stopping: CancellationToken) {
+pub async fn probe_brokers_on_failover(
+    controller: ControllerHandle,
+    node_id: i32,
+    stopping: CancellationToken,
+) {
     // Cancellation also interrupts a probe of an unresponsive listener.
-    stopping.run_until_cancelled(look_whenever_active(controller, node_id)).await;
+    stopping.run_until_cancelled(failover_probe_loop(controller, node_id)).await;
 }
 
-async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
+async fn failover_probe_loop(controller: ControllerHandle, node_id: i32) {
     let mut leader = controller.leader();
     loop {
         let active = leader.borrow_and_update().is_active_here;
@@ -64,13 +68,13 @@ async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
             let disconnected_leader = controller.take_disconnected_leader().await;
 
             let probe = async |broker: &BrokerImage| {
-                if soon_refuses(broker).await
+                if probe_until_refused(broker).await
                     && (refused_count.fetch_add(1, Ordering::Relaxed) + 1) * 2 < active_brokers.len()
                 {
                     let is_voter = image.cluster.controllers.contains_key(&broker.id);
                     // The previous leader's closed connection is already the second signal, so skip the wait.
                     if disconnected_leader != Some(broker.id) {
-                        sleep(if is_voter { FOUND_BY_VOTERS } else { FOUND_BY_OTHERS }).await;
+                        sleep(if is_voter { VOTER_DISCOVERY_TIME } else { OBSERVER_DISCOVERY_TIME }).await;
                     }
                     if !controller.is_followed_by(broker.id).await {
                         fence(&controller, broker, since).await;
@@ -89,7 +93,7 @@ async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
 async fn fence(controller: &ControllerHandle, broker: &BrokerImage, since: i64) {
     let id = broker.id;
     let epoch = broker.epoch;
-    match controller.broker_gone(id, epoch, since).await {
+    match controller.fence_dead_broker(id, epoch, since).await {
         Ok(true) => {
             info!(
                 broker = id,
@@ -106,24 +110,25 @@ async fn fence(controller: &ControllerHandle, broker: &BrokerImage, since: i64) 
 
 /// Returns whether the broker's listeners start to refuse connections within a few probes. A killed process
 /// closes its sockets one by one in any order, so one probe is not enough.
-async fn soon_refuses(broker: &BrokerImage) -> bool {
-    for pause in AGAIN_AFTER_MS {
+async fn probe_until_refused(broker: &BrokerImage) -> bool {
+    for pause in PROBE_DELAYS_MS {
         sleep(Duration::from_millis(pause)).await;
-        if is_gone(broker).await {
+        if all_listeners_refuse(broker).await {
             return true;
         }
     }
     false
 }
 
-async fn is_gone(broker: &BrokerImage) -> bool {
-    let refusals =
-        join_all(broker.endpoints.iter().map(|endpoint| refuses(address(&endpoint.host, endpoint.port))))
-            .await;
+async fn all_listeners_refuse(broker: &BrokerImage) -> bool {
+    let refusals = join_all(
+        broker.endpoints.iter().map(|endpoint| is_connection_refused(address(&endpoint.host, endpoint.port))),
+    )
+    .await;
     !refusals.is_empty() && refusals.into_iter().all(|refused| refused)
 }
 
-async fn refuses(address: String) -> bool {
-    let connected = timeout(PROBE, TcpStream::connect(address)).await;
+async fn is_connection_refused(address: String) -> bool {
+    let connected = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await;
     matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }

@@ -16,7 +16,7 @@ use crate::{ControllerError, Decision, TopicError};
 
 /// The quorum state needed to validate a feature update.
 #[derive(Debug)]
-pub(crate) struct Voting {
+pub(crate) struct QuorumInfo {
     /// The node IDs of the voters.
     pub(crate) voters: Vec<i32>,
     /// `Ok` if the voter set can be written to the log, as upgrading `kraft.version` requires. Otherwise the
@@ -39,16 +39,16 @@ pub(crate) fn update_features(
     request: &UpdateFeaturesRequest,
     version: i16,
     config: &Config,
-    voter_state: &Voting,
+    voter_state: &QuorumInfo,
 ) -> Decision<UpdateFeaturesResponse> {
     let mut records = Vec::new();
     let elr = |update: &&FeatureUpdateKey| &*update.feature == features::ELIGIBLE_LEADER_REPLICAS;
     if request.feature_updates.iter().find(elr).is_some_and(|update| update.max_version_level > 0) {
-        records.extend(elr::prepared(image, config));
+        records.extend(elr::enable_records(image, config));
     }
 
     let checked = request.feature_updates.iter().try_for_each(|update| {
-        records.extend(check(image, update, upgrade_type(update, version), voter_state)?);
+        records.extend(check_update(image, update, upgrade_type(update, version), voter_state)?);
         Ok(())
     });
     if let Err(error) = checked.and_then(|()| check_dependencies(image, &request.feature_updates)) {
@@ -56,7 +56,7 @@ pub(crate) fn update_features(
             "The update failed for all features since the following feature had an error: {}",
             error.message
         );
-        return Decision::answer(refuse(&TopicError::new(error.code, message)));
+        return Decision::without_records(error_response(&TopicError::new(error.code, message)));
     }
 
     if request.validate_only {
@@ -77,7 +77,7 @@ pub(crate) fn update_features(
 }
 
 /// Builds a response with a top-level error.
-pub fn refuse(error: &TopicError) -> UpdateFeaturesResponse {
+pub fn error_response(error: &TopicError) -> UpdateFeaturesResponse {
     UpdateFeaturesResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
@@ -108,7 +108,7 @@ impl Controller {
             |update: &FeatureUpdateKey| &*update.feature == name && update.max_version_level == level;
         let upgrades_kraft = self.image().features.level(name) < level
             && request.feature_updates.iter().any(requests_dynamic_quorum);
-        let voter_state = Voting {
+        let voter_state = QuorumInfo {
             voters: self.quorum.status().voters.iter().map(|voter| voter.id).collect(),
             upgrade: self.quorum.check_upgrade().map_err(|error| error.to_string()),
         };
@@ -142,11 +142,11 @@ fn check_dependencies(image: &MetadataImage, updates: &[FeatureUpdateKey]) -> Re
     })
 }
 
-fn check(
+fn check_update(
     image: &MetadataImage,
     update: &FeatureUpdateKey,
     upgrade: UpgradeType,
-    voter_state: &Voting,
+    voter_state: &QuorumInfo,
 ) -> Result<Option<MetadataRecord>, TopicError> {
     let name = &*update.feature;
     let level = update.max_version_level;
@@ -160,10 +160,10 @@ fn check(
     if level < 0 {
         return invalid("A feature version cannot be less than 0.");
     }
-    if let Some(reason) = not_served(name, level) {
+    if let Some(reason) = unsupported_locally(name, level) {
         return invalid(&reason);
     }
-    if let Some(reason) = not_served_by_all(image, name, level, &voter_state.voters) {
+    if let Some(reason) = unsupported_in_cluster(image, name, level, &voter_state.voters) {
         return invalid(&reason);
     }
     if level < current && upgrade == UpgradeType::Upgrade {
@@ -194,7 +194,7 @@ fn check(
     })))
 }
 
-fn not_served(name: &str, level: i16) -> Option<String> {
+fn unsupported_locally(name: &str, level: i16) -> Option<String> {
     match features::SUPPORTED.iter().find(|feature| feature.name == name) {
         Some(feature) if (feature.min..=feature.max).contains(&level) => None,
         Some(feature) => {
@@ -206,7 +206,7 @@ fn not_served(name: &str, level: i16) -> Option<String> {
 
 /// Returns a reason if any node does not support the level. A node that does not list a feature supports only
 /// level 0. If `metadata.version` has controller registration, an unregistered voter supports nothing.
-fn not_served_by_all(image: &MetadataImage, name: &str, level: i16, voters: &[i32]) -> Option<String> {
+fn unsupported_in_cluster(image: &MetadataImage, name: &str, level: i16, voters: &[i32]) -> Option<String> {
     let reason =
         |kind: &str, id: i32, ranges: &[FeatureRange]| match ranges.iter().find(|range| &*range.name == name)
         {

@@ -48,18 +48,18 @@ mod tests;
 
 use ottla_quorum::MetadataRecord;
 
-pub use announce::announce;
+pub use announce::maintain_controller_registration;
 pub use brokers::producer_ids::ProducerIdBlock;
 pub use brokers::registration::BrokerRegistration;
 pub use brokers::stalled_directories;
 pub use client::channel::{ControllerChannel, ControllerRequest};
 pub use client::forwarding::{ControllerConnections, RemoteController};
 pub use configs::legacy_alter::response as alter_configs_result;
-pub use configs::quotas::refuse_all as client_quotas_error;
-pub use configs::{check_operations, response as incremental_alter_result, twice};
+pub use configs::quotas::error_response as client_quotas_error;
+pub use configs::{check_operations, duplicate_resources, response as incremental_alter_result};
 pub use error::{ControllerError, TopicError};
-pub use failure_detector::connection_ended;
-pub use failure_detector::look_when_active;
+pub use failure_detector::on_heartbeat_connection_closed;
+pub use failure_detector::probe_brokers_on_failover;
 pub use handle::ControllerHandle;
 pub use mutation_quota::{MutationLimit, QuotaExceeded};
 pub use settings::{ControllerIdentity, ControllerSettings};
@@ -72,11 +72,11 @@ pub const MAX_CHANGES: usize = 10_000;
 
 /// Builders for the responses that fail a whole request with one error.
 pub mod error_responses {
-    pub use crate::configs::legacy_alter::refuse_all as alter_configs;
-    pub use crate::configs::quotas::refuse_all as alter_client_quotas;
-    pub use crate::configs::refuse_all as incremental_alter_configs;
-    pub use crate::features::refuse as update_features;
-    pub use crate::partitions::reassignment::refuse_alter as alter_partition_reassignments;
+    pub use crate::configs::error_response as incremental_alter_configs;
+    pub use crate::configs::legacy_alter::error_response as alter_configs;
+    pub use crate::configs::quotas::error_response as alter_client_quotas;
+    pub use crate::features::error_response as update_features;
+    pub use crate::partitions::reassignment::error_response as alter_partition_reassignments;
     pub use crate::topics::{
         create_partitions_error as create_partitions, create_topics_error as create_topics,
         delete_topics_error as delete_topics,
@@ -95,7 +95,7 @@ pub struct Decision<R> {
 
 impl<R> Decision<R> {
     /// A decision that writes no records.
-    pub fn answer(response: R) -> Self {
+    pub fn without_records(response: R) -> Self {
         Self { records: Vec::new(), response }
     }
 }

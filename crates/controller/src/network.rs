@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::mpsc::Sender;
 
-use ottla_client::{CallError, Connection, Options, address};
+use ottla_client::{CallError, Connection, ConnectionOptions, address};
 use ottla_quorum::{Correlation, Destination, Failure, Inbound, QuorumRequest, QuorumResponse};
 use ottla_security::connect_to_node;
 use ottla_wire::ErrorCode;
@@ -24,7 +24,7 @@ struct PendingRequest {
 /// The connections to the other quorum nodes. Each result is sent to the controller thread as a `Message`.
 pub(super) struct Network {
     runtime: Handle,
-    options: Options,
+    options: ConnectionOptions,
     messages: Sender<Message>,
     nodes: HashMap<i32, UnboundedSender<PendingRequest>>,
     in_flight: usize,
@@ -32,7 +32,7 @@ pub(super) struct Network {
 
 impl Network {
     /// `runtime` runs the connections.
-    pub(super) fn new(runtime: Handle, options: Options, messages: Sender<Message>) -> Self {
+    pub(super) fn new(runtime: Handle, options: ConnectionOptions, messages: Sender<Message>) -> Self {
         Self { runtime, options, messages, nodes: HashMap::new(), in_flight: 0 }
     }
 }
@@ -44,7 +44,8 @@ impl NetworkChannel for Network {
         let messages = &self.messages;
         let node = self.nodes.entry(to.id).or_insert_with(|| {
             let (requests, receiver) = unbounded_channel();
-            let node = OtherNode { options: options.clone(), connection: None, is_of_other_cluster: false };
+            let node =
+                PeerConnection { options: options.clone(), connection: None, cluster_id_mismatch: false };
             runtime.spawn(node.run(receiver, messages.clone()));
             requests
         });
@@ -54,7 +55,7 @@ impl NetworkChannel for Network {
         }
     }
 
-    fn answered(&mut self) {
+    fn request_completed(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
@@ -63,28 +64,28 @@ impl NetworkChannel for Network {
     }
 }
 
-struct OtherNode {
-    options: Options,
+struct PeerConnection {
+    options: ConnectionOptions,
     connection: Option<(String, Connection)>,
-    is_of_other_cluster: bool,
+    cluster_id_mismatch: bool,
 }
 
-impl OtherNode {
+impl PeerConnection {
     async fn run(mut self, mut requests: UnboundedReceiver<PendingRequest>, messages: Sender<Message>) {
         while let Some(PendingRequest { to, correlation, request }) = requests.recv().await {
             let from = to.id;
-            let inbound = match self.ask(&to, &request).await {
+            let inbound = match self.send_request(&to, &request).await {
                 Ok(response) => {
                     self.check_cluster_id(&to, &response);
                     Inbound::Response { from, correlation, response }
                 }
                 Err(error) => {
                     debug!(node = from, %error, "request to a quorum node failed");
-                    Inbound::Failed { from, correlation, failure: failure(&error) }
+                    Inbound::Failed { from, correlation, failure: classify_failure(&error) }
                 }
             };
 
-            if messages.send(Message::Answered(inbound)).is_err() {
+            if messages.send(Message::Response(inbound)).is_err() {
                 return;
             }
         }
@@ -100,17 +101,21 @@ impl OtherNode {
         };
 
         let mismatch = code == ErrorCode::InconsistentClusterId.code();
-        if mismatch && !self.is_of_other_cluster {
+        if mismatch && !self.cluster_id_mismatch {
             warn!(
                 controller = address(&to.host, to.port),
                 "a controller has another cluster ID than this node (INCONSISTENT_CLUSTER_ID): check the \
                  controllers' addresses, and compare cluster.id in the meta.properties of both nodes"
             );
         }
-        self.is_of_other_cluster = mismatch;
+        self.cluster_id_mismatch = mismatch;
     }
 
-    async fn ask(&mut self, to: &Destination, request: &QuorumRequest) -> Result<QuorumResponse, CallError> {
+    async fn send_request(
+        &mut self,
+        to: &Destination,
+        request: &QuorumRequest,
+    ) -> Result<QuorumResponse, CallError> {
         let address = address(&to.host, to.port);
         let connection = match self.connection.take().filter(|(known, _)| *known == address) {
             Some((_, connection)) => connection,
@@ -141,7 +146,7 @@ async fn exchange(connection: &mut Connection, request: &QuorumRequest) -> Resul
     })
 }
 
-fn failure(error: &CallError) -> Failure {
+fn classify_failure(error: &CallError) -> Failure {
     match error {
         CallError::Unsupported(_) => Failure::UnsupportedVersion,
         CallError::Io { source, .. } if source.kind() != io::ErrorKind::TimedOut => Failure::Disconnected,

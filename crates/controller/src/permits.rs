@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_quorum::image::{PartitionImage, effective_min_isr};
 use ottla_wire::{Str, Uuid};
 
-use crate::metadata::view::View;
+use crate::metadata::view::MetadataView;
 
 /// How long a permit is valid, in milliseconds.
 pub(crate) const LEASE_MS: i64 = 30_000;
@@ -36,7 +36,7 @@ pub struct VoterState {
 
 /// A reason to deny a restart permit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Blocker {
+pub enum RestartBlocker {
     /// The partition would fall below `min.insync.replicas`.
     BelowMinIsr {
         /// The topic name.
@@ -67,7 +67,7 @@ pub enum Blocker {
 
 /// The unavoidable loss of availability from stopping a node. Waiting would not reduce it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cost {
+pub struct RestartImpact {
     /// The partitions that will fall below `min.insync.replicas`.
     pub partitions: Vec<(Str, i32)>,
     /// Whether the quorum will lose its majority.
@@ -76,25 +76,25 @@ pub struct Cost {
 
 /// The result of a restart permit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PermitDecision {
     /// The node may stop, provided that it starts to before the permit expires.
     Granted {
         /// The permit's expiry time on the controller's monotonic clock.
         until_ms: i64,
         /// The impact on availability.
-        cost: Cost,
+        cost: RestartImpact,
     },
     /// The cluster already considers the node down, so stopping it has no effect.
     NotNeeded,
     /// The node must not stop now, for these reasons.
-    Refused(Vec<Blocker>),
+    Refused(Vec<RestartBlocker>),
 }
 
 /// The permits that a controller has granted.
 #[derive(Debug)]
 pub(crate) struct Permits {
     lease_ms: i64,
-    silent_until_ms: i64,
+    blocked_until_ms: i64,
     granted: BTreeMap<i32, Permit>,
 }
 
@@ -102,14 +102,14 @@ pub(crate) struct Permits {
 struct Permit {
     until_ms: i64,
     /// The node incarnation that the permit was granted to.
-    run: Run,
+    incarnation: Incarnation,
     /// Whether the node has stopped under this permit.
-    left: bool,
+    used: bool,
 }
 
 /// Identifies one process lifetime of a node in the metadata.
 #[derive(Debug, PartialEq, Eq)]
-struct Run {
+struct Incarnation {
     /// The broker epoch, or `None` if the node is not a broker.
     epoch: Option<i64>,
     /// The controller's incarnation ID, or `None` if the node is not a registered controller.
@@ -120,62 +120,69 @@ impl Permits {
     /// Grants nothing for one lease period, until the previous controller's permits have expired.
     pub(crate) fn new(lease_ms: i64, active_since_ms: i64) -> Self {
         let blocked_until_ms = active_since_ms.saturating_add(lease_ms);
-        Self { lease_ms, silent_until_ms: blocked_until_ms, granted: BTreeMap::new() }
+        Self { lease_ms, blocked_until_ms, granted: BTreeMap::new() }
     }
 
     /// For a cluster's first active controller, which has no earlier permits to wait for.
-    pub(crate) fn first(lease_ms: i64) -> Self {
-        Self { lease_ms, silent_until_ms: i64::MIN, granted: BTreeMap::new() }
+    pub(crate) fn for_first_controller(lease_ms: i64) -> Self {
+        Self { lease_ms, blocked_until_ms: i64::MIN, granted: BTreeMap::new() }
     }
 
     /// Decides whether `node` may stop now, with at most `max_concurrent` nodes down at once. A repeated
     /// request renews the permit.
-    pub(crate) fn ask(
+    pub(crate) fn request(
         &mut self,
-        view: &View<'_>,
+        view: &MetadataView<'_>,
         voters: &[VoterState],
         node: i32,
         max_concurrent: usize,
         now: i64,
-    ) -> Verdict {
-        self.observe(view, voters, now);
+    ) -> PermitDecision {
+        self.refresh(view, voters, now);
         let cluster = Cluster { view, voters };
-        if !cluster.runs(node) {
-            return Verdict::NotNeeded;
+        if !cluster.is_running(node) {
+            return PermitDecision::NotNeeded;
         }
 
-        let down = self.away(&cluster, node);
-        let is_blocking = |other: &&i32| down.len() >= max_concurrent || cluster.are_tied(**other, node);
+        let down = self.unavailable_nodes(&cluster, node);
+        let is_blocking =
+            |other: &&i32| down.len() >= max_concurrent || cluster.share_partition_or_quorum(**other, node);
         let blocking = down.iter().filter(is_blocking);
-        let mut blockers: Vec<_> = blocking.map(|node| Blocker::Away { node: *node }).collect();
-        if now < self.silent_until_ms && !cluster.is_alone(node) {
-            blockers.push(Blocker::NewController { until_ms: self.silent_until_ms });
+        let mut blockers: Vec<_> = blocking.map(|node| RestartBlocker::Away { node: *node }).collect();
+        if now < self.blocked_until_ms && !cluster.is_only_node(node) {
+            blockers.push(RestartBlocker::NewController { until_ms: self.blocked_until_ms });
         }
 
-        let (availability_blockers, cost) = cluster.without(&down, node);
+        let (availability_blockers, cost) = cluster.assess_stop(&down, node);
         blockers.extend(availability_blockers);
         if !blockers.is_empty() {
-            return Verdict::Refused(blockers);
+            return PermitDecision::Refused(blockers);
         }
 
-        Verdict::Granted { until_ms: self.grant(&cluster, node, now), cost }
+        PermitDecision::Granted { until_ms: self.grant(&cluster, node, now), cost }
     }
 
     /// Whether a node's shutdown must wait because it would reduce availability. If not, the node gets a
     /// permit. A permit holder is not checked again, unless it now shares a new partition with a node that
     /// has shut down.
-    pub(crate) fn would_miss(&mut self, view: &View<'_>, voters: &[VoterState], node: i32, now: i64) -> bool {
-        self.observe(view, voters, now);
+    pub(crate) fn must_delay_shutdown(
+        &mut self,
+        view: &MetadataView<'_>,
+        voters: &[VoterState],
+        node: i32,
+        now: i64,
+    ) -> bool {
+        self.refresh(view, voters, now);
         let cluster = Cluster { view, voters };
         let has_conflict = cluster
-            .left_in_order()
+            .shut_down_brokers()
             .iter()
-            .any(|stopped| *stopped != node && cluster.are_tied(*stopped, node));
-        if self.granted.get(&node).is_some_and(|permit| !permit.left) && !has_conflict {
+            .any(|stopped| *stopped != node && cluster.share_partition_or_quorum(*stopped, node));
+        if self.granted.get(&node).is_some_and(|permit| !permit.used) && !has_conflict {
             return false;
         }
 
-        let (blockers, _) = cluster.without(&self.away(&cluster, node), node);
+        let (blockers, _) = cluster.assess_stop(&self.unavailable_nodes(&cluster, node), node);
         if blockers.is_empty() {
             self.grant(&cluster, node, now);
         }
@@ -183,8 +190,8 @@ impl Permits {
     }
 
     /// Releases the permit of a node whose restart was canceled.
-    pub(crate) fn give_back(&mut self, node: i32) {
-        if self.granted.get(&node).is_some_and(|permit| !permit.left) {
+    pub(crate) fn release(&mut self, node: i32) {
+        if self.granted.get(&node).is_some_and(|permit| !permit.used) {
             self.granted.remove(&node);
         }
     }
@@ -192,13 +199,13 @@ impl Permits {
     /// Grants a permit and returns its expiry time.
     fn grant(&mut self, cluster: &Cluster<'_>, node: i32, now: i64) -> i64 {
         let until_ms = now.saturating_add(self.lease_ms);
-        self.granted.insert(node, Permit { until_ms, run: cluster.run_of(node), left: false });
+        self.granted.insert(node, Permit { until_ms, incarnation: cluster.incarnation(node), used: false });
         until_ms
     }
 
     /// The other nodes that are down, or hold a permit and so may stop at any moment.
-    fn away(&self, cluster: &Cluster<'_>, node: i32) -> BTreeSet<i32> {
-        let mut down = cluster.left_in_order();
+    fn unavailable_nodes(&self, cluster: &Cluster<'_>, node: i32) -> BTreeSet<i32> {
+        let mut down = cluster.shut_down_brokers();
         down.extend(self.granted.keys());
         down.remove(&node);
         down
@@ -206,28 +213,28 @@ impl Permits {
 
     /// Marks the permits of stopped nodes as used. Removes those that expired unused or whose node has
     /// recovered.
-    fn observe(&mut self, view: &View<'_>, voters: &[VoterState], now: i64) {
+    fn refresh(&mut self, view: &MetadataView<'_>, voters: &[VoterState], now: i64) {
         let cluster = Cluster { view, voters };
         self.granted.retain(|node, permit| {
-            permit.left |= !cluster.runs(*node) || cluster.run_of(*node) != permit.run;
-            if permit.left { !cluster.is_back(*node) } else { now < permit.until_ms }
+            permit.used |= !cluster.is_running(*node) || cluster.incarnation(*node) != permit.incarnation;
+            if permit.used { !cluster.has_recovered(*node) } else { now < permit.until_ms }
         });
     }
 }
 
 struct Cluster<'a> {
-    view: &'a View<'a>,
+    view: &'a MetadataView<'a>,
     voters: &'a [VoterState],
 }
 
 impl Cluster<'_> {
     /// Whether the node is an active broker or a caught-up voter.
-    fn runs(&self, node: i32) -> bool {
-        self.view.image.active_broker(node).is_some() || self.votes(node)
+    fn is_running(&self, node: i32) -> bool {
+        self.view.image.active_broker(node).is_some() || self.is_caught_up_voter(node)
     }
 
-    fn run_of(&self, node: i32) -> Run {
-        Run {
+    fn incarnation(&self, node: i32) -> Incarnation {
+        Incarnation {
             epoch: self.view.image.broker(node).map(|broker| broker.epoch),
             controller: self
                 .view
@@ -239,13 +246,13 @@ impl Cluster<'_> {
         }
     }
 
-    fn votes(&self, node: i32) -> bool {
+    fn is_caught_up_voter(&self, node: i32) -> bool {
         self.voters.iter().any(|voter| voter.id == node && voter.caught_up)
     }
 
     /// Whether both nodes are voters, or have replicas of the same partition. Such nodes must not be down
     /// together.
-    fn are_tied(&self, one: i32, other: i32) -> bool {
+    fn share_partition_or_quorum(&self, one: i32, other: i32) -> bool {
         let is_voter = |id: i32| self.voters.iter().any(|voter| voter.id == id);
         let topics = self.view.image.topics.iter();
         let mut replicas =
@@ -254,20 +261,20 @@ impl Cluster<'_> {
     }
 
     /// Whether the cluster has no other node.
-    fn is_alone(&self, node: i32) -> bool {
+    fn is_only_node(&self, node: i32) -> bool {
         let brokers = self.view.image.cluster.brokers.keys().copied();
         brokers.chain(self.voters.iter().map(|voter| voter.id)).all(|id| id == node)
     }
 
     /// The brokers that entered controlled shutdown and have not registered since. They count as down,
     /// whichever controller permitted the shutdown.
-    fn left_in_order(&self) -> BTreeSet<i32> {
+    fn shut_down_brokers(&self) -> BTreeSet<i32> {
         let brokers = self.view.image.cluster.brokers.values();
         brokers.filter(|broker| broker.in_controlled_shutdown).map(|broker| broker.id).collect()
     }
 
     /// Whether the node is running again, with all its replicas in sync.
-    fn is_back(&self, node: i32) -> bool {
+    fn has_recovered(&self, node: i32) -> bool {
         let in_sync = |partition: &PartitionImage| {
             !partition.replicas.contains(&node) || partition.leader < 0 || partition.isr.contains(&node)
         };
@@ -281,9 +288,9 @@ impl Cluster<'_> {
 
     /// The blockers and the unavoidable impact of stopping `node` while the nodes in `down` are also
     /// unavailable.
-    fn without(&self, down: &BTreeSet<i32>, node: i32) -> (Vec<Blocker>, Cost) {
+    fn assess_stop(&self, down: &BTreeSet<i32>, node: i32) -> (Vec<RestartBlocker>, RestartImpact) {
         let mut blockers = Vec::new();
-        let mut cost = Cost::default();
+        let mut cost = RestartImpact::default();
 
         // A fenced broker serves none of its partitions, even if it has the last in-sync replica. Restarting
         // it may bring them back online.
@@ -295,7 +302,7 @@ impl Cluster<'_> {
                     continue;
                 }
 
-                let configured = *min_isr.get_or_insert_with(|| self.view.rules(topic).min_isr);
+                let configured = *min_isr.get_or_insert_with(|| self.view.election_config(topic).min_isr);
                 let min_isr = effective_min_isr(configured, &partition.replicas);
                 let stays = |id: &&i32| **id != node && !down.contains(*id);
                 let in_sync: Vec<i32> = partition.isr.iter().filter(stays).copied().collect();
@@ -310,12 +317,12 @@ impl Cluster<'_> {
                 } else {
                     let topic = topic.name.clone();
                     let partition = *index;
-                    blockers.push(Blocker::BelowMinIsr { topic, partition, in_sync, min_isr });
+                    blockers.push(RestartBlocker::BelowMinIsr { topic, partition, in_sync, min_isr });
                 }
             }
         }
 
-        if self.votes(node) {
+        if self.is_caught_up_voter(node) {
             let majority = self.voters.len() / 2 + 1;
             let stays =
                 |voter: &&VoterState| voter.caught_up && voter.id != node && !down.contains(&voter.id);
@@ -325,7 +332,7 @@ impl Cluster<'_> {
                 if all_in_sync && majority == self.voters.len() {
                     cost.majority = true;
                 } else {
-                    blockers.push(Blocker::Majority { voters });
+                    blockers.push(RestartBlocker::Majority { voters });
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Config, Listener, Nothing, Quorum, topic_value};
+use ottla_config::{Config, Listener, NoConfigs, Quorum, topic_value};
 use ottla_quorum::voters::{Voter, VoterEndpoint};
 use ottla_quorum::{QuorumConfig, Timeouts, VoterSet};
 use ottla_security::NodeLinks;
@@ -61,7 +61,7 @@ impl ControllerSettings {
             retention_bytes: quorum.retention_bytes,
             retention_ms: quorum.retention_ms,
             snapshot_bytes: quorum.snapshot_after_bytes,
-            min_insync_replicas: topic_value("min.insync.replicas", &config.layers(), &Nothing)
+            min_insync_replicas: topic_value("min.insync.replicas", &config.layers(), &NoConfigs)
                 .and_then(|value| value.parse().ok())
                 .unwrap_or(base.min_insync_replicas),
             snapshot_interval_ms: i64::try_from(quorum.snapshot_interval.as_millis()).unwrap_or(i64::MAX),

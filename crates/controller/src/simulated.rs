@@ -14,24 +14,24 @@ use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopic
 use ottla_wire::records::metadata::PartitionChangeRecord;
 use ottla_wire::{Str, Uuid};
 
-use crate::permits::Verdict;
+use crate::permits::PermitDecision;
 use crate::state::Controller;
-use crate::task::{Message, NetworkChannel, Task, now};
-use crate::topics::{self, Context};
+use crate::task::{ControllerTask, Message, NetworkChannel, now};
+use crate::topics::{self, CreateTopicsContext};
 use crate::{ControllerHandle, ControllerSettings, Decision};
 
 /// An outbound quorum request.
-pub type Sent = (Destination, Correlation, QuorumRequest);
+pub type OutboundQuorumRequest = (Destination, Correlation, QuorumRequest);
 
 #[derive(Default)]
-struct SentRequests(Vec<Sent>);
+struct SentRequests(Vec<OutboundQuorumRequest>);
 
 impl NetworkChannel for SentRequests {
     fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest) {
         self.0.push((to, correlation, request));
     }
 
-    fn answered(&mut self) {}
+    fn request_completed(&mut self) {}
 
     fn in_flight(&self) -> usize {
         0
@@ -40,7 +40,7 @@ impl NetworkChannel for SentRequests {
 
 /// A controller in a simulation.
 pub struct SimulatedController {
-    task: Task<SentRequests>,
+    task: ControllerTask<SentRequests>,
     messages: Receiver<Message>,
     handle: ControllerHandle,
 }
@@ -56,9 +56,14 @@ impl SimulatedController {
         };
         let quorum = Quorum::open(config, disk, now())?;
 
-        let (handle, publisher, messages) = ControllerHandle::wired(settings.identity.cluster_id.clone());
+        let (handle, publisher, messages) =
+            ControllerHandle::with_channels(settings.identity.cluster_id.clone());
         let controller = Controller::new(quorum, settings, now())?;
-        Ok(Self { task: Task::begin(controller, publisher, SentRequests::default()), messages, handle })
+        Ok(Self {
+            task: ControllerTask::start(controller, publisher, SentRequests::default()),
+            messages,
+            handle,
+        })
     }
 
     /// The handle to this controller.
@@ -67,8 +72,8 @@ impl SimulatedController {
     }
 
     /// Delivers the response to an outbound request, or its failure.
-    pub fn answered(&self, inbound: Inbound) {
-        self.handle.tell(Message::Answered(inbound));
+    pub fn deliver_response(&self, inbound: Inbound) {
+        self.handle.send(Message::Response(inbound));
     }
 
     /// Runs one iteration of the controller thread's loop.
@@ -78,7 +83,7 @@ impl SimulatedController {
     }
 
     /// Drains the outbound requests.
-    pub fn take_sent(&mut self) -> Vec<Sent> {
+    pub fn take_sent(&mut self) -> Vec<OutboundQuorumRequest> {
         std::mem::take(&mut self.task.network.0)
     }
 
@@ -112,8 +117,8 @@ impl SimulatedController {
 
 /// Requests a restart permit. Returns the decision and the image that it was based on, once that image is
 /// committed. The current metadata may be much newer by then.
-pub async fn ask_permit(handle: ControllerHandle, node: i32) -> Option<(Verdict, MetadataImage)> {
-    handle.ask(move |task| Ok((task.ask_permit(node, 1), task.image().clone()))).await.ok()
+pub async fn request_permit(handle: ControllerHandle, node: i32) -> Option<(PermitDecision, MetadataImage)> {
+    handle.submit(move |task| Ok((task.request_permit(node, 1), task.image().clone()))).await.ok()
 }
 
 /// Elects `leader` for a topic's first partition if it is active and in sync, as a preferred election would.
@@ -126,8 +131,8 @@ pub async fn elect_leader(handle: ControllerHandle, name: &'static str, leader: 
         (is_eligible && state.leader != leader).then(|| record.into())
     };
 
-    let elected = handle.ask(move |task| {
-        task.carry_out(|view, _, _| {
+    let elected = handle.submit(move |task| {
+        task.decide_and_write(|view, _, _| {
             Ok(Decision { records: Vec::from_iter(change(view.image)), response: () })
         })
     });
@@ -157,9 +162,12 @@ pub fn create_topic(
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1_000, ..Default::default() };
 
     async move {
-        let created = handle.ask(move |task| {
-            let mut context =
-                Context { config: &task.settings.config, fresh_id: &mut || Ok(id), charge: &mut |_| Ok(()) };
+        let created = handle.submit(move |task| {
+            let mut context = CreateTopicsContext {
+                config: &task.settings.config,
+                fresh_id: &mut || Ok(id),
+                charge: &mut |_| Ok(()),
+            };
             let decision = topics::create_topics(task.quorum.image(), &request, &mut context);
             Ok(task.write(decision)?)
         });

@@ -14,34 +14,34 @@ use ottla_quorum::{
 use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::{Str, Uuid};
 
-use crate::brokers::sessions::Brokers;
-use crate::metadata::leader_preference::ServingTimes;
-use crate::metadata::view::View;
-use crate::permits::{self, Permits, Verdict, VoterState};
+use crate::brokers::sessions::BrokerSessions;
+use crate::metadata::leader_preference::BrokerUptimes;
+use crate::metadata::view::MetadataView;
+use crate::permits::{self, PermitDecision, Permits, VoterState};
 use crate::quorum::controller_registration;
 use crate::quorum::leader_connection::LeaderConnection;
 use crate::settings::ControllerSettings;
-use crate::upkeep::Upkeep;
+use crate::upkeep::PeriodicTaskSchedule;
 use crate::{ControllerError, Decision, topics};
 
 /// The epoch of a quorum's first leader, if its first candidate won.
 const FIRST_EPOCH: i32 = 1;
 /// The longest delay of a broker's controlled shutdown. Brokers of earlier releases stop without permission
 /// after a minute.
-const HELD_BACK_MS: i64 = 45_000;
+const MAX_SHUTDOWN_DELAY_MS: i64 = 45_000;
 
 /// A unit of work for the controller thread. It either responds itself, or returns a callback to run once its
 /// records are committed.
-pub(super) type Job = Box<dyn FnOnce(&mut Controller) -> Option<Answer> + Send>;
+pub(super) type Job = Box<dyn FnOnce(&mut Controller) -> Option<CommitCallback> + Send>;
 
 /// Called once all records written so far are committed, or with an error if leadership is lost first.
-pub(super) type Answer = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
+pub(super) type CommitCallback = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
 
 /// A callback that waits for the high watermark to reach `end` in `epoch`.
-struct Waiting {
+struct PendingCommit {
     epoch: i32,
     end: i64,
-    answer: Answer,
+    callback: CommitCallback,
 }
 
 /// A node's metadata, and its decisions while it is the active controller.
@@ -49,27 +49,27 @@ pub struct Controller {
     pub(super) quorum: Quorum,
     pub(super) settings: ControllerSettings,
     /// The broker state that is not persisted in the metadata log.
-    pub(super) brokers: Brokers,
+    pub(super) brokers: BrokerSessions,
     pub(super) permits: Permits,
     pub(super) leader_connection: LeaderConnection,
-    upkeep: Upkeep,
+    schedule: PeriodicTaskSchedule,
     /// The last epoch in which this node became the active controller.
     active_epoch: i32,
-    waiting: VecDeque<Waiting>,
+    pending_commits: VecDeque<PendingCommit>,
     pub(super) now: Now,
     /// The total stall time that is excluded from the quorum's clock. See [`Controller::record_stall`].
-    still: i64,
+    stalled_ms: i64,
     /// The last tolerated write error, kept so that repeats are not logged.
-    refusal: Option<String>,
+    last_write_error: Option<String>,
 }
 
 impl Controller {
     /// If this node is the only voter, it becomes the active controller immediately.
     pub(super) fn new(quorum: Quorum, settings: ControllerSettings, now: Now) -> Result<Self, QuorumError> {
         let session = &settings.config.quorum.session_timeout;
-        let brokers = Brokers::new(i64::try_from(session.as_millis()).unwrap_or(i64::MAX));
+        let brokers = BrokerSessions::new(i64::try_from(session.as_millis()).unwrap_or(i64::MAX));
         let permits = Permits::new(permits::LEASE_MS, now.monotonic);
-        let schedule = Upkeep::new(&settings.config.elections, now.monotonic);
+        let schedule = PeriodicTaskSchedule::new(&settings.config.elections, now.monotonic);
         let pending_commits = VecDeque::new();
         let mut controller = Self {
             quorum,
@@ -77,12 +77,12 @@ impl Controller {
             brokers,
             permits,
             leader_connection: LeaderConnection::default(),
-            upkeep: schedule,
+            schedule,
             active_epoch: -1,
-            waiting: pending_commits,
+            pending_commits,
             now,
-            still: 0,
-            refusal: None,
+            stalled_ms: 0,
+            last_write_error: None,
         };
 
         controller.activate_if_elected()?;
@@ -123,14 +123,14 @@ impl Controller {
 
     /// Appends a decision's records, in the versions that `metadata.version` allows.
     pub fn write<R>(&mut self, decision: Decision<R>) -> Result<R, QuorumError> {
-        self.quorum.append(&self.at_level(decision.records), self.now.wall)?;
+        self.quorum.append(&self.to_versioned(decision.records), self.now.wall)?;
         Ok(decision.response)
     }
 
     /// Like [`Controller::write`], but for any number of records and not atomic: a crash may leave only a
     /// prefix.
     pub(super) fn write_all<R>(&mut self, decision: Decision<R>) -> Result<R, QuorumError> {
-        self.quorum.append_all(&self.at_level(decision.records), self.now.wall)?;
+        self.quorum.append_all(&self.to_versioned(decision.records), self.now.wall)?;
         Ok(decision.response)
     }
 
@@ -139,21 +139,21 @@ impl Controller {
         self.quorum.upgrade_voters(self.quorum_time(self.now))
     }
 
-    fn at_level(&self, records: Vec<MetadataRecord>) -> Vec<VersionedRecord> {
+    fn to_versioned(&self, records: Vec<MetadataRecord>) -> Vec<VersionedRecord> {
         let level = self.image().metadata_version().unwrap_or(MetadataVersion::LATEST);
         records.into_iter().map(|record| record.at(level)).collect()
     }
 
     /// Runs `decide` and writes its records, in several batches if necessary. On failure, the broker sessions
     /// are rolled back.
-    pub(super) fn carry_out<R>(
+    pub(super) fn decide_and_write<R>(
         &mut self,
-        decide: impl FnOnce(&View<'_>, &mut Brokers, i64) -> Result<Decision<R>, ControllerError>,
+        decide: impl FnOnce(&MetadataView<'_>, &mut BrokerSessions, i64) -> Result<Decision<R>, ControllerError>,
     ) -> Result<R, ControllerError> {
         let before = self.brokers.clone();
         let result = self.decide(decide).and_then(|decision| Ok(self.write_all(decision)?));
         if result.is_err() {
-            self.brokers.take_back(before);
+            self.brokers.roll_back(before);
         }
         result
     }
@@ -161,33 +161,33 @@ impl Controller {
     /// Calls `decide` with the current metadata, the broker sessions and the next log offset. Writes nothing.
     pub(super) fn decide<R>(
         &mut self,
-        decide: impl FnOnce(&View<'_>, &mut Brokers, i64) -> Result<Decision<R>, ControllerError>,
+        decide: impl FnOnce(&MetadataView<'_>, &mut BrokerSessions, i64) -> Result<Decision<R>, ControllerError>,
     ) -> Result<Decision<R>, ControllerError> {
         let next_offset = self.quorum.next_offset();
-        let view = View::new(self.quorum.image(), &self.settings.config).served(self.service());
+        let view = MetadataView::new(self.quorum.image(), &self.settings.config).with_uptimes(self.uptimes());
         decide(&view, &mut self.brokers, next_offset)
     }
 
     /// Runs a read-only query on the current metadata.
-    pub(super) fn look<R>(&self, query: impl FnOnce(&View<'_>) -> R) -> Result<R, ControllerError> {
-        let view = View::new(self.quorum.image(), &self.settings.config).served(self.service());
+    pub(super) fn query<R>(&self, query: impl FnOnce(&MetadataView<'_>) -> R) -> Result<R, ControllerError> {
+        let view = MetadataView::new(self.quorum.image(), &self.settings.config).with_uptimes(self.uptimes());
         Ok(query(&view))
     }
 
-    fn service(&self) -> ServingTimes {
-        ServingTimes::new(self.quorum.returned(), self.now.wall)
+    fn uptimes(&self) -> BrokerUptimes {
+        BrokerUptimes::new(self.quorum.returned_brokers(), self.now.wall)
     }
 
     /// Decides whether `node` may stop now, with at most `max_concurrent` nodes down at once.
-    pub(super) fn ask_permit(&mut self, node: i32, max_concurrent: usize) -> Verdict {
+    pub(super) fn request_permit(&mut self, node: i32, max_concurrent: usize) -> PermitDecision {
         let voters = self.voters();
-        let view = View::new(self.quorum.image(), &self.settings.config);
-        self.permits.ask(&view, &voters, node, max_concurrent, self.now.monotonic)
+        let view = MetadataView::new(self.quorum.image(), &self.settings.config);
+        self.permits.request(&view, &voters, node, max_concurrent, self.now.monotonic)
     }
 
     /// Whether a broker that requested a shutdown must keep serving for now, because the remaining brokers
     /// cannot stay available without it.
-    pub(super) fn is_held_back(&mut self, id: i32, epoch: i64) -> bool {
+    pub(super) fn must_delay_shutdown(&mut self, id: i32, epoch: i64) -> bool {
         let voters = self.voters();
         let now = self.now.monotonic;
         let image = self.quorum.image();
@@ -195,17 +195,17 @@ impl Controller {
             return false;
         }
 
-        let since = self.brokers.told_to_stop(id, epoch, now);
-        if now.saturating_sub(since) >= HELD_BACK_MS || self.brokers.all_stop(image) {
+        let since = self.brokers.record_shutdown_request(id, epoch, now);
+        if now.saturating_sub(since) >= MAX_SHUTDOWN_DELAY_MS || self.brokers.all_shutting_down(image) {
             return false;
         }
 
-        self.permits.would_miss(&View::new(image, &self.settings.config), &voters, id, now)
+        self.permits.must_delay_shutdown(&MetadataView::new(image, &self.settings.config), &voters, id, now)
     }
 
     /// Whether `node` has fetched metadata since this node became the leader.
     pub(super) fn is_followed_by(&self, node: i32) -> bool {
-        self.quorum.fetching().any(|id| id == node)
+        self.quorum.fetching_nodes().any(|id| id == node)
     }
 
     fn voters(&self) -> Vec<VoterState> {
@@ -224,7 +224,7 @@ impl Controller {
         if let Some(callback) = job(self) {
             let epoch = self.quorum.epoch();
             let end = self.quorum.next_offset();
-            self.waiting.push_back(Waiting { epoch, end, answer: callback });
+            self.pending_commits.push_back(PendingCommit { epoch, end, callback });
         }
     }
 
@@ -249,23 +249,23 @@ impl Controller {
     /// Records that the controller thread stalled for `ms`, because it was blocked on the disk or not
     /// scheduled. It could not receive messages, so most of that time does not count toward the quorum's
     /// timeouts. See [`stall`].
-    pub(super) fn stood_still(&mut self, ms: i64) {
-        self.still = self.still.saturating_add(stall::uncounted(ms));
+    pub(super) fn record_stall(&mut self, ms: i64) {
+        self.stalled_ms = self.stalled_ms.saturating_add(stall::uncounted(ms));
     }
 
     fn quorum_time(&self, now: Now) -> Now {
-        Now { monotonic: now.monotonic - self.still, ..now }
+        Now { monotonic: now.monotonic - self.stalled_ms, ..now }
     }
 
     /// The monotonic time in ms at which [`Controller::tick`] must run even if no message arrives.
     pub(super) fn next_deadline(&self) -> i64 {
-        let quorum = self.quorum.next_deadline().saturating_add(self.still);
-        if self.is_active() { quorum.min(self.upkeep.next_due(&self.brokers)) } else { quorum }
+        let quorum = self.quorum.next_deadline().saturating_add(self.stalled_ms);
+        if self.is_active() { quorum.min(self.schedule.next_due(&self.brokers)) } else { quorum }
     }
 
     /// Runs the quorum's timers and the periodic tasks, and syncs the log. Process pending jobs and messages
     /// first, so that no node times out while its message is still queued.
-    pub(super) fn turn(&mut self, now: Now) -> Result<(), QuorumError> {
+    pub(super) fn tick(&mut self, now: Now) -> Result<(), QuorumError> {
         self.now = now;
         let quorum_time = self.quorum_time(now);
         if quorum_time.monotonic >= self.quorum.next_deadline() {
@@ -273,7 +273,7 @@ impl Controller {
         }
 
         self.activate_if_elected()?;
-        self.run_upkeep()?;
+        self.run_periodic_tasks()?;
         self.quorum.commit(now.wall)?;
         self.activate_if_elected()
     }
@@ -292,18 +292,18 @@ impl Controller {
 
     /// Completes the requests whose records are committed, and fails those whose leader epoch has ended. Call
     /// this after publishing the image.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn complete_pending(&mut self) {
         let epoch = self.quorum.epoch();
         let committed = self.quorum.high_watermark();
         let is_leader = self.quorum.is_leader();
 
-        while let Some(first) = self.waiting.front() {
+        while let Some(first) = self.pending_commits.front() {
             let lost_leadership = !is_leader || first.epoch != epoch;
             if !lost_leadership && first.end > committed {
                 return;
             }
 
-            if let Some(Waiting { answer: callback, .. }) = self.waiting.pop_front() {
+            if let Some(PendingCommit { callback, .. }) = self.pending_commits.pop_front() {
                 callback(if lost_leadership { Err(QuorumError::NotLeader.into()) } else { Ok(()) });
             }
         }
@@ -319,9 +319,12 @@ impl Controller {
         let now = self.now.monotonic;
         self.brokers.activate(self.quorum.image(), now);
         let is_first = self.active_epoch == FIRST_EPOCH;
-        self.permits =
-            if is_first { Permits::first(permits::LEASE_MS) } else { Permits::new(permits::LEASE_MS, now) };
-        self.upkeep = Upkeep::new(&self.settings.config.elections, now);
+        self.permits = if is_first {
+            Permits::for_first_controller(permits::LEASE_MS)
+        } else {
+            Permits::new(permits::LEASE_MS, now)
+        };
+        self.schedule = PeriodicTaskSchedule::new(&self.settings.config.elections, now);
         tracing::info!(epoch = self.active_epoch, "this node is the active controller");
 
         // No request waits for this record, so it is committed with the next ones. Older metadata versions
@@ -330,33 +333,35 @@ impl Controller {
             let request = controller_registration::request(&self.settings);
             if let Ok(registered) = controller_registration::register(self.image(), &request) {
                 let written = self.write(registered);
-                self.tolerate(written)?;
+                self.tolerate_rejection(written)?;
             }
         }
         Ok(())
     }
 
     /// Runs the periodic tasks that are due. If one task's write is rejected, the others still run.
-    fn run_upkeep(&mut self) -> Result<(), QuorumError> {
+    fn run_periodic_tasks(&mut self) -> Result<(), QuorumError> {
         let now = self.now.monotonic;
-        if !self.is_active() || now < self.upkeep.next_due(&self.brokers) {
+        if !self.is_active() || now < self.schedule.next_due(&self.brokers) {
             return Ok(());
         }
 
-        self.quorum.fetching().for_each(|id| self.brokers.fetches(id));
-        self.brokers.committed(self.quorum.high_watermark(), now);
-        self.upkeep.limit_skew(self.quorum.image(), &self.service(), now);
+        self.quorum.fetching_nodes().for_each(|id| self.brokers.record_fetch(id));
+        self.brokers.update_high_watermark(self.quorum.high_watermark(), now);
+        self.schedule.limit_skew(self.quorum.image(), &self.uptimes(), now);
 
-        for task in self.upkeep.due(&mut self.brokers, now) {
-            let uptimes = self.service();
-            let view = View::new(self.quorum.image(), &self.settings.config).served(uptimes.clone());
+        for task in self.schedule.due_tasks(&mut self.brokers, now) {
+            let uptimes = self.uptimes();
+            let view =
+                MetadataView::new(self.quorum.image(), &self.settings.config).with_uptimes(uptimes.clone());
             let records = task.records(&view);
             let count = records.len();
 
             let written = self.write_all(Decision { records, response: () });
-            if self.tolerate(written)? {
-                let view = View::new(self.quorum.image(), &self.settings.config).served(uptimes);
-                self.upkeep.done(task, count, &view, &mut self.brokers, now);
+            if self.tolerate_rejection(written)? {
+                let view =
+                    MetadataView::new(self.quorum.image(), &self.settings.config).with_uptimes(uptimes);
+                self.schedule.complete(task, count, &view, &mut self.brokers, now);
             }
         }
         Ok(())
@@ -364,17 +369,17 @@ impl Controller {
 
     /// Returns whether the records were written. A full disk or a rejected record is not fatal: the task is
     /// retried later.
-    fn tolerate(&mut self, written: Result<(), QuorumError>) -> Result<bool, QuorumError> {
+    fn tolerate_rejection(&mut self, written: Result<(), QuorumError>) -> Result<bool, QuorumError> {
         match written {
             Ok(()) => {
-                self.refusal = None;
+                self.last_write_error = None;
                 Ok(true)
             }
-            Err(error) if error.is_refusal() => {
+            Err(error) if error.is_rejection() => {
                 let reason = error.to_string();
-                if self.refusal.as_ref() != Some(&reason) {
+                if self.last_write_error.as_ref() != Some(&reason) {
                     tracing::error!(%error, "the controller failed to write pending metadata changes; retrying");
-                    self.refusal = Some(reason);
+                    self.last_write_error = Some(reason);
                 }
                 Ok(false)
             }

@@ -24,23 +24,23 @@ const MAX_BATCH: usize = 128;
 /// The interval between retention checks, and the longest time that the thread blocks on its queue.
 const HOUSEKEEPING_MS: i64 = 10_000;
 /// A stall of at least this length is logged.
-const SLOW_MS: i64 = 1000;
+const STALL_WARNING_MS: i64 = 1000;
 /// How long a stopping leader waits for the other voters to acknowledge its resignation.
-const FAREWELL: Duration = Duration::from_millis(500);
+const RESIGN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A message to the thread.
 pub(super) enum Message {
     Run(Job),
     /// A quorum request from another node.
-    Asked(QuorumRequest, oneshot::Sender<QuorumResponse>),
+    Request(QuorumRequest, oneshot::Sender<QuorumResponse>),
     /// The response to an outbound request, or its failure.
-    Answered(Inbound),
+    Response(Inbound),
     /// Closes the log and ends the thread.
-    Stop(Stop),
+    Stop(StopCallback),
 }
 
 /// Called with the result when the thread ends.
-pub(super) type Stop = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
+pub(super) type StopCallback = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
 
 /// The quorum's leader, as far as this node knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,36 +96,30 @@ pub(super) trait NetworkChannel {
     fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest);
 
     /// Records that a request has completed or failed.
-    fn answered(&mut self);
+    fn request_completed(&mut self);
 
     /// The number of requests that have not completed yet.
     fn in_flight(&self) -> usize;
 }
 
 /// The thread's state.
-pub(super) struct Task<N> {
+pub(super) struct ControllerTask<N> {
     pub(super) controller: Controller,
     publisher: Publisher,
     pub(super) network: N,
     callers: HashMap<Token, oneshot::Sender<QuorumResponse>>,
     next_token: u64,
     /// When to check retention again, in monotonic ms.
-    clean_due: i64,
+    next_retention_check_ms: i64,
 }
 
-impl<N: NetworkChannel> Task<N> {
+impl<N: NetworkChannel> ControllerTask<N> {
     /// Publishes the first image and sends the first messages.
-    pub(super) fn begin(controller: Controller, publisher: Publisher, network: N) -> Self {
+    pub(super) fn start(controller: Controller, publisher: Publisher, network: N) -> Self {
         let callers = HashMap::new();
         let next_retention_check_ms = clock::monotonic_ms() + HOUSEKEEPING_MS;
-        let mut task = Self {
-            controller,
-            publisher,
-            network,
-            callers,
-            next_token: 0,
-            clean_due: next_retention_check_ms,
-        };
+        let mut task =
+            Self { controller, publisher, network, callers, next_token: 0, next_retention_check_ms };
         task.publish();
         task
     }
@@ -133,19 +127,19 @@ impl<N: NetworkChannel> Task<N> {
     /// Runs until a stop message arrives, all handles are dropped, or the log fails.
     pub(super) fn run(mut self, messages: &Receiver<Message>) {
         loop {
-            let timeout = self.patience();
+            let timeout = self.receive_timeout();
             let wait_start = clock::monotonic();
             let received = messages.recv_timeout(timeout);
 
             let timeout = i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX);
             let late = clock::monotonic().since(wait_start).saturating_sub(timeout);
-            self.stood_still(late, "was paused, possibly by CPU starvation");
+            self.record_stall(late, "was paused, possibly by CPU starvation");
 
             let stop_request = match received {
                 Ok(first) => self.step(Some(first), messages),
                 Err(RecvTimeoutError::Timeout) => self.step(None, messages),
                 Err(RecvTimeoutError::Disconnected) => {
-                    let no_op: Stop = Box::new(|_| ());
+                    let no_op: StopCallback = Box::new(|_| ());
                     self.step(None, messages).map(|_| Some(no_op))
                 }
             };
@@ -170,30 +164,34 @@ impl<N: NetworkChannel> Task<N> {
         &mut self,
         first: Option<Message>,
         messages: &Receiver<Message>,
-    ) -> Result<Option<Stop>, QuorumError> {
-        let stop_request = first.map_or(Ok(None), |first| self.take(first, messages))?;
-        self.timed(|task| task.controller.turn(now()))?;
+    ) -> Result<Option<StopCallback>, QuorumError> {
+        let stop_request = first.map_or(Ok(None), |first| self.process_batch(first, messages))?;
+        self.timed(|task| task.controller.tick(now()))?;
         self.publish();
-        self.timed(Self::keep_house);
+        self.timed(Self::run_housekeeping);
         Ok(stop_request)
     }
 
     /// How long to wait for messages.
-    fn patience(&self) -> Duration {
+    fn receive_timeout(&self) -> Duration {
         let due = self.controller.next_deadline().saturating_sub(clock::monotonic_ms());
         Duration::from_millis(due.clamp(0, HOUSEKEEPING_MS).unsigned_abs())
     }
 
     /// Processes up to `MAX_BATCH` queued messages. Returns the callback if a stop was requested.
-    fn take(&mut self, first: Message, messages: &Receiver<Message>) -> Result<Option<Stop>, QuorumError> {
+    fn process_batch(
+        &mut self,
+        first: Message,
+        messages: &Receiver<Message>,
+    ) -> Result<Option<StopCallback>, QuorumError> {
         let mut next = Some(first);
         let mut processed = 0;
         while let Some(message) = next.take() {
             match message {
                 Message::Run(job) => self.controller.run(job, now()),
-                Message::Asked(request, caller) => self.ask(request, caller)?,
-                Message::Answered(inbound) => {
-                    self.network.answered();
+                Message::Request(request, caller) => self.handle_quorum_request(request, caller)?,
+                Message::Response(inbound) => {
+                    self.network.request_completed();
                     self.timed(|task| task.controller.receive(inbound, now()))?;
                 }
                 Message::Stop(done) => return Ok(Some(done)),
@@ -207,7 +205,7 @@ impl<N: NetworkChannel> Task<N> {
         Ok(None)
     }
 
-    fn ask(
+    fn handle_quorum_request(
         &mut self,
         request: QuorumRequest,
         caller: oneshot::Sender<QuorumResponse>,
@@ -226,16 +224,16 @@ impl<N: NetworkChannel> Task<N> {
     fn timed<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
         let start = clock::monotonic();
         let result = work(self);
-        self.stood_still(
+        self.record_stall(
             clock::monotonic().since(start),
             "was blocked by slow disk I/O; check the disk of the metadata log",
         );
         result
     }
 
-    fn stood_still(&mut self, ms: i64, reason: &str) {
-        self.controller.stood_still(ms);
-        if ms >= SLOW_MS {
+    fn record_stall(&mut self, ms: i64, reason: &str) {
+        self.controller.record_stall(ms);
+        if ms >= STALL_WARNING_MS {
             tracing::warn!(ms, "the controller's thread {reason}");
         }
     }
@@ -244,7 +242,7 @@ impl<N: NetworkChannel> Task<N> {
     /// writes.
     pub(super) fn publish(&mut self) {
         self.publisher.publish(&self.controller);
-        self.controller.settle();
+        self.controller.complete_pending();
 
         for outbound in self.controller.take_outbound() {
             match outbound {
@@ -266,14 +264,14 @@ impl<N: NetworkChannel> Task<N> {
         self.controller.resign(now())?;
         self.publish();
 
-        let deadline = Instant::now() + FAREWELL;
+        let deadline = Instant::now() + RESIGN_TIMEOUT;
         while was_leader && self.network.in_flight() > 0 {
             let Ok(message) = messages.recv_timeout(deadline.saturating_duration_since(Instant::now()))
             else {
                 break;
             };
             // Requests that arrive now fail with `NOT_CONTROLLER`.
-            drop(self.take(message, messages)?);
+            drop(self.process_batch(message, messages)?);
             self.publish();
         }
 
@@ -282,7 +280,7 @@ impl<N: NetworkChannel> Task<N> {
     }
 
     /// Writes a snapshot when one is due, and periodically applies retention. Failures are retried later.
-    fn keep_house(&mut self) {
+    fn run_housekeeping(&mut self) {
         let Now { wall, monotonic } = now();
         let quorum = &mut self.controller.quorum;
         match quorum.maybe_snapshot(wall) {
@@ -294,10 +292,10 @@ impl<N: NetworkChannel> Task<N> {
                 "failed to write a metadata snapshot; retrying later. Check the disk of the metadata log"),
         }
 
-        if monotonic < self.clean_due {
+        if monotonic < self.next_retention_check_ms {
             return;
         }
-        self.clean_due = monotonic + HOUSEKEEPING_MS;
+        self.next_retention_check_ms = monotonic + HOUSEKEEPING_MS;
         match quorum.clean(wall) {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "old metadata snapshots removed"),

@@ -12,33 +12,33 @@ use ottla_quorum::image::ClusterImage;
 use ottla_quorum::{MetadataImage, MetadataRecord};
 
 use crate::brokers::registration;
-use crate::brokers::sessions::Brokers;
-use crate::metadata::leader_preference::ServingTimes;
-use crate::metadata::view::View;
+use crate::brokers::sessions::BrokerSessions;
+use crate::metadata::leader_preference::BrokerUptimes;
+use crate::metadata::view::MetadataView;
 use crate::partitions::elections;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Duty {
+pub(crate) enum PeriodicTask {
     /// Fence a broker whose session has expired.
     Fence { id: i32, epoch: i64 },
     /// Move leadership back to the preferred replicas.
     Rebalance,
     /// Elect any live replica for partitions without a leader.
-    ElectUncleanly,
+    UncleanElection,
 }
 
 /// Tracks when each periodic task is next due.
 #[derive(Debug)]
-pub(crate) struct Upkeep {
-    rebalance_every_ms: Option<i64>,
-    unclean_every_ms: i64,
+pub(crate) struct PeriodicTaskSchedule {
+    rebalance_interval_ms: Option<i64>,
+    unclean_interval_ms: i64,
     rebalance_at: i64,
     unclean_at: i64,
     /// The brokers as of the last [`Self::limit_skew`].
     cluster: Option<Arc<ClusterImage>>,
 }
 
-impl Upkeep {
+impl PeriodicTaskSchedule {
     /// Each task first runs after one full interval.
     pub(crate) fn new(elections: &Elections, now: i64) -> Self {
         let millis = |interval: Duration| i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
@@ -46,8 +46,8 @@ impl Upkeep {
         let unclean_interval_ms = millis(elections.unclean_interval);
 
         Self {
-            rebalance_every_ms: rebalance_interval_ms,
-            unclean_every_ms: unclean_interval_ms,
+            rebalance_interval_ms,
+            unclean_interval_ms,
             cluster: None,
             rebalance_at: now.saturating_add(rebalance_interval_ms.unwrap_or_default()),
             unclean_at: now.saturating_add(unclean_interval_ms),
@@ -55,16 +55,16 @@ impl Upkeep {
     }
 
     /// When the next task is due.
-    pub(crate) fn next_due(&self, brokers: &Brokers) -> i64 {
-        let rebalance = self.rebalance_every_ms.map(|_| self.rebalance_at);
-        let due = [brokers.next_look(), rebalance, Some(self.unclean_at)];
+    pub(crate) fn next_due(&self, brokers: &BrokerSessions) -> i64 {
+        let rebalance = self.rebalance_interval_ms.map(|_| self.rebalance_at);
+        let due = [brokers.next_check_ms(), rebalance, Some(self.unclean_at)];
         due.into_iter().flatten().min().unwrap_or(i64::MAX)
     }
 
     /// If a broker fails just after another has recovered, elections skip the recovered one, and a single
     /// broker may end up leading everything. This schedules a rebalance for as soon as clients have
     /// reconnected to the recovered broker.
-    pub(crate) fn limit_skew(&mut self, image: &MetadataImage, uptimes: &ServingTimes, now: i64) {
+    pub(crate) fn limit_skew(&mut self, image: &MetadataImage, uptimes: &BrokerUptimes, now: i64) {
         if self.cluster.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image.cluster)) {
             return;
         }
@@ -78,24 +78,24 @@ impl Upkeep {
         };
 
         let active = image.cluster.brokers.values().filter(|broker| broker.is_active());
-        let waits = active.map(|broker| uptimes.until_found(broker.id)).filter(|wait| *wait > 0);
+        let waits = active.map(|broker| uptimes.reconnect_remaining_ms(broker.id)).filter(|wait| *wait > 0);
         if let Some(wait) = waits.min().filter(|_| has_lost_broker) {
             self.rebalance_at = self.rebalance_at.min(now.saturating_add(wait));
         }
     }
 
     /// Returns the tasks that are due. Process pending heartbeats before calling this.
-    pub(crate) fn due(&mut self, brokers: &mut Brokers, now: i64) -> Vec<Duty> {
-        let mut tasks: Vec<Duty> =
-            brokers.expired(now).into_iter().map(|(id, epoch)| Duty::Fence { id, epoch }).collect();
+    pub(crate) fn due_tasks(&mut self, brokers: &mut BrokerSessions, now: i64) -> Vec<PeriodicTask> {
+        let mut tasks: Vec<PeriodicTask> =
+            brokers.expired(now).into_iter().map(|(id, epoch)| PeriodicTask::Fence { id, epoch }).collect();
 
-        if let Some(interval) = self.rebalance_every_ms.filter(|_| now >= self.rebalance_at) {
+        if let Some(interval) = self.rebalance_interval_ms.filter(|_| now >= self.rebalance_at) {
             self.rebalance_at = now.saturating_add(interval);
-            tasks.push(Duty::Rebalance);
+            tasks.push(PeriodicTask::Rebalance);
         }
         if now >= self.unclean_at {
-            self.unclean_at = now.saturating_add(self.unclean_every_ms);
-            tasks.push(Duty::ElectUncleanly);
+            self.unclean_at = now.saturating_add(self.unclean_interval_ms);
+            tasks.push(PeriodicTask::UncleanElection);
         }
 
         tasks
@@ -103,17 +103,17 @@ impl Upkeep {
 
     /// Called once a task's records are written. If work remains, the task is rescheduled before its usual
     /// interval.
-    pub(crate) fn done(
+    pub(crate) fn complete(
         &mut self,
-        task: Duty,
+        task: PeriodicTask,
         records: usize,
-        view: &View<'_>,
-        brokers: &mut Brokers,
+        view: &MetadataView<'_>,
+        brokers: &mut BrokerSessions,
         now: i64,
     ) {
-        let hit_limit = records >= elections::MAX_AT_ONCE;
+        let hit_limit = records >= elections::MAX_PERIODIC_ELECTIONS;
         match task {
-            Duty::Fence { id, epoch } => {
+            PeriodicTask::Fence { id, epoch } => {
                 if records > 0 {
                     tracing::warn!(
                         broker = id,
@@ -124,27 +124,27 @@ impl Upkeep {
                 }
                 brokers.end(id);
             }
-            Duty::Rebalance if hit_limit => self.rebalance_at = now,
-            Duty::Rebalance => {
-                if let Some(wait) = elections::until_balanced(view) {
+            PeriodicTask::Rebalance if hit_limit => self.rebalance_at = now,
+            PeriodicTask::Rebalance => {
+                if let Some(wait) = elections::next_rebalance_delay_ms(view) {
                     self.rebalance_at = self.rebalance_at.min(now.saturating_add(wait));
                 }
             }
-            Duty::ElectUncleanly if hit_limit => self.unclean_at = now,
-            Duty::ElectUncleanly => {}
+            PeriodicTask::UncleanElection if hit_limit => self.unclean_at = now,
+            PeriodicTask::UncleanElection => {}
         }
     }
 }
 
-impl Duty {
+impl PeriodicTask {
     /// The records to write.
-    pub(crate) fn records(self, view: &View<'_>) -> Vec<MetadataRecord> {
+    pub(crate) fn records(self, view: &MetadataView<'_>) -> Vec<MetadataRecord> {
         match self {
             // Skip a broker that has since registered again or been unregistered.
             Self::Fence { id, epoch } => registration::fence_broker(view, id, epoch)
                 .map_or_else(|_| Vec::new(), |fenced| fenced.records),
             Self::Rebalance => elections::rebalance(view),
-            Self::ElectUncleanly => elections::elect_uncleanly(view),
+            Self::UncleanElection => elections::elect_unclean_leaders(view),
         }
     }
 }

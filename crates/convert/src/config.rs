@@ -184,7 +184,7 @@ fn checked(property: &Property<'_>, key: Option<&Key>, scope: keys::Scope) -> Op
 
     let flag =
         boolean(&property.value).filter(|_| key.value_type == Type::Boolean).map(|flag| flag.to_string());
-    let text = match key.understood(flag.as_ref().unwrap_or(&property.value)) {
+    let text = match key.normalize(flag.as_ref().unwrap_or(&property.value)) {
         Ok(text) => text,
         Err(reason) => return property.reject(Outcome::Unsupported, &format!("correct the value: {reason}")),
     };

@@ -164,7 +164,7 @@ impl<'a> Field<'a> {
 
     /// Reports a difference, also for an unset field whose default differs. Does not consume the field.
     pub fn changed(&self, message: &str) {
-        self.note(Outcome::Changed, message);
+        self.add_note(Outcome::Changed, message);
     }
 
     /// Reports the field as dropped, if it is there.
@@ -183,7 +183,7 @@ impl<'a> Field<'a> {
     pub fn unsupported(&self, message: &str) {
         self.consume();
         if self.is_set() {
-            self.note(Outcome::Unsupported, message);
+            self.add_note(Outcome::Unsupported, message);
         }
     }
 
@@ -193,10 +193,10 @@ impl<'a> Field<'a> {
 
     pub fn report(&self, outcome: Outcome, message: &str) {
         self.consume();
-        self.note(outcome, message);
+        self.add_note(outcome, message);
     }
 
-    fn note(&self, outcome: Outcome, message: &str) {
+    fn add_note(&self, outcome: Outcome, message: &str) {
         self.document.notes.borrow_mut().insert((outcome, self.path.clone(), message.to_owned()));
     }
 }

@@ -112,7 +112,7 @@ pub fn preallocates(key: &str, value: &str) -> bool {
 
 /// One spelling for equal values of a broker property, such as `A,B` for the list `A, B`.
 pub fn normalized(key: &str, value: &str) -> String {
-    definition(key).and_then(|known| known.understood(value).ok()).unwrap_or_else(|| value.trim().to_owned())
+    definition(key).and_then(|known| known.normalize(value).ok()).unwrap_or_else(|| value.trim().to_owned())
 }
 
 /// The key without the prefix of a listener's override.

@@ -105,7 +105,7 @@ impl RestoreTopic {
         ];
 
         let has_store = cluster.status.backup.is_some()
-            || conditions::of(ConditionType::Restored, &cluster.status.conditions).is_some();
+            || conditions::find(ConditionType::Restored, &cluster.status.conditions).is_some();
         ensure!(has_store, "KafkaCluster {} has no backup; set spec.backup", cluster.metadata.name);
 
         let tunnel = Tunnel::open(kubectl, cluster)?;

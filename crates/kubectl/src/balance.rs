@@ -4,14 +4,14 @@ use anyhow::Context as _;
 use ottla_api::balance::BalanceStatus;
 
 use super::cluster::Cluster;
-use super::terminal::{say, table};
+use super::terminal::{print_line, table};
 
 pub fn show(cluster: &Cluster) -> anyhow::Result<()> {
     let status = cluster.status.balance.as_ref().with_context(|| {
         let name = &cluster.metadata.name;
         format!("KafkaCluster {name} has no proposal; set spec.reassignment.balance.mode to propose")
     })?;
-    say(render(status));
+    print_line(render(status));
     Ok(())
 }
 

@@ -10,14 +10,16 @@ use serde_json::Value;
 
 use super::cluster::{Cluster, MEMBERS};
 use super::kubectl::Kubectl;
-use super::terminal::say;
+use super::terminal::print_line;
 
-const HIDDEN: &str = "(hidden)";
-const MADE: &str = "statefulsets,pods,persistentvolumeclaims,services,poddisruptionbudgets,networkpolicies";
+const REDACTED: &str = "(hidden)";
+const OWNED_KINDS: &str =
+    "statefulsets,pods,persistentvolumeclaims,services,poddisruptionbudgets,networkpolicies";
 /// A key whose name contains one of these has a secret value.
 const SECRET_KEYS: [&str; 7] = ["password", "secret", "jaas", "credential", ".key", "-key", "token"];
 /// Annotations that contain a copy of a spec or of a node's configuration.
-const COPIES: [&str; 3] = ["kubectl.kubernetes.io/last-applied-configuration", names::SERVED, names::FORMER];
+const SPEC_COPY_ANNOTATIONS: [&str; 3] =
+    ["kubectl.kubernetes.io/last-applied-configuration", names::SERVED, names::FORMER];
 
 #[derive(Debug, clap::Args)]
 pub struct Bundle {
@@ -33,17 +35,17 @@ impl Bundle {
         std::fs::create_dir(&directory)
             .with_context(|| format!("failed to create directory {}", directory.display()))?;
 
-        let mut redactor = Secrets::default();
-        let mut files = objects(kubectl, cluster, &mut redactor);
-        files.extend(logs(kubectl, cluster)?);
+        let mut redactor = Redactor::default();
+        let mut files = collect_objects(kubectl, cluster, &mut redactor);
+        files.extend(collect_logs(kubectl, cluster)?);
 
         for (name, text) in files {
             // If the user may not read something, write the error instead. The other files are still useful.
             let text = text.unwrap_or_else(|error| format!("not collected: {error:#}\n"));
-            std::fs::write(directory.join(name), redactor.out_of(text))?;
+            std::fs::write(directory.join(name), redactor.redact_text(text))?;
         }
 
-        say(format!(
+        print_line(format!(
             "Wrote {}. It contains names of topics, users and Kubernetes nodes: review it before you share it.",
             directory.display()
         ));
@@ -51,15 +53,15 @@ impl Bundle {
     }
 }
 
-type File = (String, anyhow::Result<String>);
+type BundleFile = (String, anyhow::Result<String>);
 
-fn objects(kubectl: &Kubectl, cluster: &Cluster, redactor: &mut Secrets) -> Vec<File> {
+fn collect_objects(kubectl: &Kubectl, cluster: &Cluster, redactor: &mut Redactor) -> Vec<BundleFile> {
     let reference = cluster.reference();
     let selector = cluster.selector();
     let queries: [(&str, &[&str]); 5] = [
         ("cluster.json", &["get", &reference]),
         ("topics-and-users.json", &["get", MEMBERS]),
-        ("objects.json", &["get", MADE, &selector]),
+        ("objects.json", &["get", OWNED_KINDS, &selector]),
         ("events.json", &["get", "events"]),
         ("kubernetes.json", &["version"]),
     ];
@@ -67,13 +69,13 @@ fn objects(kubectl: &Kubectl, cluster: &Cluster, redactor: &mut Secrets) -> Vec<
     let mut read = |name: &str, arguments: &[&str]| {
         eprintln!("{name}");
         let mut output = serde_json::from_str(&kubectl.run(&[arguments, &["--output=json"]].concat())?)?;
-        redactor.hide("", &mut output);
+        redactor.redact_json("", &mut output);
         Ok(serde_json::to_string_pretty(&output)?)
     };
     queries.map(|(name, arguments)| (name.to_owned(), read(name, arguments))).into()
 }
 
-fn logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<File>> {
+fn collect_logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<BundleFile>> {
     let read = |kubectl: &Kubectl, name: String, arguments: &[&str]| {
         eprintln!("{name}");
         (name, kubectl.run(&[&["logs", "--tail=10000"], arguments].concat()))
@@ -91,28 +93,30 @@ fn logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<File>> {
         cluster.status.operator.as_deref().and_then(|operator| operator.split_once('/'))
     {
         let operator = "--selector=app.kubernetes.io/name=ottla-operator";
-        files.push(read(&kubectl.within(namespace), "operator.log".to_owned(), &[operator]));
+        files.push(read(&kubectl.with_namespace(namespace), "operator.log".to_owned(), &[operator]));
     }
     Ok(files)
 }
 
-fn sounds_secret(name: &str) -> bool {
+fn is_sensitive_name(name: &str) -> bool {
     let name = name.to_lowercase();
     SECRET_KEYS.iter().any(|part| name.contains(part))
 }
 
 /// Remembers the redacted values, because a log or an event may quote them.
 #[derive(Debug, Default)]
-struct Secrets(BTreeSet<String>);
+struct Redactor(BTreeSet<String>);
 
-impl Secrets {
+impl Redactor {
     /// Redacts `value` recursively. `field` is the name of the field that contains it.
-    fn hide(&mut self, field: &str, value: &mut Value) {
+    fn redact_json(&mut self, field: &str, value: &mut Value) {
         match value {
-            Value::Array(arguments) if matches!(field, "args" | "command") => self.hide_arguments(arguments),
-            Value::Array(items) => items.iter_mut().for_each(|item| self.hide(field, item)),
+            Value::Array(arguments) if matches!(field, "args" | "command") => {
+                self.redact_arguments(arguments)
+            }
+            Value::Array(items) => items.iter_mut().for_each(|item| self.redact_json(field, item)),
             Value::Object(fields) => {
-                fields.retain(|name, _| !COPIES.contains(&&**name));
+                fields.retain(|name, _| !SPEC_COPY_ANNOTATIONS.contains(&&**name));
 
                 let is_operator_env =
                     |name: &str| name.starts_with("OTTLA_") || name.starts_with("KAFKA_OTTLA_");
@@ -120,12 +124,12 @@ impl Secrets {
                     && !fields.get("name").and_then(Value::as_str).is_some_and(is_operator_env);
                 for (name, value) in fields {
                     match field {
-                        "config" | "annotations" | "volumeAttributes" if sounds_secret(name) => {
-                            self.take(value);
+                        "config" | "annotations" | "volumeAttributes" if is_sensitive_name(name) => {
+                            self.redact_value(value);
                         }
-                        "httpHeaders" if name == "value" => self.take(value),
-                        "env" if is_user_env && name == "value" => self.take(value),
-                        _ => self.hide(name, value),
+                        "httpHeaders" if name == "value" => self.redact_value(value),
+                        "env" if is_user_env && name == "value" => self.redact_value(value),
+                        _ => self.redact_json(name, value),
                     }
                 }
             }
@@ -134,24 +138,24 @@ impl Secrets {
     }
 
     /// Redacts `--password=VALUE`, the argument after `--password`, and any script that mentions a secret.
-    fn hide_arguments(&mut self, arguments: &mut [Value]) {
+    fn redact_arguments(&mut self, arguments: &mut [Value]) {
         let mut follows_option = false;
         for argument in arguments {
             let text = argument.as_str().unwrap_or_default().to_owned();
             let is_option = text.starts_with('-') && !text.contains(['=', ' ']);
-            if follows_option || (sounds_secret(&text) && !is_option) {
-                self.take(argument);
+            if follows_option || (is_sensitive_name(&text) && !is_option) {
+                self.redact_value(argument);
                 // A log may quote the value alone.
                 if let Some((_, value)) = text.split_once('=') {
-                    self.take(&mut value.into());
+                    self.redact_value(&mut value.into());
                 }
             }
-            follows_option = is_option && sounds_secret(&text);
+            follows_option = is_option && is_sensitive_name(&text);
         }
     }
 
-    fn take(&mut self, value: &mut Value) {
-        let text = match std::mem::replace(value, HIDDEN.into()) {
+    fn redact_value(&mut self, value: &mut Value) {
+        let text = match std::mem::replace(value, REDACTED.into()) {
             Value::String(text) => text,
             other => other.to_string(),
         };
@@ -163,9 +167,9 @@ impl Secrets {
         }
     }
 
-    fn out_of(&self, text: String) -> String {
+    fn redact_text(&self, text: String) -> String {
         // Reverse order replaces a secret before any other secret that is a prefix of it.
-        self.0.iter().rev().fold(text, |text, secret| text.replace(secret, HIDDEN))
+        self.0.iter().rev().fold(text, |text, secret| text.replace(secret, REDACTED))
     }
 }
 
@@ -179,12 +183,12 @@ mod tests {
     fn redacts_secrets_from_specs_wherever_they_appear() {
         let config = json!({"delegation.token.secret.key": "of \"tokens\"", "ssl.key.password": 20261231, "num.partitions": 3});
         let env = json!([{"name": "PASS", "value": "of a variable"}, {"name": "OTTLA_CLUSTER_ID", "value": "the id"}]);
-        let annotations = json!({COPIES[0]: "a copy", "vault/token": "of a vault"});
+        let annotations = json!({SPEC_COPY_ANNOTATIONS[0]: "a copy", "vault/token": "of a vault"});
         let mut object = json!({"metadata": {"annotations": annotations}, "spec": {"nodePools": [{"config": config, "env": env}]}});
 
-        let mut redactor = Secrets::default();
-        redactor.hide("", &mut object);
-        let redacted = redactor.out_of(format!("{object} {config} {env} of \"tokens\" of a vault"));
+        let mut redactor = Redactor::default();
+        redactor.redact_json("", &mut object);
+        let redacted = redactor.redact_text(format!("{object} {config} {env} of \"tokens\" of a vault"));
 
         for secret in ["tokens", "20261231", "variable", "a copy", "a vault"] {
             assert!(!redacted.contains(secret), "{redacted}");
@@ -199,9 +203,9 @@ mod tests {
         let mut object =
             json!({"args": args, "command": ["sh", "-c", "SECRET=opens-d run"], "livenessProbe": probe});
 
-        let mut redactor = Secrets::default();
-        redactor.hide("", &mut object);
-        let redacted = redactor.out_of(format!("{object} opens-a opens-b opens-c"));
+        let mut redactor = Redactor::default();
+        redactor.redact_json("", &mut object);
+        let redacted = redactor.redact_text(format!("{object} opens-a opens-b opens-c"));
 
         assert!(!redacted.contains("opens") && redacted.contains(r#""--port","9000""#), "{redacted}");
     }

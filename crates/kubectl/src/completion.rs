@@ -8,7 +8,7 @@ use clap::CommandFactory as _;
 use super::Cli;
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-use super::terminal::say;
+use super::terminal::print_line;
 
 /// The completion directive that disables file name completion.
 const NO_FILES: &str = ":4";
@@ -20,8 +20,8 @@ pub fn complete() -> ExitCode {
     let words: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let (typed, before) = words.split_last().map_or(("", &[][..]), |(typed, before)| (typed, before));
 
-    candidates(before, typed).iter().filter(|candidate| candidate.starts_with(typed)).for_each(say);
-    say(if before.iter().any(|word| word == "convert") { FILES } else { NO_FILES });
+    candidates(before, typed).iter().filter(|candidate| candidate.starts_with(typed)).for_each(print_line);
+    print_line(if before.iter().any(|word| word == "convert") { FILES } else { NO_FILES });
     ExitCode::SUCCESS
 }
 
@@ -36,7 +36,7 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
             .get_arguments()
             .filter_map(|argument| Some(format!("--{}", argument.get_long()?)))
             .collect(),
-        (Some("-k" | "--kafka"), _) => Cluster::all(&kubectl(before))
+        (Some("-k" | "--kafka"), _) => Cluster::all(&parse_kubectl_options(before))
             .unwrap_or_default()
             .into_iter()
             .map(|cluster| cluster.metadata.name)
@@ -44,7 +44,9 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
         (Some("--from" | "--to"), _) => ["beginning", "end"].map(str::to_owned).into(),
         (Some("tail" | "produce" | "--topic"), _) => {
             let names = "--output=jsonpath={.items[*].status.topicName}";
-            let names = kubectl(before).run(&["get", "kafkatopics.ottla.dev", names]).unwrap_or_default();
+            let names = parse_kubectl_options(before)
+                .run(&["get", "kafkatopics.ottla.dev", names])
+                .unwrap_or_default();
             // Several KafkaTopics may refer to the same topic.
             BTreeSet::from_iter(names.split_whitespace()).into_iter().map(str::to_owned).collect()
         }
@@ -56,7 +58,7 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
 }
 
 /// Extracts kubectl's options by hand, because an incomplete command line cannot be parsed.
-fn kubectl(words: &[String]) -> Kubectl {
+fn parse_kubectl_options(words: &[String]) -> Kubectl {
     let words: Vec<_> = words.iter().flat_map(|word| word.splitn(2, '=')).collect();
     let value = |names: &[&str]| {
         words.iter().skip_while(|word| !names.contains(word)).nth(1).map(|word| (*word).to_owned())

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     /// Returns the credentials and kubectl's last arguments. This operator's certificate is the request.
-    fn obtained(
+    fn obtain_with_fake_kubectl(
         operator_responds: bool,
         use_operator_key: bool,
     ) -> (anyhow::Result<Credentials>, Vec<String>) {
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn only_the_public_key_leaves_this_machine_and_no_secret_is_read() {
-        let (credentials, commands) = obtained(true, false);
+        let (credentials, commands) = obtain_with_fake_kubectl(true, false);
         let credentials = credentials.unwrap();
         assert!(
             commands.iter().all(|command| !command.contains("secret/") && !command.contains("PRIVATE")),
@@ -188,11 +188,11 @@ mod tests {
 
     #[test]
     fn the_operators_key_is_read_only_on_request() {
-        let (credentials, commands) = obtained(false, true);
+        let (credentials, commands) = obtain_with_fake_kubectl(false, true);
         assert_eq!(credentials.unwrap().key, "stored");
         assert_eq!(commands.len(), 1, "the operator is not asked: {commands:?}");
 
-        let (credentials, commands) = obtained(false, false);
+        let (credentials, commands) = obtain_with_fake_kubectl(false, false);
         assert!(credentials.is_err_and(|error| error.to_string().contains("--use-operator-key")));
         assert!(commands.iter().all(|command| !command.contains("secret/")), "{commands:?}");
         assert!(

@@ -7,26 +7,26 @@ use serde::Deserialize;
 
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-use super::records::Place;
-use super::terminal::{Consent, say, table};
+use super::records::SeekTarget;
+use super::terminal::{Confirmation, print_line, table};
 use super::tunnel::Tunnel;
 
 /// The group types other than consumer. Each has its own `<type>-groups` tool.
 const OTHER_TYPES: [&str; 2] = ["share", "streams"];
 
 #[derive(Debug, Deserialize)]
-struct Listed {
+struct GroupListing {
     group: String,
     r#type: String,
 }
 
 /// The group's type, spelled as in the name of its tool.
-fn type_of(listing: &Listed) -> &'static str {
+fn type_of(listing: &GroupListing) -> &'static str {
     OTHER_TYPES.into_iter().find(|kind| kind.eq_ignore_ascii_case(&listing.r#type)).unwrap_or("consumer")
 }
 
 #[derive(Debug, Deserialize)]
-struct Group {
+struct GroupDescription {
     group: String,
     state: String,
     members: usize,
@@ -35,7 +35,7 @@ struct Group {
 /// A group's offsets and lag in one partition.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Progress {
+struct GroupPartitionOffsets {
     group: String,
     topic: String,
     partition: i32,
@@ -47,7 +47,7 @@ struct Progress {
 
 pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let tunnel = Tunnel::open(kubectl, cluster)?;
-    let listed: Vec<Listed> = tunnel.ask("groups", &["--list"])?;
+    let listed: Vec<GroupListing> = tunnel.run_tool("groups", &["--list"])?;
 
     let mut all = Vec::new();
     for kind in BTreeSet::from_iter(listed.iter().map(type_of)) {
@@ -55,14 +55,14 @@ pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     }
 
     all.sort();
-    say(table(["GROUP", "STATE", "MEMBERS", "LAG", "TOPICS"], all));
+    print_line(table(["GROUP", "STATE", "MEMBERS", "LAG", "TOPICS"], all));
     Ok(())
 }
 
 fn rows(tunnel: &Tunnel, kind: &str) -> anyhow::Result<Vec<[String; 5]>> {
     let tool = format!("{kind}-groups");
-    let groups: Vec<Group> = tunnel.ask(&tool, &["--describe", "--all-groups", "--state"])?;
-    let progress: Vec<Progress> = tunnel.ask(&tool, &["--describe", "--all-groups"])?;
+    let groups: Vec<GroupDescription> = tunnel.run_tool(&tool, &["--describe", "--all-groups", "--state"])?;
+    let progress: Vec<GroupPartitionOffsets> = tunnel.run_tool(&tool, &["--describe", "--all-groups"])?;
 
     let rows = groups.into_iter().map(|description| {
         let own = || progress.iter().filter(|other| other.group == description.group);
@@ -84,43 +84,46 @@ pub struct ResetOffsets {
     group: String,
     /// Target position: beginning, end, a duration before now (15m), or a time (2026-01-31T12:00:00Z)
     #[arg(long, value_name = "PLACE")]
-    to: Place,
+    to: SeekTarget,
     /// Reset only this topic, or some of its partitions, such as orders:0,1
     #[arg(long)]
     topic: Option<String>,
     #[command(flatten)]
-    consent: Consent,
+    consent: Confirmation,
 }
 
 impl ResetOffsets {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let group = format!("--group={}", self.group);
-        let listed: Vec<Listed> = tunnel.ask("groups", &["--list"])?;
+        let listed: Vec<GroupListing> = tunnel.run_tool("groups", &["--list"])?;
         let kind = listed.iter().find(|listing| listing.group == self.group).map_or("consumer", type_of);
         let tool = &format!("{kind}-groups");
 
         let topic = if kind == "streams" { "input-topic" } else { "topic" };
         let scope = self.topic.as_ref().map_or(format!("--all-{topic}s"), |name| format!("--{topic}={name}"));
         let target = match self.to {
-            Place::Beginning => "--to-earliest".to_owned(),
-            Place::End => "--to-latest".to_owned(),
-            Place::Time(time) => format!("--to-datetime={}", time.strftime("%Y-%m-%dT%H:%M:%S%.3f")),
+            SeekTarget::Beginning => "--to-earliest".to_owned(),
+            SeekTarget::End => "--to-latest".to_owned(),
+            SeekTarget::Time(time) => format!("--to-datetime={}", time.strftime("%Y-%m-%dT%H:%M:%S%.3f")),
         };
-        let reset = |mode| tunnel.ask::<Progress>(tool, &["--reset-offsets", &group, &scope, &target, mode]);
+        let reset = |mode| {
+            tunnel
+                .run_tool::<GroupPartitionOffsets>(tool, &["--reset-offsets", &group, &scope, &target, mode])
+        };
 
         let planned = reset("--dry-run")?;
         ensure!(!planned.is_empty(), "the group has no committed offsets; specify --topic to set them");
         // A group that does not exist yet has no current offsets.
-        say(preview(&planned, &tunnel.ask(tool, &["--describe", &group]).unwrap_or_default()));
+        print_line(preview(&planned, &tunnel.run_tool(tool, &["--describe", &group]).unwrap_or_default()));
 
-        self.consent.ask("Reset these offsets?")?;
-        say(format!("Reset {} offsets.", reset("--execute")?.len()));
+        self.consent.prompt("Reset these offsets?")?;
+        print_line(format!("Reset {} offsets.", reset("--execute")?.len()));
         Ok(())
     }
 }
 
-fn preview(planned: &[Progress], current: &[Progress]) -> String {
+fn preview(planned: &[GroupPartitionOffsets], current: &[GroupPartitionOffsets]) -> String {
     let rows = planned.iter().map(|reset| {
         let same =
             current.iter().find(|other| (&other.topic, other.partition) == (&reset.topic, reset.partition));

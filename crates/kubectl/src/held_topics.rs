@@ -19,7 +19,7 @@ struct Event {
 
 /// Returns `None` if no deletion awaits confirmation, or the user may not read the ConfigMap.
 pub fn message(kubectl: &Kubectl, cluster: &Cluster) -> Option<String> {
-    if !are_held(kubectl, &names::topic_record(&cluster.metadata.name))? {
+    if !has_held_topics(kubectl, &names::topic_record(&cluster.metadata.name))? {
         return None;
     }
 
@@ -39,7 +39,7 @@ pub fn message(kubectl: &Kubectl, cluster: &Cluster) -> Option<String> {
 }
 
 /// A large topic record is split across more ConfigMaps. The first one stores their number.
-fn are_held(kubectl: &Kubectl, record: &str) -> Option<bool> {
+fn has_held_topics(kubectl: &Kubectl, record: &str) -> Option<bool> {
     let first =
         kubectl.run(&["get", "configmap", record, "--output=jsonpath={.data.parts}{.data.held}"]).ok()?;
     let Ok(parts) = first.parse::<u8>() else { return Some(!first.is_empty()) };

@@ -40,7 +40,7 @@ impl Kubectl {
     }
 
     /// Returns a copy that targets another namespace.
-    pub fn within(&self, namespace: &str) -> Self {
+    pub fn with_namespace(&self, namespace: &str) -> Self {
         Self { namespace: Some(namespace.to_owned()), ..self.clone() }
     }
 

@@ -89,7 +89,7 @@ enum Command {
 
 /// Parses the command line and runs the command.
 pub fn run() -> ExitCode {
-    match carry_out(Cli::parse()) {
+    match run_command(Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("kubectl ottla: {error:#}");
@@ -98,7 +98,7 @@ pub fn run() -> ExitCode {
     }
 }
 
-fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
+fn run_command(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
     match command {
         Command::Adopt(args) => return args.run(&kubectl, kafka.as_deref()),
         Command::Convert(args) => return args.run(kafka, kubectl.namespace),

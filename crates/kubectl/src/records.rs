@@ -11,19 +11,19 @@ use serde::Deserialize;
 
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-use super::terminal::try_say;
+use super::terminal::try_print_line;
 use super::topics::Topic;
 use super::tunnel::Tunnel;
 
 /// A position in a partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum SeekTarget {
     Beginning,
     End,
     Time(Timestamp),
 }
 
-impl FromStr for Place {
+impl FromStr for SeekTarget {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -45,7 +45,7 @@ pub struct Tail {
     topic: String,
     /// Start position: beginning, end, a duration before now (15m), or a time (2026-01-31T12:00:00Z)
     #[arg(long, value_name = "PLACE", default_value = "end")]
-    from: Place,
+    from: SeekTarget,
     /// Only records whose value matches this regular expression
     #[arg(long, value_name = "REGEX")]
     filter: Option<Regex>,
@@ -81,15 +81,15 @@ impl Tail {
         while remaining > 0 {
             let line = lines.recv()?.context("the consumer stopped unexpectedly")?;
             let record: Record = serde_json::from_str(&line)?;
-            if self.wants(&record) {
+            if self.matches_filters(&record) {
                 let output = if self.json { &line } else { record.value.as_deref().unwrap_or("null") };
-                remaining = try_say(output).map_or(0, |()| remaining - 1);
+                remaining = try_print_line(output).map_or(0, |()| remaining - 1);
             }
         }
         Ok(())
     }
 
-    fn wants(&self, record: &Record) -> bool {
+    fn matches_filters(&self, record: &Record) -> bool {
         let matches = |filter: &Regex| record.value.as_ref().is_some_and(|value| filter.is_match(value));
         (self.key.is_none() || self.key == record.key) && self.filter.as_ref().is_none_or(matches)
     }
@@ -98,7 +98,7 @@ impl Tail {
     fn consume(&self, tunnel: &Tunnel) -> anyhow::Result<Receiver<Option<String>>> {
         let (sender, lines) = sync_channel(1024);
         let topic = format!("--topic={}", self.topic);
-        for start in self.starts(tunnel, &topic)? {
+        for start in self.start_options(tunnel, &topic)? {
             let mut consumer = tunnel.tool("console-consumer", &[&topic, "--output=json"])?;
             let stdout = tunnel.spawn(consumer.args(start))?;
             let sender = sender.clone();
@@ -110,23 +110,23 @@ impl Tail {
 
     /// The start options for each consumer. A timestamp resolves to a different offset in each partition, so
     /// that case needs one consumer per partition.
-    fn starts(&self, tunnel: &Tunnel, topic: &str) -> anyhow::Result<Vec<Vec<String>>> {
-        let described: Vec<Topic> = tunnel.ask("topics", &["--describe", topic])?;
+    fn start_options(&self, tunnel: &Tunnel, topic: &str) -> anyhow::Result<Vec<Vec<String>>> {
+        let described: Vec<Topic> = tunnel.run_tool("topics", &["--describe", topic])?;
         let described = described
             .into_iter()
             .find(|candidate| candidate.topic == self.topic)
             .context("the topic does not exist; `kubectl ottla topics` lists the topics")?;
 
         let time = match self.from {
-            Place::Beginning => return Ok(vec![vec!["--from-beginning".to_owned()]]),
-            Place::End => return Ok(vec![vec![]]),
-            Place::Time(time) => format!("--time={}", time.as_millisecond()),
+            SeekTarget::Beginning => return Ok(vec![vec!["--from-beginning".to_owned()]]),
+            SeekTarget::End => return Ok(vec![vec![]]),
+            SeekTarget::Time(time) => format!("--time={}", time.as_millisecond()),
         };
 
         let exact_topic = format!("--topic={}", regex::escape(&self.topic));
         // Fetch the end offsets first, so that records written between the two requests are not skipped.
-        let ends: Vec<Offset> = tunnel.ask("get-offsets", &[&exact_topic])?;
-        let at_time: Vec<Offset> = tunnel.ask("get-offsets", &[&exact_topic, &time])?;
+        let ends: Vec<Offset> = tunnel.run_tool("get-offsets", &[&exact_topic])?;
+        let at_time: Vec<Offset> = tunnel.run_tool("get-offsets", &[&exact_topic, &time])?;
 
         let start = |partition| {
             let first =
@@ -152,7 +152,7 @@ impl Produce {
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let topic = format!("--topic={}", self.topic);
         // Check that the topic exists, so that a typo does not auto-create one.
-        tunnel.ask::<Topic>("topics", &["--describe", &topic])?;
+        tunnel.run_tool::<Topic>("topics", &["--describe", &topic])?;
 
         let mut producer = tunnel.tool("console-producer", &[&topic, "--sync"])?;
         if let Some(separator) = self.key_separator {
@@ -174,13 +174,16 @@ mod tests {
     #[test]
     fn parses_durations_timestamps_and_keywords() {
         let seconds_ago = |text: &str| match text.parse() {
-            Ok(Place::Time(time)) => Timestamp::now().as_second() - time.as_second(),
+            Ok(SeekTarget::Time(time)) => Timestamp::now().as_second() - time.as_second(),
             other => panic!("{other:?}"),
         };
 
         assert!((900..960).contains(&seconds_ago("15m")) && (5400..5460).contains(&seconds_ago("1h30m")));
-        assert_eq!("1970-01-01T01:00:01+01:00".parse(), Ok(Place::Time(Timestamp::from_second(1).unwrap())));
-        assert_eq!("earliest".parse(), Ok(Place::Beginning));
-        assert!("soon".parse::<Place>().is_err());
+        assert_eq!(
+            "1970-01-01T01:00:01+01:00".parse(),
+            Ok(SeekTarget::Time(Timestamp::from_second(1).unwrap()))
+        );
+        assert_eq!("earliest".parse(), Ok(SeekTarget::Beginning));
+        assert!("soon".parse::<SeekTarget>().is_err());
     }
 }

@@ -8,7 +8,7 @@ use ottla_api::rollout::PlanStatus;
 
 use super::cluster::{Cluster, Metadata, Pod};
 use super::kubectl::Kubectl;
-use super::terminal::{Consent, say};
+use super::terminal::{Confirmation, print_line};
 use super::{status, why};
 
 #[derive(Debug, clap::Args)]
@@ -17,21 +17,21 @@ pub struct Restart {
     #[arg(long, value_name = "ID")]
     node: Option<i32>,
     #[command(flatten)]
-    consent: Consent,
+    consent: Confirmation,
     #[command(flatten)]
-    following: Following,
+    following: WaitOptions,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Approve {
     #[command(flatten)]
-    consent: Consent,
+    consent: Confirmation,
     #[command(flatten)]
-    following: Following,
+    following: WaitOptions,
 }
 
 #[derive(Debug, clap::Args)]
-struct Following {
+struct WaitOptions {
     /// Exit without waiting. The operator continues the restart, as it does after Ctrl-C
     #[arg(long)]
     no_wait: bool,
@@ -52,7 +52,7 @@ impl Restart {
         }
         if cluster.is_in_other_namespace {
             let Metadata { name, namespace, .. } = &cluster.metadata;
-            self.consent.ask(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;
+            self.consent.prompt(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;
         }
 
         let mut pods = cluster.pods(kubectl)?;
@@ -68,15 +68,16 @@ impl Restart {
 
         let requested_at = jiff::Timestamp::now().to_string();
         kubectl.run(&["annotate", "--overwrite", &target, &format!("{}={requested_at}", names::RESTART)])?;
-        self.following.follow(kubectl, cluster, &pods, |plan| plan.restart.as_ref() == Some(&requested_at))
+        self.following
+            .watch_restart(kubectl, cluster, &pods, |plan| plan.restart.as_ref() == Some(&requested_at))
     }
 }
 
 impl Approve {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let plan = cluster.status.plan.as_ref().context("there is no restart plan to approve")?;
-        say(status::plan(plan));
-        self.consent.ask("Approve this plan?")?;
+        print_line(status::format_plan(plan));
+        self.consent.prompt("Approve this plan?")?;
 
         let nodes = cluster
             .status
@@ -93,14 +94,15 @@ impl Approve {
             &cluster.reference(),
             &format!("{}={}", names::APPROVE, plan.id),
         ])?;
-        self.following.follow(kubectl, cluster, &pods, |current| current.approved || current.id != plan.id)
+        self.following
+            .watch_restart(kubectl, cluster, &pods, |current| current.approved || current.id != plan.id)
     }
 }
 
-impl Following {
+impl WaitOptions {
     /// Prints progress until each of `old_pods` has been replaced by a ready pod. Fails if the rollout is
     /// blocked although the plan shows that the operator has processed our annotation (`is_acknowledged`).
-    fn follow(
+    fn watch_restart(
         &self,
         kubectl: &Kubectl,
         cluster: &Cluster,
@@ -115,21 +117,21 @@ impl Following {
         let mut last_line = String::new();
         loop {
             let pods = cluster.pods(kubectl)?;
-            let current = cluster.again(kubectl)?;
+            let current = cluster.reload(kubectl)?;
             let is_replaced = |old: &&Pod| {
                 let pod = pods.iter().find(|pod| pod.metadata.name == old.metadata.name);
                 pod.is_some_and(|pod| pod.metadata.uid != old.metadata.uid && pod.is_ready())
             };
             let restarted = old_pods.iter().filter(is_replaced).count();
 
-            if let Some((_, rollout)) = current.held().filter(|(plan, _)| is_acknowledged(plan)) {
+            if let Some((_, rollout)) = current.held_rollout().filter(|(plan, _)| is_acknowledged(plan)) {
                 bail!("the restart plan is blocked: {}", rollout.reason.as_deref().unwrap_or_default());
             }
 
             let step = why::findings(&current, &[]).first().map(why::Finding::headline).unwrap_or_default();
             let line = format!("{restarted} of {} restarted  {step}", old_pods.len());
             if line != last_line {
-                say(format!("{:4} s  {}", start.elapsed().as_secs(), line.trim_end()));
+                print_line(format!("{:4} s  {}", start.elapsed().as_secs(), line.trim_end()));
                 last_line = line;
             }
 

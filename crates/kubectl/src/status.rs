@@ -7,14 +7,14 @@ use ottla_api::rollout::PlanStatus;
 
 use super::cluster::{Cluster, members::ClusterMembers};
 use super::kubectl::Kubectl;
-use super::terminal::{say, table};
+use super::terminal::{print_line, table};
 use super::topics::Topic;
 use super::tunnel::Tunnel;
 use super::why;
 
 /// The maximum number of lines per list, so that the output fits on one screen.
-const MOST: usize = 5;
-const MOST_TENANTS: usize = 10;
+const MAX_LINES: usize = 5;
+const MAX_TENANTS: usize = 10;
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let members = ClusterMembers::read(kubectl, cluster)?;
@@ -26,43 +26,47 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     } else {
         "has pending changes or problems"
     });
-    say(format!(
+    print_line(format!(
         "KafkaCluster {} in namespace {} {state}.",
         cluster.metadata.name, cluster.metadata.namespace
     ));
-    say_some(findings.iter().map(why::Finding::headline).collect(), "why");
+    print_truncated(findings.iter().map(why::Finding::headline).collect(), "why");
 
     if cluster.is_migrating() {
         let rows = cluster
             .adoption_nodes()
             .iter()
             .map(|node| [node.id.to_string(), node.hostname.clone(), node.state.as_str().to_owned()]);
-        say(format!("\n{}\n", table(["NODE", "OLD POD", "ADOPTION"], rows)));
+        print_line(format!("\n{}\n", table(["NODE", "OLD POD", "ADOPTION"], rows)));
     } else {
-        say(format!("\n{}\n\n{}\n", nodes(cluster), listeners(cluster)));
+        print_line(format!("\n{}\n\n{}\n", format_nodes(cluster), format_listeners(cluster)));
     }
-    cluster.status.plan.iter().for_each(|restart_plan| say(format!("{}\n", plan(restart_plan))));
+    cluster
+        .status
+        .plan
+        .iter()
+        .for_each(|restart_plan| print_line(format!("{}\n", format_plan(restart_plan))));
     if !members.tenants.is_empty() {
-        say(format!("{}\n", tenants(&members.tenants)));
+        print_line(format!("{}\n", format_tenants(&members.tenants)));
     }
 
     if hibernation.is_none() {
         match Tunnel::open(kubectl, cluster).and_then(|tunnel| Topic::all(&tunnel)) {
-            Ok(topics) => partitions(&topics),
-            Err(error) => say(format!("Failed to describe the partitions: {error:#}")),
+            Ok(topics) => print_partitions(&topics),
+            Err(error) => print_line(format!("Failed to describe the partitions: {error:#}")),
         }
     }
 
-    tiered_storage(cluster);
-    backup(cluster);
-    cluster.status.restore.iter().for_each(restore);
-    why::warnings(cluster, &members).iter().for_each(|warning| say(format!("Warning: {warning}")));
+    print_tiered_storage(cluster);
+    print_backup(cluster);
+    cluster.status.restore.iter().for_each(print_restore);
+    why::warnings(cluster, &members).iter().for_each(|warning| print_line(format!("Warning: {warning}")));
     Ok(())
 }
 
 /// Uses the status, because the mode of a rejected spec is not in effect.
 fn hibernation(cluster: &Cluster) -> Option<&'static str> {
-    match conditions::of(ConditionType::Ready, &cluster.status.conditions)?.reason.as_str() {
+    match conditions::find(ConditionType::Ready, &cluster.status.conditions)?.reason.as_str() {
         "Paused" => Some("is hibernated"),
         "Pausing" => Some("is hibernating"),
         _ => None,
@@ -70,13 +74,13 @@ fn hibernation(cluster: &Cluster) -> Option<&'static str> {
 }
 
 /// The tenants with problems come first.
-fn tenants(tenants: &[KafkaTenant]) -> String {
+fn format_tenants(tenants: &[KafkaTenant]) -> String {
     let mut rows: Vec<_> = tenants.iter().map(tenant_row).collect();
     rows.sort_by_key(|[.., state]| state == "Ready");
-    rows.truncate(MOST_TENANTS);
+    rows.truncate(MAX_TENANTS);
 
     let output = table(["TENANT", "PREFIX", "TOPICS", "PARTITIONS", "USERS", "STATE"], rows);
-    match tenants.len().saturating_sub(MOST_TENANTS) {
+    match tenants.len().saturating_sub(MAX_TENANTS) {
         0 => output,
         more => format!("{output}\nand {more} more: kubectl get kafkatenants.ottla.dev"),
     }
@@ -85,7 +89,7 @@ fn tenants(tenants: &[KafkaTenant]) -> String {
 fn tenant_row(tenant: &KafkaTenant) -> [String; 6] {
     let status = tenant.status.as_ref();
     let usage = status.and_then(|status| status.usage);
-    let ready = status.and_then(|status| conditions::of(ConditionType::Ready, &status.conditions));
+    let ready = status.and_then(|status| conditions::find(ConditionType::Ready, &status.conditions));
     let format_usage = |used: Option<i64>, limit: Option<i64>| match (used, limit) {
         (Some(used), Some(limit)) => format!("{used}/{limit}"),
         (Some(used), None) => used.to_string(),
@@ -102,13 +106,13 @@ fn tenant_row(tenant: &KafkaTenant) -> [String; 6] {
     ]
 }
 
-fn tiered_storage(cluster: &Cluster) {
+fn print_tiered_storage(cluster: &Cluster) {
     let Some(store) = &cluster.status.tiered_storage else { return };
 
-    say(format!("Tiered storage: {}", store.location));
-    say_problems(cluster, &[ConditionType::StoreReachable, ConditionType::StoreFenced]);
+    print_line(format!("Tiered storage: {}", store.location));
+    print_problems(cluster, &[ConditionType::StoreReachable, ConditionType::StoreFenced]);
     if let Some(usage) = &store.usage {
-        say(format!(
+        print_line(format!(
             "  {} MiB uploaded, {} MiB waiting",
             usage.remote_bytes >> 20,
             usage.copy_lag_bytes >> 20
@@ -116,35 +120,35 @@ fn tiered_storage(cluster: &Cluster) {
     }
 }
 
-fn backup(cluster: &Cluster) {
+fn print_backup(cluster: &Cluster) {
     let Some(backup) = &cluster.status.backup else { return };
     let [oldest, newest, drill] = [&backup.oldest_point, &backup.newest_point, &backup.last_drill]
         .map(|time| time.as_deref().unwrap_or("none"));
 
-    say(format!("Backup: {}\n  Oldest point: {oldest}, newest: {newest}", backup.location));
-    say(format!("  Last drill: {drill}, Secrets: {}", backup.secrets));
-    say_problems(
+    print_line(format!("Backup: {}\n  Oldest point: {oldest}, newest: {newest}", backup.location));
+    print_line(format!("  Last drill: {drill}, Secrets: {}", backup.secrets));
+    print_problems(
         cluster,
         &[ConditionType::BackupCurrent, ConditionType::BackupHealthy, ConditionType::DrillSucceeded],
     );
 }
 
 /// The findings at the top are truncated, so each section lists its own problems.
-fn say_problems(cluster: &Cluster, types: &[ConditionType]) {
-    let present = types.iter().filter_map(|type_| conditions::of(*type_, &cluster.status.conditions));
+fn print_problems(cluster: &Cluster, types: &[ConditionType]) {
+    let present = types.iter().filter_map(|type_| conditions::find(*type_, &cluster.status.conditions));
     let reasons: Vec<_> = present
         .filter(|condition| conditions::is_abnormal(condition))
         .map(|condition| condition.reason.as_str())
         .collect();
     if !reasons.is_empty() {
-        say(format!("  Problems: {}", reasons.join(", ")));
+        print_line(format!("  Problems: {}", reasons.join(", ")));
     }
 }
 
-fn restore(status: &RestoreStatus) {
-    status.point.iter().for_each(|point| say(format!("Restored as of {point}")));
+fn print_restore(status: &RestoreStatus) {
+    status.point.iter().for_each(|point| print_line(format!("Restored as of {point}")));
     if status.downloading_topics > 0 {
-        say(format!(
+        print_line(format!(
             "Topics to download: {}, {} MiB left",
             status.downloading_topics,
             status.remaining_bytes >> 20
@@ -152,26 +156,26 @@ fn restore(status: &RestoreStatus) {
     }
 
     if let Some(lost @ 1..) = status.lost_offsets {
-        say(format!("Offsets lost in restores: {lost}"));
-        say_some(status.lost.clone(), "backup status");
+        print_line(format!("Offsets lost in restores: {lost}"));
+        print_truncated(status.lost.clone(), "backup status");
     }
 
     if let Some(held @ 1..) = status.held_topics {
-        say(format!("Topics with a retention hold: {held}"));
+        print_line(format!("Topics with a retention hold: {held}"));
         let holds = status.retention_holds.iter().map(|hold| format!("{} until {}", hold.topic, hold.until));
-        say_some(holds.collect(), "backup status");
+        print_truncated(holds.collect(), "backup status");
     }
 }
 
 /// Prints the first few lines, and refers to the subcommand `command` for the rest.
-fn say_some(lines: Vec<String>, command: &str) {
-    lines.iter().take(MOST).for_each(|line| say(format!("  {line}")));
-    if lines.len() > MOST {
-        say(format!("  and {} more: kubectl ottla {command}", lines.len() - MOST));
+fn print_truncated(lines: Vec<String>, command: &str) {
+    lines.iter().take(MAX_LINES).for_each(|line| print_line(format!("  {line}")));
+    if lines.len() > MAX_LINES {
+        print_line(format!("  and {} more: kubectl ottla {command}", lines.len() - MAX_LINES));
     }
 }
 
-fn nodes(cluster: &Cluster) -> String {
+fn format_nodes(cluster: &Cluster) -> String {
     let yes_no = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
     let rows = cluster.status.nodes.iter().map(|node| {
         let voters = &cluster.status.voters;
@@ -188,7 +192,7 @@ fn nodes(cluster: &Cluster) -> String {
     table(["NODE", "POD", "POOL", "READY", "VOTER", "PENDING"], rows)
 }
 
-fn listeners(cluster: &Cluster) -> String {
+fn format_listeners(cluster: &Cluster) -> String {
     let rows = cluster.status.listeners.iter().map(|listener| {
         [
             listener.name.clone(),
@@ -200,22 +204,24 @@ fn listeners(cluster: &Cluster) -> String {
 }
 
 /// Formats the nodes to restart, in order, with the reasons.
-pub fn plan(plan: &PlanStatus) -> String {
+pub fn format_plan(plan: &PlanStatus) -> String {
     let rows = plan.nodes.iter().map(|restart| {
         [restart.node.to_string(), restart.changes.join(", "), restart.at_risk.clone().unwrap_or_default()]
     });
     format!("Plan {}:\n{}", plan.id, table(["NODE", "RESTART REASON", "AT RISK"], rows))
 }
 
-fn partitions(topics: &[Topic]) {
+fn print_partitions(topics: &[Topic]) {
     let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-    let unhealthy =
-        topics.iter().map(|topic| (&topic.topic, topic.lacks())).filter(|(_, problems)| !problems.is_empty());
+    let unhealthy = topics
+        .iter()
+        .map(|topic| (&topic.topic, topic.problems()))
+        .filter(|(_, problems)| !problems.is_empty());
     let lines: Vec<_> = unhealthy.map(|(topic, problems)| format!("{topic}: {problems}")).collect();
 
     let state = if lines.is_empty() { "all are fully replicated." } else { "these topics have problems:" };
-    say(format!("Topics: {}, partitions: {count}; {state}", topics.len()));
-    say_some(lines, "topics");
+    print_line(format!("Topics: {}, partitions: {count}; {state}", topics.len()));
+    print_truncated(lines, "topics");
 }
 
 #[cfg(test)]
@@ -250,7 +256,7 @@ mod tests {
         let mut all = vec![tenant("Ready"); 199];
         all.push(tenant("LimitExceeded"));
 
-        let output = tenants(&all);
+        let output = format_tenants(&all);
         let first = Vec::from_iter(output.lines().nth(1).unwrap().split_whitespace());
         assert_eq!(first, ["shop", "shop.", "3/2", "6", "1", "LimitExceeded"]);
         assert!(output.ends_with("and 190 more: kubectl get kafkatenants.ottla.dev"));

@@ -6,20 +6,20 @@ use anyhow::ensure;
 
 /// Prints a line. On a terminal, control characters are escaped, so that a record or a group name cannot
 /// inject escape sequences.
-pub fn try_say(line: &str) -> io::Result<()> {
+pub fn try_print_line(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     match out.is_terminal() {
-        true => writeln!(out, "{}", printable(line)),
+        true => writeln!(out, "{}", escape_control_characters(line)),
         false => writeln!(out, "{line}"),
     }
 }
 
 /// Prints a line and ignores errors, such as a pipe that `head` has closed.
-pub fn say(line: impl AsRef<str>) {
-    let _ = try_say(line.as_ref());
+pub fn print_line(line: impl AsRef<str>) {
+    let _ = try_print_line(line.as_ref());
 }
 
-fn printable(text: &str) -> String {
+fn escape_control_characters(text: &str) -> String {
     let escape = |character: char| match character {
         '\n' | '\t' => character.to_string(),
         _ if character.is_control() => character.escape_default().to_string(),
@@ -45,15 +45,15 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
 
 /// Consent to a change.
 #[derive(Debug, clap::Args)]
-pub struct Consent {
+pub struct Confirmation {
     /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
 }
 
-impl Consent {
+impl Confirmation {
     /// Prompts the user, and fails unless they confirm or passed `--yes`.
-    pub fn ask(&self, question: &str) -> anyhow::Result<()> {
+    pub fn prompt(&self, question: &str) -> anyhow::Result<()> {
         if self.yes {
             return Ok(());
         }
@@ -82,6 +82,6 @@ mod tests {
 
     #[test]
     fn escapes_control_characters() {
-        assert_eq!(printable("a\tb\u{1b}[2J\r"), "a\tb\\u{1b}[2J\\r");
+        assert_eq!(escape_control_characters("a\tb\u{1b}[2J\r"), "a\tb\\u{1b}[2J\\r");
     }
 }

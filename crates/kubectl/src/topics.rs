@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-use super::terminal::{say, table};
+use super::terminal::{print_line, table};
 use super::tunnel::Tunnel;
 
 #[derive(Debug, Deserialize)]
@@ -26,11 +26,11 @@ pub struct Partition {
 impl Topic {
     /// Describes all topics, including internal ones.
     pub fn all(tunnel: &Tunnel) -> anyhow::Result<Vec<Self>> {
-        tunnel.ask("topics", &["--describe"])
+        tunnel.run_tool("topics", &["--describe"])
     }
 
     /// Summarizes the offline and under-replicated partitions. Empty if there are none.
-    pub fn lacks(&self) -> String {
+    pub fn problems(&self) -> String {
         let (online, offline): (Vec<_>, Vec<_>) =
             self.partitions.iter().partition(|partition| partition.leader.is_some());
         let under_replicated =
@@ -49,10 +49,10 @@ pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
             topic.topic.clone(),
             topic.partitions.len().to_string(),
             topic.replication_factor.to_string(),
-            topic.lacks(),
+            topic.problems(),
         ]
     });
-    say(table(["TOPIC", "PARTITIONS", "REPLICAS", "PROBLEMS"], rows));
+    print_line(table(["TOPIC", "PARTITIONS", "REPLICAS", "PROBLEMS"], rows));
     Ok(())
 }
 
@@ -64,7 +64,8 @@ mod tests {
     fn a_partition_without_a_leader_counts_once() {
         let partition =
             |leader, isr: &[i32]| Partition { partition: 0, leader, replicas: vec![1, 2], isr: isr.to_vec() };
-        let problems = |partitions| Topic { topic: String::new(), replication_factor: 2, partitions }.lacks();
+        let problems =
+            |partitions| Topic { topic: String::new(), replication_factor: 2, partitions }.problems();
 
         assert_eq!(problems(vec![partition(Some(1), &[1, 2])]), "");
         let both = vec![partition(None, &[]), partition(Some(1), &[1])];

@@ -24,19 +24,19 @@ const PORT: u16 = 9091;
 
 /// Port forwards to a cluster's brokers. They are closed on drop, or when a signal terminates the process.
 pub struct Tunnel {
-    traces: Arc<Traces>,
+    resources: Arc<TunnelResources>,
     bootstrap: String,
 }
 
 /// The child processes and the temporary file, which must be cleaned up before the process exits.
-struct Traces {
+struct TunnelResources {
     children: Mutex<Vec<Child>>,
     /// The tools' client properties, which contain a private key.
     file: PathBuf,
 }
 
-impl Traces {
-    fn remove(&self) {
+impl TunnelResources {
+    fn clean_up(&self) {
         // Tools stop before their port forwards, or they would report a lost connection.
         for mut child in self.children.lock().unwrap_or_else(PoisonError::into_inner).drain(..).rev() {
             let _ = child.kill().and_then(|()| child.wait());
@@ -44,14 +44,14 @@ impl Traces {
         let _ = std::fs::remove_file(&self.file);
     }
 
-    fn remove_at_a_signal(self: Arc<Self>) -> io::Result<()> {
+    fn clean_up_on_signal(self: Arc<Self>) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
             let mut signal = runtime.block_on(async { signal(kind) })?;
             let resources = Arc::clone(&self);
             runtime.spawn(async move {
                 signal.recv().await;
-                resources.remove();
+                resources.clean_up();
                 std::process::exit(128 + kind.as_raw_value());
             });
         }
@@ -63,7 +63,7 @@ impl Traces {
 
 impl Drop for Tunnel {
     fn drop(&mut self) {
-        self.traces.remove();
+        self.resources.clean_up();
     }
 }
 
@@ -80,7 +80,7 @@ impl Tunnel {
         pods.retain(|pod| pod.is_ready() && pod.is_broker());
         ensure!(!pods.is_empty(), "no broker is ready; run `kubectl ottla why` for details");
 
-        let mut tunnel = Self::closed()?;
+        let mut tunnel = Self::empty()?;
         let started = pods.iter().map(|pod| {
             let pod = format!("pod/{}", pod.metadata.name);
             let port = format!(":{PORT}");
@@ -100,7 +100,7 @@ impl Tunnel {
         let pairs =
             Vec::from_iter(addresses.iter().map(|(advertised, local)| format!("{advertised}={local}")));
         let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tunnel.traces.file)?;
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tunnel.resources.file)?;
         writeln!(file, "ottla.forwarded.addresses={}\ndefault.api.timeout.ms=15000", pairs.join(","))?;
         writeln!(file, "client.id=kubectl-ottla\n{}", credentials::properties(kubectl, cluster)?)?;
         Ok(tunnel)
@@ -108,23 +108,23 @@ impl Tunnel {
 
     /// Kills the processes started by [`Self::spawn`].
     pub fn stop_processes(&self) {
-        self.traces.remove();
+        self.resources.clean_up();
     }
 
     /// Creates a tunnel without any port forwards.
-    pub fn closed() -> anyhow::Result<Self> {
+    pub fn empty() -> anyhow::Result<Self> {
         let mut random = [0; 8];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| anyhow!("failed to generate random bytes"))?;
         let file = std::env::temp_dir().join(format!("kubectl-ottla-{:x}", u64::from_be_bytes(random)));
 
-        let resources = Arc::new(Traces { children: Mutex::default(), file });
-        Arc::clone(&resources).remove_at_a_signal()?;
-        Ok(Self { traces: resources, bootstrap: String::new() })
+        let resources = Arc::new(TunnelResources { children: Mutex::default(), file });
+        Arc::clone(&resources).clean_up_on_signal()?;
+        Ok(Self { resources, bootstrap: String::new() })
     }
 
     /// Starts a process that is killed when the tunnel closes. Returns its stdout.
     pub fn spawn(&self, command: &mut Command) -> anyhow::Result<BufReader<ChildStdout>> {
-        let mut children = self.traces.children.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut children = self.resources.children.lock().unwrap_or_else(PoisonError::into_inner);
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take().context("failed to capture the output of a child process")?;
         children.push(child);
@@ -135,12 +135,12 @@ impl Tunnel {
     pub fn tool(&self, name: &str, arguments: &[&str]) -> anyhow::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg0("ottla-tools").args(name.split(' ')).args(["--bootstrap-server", &self.bootstrap]);
-        command.arg("--command-config").arg(&self.traces.file).args(arguments);
+        command.arg("--command-config").arg(&self.resources.file).args(arguments);
         Ok(command)
     }
 
     /// Runs a tool and parses its JSON output. On failure, the error message is its stderr.
-    pub fn ask<T: DeserializeOwned>(&self, name: &str, arguments: &[&str]) -> anyhow::Result<Vec<T>> {
+    pub fn run_tool<T: DeserializeOwned>(&self, name: &str, arguments: &[&str]) -> anyhow::Result<Vec<T>> {
         let output = self.tool(name, arguments)?.args(["--output", "json"]).output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
         Ok(serde_json::Deserializer::from_slice(&output.stdout).into_iter().collect::<Result<_, _>>()?)

@@ -22,7 +22,7 @@ pub struct EpochStart {
 
 /// The leader epochs of one log (Kafka's `LeaderEpochFileCache`).
 #[derive(Debug)]
-pub(crate) struct Epochs {
+pub(crate) struct LeaderEpochCache {
     path: PathBuf,
     disk: Arc<dyn Disk>,
     /// Shared with views, and copied on write.
@@ -31,7 +31,7 @@ pub(crate) struct Epochs {
     staged: bool,
 }
 
-impl Epochs {
+impl LeaderEpochCache {
     /// Loads the checkpoint in `dir`. A missing file yields an empty cache.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, LogError> {
         let path = dir.join(checkpoint::LEADER_EPOCH);
@@ -51,7 +51,7 @@ impl Epochs {
         let written = read.unwrap_or_default();
         let mut epochs =
             Self { path, disk, entries: Arc::default(), written: written.clone(), staged: false };
-        written.into_iter().for_each(|entry| epochs.note(entry.epoch, entry.start));
+        written.into_iter().for_each(|entry| epochs.assign(entry.epoch, entry.start));
         Ok(epochs)
     }
 
@@ -60,7 +60,7 @@ impl Epochs {
     }
 
     /// Records that `epoch` starts at `start`, unless the epoch is already known. Drops conflicting entries.
-    pub(crate) fn note(&mut self, epoch: LeaderEpoch, start: Offset) {
+    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if epoch < LeaderEpoch(0) {
             return;
         }
@@ -91,24 +91,25 @@ impl Epochs {
         Ok(())
     }
 
-    /// Like [`Epochs::save`], but ignores a full disk. The file then lacks some epochs until the next save,
-    /// and recovery restores them from the batches.
-    pub(crate) fn save_if_room(&mut self) -> Result<(), LogError> {
+    /// Like [`LeaderEpochCache::save`], but ignores a full disk. The file then lacks some epochs until the
+    /// next save, and recovery restores them from the batches.
+    pub(crate) fn save_unless_disk_full(&mut self) -> Result<(), LogError> {
         match self.save() {
             Err(LogError::NoSpace { .. }) => Ok(()),
             saved => saved,
         }
     }
 
-    /// Like [`Epochs::save`], but only if a changed epoch starts below `active`, the active segment's base
-    /// offset.
+    /// Like [`LeaderEpochCache::save`], but only if a changed epoch starts below `active`, the active
+    /// segment's base offset.
     pub(crate) fn save_below(&mut self, active: Offset) -> Result<(), LogError> {
         let below = |entries: &[EpochStart]| entries.iter().take_while(|entry| entry.start < active).count();
         let same = self.entries.get(..below(&self.entries)) == self.written.get(..below(&self.written));
         if same { Ok(()) } else { self.save() }
     }
 
-    /// Writes a temporary file if the epochs changed. The caller syncs it and then calls [`Epochs::publish`].
+    /// Writes a temporary file if the epochs changed. The caller syncs it and then calls
+    /// [`LeaderEpochCache::publish`].
     pub(crate) fn stage(&mut self) -> Result<(), LogError> {
         if *self.entries == self.written {
             return Ok(());
@@ -138,7 +139,7 @@ impl Epochs {
     /// Inserts older epochs before the existing ones, in memory only.
     pub(crate) fn prepend(&mut self, older: &[EpochStart]) {
         let known = std::mem::take(&mut self.entries);
-        older.iter().chain(known.iter()).for_each(|entry| self.note(entry.epoch, entry.start));
+        older.iter().chain(known.iter()).for_each(|entry| self.assign(entry.epoch, entry.start));
     }
 
     /// Newest epoch.
@@ -189,7 +190,7 @@ impl Epochs {
 
     /// Copies another log's epochs, in memory only. A crash loses only epochs without batches, which are
     /// dropped on open anyway.
-    pub(crate) fn succeed(&mut self, other: &Self) {
+    pub(crate) fn copy_from(&mut self, other: &Self) {
         self.entries.clone_from(&other.entries);
     }
 
@@ -204,7 +205,7 @@ impl Epochs {
     }
 }
 
-/// See [`Epochs::end_of`].
+/// See [`LeaderEpochCache::end_of`].
 pub(crate) fn end_of(
     entries: &[EpochStart],
     epoch: LeaderEpoch,
@@ -239,9 +240,9 @@ mod tests {
     use super::*;
     use crate::disk::StdDisk;
 
-    fn epochs(dir: &Path, starts: &[(i32, i64)]) -> Epochs {
-        let mut epochs = Epochs::open(Arc::new(StdDisk), dir).unwrap();
-        starts.iter().for_each(|(epoch, start)| epochs.note(LeaderEpoch(*epoch), Offset(*start)));
+    fn epochs(dir: &Path, starts: &[(i32, i64)]) -> LeaderEpochCache {
+        let mut epochs = LeaderEpochCache::open(Arc::new(StdDisk), dir).unwrap();
+        starts.iter().for_each(|(epoch, start)| epochs.assign(LeaderEpoch(*epoch), Offset(*start)));
         epochs
     }
 
@@ -266,13 +267,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = epochs(dir.path(), &[(1, 0), (3, 10), (5, 20)]);
 
-        epochs.note(LeaderEpoch(4), Offset(15));
+        epochs.assign(LeaderEpoch(4), Offset(15));
         assert_eq!(epochs.entries().iter().map(|e| e.epoch.0).collect::<Vec<_>>(), [1, 3, 4]);
 
-        epochs.note(LeaderEpoch(3), Offset(12));
+        epochs.assign(LeaderEpoch(3), Offset(12));
         assert_eq!(epochs.last(), Some(EpochStart { epoch: LeaderEpoch(3), start: Offset(10) }));
 
-        epochs.note(LeaderEpoch(6), Offset(10));
+        epochs.assign(LeaderEpoch(6), Offset(10));
         assert_eq!(
             epochs.entries().iter().map(|e| (e.epoch.0, e.start.0)).collect::<Vec<_>>(),
             [(1, 0), (6, 10)]

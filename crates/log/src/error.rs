@@ -78,7 +78,7 @@ impl LogError {
 
     /// Maps a sync that failed on a full disk back to [`LogError::NoSpace`]. Only for files that can be
     /// rebuilt, where a failed sync loses nothing.
-    pub(crate) fn of_copy(self) -> Self {
+    pub(crate) fn for_rebuildable_file(self) -> Self {
         match self {
             Self::Io { action, path, source } => Self::io(action, path, source),
             other => other,

@@ -38,11 +38,11 @@ pub use config::{CompressionLevels, CompressionType, LogConfig, TieringConfig};
 pub use epochs::EpochStart;
 pub use error::{AppendError, LogError, ReadError, RecordError};
 pub use log::{
-    ActiveProducer, Appended, FileAccess, Flush, InterruptedRestore, LocalSegment, Log, LogView, Lookup,
-    Names, Opening, Purge, ReadLimits, RemotePrefix, RestoredPrefix, SealedPrefix, SegmentExport,
-    SegmentIndexes, Slice, StagedSegments, ValidatedBatch,
+    ActiveProducer, FileAccess, InterruptedRestore, LocalSegment, Log, LogAppendInfo, LogOpenOptions,
+    LogSlice, LogView, PendingFlush, PositionLookup, Purge, ReadLimits, RemotePrefix, RestoredPrefix,
+    SealedPrefix, SegmentExport, SegmentIndexes, StagedSegments, UnsyncedDirEntries, ValidatedBatch,
 };
-pub use producer::Standing;
+pub use producer::TxnVerification;
 pub use types::{
-    AbortedTxn, LeaderEpoch, Offset, Origin, ProducerEpoch, ProducerId, TimestampMs, TimestampOffset,
+    AbortedTxn, AppendOrigin, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TimestampOffset,
 };

@@ -41,23 +41,23 @@ impl<R: Read> RecordStream<R> {
 
     fn byte(&mut self) -> io::Result<u8> {
         if self.from == self.to && !self.refill()? {
-            return Err(cut());
+            return Err(truncated_error());
         }
 
         let byte = self.window.get(self.from).copied();
         self.from += 1;
-        byte.ok_or_else(cut)
+        byte.ok_or_else(truncated_error)
     }
 
     fn skip(&mut self, count: u64) -> io::Result<()> {
-        self.pass(count, &mut io::empty())
+        self.copy_bytes(count, &mut io::empty())
     }
 
     /// Copies the next `count` bytes to `to`.
-    fn pass(&mut self, mut count: u64, to: &mut impl Write) -> io::Result<()> {
+    fn copy_bytes(&mut self, mut count: u64, to: &mut impl Write) -> io::Result<()> {
         while count > 0 {
             if self.from == self.to && !self.refill()? {
-                return Err(cut());
+                return Err(truncated_error());
             }
 
             let ready = self.window.get(self.from..self.to).unwrap_or_default();
@@ -101,11 +101,11 @@ impl<R: Read> RecordStream<R> {
     /// delta.
     fn deltas(&mut self, remaining: &mut u64) -> io::Result<(i64, i32)> {
         self.byte()?;
-        spend(remaining, 1)?;
+        consume(remaining, 1)?;
         let (timestamp, len) = self.varlong()?;
-        spend(remaining, len)?;
+        consume(remaining, len)?;
         let (offset, len) = self.varint()?;
-        spend(remaining, len)?;
+        consume(remaining, len)?;
         Ok((timestamp, offset))
     }
 
@@ -130,7 +130,7 @@ impl<R: Read> RecordStream<R> {
         front.extend_from_slice(&meta);
 
         to.write_all(&front)?;
-        self.pass(remaining, to)
+        self.copy_bytes(remaining, to)
     }
 
     /// Validates the next record like [`skim_record`], and returns its metadata. Its length must not exceed
@@ -148,7 +148,7 @@ impl<R: Read> RecordStream<R> {
         self.nullable(&mut remaining)?;
 
         let (headers, len) = self.varint()?;
-        spend(&mut remaining, len)?;
+        consume(&mut remaining, len)?;
         let headers =
             u64::try_from(headers).map_err(|_| invalid(BatchError::Record("negative header count")))?;
         if headers > remaining / 2 {
@@ -170,15 +170,15 @@ impl<R: Read> RecordStream<R> {
     /// Skips a length-prefixed field. Returns whether it is non-null.
     fn nullable(&mut self, remaining: &mut u64) -> io::Result<bool> {
         let (length, len) = self.varint()?;
-        spend(remaining, len)?;
+        consume(remaining, len)?;
         let Ok(length) = u64::try_from(length) else { return Ok(false) };
-        spend(remaining, length)?;
+        consume(remaining, length)?;
         self.skip(length)?;
         Ok(true)
     }
 }
 
-fn spend(remaining: &mut u64, bytes: u64) -> io::Result<()> {
+fn consume(remaining: &mut u64, bytes: u64) -> io::Result<()> {
     *remaining = remaining
         .checked_sub(bytes)
         .ok_or_else(|| invalid(BatchError::Record("field length exceeds the record")))?;
@@ -186,7 +186,7 @@ fn spend(remaining: &mut u64, bytes: u64) -> io::Result<()> {
 }
 
 /// The body ended before its last record did.
-fn cut() -> io::Error {
+fn truncated_error() -> io::Error {
     invalid(BatchError::Record("fewer records than the batch header declares"))
 }
 

@@ -79,7 +79,7 @@ impl TimestampMs {
 
 /// The source of an append, which determines how it is validated (Kafka's `AppendOrigin`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum AppendOrigin {
     /// A produce request: everything is checked.
     Client,
     /// A coordinator of this broker, control batches included.

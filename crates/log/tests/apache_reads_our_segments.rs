@@ -5,11 +5,12 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
-use ottla_log::cleaner::{Buffers, LogAccess, Unhurried};
+use ottla_log::cleaner::{CleanerBuffers, LogAccess, Unthrottled};
 use ottla_log::compression::{Compression, compress};
 use ottla_log::disk::StdDisk;
 use ottla_log::{
-    CompressionLevels, CompressionType, LeaderEpoch, Log, LogConfig, Opening, Origin, TimestampMs,
+    AppendOrigin, CompressionLevels, CompressionType, LeaderEpoch, Log, LogConfig, LogOpenOptions,
+    TimestampMs,
 };
 use ottla_wire::batch::{BatchBuilder, BatchError, Record, TimestampType};
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ fn config() -> LogConfig {
 }
 
 fn open(dir: &Path, config: LogConfig, clean: bool) -> Log {
-    let options = Opening { clean, ..Opening::default() };
+    let options = LogOpenOptions { clean, ..LogOpenOptions::default() };
     Log::open(dir.to_path_buf(), config, Arc::new(StdDisk), options, NOW).unwrap()
 }
 
@@ -78,7 +79,7 @@ fn fill(log: &mut Log) {
                 log.append_as_leader(
                     batch(i, codec),
                     LeaderEpoch(i32::try_from(i / 40).unwrap()),
-                    Origin::Client,
+                    AppendOrigin::Client,
                     NOW,
                 )
                 .unwrap();
@@ -101,7 +102,7 @@ fn fill_transactions(log: &mut Log) {
             value: Some(Bytes::from_static(b"t")),
             ..Record::default()
         });
-        log.append_as_leader(data.build(), epoch, Origin::Client, NOW).unwrap();
+        log.append_as_leader(data.build(), epoch, AppendOrigin::Client, NOW).unwrap();
 
         let mut marker =
             BatchBuilder::new(0).producer(7000 + i64::from(commit), 0, -1).transactional(true).control(true);
@@ -112,7 +113,7 @@ fn fill_transactions(log: &mut Log) {
             value: Some(Bytes::from_static(&[0, 0, 0, 0, 0, 9])),
             headers: vec![],
         });
-        log.append_as_leader(marker.build(), epoch, Origin::Coordinator, NOW).unwrap();
+        log.append_as_leader(marker.build(), epoch, AppendOrigin::Coordinator, NOW).unwrap();
     }
 }
 
@@ -195,9 +196,9 @@ fn apache_reads_our_segments() {
 }
 
 /// Single-threaded log access without a lock.
-struct Alone(std::cell::RefCell<Log>);
+struct UnsharedLog(std::cell::RefCell<Log>);
 
-impl LogAccess for Alone {
+impl LogAccess for UnsharedLog {
     fn with_log<R>(&self, work: impl FnOnce(&mut Log) -> R) -> Option<R> {
         Some(work(&mut self.0.borrow_mut()))
     }
@@ -235,25 +236,25 @@ fn apache_reads_compacted_segments() {
         value: Some("v".into()),
         headers: vec![],
     });
-    log.append_as_leader(once.build(), LeaderEpoch(0), Origin::Client, NOW).unwrap();
+    log.append_as_leader(once.build(), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap();
     for i in 0..150 {
         let codec = Compression::ALL[usize::try_from(i).unwrap() % Compression::ALL.len()];
-        log.append_as_leader(keyed(i, codec), LeaderEpoch(0), Origin::Client, NOW).unwrap();
+        log.append_as_leader(keyed(i, codec), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap();
     }
     fill_transactions(&mut log);
     log.roll(NOW).unwrap();
-    log.append_as_leader(keyed(150, Compression::None), LeaderEpoch(1), Origin::Client, NOW).unwrap();
+    log.append_as_leader(keyed(150, Compression::None), LeaderEpoch(1), AppendOrigin::Client, NOW).unwrap();
 
     let before = log.segment_count();
-    let log = Alone(std::cell::RefCell::new(log));
+    let log = UnsharedLog(std::cell::RefCell::new(log));
     // The first run sets the tombstones' delete horizon, and the last run removes them.
     for now in [NOW.0, NOW.0 + 500, NOW.0 + 1000] {
         let cleaning = {
             let log = log.0.borrow();
             let cleanable = log.cleanable(log.end_offset(), TimestampMs(now)).unwrap();
-            log.cleaning(&cleanable).unwrap()
+            log.prepare_compaction(&cleanable).unwrap()
         };
-        cleaning.run(&Buffers::default(), &mut Unhurried, &log, TimestampMs(now)).unwrap();
+        cleaning.run(&CleanerBuffers::default(), &mut Unthrottled, &log, TimestampMs(now)).unwrap();
 
         let records = dump(&libs, &path, &["log"], &["--deep-iteration", "--print-data-log"]);
         let listed = records.lines().filter(|line| line.contains("| offset:") && line.contains("key: key-"));

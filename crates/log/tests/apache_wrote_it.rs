@@ -18,7 +18,9 @@ use ottla_log::checkpoint::{CLEANER_OFFSET, OffsetCheckpoint};
 use ottla_log::compression::decompress_bounded;
 use ottla_log::disk::StdDisk;
 use ottla_log::testing::FaultyDisk;
-use ottla_log::{AppendError, LeaderEpoch, Log, LogConfig, Offset, Opening, Origin, TimestampMs};
+use ottla_log::{
+    AppendError, AppendOrigin, LeaderEpoch, Log, LogConfig, LogOpenOptions, Offset, TimestampMs,
+};
 use ottla_wire::Records;
 use ottla_wire::batch::{Batch, BatchBuilder, BatchRecord, Compression, Record, RecordIter, batches};
 use std::collections::BTreeMap;
@@ -59,7 +61,7 @@ fn fixture(name: &str) -> (TempDir, PathBuf) {
 }
 
 fn open(dir: &Path, clean: bool) -> Log {
-    let options = Opening { clean, ..Opening::default() };
+    let options = LogOpenOptions { clean, ..LogOpenOptions::default() };
     Log::open(dir.to_path_buf(), config(), Arc::new(StdDisk), options, NOW).unwrap()
 }
 
@@ -205,7 +207,7 @@ fn idempotent_producer_continues_on_a_log_written_by_apache() {
 
     let mut sent = last.bytes.to_vec();
     ottla_wire::batch::patch_base_offset(&mut sent, 0).unwrap();
-    let retry = log.append_as_leader(sent.into(), LeaderEpoch(1), Origin::Client, NOW).unwrap();
+    let retry = log.append_as_leader(sent.into(), LeaderEpoch(1), AppendOrigin::Client, NOW).unwrap();
     assert_eq!((retry.duplicate, retry.base_offset.0), (true, last.header.base_offset));
 
     let next = |sequence| {
@@ -214,11 +216,15 @@ fn idempotent_producer_continues_on_a_log_written_by_apache() {
         builder.push(Record { timestamp: NOW.0, ..Record::default() });
         builder.build()
     };
-    let gap =
-        log.append_as_leader(next(last.header.last_sequence() + 2), LeaderEpoch(1), Origin::Client, NOW);
+    let gap = log.append_as_leader(
+        next(last.header.last_sequence() + 2),
+        LeaderEpoch(1),
+        AppendOrigin::Client,
+        NOW,
+    );
     assert!(matches!(gap, Err(AppendError::OutOfOrderSequence(_))));
     let appended = log
-        .append_as_leader(next(last.header.last_sequence() + 1), LeaderEpoch(1), Origin::Client, NOW)
+        .append_as_leader(next(last.header.last_sequence() + 1), LeaderEpoch(1), AppendOrigin::Client, NOW)
         .unwrap();
     assert_eq!(appended.base_offset, END);
 
@@ -233,10 +239,11 @@ fn records_written_by_apache_survive_a_power_loss() {
         let (dir, path) = fixture("killed");
         let disk = FaultyDisk::new(dir.path()).unwrap();
         let mut log =
-            Log::open(path.clone(), config(), Arc::new(disk.clone()), Opening::default(), NOW).unwrap();
+            Log::open(path.clone(), config(), Arc::new(disk.clone()), LogOpenOptions::default(), NOW)
+                .unwrap();
         let mut builder = BatchBuilder::new(0);
         builder.push(Record { timestamp: NOW.0, ..Record::default() });
-        log.append_as_leader(builder.build(), LeaderEpoch(1), Origin::Client, NOW).unwrap();
+        log.append_as_leader(builder.build(), LeaderEpoch(1), AppendOrigin::Client, NOW).unwrap();
 
         drop(log);
         disk.cut_power(seed).unwrap();
@@ -252,7 +259,7 @@ fn records_written_by_apache_survive_a_power_loss() {
 /// policy.
 #[test]
 fn gaps_left_by_apaches_cleaner_do_not_truncate_the_log() {
-    let open = |options: Opening| {
+    let open = |options: LogOpenOptions| {
         let (dir, path) = fixture("cleaned");
         let log = Log::open(path, config(), Arc::new(StdDisk), options, NOW).unwrap();
         let offsets: Vec<i64> = read_all(&log).iter().map(|batch| batch.header.base_offset).collect();
@@ -266,16 +273,16 @@ fn gaps_left_by_apaches_cleaner_do_not_truncate_the_log() {
     let cleaned_up_to = checkpointed.get(&("orders".to_owned(), 0)).copied();
     assert_eq!(cleaned_up_to, Some(Offset(33)));
 
-    let checkpointed = Opening { cleaned_up_to, ..Opening::default() };
+    let checkpointed = LogOpenOptions { cleaned_up_to, ..LogOpenOptions::default() };
     assert_eq!(open(checkpointed), (Offset(34), kept.clone()), "compaction explains the gaps");
 
-    let only_replica = Opening { keep_gaps: true, ..Opening::default() };
+    let only_replica = LogOpenOptions { keep_gaps: true, ..LogOpenOptions::default() };
     assert_eq!(open(only_replica), (Offset(34), kept.clone()), "no checkpoint and no other replica");
 
-    let flushed = Opening { recovery_point: Offset(8), ..Opening::default() };
+    let flushed = LogOpenOptions { recovery_point: Offset(8), ..LogOpenOptions::default() };
     assert_eq!(open(flushed), (Offset(16), kept[..10].to_vec()), "offsets below 8 were durable");
 
-    let damaged = open(Opening::default());
+    let damaged = open(LogOpenOptions::default());
     assert_eq!(damaged, (Offset(5), kept[..5].to_vec()), "an unexplained gap counts as data loss");
 }
 
@@ -285,7 +292,7 @@ fn logs_written_by_apache_are_not_reported_as_corrupt() {
         let (_dir, path) = fixture(name);
         assert_eq!(ottla_log::verify::verify(&StdDisk, &path, None).unwrap().damage, [""; 0], "{name}");
 
-        let options = Opening { clean: name == "clean", keep_gaps: true, ..Opening::default() };
+        let options = LogOpenOptions { clean: name == "clean", keep_gaps: true, ..LogOpenOptions::default() };
         let mut log = Log::open(path, config(), Arc::new(StdDisk), options, NOW).unwrap();
         assert!(log.take_lost_segments().is_empty(), "{name}");
         for offset in (0..log.end_offset().0).map(Offset) {

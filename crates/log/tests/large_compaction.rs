@@ -7,10 +7,10 @@
 #![allow(clippy::print_stdout, reason = "prints measurements")]
 
 use bytes::Bytes;
-use ottla_log::cleaner::{Buffers, CleanError, Cleaned, LogAccess, Unhurried};
+use ottla_log::cleaner::{CleanError, CleanerBuffers, CleaningStats, LogAccess, Unthrottled};
 use ottla_log::disk::StdDisk;
 use ottla_log::testing::Rng;
-use ottla_log::{LeaderEpoch, Log, LogConfig, Offset, Opening, Origin, TimestampMs};
+use ottla_log::{AppendOrigin, LeaderEpoch, Log, LogConfig, LogOpenOptions, Offset, TimestampMs};
 use ottla_wire::Records;
 use ottla_wire::batch::{BatchBuilder, RecordIter, batches};
 use parking_lot::Mutex;
@@ -51,21 +51,26 @@ fn write(log: &Shared, model: &mut Model, rng: &mut Rng) -> usize {
         let name = format!("key-{key:012}");
         builder.push_at(delta, NOW.0, Some(name.as_bytes()), Some(&value(key, offset)), &[]);
     }
-    log.append_as_leader(builder.build(), LeaderEpoch(0), Origin::Client, NOW).unwrap().size
+    log.append_as_leader(builder.build(), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap().size
 }
 
 /// Compacts the log if it is due, as a cleaner thread does.
-fn clean(log: &Shared, checkpoint: &mut Offset, buffers: &Buffers, force: bool) -> Option<Cleaned> {
+fn clean(
+    log: &Shared,
+    checkpoint: &mut Offset,
+    buffers: &CleanerBuffers,
+    force: bool,
+) -> Option<CleaningStats> {
     let cleaning = {
         let log = log.0.lock();
         let cleanable = log.cleanable(log.end_offset(), NOW).unwrap();
         if !(cleanable.is_due() || force && cleanable.dirty_bytes > 0) {
             return None;
         }
-        log.cleaning(&cleanable).unwrap()
+        log.prepare_compaction(&cleanable).unwrap()
     };
 
-    let cleaned: Result<_, CleanError> = cleaning.run(buffers, &mut Unhurried, &log, NOW);
+    let cleaned: Result<_, CleanError> = cleaning.run(buffers, &mut Unthrottled, &log, NOW);
     let cleaned = cleaned.unwrap();
     assert!(cleaned.end > *checkpoint && cleaned.map_bytes <= buffers.dedupe_bytes);
     assert_eq!(log.0.lock().cleaned_up_to(), Some(cleaned.end));
@@ -118,7 +123,7 @@ fn memory(field: &str) -> u64 {
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
 }
 
-fn open(dir: &Path, options: Opening) -> Log {
+fn open(dir: &Path, options: LogOpenOptions) -> Log {
     let config = LogConfig {
         compact: true,
         delete: false,
@@ -136,7 +141,7 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
     let large = total > 1 << 29;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("t-0");
-    let log = Shared(Mutex::new(open(&path, Opening::default())));
+    let log = Shared(Mutex::new(open(&path, LogOpenOptions::default())));
     if !large {
         let config = log.0.lock().config().clone();
         log.0.lock().update_config(LogConfig { segment_bytes: 1 << 20, ..config });
@@ -144,7 +149,7 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
 
     let mut model = Model(vec![-1; (total / VALUE_BYTES / 20).max(1)]);
     // The map fits half of the keys, so compaction needs several runs.
-    let buffers = Buffers { dedupe_bytes: model.0.len() / 2 * 24, ..Buffers::default() };
+    let buffers = CleanerBuffers { dedupe_bytes: model.0.len() / 2 * 24, ..CleanerBuffers::default() };
     let mut rng = Rng::new(1);
     let mut written = 0;
     let mut checkpoint = Offset::ZERO;
@@ -201,7 +206,7 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
     let recovery_point = log.recovery_point();
     drop(log);
     let began = Instant::now();
-    let log = open(&path, Opening { recovery_point, ..Opening::default() });
+    let log = open(&path, LogOpenOptions { recovery_point, ..LogOpenOptions::default() });
     println!("opened again in {} ms", began.elapsed().as_millis());
     assert_eq!(check(&log, &model), (retained, 0));
 }

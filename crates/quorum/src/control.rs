@@ -110,12 +110,12 @@ pub fn control_batch(
 }
 
 /// A control record's value stores its version in the first field.
-fn own_version(value: &Bytes) -> Option<i16> {
+fn value_version(value: &Bytes) -> Option<i16> {
     value.get(..2).and_then(|bytes| bytes.try_into().ok()).map(i16::from_be_bytes)
 }
 
 fn decode_value<M: Message>(value: Bytes) -> Result<M, RecordError> {
-    let version = own_version(&value).ok_or(RecordError::Frame)?;
+    let version = value_version(&value).ok_or(RecordError::Frame)?;
     if !M::VERSIONS.contains(&version) {
         return Err(RecordError::Version { name: M::NAME, version });
     }

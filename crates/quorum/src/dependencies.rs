@@ -33,7 +33,7 @@ pub const DEPENDENCIES: &[Dependency] = &[
     Level(.dependency.needs, .dependency.at_least),
     Level(.dependency.needs, *.found)
 )]
-pub struct Unmet {
+pub struct UnmetDependency {
     /// The violated dependency.
     pub dependency: Dependency,
     /// Requested level of the dependent feature.
@@ -46,7 +46,7 @@ pub struct Unmet {
 ///
 /// # Errors
 /// The first of the [`DEPENDENCIES`] that is not met.
-pub fn check(level: impl Fn(&str) -> i16) -> Result<(), Unmet> {
+pub fn check(level: impl Fn(&str) -> i16) -> Result<(), UnmetDependency> {
     unmet(DEPENDENCIES, level).next().map_or(Ok(()), Err)
 }
 
@@ -60,20 +60,20 @@ pub fn check_change(
     before: impl Fn(&str) -> i16,
     after: impl Fn(&str) -> i16,
     is_requested: impl Fn(&str) -> bool,
-) -> Result<(), Unmet> {
-    let is_affected = |unmet: &Unmet| {
+) -> Result<(), UnmetDependency> {
+    let is_affected = |unmet: &UnmetDependency| {
         let Dependency { feature, needs, .. } = unmet.dependency;
         is_requested(feature) || after(needs) < before(needs)
     };
     unmet(DEPENDENCIES, &after).find(is_affected).map_or(Ok(()), Err)
 }
 
-fn unmet(rows: &[Dependency], level: impl Fn(&str) -> i16) -> impl Iterator<Item = Unmet> {
+fn unmet(rows: &[Dependency], level: impl Fn(&str) -> i16) -> impl Iterator<Item = UnmetDependency> {
     rows.iter().filter_map(move |dependency| {
         let wanted = level(dependency.feature);
         let found = level(dependency.needs);
         let is_met = wanted < dependency.level || found >= dependency.at_least;
-        (!is_met).then_some(Unmet { dependency: *dependency, wanted, found })
+        (!is_met).then_some(UnmetDependency { dependency: *dependency, wanted, found })
     })
 }
 

@@ -15,7 +15,7 @@ impl DiskReserve {
     }
 
     /// Calls `write`. If the disk is full, frees the reserve and calls it once more.
-    pub(crate) fn try_twice<T, E>(
+    pub(crate) fn retry_if_full<T, E>(
         &self,
         is_no_space: impl Fn(&E) -> bool,
         mut write: impl FnMut() -> Result<T, E>,

@@ -14,23 +14,23 @@ use crate::record::MetadataRecord;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReturnedBrokers {
     since: Arc<BTreeMap<i32, i64>>,
-    missed: Arc<BTreeSet<i32>>,
+    failed: Arc<BTreeSet<i32>>,
     /// The brokers in `failed` that have registered again.
     restarted: Arc<BTreeSet<i32>>,
     /// The brokers that lost a partition leadership in the current batch.
     deposed: BTreeSet<i32>,
     /// The brokers that became active in the current batch.
-    back: BTreeSet<i32>,
+    activated: BTreeSet<i32>,
 }
 
 /// The relevant state of the image before a record is applied.
 #[derive(Clone, Copy, Debug)]
-enum Before {
+enum PriorState {
     /// The partition had this leader.
-    Led(i32),
+    Leader(i32),
     /// A broker's ID, and whether it was active.
-    Served(i32, bool),
-    Nothing,
+    Broker(i32, bool),
+    Irrelevant,
 }
 
 impl ReturnedBrokers {
@@ -45,12 +45,12 @@ impl ReturnedBrokers {
     /// # Errors
     /// The record is inconsistent with the image. Nothing is changed in that case.
     pub fn apply(&mut self, record: &MetadataRecord, image: &mut MetadataImage) -> Result<(), ApplyError> {
-        let before = Self::before(record, image);
+        let before = Self::prior_state(record, image);
         image.apply(record)?;
-        self.after(before, image);
+        self.track_change(before, image);
 
         if let MetadataRecord::RegisterBroker(record) = record
-            && self.missed.contains(&record.broker_id)
+            && self.failed.contains(&record.broker_id)
         {
             Arc::make_mut(&mut self.restarted).insert(record.broker_id);
         }
@@ -58,10 +58,10 @@ impl ReturnedBrokers {
     }
 
     /// Ends the current batch, which was written at `timestamp`.
-    pub fn batch_ends(&mut self, timestamp: i64) {
+    pub fn end_batch(&mut self, timestamp: i64) {
         self.deposed.clear();
-        for id in std::mem::take(&mut self.back) {
-            if Arc::make_mut(&mut self.missed).remove(&id) && Arc::make_mut(&mut self.restarted).remove(&id) {
+        for id in std::mem::take(&mut self.activated) {
+            if Arc::make_mut(&mut self.failed).remove(&id) && Arc::make_mut(&mut self.restarted).remove(&id) {
                 Arc::make_mut(&mut self.since).insert(id, timestamp);
             } else if self.since.contains_key(&id) {
                 Arc::make_mut(&mut self.since).remove(&id);
@@ -69,38 +69,38 @@ impl ReturnedBrokers {
         }
     }
 
-    fn before(record: &MetadataRecord, image: &MetadataImage) -> Before {
-        let broker_state = |id| Before::Served(id, image.active_broker(id).is_some());
+    fn prior_state(record: &MetadataRecord, image: &MetadataImage) -> PriorState {
+        let broker_state = |id| PriorState::Broker(id, image.active_broker(id).is_some());
         match record {
             MetadataRecord::PartitionChange(change) if change.leader != LEADER_UNCHANGED => {
                 let topic = image.topics.by_id(&change.topic_id);
                 let partition = topic.and_then(|topic| topic.partitions.get(&change.partition_id));
-                partition.map_or(Before::Nothing, |partition| Before::Led(partition.leader))
+                partition.map_or(PriorState::Irrelevant, |partition| PriorState::Leader(partition.leader))
             }
             MetadataRecord::RegisterBroker(record) => broker_state(record.broker_id),
             MetadataRecord::BrokerRegistrationChange(record) => broker_state(record.broker_id),
             MetadataRecord::FenceBroker(record) => broker_state(record.id),
             MetadataRecord::UnfenceBroker(record) => broker_state(record.id),
-            _ => Before::Nothing,
+            _ => PriorState::Irrelevant,
         }
     }
 
     /// Relies on a broker being fenced in the same batch that removes its leaderships.
-    fn after(&mut self, before: Before, image: &MetadataImage) {
+    fn track_change(&mut self, before: PriorState, image: &MetadataImage) {
         match before {
-            Before::Led(leader) => {
+            PriorState::Leader(leader) => {
                 self.deposed.insert(leader);
             }
-            Before::Served(id, was_active) => match (was_active, image.active_broker(id).is_some()) {
+            PriorState::Broker(id, was_active) => match (was_active, image.active_broker(id).is_some()) {
                 (true, false) if self.deposed.contains(&id) => {
-                    Arc::make_mut(&mut self.missed).insert(id);
+                    Arc::make_mut(&mut self.failed).insert(id);
                 }
                 (false, true) => {
-                    self.back.insert(id);
+                    self.activated.insert(id);
                 }
                 _ => {}
             },
-            Before::Nothing => {}
+            PriorState::Irrelevant => {}
         }
     }
 }

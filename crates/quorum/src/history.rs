@@ -30,15 +30,15 @@ impl VoterHistory {
     ///
     /// # Errors
     /// The batch is corrupt, or sets an unsupported `kraft.version`.
-    pub fn batch(&mut self, batch: &Batch) -> Result<bool, ReplayError> {
+    pub fn apply_batch(&mut self, batch: &Batch) -> Result<bool, ReplayError> {
         let mut changed = false;
         for (offset, record) in (batch.header.base_offset..).zip(control_records(batch)?) {
-            changed |= self.record(offset, &record)?;
+            changed |= self.apply_record(offset, &record)?;
         }
         Ok(changed)
     }
 
-    fn record(&mut self, offset: i64, record: &ControlRecord) -> Result<bool, ReplayError> {
+    fn apply_record(&mut self, offset: i64, record: &ControlRecord) -> Result<bool, ReplayError> {
         match record {
             ControlRecord::KRaftVersion(record) => {
                 let level = record.kraft_version;

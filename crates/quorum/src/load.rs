@@ -19,7 +19,7 @@ use crate::replay::{Replay, ReplayError};
 use crate::snapshot::{self, SnapshotError, SnapshotId};
 
 /// Read buffer size in bytes.
-const CHUNK: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Why a metadata log cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ pub enum LoadError {
 
 /// The contents of a metadata log directory.
 #[derive(Debug)]
-pub struct Loaded {
+pub struct LoadedLog {
     /// The image of the latest snapshot, which is known to be committed.
     pub base: Replay,
     /// The image at the end of the log.
@@ -91,7 +91,7 @@ pub struct Loaded {
 ///
 /// # Errors
 /// See [`LoadError`].
-pub fn load(disk: &dyn Disk, dir: &Path, cluster_id: &Str) -> Result<Loaded, LoadError> {
+pub fn load(disk: &dyn Disk, dir: &Path, cluster_id: &Str) -> Result<LoadedLog, LoadError> {
     let names = list(disk, dir)?;
     let snapshots: BTreeSet<SnapshotId> =
         names.iter().filter_map(|name| SnapshotId::from_file_name(name)).collect();
@@ -104,7 +104,7 @@ pub fn load(disk: &dyn Disk, dir: &Path, cluster_id: &Str) -> Result<Loaded, Loa
     };
 
     let version = replay.image().features.kraft_version;
-    let mut loaded = Loaded {
+    let mut loaded = LoadedLog {
         base: replay.clone(),
         history: VoterHistory::new(replay.voters().cloned(), version),
         replay,
@@ -119,7 +119,7 @@ pub fn load(disk: &dyn Disk, dir: &Path, cluster_id: &Str) -> Result<Loaded, Loa
     Ok(loaded)
 }
 
-impl Loaded {
+impl LoadedLog {
     fn read_segments(&mut self, disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<(), LoadError> {
         let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_base(name)).collect();
         bases.sort_unstable();
@@ -168,10 +168,10 @@ impl Loaded {
                 }
 
                 self.history
-                    .batch(&batch)
+                    .apply_batch(&batch)
                     .map_err(|cause| LoadError::Replay { path: path.to_owned(), cause })?;
                 self.replay
-                    .batch(&batch)
+                    .apply_batch(&batch)
                     .map_err(|cause| LoadError::Replay { path: path.to_owned(), cause })?;
                 self.last_epoch = header.partition_leader_epoch;
                 self.bytes_after_snapshot += size_of(&batch);
@@ -249,7 +249,7 @@ impl BatchReader {
         }
 
         let rest = usize::try_from(self.remaining()).unwrap_or(usize::MAX);
-        let mut chunk = BytesMut::zeroed(size.max(CHUNK).min(rest));
+        let mut chunk = BytesMut::zeroed(size.max(CHUNK_BYTES).min(rest));
         let read = self.file.read_at(&mut chunk, self.position)?;
         chunk.truncate(read);
         self.buffer = chunk.freeze();

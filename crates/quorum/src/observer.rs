@@ -12,25 +12,25 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use crate::image::MetadataImage;
 use crate::messages::{QuorumRequest, QuorumResponse, decode_response, encode_request};
-use crate::raft::message::{Fetch, FetchSnapshot, Fetched, Leader, Request, Response, ResponseBody};
+use crate::raft::message::{Fetch, FetchData, FetchSnapshot, Leader, Request, Response, ResponseBody};
 use crate::replay::{Replay, ReplayError};
-use crate::snapshot::{SnapshotFault, SnapshotId, SnapshotReader, check_batch};
+use crate::snapshot::{SnapshotContentError, SnapshotId, SnapshotReader, check_batch};
 use crate::voters::{ReplicaKey, VoterSet};
 
 /// The replica key of a fetcher that is not a replica.
 const NO_REPLICA: ReplicaKey = ReplicaKey::new(-1, Uuid::ZERO);
 /// A batch that exceeds this limit is still returned in full.
-const PIECE: i32 = 256 << 10;
+const MAX_FETCH_BYTES: i32 = 256 << 10;
 
 /// The result of a fetch, which determines the next request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchOutcome {
     /// The image includes everything that was committed when the leader responded.
-    Current,
+    CaughtUp,
     /// There is more to fetch from the same node.
     Behind,
     /// The node is not the leader. Contains the leader's host and port, if known.
-    Elsewhere(Option<(Str, u16)>),
+    NotLeader(Option<(Str, u16)>),
 }
 
 /// A response could not be applied.
@@ -39,19 +39,19 @@ pub enum FetchOutcome {
 pub enum ObserverError {
     /// The node responded with an error code.
     #[error("{}", .0.name())]
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// A batch cannot be applied.
     #[error(transparent)]
     Replay(#[from] ReplayError),
     /// A snapshot cannot be read.
     #[error("cannot load the fetched metadata snapshot: {0}")]
-    Snapshot(#[from] SnapshotFault),
+    Snapshot(#[from] SnapshotContentError),
     /// Records that this observer saw as committed are not in the leader's log.
     #[error("the local metadata log has diverged from the leader's log")]
-    OtherLog,
+    Diverged,
     /// The response does not match the request.
     #[error("the metadata fetch response does not continue from the requested position")]
-    Misplaced,
+    UnexpectedResponse,
 }
 
 /// A snapshot that is being fetched.
@@ -76,7 +76,7 @@ pub struct Observer {
     /// Fetched batches that are not yet known to be committed.
     pending: VecDeque<Batch>,
     high_watermark: i64,
-    part: Option<PartialSnapshot>,
+    partial_snapshot: Option<PartialSnapshot>,
 }
 
 impl Observer {
@@ -89,7 +89,7 @@ impl Observer {
             epoch: 0,
             pending: VecDeque::new(),
             high_watermark: -1,
-            part: None,
+            partial_snapshot: None,
         }
     }
 
@@ -100,7 +100,7 @@ impl Observer {
 
     /// The part of a snapshot that has been read, while one is being fetched.
     pub fn partial_image(&self) -> Option<&MetadataImage> {
-        self.part.as_ref().map(|part| part.reader.image())
+        self.partial_snapshot.as_ref().map(|part| part.reader.image())
     }
 
     /// The voter set, if the log contains one.
@@ -117,16 +117,16 @@ impl Observer {
     pub fn request(&self) -> QuorumRequest {
         let epoch = self.epoch;
         let replica = NO_REPLICA;
-        let max_bytes = PIECE;
+        let max_bytes = MAX_FETCH_BYTES;
 
-        let request = match &self.part {
+        let request = match &self.partial_snapshot {
             Some(PartialSnapshot { id, position, .. }) => {
                 let id = *id;
                 let position = *position;
                 Request::FetchSnapshot(FetchSnapshot { epoch, replica, id, position, max_bytes })
             }
             None => {
-                let (offset, last_epoch) = self.end();
+                let (offset, last_epoch) = self.fetch_position();
                 let high_watermark = self.high_watermark;
                 let max_wait_ms = self.max_wait_ms;
                 Request::Fetch(Fetch {
@@ -153,7 +153,7 @@ impl Observer {
         let Response { error, epoch, leader, body } = decode_response(response);
         if epoch > self.epoch {
             // A different leader's snapshot with the same ID may have different bytes.
-            (self.epoch, self.part) = (epoch, None);
+            (self.epoch, self.partial_snapshot) = (epoch, None);
         }
 
         match error {
@@ -161,24 +161,26 @@ impl Observer {
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch => {
                 // A node in an older epoch can only know a former leader.
                 let leader = leader.filter(|_| epoch == self.epoch);
-                return Ok(FetchOutcome::Elsewhere(leader.and_then(address)));
+                return Ok(FetchOutcome::NotLeader(leader.and_then(address)));
             }
             error => {
-                self.part = None;
-                return Err(ObserverError::Refused(error));
+                self.partial_snapshot = None;
+                return Err(ObserverError::Rejected(error));
             }
         }
 
         let outcome = match body {
-            ResponseBody::Fetch(Fetched::Records { records, high_watermark }) => {
-                self.fetched(&records, high_watermark)
+            ResponseBody::Fetch(FetchData::Records { records, high_watermark }) => {
+                self.handle_records(&records, high_watermark)
             }
-            ResponseBody::Fetch(Fetched::Diverging { epoch, end_offset }) => self.diverged(epoch, end_offset),
-            ResponseBody::Fetch(Fetched::Snapshot(id)) => self.begin_snapshot(id),
+            ResponseBody::Fetch(FetchData::Diverging { epoch, end_offset }) => {
+                self.handle_divergence(epoch, end_offset)
+            }
+            ResponseBody::Fetch(FetchData::Snapshot(id)) => self.begin_snapshot(id),
             ResponseBody::FetchSnapshot { id, size, position, bytes } => {
-                self.piece(id, size, position, &bytes)
+                self.handle_snapshot_chunk(id, size, position, &bytes)
             }
-            _ => Err(ObserverError::Misplaced),
+            _ => Err(ObserverError::UnexpectedResponse),
         };
 
         if outcome.is_err() {
@@ -188,7 +190,7 @@ impl Observer {
     }
 
     /// The next offset to fetch, and the epoch of the preceding record.
-    fn end(&self) -> (i64, i32) {
+    fn fetch_position(&self) -> (i64, i32) {
         let last = self.committed.last();
         let committed = (last.offset + 1, last.epoch.max(0));
         self.pending
@@ -196,7 +198,11 @@ impl Observer {
             .map_or(committed, |batch| (batch.header.next_offset(), batch.header.partition_leader_epoch))
     }
 
-    fn fetched(&mut self, records: &Bytes, high_watermark: i64) -> Result<FetchOutcome, ObserverError> {
+    fn handle_records(
+        &mut self,
+        records: &Bytes,
+        high_watermark: i64,
+    ) -> Result<FetchOutcome, ObserverError> {
         // The image retains slices of these bytes, and with them the whole buffer. Copy them, because the
         // response's buffer may be far larger than the records.
         let records = Bytes::copy_from_slice(records);
@@ -205,8 +211,8 @@ impl Observer {
                 break;
             }
             let batch = check_batch(batch)?;
-            if batch.header.base_offset != self.end().0 {
-                return Err(ObserverError::Misplaced);
+            if batch.header.base_offset != self.fetch_position().0 {
+                return Err(ObserverError::UnexpectedResponse);
             }
             self.pending.push_back(batch);
         }
@@ -215,47 +221,48 @@ impl Observer {
         while let Some(batch) =
             self.pending.pop_front_if(|batch| batch.header.next_offset() <= high_watermark)
         {
-            self.committed.batch(&batch)?;
+            self.committed.apply_batch(&batch)?;
         }
 
         let is_caught_up = self.committed.last().offset + 1 == high_watermark;
-        Ok(if is_caught_up { FetchOutcome::Current } else { FetchOutcome::Behind })
+        Ok(if is_caught_up { FetchOutcome::CaughtUp } else { FetchOutcome::Behind })
     }
 
     /// Drops the pending batches that the leader's log lacks. Committed batches must never diverge.
-    fn diverged(&mut self, epoch: i32, end_offset: i64) -> Result<FetchOutcome, ObserverError> {
+    fn handle_divergence(&mut self, epoch: i32, end_offset: i64) -> Result<FetchOutcome, ObserverError> {
         let before = self.pending.len();
         self.pending.retain(|batch| {
             batch.header.next_offset() <= end_offset && batch.header.partition_leader_epoch <= epoch
         });
-        if self.pending.len() == before { Err(ObserverError::OtherLog) } else { Ok(FetchOutcome::Behind) }
+        if self.pending.len() == before { Err(ObserverError::Diverged) } else { Ok(FetchOutcome::Behind) }
     }
 
     fn begin_snapshot(&mut self, id: SnapshotId) -> Result<FetchOutcome, ObserverError> {
         if id.end_offset <= self.committed.last().offset {
-            return Err(ObserverError::OtherLog);
+            return Err(ObserverError::Diverged);
         }
 
         let reader = SnapshotReader::new(self.cluster_id.clone());
-        self.part = Some(PartialSnapshot { id, position: 0, rest: BytesMut::new(), needed: 0, reader });
+        self.partial_snapshot =
+            Some(PartialSnapshot { id, position: 0, rest: BytesMut::new(), needed: 0, reader });
         Ok(FetchOutcome::Behind)
     }
 
-    fn piece(
+    fn handle_snapshot_chunk(
         &mut self,
         id: SnapshotId,
         size: i64,
         position: i64,
         bytes: &Bytes,
     ) -> Result<FetchOutcome, ObserverError> {
-        let part = self.part.take().filter(|part| part.id == id && part.position == position);
-        let mut part = part.filter(|_| !bytes.is_empty()).ok_or(ObserverError::Misplaced)?;
+        let part = self.partial_snapshot.take().filter(|part| part.id == id && part.position == position);
+        let mut part = part.filter(|_| !bytes.is_empty()).ok_or(ObserverError::UnexpectedResponse)?;
 
         part.position += i64::try_from(bytes.len()).unwrap_or(i64::MAX);
-        part.take(bytes)?;
+        part.append_chunk(bytes)?;
 
         if part.position < size {
-            self.part = Some(part);
+            self.partial_snapshot = Some(part);
         } else {
             self.committed = part.reader.finish(id)?;
             self.pending.clear();
@@ -266,7 +273,7 @@ impl Observer {
 
 impl PartialSnapshot {
     /// Buffers a chunk and applies every complete batch.
-    fn take(&mut self, bytes: &Bytes) -> Result<(), SnapshotFault> {
+    fn append_chunk(&mut self, bytes: &Bytes) -> Result<(), SnapshotContentError> {
         self.rest.extend_from_slice(bytes);
         if self.rest.len() < self.needed {
             return Ok(());
@@ -282,7 +289,7 @@ impl PartialSnapshot {
                 }
                 batch => check_batch(batch)?,
             };
-            self.reader.batch(&batch)?;
+            self.reader.apply_batch(&batch)?;
             rest = rest.slice(batch.bytes.len()..);
         }
         Ok(())

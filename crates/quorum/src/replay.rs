@@ -118,7 +118,7 @@ impl Replay {
     }
 
     /// The brokers that failed while leading partitions and have since restarted.
-    pub fn returned(&self) -> &ReturnedBrokers {
+    pub fn returned_brokers(&self) -> &ReturnedBrokers {
         &self.returned
     }
 
@@ -149,7 +149,7 @@ impl Replay {
     ///
     /// # Errors
     /// See [`ReplayError`]. The replay must not be used afterward.
-    pub fn batch(&mut self, batch: &Batch) -> Result<(), ReplayError> {
+    pub fn apply_batch(&mut self, batch: &Batch) -> Result<(), ReplayError> {
         let header = &batch.header;
         let offset = header.base_offset;
         let batch_error = |cause| ReplayError::Batch { offset, cause };
@@ -165,11 +165,11 @@ impl Replay {
             if header.is_control() {
                 let control =
                     ControlRecord::decode(record.key.as_ref(), record.value).map_err(record_error)?;
-                self.control(offset, &control)?;
+                self.apply_control_record(offset, &control)?;
             } else {
                 let value = record.value.ok_or(ReplayError::NoValue(offset))?;
                 let record = VersionedRecord::decode(value).map_err(record_error)?.record;
-                self.record(offset, &record)?;
+                self.apply_record(offset, &record)?;
             }
         }
 
@@ -185,7 +185,7 @@ impl Replay {
     ///
     /// # Errors
     /// The record is inconsistent with the image or with the transaction state.
-    pub fn record(&mut self, offset: i64, record: &MetadataRecord) -> Result<(), ReplayError> {
+    pub fn apply_record(&mut self, offset: i64, record: &MetadataRecord) -> Result<(), ReplayError> {
         let misplaced = |place| ReplayError::Transaction { offset, marker: record.name(), place };
         match record {
             MetadataRecord::BeginTransaction(_) => {
@@ -217,13 +217,13 @@ impl Replay {
     /// Marks the end of a batch. The image's provenance also advances, unless a transaction is open.
     pub fn advance(&mut self, to: Provenance) {
         self.last = to;
-        self.returned.batch_ends(to.timestamp);
+        self.returned.end_batch(to.timestamp);
         if self.transaction.is_none() {
             self.image.provenance = to;
         }
     }
 
-    fn control(&mut self, offset: i64, record: &ControlRecord) -> Result<(), ReplayError> {
+    fn apply_control_record(&mut self, offset: i64, record: &ControlRecord) -> Result<(), ReplayError> {
         match record {
             ControlRecord::KRaftVersion(record) => {
                 let level = record.kraft_version;

@@ -105,7 +105,7 @@ pub struct Snapshot {
 /// An error in a snapshot's contents, independent of any file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum SnapshotFault {
+pub enum SnapshotContentError {
     /// A batch is corrupt or cannot be applied.
     #[error(transparent)]
     Replay(#[from] ReplayError),
@@ -114,8 +114,8 @@ pub enum SnapshotFault {
     Incomplete(&'static str),
 }
 
-impl SnapshotFault {
-    fn of(self, path: &Path) -> SnapshotError {
+impl SnapshotContentError {
+    fn with_path(self, path: &Path) -> SnapshotError {
         let path = path.to_owned();
         match self {
             Self::Replay(cause) => SnapshotError::Replay { path, cause },
@@ -128,14 +128,14 @@ impl SnapshotFault {
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotReader {
     replay: Replay,
-    contained_until: Option<i64>,
-    is_whole: bool,
+    last_contained_timestamp: Option<i64>,
+    has_footer: bool,
 }
 
 impl SnapshotReader {
     pub(crate) fn new(cluster_id: Str) -> Self {
         let replay = Replay::new(MetadataImage::empty(cluster_id), None);
-        Self { replay, contained_until: None, is_whole: false }
+        Self { replay, last_contained_timestamp: None, has_footer: false }
     }
 
     /// The image of the batches so far.
@@ -143,32 +143,32 @@ impl SnapshotReader {
         self.replay.image()
     }
 
-    pub(crate) fn batch(&mut self, batch: &Batch) -> Result<(), SnapshotFault> {
-        if self.is_whole {
-            return Err(SnapshotFault::Incomplete("data after the footer"));
+    pub(crate) fn apply_batch(&mut self, batch: &Batch) -> Result<(), SnapshotContentError> {
+        if self.has_footer {
+            return Err(SnapshotContentError::Incomplete("data after the footer"));
         }
 
         for control in control_records(batch)? {
             match control {
                 ControlRecord::SnapshotHeader(header) => {
-                    self.contained_until = Some(header.last_contained_log_timestamp);
+                    self.last_contained_timestamp = Some(header.last_contained_log_timestamp);
                 }
-                ControlRecord::SnapshotFooter(_) => self.is_whole = true,
+                ControlRecord::SnapshotFooter(_) => self.has_footer = true,
                 _ => {}
             }
         }
 
-        if self.contained_until.is_none() {
-            return Err(SnapshotFault::Incomplete("no header"));
+        if self.last_contained_timestamp.is_none() {
+            return Err(SnapshotContentError::Incomplete("no header"));
         }
-        Ok(self.replay.batch(batch)?)
+        Ok(self.replay.apply_batch(batch)?)
     }
 
     /// Called after the last batch. Returns a replay positioned at the snapshot's end offset.
-    pub(crate) fn finish(mut self, id: SnapshotId) -> Result<Replay, SnapshotFault> {
-        let timestamp = self.contained_until.ok_or(SnapshotFault::Incomplete("no header"))?;
-        if !self.is_whole || self.replay.open_transaction().is_some() {
-            return Err(SnapshotFault::Incomplete("no footer"));
+    pub(crate) fn finish(mut self, id: SnapshotId) -> Result<Replay, SnapshotContentError> {
+        let timestamp = self.last_contained_timestamp.ok_or(SnapshotContentError::Incomplete("no header"))?;
+        if !self.has_footer || self.replay.open_transaction().is_some() {
+            return Err(SnapshotContentError::Incomplete("no footer"));
         }
 
         self.replay.advance(Provenance { offset: id.end_offset - 1, epoch: id.epoch, timestamp });
@@ -189,11 +189,11 @@ pub fn read(
     let bytes = disk.read(path).map_err(|cause| SnapshotError::Io { path: path.to_owned(), cause })?;
     let mut reader = SnapshotReader::new(cluster_id.clone());
     for batch in batches(&Bytes::from(bytes)) {
-        let batch = check_batch(batch).map_err(SnapshotFault::from);
-        batch.and_then(|batch| reader.batch(&batch)).map_err(|error| error.of(path))?;
+        let batch = check_batch(batch).map_err(SnapshotContentError::from);
+        batch.and_then(|batch| reader.apply_batch(&batch)).map_err(|error| error.with_path(path))?;
     }
 
-    let replay = reader.finish(id).map_err(|error| error.of(path))?;
+    let replay = reader.finish(id).map_err(|error| error.with_path(path))?;
     Ok(Snapshot { image: replay.image().clone(), voters: replay.voters().cloned() })
 }
 

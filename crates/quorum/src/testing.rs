@@ -2,27 +2,27 @@
 
 /// An invariant that tests can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub enum RaftInvariant {
     /// A vote is persisted before it takes effect.
-    RememberVotes,
+    PersistVotes,
     /// Only flushed records count toward a majority.
     CountFlushed,
     /// A follower truncates the records that the leader lacks.
     Truncate,
     /// A record is committed only once a majority has it.
-    AskMajority,
+    RequireMajority,
     /// Every election bumps the epoch, so that an epoch has at most one leader.
     NewEpoch,
 }
 
 #[cfg(any(test, feature = "testing"))]
 thread_local! {
-    static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+    static BROKEN: std::cell::Cell<Option<RaftInvariant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Always true outside of tests.
 #[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "no rule is ever broken"))]
-pub(crate) fn keeps(invariant: Rule) -> bool {
+pub(crate) fn is_enforced(invariant: RaftInvariant) -> bool {
     #[cfg(any(test, feature = "testing"))]
     {
         BROKEN.get() != Some(invariant)
@@ -35,7 +35,7 @@ pub(crate) fn keeps(invariant: Rule) -> bool {
 
 /// Runs `f` with the invariant disabled on this thread.
 #[cfg(any(test, feature = "testing"))]
-pub fn breaking<T>(invariant: Rule, f: impl FnOnce() -> T) -> T {
+pub fn with_disabled<T>(invariant: RaftInvariant, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -52,7 +52,7 @@ pub fn breaking<T>(invariant: Rule, f: impl FnOnce() -> T) -> T {
 /// one. If the node is a voter with a different directory ID, that voter is removed first.
 #[cfg(any(test, feature = "testing"))]
 #[must_use]
-pub fn next_change_of_voters(
+pub fn next_voter_change(
     voters: &[crate::Voter],
     replica: crate::ReplicaKey,
     endpoint: crate::voters::VoterEndpoint,

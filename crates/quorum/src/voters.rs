@@ -27,7 +27,7 @@ impl ReplicaKey {
     }
 
     /// Whether both keys can refer to the same replica. An unknown directory ID matches any.
-    pub fn fits(self, other: Self) -> bool {
+    pub fn matches(self, other: Self) -> bool {
         let unknown = self.directory_id.is_zero() || other.directory_id.is_zero();
         self.id == other.id && (unknown || self.directory_id == other.directory_id)
     }
@@ -86,7 +86,7 @@ pub struct VoterSet {
 
 impl VoterSet {
     /// A set with a single voter.
-    pub fn of_one(voter: Voter) -> Self {
+    pub fn single(voter: Voter) -> Self {
         Self { voters: BTreeMap::from([(voter.id, voter)]) }
     }
 
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn a_voter_set_round_trips_through_its_record() {
         let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "a".into(), port: 9093 };
-        let set = VoterSet::of_one(Voter::standalone(3, Uuid::from_bytes([7; 16]), vec![endpoint]));
+        let set = VoterSet::single(Voter::standalone(3, Uuid::from_bytes([7; 16]), vec![endpoint]));
         assert_eq!(VoterSet::from_record(&set.to_record()), set);
     }
 }

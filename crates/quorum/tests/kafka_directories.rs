@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use ottla_log::disk::StdDisk;
 use ottla_quorum::image::ConfigResource;
-use ottla_quorum::load::{Loaded, load};
+use ottla_quorum::load::{LoadedLog, load};
 use ottla_quorum::{KRaftVersion, MetadataImage, MetadataRecord, VersionedRecord, bootstrap, quorum_state};
 use ottla_wire::batch::batches;
 
@@ -15,13 +15,13 @@ fn fixture(kind: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(kind)
 }
 
-fn loaded(kind: &str) -> Loaded {
+fn load_fixture(kind: &str) -> LoadedLog {
     load(&StdDisk, &fixture(kind).join("__cluster_metadata-0"), &"4L6g3nShT-eMCtK--X86sw".into())
         .expect("the fixture loads")
 }
 
 /// Lines `Topic: a TopicId: b PartitionCount: c ReplicationFactor: d ...` of `kafka-topics --describe`.
-fn described(kind: &str) -> BTreeMap<String, (String, usize)> {
+fn described_topics(kind: &str) -> BTreeMap<String, (String, usize)> {
     let text = std::fs::read_to_string(fixture(kind).join("topics.txt")).expect("fixture");
     text.lines()
         .map(|line| {
@@ -40,7 +40,7 @@ fn check_topics(kind: &str, image: &MetadataImage) {
         .iter()
         .map(|topic| (topic.name.to_string(), (topic.id.to_string(), topic.partitions.len())))
         .collect();
-    assert_eq!(ours, described(kind));
+    assert_eq!(ours, described_topics(kind));
 
     let orders = image.topics.by_name("orders").expect("in the fixture");
     for partition in orders.partitions.values() {
@@ -89,7 +89,7 @@ fn check_rest(image: &MetadataImage) {
 
 #[test]
 fn a_static_quorums_log_is_read() {
-    let loaded = loaded("static");
+    let loaded = load_fixture("static");
     let image = loaded.replay.image();
 
     check_topics("static", image);
@@ -102,7 +102,7 @@ fn a_static_quorums_log_is_read() {
 
 #[test]
 fn a_dynamic_quorums_snapshot_and_log_are_read() {
-    let loaded = loaded("dynamic");
+    let loaded = load_fixture("dynamic");
     let image = loaded.replay.image();
 
     check_topics("dynamic", image);
@@ -123,8 +123,8 @@ fn replaying_the_full_log_equals_snapshot_plus_log() {
     std::fs::copy(source.join(name), dir.path().join(name)).expect("copied");
 
     let from_log = load(&StdDisk, dir.path(), &"4L6g3nShT-eMCtK--X86sw".into()).expect("read");
-    assert_eq!(from_log.replay.image(), loaded("dynamic").replay.image());
-    assert_eq!(from_log.replay.voters(), loaded("dynamic").replay.voters());
+    assert_eq!(from_log.replay.image(), load_fixture("dynamic").replay.image());
+    assert_eq!(from_log.replay.voters(), load_fixture("dynamic").replay.voters());
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn damaged_records_are_errors_not_panics() {
 /// An unregistered controller (4.4-IV2) is removed, and an ACL with an address range (4.4-IV1) is preserved.
 #[test]
 fn reads_the_records_added_in_kafka_4_4() {
-    let image = loaded("levels-4.4").replay.image().clone();
+    let image = load_fixture("levels-4.4").replay.image().clone();
     assert_eq!(image.metadata_version().map(|level| level.to_string()).as_deref(), Some("4.4-IV2"));
     assert_eq!(image.cluster.controllers.keys().copied().collect::<Vec<_>>(), [1]);
 

@@ -15,15 +15,15 @@ use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 use tokio::sync::watch;
 
-use super::links::Followed;
+use super::links::WatchedFiles;
 use super::policy::ListenerFiles;
-use super::reload::{Files, InForce, Reload as _, Reloading};
+use super::reload::{Reload as _, Reloadable, Reloader, SettingsFiles};
 use super::revocation::{RevocationError, RevocationSource};
 use super::tls::TlsError;
-use super::{Authorizer, NodeLinks, Policy, Tokens, Trial};
+use super::{Authorizer, NodeLinks, Policy, Tokens, ViolationLog};
 
 /// The dynamic configs of one broker.
-type Dynamic = Arc<BTreeMap<Str, Str>>;
+type DynamicConfigs = Arc<BTreeMap<Str, Str>>;
 
 /// The security settings are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -47,11 +47,11 @@ pub struct Access {
     /// Security settings for inter-node connections.
     pub links: NodeLinks,
     /// Records the clients and requests that only permissive mode has allowed.
-    pub trial: Arc<Trial>,
+    pub violations: Arc<ViolationLog>,
     /// Delegation token support. `None` if tokens are disabled.
     pub tokens: Option<Arc<Tokens>>,
     config: ArcSwap<Config>,
-    policies: BTreeMap<ListenerName, InForce<Policy>>,
+    policies: BTreeMap<ListenerName, Reloadable<Policy>>,
     authorizer: ArcSwapOption<Authorizer>,
     /// Locked while files are read.
     sources: Mutex<Sources>,
@@ -60,10 +60,10 @@ pub struct Access {
 }
 
 struct Sources {
-    file: Reloading<SecurityFile>,
-    config: InForce<Config>,
+    file: Reloader<SecurityFile>,
+    config: Reloadable<Config>,
     revocations: RevocationSource,
-    others: Followed,
+    others: WatchedFiles,
 }
 
 impl Access {
@@ -74,22 +74,22 @@ impl Access {
     pub fn load(config: &Config) -> Result<Self, AccessError> {
         let base = Arc::new(config.clone());
         let (mut file, current) =
-            Reloading::new(SecurityFile { base: Arc::clone(&base), dynamic: Dynamic::default() });
+            Reloader::new(SecurityFile { base: Arc::clone(&base), dynamic: DynamicConfigs::default() });
         file.load()?;
 
         let revocations = RevocationSource::load(config.security_file.as_deref())?;
-        let mut others = Followed::new();
-        let links = NodeLinks::of(config, &current, &mut others).map_err(AccessError::Links)?;
+        let mut others = WatchedFiles::new();
+        let links = NodeLinks::load(config, &current, &mut others).map_err(AccessError::Links)?;
 
         let mut policies = BTreeMap::new();
         for name in config.listeners.iter().map(|listener| &listener.name) {
             let is_for_nodes =
                 *name == config.inter_broker_listener_name || config.controller_listener_names.contains(name);
             let node_tls = links.certificate().filter(|_| is_for_nodes).cloned();
-            let (mut files, policy) = Reloading::new(ListenerFiles {
+            let (mut files, policy) = Reloader::new(ListenerFiles {
                 listener: name.clone(),
                 config: Arc::clone(&current),
-                among_nodes: node_tls,
+                node_tls,
                 revocations: revocations.subscribe(),
             });
             files.load().map_err(|error| AccessError::Listener(name.clone(), error))?;
@@ -99,7 +99,7 @@ impl Access {
 
         let access = Self {
             links,
-            trial: Arc::new(Trial::new(clock::monotonic())),
+            violations: Arc::new(ViolationLog::new(clock::monotonic())),
             tokens: config.sasl.tokens.clone().map(Tokens::new).map(Arc::new),
             config: ArcSwap::new(base),
             policies,
@@ -119,7 +119,7 @@ impl Access {
     }
 
     /// Applies this broker's dynamic configs. Blocks on I/O.
-    pub fn configure(&self, dynamic: Dynamic) {
+    pub fn configure(&self, dynamic: DynamicConfigs) {
         self.sources.lock().file.files.dynamic = dynamic;
         self.reload();
     }
@@ -135,9 +135,11 @@ impl Access {
         if let Some(config) =
             sources.config.load_full().filter(|latest| !Arc::ptr_eq(latest, &self.config.load()))
         {
-            self.links.allow_plain_text(config.takes_plain_text_from_nodes);
-            let authorizer =
-                config.authorizer.as_ref().map(|settings| Arc::new(Authorizer::of(settings, &self.trial)));
+            self.links.allow_plain_text(config.allows_plaintext_from_nodes);
+            let authorizer = config
+                .authorizer
+                .as_ref()
+                .map(|settings| Arc::new(Authorizer::from_config(settings, &self.violations)));
             self.authorizer.store(authorizer);
             self.config.store(config);
         }
@@ -162,7 +164,7 @@ impl Access {
             let files = ListenerFiles {
                 listener: name.clone(),
                 config: Arc::clone(&candidate),
-                among_nodes: None,
+                node_tls: None,
                 revocations: watch::channel(Arc::default()).1,
             };
 
@@ -170,7 +172,7 @@ impl Access {
             let result = files.read().and_then(|contents| {
                 let policy = files.settings(&contents, previous.as_deref(), UnixTime::now())?;
                 let leaves = policy.leaf().zip(previous.as_deref().and_then(Policy::leaf));
-                leaves.map_or(Ok(()), |(new, old)| new.check_follows(old, tls))
+                leaves.map_or(Ok(()), |(new, old)| new.check_can_replace(old, tls))
             });
             result.map_err(|error| AccessError::Listener(name.clone(), error))?;
         }
@@ -183,7 +185,7 @@ impl Access {
     }
 
     /// A listener's authentication policy. An unknown listener has no policy, and accepts no clients.
-    pub fn policy(&self, listener: &ListenerName) -> InForce<Policy> {
+    pub fn policy(&self, listener: &ListenerName) -> Reloadable<Policy> {
         self.policies.get(listener).cloned().unwrap_or_default()
     }
 
@@ -196,7 +198,7 @@ impl Access {
     /// Reports the settings in effect and the violations seen in permissive mode.
     pub fn report(&self) -> AccessReport {
         let AccessReport { in_force, revocations, problems, .. } = self.outcome.lock().clone();
-        AccessReport { in_force, revocations, problems, ..self.trial.report(clock::monotonic()) }
+        AccessReport { in_force, revocations, problems, ..self.violations.report(clock::monotonic()) }
     }
 }
 
@@ -209,11 +211,11 @@ impl std::fmt::Debug for Access {
 /// The file at `ottla.security.config.path`. It overrides the static config, and dynamic configs override it.
 struct SecurityFile {
     base: Arc<Config>,
-    dynamic: Dynamic,
+    dynamic: DynamicConfigs,
 }
 
-impl Files for SecurityFile {
-    type Contents = (Option<Vec<u8>>, Dynamic);
+impl SettingsFiles for SecurityFile {
+    type Contents = (Option<Vec<u8>>, DynamicConfigs);
     type Settings = Config;
     type Error = ConfigErrors;
 

@@ -5,7 +5,7 @@ use std::fmt;
 
 use tracing::{Level, enabled, event};
 
-use super::decision::{Client, Purpose, Rule};
+use super::decision::{Client, MatchingRule, Purpose};
 use super::hosts::java_text;
 use super::{Operation, Resource};
 
@@ -14,11 +14,11 @@ const LOGGER: &str = "kafka.authorizer.logger";
 
 /// Logs a decision: denied access at `INFO`, allowed access at `DEBUG`, and checks that only filter a
 /// response or fall back to another check at `TRACE`.
-pub(super) fn tell(
+pub(super) fn log_decision(
     client: Client<'_>,
     operation: Operation,
     resource: Resource<'_>,
-    rule: &Rule<'_>,
+    rule: &MatchingRule<'_>,
     purpose: Purpose,
 ) {
     let decision = Decision { client, operation, resource, rule };
@@ -37,7 +37,12 @@ pub(super) fn tell(
 }
 
 /// Logs a denial that permissive mode did not enforce.
-pub(super) fn tell_trial(client: Client<'_>, operation: Operation, resource: Resource<'_>, rule: &Rule<'_>) {
+pub(super) fn log_unenforced_denial(
+    client: Client<'_>,
+    operation: Operation,
+    resource: Resource<'_>,
+    rule: &MatchingRule<'_>,
+) {
     event!(target: LOGGER, Level::INFO, "Trial, not enforced: {}", Decision { client, operation, resource, rule });
 }
 
@@ -45,7 +50,7 @@ struct Decision<'a> {
     client: Client<'a>,
     operation: Operation,
     resource: Resource<'a>,
-    rule: &'a Rule<'a>,
+    rule: &'a MatchingRule<'a>,
 }
 
 impl fmt::Display for Decision<'_> {
@@ -76,7 +81,7 @@ mod tests {
     fn decisions_are_logged_in_kafkas_format() {
         let principal = Principal::parse("User:ada").unwrap();
         let client = Client { principal: &principal, address: "::1".parse().unwrap(), api: ApiKey::Produce };
-        let rule = Rule::NoAcl { allows: false };
+        let rule = MatchingRule::NoAcl { allows: false };
         let operation = Operation::Write;
         let resource = Resource::Topic("orders");
         let decision = Decision { client, operation, resource, rule: &rule };

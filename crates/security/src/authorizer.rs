@@ -11,8 +11,8 @@ use ottla_quorum::image::{AclRecords, SecurityImage};
 
 use super::acls::{ALLOW, Acls};
 use super::audit;
-use super::decision::{Client, Purpose, Rule};
-use super::{Operation, Principal, Resource, ResourceType, Trial};
+use super::decision::{Client, MatchingRule, Purpose};
+use super::{Operation, Principal, Resource, ResourceType, ViolationLog};
 
 /// Authorizes requests by super users and ACLs.
 #[derive(Debug)]
@@ -21,14 +21,14 @@ pub struct Authorizer {
     super_users: HashSet<Principal>,
     /// `allow.everyone.if.no.acl.found`.
     allows_without_acls: bool,
-    indexed: ArcSwap<Indexed>,
+    indexed: ArcSwap<AclCache>,
     /// Set in permissive mode, which allows everything and records the would-be denials here.
-    trial: Option<Arc<Trial>>,
+    violations: Option<Arc<ViolationLog>>,
 }
 
 /// The ACL index, and the records that it was built from.
 #[derive(Debug, Default)]
-struct Indexed {
+struct AclCache {
     records: Arc<AclRecords>,
     acls: Acls,
 }
@@ -48,19 +48,22 @@ impl Authorizer {
             super_users: super_users.into_iter().collect(),
             allows_without_acls,
             indexed: ArcSwap::default(),
-            trial: None,
+            violations: None,
         }
     }
 
-    pub(super) fn of(settings: &ottla_config::AuthorizerConfig, violations: &Arc<Trial>) -> Self {
+    pub(super) fn from_config(
+        settings: &ottla_config::AuthorizerConfig,
+        violations: &Arc<ViolationLog>,
+    ) -> Self {
         settings.super_users.iter().for_each(|user| warn_if_misspelled(user, "super.users"));
         let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
-        let violations = settings.is_trial.then(|| Arc::clone(violations));
-        Self { trial: violations, ..Self::new(super_users, settings.allows_without_acls) }
+        let violations = settings.is_permissive.then(|| Arc::clone(violations));
+        Self { violations, ..Self::new(super_users, settings.allows_without_acls) }
     }
 
     /// The index of this image's ACLs. The first call after a change rebuilds it.
-    fn indexed(&self, security: &Arc<SecurityImage>) -> Guard<Arc<Indexed>> {
+    fn indexed(&self, security: &Arc<SecurityImage>) -> Guard<Arc<AclCache>> {
         let indexed = self.indexed.load();
         if Arc::ptr_eq(&indexed.records, &security.acls) {
             return indexed;
@@ -74,8 +77,8 @@ impl Authorizer {
             warn_if_misspelled(principal, "an ACL");
         }
 
-        let acls = Acls::of(records.values());
-        let indexed = Arc::new(Indexed { records, acls });
+        let acls = Acls::from_records(records.values());
+        let indexed = Arc::new(AclCache { records, acls });
         self.indexed.store(Arc::clone(&indexed));
         Guard::from_inner(indexed)
     }
@@ -92,29 +95,33 @@ impl Authorizer {
         resource: Resource<'_>,
         purpose: Purpose,
     ) -> bool {
-        if self.trial.is_some() {
+        if self.violations.is_some() {
             return true;
         }
 
-        let rule = if self.is_super_user(client.principal) { Rule::SuperUser } else { Rule::NotLoaded };
-        audit::tell(client, operation, resource, &rule, purpose);
+        let rule = if self.is_super_user(client.principal) {
+            MatchingRule::SuperUser
+        } else {
+            MatchingRule::NotLoaded
+        };
+        audit::log_decision(client, operation, resource, &rule, purpose);
         rule.allows()
     }
 
-    fn rule<'a>(
+    fn find_rule<'a>(
         &self,
         acls: &'a Acls,
         client: Client<'_>,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Rule<'a> {
+    ) -> MatchingRule<'a> {
         if self.is_super_user(client.principal) {
-            return Rule::SuperUser;
+            return MatchingRule::SuperUser;
         }
 
-        match acls.deciding(client.principal, client.address, operation, resource) {
-            Some(entry) => Rule::Acl(entry),
-            None => Rule::NoAcl { allows: self.allows_without_acls && !acls.has_any(resource) },
+        match acls.deciding_entry(client.principal, client.address, operation, resource) {
+            Some(entry) => MatchingRule::Acl(entry),
+            None => MatchingRule::NoAcl { allows: self.allows_without_acls && !acls.has_any(resource) },
         }
     }
 
@@ -128,25 +135,25 @@ impl Authorizer {
         purpose: Purpose,
     ) -> bool {
         let indexed = self.indexed(security);
-        let rule = self.rule(&indexed.acls, client, operation, resource);
+        let rule = self.find_rule(&indexed.acls, client, operation, resource);
 
         if let Some(violations) =
-            self.trial.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut)
+            self.violations.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut)
         {
             if purpose == Purpose::Access
-                && violations.note_denial(client.principal, operation, resource, clock::monotonic())
+                && violations.record_denial(client.principal, operation, resource, clock::monotonic())
             {
-                audit::tell_trial(client, operation, resource, &rule);
+                audit::log_unenforced_denial(client, operation, resource, &rule);
             }
             return true;
         }
 
-        audit::tell(client, operation, resource, &rule, purpose);
+        audit::log_decision(client, operation, resource, &rule, purpose);
         rule.allows()
     }
 
     /// Whether the client may perform `operation` on at least one resource of the type.
-    pub fn allows_some(
+    pub fn allows_any_resource(
         &self,
         security: &Arc<SecurityImage>,
         client: Client<'_>,
@@ -162,8 +169,8 @@ impl Authorizer {
         };
 
         // Permissive mode records the denial later, when the client accesses a specific resource.
-        self.trial.is_some()
-            || self.rule(&indexed.acls, client, operation, any).allows()
-            || indexed.acls.allow_some(client.principal, client.address, operation, kind)
+        self.violations.is_some()
+            || self.find_rule(&indexed.acls, client, operation, any).allows()
+            || indexed.acls.allows_any_resource(client.principal, client.address, operation, kind)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use ottla_client::{CallError, Connection, Options};
+use ottla_client::{CallError, Connection, ConnectionOptions};
 use parking_lot::Mutex;
 
 /// The pause between two warnings about one address.
@@ -19,7 +19,7 @@ static DUE: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
 ///
 /// # Errors
 /// Those of [`Connection::open`].
-pub async fn connect_to_node(address: &str, options: Options) -> Result<Connection, CallError> {
+pub async fn connect_to_node(address: &str, options: ConnectionOptions) -> Result<Connection, CallError> {
     let opened = Connection::open(address, options).await;
 
     let mut warnings_due = DUE.lock();

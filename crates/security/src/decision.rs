@@ -31,7 +31,7 @@ pub enum Purpose {
 }
 
 /// Why an action is allowed or denied.
-pub(super) enum Rule<'a> {
+pub(super) enum MatchingRule<'a> {
     SuperUser,
     NotLoaded,
     Acl(&'a Entry),
@@ -41,7 +41,7 @@ pub(super) enum Rule<'a> {
     },
 }
 
-impl Rule<'_> {
+impl MatchingRule<'_> {
     pub(super) fn allows(&self) -> bool {
         match self {
             Self::SuperUser => true,
@@ -53,7 +53,7 @@ impl Rule<'_> {
 }
 
 /// The format of Kafka's authorizer log.
-impl fmt::Display for Rule<'_> {
+impl fmt::Display for MatchingRule<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SuperUser => f.write_str("SuperUser"),

@@ -13,21 +13,22 @@ pub enum Hosts {
     Range(IpAddr, u8),
     /// Any other text, which matches no client. This includes host names, because Kafka does not resolve
     /// them.
-    Nobody,
+    NoMatch,
 }
 
 impl Hosts {
     /// Parses an ACL's host field.
-    pub fn of(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         if text == "*" {
             return Self::All;
         }
         if let Some((network, bits)) = text.split_once('/') {
-            return range(network, bits).map_or(Self::Nobody, |(network, bits)| Self::Range(network, bits));
+            return parse_range(network, bits)
+                .map_or(Self::NoMatch, |(network, bits)| Self::Range(network, bits));
         }
 
         let address = text.parse().ok().filter(|address| java_text(*address) == text);
-        address.map_or(Self::Nobody, Self::One)
+        address.map_or(Self::NoMatch, Self::One)
     }
 
     /// Whether the pattern matches a client's address.
@@ -46,7 +47,7 @@ impl Hosts {
     }
 }
 
-fn range(network: &str, bits: &str) -> Option<(IpAddr, u8)> {
+fn parse_range(network: &str, bits: &str) -> Option<(IpAddr, u8)> {
     let network: IpAddr = network.parse().ok()?;
     let max_bits = if network.is_ipv4() { 32 } else { 128 };
     let bits = bits.parse().ok().filter(|bits| *bits <= max_bits)?;
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     fn contains(hosts: &str, client: &str) -> bool {
-        Hosts::of(hosts).contains(client.parse().unwrap())
+        Hosts::parse(hosts).contains(client.parse().unwrap())
     }
 
     #[test]
@@ -92,7 +93,7 @@ mod tests {
         assert!(contains("2001:db8::/32", "2001:db8:ffff::1") && !contains("2001:db8::/32", "2001:db9::1"));
 
         for invalid in ["10.0.0.0/33", "10.0.0/8", "10.0.0.0/", "/8", "::/129", "10.0.0.0/-1", "a/8"] {
-            assert_eq!(Hosts::of(invalid), Hosts::Nobody, "{invalid}");
+            assert_eq!(Hosts::parse(invalid), Hosts::NoMatch, "{invalid}");
         }
     }
 }

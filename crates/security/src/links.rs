@@ -2,24 +2,24 @@
 
 use std::sync::Arc;
 
-use ottla_client::{Encryption, Login, Mechanism as Proof, Security};
-use ottla_config::{Calls, Config, Mechanism, NodeLogin};
+use ottla_client::{ConnectionSecurity, Encryption, Login, Mechanism as Proof};
+use ottla_config::{Config, InterNodeSecurity, Mechanism, NodeLogin};
 
-use super::reload::{InForce, Reload, Reloading};
+use super::reload::{Reload, Reloadable, Reloader};
 use super::tls::{ClientTlsStores, NodeTls, TlsError};
 
 /// Security settings for inbound and outbound inter-node connections. Two nodes use TLS if both have a node
 /// certificate (`docs/decisions/0019`). Otherwise Kafka's standard properties apply.
 #[derive(Clone, Debug, Default)]
 pub struct NodeLinks {
-    certificate: Option<InForce<NodeTls>>,
-    by_certificate: Option<Encryption>,
-    to_brokers: Security,
-    to_controllers: Security,
+    certificate: Option<Reloadable<NodeTls>>,
+    node_encryption: Option<Encryption>,
+    to_brokers: ConnectionSecurity,
+    to_controllers: ConnectionSecurity,
 }
 
 /// The files that a node reloads at run time.
-pub(super) type Followed = Vec<Box<dyn Reload>>;
+pub(super) type WatchedFiles = Vec<Box<dyn Reload>>;
 
 impl NodeLinks {
     /// Builds the settings from the startup `config` and the reloadable `current` config. Adds their files to
@@ -28,14 +28,14 @@ impl NodeLinks {
     /// # Errors
     /// A certificate configured through Kafka's properties is invalid. An invalid node certificate does not
     /// prevent startup, because the node must still serve its clients.
-    pub(super) fn of(
+    pub(super) fn load(
         config: &Config,
-        current: &InForce<Config>,
-        watched: &mut Followed,
+        current: &Reloadable<Config>,
+        watched: &mut WatchedFiles,
     ) -> Result<Self, TlsError> {
         let mut links = Self::default();
         if !config.admin.certificate.as_os_str().is_empty() {
-            let (mut files, tls) = Reloading::new(config.admin.clone());
+            let (mut files, tls) = Reloader::new(config.admin.clone());
             if let Err(error) = files.load() {
                 tracing::warn!(%error, "this node has no certificate for connections to other nodes yet; \
                      it is loaded as soon as its files are valid. If this persists, check that they are \
@@ -45,25 +45,27 @@ impl NodeLinks {
             watched.push(Box::new(files));
             links.certificate = Some(Arc::clone(&tls));
             let settings = move || Some(Arc::clone(&tls.load().as_ref()?.client));
-            links.by_certificate =
+            links.node_encryption =
                 Some(Encryption::new(settings, true).replacing_login(config.node_tls_skips_sasl));
         }
 
-        let mut security = |calls: fn(&Config) -> &Calls| -> Result<Security, TlsError> {
-            let mut encryption = links.by_certificate.clone();
-            if calls(config).tls.is_some() {
-                let (mut files, tls) = Reloading::new(ClientTlsStores { config: Arc::clone(current), calls });
-                files.load()?;
-                watched.push(Box::new(files));
-                encryption = Some(Encryption::new(move || tls.load_full(), true));
-            }
+        let mut security =
+            |select: fn(&Config) -> &InterNodeSecurity| -> Result<ConnectionSecurity, TlsError> {
+                let mut encryption = links.node_encryption.clone();
+                if select(config).tls.is_some() {
+                    let (mut files, tls) =
+                        Reloader::new(ClientTlsStores { config: Arc::clone(current), select });
+                    files.load()?;
+                    watched.push(Box::new(files));
+                    encryption = Some(Encryption::new(move || tls.load_full(), true));
+                }
 
-            let latest = current.load_full();
-            Ok(Security {
-                encryption,
-                login: calls(latest.as_deref().unwrap_or(config)).login.as_ref().map(login),
-            })
-        };
+                let latest = current.load_full();
+                Ok(ConnectionSecurity {
+                    encryption,
+                    login: select(latest.as_deref().unwrap_or(config)).login.as_ref().map(login),
+                })
+            };
 
         let to_brokers = security(|config| &config.to_brokers)?;
         let to_controllers = security(|config| &config.to_controllers)?;
@@ -71,22 +73,22 @@ impl NodeLinks {
     }
 
     /// The node's own certificate, if it is configured to have one.
-    pub fn certificate(&self) -> Option<&InForce<NodeTls>> {
+    pub fn certificate(&self) -> Option<&Reloadable<NodeTls>> {
         self.certificate.as_ref()
     }
 
     /// Sets whether a node with a certificate may fall back to plaintext for peers without TLS.
     pub(super) fn allow_plain_text(&self, is_allowed: bool) {
-        self.by_certificate.iter().for_each(|encryption| encryption.set_needed(!is_allowed));
+        self.node_encryption.iter().for_each(|encryption| encryption.set_required(!is_allowed));
     }
 
     /// The settings for connections to brokers.
-    pub fn to_brokers(&self) -> Security {
+    pub fn to_brokers(&self) -> ConnectionSecurity {
         self.to_brokers.clone()
     }
 
     /// The settings for connections to controllers.
-    pub fn to_controllers(&self) -> Security {
+    pub fn to_controllers(&self) -> ConnectionSecurity {
         self.to_controllers.clone()
     }
 }

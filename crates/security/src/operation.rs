@@ -36,7 +36,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    const EACH: [Self; 14] = [
+    const VALUES: [Self; 14] = [
         Self::All,
         Self::Read,
         Self::Write,
@@ -55,7 +55,7 @@ impl Operation {
 
     /// The operation with this code.
     pub fn from_code(code: i8) -> Option<Self> {
-        Self::EACH.into_iter().find(|operation| *operation as i8 == code)
+        Self::VALUES.into_iter().find(|operation| *operation as i8 == code)
     }
 }
 
@@ -145,12 +145,12 @@ pub enum ResourceType {
 }
 
 impl ResourceType {
-    const EACH: [Self; 6] =
+    const VALUES: [Self; 6] =
         [Self::Topic, Self::Group, Self::Cluster, Self::TransactionalId, Self::DelegationToken, Self::User];
 
     /// The type with this code.
     pub fn from_code(code: i8) -> Option<Self> {
-        Self::EACH.into_iter().find(|kind| *kind as i8 == code)
+        Self::VALUES.into_iter().find(|kind| *kind as i8 == code)
     }
 
     /// Name of Kafka's constant.

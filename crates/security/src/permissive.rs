@@ -1,61 +1,64 @@
 //! Records the clients that were admitted only because a listener or the authorizer is in permissive mode
-//! (`trial`). Clients choose the recorded names, so their number and length are bounded.
+//! (`violations`). Clients choose the recorded names, so their number and length are bounded.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_client::admin::{AT_MOST, AccessReport, Denial, Lack, OpenClient, Seen};
+use ottla_client::admin::{AccessReport, Denial, InsecureClient, LastSeen, MAX_LIST_LEN, MissingSecurity};
 use ottla_common::clock::Millis;
 use ottla_config::ListenerName;
 use parking_lot::Mutex;
 
 use super::{Operation, Principal, Resource};
 
-const DENIALS: usize = 4096;
+const MAX_DENIALS: usize = 4096;
 /// The limit for each combination of listener and unmet requirement.
-const CLIENTS: usize = 32;
+const MAX_CLIENTS: usize = 32;
 /// Longer names are truncated. Every valid topic name fits.
-const LONGEST: usize = 255;
+const MAX_NAME_CHARS: usize = 255;
 
 /// The violations observed in permissive mode.
 #[derive(Debug)]
-pub struct Trial {
-    began: Millis,
+pub struct ViolationLog {
+    started: Millis,
     /// Separate per listener, so that many clients on one listener cannot evict those of another.
-    clients: Mutex<BTreeMap<(ListenerName, Lack), Recent<OpenClient>>>,
+    clients: Mutex<BTreeMap<(ListenerName, MissingSecurity), Recent<InsecureClient>>>,
     denials: Mutex<Recent<Denial>>,
     denied: AtomicU64,
 }
 
-impl Trial {
+impl ViolationLog {
     pub(super) fn new(now: Millis) -> Self {
-        let denials = Mutex::new(Recent::new(DENIALS));
-        Self { began: now, clients: Mutex::default(), denials, denied: AtomicU64::new(0) }
+        let denials = Mutex::new(Recent::new(MAX_DENIALS));
+        Self { started: now, clients: Mutex::default(), denials, denied: AtomicU64::new(0) }
     }
 
     /// Records a client that the listener would have rejected.
-    pub fn note_client(
+    pub fn record_client(
         &self,
         listener: &ListenerName,
-        lacks: Lack,
+        lacks: MissingSecurity,
         address: IpAddr,
         client_id: &str,
         now: Millis,
     ) {
-        let client = OpenClient {
+        let client = InsecureClient {
             listener: listener.to_string(),
             lacks,
             address: address.to_string(),
-            client_id: short(client_id),
+            client_id: sanitize(client_id),
         };
 
         let mut clients = self.clients.lock();
-        clients.entry((listener.clone(), lacks)).or_insert_with(|| Recent::new(CLIENTS)).note(client, now);
+        clients
+            .entry((listener.clone(), lacks))
+            .or_insert_with(|| Recent::new(MAX_CLIENTS))
+            .record(client, now);
     }
 
     /// Records a request that the authorizer would have denied. Returns whether this denial is new.
-    pub(super) fn note_denial(
+    pub(super) fn record_denial(
         &self,
         principal: &Principal,
         operation: Operation,
@@ -64,12 +67,12 @@ impl Trial {
     ) -> bool {
         self.denied.fetch_add(1, Ordering::Relaxed);
         let denial = Denial {
-            principal: short(&principal.to_string()),
+            principal: sanitize(&principal.to_string()),
             resource_type: resource.kind().to_string(),
-            resource: short(resource.name()),
+            resource: sanitize(resource.name()),
             operation: format!("{operation:?}"),
         };
-        self.denials.lock().note(denial, now)
+        self.denials.lock().record(denial, now)
     }
 
     /// The number of times that the authorizer would have denied access.
@@ -79,7 +82,7 @@ impl Trial {
 
     pub(super) fn report(&self, now: Millis) -> AccessReport {
         AccessReport {
-            watched_ms: now.since(self.began).unsigned_abs(),
+            watched_ms: now.since(self.started).unsigned_abs(),
             open_clients: self.clients.lock().values().flat_map(|recent| recent.latest(now)).collect(),
             denials: self.denials.lock().latest(now),
             ..AccessReport::default()
@@ -87,39 +90,42 @@ impl Trial {
     }
 }
 
-fn short(name: &str) -> String {
-    name.chars().take(LONGEST).map(|c| if c.is_control() { '?' } else { c }).collect()
+fn sanitize(name: &str) -> String {
+    name.chars().take(MAX_NAME_CHARS).map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
 /// A bounded map from items to the time they were last seen. It always contains the most recent item.
 #[derive(Debug)]
 struct Recent<T> {
     seen: BTreeMap<T, Millis>,
-    most: usize,
+    capacity: usize,
 }
 
 impl<T: Ord + Clone> Recent<T> {
     fn new(capacity: usize) -> Self {
-        Self { seen: BTreeMap::new(), most: capacity }
+        Self { seen: BTreeMap::new(), capacity }
     }
 
     /// Returns whether the item is new.
-    fn note(&mut self, item: T, now: Millis) -> bool {
-        if self.seen.len() >= self.most && !self.seen.contains_key(&item) {
+    fn record(&mut self, item: T, now: Millis) -> bool {
+        if self.seen.len() >= self.capacity && !self.seen.contains_key(&item) {
             // Evict the older half in one step, so that the amortized cost per insert stays low.
             let mut times: Vec<_> = self.seen.values().copied().collect();
-            let middle = *times.select_nth_unstable(self.most / 2).1;
+            let middle = *times.select_nth_unstable(self.capacity / 2).1;
             self.seen.retain(|_, at| *at > middle);
         }
 
         self.seen.insert(item, now).is_none()
     }
 
-    fn latest(&self, now: Millis) -> Vec<Seen<T>> {
+    fn latest(&self, now: Millis) -> Vec<LastSeen<T>> {
         let mut all: Vec<_> =
             self.seen.iter().map(|(item, at)| (now.since(*at).unsigned_abs(), item)).collect();
         all.sort_unstable_by_key(|(ago_ms, _)| *ago_ms);
-        all.into_iter().take(AT_MOST).map(|(ago_ms, what)| Seen { what: what.clone(), ago_ms }).collect()
+        all.into_iter()
+            .take(MAX_LIST_LEN)
+            .map(|(ago_ms, what)| LastSeen { what: what.clone(), ago_ms })
+            .collect()
     }
 }
 
@@ -129,14 +135,20 @@ mod tests {
 
     #[test]
     fn a_busy_listener_uses_bounded_memory_and_evicts_no_other_clients() {
-        let violations = Trial::new(Millis(0));
+        let violations = ViolationLog::new(Millis(0));
         let address = IpAddr::from([127, 0, 0, 1]);
 
-        violations.note_client(&ListenerName::new("quiet"), Lack::Tls, address, "nightly\n", Millis(0));
+        violations.record_client(
+            &ListenerName::new("quiet"),
+            MissingSecurity::Tls,
+            address,
+            "nightly\n",
+            Millis(0),
+        );
         for at in 1..=10_000 {
-            violations.note_client(
+            violations.record_client(
                 &ListenerName::new("busy"),
-                Lack::Tls,
+                MissingSecurity::Tls,
                 address,
                 &format!("{at:x<999}"),
                 Millis(at),
@@ -145,7 +157,8 @@ mod tests {
 
         let seen = violations.report(Millis(10_000)).open_clients;
         assert!(
-            seen.len() <= CLIENTS + 1 && seen.iter().all(|client| client.what.client_id.len() <= LONGEST)
+            seen.len() <= MAX_CLIENTS + 1
+                && seen.iter().all(|client| client.what.client_id.len() <= MAX_NAME_CHARS)
         );
         assert_eq!(seen[0].ago_ms, 0);
         assert_eq!(

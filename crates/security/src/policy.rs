@@ -2,32 +2,32 @@
 
 use std::sync::Arc;
 
-use ottla_client::admin::{Lack, RevocationList};
+use ottla_client::admin::{MissingSecurity, RevocationList};
 use ottla_client::pkix::subject;
 use ottla_config::{ClientAuth, Config, ListenerName, ListenerSasl, ListenerTls, MappingRules};
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::Principal;
-use super::oauth::Validator;
-use super::reload::{Files, InForce};
+use super::oauth::OAuthValidator;
+use super::reload::{Reloadable, SettingsFiles};
 use super::revocation::{RevocationWatch, Revocations};
 use super::tls::{Leaf, NodeTls, Stores, TlsError};
 
 /// How a listener treats a connection without TLS or without authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Demand {
+pub enum Enforcement {
     /// The connection is accepted.
     None,
     /// The connection is accepted and recorded as a violation.
-    Trial,
+    Permissive,
     /// The connection is closed.
     Enforced,
 }
 
-impl Demand {
-    fn unless(is_permissive: bool) -> Self {
-        if is_permissive { Self::Trial } else { Self::Enforced }
+impl Enforcement {
+    fn permissive_if(is_permissive: bool) -> Self {
+        if is_permissive { Self::Permissive } else { Self::Enforced }
     }
 }
 
@@ -38,11 +38,11 @@ pub struct Policy {
     /// The SASL settings, or `None` without SASL.
     pub sasl: Option<Arc<ListenerSasl>>,
     /// Validates OAUTHBEARER tokens.
-    pub validator: Option<Arc<Validator>>,
+    pub validator: Option<Arc<OAuthValidator>>,
     /// Whether a node certificate replaces the SASL login.
     pub tls_skips_sasl: bool,
-    encryption: Demand,
-    authentication: Demand,
+    encryption: Enforcement,
+    authentication: Enforcement,
 }
 
 /// A listener's TLS handshake settings, and its mapping from certificates to principals.
@@ -50,7 +50,7 @@ pub struct Handshake(Peers);
 
 enum Peers {
     Clients { settings: Arc<ServerConfig>, rules: MappingRules, leaf: Leaf, revocations: Revocations },
-    Nodes(InForce<NodeTls>),
+    Nodes(Reloadable<NodeTls>),
 }
 
 impl Handshake {
@@ -86,15 +86,15 @@ impl Handshake {
 impl Policy {
     /// How the listener treats a connection that does not meet the given requirement.
     #[inline]
-    pub fn demand(&self, lack: Lack) -> Demand {
+    pub fn enforcement(&self, lack: MissingSecurity) -> Enforcement {
         match lack {
-            Lack::Tls => self.encryption,
-            Lack::Authentication => self.authentication,
+            MissingSecurity::Tls => self.encryption,
+            MissingSecurity::Authentication => self.authentication,
         }
     }
 
     /// When the listener's certificate expires, in seconds since the Unix epoch.
-    pub fn certificate_end(&self) -> Option<i64> {
+    pub fn certificate_expiry(&self) -> Option<i64> {
         self.leaf().map(Leaf::not_after)
     }
 
@@ -117,25 +117,26 @@ impl Policy {
             Some(Handshake(Peers::Clients { settings: Arc::new(settings), rules, leaf, revocations }));
 
         // A required client certificate rules out plaintext.
-        self.encryption = Demand::unless(tls.takes_plain_text && tls.client_auth != ClientAuth::Required);
+        self.encryption =
+            Enforcement::permissive_if(tls.allows_plaintext && tls.client_auth != ClientAuth::Required);
         self.authentication = match tls.client_auth {
-            ClientAuth::None | ClientAuth::Requested => Demand::None,
-            ClientAuth::Expected => Demand::Trial,
-            ClientAuth::Required => Demand::Enforced,
+            ClientAuth::None | ClientAuth::Requested => Enforcement::None,
+            ClientAuth::Expected => Enforcement::Permissive,
+            ClientAuth::Required => Enforcement::Enforced,
         };
         Ok(())
     }
 
     fn add_sasl(&mut self, sasl: &ListenerSasl, previous: Option<&Self>) -> Result<(), TlsError> {
         self.sasl = Some(Arc::new(sasl.clone()));
-        self.authentication = Demand::unless(sasl.takes_anonymous);
+        self.authentication = Enforcement::permissive_if(sasl.allows_anonymous);
 
         if let Some(oauth) = &sasl.oauth {
             // Reuse the previous validator, which has the provider's keys cached.
             let reused = previous
                 .and_then(|policy| policy.validator.clone())
                 .filter(|validator| validator.settings() == oauth);
-            self.validator = Some(reused.map_or_else(|| Validator::new(oauth).map(Arc::new), Ok)?);
+            self.validator = Some(reused.map_or_else(|| OAuthValidator::new(oauth).map(Arc::new), Ok)?);
         }
         Ok(())
     }
@@ -150,9 +151,9 @@ impl std::fmt::Debug for Policy {
 /// The sources of a listener's policy.
 pub(super) struct ListenerFiles {
     pub(super) listener: ListenerName,
-    pub(super) config: InForce<Config>,
+    pub(super) config: Reloadable<Config>,
     /// The node certificate, if this is an inter-broker or controller listener.
-    pub(super) among_nodes: Option<InForce<NodeTls>>,
+    pub(super) node_tls: Option<Reloadable<NodeTls>>,
     pub(super) revocations: Revocations,
 }
 
@@ -164,11 +165,11 @@ type TlsContents = (ListenerTls, Stores, Arc<RevocationList>);
 pub(super) struct ListenerContents {
     tls: Option<TlsContents>,
     sasl: Option<ListenerSasl>,
-    refuses_plain_nodes: bool,
+    requires_node_tls: bool,
     node_tls_skips_sasl: bool,
 }
 
-impl Files for ListenerFiles {
+impl SettingsFiles for ListenerFiles {
     type Contents = ListenerContents;
     type Settings = Policy;
     type Error = TlsError;
@@ -189,8 +190,8 @@ impl Files for ListenerFiles {
         Ok(ListenerContents {
             tls: tls.transpose()?,
             sasl: config.sasl.listeners.get(&self.listener).cloned(),
-            refuses_plain_nodes: self.among_nodes.is_some() && !config.takes_plain_text_from_nodes,
-            node_tls_skips_sasl: self.among_nodes.is_some() && config.node_tls_skips_sasl,
+            requires_node_tls: self.node_tls.is_some() && !config.allows_plaintext_from_nodes,
+            node_tls_skips_sasl: self.node_tls.is_some() && config.node_tls_skips_sasl,
         })
     }
 
@@ -201,12 +202,12 @@ impl Files for ListenerFiles {
         now: UnixTime,
     ) -> Result<Policy, TlsError> {
         let mut policy = Policy {
-            handshake: self.among_nodes.clone().map(|own| Handshake(Peers::Nodes(own))),
+            handshake: self.node_tls.clone().map(|own| Handshake(Peers::Nodes(own))),
             sasl: None,
             validator: None,
             tls_skips_sasl: contents.node_tls_skips_sasl && contents.tls.is_none(),
-            encryption: if contents.refuses_plain_nodes { Demand::Enforced } else { Demand::None },
-            authentication: Demand::None,
+            encryption: if contents.requires_node_tls { Enforcement::Enforced } else { Enforcement::None },
+            authentication: Enforcement::None,
         };
 
         if let Some(tls) = &contents.tls {
@@ -218,9 +219,9 @@ impl Files for ListenerFiles {
 
         // Never replace a valid certificate with one that is expired or not yet valid.
         let previous_is_valid =
-            previous.and_then(Policy::leaf).is_some_and(|leaf| leaf.check_time(now).is_ok());
+            previous.and_then(Policy::leaf).is_some_and(|leaf| leaf.check_validity(now).is_ok());
         if let Some(leaf) = policy.leaf().filter(|_| previous_is_valid) {
-            leaf.check_time(now)?;
+            leaf.check_validity(now)?;
         }
         Ok(policy)
     }

@@ -9,11 +9,11 @@ const NODE: &str = "Node";
 
 /// How a client has authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Evidence {
+pub enum AuthMethod {
     /// The client is anonymous.
     None,
     /// With a certificate, a password or an OAuth token.
-    Own,
+    Direct,
     /// With a delegation token, which does not permit creating more tokens.
     Delegated,
 }
@@ -56,7 +56,7 @@ impl Principal {
     }
 
     /// Whether this is `User:*`, which matches every principal in an ACL.
-    pub fn is_everybody(&self) -> bool {
+    pub fn is_wildcard(&self) -> bool {
         &*self.kind == "User" && &*self.name == "*"
     }
 }

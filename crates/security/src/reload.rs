@@ -10,10 +10,10 @@ use rustls::pki_types::UnixTime;
 use tracing::{info, warn};
 
 /// The current settings for new connections. Empty until the first successful load.
-pub type InForce<S> = Arc<ArcSwapOption<S>>;
+pub type Reloadable<S> = Arc<ArcSwapOption<S>>;
 
 /// Files with keys, certificates or properties.
-pub(super) trait Files: Send + 'static {
+pub(super) trait SettingsFiles: Send + 'static {
     /// The raw contents, which are compared to detect changes.
     type Contents: PartialEq + Send;
     /// The settings built from the contents.
@@ -43,19 +43,19 @@ pub(super) trait Reload: Send {
 }
 
 /// Keeps the current settings in sync with their files.
-pub(super) struct Reloading<F: Files> {
+pub(super) struct Reloader<F: SettingsFiles> {
     pub(super) files: F,
-    in_force: InForce<F::Settings>,
+    current: Reloadable<F::Settings>,
     contents: Option<F::Contents>,
     /// The error of the last reload, and whether it has been logged.
     failure: Option<(String, bool)>,
 }
 
-impl<F: Files> Reloading<F> {
+impl<F: SettingsFiles> Reloader<F> {
     /// The returned settings stay empty until the first load.
-    pub(super) fn new(files: F) -> (Self, InForce<F::Settings>) {
-        let current: InForce<F::Settings> = Arc::default();
-        (Self { files, in_force: Arc::clone(&current), contents: None, failure: None }, current)
+    pub(super) fn new(files: F) -> (Self, Reloadable<F::Settings>) {
+        let current: Reloadable<F::Settings> = Arc::default();
+        (Self { files, current: Arc::clone(&current), contents: None, failure: None }, current)
     }
 
     /// The contents from the last successful load.
@@ -73,15 +73,15 @@ impl<F: Files> Reloading<F> {
             return Ok(false);
         }
 
-        let settings = self.files.settings(&contents, self.in_force.load().as_deref(), UnixTime::now())?;
-        self.in_force.store(Some(Arc::new(settings)));
+        let settings = self.files.settings(&contents, self.current.load().as_deref(), UnixTime::now())?;
+        self.current.store(Some(Arc::new(settings)));
         self.contents = Some(contents);
         Ok(true)
     }
 
     /// Logs a failure only when it occurs twice in a row, because the first read may have raced with an
     /// update.
-    fn note_failure(&mut self, why: String) {
+    fn record_failure(&mut self, why: String) {
         let before = self.failure.take().filter(|(before, _)| *before == why);
         if let Some((_, false)) = before {
             let remains = if self.contents.is_some() {
@@ -97,7 +97,7 @@ impl<F: Files> Reloading<F> {
     }
 }
 
-impl<F: Files> Reload for Reloading<F> {
+impl<F: SettingsFiles> Reload for Reloader<F> {
     fn reload(&mut self) -> Option<String> {
         match self.load() {
             Ok(is_new) => {
@@ -106,7 +106,7 @@ impl<F: Files> Reload for Reloading<F> {
                 }
                 self.failure = None;
             }
-            Err(error) => self.note_failure(error.to_string()),
+            Err(error) => self.record_failure(error.to_string()),
         }
 
         self.failure.as_ref().map(|(why, _)| format!("{}: {why}", self.files.title()))

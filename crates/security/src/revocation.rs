@@ -15,7 +15,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use tokio::sync::watch;
 
-use super::reload::{Files, InForce, Reload, Reloading};
+use super::reload::{Reload, Reloadable, Reloader, SettingsFiles};
 
 /// The list in effect, and its changes.
 pub(super) type Revocations = watch::Receiver<Arc<RevocationList>>;
@@ -44,7 +44,7 @@ struct Loaded {
 /// The list's file, if the node has a security file.
 struct ListFile(Option<PathBuf>);
 
-impl Files for ListFile {
+impl SettingsFiles for ListFile {
     type Contents = Option<String>;
     type Settings = Loaded;
     type Error = RevocationError;
@@ -82,8 +82,8 @@ impl Files for ListFile {
 
 /// Follows the list's file, and wakes the connections when it changes.
 pub(super) struct RevocationSource {
-    file: Reloading<ListFile>,
-    loaded: InForce<Loaded>,
+    file: Reloader<ListFile>,
+    loaded: Reloadable<Loaded>,
     sender: watch::Sender<Arc<RevocationList>>,
 }
 
@@ -91,7 +91,7 @@ impl RevocationSource {
     /// Reads the list in the directory of `security_file`. Blocks.
     pub(super) fn load(security_file: Option<&Path>) -> Result<Self, RevocationError> {
         let path = security_file.map(|file| file.with_file_name(REVOCATION_FILE));
-        let (mut file, loaded) = Reloading::new(ListFile(path));
+        let (mut file, loaded) = Reloader::new(ListFile(path));
         file.load()?;
         let source = Self { file, loaded, sender: watch::Sender::default() };
         source.publish();

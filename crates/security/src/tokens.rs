@@ -14,8 +14,8 @@ use ottla_wire::Str;
 use ottla_wire::records::metadata::DelegationTokenRecord;
 use parking_lot::Mutex;
 
-use super::sasl::{FEWEST_ITERATIONS, Identity, ScramCredential};
-use super::{Evidence, Principal};
+use super::sasl::{Identity, MIN_SCRAM_ITERATIONS, ScramCredential};
+use super::{AuthMethod, Principal};
 
 /// Derives the HMACs and SCRAM credentials of delegation tokens.
 #[derive(Debug)]
@@ -62,8 +62,11 @@ impl Tokens {
     ) -> Option<(ScramCredential, Identity)> {
         let token = security.tokens.get(id)?;
         let principal = Principal::parse(&token.owner).filter(|owner| !owner.is_node())?;
-        let identity =
-            Identity { principal, evidence: Evidence::Delegated, lasts: Some(Self::time_left(token, now)?) };
+        let identity = Identity {
+            principal,
+            auth_method: AuthMethod::Delegated,
+            lifetime: Some(Self::time_left(token, now)?),
+        };
 
         let key = (token.token_id.clone(), mechanism);
         if let Some(cached) = self.credentials.lock().get(&key) {
@@ -71,7 +74,8 @@ impl Tokens {
         }
 
         let password = BASE64.encode(self.hmac(id));
-        let credential = ScramCredential::of_password(mechanism, &password, id.into(), FEWEST_ITERATIONS);
+        let credential =
+            ScramCredential::from_password(mechanism, &password, id.into(), MIN_SCRAM_ITERATIONS);
 
         let mut credentials = self.credentials.lock();
         credentials.retain(|(id, _), _| security.tokens.contains_key(id));

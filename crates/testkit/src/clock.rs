@@ -1,7 +1,7 @@
 //! The simulated clocks of a node.
 
 /// The wall clock time at the start of a simulation, in ms since the Unix epoch.
-const BEGINNING_MS: i64 = 1_700_000_000_000;
+const START_TIME_MS: i64 = 1_700_000_000_000;
 
 /// The clocks of one node. Both drift, and the wall clock can also jump.
 #[derive(Clone, Copy, Debug, Default)]
@@ -9,7 +9,7 @@ pub struct NodeClock {
     /// The drift in ms per second. A negative value makes the clocks slow.
     pub drift: i64,
     /// The offset of the wall clock, in ms.
-    pub wall_off: i64,
+    pub wall_offset: i64,
 }
 
 impl NodeClock {
@@ -21,7 +21,7 @@ impl NodeClock {
 
     /// Converts the node's monotonic time to simulation time, rounding up.
     #[must_use]
-    pub fn when(&self, deadline: i64) -> i64 {
+    pub fn simulation_time(&self, deadline: i64) -> i64 {
         if deadline >= i64::MAX / 2000 {
             return i64::MAX;
         }
@@ -36,7 +36,7 @@ impl NodeClock {
     /// The node's wall clock time at simulation time `now`, in ms since the Unix epoch.
     #[must_use]
     pub fn wall(&self, now: i64) -> i64 {
-        BEGINNING_MS + self.monotonic(now) + self.wall_off
+        START_TIME_MS + self.monotonic(now) + self.wall_offset
     }
 }
 
@@ -47,9 +47,9 @@ mod tests {
     #[test]
     fn converts_a_deadline_to_simulation_time_rounding_up() {
         for drift in [-50, -1, 0, 3, 50] {
-            let clock = NodeClock { drift, wall_off: 0 };
+            let clock = NodeClock { drift, wall_offset: 0 };
             for deadline in 0..3_000 {
-                let at = clock.when(deadline);
+                let at = clock.simulation_time(deadline);
                 assert!(clock.monotonic(at) >= deadline, "{drift} {deadline}");
                 assert!(at == 0 || clock.monotonic(at - 1) <= deadline, "{drift} {deadline}");
             }

@@ -34,7 +34,7 @@ pub fn imports(crate_root: &Path, module: &str) -> io::Result<BTreeSet<String>> 
 
 /// `prefix` is the absolute path of the module in `parent`.
 fn cycle_among_children(parent: &Path, directory: &Path, prefix: &str) -> io::Result<Option<Vec<String>>> {
-    let modules = declared(&std::fs::read_to_string(parent)?, directory);
+    let modules = declared_modules(&std::fs::read_to_string(parent)?, directory);
     let names: BTreeSet<&str> = modules.iter().map(|(name, _)| name.as_str()).collect();
 
     let mut uses = BTreeMap::new();
@@ -44,11 +44,11 @@ fn cycle_among_children(parent: &Path, directory: &Path, prefix: &str) -> io::Re
         uses.insert(name.clone(), used);
     }
 
-    Ok(ring(uses))
+    Ok(find_cycle(uses))
 }
 
 /// Repeatedly removes modules without dependencies. If any modules remain, they contain a cycle.
-fn ring(mut uses: BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
+fn find_cycle(mut uses: BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     while let Some(leaf) = uses.iter().find(|(_, used)| used.is_empty()).map(|(name, _)| name.clone()) {
         uses.remove(&leaf);
         uses.values_mut().for_each(|used| {
@@ -72,20 +72,20 @@ fn used_by(file: &Path, prefix: &str, depth: usize) -> io::Result<BTreeSet<Strin
     let text = std::fs::read_to_string(file)?;
     let code = without_comments_and_tests(&text);
     let absolute = code.replace(&"super::".repeat(depth), prefix);
-    let mut used: BTreeSet<String> = absolute.split(prefix).skip(1).flat_map(first_names).collect();
+    let mut used: BTreeSet<String> = absolute.split(prefix).skip(1).flat_map(first_segments).collect();
 
     let child_directory = match file.file_stem().and_then(|stem| stem.to_str()) {
         Some("mod") | None => file.with_file_name(""),
         Some(_) => file.with_extension(""),
     };
-    for (_, file) in declared(&text, &child_directory) {
+    for (_, file) in declared_modules(&text, &child_directory) {
         used.extend(used_by(&file, prefix, depth + 1)?);
     }
     Ok(used)
 }
 
 /// The file modules that a source file declares, except test modules.
-fn declared(text: &str, directory: &Path) -> Vec<(String, PathBuf)> {
+fn declared_modules(text: &str, directory: &Path) -> Vec<(String, PathBuf)> {
     let mut is_test = false;
     let mut found = Vec::new();
     for line in text.lines() {
@@ -111,7 +111,7 @@ fn without_comments_and_tests(text: &str) -> String {
 
 /// The first segment of a path, or of each path in a group: `a` for `a::b`, `a` and `c` for `{a::b, c::{d,
 /// e}}`.
-fn first_names(path: &str) -> Vec<String> {
+fn first_segments(path: &str) -> Vec<String> {
     let name = |path: &str| path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
     let Some(group) = path.strip_prefix('{') else { return vec![name(path)] };
 
@@ -138,7 +138,7 @@ fn first_names(path: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn of(files: &[(&str, &str)]) -> Option<Vec<String>> {
+    fn cycle_in(files: &[(&str, &str)]) -> Option<Vec<String>> {
         cycle(write(files).path()).unwrap()
     }
 
@@ -174,12 +174,12 @@ mod tests {
     fn reports_the_modules_of_a_cycle() {
         let acyclic =
             [LIB, ("a.rs", "use crate::{b::{X, Y}, c};"), ("b.rs", "fn f() { crate::c::g() }"), ("c.rs", "")];
-        assert_eq!(of(&acyclic), None);
+        assert_eq!(cycle_in(&acyclic), None);
 
         let parent = ("c.rs", "mod deep;");
         let child = ("c/deep.rs", "use crate::{clock, a::Z};");
         assert_eq!(
-            of(&[&acyclic[..3], &[parent, child]].concat()),
+            cycle_in(&[&acyclic[..3], &[parent, child]].concat()),
             Some(vec!["a".into(), "b".into(), "c".into()])
         );
     }
@@ -204,6 +204,6 @@ mod tests {
         let c = "//! See [`crate::a`].\n#[cfg(test)]\nmod checks;\n#[cfg(test)]\nmod tests {\n    use crate::a;\n}\n";
         let files =
             [LIB, ("a.rs", "use crate::c;"), ("b/mod.rs", ""), ("c.rs", c), ("c/checks.rs", "use crate::a;")];
-        assert_eq!(of(&files), None);
+        assert_eq!(cycle_in(&files), None);
     }
 }

@@ -12,6 +12,6 @@ pub mod seeds;
 mod trace;
 
 pub use clock::NodeClock;
-pub use network::{Network, Weather};
+pub use network::{Network, NetworkConditions};
 pub use ottla_log::testing::{FaultyDisk, Rng};
 pub use trace::Trace;

@@ -6,11 +6,11 @@ use crate::Rng;
 
 /// Network fault rates and delays. A rate of `n` affects one packet in `n`, and 0 disables the fault.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct NetworkConditions {
     /// The rate of dropped packets.
     pub lost: usize,
     /// The rate of duplicated packets.
-    pub doubled: usize,
+    pub duplicated: usize,
     /// The rate of packets with an extra delay.
     pub slow: usize,
     /// The maximum extra delay.
@@ -19,30 +19,37 @@ pub struct Weather {
     pub delay_ms: usize,
 }
 
-impl Weather {
+impl NetworkConditions {
     /// A network without faults.
-    pub const FINE: Self = Self { lost: 0, doubled: 0, slow: 0, slow_ms: 0, delay_ms: 10 };
+    pub const RELIABLE: Self = Self { lost: 0, duplicated: 0, slow: 0, slow_ms: 0, delay_ms: 10 };
 }
 
 /// The packets in flight between nodes. They can be reordered.
 #[derive(Debug)]
 pub struct Network<P> {
-    parcels: BTreeMap<(i64, u64), (i32, P)>,
+    packets: BTreeMap<(i64, u64), (i32, P)>,
     cut: BTreeSet<(i32, i32)>,
     sent: u64,
     lost: u64,
-    doubled: u64,
+    duplicated: u64,
 }
 
 impl<P> Default for Network<P> {
     fn default() -> Self {
-        Self { parcels: BTreeMap::new(), cut: BTreeSet::new(), sent: 0, lost: 0, doubled: 0 }
+        Self { packets: BTreeMap::new(), cut: BTreeSet::new(), sent: 0, lost: 0, duplicated: 0 }
     }
 }
 
 impl<P> Network<P> {
     /// Sends a packet at time `now`, in ms.
-    pub fn send(&mut self, rng: &mut Rng, conditions: &Weather, now: i64, (from, to): (i32, i32), packet: P) {
+    pub fn send(
+        &mut self,
+        rng: &mut Rng,
+        conditions: &NetworkConditions,
+        now: i64,
+        (from, to): (i32, i32),
+        packet: P,
+    ) {
         if happens(rng, conditions.lost) || self.is_cut(from, to) {
             self.lost += 1;
             return;
@@ -57,15 +64,15 @@ impl<P> Network<P> {
     pub fn send_maybe_twice(
         &mut self,
         rng: &mut Rng,
-        conditions: &Weather,
+        conditions: &NetworkConditions,
         now: i64,
         link: (i32, i32),
         packet: P,
     ) where
         P: Clone,
     {
-        if happens(rng, conditions.doubled) {
-            self.doubled += 1;
+        if happens(rng, conditions.duplicated) {
+            self.duplicated += 1;
             self.send(rng, conditions, now, link, packet.clone());
         }
         self.send(rng, conditions, now, link, packet);
@@ -74,18 +81,18 @@ impl<P> Network<P> {
     /// Schedules a packet to arrive at time `at`, bypassing all faults.
     pub fn post(&mut self, at: i64, to: i32, packet: P) {
         self.sent += 1;
-        self.parcels.insert((at, self.sent), (to, packet));
+        self.packets.insert((at, self.sent), (to, packet));
     }
 
     /// The arrival time of the next packet, or `i64::MAX` if there is none.
     #[must_use]
     pub fn next_at(&self) -> i64 {
-        self.parcels.first_key_value().map_or(i64::MAX, |((at, _), _)| *at)
+        self.packets.first_key_value().map_or(i64::MAX, |((at, _), _)| *at)
     }
 
     /// Removes the next packet that has arrived by `now`, and returns it with its destination.
     pub fn take(&mut self, now: i64) -> Option<(i32, P)> {
-        let first = self.parcels.first_entry().filter(|entry| entry.key().0 <= now)?;
+        let first = self.packets.first_entry().filter(|entry| entry.key().0 <= now)?;
         Some(first.remove())
     }
 
@@ -113,8 +120,8 @@ impl<P> Network<P> {
 
     /// The numbers of dropped and duplicated packets.
     #[must_use]
-    pub fn lost_and_doubled(&self) -> (u64, u64) {
-        (self.lost, self.doubled)
+    pub fn lost_and_duplicated(&self) -> (u64, u64) {
+        (self.lost, self.duplicated)
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A number from an environment variable.
 #[must_use]
-pub fn asked(name: &str) -> Option<u64> {
+pub fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
 }
 
@@ -12,10 +12,10 @@ pub fn asked(name: &str) -> Option<u64> {
 /// `default_count` of them, starting at `first`.
 #[must_use]
 pub fn from_environment(prefix: &str, first: u64, default_count: u64) -> Vec<u64> {
-    match asked(&format!("{prefix}_SEED")) {
+    match env_number(&format!("{prefix}_SEED")) {
         Some(seed) => vec![seed],
         None => {
-            let count = asked(&format!("{prefix}_SEEDS")).unwrap_or(default_count);
+            let count = env_number(&format!("{prefix}_SEEDS")).unwrap_or(default_count);
             (first..first.saturating_add(count)).collect()
         }
     }
@@ -29,14 +29,14 @@ pub fn fresh() -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_micros()).unwrap_or_default()
     };
-    asked("OTTLA_FRESH_SEED").unwrap_or_else(by_time)
+    env_number("OTTLA_FRESH_SEED").unwrap_or_else(by_time)
 }
 
 /// Prints the variable name and the seed if it is dropped during a panic.
 #[derive(Debug)]
-pub struct Told(pub &'static str, pub u64);
+pub struct SeedGuard(pub &'static str, pub u64);
 
-impl Drop for Told {
+impl Drop for SeedGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("{}={}", self.0, self.1);

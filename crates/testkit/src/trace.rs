@@ -16,7 +16,7 @@ impl Trace {
     }
 
     /// Records an event. `line` is called only if the trace is printed.
-    pub fn note(&mut self, at: i64, numbers: &[i64], line: impl FnOnce() -> String) {
+    pub fn record(&mut self, at: i64, numbers: &[i64], line: impl FnOnce() -> String) {
         self.mix(at);
         numbers.iter().for_each(|number| self.mix(*number));
         if self.printed {

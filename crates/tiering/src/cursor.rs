@@ -76,7 +76,7 @@ impl<'a> BatchCursor<'a> {
     }
 
     /// Reads the next batch, whose length [`Self::next_size`] has returned.
-    pub(crate) async fn take(&mut self, size: usize) -> Result<Batch, TieringError> {
+    pub(crate) async fn read_batch(&mut self, size: usize) -> Result<Batch, TieringError> {
         let position = self.position;
         let end = self.position + size as u64;
         let raw = self.bytes(position, size).await?;

@@ -187,7 +187,7 @@ impl RemoteReader<'_> {
             && let Some(size) = cursor.next_size().await?
             && (found.batches.is_empty() || found.batches.len() + size <= request.max_bytes)
         {
-            let batch = cursor.take(size).await?;
+            let batch = cursor.read_batch(size).await?;
             let next = Offset(batch.header.next_offset());
             if next > end {
                 break;
@@ -301,7 +301,7 @@ impl RemoteReader<'_> {
 
         while let Some(size) = cursor.next_size().await? {
             let position = cursor.position;
-            let batch = cursor.take(size).await?;
+            let batch = cursor.read_batch(size).await?;
             if batch.header.max_timestamp >= at.0 {
                 let found =
                     segment_bytes::find_record(&batch, from, MAX_DECOMPRESSED, |timestamp| timestamp >= at);
@@ -337,7 +337,7 @@ impl RemoteReader<'_> {
         while cursor.next_offset <= offset
             && let Some(size) = cursor.next_size().await?
         {
-            cursor.take(size).await?;
+            cursor.read_batch(size).await?;
         }
         Ok(cursor.next_offset > offset)
     }

@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::properties::Properties;
 
 /// Options that Kafka has removed, with their replacements.
-const REMOVED: [(&str, &str); 6] = [
+const REMOVED_OPTIONS: [(&str, &str); 6] = [
     ("--zookeeper", "--bootstrap-server HOST:9092 with a broker's address; Kafka no longer uses ZooKeeper"),
     ("--authorizer-properties", "--bootstrap-server HOST:9092 with a broker's address"),
     ("--broker-list", "--bootstrap-server"),
@@ -20,44 +20,44 @@ const REMOVED: [(&str, &str); 6] = [
     ("--new-consumer", "the same command without it"),
 ];
 
-const STRAY: &str = "stray-words";
+const STRAY_ARGS_ID: &str = "stray-words";
 
 /// An invalid command line. Every tool exits with status 1 on this error.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Usage(pub String);
+pub struct UsageError(pub String);
 
 /// Returns a usage error unless the condition is true.
 macro_rules! ensure_usage {
     ($condition:expr, $($message:tt)+) => {
         let is_valid: bool = $condition;
         if !is_valid {
-            return Err($crate::arguments::Usage(format!($($message)+)).into());
+            return Err($crate::arguments::UsageError(format!($($message)+)).into());
         }
     };
 }
 pub(crate) use ensure_usage;
 
 /// Parses a tool's arguments. Adds `--output` and `--version` to every tool.
-pub fn read(command: Command, args: &[OsString]) -> Result<(ArgMatches, Output), clap::Error> {
+pub fn parse_args(command: Command, args: &[OsString]) -> Result<(ArgMatches, Output), clap::Error> {
     let output = Arg::new("output").short('o').long("output").value_parser(["text", "json"]).global(true);
-    let mut command = takes_stray_words(takes_any_value(command))
+    let mut command = allow_stray_args(allow_lenient_syntax(command))
         .arg(output.help("json: one object a line, and failures on standard error"))
         .version(concat!("(Ottla ", env!("CARGO_PKG_VERSION"), ") as in Kafka 4.4.0"))
         .arg_required_else_help(true);
 
     let mut known = Vec::new();
-    long_names(&command, &mut known);
+    collect_long_names(&command, &mut known);
     let args: Vec<_> = args.iter().map(|word| with_two_dashes(word, &known)).collect();
 
     let matches = command.try_get_matches_from_mut([OsString::new()].into_iter().chain(args.iter().cloned()));
-    let matches = matches.map_err(|error| match removed(&args, &known) {
+    let matches = matches.map_err(|error| match removed_option_hint(&args, &known) {
         Some(advice) => command.error(ErrorKind::UnknownArgument, advice),
         None => error,
     })?;
 
     // Do not print the arguments: one may be the rest of an unquoted password.
-    if matches.try_contains_id(STRAY).unwrap_or(false) {
+    if matches.try_contains_id(STRAY_ARGS_ID).unwrap_or(false) {
         eprintln!("{}: ignoring arguments that belong to no option", command.get_name());
     }
 
@@ -66,7 +66,7 @@ pub fn read(command: Command, args: &[OsString]) -> Result<(ArgMatches, Output),
 }
 
 /// Kafka's older parser ignores arguments that belong to no option, as in `--cluster kafka-cluster`.
-fn takes_stray_words(command: Command) -> Command {
+fn allow_stray_args(command: Command) -> Command {
     let newer = ["kafka-groups", "kafka-producer-perf-test", "kafka-verifiable-"];
     let is_newer =
         command.has_subcommands() || newer.iter().any(|prefix| command.get_name().starts_with(prefix));
@@ -74,11 +74,11 @@ fn takes_stray_words(command: Command) -> Command {
         return command;
     }
 
-    command.arg(Arg::new(STRAY).action(ArgAction::Append).hide(true))
+    command.arg(Arg::new(STRAY_ARGS_ID).action(ArgAction::Append).hide(true))
 }
 
 /// Accepts values as in `--time -1` and `--property key.separator=-`, and repeated flags.
-fn takes_any_value(command: Command) -> Command {
+fn allow_lenient_syntax(command: Command) -> Command {
     let adjust = |argument: Arg| match argument.get_action() {
         ArgAction::Set | ArgAction::Append
             if argument.get_num_args().is_none_or(|range| range.takes_values()) =>
@@ -91,12 +91,12 @@ fn takes_any_value(command: Command) -> Command {
         }
         _ => argument,
     };
-    command.mut_args(adjust).mut_subcommands(takes_any_value)
+    command.mut_args(adjust).mut_subcommands(allow_lenient_syntax)
 }
 
-fn long_names(command: &Command, names: &mut Vec<String>) {
+fn collect_long_names(command: &Command, names: &mut Vec<String>) {
     names.extend(command.get_arguments().filter_map(Arg::get_long).map(|name| format!("--{name}")));
-    command.get_subcommands().for_each(|inner| long_names(inner, names));
+    command.get_subcommands().for_each(|inner| collect_long_names(inner, names));
 }
 
 /// Kafka accepts `-topic` for `--topic`.
@@ -111,16 +111,17 @@ fn name_of(word: &str) -> &str {
     word.split_once('=').map_or(word, |(name, _)| name)
 }
 
-fn removed(args: &[OsString], known: &[String]) -> Option<String> {
+fn removed_option_hint(args: &[OsString], known: &[String]) -> Option<String> {
     let is_used = |name: &str| args.iter().filter_map(|word| word.to_str()).any(|word| name_of(word) == name);
-    let (name, replacement) =
-        REMOVED.iter().find(|(name, _)| is_used(name) && !known.iter().any(|option| option == name))?;
+    let (name, replacement) = REMOVED_OPTIONS
+        .iter()
+        .find(|(name, _)| is_used(name) && !known.iter().any(|option| option == name))?;
     Some(format!("{name} was removed: use {replacement}"))
 }
 
 /// The way to a cluster's brokers.
 #[derive(Debug, Args)]
-pub struct Brokers {
+pub struct BrokerConnectionArgs {
     /// Brokers to connect to, separated by commas
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap_server: String,
@@ -129,10 +130,10 @@ pub struct Brokers {
     command_config: Option<PathBuf>,
 }
 
-impl Brokers {
+impl BrokerConnectionArgs {
     /// Loads the client properties from `--command-config`, or else from the file of a `deprecated` option.
     pub fn properties_or(&self, deprecated: Option<&Path>) -> anyhow::Result<Properties> {
-        let mut properties = Properties::of_file(self.command_config.as_deref().or(deprecated))?;
+        let mut properties = Properties::from_file(self.command_config.as_deref().or(deprecated))?;
         properties.set("bootstrap.servers", &self.bootstrap_server);
         Ok(properties)
     }
@@ -145,7 +146,7 @@ impl Brokers {
 
 /// The way to a cluster's brokers, or to its controllers.
 #[derive(Debug, Args)]
-pub struct Nodes {
+pub struct NodeConnectionArgs {
     /// Brokers to connect to, separated by commas
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "bootstrap_controller")]
     bootstrap_server: Option<String>,
@@ -157,10 +158,10 @@ pub struct Nodes {
     pub command_config: Option<PathBuf>,
 }
 
-impl Nodes {
+impl NodeConnectionArgs {
     /// Creates a client, which connects on first use.
     pub fn client(&self) -> anyhow::Result<Client> {
-        let mut properties = Properties::of_file(self.command_config.as_deref())?;
+        let mut properties = Properties::from_file(self.command_config.as_deref())?;
         let servers = &self.bootstrap_server;
         let controllers = &self.bootstrap_controller;
         ensure_usage!(
@@ -178,28 +179,29 @@ impl Nodes {
 mod tests {
     use super::*;
 
-    fn read_words(line: &str) -> Result<ArgMatches, String> {
-        let command = Brokers::augment_args(Command::new("tool")).arg(Arg::new("time").long("time"));
+    fn parse_line(line: &str) -> Result<ArgMatches, String> {
+        let command =
+            BrokerConnectionArgs::augment_args(Command::new("tool")).arg(Arg::new("time").long("time"));
         let args: Vec<_> = line.split(' ').map(OsString::from).collect();
-        read(command, &args).map(|(matches, _)| matches).map_err(|error| error.to_string())
+        parse_args(command, &args).map(|(matches, _)| matches).map_err(|error| error.to_string())
     }
 
     #[test]
     fn accepts_a_single_dash_and_negative_values() {
-        let matches = read_words("-bootstrap-server=a:1 -time -2").unwrap();
+        let matches = parse_line("-bootstrap-server=a:1 -time -2").unwrap();
         assert_eq!(matches.get_one::<String>("time").unwrap(), "-2");
     }
 
     #[test]
     fn ignores_stray_arguments_but_rejects_unknown_options() {
-        let matches = read_words("one --bootstrap-server a:1 two --time 5 three").unwrap();
+        let matches = parse_line("one --bootstrap-server a:1 two --time 5 three").unwrap();
         assert_eq!(matches.get_one::<String>("time").unwrap(), "5");
-        assert!(read_words("--bootstrap-server a:1 --tiem 5").is_err());
+        assert!(parse_line("--bootstrap-server a:1 --tiem 5").is_err());
     }
 
     #[test]
     fn suggests_the_replacement_for_a_removed_option() {
-        let error = read_words("--zookeeper localhost:2181").unwrap_err();
+        let error = parse_line("--zookeeper localhost:2181").unwrap_err();
         assert!(error.contains("--zookeeper was removed: use --bootstrap-server"), "{error}");
     }
 }

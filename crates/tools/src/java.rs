@@ -5,7 +5,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 use ottla_config::JavaRegex;
 
-use crate::arguments::Usage;
+use crate::arguments::UsageError;
 
 /// The current time in milliseconds since the Unix epoch.
 pub fn now() -> i64 {
@@ -54,29 +54,29 @@ fn strftime(pattern: &str) -> String {
 }
 
 /// Parses `2026-01-31T12:00:00.000`, which is UTC unless an offset follows.
-pub fn instant(text: &str) -> Result<i64, Usage> {
+pub fn instant(text: &str) -> Result<i64, UsageError> {
     let in_utc = |_| text.parse::<DateTime>().and_then(|time| TimeZone::UTC.to_timestamp(time));
     let time = text.parse::<Timestamp>().or_else(in_utc);
     time.map(Timestamp::as_millisecond)
-        .map_err(|_| Usage(format!("{text} is not a valid time, such as 2026-01-31T12:00:00.000")))
+        .map_err(|_| UsageError(format!("{text} is not a valid time, such as 2026-01-31T12:00:00.000")))
 }
 
 /// Parses a duration such as `P1DT2H`, and subtracts it from the current time.
-pub fn ago(text: &str) -> Result<i64, Usage> {
+pub fn ago(text: &str) -> Result<i64, UsageError> {
     let duration =
         text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
     let time = duration.and_then(|duration: SignedDuration| Timestamp::now().checked_sub(duration));
     time.map(Timestamp::as_millisecond)
-        .map_err(|_| Usage(format!("{text} is not a valid duration, such as P1DT2H30M")))
+        .map_err(|_| UsageError(format!("{text} is not a valid duration, such as P1DT2H30M")))
 }
 
 /// Compiles a pattern that must match a whole name.
-pub fn pattern(text: &str) -> Result<JavaRegex, Usage> {
-    JavaRegex::new(text).map_err(|error| Usage(error.to_string()))
+pub fn pattern(text: &str) -> Result<JavaRegex, UsageError> {
+    JavaRegex::new(text).map_err(|error| UsageError(error.to_string()))
 }
 
 /// Compiles a topic pattern, in which a comma means "or".
-pub fn topic_pattern(text: &str) -> Result<JavaRegex, Usage> {
+pub fn topic_pattern(text: &str) -> Result<JavaRegex, UsageError> {
     pattern(text.replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
 }
 

@@ -51,7 +51,7 @@ pub fn run() -> ExitCode {
 }
 
 /// `topics`, `kafka-topics` and `bin/kafka-topics.sh` are the same tool.
-fn tool_named(arg: &OsString) -> Option<(&'static str, commands::Run)> {
+fn tool_named(arg: &OsString) -> Option<(&'static str, commands::EntryPoint)> {
     let name = Path::new(arg).file_stem()?.to_str()?;
     TOOLS.iter().copied().find(|(known, _)| {
         *known == name || known.split_once('-').is_some_and(|(_, short_name)| short_name == name)

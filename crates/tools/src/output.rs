@@ -23,11 +23,11 @@ impl Output {
 
     /// Prints a line in text mode only, such as a table header.
     pub fn text(self, line: impl Display) {
-        self.unended(format_args!("{line}\n"));
+        self.text_without_newline(format_args!("{line}\n"));
     }
 
     /// Like [`Output::text`], without the newline.
-    pub fn unended(self, text: impl Display) {
+    pub fn text_without_newline(self, text: impl Display) {
         if self == Self::Text {
             print(text);
         }
@@ -57,7 +57,7 @@ impl Output {
     }
 }
 
-/// Ignores write errors: a closed pipe, as with `head`, must not abort a change halfway.
+/// Ignores write errors: a closed pipe, as with `header`, must not abort a change halfway.
 fn print(text: impl Display) {
     let mut out = io::stdout().lock();
     let _ = write!(out, "{text}").and_then(|()| out.flush());

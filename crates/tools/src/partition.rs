@@ -22,7 +22,7 @@ impl TopicPartition {
     }
 
     /// Adds the `topic` and `partition` fields to a JSON object.
-    pub fn with(&self, mut object: Value) -> Value {
+    pub fn json_with(&self, mut object: Value) -> Value {
         if let Some(fields) = object.as_object_mut() {
             fields.insert("topic".to_owned(), json!(&*self.topic));
             fields.insert("partition".to_owned(), json!(self.partition));
@@ -50,7 +50,7 @@ pub fn by_topic<'a, P, T>(
 }
 
 /// Like [`by_topic`], with the partition indexes as entries.
-pub fn numbers_by_topic<'a, T>(
+pub fn indexes_by_topic<'a, T>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
     topic: impl Fn(Str, Vec<i32>) -> T,
 ) -> Vec<T> {

@@ -45,7 +45,7 @@ pub struct Properties(pub BTreeMap<String, String>);
 
 impl Properties {
     /// Loads a properties file. Returns empty properties if `path` is `None`.
-    pub fn of_file(path: Option<&Path>) -> Result<Self, PropertyError> {
+    pub fn from_file(path: Option<&Path>) -> Result<Self, PropertyError> {
         let Some(path) = path else { return Ok(Self::default()) };
         let entries =
             ottla_log::properties::parse(&read(path)?).map_err(|error| PropertyError::file(path, error))?;
@@ -73,7 +73,7 @@ impl Properties {
     }
 
     /// Sets a key if there is a value.
-    pub fn set_given(&mut self, key: &str, value: Option<impl ToString>) {
+    pub fn set_if_some(&mut self, key: &str, value: Option<impl ToString>) {
         value.into_iter().for_each(|value| self.set(key, value));
     }
 

@@ -22,7 +22,10 @@ impl Signals {
     }
 
     /// Runs a future until it completes or a signal arrives.
-    pub async fn unless<T>(&mut self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    pub async fn interruptible<T>(
+        &mut self,
+        work: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
         tokio::select! {
             biased;
             _ = self.interrupt.recv() => Err(Interrupted(130).into()),

@@ -1,6 +1,6 @@
 //! Names a cluster's backup, and learns of the earlier backups of that name.
 
-use super::DEADLINE;
+use super::REQUEST_TIMEOUT;
 use crate::{
     context::{Context, readings::EarlierBackups},
     triggers::ClusterKey,
@@ -41,7 +41,7 @@ impl BackupNaming {
         }
 
         let Some(task) = &mut self.running else { return };
-        let Ok(ended) = timeout(DEADLINE, task).await else { return };
+        let Ok(ended) = timeout(REQUEST_TIMEOUT, task).await else { return };
         self.running = None;
 
         let pause = match ended.unwrap_or_else(|error| Err(BackupError::unavailable(error))) {
@@ -63,6 +63,6 @@ impl BackupNaming {
 fn publish(found: EarlierBackups, key: &ClusterKey, context: &Context) {
     let old = context.clusters.update_reading(key, |reading| reading.earlier_backups.replace(found.clone()));
     if old != Some(found) {
-        context.metadata.call(key);
+        context.metadata.trigger_reconcile(key);
     }
 }

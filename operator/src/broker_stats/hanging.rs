@@ -4,7 +4,7 @@
 //! A transaction is hanging if three consecutive checks find it open, unknown to every coordinator, and still
 //! open. The third check excludes a transaction that completed between the first two.
 
-use crate::kafka::transactions::Enlisted;
+use crate::kafka::transactions::EnlistedPartition;
 use ottla_client::admin::LateTransaction;
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeSet;
@@ -15,14 +15,14 @@ type Transactions = BTreeSet<LateTransaction>;
 
 /// The late transactions that were unknown to all coordinators in the previous poll.
 #[derive(Debug, Default)]
-pub struct Suspects(Transactions);
+pub struct HangingDetector(Transactions);
 
-impl Suspects {
+impl HangingDetector {
     /// Returns the hanging transactions, or `None` if this poll is inconclusive.
     ///
     /// `orphans` is the subset of `late` that is unknown to the coordinators, or `None` if one did not
     /// respond. `is_complete` is true if all brokers reported their late transactions.
-    pub fn judge(
+    pub fn detect(
         &mut self,
         late: &Transactions,
         orphans: Option<Transactions>,
@@ -36,7 +36,7 @@ impl Suspects {
 }
 
 /// The late transactions for which no coordinator lists the producer and partition.
-pub fn orphans(late: &Transactions, enlisted: &[Enlisted]) -> Transactions {
+pub fn orphans(late: &Transactions, enlisted: &[EnlistedPartition]) -> Transactions {
     let is_known = |transaction: &LateTransaction| {
         enlisted.contains(&(transaction.producer_id, transaction.topic.clone(), transaction.partition))
     };
@@ -71,28 +71,28 @@ mod tests {
 
     #[test]
     fn reports_a_transaction_from_the_second_poll_until_it_ends() {
-        let mut detector = Suspects::default();
-        assert_eq!(detector.judge(&at(&[5]), Some(at(&[5])), true), None);
-        assert_eq!(detector.judge(&at(&[5]), Some(at(&[5])), true), Some(at(&[5])));
-        assert_eq!(detector.judge(&at(&[5]), None, true), Some(at(&[5])), "a coordinator is down");
-        assert_eq!(detector.judge(&at(&[]), Some(at(&[])), false), None, "the leader does not respond");
-        assert_eq!(detector.judge(&at(&[]), Some(at(&[])), true), Some(at(&[])));
+        let mut detector = HangingDetector::default();
+        assert_eq!(detector.detect(&at(&[5]), Some(at(&[5])), true), None);
+        assert_eq!(detector.detect(&at(&[5]), Some(at(&[5])), true), Some(at(&[5])));
+        assert_eq!(detector.detect(&at(&[5]), None, true), Some(at(&[5])), "a coordinator is down");
+        assert_eq!(detector.detect(&at(&[]), Some(at(&[])), false), None, "the leader does not respond");
+        assert_eq!(detector.detect(&at(&[]), Some(at(&[])), true), Some(at(&[])));
     }
 
     #[test]
     fn does_not_report_healthy_transactions_with_old_timestamps() {
-        let mut detector = Suspects::default();
+        let mut detector = HangingDetector::default();
         for offset in [1, 2, 3] {
-            assert_eq!(detector.judge(&at(&[offset]), Some(at(&[offset])), true), None, "each ends in time");
+            assert_eq!(detector.detect(&at(&[offset]), Some(at(&[offset])), true), None, "each ends in time");
         }
 
         for _ in 0..2 {
-            assert_eq!(detector.judge(&at(&[4]), None, true), None, "its coordinator is down");
+            assert_eq!(detector.detect(&at(&[4]), None, true), None, "its coordinator is down");
         }
 
         for _ in 0..2 {
             assert_eq!(
-                detector.judge(&at(&[4]), Some(at(&[])), true),
+                detector.detect(&at(&[4]), Some(at(&[])), true),
                 Some(at(&[])),
                 "the coordinator lists it"
             );

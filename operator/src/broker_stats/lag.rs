@@ -1,14 +1,14 @@
 //! Computes consumer lag from the coordinators' committed offsets and the leaders' end offsets.
 
 use crate::context::readings::{Lag, Lags};
-use ottla_client::admin::{CommittedOffsets, Progress};
+use ottla_client::admin::{CommittedOffsets, OffsetsReport};
 use std::collections::BTreeMap;
 
 /// The maximum number of groups listed.
-const NAMED: usize = 50;
+const MAX_LISTED_GROUPS: usize = 50;
 
 /// Combines the brokers' reports. `is_complete` is true if every ready broker responded.
-pub fn of(reports: Vec<Progress>, is_complete: bool) -> Lags {
+pub fn combine(reports: Vec<OffsetsReport>, is_complete: bool) -> Lags {
     let is_partial = !is_complete || reports.iter().any(|it| it.is_partial);
 
     let mut ends = BTreeMap::<String, BTreeMap<i32, i64>>::new();
@@ -24,7 +24,7 @@ pub fn of(reports: Vec<Progress>, is_complete: bool) -> Lags {
     let mut named: Vec<_> = groups.into_values().map(|group| lag(group, &ends)).collect();
     let count = named.len();
     named.sort_by_key(|group| std::cmp::Reverse(group.lag));
-    named.truncate(NAMED);
+    named.truncate(MAX_LISTED_GROUPS);
     Lags { count, named, is_partial }
 }
 
@@ -61,7 +61,7 @@ mod tests {
             {"ends": {"orders": [[0, 10]]}, "groups": groups, "isPartial": false},
             {"ends": {"orders": [[1, 20]], "bills": [[0, 3]]}, "groups": [groups[1]], "isPartial": false},
         ]);
-        let lags = |is_complete| of(serde_json::from_value(reports.clone()).unwrap(), is_complete);
+        let lags = |is_complete| combine(serde_json::from_value(reports.clone()).unwrap(), is_complete);
 
         let found = lags(true);
         let named: Vec<_> =

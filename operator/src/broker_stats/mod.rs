@@ -13,15 +13,15 @@ mod tiering;
 
 use crate::{clock, context::Context, triggers::ClusterKey};
 use futures::future::{join, join_all};
-use hanging::Suspects;
+use hanging::HangingDetector;
 use ottla_api::{
     KafkaCluster,
     cluster::{BackupSpec, RestoreStatus, Role},
     export::STARTED_EMPTY,
     names,
 };
-use ottla_client::admin::{Activity, AdminClient, AdminError, LateTransaction, TieringReport};
-use rates::Counters;
+use ottla_client::admin::{ActivityReport, AdminClient, AdminError, LateTransaction, TieringReport};
+use rates::TrafficCounters;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
@@ -31,12 +31,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The delay between polls for traffic and late transactions.
-const PAUSE: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay between polls for consumer lag, which run only while the web UI shows it.
-const LAG_PAUSE: Duration = Duration::from_secs(4);
-const DEADLINE: Duration = Duration::from_secs(3);
+const LAG_POLL_INTERVAL: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of traffic samples kept per cluster: 15 minutes.
-const RATES: usize = 90;
+const MAX_RATE_SAMPLES: usize = 90;
 
 /// A cluster and its ready brokers.
 struct PolledCluster {
@@ -56,9 +56,9 @@ struct PolledCluster {
 
 /// The state of one cluster that is kept between polls.
 #[derive(Default)]
-struct Memory {
-    counters: Counters,
-    suspects: Suspects,
+struct PollState {
+    counters: TrafficCounters,
+    hanging_detector: HangingDetector,
     /// When the store's health was last passed on to the status.
     store_reported: Option<Instant>,
     store_rechecked: Option<Instant>,
@@ -69,16 +69,16 @@ struct Memory {
 
 /// Polls while this instance holds the Lease, until `stop` is cancelled.
 pub async fn run(context: Arc<Context>, stop: CancellationToken) {
-    stop.run_until_cancelled(join(follow_activity(&context), follow_lag(&context))).await;
+    stop.run_until_cancelled(join(activity_loop(&context), lag_loop(&context))).await;
 }
 
-async fn follow_activity(context: &Context) {
-    let mut states: HashMap<ClusterKey, Memory> = HashMap::new();
+async fn activity_loop(context: &Context) {
+    let mut states: HashMap<ClusterKey, PollState> = HashMap::new();
     loop {
         let polls = clusters(context).into_iter().map(|cluster| {
             let mut state = states.remove(&cluster.key).unwrap_or_default();
             async move {
-                round(&cluster, &mut state, context).await;
+                poll_activity(&cluster, &mut state, context).await;
                 poll_store(&cluster, &mut state, context).await;
                 poll_backup(&cluster, &mut state, context).await;
                 if let Some(location) = &cluster.backup_location
@@ -96,23 +96,24 @@ async fn follow_activity(context: &Context) {
         states = join_all(polls).await.into_iter().collect();
 
         context.clusters.retain_readings(|key| states.contains_key(key));
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Polls the clusters sequentially, because the responses can be large.
-async fn follow_lag(context: &Context) {
+async fn lag_loop(context: &Context) {
     loop {
         context.lag_requested.notified().await;
         for cluster in clusters(context) {
-            let (reports, _) = ask(&cluster, context, async |broker| broker.progress().await).await;
+            let (reports, _) = query_brokers(&cluster, context, async |broker| broker.progress().await).await;
             let is_complete = reports.len() == cluster.brokers.len();
-            let lags = (!reports.is_empty()).then(|| lag::of(reports.into_values().collect(), is_complete));
+            let lags =
+                (!reports.is_empty()).then(|| lag::combine(reports.into_values().collect(), is_complete));
             context.clusters.update_reading(&cluster.key, |reading| {
                 reading.lags = lags.map(|lags| (Instant::now(), lags))
             });
         }
-        tokio::time::sleep(LAG_PAUSE).await;
+        tokio::time::sleep(LAG_POLL_INTERVAL).await;
     }
 }
 
@@ -165,27 +166,28 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
     }
 }
 
-async fn round(cluster: &PolledCluster, state: &mut Memory, context: &Context) {
-    let (reports, is_complete) = ask(cluster, context, async |broker| broker.activity().await).await;
+async fn poll_activity(cluster: &PolledCluster, state: &mut PollState, context: &Context) {
+    let (reports, is_complete) =
+        query_brokers(cluster, context, async |broker| broker.activity().await).await;
     let rates = state.counters.advance(&reports, clock::now());
     let late: BTreeSet<_> =
-        reports.into_values().flat_map(|activity: Activity| activity.late_transactions).collect();
+        reports.into_values().flat_map(|activity: ActivityReport| activity.late_transactions).collect();
     let orphans = orphans(cluster, &late, context).await;
-    let hanging = state.suspects.judge(&late, orphans, is_complete);
+    let hanging = state.hanging_detector.detect(&late, orphans, is_complete);
 
     let has_changed = context.clusters.update_reading(&cluster.key, |reading| {
         reading.rates.extend(rates);
-        reading.rates.drain(..reading.rates.len().saturating_sub(RATES));
+        reading.rates.drain(..reading.rates.len().saturating_sub(MAX_RATE_SAMPLES));
         let has_changed = hanging.is_some() && hanging != reading.hanging;
         reading.hanging = hanging.or(reading.hanging.take());
         has_changed
     });
     if has_changed {
-        context.metadata.call(&cluster.key);
+        context.metadata.trigger_reconcile(&cluster.key);
     }
 }
 
-async fn poll_store(cluster: &PolledCluster, state: &mut Memory, context: &Context) {
+async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Context) {
     if !cluster.is_tiered {
         return context.clusters.update_reading(&cluster.key, |reading| {
             (reading.store_health, reading.store_usage) = (None, None)
@@ -196,7 +198,7 @@ async fn poll_store(cluster: &PolledCluster, state: &mut Memory, context: &Conte
         Err(AdminError::Refused { code: 404, .. }) => Ok(TieringReport::default()),
         result => result,
     };
-    let (reports, is_complete) = ask(cluster, context, request).await;
+    let (reports, is_complete) = query_brokers(cluster, context, request).await;
     let health = tiering::health(&reports, is_complete);
 
     let is_unreachable = health.as_ref().is_some_and(|health| health.unreachable.is_some());
@@ -209,17 +211,17 @@ async fn poll_store(cluster: &PolledCluster, state: &mut Memory, context: &Conte
     if let Some(new) = health.filter(|new| old.is_none_or(|old| tiering::is_due(&old, new, age))) {
         context.clusters.update_reading(&cluster.key, |reading| reading.store_health = Some(new));
         state.store_reported = Some(Instant::now());
-        context.metadata.call(&cluster.key);
+        context.metadata.trigger_reconcile(&cluster.key);
     } else if is_unreachable
         && state.store_rechecked.is_none_or(|at| at.elapsed() >= tiering::MESSAGE_INTERVAL)
     {
         // Nothing else notices a corrected CA Secret soon.
         state.store_rechecked = Some(Instant::now());
-        context.metadata.call(&cluster.key);
+        context.metadata.trigger_reconcile(&cluster.key);
     }
 }
 
-async fn poll_backup(cluster: &PolledCluster, state: &mut Memory, context: &Context) {
+async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &Context) {
     let key = &cluster.key;
     let Some(interval) = cluster.backup_interval.filter(|_| !cluster.brokers.is_empty()) else {
         return context.clusters.update_reading(key, |reading| reading.backup = None);
@@ -227,7 +229,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut Memory, context: &Cont
 
     let requests = cluster.brokers.values().map(async |name| {
         let broker = context.kafka.admin(key, &names::replication_address(name, &key.namespace));
-        tokio::time::timeout(DEADLINE, broker.backup_status()).await.ok()?
+        tokio::time::timeout(REQUEST_TIMEOUT, broker.backup_status()).await.ok()?
     });
     let reports: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
 
@@ -249,7 +251,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut Memory, context: &Cont
     context.clusters.update_reading(key, |reading| reading.backup = Some(new));
     if is_due {
         state.backup_reported = Some(Instant::now());
-        context.metadata.call(key);
+        context.metadata.trigger_reconcile(key);
     }
 }
 
@@ -262,7 +264,7 @@ async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context
         return;
     }
 
-    let (reports, is_complete) = ask(cluster, context, async |broker| broker.load().await).await;
+    let (reports, is_complete) = query_brokers(cluster, context, async |broker| broker.load().await).await;
     if is_complete && reports.values().all(|report| !report.is_partial) {
         meter.sample(reports, window, Instant::now());
     }
@@ -270,22 +272,22 @@ async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context
     let load = meter.averages(window, Instant::now());
     if context.clusters.reading(&cluster.key, |reading| reading.load.as_deref() != load).unwrap_or(true) {
         context.clusters.update_reading(&cluster.key, |reading| reading.load = load.cloned().map(Arc::new));
-        context.metadata.call(&cluster.key);
+        context.metadata.trigger_reconcile(&cluster.key);
     }
 }
 
 /// Returns the responses by broker ID, and whether every broker either responded or lacks the endpoint.
-async fn ask<T>(
+async fn query_brokers<T>(
     cluster: &PolledCluster,
     context: &Context,
     request: impl AsyncFn(AdminClient) -> Result<T, AdminError>,
 ) -> (BTreeMap<i32, T>, bool) {
-    let Some(identity) = context.kafka.identities.of(&cluster.key) else { return (BTreeMap::new(), false) };
+    let Some(identity) = context.kafka.identities.get(&cluster.key) else { return (BTreeMap::new(), false) };
     let namespace = &cluster.key.namespace;
     let requests = cluster.brokers.values().map(async |name| {
         let address = names::admin_address(name, namespace);
         let host = names::service_host(name, namespace);
-        request(AdminClient::new(&identity, address, &host, DEADLINE)?).await
+        request(AdminClient::new(&identity, address, &host, REQUEST_TIMEOUT)?).await
     });
 
     let mut responses = BTreeMap::new();
@@ -319,7 +321,9 @@ async fn orphans(
     for id in hanging::coordinators(&image) {
         let address = names::replication_address(cluster.brokers.get(&id)?, &cluster.key.namespace);
         let broker = context.kafka.admin(&cluster.key, &address);
-        enlisted.extend(tokio::time::timeout(DEADLINE, broker.enlisted(&producers)).await.ok()?.ok()?);
+        enlisted.extend(
+            tokio::time::timeout(REQUEST_TIMEOUT, broker.enlisted_partitions(&producers)).await.ok()?.ok()?,
+        );
     }
 
     // If a coordinator moved during the requests, its transactions may be missing from all responses.

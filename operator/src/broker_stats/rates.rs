@@ -2,20 +2,20 @@
 
 use crate::context::readings::Rates;
 use jiff::Timestamp;
-use ottla_client::admin::Activity;
+use ottla_client::admin::ActivityReport;
 use std::collections::BTreeMap;
 
 /// Each broker's counters at the last poll: records in, bytes in, bytes out.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct TrafficCounters {
     at: Timestamp,
     brokers: BTreeMap<i32, [u64; 3]>,
 }
 
-impl Counters {
+impl TrafficCounters {
     /// Returns the rates since the last poll, summed over the brokers that responded to both polls. `None` if
     /// there is no such broker.
-    pub fn advance(&mut self, reports: &BTreeMap<i32, Activity>, now: Timestamp) -> Option<Rates> {
+    pub fn advance(&mut self, reports: &BTreeMap<i32, ActivityReport>, now: Timestamp) -> Option<Rates> {
         let brokers = reports.iter().map(|(id, it)| (*id, [it.records_in, it.bytes_in, it.bytes_out]));
         let before = std::mem::replace(self, Self { at: now, brokers: brokers.collect() });
         let ms =
@@ -42,10 +42,14 @@ mod tests {
 
     #[test]
     fn new_and_restarted_brokers_do_not_distort_the_rates() {
-        let mut counters = Counters::default();
+        let mut counters = TrafficCounters::default();
         let mut rates = |second, brokers: &[(i32, u64)]| {
-            let activity =
-                |n| Activity { records_in: n, bytes_in: n * 2, bytes_out: n * 3, ..Activity::default() };
+            let activity = |n| ActivityReport {
+                records_in: n,
+                bytes_in: n * 2,
+                bytes_out: n * 3,
+                ..ActivityReport::default()
+            };
             let reports = brokers.iter().map(|(id, count)| (*id, activity(*count))).collect();
             let rates = counters.advance(&reports, Timestamp::from_second(second).unwrap());
             rates.map(|rates| [rates.records_in, rates.bytes_in, rates.bytes_out])

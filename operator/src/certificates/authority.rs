@@ -6,27 +6,27 @@
 //! applications have restarted. The previous CA stays trusted until it expires or the spec distrusts it.
 
 pub use super::signer::Signer;
-use super::{BACKDATED, DAY, Facts, IssueError, bytes, each, later, text};
+use super::{BACKDATED, CertificateInfo, DAY, IssueError, bytes, later, split_bundle, text};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use ottla_api::{cluster::AuthoritySpec, names};
+use ottla_api::{cluster::CaSpec, names};
 use rcgen::KeyPair;
 use std::{collections::BTreeMap, fmt};
 
 /// The validity period of a generated CA, in seconds.
-pub const LIFE: i64 = 3650 * DAY;
+pub const CA_VALIDITY: i64 = 3650 * DAY;
 /// How long a new CA is trusted before it starts signing, in seconds.
-pub const LEAD: i64 = 180 * DAY;
+pub const LEAD_TIME: i64 = 180 * DAY;
 
 /// The number of CA rotations that a client can miss and still trust the nodes.
-const GENERATIONS: usize = 3;
+const MAX_CROSS_CERTIFICATES: usize = 3;
 
 const KEY: &str = "ca.key";
 /// The optional keys of a CA's Secret, in the order used by [`CertificateAuthority::data`].
-pub const AT_TIMES: [&str; 8] =
+pub const OPTIONAL_KEYS: [&str; 8] =
     ["next.crt", "next.key", "old.crt", "cross.crt", "parents.crt", "origin", "asked-at", "revoked"];
 /// The origin of a user-provided CA.
-const GIVEN: &str = "given";
+const USER_PROVIDED: &str = "given";
 /// The origin of a CA from Strimzi. It cannot cross-sign a successor, so it is renewed with its own key.
 const ADOPTED: &str = "adopted";
 
@@ -43,10 +43,11 @@ pub struct CertificateAuthority {
     pub cross: String,
     /// The issuers of user-provided CAs, as PEM. Clients may need them, but nodes do not trust them.
     pub parents: String,
-    /// The source of the newest CA: `given` if it is user-provided, otherwise the spec's `generation`.
+    /// The source of the newest CA: `user_provided` if it is user-provided, otherwise the spec's
+    /// `generation`.
     pub origin: String,
     /// When the user requested the next CA. `None` for an automatic renewal.
-    pub asked_at: Option<Timestamp>,
+    pub requested_at: Option<Timestamp>,
     /// `trustFormer: false` has taken effect. Left in the spec, it does not apply to automatic renewals.
     pub has_revoked: bool,
 }
@@ -55,13 +56,13 @@ pub struct CertificateAuthority {
 #[derive(Clone, Debug, Default)]
 pub struct DesiredCa {
     /// The CA's settings in the spec.
-    pub spec: AuthoritySpec,
+    pub spec: CaSpec,
     /// The user-provided CA from the Secret that the spec names, if it can sign.
-    pub given: Option<CertificateAuthority>,
+    pub user_provided: Option<CertificateAuthority>,
     /// Whether this is the clients CA. Only nodes verify its certificates, so clients need not trust it.
     pub is_for_users: bool,
     /// Whether all nodes have reported that they trust and present the certificates in their Secrets.
-    pub nodes_follow: bool,
+    pub nodes_up_to_date: bool,
 }
 
 impl DesiredCa {
@@ -77,7 +78,7 @@ impl DesiredCa {
     /// rotation.
     fn replaces(&self, authority: &CertificateAuthority) -> bool {
         let newest = authority.next.as_ref().unwrap_or(&authority.current);
-        match &self.given {
+        match &self.user_provided {
             Some(provided) => provided.current.certificate != newest.certificate,
             None => {
                 self.spec.secret_name.is_none()
@@ -86,49 +87,49 @@ impl DesiredCa {
         }
     }
 
-    fn drops_former(&self, authority: &CertificateAuthority) -> bool {
-        self.spec.trust_former == Some(false) && self.nodes_follow && !authority.has_revoked
+    fn distrusts_previous(&self, authority: &CertificateAuthority) -> bool {
+        self.spec.trust_former == Some(false) && self.nodes_up_to_date && !authority.has_revoked
     }
 }
 
 /// The next step in a CA's lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum CaStep {
     /// No change is needed.
     Keep,
     /// No CA can sign, so create one.
-    Make(Why),
+    Generate(GenerateReason),
     /// Add the next CA, which is trusted but does not sign yet.
     AddNext,
     /// Start signing with the next CA.
     Promote,
     /// Remove previous CAs that have expired or that the spec distrusts.
-    ForgetOld,
+    RemoveOld,
 }
 
-impl Step {
+impl CaStep {
     /// A description for the log.
     pub fn description(&self) -> &'static str {
         match self {
             Self::Keep => "the signing CA stays the same",
-            Self::Make(_) => "generate a new CA",
+            Self::Generate(_) => "generate a new CA",
             Self::AddNext => "add a new CA, which is trusted but does not sign yet",
             Self::Promote => "start signing with the new CA",
-            Self::ForgetOld => "stop trusting a previous CA",
+            Self::RemoveOld => "stop trusting a previous CA",
         }
     }
 }
 
 /// The reason for generating a CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum GenerateReason {
     /// Its Secret does not exist.
     Lost,
     /// The CA has expired.
     Expired,
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for GenerateReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Lost => "was lost",
@@ -138,22 +139,28 @@ impl fmt::Display for Why {
 }
 
 /// Returns the step that is due at `now`.
-pub fn step(authority: Option<&CertificateAuthority>, desired: &DesiredCa, now: Timestamp) -> Step {
-    let Some(authority) = authority else { return Step::Make(Why::Lost) };
-    let has_expired = |pem: &str| each(pem).any(|(_, facts)| now >= facts.not_after);
-    let is_expired = now >= authority.current.facts.not_after;
+pub fn next_ca_step(authority: Option<&CertificateAuthority>, desired: &DesiredCa, now: Timestamp) -> CaStep {
+    let Some(authority) = authority else { return CaStep::Generate(GenerateReason::Lost) };
+    let has_expired = |pem: &str| split_bundle(pem).any(|(_, facts)| now >= facts.not_after);
+    let is_expired = now >= authority.current.info.not_after;
 
     match authority.next_signs_at(desired) {
         // A generated CA never takes the place of the one that the spec names.
-        _ if is_expired && desired.spec.secret_name.is_some() && desired.given.is_none() => Step::Keep,
-        _ if is_expired => Step::Make(Why::Expired),
-        _ if desired.replaces(authority) => Step::AddNext,
+        _ if is_expired && desired.spec.secret_name.is_some() && desired.user_provided.is_none() => {
+            CaStep::Keep
+        }
+        _ if is_expired => CaStep::Generate(GenerateReason::Expired),
+        _ if desired.replaces(authority) => CaStep::AddNext,
         // After an automatic renewal, the next CA has been in the nodes' Secrets for months.
-        Some(due) if now >= due && (desired.nodes_follow || authority.asked_at.is_none()) => Step::Promote,
-        None if authority.origin != GIVEN && now >= authority.current.facts.renewed_at() => Step::AddNext,
-        _ if has_expired(&authority.old) || has_expired(&authority.cross) => Step::ForgetOld,
-        _ if desired.drops_former(authority) && !authority.old.is_empty() => Step::ForgetOld,
-        _ => Step::Keep,
+        Some(due) if now >= due && (desired.nodes_up_to_date || authority.requested_at.is_none()) => {
+            CaStep::Promote
+        }
+        None if authority.origin != USER_PROVIDED && now >= authority.current.info.renewal_time() => {
+            CaStep::AddNext
+        }
+        _ if has_expired(&authority.old) || has_expired(&authority.cross) => CaStep::RemoveOld,
+        _ if desired.distrusts_previous(authority) && !authority.old.is_empty() => CaStep::RemoveOld,
+        _ => CaStep::Keep,
     }
 }
 
@@ -162,7 +169,7 @@ pub fn step(authority: Option<&CertificateAuthority>, desired: &DesiredCa, now: 
 ///
 /// # Errors
 /// Fails if a certificate cannot be generated.
-pub fn take(
+pub fn apply_ca_step(
     before: Option<CertificateAuthority>,
     desired: &DesiredCa,
     (title, cluster): (&str, &str),
@@ -170,19 +177,26 @@ pub fn take(
     fresh_key: &mut impl FnMut() -> Result<KeyPair, rcgen::Error>,
 ) -> Result<CertificateAuthority, IssueError> {
     let mut generate = || -> Result<_, IssueError> {
-        let signer = Signer::make((title, cluster), now, &fresh_key()?)?;
-        Ok(CertificateAuthority { origin: desired.origin(), ..CertificateAuthority::lone(signer) })
+        let signer = Signer::generate((title, cluster), now, &fresh_key()?)?;
+        Ok(CertificateAuthority { origin: desired.origin(), ..CertificateAuthority::new(signer) })
     };
-    let mut new = || desired.given.clone().map_or_else(&mut generate, Ok);
+    let mut new = || desired.user_provided.clone().map_or_else(&mut generate, Ok);
 
-    let after = match (step(before.as_ref(), desired, now), before) {
-        (_, None) | (Step::Make(_), _) => new()?,
-        (Step::Keep, Some(authority)) => authority,
-        (Step::AddNext, Some(authority)) if authority.origin == ADOPTED && !desired.replaces(&authority) => {
+    let after = match (next_ca_step(before.as_ref(), desired, now), before) {
+        (_, None) | (CaStep::Generate(_), _) => new()?,
+        (CaStep::Keep, Some(authority)) => authority,
+        (CaStep::AddNext, Some(authority))
+            if authority.origin == ADOPTED && !desired.replaces(&authority) =>
+        {
             let next = authority.current.renewed(now).ok_or(rcgen::Error::CouldNotParseCertificate)?;
-            CertificateAuthority { next: Some(next), origin: String::new(), asked_at: Some(now), ..authority }
+            CertificateAuthority {
+                next: Some(next),
+                origin: String::new(),
+                requested_at: Some(now),
+                ..authority
+            }
         }
-        (Step::AddNext, Some(authority)) => {
+        (CaStep::AddNext, Some(authority)) => {
             let new = new()?;
             let requested_at = desired.replaces(&authority).then_some(now);
             let parents = unexpired(&(authority.parents.clone() + &new.parents), now);
@@ -193,20 +207,23 @@ pub fn take(
                 origin: new.origin,
                 has_revoked,
                 parents,
-                asked_at: requested_at,
+                requested_at,
                 ..authority
             }
         }
-        (Step::Promote, Some(authority)) => authority.promoted(now),
-        (Step::ForgetOld, Some(authority)) => {
-            let old =
-                if desired.drops_former(&authority) { String::new() } else { unexpired(&authority.old, now) };
-            let cross = each(&authority.cross).take_while(|(_, facts)| now < facts.not_after);
+        (CaStep::Promote, Some(authority)) => authority.promoted(now),
+        (CaStep::RemoveOld, Some(authority)) => {
+            let old = if desired.distrusts_previous(&authority) {
+                String::new()
+            } else {
+                unexpired(&authority.old, now)
+            };
+            let cross = split_bundle(&authority.cross).take_while(|(_, facts)| now < facts.not_after);
             CertificateAuthority { old, cross: cross.map(|(pem, _)| pem).collect(), ..authority }
         }
     };
 
-    let is_done = after.old.is_empty() && after.asked_at.is_none();
+    let is_done = after.old.is_empty() && after.requested_at.is_none();
     Ok(CertificateAuthority {
         has_revoked: desired.spec.trust_former == Some(false) && (after.has_revoked || is_done),
         ..after
@@ -215,31 +232,31 @@ pub fn take(
 
 /// Removes expired and duplicate certificates from a PEM bundle.
 fn unexpired(pem: &str, now: Timestamp) -> String {
-    let valid = each(pem).filter(|(_, facts)| now < facts.not_after);
+    let valid = split_bundle(pem).filter(|(_, facts)| now < facts.not_after);
     valid.fold(String::new(), |all, (one, _)| if all.contains(&one) { all } else { all + &one })
 }
 
 impl CertificateAuthority {
     /// A CA without a predecessor or successor.
-    pub fn lone(current: Signer) -> Self {
+    pub fn new(current: Signer) -> Self {
         let (next, old, cross, parents, origin, requested_at) = Default::default();
-        Self { current, next, old, cross, parents, origin, asked_at: requested_at, has_revoked: false }
+        Self { current, next, old, cross, parents, origin, requested_at, has_revoked: false }
     }
 
-    pub(super) fn given(current: Signer, parents: String) -> Self {
-        Self { parents, origin: GIVEN.to_owned(), ..Self::lone(current) }
+    pub(super) fn user_provided(current: Signer, parents: String) -> Self {
+        Self { parents, origin: USER_PROVIDED.to_owned(), ..Self::new(current) }
     }
 
     /// Whether the newest CA comes from a Secret that the spec names.
     pub fn is_user_provided(&self) -> bool {
-        self.origin == GIVEN
+        self.origin == USER_PROVIDED
     }
 
     /// Reads a CA from its Secret. `None` if there is no matching certificate and key.
     pub fn read(secret: &Secret) -> Option<Self> {
-        let current = Signer::read(text(secret, names::AUTHORITIES_FILE)?, text(secret, KEY)?)?;
+        let current = Signer::read(text(secret, names::CA_FILE)?, text(secret, KEY)?)?;
         let [next, key, old, cross, parents, origin, requested_at, revoked] =
-            AT_TIMES.map(|key| text(secret, key).unwrap_or_default().to_owned());
+            OPTIONAL_KEYS.map(|key| text(secret, key).unwrap_or_default().to_owned());
         Some(Self {
             current,
             next: Signer::read(&next, &key),
@@ -247,7 +264,7 @@ impl CertificateAuthority {
             cross,
             parents,
             origin,
-            asked_at: requested_at.parse().ok(),
+            requested_at: requested_at.parse().ok(),
             has_revoked: !revoked.is_empty(),
         })
     }
@@ -257,11 +274,11 @@ impl CertificateAuthority {
         let has =
             |key: &str| secret.data.iter().any(|data| data.get(key).is_some_and(|value| !value.0.is_empty()));
         let part = |key| text(secret, key).unwrap_or_default();
-        let [next, next_key, old, cross, parents, ..] = AT_TIMES;
+        let [next, next_key, old, cross, parents, ..] = OPTIONAL_KEYS;
 
         let rotation = (has(next) || has(next_key)).then_some((next, next_key));
-        for (certificate, key) in [(names::AUTHORITIES_FILE, KEY)].into_iter().chain(rotation) {
-            if Facts::read(part(certificate)).is_none() {
+        for (certificate, key) in [(names::CA_FILE, KEY)].into_iter().chain(rotation) {
+            if CertificateInfo::read(part(certificate)).is_none() {
                 return Some(format!("{certificate} is missing or is not a PEM certificate"));
             }
             if Signer::read(part(certificate), part(key)).is_none() {
@@ -269,7 +286,7 @@ impl CertificateAuthority {
             }
         }
 
-        let is_valid = |pem: &str| each(pem).count() == pem.matches("-----BEGIN").count().max(1);
+        let is_valid = |pem: &str| split_bundle(pem).count() == pem.matches("-----BEGIN").count().max(1);
         let bundle = [old, cross, parents].into_iter().find(|key| has(key) && !is_valid(part(key)))?;
         Some(format!("{bundle} is not a list of PEM certificates"))
     }
@@ -277,13 +294,13 @@ impl CertificateAuthority {
     /// The data of the CA's Secret.
     pub fn data(&self) -> BTreeMap<String, ByteString> {
         let (next, key) = self.next.as_ref().map_or(("", ""), |signer| (&signer.certificate, &signer.key));
-        let requested_at = self.asked_at.map(|time| time.to_string()).unwrap_or_default();
+        let requested_at = self.requested_at.map(|time| time.to_string()).unwrap_or_default();
         let revoked = if self.has_revoked { "true" } else { "" };
 
         let optional =
             [next, key, &self.old, &self.cross, &self.parents, &self.origin, &requested_at, revoked];
-        let optional = AT_TIMES.into_iter().zip(optional).filter(|(_, value)| !value.is_empty());
-        let required = [(names::AUTHORITIES_FILE, &*self.current.certificate), (KEY, &self.current.key)];
+        let optional = OPTIONAL_KEYS.into_iter().zip(optional).filter(|(_, value)| !value.is_empty());
+        let required = [(names::CA_FILE, &*self.current.certificate), (KEY, &self.current.key)];
         required.into_iter().chain(optional).map(|(key, value)| (key.to_owned(), bytes(value))).collect()
     }
 
@@ -297,11 +314,11 @@ impl CertificateAuthority {
     /// up to the roots. OpenSSL follows only the first path, which therefore leads to the previous CAs.
     pub fn chain(&self) -> String {
         let known = format!("{}{}{}", self.current.certificate, self.old, self.parents);
-        let known: Vec<_> = each(&known).filter(|(_, facts)| !facts.is_root).collect();
+        let known: Vec<_> = split_bundle(&known).filter(|(_, facts)| !facts.is_root).collect();
 
         let mut chain = self.cross.clone();
-        let previous = each(&self.cross).last().map(|(_, facts)| facts.issuer);
-        for mut name in previous.into_iter().chain([self.current.facts.subject.clone()]) {
+        let previous = split_bundle(&self.cross).last().map(|(_, facts)| facts.issuer);
+        for mut name in previous.into_iter().chain([self.current.info.subject.clone()]) {
             while let Some((pem, facts)) =
                 known.iter().find(|(pem, it)| it.subject == name && !chain.contains(pem))
             {
@@ -315,33 +332,33 @@ impl CertificateAuthority {
     /// The time from which clients are assumed to trust the next CA. `None` if there is no next CA.
     pub fn next_signs_at(&self, desired: &DesiredCa) -> Option<Timestamp> {
         let next = self.next.as_ref()?;
-        let Some(requested_at) = self.asked_at else {
-            return Some(later(next.facts.not_before, BACKDATED + LEAD));
+        let Some(requested_at) = self.requested_at else {
+            return Some(later(next.info.not_before, BACKDATED + LEAD_TIME));
         };
 
-        let is_trusted = desired.is_for_users || self.cross_of(next, requested_at).is_some();
-        let lead = desired.spec.lead_seconds.unwrap_or(if is_trusted { 0 } else { LEAD });
-        Some(later(requested_at, lead).min(later(self.current.facts.not_after, -DAY)))
+        let is_trusted = desired.is_for_users || self.cross_certificates(next, requested_at).is_some();
+        let lead = desired.spec.lead_seconds.unwrap_or(if is_trusted { 0 } else { LEAD_TIME });
+        Some(later(requested_at, lead).min(later(self.current.info.not_after, -DAY)))
     }
 
     /// The cross-certificates to send once `next` signs. `None` if the current CA cannot cross-sign it.
-    fn cross_of(&self, next: &Signer, now: Timestamp) -> Option<String> {
-        let own = &self.current.facts;
-        let other = &next.facts;
+    fn cross_certificates(&self, next: &Signer, now: Timestamp) -> Option<String> {
+        let own = &self.current.info;
+        let other = &next.info;
         if (&own.subject, &own.public_key) == (&other.subject, &other.public_key) {
             return Some(self.cross.clone());
         }
 
         let parents_allow =
-            each(&self.parents).filter(|_| !own.is_root).all(|(_, parent)| !parent.limits_paths);
-        let cross = self.current.vouch_for(next, now).filter(|_| parents_allow && !own.limits_paths)?;
-        Some(each(&(cross + &self.cross)).take(GENERATIONS).map(|(pem, _)| pem).collect())
+            split_bundle(&self.parents).filter(|_| !own.is_root).all(|(_, parent)| !parent.limits_paths);
+        let cross = self.current.cross_sign(next, now).filter(|_| parents_allow && !own.limits_paths)?;
+        Some(split_bundle(&(cross + &self.cross)).take(MAX_CROSS_CERTIFICATES).map(|(pem, _)| pem).collect())
     }
 
     fn promoted(mut self, now: Timestamp) -> Self {
         let Some(next) = self.next.take() else { return self };
-        let cross = self.cross_of(&next, now).unwrap_or_default();
+        let cross = self.cross_certificates(&next, now).unwrap_or_default();
         let old = unexpired(&(self.current.certificate + &self.old), now);
-        Self { current: next, old, cross, asked_at: None, ..self }
+        Self { current: next, old, cross, requested_at: None, ..self }
     }
 }

@@ -1,15 +1,15 @@
 //! Leaf certificates for nodes, the operator and users.
 
-use super::{BACKDATED, Facts, IssueError, authority::CertificateAuthority, date, later};
+use super::{BACKDATED, CertificateInfo, IssueError, authority::CertificateAuthority, date, later};
 use crate::memo;
 use jiff::Timestamp;
-use ottla_client::admin::{Identity, Purpose, UnixTime};
+use ottla_client::admin::{CertificatePurpose, Identity, UnixTime};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
 use std::{collections::BTreeSet, fmt, mem::discriminant, time::Duration};
 
 /// The desired properties of a leaf certificate.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct DesiredCertificate {
     /// The common name.
     pub subject: String,
     /// The organization in its subject.
@@ -17,16 +17,16 @@ pub struct Wanted {
     /// The subject alternative names: DNS names and IP addresses.
     pub names: BTreeSet<String>,
     /// Server authentication, client authentication, or both.
-    pub purpose: Purpose,
+    pub purpose: CertificatePurpose,
     /// The validity period in seconds, capped at the CA's expiry.
-    pub life: i64,
+    pub validity: i64,
     /// How many seconds before expiry to renew. Default: after two thirds of the validity period.
     pub renewal: Option<i64>,
 }
 
 /// A certificate and its key, both PEM, the key as PKCS#8.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Signed {
+pub struct CertificateWithKey {
     /// The certificate.
     pub certificate: String,
     /// The private key.
@@ -35,63 +35,63 @@ pub struct Signed {
 
 /// The reason for issuing a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Due {
+pub enum IssueReason {
     /// No certificate exists.
     Missing,
     /// The certificate is unusable or was not signed by the current CA.
     Invalid(String),
     /// The certificate expires soon.
-    Old,
+    Expiring,
     /// A required name is missing. Contains the names that the certificate has.
     Names(BTreeSet<String>),
 }
 
-impl fmt::Display for Due {
+impl fmt::Display for IssueReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing => f.write_str("no certificate exists yet"),
             Self::Invalid(reason) => f.write_str(reason),
-            Self::Old => f.write_str("the certificate is due for renewal"),
+            Self::Expiring => f.write_str("the certificate is due for renewal"),
             Self::Names(_) => f.write_str("the host names or addresses have changed"),
         }
     }
 }
 
-impl Wanted {
+impl DesiredCertificate {
     /// Returns why a certificate must be issued, or `None` if `existing` (certificate and key, as PEM) is
     /// still good.
-    pub fn due(
+    pub fn issue_reason(
         &self,
         existing: Option<(&str, &str)>,
         authority: &CertificateAuthority,
         now: Timestamp,
-    ) -> Option<Due> {
-        let Some((certificate, key)) = existing else { return Some(Due::Missing) };
-        let facts = Facts::read(certificate);
+    ) -> Option<IssueReason> {
+        let Some((certificate, key)) = existing else { return Some(IssueReason::Missing) };
+        let facts = CertificateInfo::read(certificate);
         if let Err(reason) = self.verify((certificate, key), facts.as_ref(), authority, now) {
-            return Some(Due::Invalid(reason));
+            return Some(IssueReason::Invalid(reason));
         }
         let Some(facts) = facts else {
-            return Some(Due::Invalid("the certificate cannot be parsed".to_owned()));
+            return Some(IssueReason::Invalid("the certificate cannot be parsed".to_owned()));
         };
 
         let renewal_time = match self.renewal {
             Some(renewal) => later(facts.not_after, -renewal),
-            None => facts.renewed_at(),
+            None => facts.renewal_time(),
         };
         // Renewal is pointless if the certificate already expires with its CA.
-        if now >= renewal_time && facts.not_after < authority.current.facts.not_after {
-            return Some(Due::Old);
+        if now >= renewal_time && facts.not_after < authority.current.info.not_after {
+            return Some(IssueReason::Expiring);
         }
 
-        (!facts.names.is_superset(&self.names)).then_some(Due::Names(facts.names))
+        (!facts.names.is_superset(&self.names)).then_some(IssueReason::Names(facts.names))
     }
 
     /// Checks the key, the signature, the purpose and the validity period.
     fn verify(
         &self,
         (certificate, key): (&str, &str),
-        facts: Option<&Facts>,
+        facts: Option<&CertificateInfo>,
         authority: &CertificateAuthority,
         now: Timestamp,
     ) -> Result<(), String> {
@@ -114,8 +114,8 @@ impl Wanted {
         authority: &CertificateAuthority,
         now: Timestamp,
         key: &KeyPair,
-    ) -> Result<Signed, IssueError> {
-        Ok(Signed { certificate: self.sign(authority, now, key)?, key: key.serialize_pem() })
+    ) -> Result<CertificateWithKey, IssueError> {
+        Ok(CertificateWithKey { certificate: self.sign(authority, now, key)?, key: key.serialize_pem() })
     }
 
     /// Signs a certificate for a public key, and returns it as PEM.
@@ -139,12 +139,14 @@ impl Wanted {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match self.purpose {
-            Purpose::Server => vec![ExtendedKeyUsagePurpose::ServerAuth],
-            Purpose::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
-            Purpose::Both => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+            CertificatePurpose::Server => vec![ExtendedKeyUsagePurpose::ServerAuth],
+            CertificatePurpose::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
+            CertificatePurpose::Both => {
+                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
+            }
         };
         params.not_before = date(later(now, -BACKDATED));
-        params.not_after = date(later(now, self.life).min(authority.current.facts.not_after));
+        params.not_after = date(later(now, self.validity).min(authority.current.info.not_after));
 
         Ok(authority.current.sign(&params, None, key)?)
     }

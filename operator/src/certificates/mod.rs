@@ -13,7 +13,7 @@ mod store;
 pub mod user_provided;
 
 pub use authority::CertificateAuthority;
-pub use leaf::{Due, Signed, Wanted};
+pub use leaf::{CertificateWithKey, DesiredCertificate, IssueReason};
 pub use store::{key_store, trust_store};
 
 use jiff::Timestamp;
@@ -44,7 +44,7 @@ pub enum IssueError {
 
 /// The parsed fields of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct CertificateInfo {
     /// The start of the validity period.
     pub not_before: Timestamp,
     /// The end of the validity period.
@@ -58,21 +58,23 @@ pub struct Facts {
     /// The issuer's distinguished name.
     pub issuer: String,
     /// Whether this is a CA certificate.
-    pub is_authority: bool,
+    pub is_ca: bool,
     /// Whether the subject and the issuer are the same.
     pub is_root: bool,
     /// Whether it has a path length constraint.
     pub limits_paths: bool,
 }
 
-impl Facts {
+impl CertificateInfo {
     /// Reads the first certificate of a PEM text.
     pub fn read(pem: &str) -> Option<Self> {
-        crate::memo::of(pem, || Self::of(&x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?.1.contents))
+        crate::memo::of(pem, || {
+            Self::from_der(&x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?.1.contents)
+        })
     }
 
     /// Parses a DER certificate.
-    pub fn of(certificate: &[u8]) -> Option<Self> {
+    pub fn from_der(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let validity = certificate.validity();
         let at = |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp()).ok();
@@ -86,7 +88,7 @@ impl Facts {
             public_key: certificate.public_key().raw.to_vec(),
             subject: certificate.subject().to_string(),
             issuer: certificate.issuer().to_string(),
-            is_authority: certificate.is_ca(),
+            is_ca: certificate.is_ca(),
             is_root: certificate.subject() == certificate.issuer(),
             limits_paths: certificate
                 .basic_constraints()
@@ -96,21 +98,21 @@ impl Facts {
     }
 
     /// Whether the certificate passes host name verification for `host`.
-    pub fn is_for(&self, host: &str) -> bool {
+    pub fn matches_host(&self, host: &str) -> bool {
         let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}")).unwrap_or_default();
         self.names.iter().any(|name| name.eq_ignore_ascii_case(host) || name.eq_ignore_ascii_case(&wildcard))
     }
 
     /// Whether the last sixth of the validity period has begun. The renewal was long before that, so a node
     /// that still presents this certificate has failed to reload.
-    pub fn is_late(&self, now: Timestamp) -> bool {
+    pub fn is_renewal_overdue(&self, now: Timestamp) -> bool {
         let from = self.not_before.as_second();
         let to = self.not_after.as_second();
         now >= later(self.not_after, to.saturating_sub(from) / -6)
     }
 
     /// The default renewal time: after two thirds of the validity period.
-    pub fn renewed_at(&self) -> Timestamp {
+    pub fn renewal_time(&self) -> Timestamp {
         let from = self.not_before.as_second();
         let to = self.not_after.as_second();
         later(self.not_before, to.saturating_sub(from) / 3 * 2)
@@ -118,21 +120,23 @@ impl Facts {
 }
 
 /// Splits a PEM bundle into certificates, dropping surrounding text and normalizing line endings.
-pub fn each(text: &str) -> impl Iterator<Item = (String, Facts)> {
+pub fn split_bundle(text: &str) -> impl Iterator<Item = (String, CertificateInfo)> {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
 
     text.split(BEGIN).skip(1).filter_map(|part| {
         let lines: Vec<_> = part.split_once(END)?.0.split_whitespace().collect();
         let pem = format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"));
-        Facts::read(&pem).map(|facts| (pem, facts))
+        CertificateInfo::read(&pem).map(|facts| (pem, facts))
     })
 }
 
 /// The public (Web PKI) root CAs whose subject matches the certificate's issuer, as PEM.
-pub fn public_roots(certificate: &Facts) -> Vec<String> {
+pub fn public_roots(certificate: &CertificateInfo) -> Vec<String> {
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
-    let issuers = roots.filter(|root| Facts::of(root).is_some_and(|info| info.subject == certificate.issuer));
+    let issuers = roots.filter(|root| {
+        CertificateInfo::from_der(root).is_some_and(|info| info.subject == certificate.issuer)
+    });
     issuers.map(|root| pem(root)).collect()
 }
 
@@ -177,10 +181,10 @@ pub fn bytes(text: &str) -> ByteString {
 }
 
 /// Reads a cluster's clients CA. `None` before the cluster's first reconciliation, or if the CA has expired.
-pub fn of_clients(secret: Option<&Secret>, cluster: &str) -> Option<CertificateAuthority> {
+pub fn read_clients_ca(secret: Option<&Secret>, cluster: &str) -> Option<CertificateAuthority> {
     let secret =
         secret.filter(|secret| secret.labels().get(names::CLUSTER).is_some_and(|label| label == cluster));
-    secret.and_then(CertificateAuthority::read).filter(|ca| crate::clock::now() < ca.current.facts.not_after)
+    secret.and_then(CertificateAuthority::read).filter(|ca| crate::clock::now() < ca.current.info.not_after)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! The Secret of the clients CA holds it, so it lives and is backed up with the CA. Each node's Secret has a
 //! copy. Both are written with merge patches, which server-side apply of the other keys leaves alone.
 
-use super::{CertificateAuthority, DAY, bytes, each, text};
+use super::{CertificateAuthority, DAY, bytes, split_bundle, text};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -64,14 +64,14 @@ pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>
     let is_alone =
         |ca: &&CertificateAuthority| !ca.is_user_provided() && ca.next.is_none() && ca.old.is_empty();
     if let Some(authority) = authority.filter(is_alone).filter(|_| size(list) > MAX_BYTES / 4) {
-        let since = authority.current.facts.not_before.as_second();
+        let since = authority.current.info.not_before.as_second();
         list.subjects.retain(|_, entry| entry.issued_before == 0 || entry.issued_before > since);
     }
 }
 
 /// The CAs in a PEM bundle, as [`RevocationList::issuers`] names them.
 pub fn issuers(bundle: &str) -> impl Iterator<Item = String> {
-    each(bundle).filter_map(|(pem, _)| {
+    split_bundle(bundle).filter_map(|(pem, _)| {
         let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
         Some(fingerprint(pem.parse_x509().ok()?.subject().as_raw()))
     })
@@ -90,7 +90,7 @@ pub fn patch(ca: &Secret, list: &RevocationList) -> Option<Value> {
 mod tests {
     use super::*;
     use crate::certificates::{
-        authority::{DesiredCa, take},
+        authority::{DesiredCa, apply_ca_step},
         later,
     };
 
@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn prunes_entries_on_expiry_or_from_a_long_list_after_ca_replacement() {
         let mut key = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        let mut ca = |day| take(None, &DesiredCa::default(), ("Clients", "demo"), at(day), &mut key).unwrap();
+        let mut ca =
+            |day| apply_ca_step(None, &DesiredCa::default(), ("Clients", "demo"), at(day), &mut key).unwrap();
         let first = ca(-1);
         let second = ca(1);
         let remaining = |count, authority: &CertificateAuthority, day| {
@@ -138,6 +139,9 @@ mod tests {
             remaining(5000, &CertificateAuthority { old: first.trusted(), ..second.clone() }, 2),
             5000
         );
-        assert_eq!(remaining(5000, &CertificateAuthority::given(second.current, String::new()), 2), 5000);
+        assert_eq!(
+            remaining(5000, &CertificateAuthority::user_provided(second.current, String::new()), 2),
+            5000
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! Signing with a CA certificate and its private key.
 
-use super::{BACKDATED, Facts, IssueError, authority::LIFE, date, later, pem, raw_names};
+use super::{BACKDATED, CertificateInfo, IssueError, authority::CA_VALIDITY, date, later, pem, raw_names};
 use jiff::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair, KeyUsagePurpose,
@@ -17,26 +17,26 @@ pub struct Signer {
     /// The private key.
     pub key: String,
     /// The parsed certificate.
-    pub facts: Facts,
+    pub info: CertificateInfo,
 }
 
 /// Omits the private key.
 impl fmt::Debug for Signer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Signer").field("facts", &self.facts).finish_non_exhaustive()
+        f.debug_struct("Signer").field("facts", &self.info).finish_non_exhaustive()
     }
 }
 
 impl Signer {
     /// Returns `None` unless both parse and the key matches the certificate.
     pub fn read(certificate: &str, key: &str) -> Option<Self> {
-        let info = Facts::read(certificate)?;
+        let info = CertificateInfo::read(certificate)?;
         let public = crate::memo::of(key, || Some(KeyPair::from_pem(key).ok()?.subject_public_key_info()))?;
         let matches = public == info.public_key;
-        matches.then(|| Self { certificate: certificate.to_owned(), key: key.to_owned(), facts: info })
+        matches.then(|| Self { certificate: certificate.to_owned(), key: key.to_owned(), info })
     }
 
-    pub(super) fn make(
+    pub(super) fn generate(
         (title, cluster): (&str, &str),
         now: Timestamp,
         key: &KeyPair,
@@ -48,9 +48,9 @@ impl Signer {
         name.push(DnType::OrganizationName, cluster);
         name.push(DnType::CommonName, format!("{title} {suffix}"));
 
-        let certificate = of_authority(name, now, later(now, LIFE)).self_signed(key)?.pem();
-        let info = Facts::read(&certificate).ok_or(rcgen::Error::CouldNotParseCertificate)?;
-        Ok(Self { certificate, key: key.serialize_pem(), facts: info })
+        let certificate = ca_params(name, now, later(now, CA_VALIDITY)).self_signed(key)?.pem();
+        let info = CertificateInfo::read(&certificate).ok_or(rcgen::Error::CouldNotParseCertificate)?;
+        Ok(Self { certificate, key: key.serialize_pem(), info })
     }
 
     /// Issues a certificate for `key`, as PEM. A `subject` in DER replaces the name in `params`.
@@ -73,20 +73,20 @@ impl Signer {
 
     /// A cross-certificate: the name and key of `next`, signed by this CA. With it, clients that trust only
     /// this CA accept the certificates of the next one.
-    pub(super) fn vouch_for(&self, next: &Self, now: Timestamp) -> Option<String> {
-        self.sign_authority(next, now, self.facts.not_after)
+    pub(super) fn cross_sign(&self, next: &Self, now: Timestamp) -> Option<String> {
+        self.sign_ca(next, now, self.info.not_after)
     }
 
     /// The same name and key with a new lifetime, so that all certificates and truststores stay valid.
     pub(super) fn renewed(&self, now: Timestamp) -> Option<Self> {
-        Self::read(&self.sign_authority(self, now, later(now, LIFE))?, &self.key)
+        Self::read(&self.sign_ca(self, now, later(now, CA_VALIDITY))?, &self.key)
     }
 
-    fn sign_authority(&self, next: &Self, now: Timestamp, end: Timestamp) -> Option<String> {
+    fn sign_ca(&self, next: &Self, now: Timestamp, end: Timestamp) -> Option<String> {
         let (_, pem) = parse_x509_pem(next.certificate.as_bytes()).ok()?;
         let original = pem.parse_x509().ok()?;
 
-        let mut params = of_authority(DistinguishedName::new(), now, end);
+        let mut params = ca_params(DistinguishedName::new(), now, end);
         params.use_authority_key_identifier_extension = true;
         params.key_identifier_method = raw_names::key_identifier(&original);
         self.sign(&params, Some(original.subject().as_raw()), &KeyPair::from_pem(&next.key).ok()?).ok()
@@ -94,7 +94,7 @@ impl Signer {
 }
 
 /// Sets no path length constraint, so that the CA can cross-sign its successors.
-fn of_authority(name: DistinguishedName, now: Timestamp, end: Timestamp) -> CertificateParams {
+fn ca_params(name: DistinguishedName, now: Timestamp, end: Timestamp) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = name;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -1,6 +1,6 @@
 //! PKCS12 keystores and truststores, for Java and other tools that do not read PEM.
 
-use super::{IssueError, leaf::Signed};
+use super::{IssueError, leaf::CertificateWithKey};
 use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
 use rcgen::KeyPair;
 
@@ -20,7 +20,7 @@ pub fn trust_store(certificates: &str, password: &str) -> Result<Vec<u8>, IssueE
 ///
 /// # Errors
 /// Fails if the certificate or key cannot be parsed, or the store cannot be encoded.
-pub fn key_store(signed: &Signed, alias: &str, password: &str) -> Result<Vec<u8>, IssueError> {
+pub fn key_store(signed: &CertificateWithKey, alias: &str, password: &str) -> Result<Vec<u8>, IssueError> {
     let key = PrivateKey::from_der(&KeyPair::from_pem(&signed.key)?.serialize_der())?;
     let chain = PrivateKeyChain::new(alias.as_bytes(), key, read(&signed.certificate)?);
     let mut store = KeyStore::new();

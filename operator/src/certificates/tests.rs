@@ -1,6 +1,6 @@
 use super::*;
-use authority::{DesiredCa, LEAD, Signer, Step, Why, step, take};
-use ottla_client::admin::Purpose;
+use authority::{CaStep, DesiredCa, GenerateReason, LEAD_TIME, Signer, apply_ca_step, next_ca_step};
+use ottla_client::admin::CertificatePurpose;
 use rcgen::KeyPair;
 
 fn at(second: i64) -> Timestamp {
@@ -11,103 +11,110 @@ fn fresh_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
-fn made(now: Timestamp) -> CertificateAuthority {
-    take(None, &DesiredCa::default(), ("Test CA", "demo"), now, &mut fresh_key).unwrap()
+fn generate_ca(now: Timestamp) -> CertificateAuthority {
+    apply_ca_step(None, &DesiredCa::default(), ("Test CA", "demo"), now, &mut fresh_key).unwrap()
 }
 
-fn user() -> Wanted {
-    Wanted {
+fn user() -> DesiredCertificate {
+    DesiredCertificate {
         subject: "ada".to_owned(),
         names: BTreeSet::new(),
-        purpose: Purpose::Client,
-        life: 365 * DAY,
+        purpose: CertificatePurpose::Client,
+        validity: 365 * DAY,
         organization: None,
         renewal: Some(30 * DAY),
     }
 }
 
 fn signer(from: i64, to: i64) -> Signer {
-    let facts = Facts { not_before: at(from), not_after: at(to), ..Facts::default() };
-    Signer { certificate: "certificate".to_owned(), key: "key".to_owned(), facts }
+    let info = CertificateInfo { not_before: at(from), not_after: at(to), ..CertificateInfo::default() };
+    Signer { certificate: "certificate".to_owned(), key: "key".to_owned(), info }
 }
 
 #[test]
 fn each_ca_step_is_due_at_the_right_time() {
-    let life = 3 * LEAD;
-    let single = CertificateAuthority::lone(signer(0, life));
-    let step = |authority: Option<&CertificateAuthority>, now| step(authority, &DesiredCa::default(), now);
-    let with_next = CertificateAuthority { next: Some(signer(2 * LEAD, 5 * LEAD)), ..single.clone() };
-    let previous = made(at(0)).current;
-    let end = previous.facts.not_after.as_second();
-    let current = signer(end - LEAD, end + 2 * LEAD);
+    let life = 3 * LEAD_TIME;
+    let single = CertificateAuthority::new(signer(0, life));
+    let step =
+        |authority: Option<&CertificateAuthority>, now| next_ca_step(authority, &DesiredCa::default(), now);
+    let with_next =
+        CertificateAuthority { next: Some(signer(2 * LEAD_TIME, 5 * LEAD_TIME)), ..single.clone() };
+    let previous = generate_ca(at(0)).current;
+    let end = previous.info.not_after.as_second();
+    let current = signer(end - LEAD_TIME, end + 2 * LEAD_TIME);
     let with_previous =
-        CertificateAuthority { old: previous.certificate, ..CertificateAuthority::lone(current) };
+        CertificateAuthority { old: previous.certificate, ..CertificateAuthority::new(current) };
 
     for (authority, now, expected) in [
-        (None, 0, Step::Make(Why::Lost)),
-        (Some(&single), 2 * LEAD - 1, Step::Keep),
-        (Some(&single), 2 * LEAD, Step::AddNext),
-        (Some(&with_next), 3 * LEAD - 1, Step::Keep),
-        (Some(&single), life - 1, Step::AddNext),
-        (Some(&single), life, Step::Make(Why::Expired)),
-        (Some(&with_next), life, Step::Make(Why::Expired)),
-        (Some(&with_previous), end - 1, Step::Keep),
-        (Some(&with_previous), end, Step::ForgetOld),
+        (None, 0, CaStep::Generate(GenerateReason::Lost)),
+        (Some(&single), 2 * LEAD_TIME - 1, CaStep::Keep),
+        (Some(&single), 2 * LEAD_TIME, CaStep::AddNext),
+        (Some(&with_next), 3 * LEAD_TIME - 1, CaStep::Keep),
+        (Some(&single), life - 1, CaStep::AddNext),
+        (Some(&single), life, CaStep::Generate(GenerateReason::Expired)),
+        (Some(&with_next), life, CaStep::Generate(GenerateReason::Expired)),
+        (Some(&with_previous), end - 1, CaStep::Keep),
+        (Some(&with_previous), end, CaStep::RemoveOld),
     ] {
         assert_eq!(step(authority, at(now)), expected, "{now}");
     }
 
-    let with_next = CertificateAuthority { current: signer(0, 4 * LEAD), ..with_next };
-    assert_eq!(step(Some(&with_next), at(3 * LEAD + BACKDATED - 1)), Step::Keep);
-    assert_eq!(step(Some(&with_next), at(3 * LEAD + BACKDATED)), Step::Promote);
+    let with_next = CertificateAuthority { current: signer(0, 4 * LEAD_TIME), ..with_next };
+    assert_eq!(step(Some(&with_next), at(3 * LEAD_TIME + BACKDATED - 1)), CaStep::Keep);
+    assert_eq!(step(Some(&with_next), at(3 * LEAD_TIME + BACKDATED)), CaStep::Promote);
 }
 
 #[test]
 fn user_certificate_is_reissued_near_expiry_or_when_the_signing_ca_changes() {
     let start = at(1_790_000_000);
-    let authority = made(start);
+    let authority = generate_ca(start);
     let wanted = user();
-    assert_eq!(wanted.due(None, &authority, start), Some(Due::Missing));
+    assert_eq!(wanted.issue_reason(None, &authority, start), Some(IssueReason::Missing));
 
     let signed = wanted.issue(&authority, start, &fresh_key().unwrap()).unwrap();
     let present = Some((signed.certificate.as_str(), signed.key.as_str()));
     let due = |authority: &CertificateAuthority, days: i64| {
-        wanted.due(present, authority, later(start, days * DAY))
+        wanted.issue_reason(present, authority, later(start, days * DAY))
     };
     assert_eq!(due(&authority, 334), None);
-    assert_eq!(due(&authority, 335), Some(Due::Old));
-    assert!(matches!(due(&made(start), 1), Some(Due::Invalid(_))), "signed by another CA");
+    assert_eq!(due(&authority, 335), Some(IssueReason::Expiring));
+    assert!(matches!(due(&generate_ca(start), 1), Some(IssueReason::Invalid(_))), "signed by another CA");
 
-    let mut desired = DesiredCa { nodes_follow: true, ..DesiredCa::default() };
+    let mut desired = DesiredCa { nodes_up_to_date: true, ..DesiredCa::default() };
     desired.spec.generation = Some(1);
-    let next = take(Some(authority), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
+    let next = apply_ca_step(Some(authority), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
     assert_eq!(due(&next, 1), None, "the next CA does not sign yet");
-    let next = take(Some(next), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
-    assert!(matches!(due(&next, 1), Some(Due::Invalid(_))));
+    let next = apply_ca_step(Some(next), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
+    assert!(matches!(due(&next, 1), Some(IssueReason::Invalid(_))));
 }
 
 #[test]
 fn certificate_does_not_outlive_its_ca() {
-    let authority = made(at(1_790_000_000));
-    let end = authority.current.facts.not_after;
+    let authority = generate_ca(at(1_790_000_000));
+    let end = authority.current.info.not_after;
     let signed = user().issue(&authority, later(end, -10 * DAY), &fresh_key().unwrap()).unwrap();
 
-    assert_eq!(Facts::read(&signed.certificate).unwrap().not_after, end);
+    assert_eq!(CertificateInfo::read(&signed.certificate).unwrap().not_after, end);
     let present = Some((&*signed.certificate, &*signed.key));
-    assert_eq!(user().due(present, &authority, later(end, -DAY)), None, "renewal would not extend it");
+    assert_eq!(
+        user().issue_reason(present, &authority, later(end, -DAY)),
+        None,
+        "renewal would not extend it"
+    );
 }
 
 #[test]
 fn certificate_contains_dns_names_and_ip_addresses() {
     let now = at(1_790_000_000);
     let names = ["10.0.0.7", "2001:db8::7", "kafka.example.org"].map(str::to_owned);
-    let wanted = Wanted { names: names.clone().into(), purpose: Purpose::Both, ..user() };
-    let signed = wanted.issue(&made(now), now, &fresh_key().unwrap()).unwrap();
+    let wanted =
+        DesiredCertificate { names: names.clone().into(), purpose: CertificatePurpose::Both, ..user() };
+    let signed = wanted.issue(&generate_ca(now), now, &fresh_key().unwrap()).unwrap();
 
-    let facts = Facts::read(&signed.certificate).unwrap();
+    let facts = CertificateInfo::read(&signed.certificate).unwrap();
     assert_eq!(facts.names, names.into());
     assert!(
-        !facts.is_late(later(now, 304 * DAY)) && facts.is_late(later(now, 305 * DAY)),
+        !facts.is_renewal_overdue(later(now, 304 * DAY)) && facts.is_renewal_overdue(later(now, 305 * DAY)),
         "valid for 365 days"
     );
 }
@@ -116,8 +123,8 @@ fn certificate_contains_dns_names_and_ip_addresses() {
 fn pkcs12_stores_round_trip() {
     use p12_keystore::{KeyStore, Pkcs12ImportPolicy};
     let now = at(1_790_000_000);
-    let one = made(now);
-    let other = made(now);
+    let one = generate_ca(now);
+    let other = generate_ca(now);
     let read = |bytes: &[u8]| KeyStore::from_pkcs12(bytes, "secret", Pkcs12ImportPolicy::Strict).unwrap();
 
     let both = one.trusted() + &other.trusted();
@@ -151,14 +158,14 @@ fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files
         run(&format!("openssl {key} >key; openssl req -x509 -utf8 -key key -subj {subject} -out ca"));
         let data = [("tls.crt", "cat ca"), ("tls.key", key_file)]
             .map(|(name, script)| (name.to_owned(), bytes(&run(script))));
-        let now = Facts::read(&run("cat ca")).unwrap().not_before;
+        let now = CertificateInfo::read(&run("cat ca")).unwrap().not_before;
         let secret = Secret { data: Some(data.into()), ..Secret::default() };
 
         let ca = user_provided::authority(&secret, BTreeSet::new(), now).unwrap();
-        let previous = made(now).current;
+        let previous = generate_ca(now).current;
         for (name, pem) in [
             ("leaf", user().sign(&ca, now, &fresh_key().unwrap()).unwrap()),
-            ("cross", previous.vouch_for(&ca.current, now).unwrap()),
+            ("cross", previous.cross_sign(&ca.current, now).unwrap()),
             ("previous", previous.certificate),
         ] {
             std::fs::write(directory.path().join(name), pem).unwrap();

@@ -1,53 +1,56 @@
 //! Reads user-provided certificates and CAs from Secrets in cert-manager's layout. Each is validated before
 //! any node receives it.
 
-use super::{CertificateAuthority, DAY, Facts, Signed, Wanted, authority::Signer, each, text};
+use super::{
+    CertificateAuthority, CertificateInfo, CertificateWithKey, DAY, DesiredCertificate, authority::Signer,
+    split_bundle, text,
+};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
-use ottla_api::names::{AUTHORITIES_FILE, CERTIFICATE_FILE, KEY_FILE};
-use ottla_client::admin::{Identity, Purpose};
+use ottla_api::names::{CA_FILE, CERTIFICATE_FILE, KEY_FILE};
+use ottla_client::admin::{CertificatePurpose, Identity};
 use rcgen::KeyPair;
 use std::collections::BTreeSet;
 
 /// The reason for rejecting a Secret. Each message is appended to the Secret's name.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unusable {
+pub enum UnusableSecret {
     /// The Secret does not exist.
     #[error("does not exist")]
     Missing,
     /// A key of the Secret is missing or is not PEM.
     #[error("has no valid PEM data in {0}")]
-    Lacks(&'static str),
+    MissingPem(&'static str),
     /// The private key does not match the certificate.
     #[error("has a tls.key that is encrypted or does not match the first certificate in tls.crt")]
-    Key,
+    KeyMismatch,
     /// The certificate is outside its validity period.
     #[error("has a certificate that is expired or not yet valid (valid from {0} to {1})")]
-    Time(Timestamp, Timestamp),
+    OutsideValidity(Timestamp, Timestamp),
     /// The certificate does not cover the advertised host.
     #[error("has a certificate that is not valid for host {0}")]
-    Host(String),
+    HostMismatch(String),
     /// The certificate cannot be used as a CA.
     #[error("has no CA that can sign certificates for this cluster: {0}")]
-    Signs(String),
+    CannotSign(String),
 }
 
 /// Reads a value of a Secret, without a byte order mark or surrounding whitespace.
 ///
 /// # Errors
 /// Fails if the value is missing or empty.
-pub fn part<'a>(secret: &'a Secret, key: &'static str) -> Result<&'a str, Unusable> {
+pub fn required_text<'a>(secret: &'a Secret, key: &'static str) -> Result<&'a str, UnusableSecret> {
     let found = text(secret, key).map(|value| value.trim_start_matches('\u{feff}').trim());
-    found.filter(|value| !value.is_empty()).ok_or(Unusable::Lacks(key))
+    found.filter(|value| !value.is_empty()).ok_or(UnusableSecret::MissingPem(key))
 }
 
 /// The CA certificates in `ca.crt`.
 ///
 /// # Errors
 /// Fails if it contains no certificate.
-pub fn trusted(secret: &Secret) -> Result<String, Unusable> {
-    let all: String = each(part(secret, AUTHORITIES_FILE)?).map(|(pem, _)| pem).collect();
-    if all.is_empty() { Err(Unusable::Lacks(AUTHORITIES_FILE)) } else { Ok(all) }
+pub fn trusted(secret: &Secret) -> Result<String, UnusableSecret> {
+    let all: String = split_bundle(required_text(secret, CA_FILE)?).map(|(pem, _)| pem).collect();
+    if all.is_empty() { Err(UnusableSecret::MissingPem(CA_FILE)) } else { Ok(all) }
 }
 
 /// Reads the certificate for a listener that advertises `host`, with as much of its chain as the Secret
@@ -55,11 +58,15 @@ pub fn trusted(secret: &Secret) -> Result<String, Unusable> {
 ///
 /// # Errors
 /// Fails if clients would reject the certificate.
-pub fn certificate(secret: &Secret, host: Option<&str>, now: Timestamp) -> Result<Signed, Unusable> {
+pub fn certificate(
+    secret: &Secret,
+    host: Option<&str>,
+    now: Timestamp,
+) -> Result<CertificateWithKey, UnusableSecret> {
     let (leaf, info, parents) = read(secret, now)?;
-    match host.filter(|host| !info.is_for(host)) {
-        Some(host) => Err(Unusable::Host(host.to_owned())),
-        None => Ok(Signed { certificate: leaf.certificate + &parents, ..leaf }),
+    match host.filter(|host| !info.matches_host(host)) {
+        Some(host) => Err(UnusableSecret::HostMismatch(host.to_owned())),
+        None => Ok(CertificateWithKey { certificate: leaf.certificate + &parents, ..leaf }),
     }
 }
 
@@ -71,47 +78,54 @@ pub fn authority(
     secret: &Secret,
     names: BTreeSet<String>,
     now: Timestamp,
-) -> Result<CertificateAuthority, Unusable> {
+) -> Result<CertificateAuthority, UnusableSecret> {
     let (ca, info, parents) = read(secret, now)?;
-    if !info.is_authority {
-        return Err(Unusable::Signs("its certificate lacks CA:TRUE".to_owned()));
+    if !info.is_ca {
+        return Err(UnusableSecret::CannotSign("its certificate lacks CA:TRUE".to_owned()));
     }
 
-    let authority =
-        CertificateAuthority::given(Signer::read(&ca.certificate, &ca.key).ok_or(Unusable::Key)?, parents);
+    let authority = CertificateAuthority::user_provided(
+        Signer::read(&ca.certificate, &ca.key).ok_or(UnusableSecret::KeyMismatch)?,
+        parents,
+    );
 
     // The sample is thrown away, so any key will do.
-    let key = KeyPair::from_pem(&ca.key).map_err(|_| Unusable::Key)?;
-    let wanted = Wanted {
+    let key = KeyPair::from_pem(&ca.key).map_err(|_| UnusableSecret::KeyMismatch)?;
+    let wanted = DesiredCertificate {
         subject: "sample".to_owned(),
         names,
-        purpose: Purpose::Both,
-        life: DAY,
+        purpose: CertificatePurpose::Both,
+        validity: DAY,
         organization: None,
         renewal: None,
     };
-    let sample = wanted.issue(&authority, now, &key).map_err(|error| Unusable::Signs(error.to_string()))?;
-    match wanted.due(Some((&sample.certificate, &ca.key)), &authority, now) {
-        Some(reason) => Err(Unusable::Signs(reason.to_string())),
+    let sample =
+        wanted.issue(&authority, now, &key).map_err(|error| UnusableSecret::CannotSign(error.to_string()))?;
+    match wanted.issue_reason(Some((&sample.certificate, &ca.key)), &authority, now) {
+        Some(reason) => Err(UnusableSecret::CannotSign(reason.to_string())),
         None => Ok(authority),
     }
 }
 
 /// Returns the first certificate with its key, its parsed fields, and the rest of the chain.
-fn read(secret: &Secret, now: Timestamp) -> Result<(Signed, Facts, String), Unusable> {
-    let chain: Vec<_> = each(part(secret, CERTIFICATE_FILE)?).collect();
-    let (certificate, info) = chain.first().cloned().ok_or(Unusable::Lacks(CERTIFICATE_FILE))?;
-    let key = format!("{}\n", without_leading_blocks(part(secret, KEY_FILE)?));
+fn read(
+    secret: &Secret,
+    now: Timestamp,
+) -> Result<(CertificateWithKey, CertificateInfo, String), UnusableSecret> {
+    let chain: Vec<_> = split_bundle(required_text(secret, CERTIFICATE_FILE)?).collect();
+    let (certificate, info) = chain.first().cloned().ok_or(UnusableSecret::MissingPem(CERTIFICATE_FILE))?;
+    let key = format!("{}\n", without_leading_blocks(required_text(secret, KEY_FILE)?));
 
     Identity::read(certificate.as_bytes(), key.as_bytes(), certificate.as_bytes())
-        .map_err(|_| Unusable::Key)?;
+        .map_err(|_| UnusableSecret::KeyMismatch)?;
     if !(info.not_before..info.not_after).contains(&now) {
-        return Err(Unusable::Time(info.not_before, info.not_after));
+        return Err(UnusableSecret::OutsideValidity(info.not_before, info.not_after));
     }
 
-    let roots = each(part(secret, AUTHORITIES_FILE).unwrap_or_default()).filter(|root| !chain.contains(root));
+    let roots =
+        split_bundle(required_text(secret, CA_FILE).unwrap_or_default()).filter(|root| !chain.contains(root));
     let parents = chain.iter().skip(1).cloned().chain(roots).map(|(pem, _)| pem).collect();
-    Ok((Signed { certificate, key }, info, parents))
+    Ok((CertificateWithKey { certificate, key }, info, parents))
 }
 
 /// Drops the PEM blocks before a private key, such as the `EC PARAMETERS` that `openssl ecparam` writes.

@@ -43,15 +43,15 @@ pub(super) async fn reconcile(
         spec::security::require_authentication(&resource.spec)?;
     }
     let cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
-    check::configuration::judge(&cluster)?;
+    check::configuration::validate(&cluster)?;
 
     let applied = apply::foundation(&cluster, observed, None, context).await?;
-    apply::budgets(&cluster, observed, &BTreeSet::new(), context).await?;
+    apply::pdbs(&cluster, observed, &BTreeSet::new(), context).await?;
     let is_waiting = start_nodes(&cluster, observed, &applied.addresses, context).await?;
 
     // An address of the Kubernetes node is known only once the pod runs.
     let wanted = addresses::wanted(&cluster, observed, &applied.addresses);
-    addresses::tell(&cluster, &wanted, applied.certificates.operator.as_ref()).await;
+    addresses::update_advertised(&cluster, &wanted, applied.certificates.operator.as_ref()).await;
 
     let outcome = match applied.certificates.unusable.first() {
         Some(problem) => Outcome::degraded("SecretUnusable", problem.clone(), false),
@@ -64,7 +64,7 @@ pub(super) async fn reconcile(
     };
     reporting::write(resource, status, &outcome, Vec::new(), context).await?;
 
-    Ok(if is_waiting { WHILE_ADOPTING } else { reporting::UNDER_WAY })
+    Ok(if is_waiting { WHILE_ADOPTING } else { reporting::IN_PROGRESS_REQUEUE })
 }
 
 /// `source` stops nothing: an outdated manifest has it for all nodes.
@@ -111,7 +111,7 @@ async fn start_nodes(
             }
         }
 
-        let request_body = rendered.sent();
+        let request_body = rendered.raw_json();
         writer.apply(namespace, &[rendered.config_map], &observed.config_maps).await?;
         writer
             .apply_as(namespace, &[rendered.stateful_set], &observed.stateful_sets, |_| request_body.clone())

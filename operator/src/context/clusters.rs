@@ -1,7 +1,8 @@
 //! The operator's in-memory state of each cluster.
 
 use super::{
-    outages::Outages, problem_timers::Troubles, readings::Reading, rolls::Rolls, tenants::TenantAccess,
+    outages::Outages, problem_timers::ProblemTimers, readings::ClusterReading, rolls::Rolls,
+    tenants::TenantAccess,
 };
 use crate::triggers::ClusterKey;
 use ottla_api::{Guarded, KafkaCluster};
@@ -19,13 +20,13 @@ pub type ReplicationFactors = BTreeMap<Str, usize>;
 #[derive(Debug, Default)]
 pub struct ClusterState {
     /// Since when each condition has been failing.
-    pub troubles: Troubles,
+    pub troubles: ProblemTimers,
     /// The grace periods of offline partitions and unreachable listeners.
     pub outages: Outages,
     /// The most recent rolling restarts.
     pub rolls: Rolls,
     pub(super) tenant_access: TenantAccess,
-    reading: Option<Reading>,
+    reading: Option<ClusterReading>,
     requested_replication: Option<ReplicationFactors>,
     full_volumes: BTreeSet<String>,
     substitute: Option<Box<KafkaCluster>>,
@@ -86,13 +87,13 @@ impl ClusterStates {
     }
 
     /// Reads what the brokers of a cluster have reported.
-    pub fn reading<T>(&self, key: &ClusterKey, read: impl FnOnce(&Reading) -> T) -> Option<T> {
+    pub fn reading<T>(&self, key: &ClusterKey, read: impl FnOnce(&ClusterReading) -> T) -> Option<T> {
         self.read(key, |state| state.reading.as_ref().map(read))?
     }
 
     /// Changes what the brokers of a cluster have reported.
-    pub fn update_reading<T>(&self, key: &ClusterKey, change: impl FnOnce(&mut Reading) -> T) -> T {
-        self.update(key, |state| change(state.reading.get_or_insert_with(Reading::default)))
+    pub fn update_reading<T>(&self, key: &ClusterKey, change: impl FnOnce(&mut ClusterReading) -> T) -> T {
+        self.update(key, |state| change(state.reading.get_or_insert_with(ClusterReading::default)))
     }
 
     /// Drops the readings of all other clusters, including those that a poll stored after a deletion.
@@ -195,7 +196,7 @@ mod tests {
         states.retain_readings(|_| false);
         states.remove(&key("other"));
 
-        assert!(states.reading(&demo, Reading::clone).is_none());
+        assert!(states.reading(&demo, ClusterReading::clone).is_none());
         assert_eq!(states.full_volumes(&demo).len(), 1);
     }
 }

@@ -13,7 +13,7 @@ pub mod tenants;
 
 pub use clusters::{ClusterState, ClusterStates, ReplicationFactors};
 pub use outages::{OutageKey, Outages};
-pub use problem_timers::Troubles;
+pub use problem_timers::ProblemTimers;
 pub use secret_versions::SecretVersions;
 pub use tenants::TenantState;
 
@@ -71,7 +71,7 @@ pub struct Context {
     /// The clusters' metadata.
     pub metadata: Metadata,
     /// The watch of Kubernetes nodes.
-    pub kube_nodes: kube_nodes::Watched,
+    pub kube_nodes: kube_nodes::KubeNodeWatch,
     /// The in-memory state of each cluster.
     pub clusters: ClusterStates,
     /// Notified when the web UI shows consumer lag. Brokers are only asked for it then.
@@ -91,13 +91,13 @@ impl Context {
     pub fn remove_cluster(&self, key: &ClusterKey) {
         self.clusters.remove(key);
 
-        self.metadata.forget(key);
-        self.kafka.identities.forget(key);
+        self.metadata.unfollow(key);
+        self.kafka.identities.remove(key);
         self.metrics.certificates.forget(&key.namespace, &key.name);
     }
 
     /// Publishes an event if the reason of the `Ready` condition has changed. Failures are only logged.
-    pub async fn tell(&self, object: &ObjectReference, previous: &[Condition], outcome: &Outcome) {
+    pub async fn publish_outcome(&self, object: &ObjectReference, previous: &[Condition], outcome: &Outcome) {
         let ready = previous.iter().find(|c| c.type_ == "Ready");
         if ready.is_some_and(|c| c.reason == outcome.reason) {
             return;
@@ -123,9 +123,9 @@ struct Failures {
 }
 
 impl Backoff {
-    const FIRST: Duration = Duration::from_millis(500);
+    const INITIAL_DELAY: Duration = Duration::from_millis(500);
     /// Kept short, because the cause of a failure can disappear without a watch event.
-    const LONGEST: Duration = Duration::from_secs(10);
+    const MAX_DELAY: Duration = Duration::from_secs(10);
 
     /// The delay after one more failure of `key`.
     pub fn failed(&self, key: &str) -> Duration {
@@ -151,7 +151,8 @@ impl Backoff {
 
 /// Delay after the `attempt`th failure in a row (from 1); `jitter` in 0..256 spreads it over the upper half.
 fn delay(attempt: u32, jitter: u8) -> Duration {
-    let doubled = Backoff::FIRST.saturating_mul(1 << attempt.saturating_sub(1).min(16)).min(Backoff::LONGEST);
+    let doubled =
+        Backoff::INITIAL_DELAY.saturating_mul(1 << attempt.saturating_sub(1).min(16)).min(Backoff::MAX_DELAY);
     doubled / 2 + doubled / 2 * u32::from(jitter) / 255
 }
 
@@ -164,7 +165,7 @@ mod tests {
         let all: Vec<_> = (1..20).map(|attempt| delay(attempt, 255)).collect();
         assert!(all.is_sorted());
         assert_eq!(all.first(), Some(&Duration::from_millis(500)));
-        assert_eq!(all.last(), Some(&Backoff::LONGEST));
+        assert_eq!(all.last(), Some(&Backoff::MAX_DELAY));
         assert_eq!(delay(3, 0), Duration::from_secs(1));
     }
 
@@ -174,7 +175,7 @@ mod tests {
         for _ in 0..10 {
             backoff.failed("a");
         }
-        assert!(backoff.failed("a") >= Backoff::LONGEST / 2);
+        assert!(backoff.failed("a") >= Backoff::MAX_DELAY / 2);
         assert!(backoff.failed("b") < Duration::from_secs(1));
 
         backoff.succeeded("a");

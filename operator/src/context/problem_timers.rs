@@ -6,26 +6,26 @@ use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 
 /// For nodes that are unreachable from the operator or from each other.
-const PASSING: Duration = Duration::from_secs(30);
+const UNREACHABLE_GRACE: Duration = Duration::from_secs(30);
 /// Short, because clients block on partitions without a leader.
-const SHORT: Duration = Duration::from_secs(10);
+const OFFLINE_GRACE: Duration = Duration::from_secs(10);
 /// A Gateway reports within seconds, unless its controller is restarting.
-const ROUTE: Duration = Duration::from_secs(120);
+const ROUTE_GRACE: Duration = Duration::from_secs(120);
 /// Provisioning a load balancer and its DNS record takes minutes.
-const LONG: Duration = Duration::from_secs(300);
+const ADDRESS_GRACE: Duration = Duration::from_secs(300);
 
 /// A condition type and reason.
-type Trouble = (ConditionType, &'static str);
+type ProblemKey = (ConditionType, &'static str);
 
 /// When each problem of a cluster was first seen.
 #[derive(Debug, Default)]
-pub struct Troubles(HashMap<Trouble, Instant>);
+pub struct ProblemTimers(HashMap<ProblemKey, Instant>);
 
-impl Troubles {
+impl ProblemTimers {
     /// Records a problem. Returns whether it has lasted long enough to be reported.
-    pub fn lasts(&mut self, problem: Trouble, now: Instant) -> bool {
+    pub fn should_report(&mut self, problem: ProblemKey, now: Instant) -> bool {
         let since = *self.0.entry(problem).or_insert(now);
-        now.duration_since(since) >= patience(problem.1)
+        now.duration_since(since) >= grace_period(problem.1)
     }
 
     /// Clears the problems of a condition that is healthy again.
@@ -38,12 +38,12 @@ impl Troubles {
     }
 }
 
-fn patience(reason: &str) -> Duration {
+fn grace_period(reason: &str) -> Duration {
     match reason {
-        "ControllersUnreachable" | "BrokerFenced" | "BrokerUnreached" => PASSING,
-        "PartitionsOffline" => SHORT,
-        "RoutePending" => ROUTE,
-        "AddressPending" => LONG,
+        "ControllersUnreachable" | "BrokerFenced" | "BrokerUnreached" => UNREACHABLE_GRACE,
+        "PartitionsOffline" => OFFLINE_GRACE,
+        "RoutePending" => ROUTE_GRACE,
+        "AddressPending" => ADDRESS_GRACE,
         _ => Duration::ZERO,
     }
 }
@@ -61,7 +61,9 @@ mod tests {
         let ready = ConditionType::Ready;
         let listeners = ConditionType::ListenersReady;
         let reports = |problem, second| {
-            states.update(&key, |state| state.troubles.lasts(problem, start + Duration::from_secs(second)))
+            states.update(&key, |state| {
+                state.troubles.should_report(problem, start + Duration::from_secs(second))
+            })
         };
 
         let fenced = (ready, "BrokerFenced");

@@ -14,7 +14,7 @@ use tokio::{sync::watch, time::Instant};
 
 /// The latest statistics from the brokers of one cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Reading {
+pub struct ClusterReading {
     /// The hanging transactions, or `None` if unknown.
     pub hanging: Option<BTreeSet<LateTransaction>>,
     /// Traffic samples, oldest first.

@@ -1,7 +1,7 @@
 //! Publishes Kubernetes events, and writes the status of resources that cannot be parsed.
 
 use super::Context;
-use crate::{clock, lease::REQUEST, write::WriteError};
+use crate::{clock, lease::KUBE_REQUEST_TIMEOUT, write::WriteError};
 use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::{
@@ -35,28 +35,33 @@ pub enum ReportError {
 pub struct Events {
     client: Client,
     reporter: Reporter,
-    told: Mutex<HashMap<Told, Instant>>,
-    under_way: Arc<Semaphore>,
+    published: Mutex<HashMap<EventKey, Instant>>,
+    in_flight: Arc<Semaphore>,
 }
 
 /// The object's UID, whether the event is a warning, its reason and its note.
-type Told = (Option<String>, bool, String, String);
+type EventKey = (Option<String>, bool, String, String);
 
 /// An identical event is not published again within this time.
-const AGAIN: Duration = Duration::from_secs(600);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
 /// Events are published in the background. Callers only wait when this many are in flight.
-const AT_ONCE: usize = 32;
+const MAX_IN_FLIGHT: usize = 32;
 
 impl Events {
     /// Creates a publisher with `instance` as the reporting instance.
     pub fn new(client: Client, instance: &str) -> Self {
         let reporter = Reporter { controller: FIELD_MANAGER.to_owned(), instance: Some(instance.to_owned()) };
-        Self { client, reporter, told: Mutex::default(), under_way: Arc::new(Semaphore::new(AT_ONCE)) }
+        Self {
+            client,
+            reporter,
+            published: Mutex::default(),
+            in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
+        }
     }
 
-    fn is_news(&self, key: Told, now: Instant) -> bool {
-        let mut published = self.told.lock();
-        published.retain(|_, at| now.saturating_duration_since(*at) < AGAIN);
+    fn should_publish(&self, key: EventKey, now: Instant) -> bool {
+        let mut published = self.published.lock();
+        published.retain(|_, at| now.saturating_duration_since(*at) < REPEAT_INTERVAL);
         let before = published.len();
         published.entry(key).or_insert(now);
         published.len() > before
@@ -74,7 +79,7 @@ pub async fn event(
     let note: String = note.chars().take(1000).collect();
     let events = &context.events;
     let key = (object.uid.clone(), type_ == EventType::Warning, reason.to_owned(), note.clone());
-    if !events.is_news(key, Instant::now()) {
+    if !events.should_publish(key, Instant::now()) {
         return;
     }
 
@@ -85,15 +90,15 @@ pub async fn event(
         action: "Reconcile".to_owned(),
         secondary: None,
     };
-    context.metrics.writes();
+    context.metrics.count_write();
 
     // Use a new recorder for each event. A shared one would treat events with the same reason as a series and
     // show only the first note.
     let recorder = Recorder::new(events.client.clone(), events.reporter.clone());
-    let permit = Arc::clone(&events.under_way).acquire_owned().await;
+    let permit = Arc::clone(&events.in_flight).acquire_owned().await;
     let object = object.clone();
     tokio::spawn(async move {
-        match tokio::time::timeout(REQUEST, recorder.publish(&event, &object)).await {
+        match tokio::time::timeout(KUBE_REQUEST_TIMEOUT, recorder.publish(&event, &object)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(
                 object = object.name.as_deref(), reason = event.reason, %error,
@@ -167,7 +172,7 @@ mod tests {
         let start = Instant::now();
         let should_publish = |note: &str, seconds| {
             let key = (Some("uid".to_owned()), false, "TopicDeleted".to_owned(), note.to_owned());
-            events.is_news(key, start + Duration::from_secs(seconds))
+            events.should_publish(key, start + Duration::from_secs(seconds))
         };
 
         assert!(should_publish("a", 0) && should_publish("b", 1));

@@ -6,7 +6,7 @@ use serde::Serialize;
 use std::collections::VecDeque;
 
 /// The number of rolling restarts kept per cluster.
-const KEPT: usize = 5;
+const MAX_ROLLS: usize = 5;
 
 /// The rolling restarts of a cluster, oldest first.
 #[derive(Debug, Default)]
@@ -19,14 +19,14 @@ pub struct Roll {
     /// The changes applied, without duplicates.
     pub changes: Vec<String>,
     /// The restarts in order of their start, at most one per node.
-    pub restarts: Vec<Absence>,
+    pub restarts: Vec<NodeDowntime>,
     /// Whether all restarted nodes are ready and no more restarts are planned.
     pub is_over: bool,
 }
 
 /// The downtime of one node during a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Absence {
+pub struct NodeDowntime {
     /// The node's id.
     pub node: i32,
     /// The uid of the pod that was deleted.
@@ -40,7 +40,7 @@ pub struct Absence {
 
 impl Rolls {
     /// Records that a node's pod `uid` was deleted to apply `changes`.
-    pub fn began(&mut self, node: i32, uid: &str, changes: &[String], now: Timestamp) {
+    pub fn record_restart(&mut self, node: i32, uid: &str, changes: &[String], now: Timestamp) {
         let rolls = &mut self.0;
         if rolls.iter().flat_map(|roll| &roll.restarts).any(|restart| restart.uid == uid) {
             return;
@@ -50,7 +50,7 @@ impl Rolls {
             .back()
             .is_none_or(|last| last.is_over || last.restarts.iter().any(|restart| restart.node == node))
         {
-            rolls.drain(..rolls.len().saturating_sub(KEPT - 1));
+            rolls.drain(..rolls.len().saturating_sub(MAX_ROLLS - 1));
             rolls.push_back(Roll::default());
         }
 
@@ -58,12 +58,17 @@ impl Rolls {
         let new_changes: Vec<_> =
             changes.iter().filter(|change| !roll.changes.contains(change)).cloned().collect();
         roll.changes.extend(new_changes);
-        roll.restarts.push(Absence { node, uid: uid.to_owned(), from: now.as_millisecond(), until: None });
+        roll.restarts.push(NodeDowntime {
+            node,
+            uid: uid.to_owned(),
+            from: now.as_millisecond(),
+            until: None,
+        });
     }
 
     /// Ends the downtimes for which `is_over` returns true. If no plan remains, a rolling restart ends with
     /// its last downtime.
-    pub fn observe(&mut self, is_over: impl Fn(&Absence) -> bool, has_plan: bool, now: Timestamp) {
+    pub fn observe(&mut self, is_over: impl Fn(&NodeDowntime) -> bool, has_plan: bool, now: Timestamp) {
         let rolls = &mut self.0;
         let count = rolls.len();
         for (index, roll) in rolls.iter_mut().enumerate() {
@@ -100,13 +105,13 @@ mod tests {
         let mut rolls = Rolls::default();
         let image = ["image".to_owned()];
 
-        rolls.began(1, "a", &image, at(1));
-        rolls.began(1, "a", &image, at(2));
+        rolls.record_restart(1, "a", &image, at(1));
+        rolls.record_restart(1, "a", &image, at(2));
         rolls.observe(|_| false, false, at(3));
         rolls.observe(|_| true, true, at(4));
-        rolls.began(0, "b", &image, at(5));
+        rolls.record_restart(0, "b", &image, at(5));
         rolls.observe(|_| true, false, at(6));
-        rolls.began(2, "c", &[], at(7));
+        rolls.record_restart(2, "c", &[], at(7));
 
         let [last, first] = &rolls.newest_first()[..] else { panic!("not two rolls") };
         let times: Vec<_> =
@@ -118,7 +123,7 @@ mod tests {
     #[test]
     fn repeated_restart_starts_a_new_roll_and_evicts_the_oldest() {
         let mut rolls = Rolls::default();
-        (0..9).for_each(|count| rolls.began(0, &count.to_string(), &[], at(count)));
+        (0..9).for_each(|count| rolls.record_restart(0, &count.to_string(), &[], at(count)));
         let start_times: Vec<_> = rolls.newest_first().iter().map(|roll| roll.restarts[0].from).collect();
         assert_eq!(start_times, [8, 7, 6, 5, 4]);
     }

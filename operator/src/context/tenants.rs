@@ -99,7 +99,7 @@ impl TenantState {
         let previous =
             self.clusters.update(cluster, |state| state.tenant_access.readers.replace(Arc::clone(&readers)));
         if previous != Some(readers) {
-            self.user_triggers.call(cluster.clone(), Duration::ZERO);
+            self.user_triggers.schedule(cluster.clone(), Duration::ZERO);
         }
     }
 
@@ -113,7 +113,7 @@ impl TenantState {
         let previous =
             self.clusters.update(cluster, |state| state.tenant_access.users.replace(counts.clone()));
         if previous != Some(counts) {
-            self.tenant_triggers.call(cluster.clone(), Duration::ZERO);
+            self.tenant_triggers.schedule(cluster.clone(), Duration::ZERO);
         }
     }
 
@@ -129,7 +129,7 @@ impl TenantState {
             .clusters
             .update(cluster, |state| state.tenant_access.unmanaged_users.replace(Arc::clone(&users)));
         if previous != Some(users) {
-            self.tenant_triggers.call(cluster.clone(), Duration::ZERO);
+            self.tenant_triggers.schedule(cluster.clone(), Duration::ZERO);
         }
     }
 

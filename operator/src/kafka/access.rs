@@ -44,7 +44,7 @@ pub type Acl<'a> = (&'a str, &'a AclEntry);
 
 /// A salted SCRAM password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Salted {
+pub struct SaltedPassword {
     /// The salt.
     pub salt: Vec<u8>,
     /// The number of hash iterations.
@@ -67,7 +67,7 @@ pub type Credential<'a> = (&'a str, i8);
 pub type QuotaChange = (String, Option<f64>);
 
 /// The result of each change, in request order.
-pub type Outcomes = Vec<Result<(), KafkaError>>;
+pub type ChangeResults = Vec<Result<(), KafkaError>>;
 
 impl AclEntry {
     /// Converts a metadata record.
@@ -88,7 +88,7 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed. Some ACLs may still have been created.
-    pub async fn create_acls(&self, acls: &[Acl<'_>]) -> Result<Outcomes, KafkaError> {
+    pub async fn create_acls(&self, acls: &[Acl<'_>]) -> Result<ChangeResults, KafkaError> {
         let creation = |(principal, entry): &Acl<'_>| AclCreation {
             resource_type: entry.resource_type,
             resource_name: entry.name.as_str().into(),
@@ -103,7 +103,7 @@ impl Admin {
 
         let response = self.change(&CreateAclsRequest { creations, ..CreateAclsRequest::default() }).await?;
         let results = response.results.iter();
-        all(
+        collect_results(
             acls.len(),
             results.map(|result| KafkaError::check(result.error_code, result.error_message.as_ref())),
         )
@@ -113,7 +113,7 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed. Some ACLs may still have been deleted.
-    pub async fn delete_acls(&self, acls: &[Acl<'_>]) -> Result<Outcomes, KafkaError> {
+    pub async fn delete_acls(&self, acls: &[Acl<'_>]) -> Result<ChangeResults, KafkaError> {
         let filter = |(principal, entry): &Acl<'_>| DeleteAclsFilter {
             resource_type_filter: entry.resource_type,
             resource_name_filter: Some(entry.name.as_str().into()),
@@ -132,7 +132,7 @@ impl Admin {
             let mut deleted = result.matching_acls.iter();
             deleted.try_for_each(|acl| KafkaError::check(acl.error_code, acl.error_message.as_ref()))
         });
-        all(acls.len(), results)
+        collect_results(acls.len(), results)
     }
 
     /// Sets SCRAM credentials. Each user may appear only once.
@@ -141,16 +141,17 @@ impl Admin {
     /// The request failed. Some credentials may still have been set.
     pub async fn set_passwords(
         &self,
-        credentials: &[(Credential<'_>, &Salted)],
-    ) -> Result<Outcomes, KafkaError> {
-        let upsertion = |((user, mechanism), salted): &(Credential<'_>, &Salted)| ScramCredentialUpsertion {
-            name: (*user).into(),
-            mechanism: *mechanism,
-            iterations: salted.iterations,
-            salt: Bytes::copy_from_slice(&salted.salt),
-            salted_password: Bytes::copy_from_slice(&salted.password),
-            ..ScramCredentialUpsertion::default()
-        };
+        credentials: &[(Credential<'_>, &SaltedPassword)],
+    ) -> Result<ChangeResults, KafkaError> {
+        let upsertion =
+            |((user, mechanism), salted): &(Credential<'_>, &SaltedPassword)| ScramCredentialUpsertion {
+                name: (*user).into(),
+                mechanism: *mechanism,
+                iterations: salted.iterations,
+                salt: Bytes::copy_from_slice(&salted.salt),
+                salted_password: Bytes::copy_from_slice(&salted.password),
+                ..ScramCredentialUpsertion::default()
+            };
         let request = AlterUserScramCredentialsRequest {
             upsertions: credentials.iter().map(upsertion).collect(),
             ..AlterUserScramCredentialsRequest::default()
@@ -164,7 +165,7 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed. Some credentials may still have been deleted.
-    pub async fn remove_passwords(&self, removed: &[Credential<'_>]) -> Result<Outcomes, KafkaError> {
+    pub async fn remove_passwords(&self, removed: &[Credential<'_>]) -> Result<ChangeResults, KafkaError> {
         let deletion = |(user, mechanism): &Credential<'_>| ScramCredentialDeletion {
             name: (*user).into(),
             mechanism: *mechanism,
@@ -188,7 +189,10 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed. Some quotas may still have been changed.
-    pub async fn alter_quotas(&self, changes: &[(&str, &[QuotaChange])]) -> Result<Outcomes, KafkaError> {
+    pub async fn alter_quotas(
+        &self,
+        changes: &[(&str, &[QuotaChange])],
+    ) -> Result<ChangeResults, KafkaError> {
         let entry = |(user, changes): &(&str, &[QuotaChange])| {
             let user = EntityData {
                 entity_type: Str::from_static("user"),
@@ -212,7 +216,7 @@ impl Admin {
 
         let response = self.change(&request).await?;
         let results = response.entries.iter();
-        all(
+        collect_results(
             changes.len(),
             results.map(|result| KafkaError::check(result.error_code, result.error_message.as_ref())),
         )
@@ -266,7 +270,7 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed.
-    pub async fn knows_passwords(&self, credentials: &[Credential<'_>]) -> Result<bool, KafkaError> {
+    pub async fn has_credentials(&self, credentials: &[Credential<'_>]) -> Result<bool, KafkaError> {
         let name = |(user, _): &Credential<'_>| UserName { name: (*user).into(), ..UserName::default() };
         let request = DescribeUserScramCredentialsRequest {
             users: Some(credentials.iter().map(name).collect()),
@@ -288,7 +292,7 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed.
-    pub async fn knows_acl(&self, (principal, entry): Acl<'_>) -> Result<bool, KafkaError> {
+    pub async fn has_acl(&self, (principal, entry): Acl<'_>) -> Result<bool, KafkaError> {
         let request = DescribeAclsRequest {
             resource_type_filter: entry.resource_type,
             resource_name_filter: Some(entry.name.as_str().into()),
@@ -307,8 +311,11 @@ impl Admin {
 }
 
 /// Collects the results, and checks that there is one per change.
-fn all(count: usize, results: impl Iterator<Item = Result<(), KafkaError>>) -> Result<Outcomes, KafkaError> {
-    let results: Outcomes = results.collect();
+fn collect_results(
+    count: usize,
+    results: impl Iterator<Item = Result<(), KafkaError>>,
+) -> Result<ChangeResults, KafkaError> {
+    let results: ChangeResults = results.collect();
     match results.len() == count {
         true => Ok(results),
         false => {

@@ -1,6 +1,6 @@
 //! The operator's Kafka admin client.
 
-use super::{config_kind::ConfigKind, error::KafkaError, pool::Link};
+use super::{config_kind::ConfigKind, error::KafkaError, pool::PooledConnection};
 use ottla_client::CallError;
 use ottla_wire::{
     Request,
@@ -19,10 +19,10 @@ const UPGRADE: i8 = 1;
 pub(super) const TIMEOUT_MS: i32 = 3_000;
 
 /// An admin client for one cluster.
-pub struct Admin(pub(super) Link);
+pub struct Admin(pub(super) PooledConnection);
 
 impl Admin {
-    pub(super) fn new(link: Link) -> Self {
+    pub(super) fn new(link: PooledConnection) -> Self {
         Self(link)
     }
 
@@ -38,7 +38,7 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed.
-    pub async fn broker_keys(&self, node: i32) -> Result<BTreeMap<String, ConfigKind>, KafkaError> {
+    pub async fn broker_config_types(&self, node: i32) -> Result<BTreeMap<String, ConfigKind>, KafkaError> {
         let resource = DescribeConfigsResource {
             resource_type: BROKER,
             resource_name: node.to_string().into(),
@@ -62,7 +62,7 @@ impl Admin {
     ///
     /// # Errors
     /// The controller rejected the upgrade, for example because a node does not support the level.
-    pub async fn raise(&self, feature: &str, level: i16) -> Result<(), KafkaError> {
+    pub async fn upgrade_feature(&self, feature: &str, level: i16) -> Result<(), KafkaError> {
         let update = FeatureUpdateKey {
             feature: feature.into(),
             max_version_level: level,

@@ -27,7 +27,7 @@ impl Admin {
     /// # Errors
     /// This broker is not the backup's coordinator, or the point is not complete.
     pub async fn take_point(&self) -> Result<String, BackupError> {
-        let response = self.0.change_slowly(&PointRequest.into_kafka(), POINT_DEADLINE).await;
+        let response = self.0.change_on_new_connection(&PointRequest.into_kafka(), POINT_DEADLINE).await;
         PointRequest::result_of(&response.map_err(BackupError::unavailable)?).map(ottla_backup::time::format)
     }
 
@@ -36,7 +36,7 @@ impl Admin {
     /// # Errors
     /// The store failed, or the broker is of an earlier release.
     pub async fn name_backup(&self, name: String) -> Result<Vec<EarlierBackup>, BackupError> {
-        let response = self.0.change_slowly(&NameRequest(name).into_kafka(), NAME_DEADLINE).await;
+        let response = self.0.change_on_new_connection(&NameRequest(name).into_kafka(), NAME_DEADLINE).await;
         NameRequest::result_of(&response.map_err(BackupError::unavailable)?)
     }
 
@@ -51,7 +51,7 @@ impl Admin {
             let request =
                 if allows_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
 
-            let response = link.change_slowly(&request, RESTORE_DEADLINE).await;
+            let response = link.change_on_new_connection(&request, RESTORE_DEADLINE).await;
             let restored: TopicRestored =
                 TopicRestore::result_of(&response.map_err(|error| error.to_string())?)
                     .map_err(|error| error.to_string())?;

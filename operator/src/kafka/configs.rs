@@ -26,7 +26,7 @@ pub fn loggers(id: i32) -> ConfigResource {
 }
 
 /// Describes a config resource for messages.
-pub fn words(resource: &ConfigResource) -> String {
+pub fn describe_resource(resource: &ConfigResource) -> String {
     let name = &resource.name;
     match resource.resource_type {
         resource_type::TOPIC => format!("topic {name}"),
@@ -50,14 +50,14 @@ fn source(resource: &ConfigResource) -> i8 {
 pub type ConfigChange = (String, Option<String>);
 
 /// Read access to a collection of config properties.
-pub trait Entries {
+pub trait ConfigEntries {
     /// The value of `key`.
     fn value(&self, key: &str) -> Option<&str>;
     /// All entries, sorted by key.
     fn entries(&self) -> impl Iterator<Item = (&str, &str)>;
 }
 
-impl<T: Borrow<str> + Ord> Entries for BTreeMap<T, T> {
+impl<T: Borrow<str> + Ord> ConfigEntries for BTreeMap<T, T> {
     fn value(&self, key: &str) -> Option<&str> {
         self.get(key).map(Borrow::borrow)
     }
@@ -68,7 +68,7 @@ impl<T: Borrow<str> + Ord> Entries for BTreeMap<T, T> {
 }
 
 /// The slice must be sorted by key.
-impl Entries for Box<[(Box<str>, Box<str>)]> {
+impl ConfigEntries for Box<[(Box<str>, Box<str>)]> {
     fn value(&self, key: &str) -> Option<&str> {
         let at = self.binary_search_by(|(found, _)| (**found).cmp(key)).ok()?;
         self.get(at).map(|(_, value)| &**value)
@@ -82,8 +82,8 @@ impl Entries for Box<[(Box<str>, Box<str>)]> {
 /// The changes that turn `current` into `desired`. A property missing from `desired` is deleted only if
 /// `is_managed` returns true for it.
 pub fn changes(
-    desired: &impl Entries,
-    current: &impl Entries,
+    desired: &impl ConfigEntries,
+    current: &impl ConfigEntries,
     is_managed: impl Fn(&str) -> bool,
 ) -> Vec<ConfigChange> {
     let set = desired

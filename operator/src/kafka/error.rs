@@ -42,7 +42,7 @@ impl KafkaError {
 
     /// Prefixes a broker's error message with the name of the affected resource.
     #[must_use]
-    pub fn about(self, name: &str) -> Self {
+    pub fn with_resource_name(self, name: &str) -> Self {
         match self {
             Self::Broker { code, message } => Self::Broker { code, message: format!("{name}: {message}") },
             other => other,
@@ -58,7 +58,7 @@ impl KafkaError {
     }
 
     /// Whether the broker rejected the request and a retry would fail in the same way.
-    pub fn is_final(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         self.code().is_some_and(|code| !code.is_retriable() && code != ErrorCode::NotController)
     }
 }

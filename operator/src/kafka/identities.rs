@@ -2,7 +2,7 @@
 
 use crate::triggers::ClusterKey;
 use ottla_client::{
-    ClientConfig, Encryption, Security,
+    ClientConfig, ConnectionSecurity, Encryption,
     admin::{Identity, IdentityError},
 };
 use parking_lot::Mutex;
@@ -10,9 +10,9 @@ use std::{collections::HashMap, sync::Arc};
 
 /// The TLS identities, shared by everything that connects to nodes. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Identities(Arc<Mutex<HashMap<ClusterKey, Known>>>);
+pub struct Identities(Arc<Mutex<HashMap<ClusterKey, ClusterEntry>>>);
 
-struct Known {
+struct ClusterEntry {
     identity: Option<(Identity, Arc<ClientConfig>)>,
     /// Shared by all connections to the cluster.
     encryption: Encryption,
@@ -25,15 +25,15 @@ impl Identities {
     ///
     /// # Errors
     /// Fails if no TLS client config can be built from the identity.
-    pub fn know(
+    pub fn set(
         &self,
         cluster: &ClusterKey,
         identity: &Identity,
         requires_tls: bool,
     ) -> Result<(), IdentityError> {
         let mut entries = self.0.lock();
-        let entry = entries.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
-        entry.encryption.set_needed(requires_tls);
+        let entry = entries.entry(cluster.clone()).or_insert_with(|| self.new_entry(cluster));
+        entry.encryption.set_required(requires_tls);
         if entry.identity.as_ref().is_none_or(|(current, _)| current != identity) {
             entry.identity = Some((identity.clone(), Arc::new(identity.client()?)));
         }
@@ -41,14 +41,14 @@ impl Identities {
     }
 
     /// The identity for a cluster's admin ports. `None` until a reconciliation has set it.
-    pub fn of(&self, cluster: &ClusterKey) -> Option<Identity> {
+    pub fn get(&self, cluster: &ClusterKey) -> Option<Identity> {
         Some(self.0.lock().get(cluster)?.identity.as_ref()?.0.clone())
     }
 
     /// Sets the cluster ID that nodes must report on plaintext connections, where no certificate identifies
     /// them.
     pub fn expect_id(&self, cluster: &ClusterKey, id: &str) {
-        self.0.lock().entry(cluster.clone()).or_insert_with(|| self.unknown(cluster)).cluster_id =
+        self.0.lock().entry(cluster.clone()).or_insert_with(|| self.new_entry(cluster)).cluster_id =
             Some(id.to_owned());
     }
 
@@ -57,22 +57,26 @@ impl Identities {
     }
 
     /// Removes the entry of a deleted cluster.
-    pub fn forget(&self, cluster: &ClusterKey) {
+    pub fn remove(&self, cluster: &ClusterKey) {
         self.0.lock().remove(cluster);
     }
 
     /// The security settings for connections to the cluster. Nodes of earlier releases are reached in
     /// plaintext.
-    pub fn security(&self, cluster: &ClusterKey) -> Security {
+    pub fn security(&self, cluster: &ClusterKey) -> ConnectionSecurity {
         let mut entries = self.0.lock();
-        let entry = entries.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
-        Security { encryption: Some(entry.encryption.clone()), login: None }
+        let entry = entries.entry(cluster.clone()).or_insert_with(|| self.new_entry(cluster));
+        ConnectionSecurity { encryption: Some(entry.encryption.clone()), login: None }
     }
 
-    fn unknown(&self, cluster: &ClusterKey) -> Known {
+    fn new_entry(&self, cluster: &ClusterKey) -> ClusterEntry {
         let identities = self.clone();
         let cluster = cluster.clone();
         let settings = move || Some(Arc::clone(&identities.0.lock().get(&cluster)?.identity.as_ref()?.1));
-        Known { identity: None, encryption: Encryption::new(settings, false).strict(), cluster_id: None }
+        ClusterEntry {
+            identity: None,
+            encryption: Encryption::new(settings, false).strict(),
+            cluster_id: None,
+        }
     }
 }

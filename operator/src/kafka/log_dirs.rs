@@ -32,12 +32,12 @@ pub struct LogDirectory {
     /// Whether the directory is excluded from new partition placement.
     pub is_cordoned: bool,
     /// The replicas in the directory. Empty unless requested.
-    pub replicas: Vec<Replica>,
+    pub replicas: Vec<LogDirReplica>,
 }
 
 /// A replica in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Replica {
+pub struct LogDirReplica {
     /// Name of the topic.
     pub topic: String,
     /// The partition index.
@@ -51,7 +51,7 @@ pub struct Replica {
 
 /// A move of a replica to another log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
+pub struct LogDirMove {
     /// Name of the topic.
     pub topic: String,
     /// The partition index.
@@ -78,7 +78,7 @@ impl Admin {
     ///
     /// # Errors
     /// Returns the first rejection. The other moves have still started.
-    pub async fn move_replicas(&self, moves: &[Move]) -> Result<(), KafkaError> {
+    pub async fn move_replicas(&self, moves: &[LogDirMove]) -> Result<(), KafkaError> {
         let mut by_directory: BTreeMap<&str, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for replica in moves {
             by_directory
@@ -175,7 +175,7 @@ fn directory(result: DescribeLogDirsResult) -> LogDirectory {
     let bytes = |value: i64| u64::try_from(value).unwrap_or(0);
     let replicas = result.topics.into_iter().flat_map(|topic| {
         let name = topic.name.to_string();
-        topic.partitions.into_iter().map(move |partition| Replica {
+        topic.partitions.into_iter().map(move |partition| LogDirReplica {
             topic: name.clone(),
             partition: partition.partition_index,
             size: bytes(partition.partition_size),

@@ -16,15 +16,15 @@ mod topic_restores;
 pub mod topics;
 pub mod transactions;
 
-pub use access::{AclEntry, QuotaChange, Salted};
+pub use access::{AclEntry, QuotaChange, SaltedPassword};
 pub use admin::Admin;
 pub use config_kind::ConfigKind;
 pub use configs::ConfigChange;
 pub use error::KafkaError;
 pub use identities::Identities;
 pub use log_dirs::LogDirectory;
-pub use placement::{Partition, Placement};
+pub use placement::{PartitionPlacement, Placement};
 pub use pool::Pool;
 pub use quorum::Quorum;
-pub use reassign::{Setting, Target};
+pub use reassign::{ConfigUpdate, ReassignmentTarget};
 pub use topics::NewTopic;

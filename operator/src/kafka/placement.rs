@@ -4,11 +4,11 @@ use ottla_quorum::MetadataImage;
 
 /// Every partition of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Placement(pub Vec<Partition>);
+pub struct Placement(pub Vec<PartitionPlacement>);
 
 /// One partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Partition {
+pub struct PartitionPlacement {
     /// `topic-index`.
     pub name: String,
     /// The IDs of the assigned brokers.
@@ -19,15 +19,15 @@ pub struct Partition {
 
 impl Placement {
     /// The partitions with a replica on `broker`.
-    pub fn on(&self, broker: i32) -> impl Iterator<Item = &Partition> {
+    pub fn on(&self, broker: i32) -> impl Iterator<Item = &PartitionPlacement> {
         self.0.iter().filter(move |p| p.replicas.contains(&broker))
     }
 }
 
-impl Partition {
+impl PartitionPlacement {
     /// Whether a replica on another broker is out of sync, so that stopping `broker` might leave too few in
     /// the ISR.
-    pub fn lacks_others_than(&self, broker: i32) -> bool {
+    pub fn has_lagging_replica_besides(&self, broker: i32) -> bool {
         self.replicas.iter().any(|r| *r != broker && !self.isr.contains(r))
     }
 }
@@ -35,7 +35,7 @@ impl Partition {
 impl From<&MetadataImage> for Placement {
     fn from(image: &MetadataImage) -> Self {
         let partitions = image.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|(index, partition)| Partition {
+            topic.partitions.iter().map(|(index, partition)| PartitionPlacement {
                 name: format!("{}-{index}", topic.name),
                 replicas: partition.replicas.clone(),
                 isr: partition.isr.clone(),
@@ -51,10 +51,13 @@ mod tests {
 
     #[test]
     fn ignores_the_lag_of_the_broker_itself() {
-        let partition =
-            |isr: &[i32]| Partition { name: "t-0".into(), replicas: vec![0, 1, 2], isr: isr.to_vec() };
-        assert!(!partition(&[0, 1, 2]).lacks_others_than(0));
-        assert!(!partition(&[1, 2]).lacks_others_than(0), "it is out of sync already");
-        assert!(partition(&[0, 1]).lacks_others_than(0));
+        let partition = |isr: &[i32]| PartitionPlacement {
+            name: "t-0".into(),
+            replicas: vec![0, 1, 2],
+            isr: isr.to_vec(),
+        };
+        assert!(!partition(&[0, 1, 2]).has_lagging_replica_besides(0));
+        assert!(!partition(&[1, 2]).has_lagging_replica_besides(0), "it is out of sync already");
+        assert!(partition(&[0, 1]).has_lagging_replica_besides(0));
     }
 }

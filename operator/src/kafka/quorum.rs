@@ -29,14 +29,14 @@ pub struct Quorum {
     /// The active controller; none during an election.
     pub leader: Option<i32>,
     /// The current voters.
-    pub voters: Vec<Replica>,
+    pub voters: Vec<QuorumReplica>,
     /// Non-voting replicas: brokers, and controllers that are not voters yet.
-    pub observers: Vec<Replica>,
+    pub observers: Vec<QuorumReplica>,
 }
 
 /// A replica of the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Replica {
+pub struct QuorumReplica {
     /// The node ID.
     pub id: i32,
     /// The directory ID. Zero in a static quorum.
@@ -49,12 +49,12 @@ pub struct Replica {
 
 impl Quorum {
     /// Whether a replica is the leader or has recently caught up with it.
-    pub fn has_caught_up(&self, replica: &Replica) -> bool {
+    pub fn has_caught_up(&self, replica: &QuorumReplica) -> bool {
         Some(replica.id) == self.leader || self.is_recent(replica)
     }
 
     /// Whether a replica has recently reached the leader's log end.
-    pub fn is_recent(&self, replica: &Replica) -> bool {
+    pub fn is_recent(&self, replica: &QuorumReplica) -> bool {
         // The latest timestamp is the leader's current time, because the leader reports itself as caught up.
         let all = self.voters.iter().chain(&self.observers);
         let now_ms = all.map(|member| member.caught_up_ms.max(member.fetched_ms)).max().unwrap_or(-1);
@@ -62,7 +62,7 @@ impl Quorum {
     }
 
     /// Whether the voter `id` has caught up.
-    pub fn keeps_up(&self, id: i32) -> bool {
+    pub fn is_voter_caught_up(&self, id: i32) -> bool {
         self.voters.iter().find(|voter| voter.id == id).is_some_and(|voter| self.has_caught_up(voter))
     }
 
@@ -183,8 +183,8 @@ impl Admin {
     }
 }
 
-fn replica(state: &ReplicaState) -> Replica {
-    Replica {
+fn replica(state: &ReplicaState) -> QuorumReplica {
+    QuorumReplica {
         id: state.replica_id,
         directory: state.replica_directory_id,
         caught_up_ms: state.last_caught_up_timestamp,

@@ -24,7 +24,7 @@ const PREFERRED: i8 = 0;
 
 /// A change to one property of a topic or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
+pub struct ConfigUpdate {
     /// The topic or broker.
     pub resource: ConfigResource,
     /// The property name.
@@ -35,7 +35,7 @@ pub struct Setting {
 
 /// The target replica assignment of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct ReassignmentTarget {
     /// The topic.
     pub topic: Str,
     /// The partition.
@@ -49,7 +49,7 @@ impl Admin {
     ///
     /// # Errors
     /// Returns the first rejection, with the resource's name. Other resources may have been changed.
-    pub async fn set(&self, settings: &[Setting]) -> Result<(), KafkaError> {
+    pub async fn update_configs(&self, settings: &[ConfigUpdate]) -> Result<(), KafkaError> {
         let mut by_resource: BTreeMap<_, Vec<ConfigChange>> = BTreeMap::new();
         for setting in settings {
             let change = (setting.key.to_owned(), setting.value.clone());
@@ -57,7 +57,7 @@ impl Admin {
         }
 
         let results = self.alter_all(&by_resource).await?;
-        results.into_iter().try_for_each(|(name, result)| result.map_err(|e| e.about(&name)))
+        results.into_iter().try_for_each(|(name, result)| result.map_err(|e| e.with_resource_name(&name)))
     }
 
     /// Starts or cancels reassignments. Cancelling a completed reassignment has no effect and succeeds.
@@ -67,7 +67,7 @@ impl Admin {
     ///
     /// # Errors
     /// Returns the first rejection, with the partition's name. Other reassignments may have started.
-    pub async fn reassign(&self, targets: &[Target], may_resize: bool) -> Result<(), KafkaError> {
+    pub async fn reassign(&self, targets: &[ReassignmentTarget], may_resize: bool) -> Result<(), KafkaError> {
         let mut topics: BTreeMap<&Str, Vec<ReassignablePartition>> = BTreeMap::new();
         for target in targets {
             topics.entry(&target.topic).or_default().push(ReassignablePartition {
@@ -96,7 +96,7 @@ impl Admin {
         {
             if partition.error_code != ErrorCode::NoReassignmentInProgress.code() {
                 KafkaError::check(partition.error_code, partition.error_message.as_ref())
-                    .map_err(|e| e.about(&format!("{topic}-{}", partition.partition_index)))?;
+                    .map_err(|e| e.with_resource_name(&format!("{topic}-{}", partition.partition_index)))?;
             }
         }
         Ok(())

@@ -19,7 +19,7 @@ use ottla_wire::{
 use std::collections::BTreeMap;
 
 /// The result for each topic, with its name.
-pub type Results = Vec<(Str, Result<(), KafkaError>)>;
+pub type TopicResults = Vec<(Str, Result<(), KafkaError>)>;
 
 /// A topic to create. Counts that are `None` use the cluster's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed. Some topics may still have been created.
-    pub async fn create_topics(&self, topics: &[NewTopic<'_>]) -> Result<Results, KafkaError> {
+    pub async fn create_topics(&self, topics: &[NewTopic<'_>]) -> Result<TopicResults, KafkaError> {
         let request = CreateTopicsRequest {
             topics: topics.iter().map(creatable).collect(),
             timeout_ms: TIMEOUT_MS,
@@ -58,7 +58,7 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed. Some partitions may still have been created.
-    pub async fn grow_topics(&self, topics: &[(&str, i32)]) -> Result<Results, KafkaError> {
+    pub async fn create_partitions(&self, topics: &[(&str, i32)]) -> Result<TopicResults, KafkaError> {
         let topic = |(name, count): &(&str, i32)| CreatePartitionsTopic {
             name: (*name).into(),
             count: *count,

@@ -21,20 +21,20 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 /// How long a standby waits for a renewal before taking over.
-pub const LEASE: Duration = Duration::from_secs(15);
+pub const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// How long the leader may write after sending a successful renewal.
-pub const HOLD: Duration = Duration::from_secs(10);
+pub const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// How long a single write to Kafka may take.
-pub const WRITE: Duration = Duration::from_secs(4);
+pub const KAFKA_WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout of any Kubernetes request. Admission webhooks can take 30 s, and the API server returns its
 /// own timeout error after 34 s.
-pub const REQUEST: Duration = Duration::from_secs(35);
+pub const KUBE_REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 /// The delay between attempts to acquire or renew the Lease.
-const PERIOD: Duration = Duration::from_secs(3);
+const RETRY_PERIOD: Duration = Duration::from_secs(3);
 
 /// The action to take on the Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum LeaseAction {
     /// The Lease does not exist.
     Create,
     /// The Lease is ours, released or expired.
@@ -58,29 +58,29 @@ impl Election {
     }
 
     /// Chooses the action for the Lease as observed at `now`, a monotonic time.
-    pub fn step(&mut self, lease: Option<&Lease>, now: Duration) -> Step {
+    pub fn next_action(&mut self, lease: Option<&Lease>, now: Duration) -> LeaseAction {
         let Some(lease) = lease else {
             self.seen = None;
-            return Step::Create;
+            return LeaseAction::Create;
         };
 
         let holder = lease.spec.as_ref().and_then(|s| s.holder_identity.as_deref()).unwrap_or_default();
         if holder.is_empty() || holder == self.identity {
-            return Step::Write;
+            return LeaseAction::Write;
         }
 
         let version = lease.resource_version().unwrap_or_default();
         match &self.seen {
             Some((seen, since)) if *seen == version => {
-                if now.saturating_sub(*since) >= LEASE {
-                    Step::Write
+                if now.saturating_sub(*since) >= LEASE_DURATION {
+                    LeaseAction::Write
                 } else {
-                    Step::Wait
+                    LeaseAction::Wait
                 }
             }
             _ => {
                 self.seen = Some((version, now));
-                Step::Wait
+                LeaseAction::Wait
             }
         }
     }
@@ -99,7 +99,7 @@ impl Election {
             spec.acquire_time = Some(MicroTime(now));
         }
         spec.renew_time = Some(MicroTime(now));
-        spec.lease_duration_seconds = i32::try_from(LEASE.as_secs()).ok();
+        spec.lease_duration_seconds = i32::try_from(LEASE_DURATION.as_secs()).ok();
         lease
     }
 }
@@ -175,24 +175,24 @@ impl Leadership {
 }
 
 /// Acquires and renews the Lease, and releases it on shutdown.
-pub struct Keeper {
+pub struct LeaderElector {
     api: Api<Lease>,
     name: String,
     election: Election,
-    hold: watch::Sender<Option<Instant>>,
+    expiry: watch::Sender<Option<Instant>>,
     epoch: Instant,
     /// The Lease as this instance last wrote it.
     written: Option<Lease>,
 }
 
-impl Keeper {
+impl LeaderElector {
     /// For the Lease `name` in `namespace`, as `identity`.
     pub fn new(client: Client, namespace: &str, name: &str, identity: &str) -> (Self, Leadership) {
         let (expiry, receiver) = watch::channel(None);
         let api = Api::namespaced(client, namespace);
         let election = Election::new(identity);
         let keeper =
-            Self { api, name: name.to_owned(), election, hold: expiry, epoch: Instant::now(), written: None };
+            Self { api, name: name.to_owned(), election, expiry, epoch: Instant::now(), written: None };
         (keeper, Leadership(receiver))
     }
 
@@ -200,9 +200,9 @@ impl Keeper {
     pub async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             let sent = Instant::now();
-            match tokio::time::timeout(HOLD / 2, self.pass()).await {
-                Ok(Ok(true)) => self.set(Some(sent + HOLD)),
-                Ok(Ok(false)) => self.set(None),
+            match tokio::time::timeout(RENEW_DEADLINE / 2, self.try_acquire_or_renew()).await {
+                Ok(Ok(true)) => self.set_expiry(Some(sent + RENEW_DEADLINE)),
+                Ok(Ok(false)) => self.set_expiry(None),
                 Ok(Err(error)) => {
                     tracing::warn!(
                         %error,
@@ -216,17 +216,17 @@ impl Keeper {
                 ),
             }
 
-            if self.hold.borrow().is_some_and(|until| Instant::now() >= until) {
-                self.set(None);
+            if self.expiry.borrow().is_some_and(|until| Instant::now() >= until) {
+                self.set_expiry(None);
             }
-            let _ = tokio::time::timeout(PERIOD, stop.cancelled()).await;
+            let _ = tokio::time::timeout(RETRY_PERIOD, stop.cancelled()).await;
         }
 
-        self.give_up().await;
+        self.release().await;
     }
 
-    fn set(&self, until: Option<Instant>) {
-        let held = self.hold.borrow().is_some();
+    fn set_expiry(&self, until: Option<Instant>) {
+        let held = self.expiry.borrow().is_some();
         if held != until.is_some() {
             tracing::info!(
                 lease = self.name,
@@ -237,12 +237,12 @@ impl Keeper {
 
         // A renewal does not wake waiters: the channel would wake them in random order, which a simulation
         // cannot replay. They read the new expiry when the old one passes.
-        self.hold.send_if_modified(|expiry| std::mem::replace(expiry, until).is_some() != until.is_some());
+        self.expiry.send_if_modified(|expiry| std::mem::replace(expiry, until).is_some() != until.is_some());
     }
 
     /// Returns whether this instance now holds the Lease. A write conflict means that another instance won,
     /// and is not an error.
-    async fn pass(&mut self) -> Result<bool, kube::Error> {
+    async fn try_acquire_or_renew(&mut self) -> Result<bool, kube::Error> {
         // The holder renews without a read: the write fails if the Lease has changed since.
         if let Some(written) = self.written.take()
             && self.claim(Some(written)).await?
@@ -256,12 +256,12 @@ impl Keeper {
 
     /// Writes the Lease, unless another instance holds it. Returns whether it was written.
     async fn claim(&mut self, lease: Option<Lease>) -> Result<bool, kube::Error> {
-        let action = self.election.step(lease.as_ref(), self.epoch.elapsed());
+        let action = self.election.next_action(lease.as_ref(), self.epoch.elapsed());
         let claim = self.election.claim(lease, &self.name, crate::clock::now());
         let written = match action {
-            Step::Wait => return Ok(false),
-            Step::Create => self.api.create(&PostParams::default(), &claim).await,
-            Step::Write => self.api.replace(&self.name, &PostParams::default(), &claim).await,
+            LeaseAction::Wait => return Ok(false),
+            LeaseAction::Create => self.api.create(&PostParams::default(), &claim).await,
+            LeaseAction::Write => self.api.replace(&self.name, &PostParams::default(), &claim).await,
         };
 
         match written {
@@ -270,7 +270,7 @@ impl Keeper {
                 Ok(true)
             }
             Err(kube::Error::Api(status))
-                if status.code == 409 || (status.code == 404 && action == Step::Write) =>
+                if status.code == 409 || (status.code == 404 && action == LeaseAction::Write) =>
             {
                 Ok(false)
             }
@@ -278,9 +278,9 @@ impl Keeper {
         }
     }
 
-    async fn give_up(self) {
-        let held = self.hold.borrow().is_some();
-        self.hold.send_replace(None);
+    async fn release(self) {
+        let held = self.expiry.borrow().is_some();
+        self.expiry.send_replace(None);
         if !held {
             return;
         }

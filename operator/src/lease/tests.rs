@@ -21,9 +21,9 @@ const fn at(seconds: u64) -> Duration {
 #[test]
 fn claims_a_missing_released_or_own_lease_immediately() {
     let mut election = Election::new("me");
-    assert_eq!(election.step(None, at(0)), Step::Create);
-    assert_eq!(election.step(Some(&lease("", "1")), at(0)), Step::Write);
-    assert_eq!(election.step(Some(&lease("me", "1")), at(0)), Step::Write);
+    assert_eq!(election.next_action(None, at(0)), LeaseAction::Create);
+    assert_eq!(election.next_action(Some(&lease("", "1")), at(0)), LeaseAction::Write);
+    assert_eq!(election.next_action(Some(&lease("me", "1")), at(0)), LeaseAction::Write);
 }
 
 #[test]
@@ -31,16 +31,16 @@ fn takes_over_only_after_the_holder_stops_renewing() {
     let mut election = Election::new("me");
     for second in 0..60 {
         let version = second.to_string();
-        assert_eq!(election.step(Some(&lease("other", &version)), at(second)), Step::Wait);
+        assert_eq!(election.next_action(Some(&lease("other", &version)), at(second)), LeaseAction::Wait);
     }
 
-    assert_eq!(election.step(Some(&lease("other", "59")), at(73)), Step::Wait);
-    assert_eq!(election.step(Some(&lease("other", "59")), at(74)), Step::Write);
+    assert_eq!(election.next_action(Some(&lease("other", "59")), at(73)), LeaseAction::Wait);
+    assert_eq!(election.next_action(Some(&lease("other", "59")), at(74)), LeaseAction::Write);
 }
 
 #[test]
 fn lease_duration_exceeds_the_renew_deadline_plus_a_write() {
-    assert!(LEASE > HOLD + WRITE);
+    assert!(LEASE_DURATION > RENEW_DEADLINE + KAFKA_WRITE_TIMEOUT);
 }
 
 #[test]
@@ -72,7 +72,7 @@ async fn leadership_lasts_while_renewed_and_ends_before_a_takeover() {
     let mut second = server.instance("second", &second_reachable);
 
     let mut ended = std::pin::pin!(first.ended());
-    assert!(tokio::time::timeout(LEASE * 4, &mut ended).await.is_err(), "it is renewed");
+    assert!(tokio::time::timeout(LEASE_DURATION * 4, &mut ended).await.is_err(), "it is renewed");
 
     first_reachable.store(false, Ordering::SeqCst);
     tokio::select! {
@@ -89,11 +89,11 @@ async fn a_lease_that_is_edited_or_deleted_stays_with_its_holder() {
 
     for changed in [Some(lease("first", "100")), None] {
         *server.0.lock().unwrap() = changed;
-        assert!(tokio::time::timeout(LEASE, leadership.ended()).await.is_err());
+        assert!(tokio::time::timeout(LEASE_DURATION, leadership.ended()).await.is_err());
     }
 
     *server.0.lock().unwrap() = Some(lease("other", "200"));
-    tokio::time::timeout(PERIOD * 2, leadership.ended()).await.unwrap();
+    tokio::time::timeout(RETRY_PERIOD * 2, leadership.ended()).await.unwrap();
 }
 
 /// A fake API server for one Lease, with resource versions and write conflicts.
@@ -101,19 +101,19 @@ async fn a_lease_that_is_edited_or_deleted_stays_with_its_holder() {
 struct Server(Arc<Mutex<Option<Lease>>>);
 
 impl Server {
-    fn answer(&self, method: &Method, body: &[u8]) -> (u16, serde_json::Value) {
+    fn respond(&self, method: &Method, body: &[u8]) -> (u16, serde_json::Value) {
         let mut stored = self.0.lock().unwrap();
         let version = |lease: &Option<Lease>| lease.as_ref().and_then(ResourceExt::resource_version);
         if method == Method::GET {
             return match stored.as_ref() {
                 Some(lease) => (200, serde_json::to_value(lease).unwrap()),
-                None => refusal(404),
+                None => error_response(404),
             };
         }
 
         let mut lease: Lease = serde_json::from_slice(body).unwrap();
         if version(&Some(lease.clone())) != version(&stored) {
-            return refusal(409);
+            return error_response(409);
         }
 
         let next = version(&stored).map_or(1, |v| v.parse::<u64>().unwrap() + 1);
@@ -135,25 +135,25 @@ impl Server {
                     continue;
                 }
                 let (parts, body) = request.into_parts();
-                let (code, value) = server.answer(&parts.method, &body.collect_bytes().await.unwrap());
+                let (code, value) = server.respond(&parts.method, &body.collect_bytes().await.unwrap());
                 let body = Body::from(serde_json::to_vec(&value).unwrap());
                 respond.send_response(Response::builder().status(code).body(body).unwrap());
             }
         });
 
-        let (keeper, leadership) = Keeper::new(Client::new(service, "x"), "x", "x", identity);
+        let (keeper, leadership) = LeaderElector::new(Client::new(service, "x"), "x", "x", identity);
         tokio::spawn(keeper.run(CancellationToken::new()));
         leadership
     }
 }
 
-fn refusal(code: u16) -> (u16, serde_json::Value) {
+fn error_response(code: u16) -> (u16, serde_json::Value) {
     let reason = if code == 404 { "NotFound" } else { "Conflict" };
     let body = serde_json::json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": reason, "code": code});
     (code, body)
 }
 
-async fn pass(time: Duration, mut check: impl FnMut(Instant)) {
+async fn poll_for(time: Duration, mut check: impl FnMut(Instant)) {
     let end = Instant::now() + time;
     while Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -171,13 +171,13 @@ async fn partitioned_leader_stops_writing_before_the_next_one_starts() {
         let first = server.instance("first", &first_reachable);
         tokio::time::sleep(Duration::from_millis(500)).await;
         let second = server.instance("second", &second_reachable);
-        pass(delay, |_| assert!(first.check().is_ok() && second.check().is_err())).await;
+        poll_for(delay, |_| assert!(first.check().is_ok() && second.check().is_err())).await;
 
         first_reachable.store(false, Ordering::SeqCst);
         let partitioned_at = Instant::now();
         let mut last_held = None;
         let mut takeover = None;
-        pass(at(40), |now| {
+        poll_for(at(40), |now| {
             last_held = first.check().is_ok().then_some(now).or(last_held);
             takeover = takeover.or(second.check().is_ok().then_some(now));
         })
@@ -186,14 +186,14 @@ async fn partitioned_leader_stops_writing_before_the_next_one_starts() {
         let last_held = last_held.unwrap();
         let takeover = takeover.expect("the second one takes over");
         assert!(
-            last_held + WRITE < takeover,
-            "writes continue for {WRITE:?} after {:?}, taken over after {:?}",
+            last_held + KAFKA_WRITE_TIMEOUT < takeover,
+            "writes continue for {KAFKA_WRITE_TIMEOUT:?} after {:?}, taken over after {:?}",
             last_held - partitioned_at,
             takeover - partitioned_at
         );
-        assert!(takeover - partitioned_at <= LEASE + 2 * PERIOD);
+        assert!(takeover - partitioned_at <= LEASE_DURATION + 2 * RETRY_PERIOD);
 
         first_reachable.store(true, Ordering::SeqCst);
-        pass(at(30), |_| assert!(first.check().is_err() && second.check().is_ok())).await;
+        poll_for(at(30), |_| assert!(first.check().is_err() && second.check().is_ok())).await;
     }
 }

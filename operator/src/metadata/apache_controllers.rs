@@ -3,7 +3,7 @@
 
 use super::Metadata;
 use crate::triggers::ClusterKey;
-use ottla_client::{Connection, Options, Security};
+use ottla_client::{Connection, ConnectionOptions, ConnectionSecurity};
 use ottla_quorum::MetadataImage;
 use ottla_wire::messages::{CreateTopicsRequest, create_topics_request::CreatableTopic};
 use std::{
@@ -62,7 +62,7 @@ fn start(libs: &Path, home: &Path, broker: u16, controller: u16) -> Node {
     Node(java(libs, &["kafka.Kafka", file]).spawn().unwrap())
 }
 
-async fn until(metadata: &Metadata, key: &ClusterKey, condition: impl Fn(&MetadataImage) -> bool) {
+async fn wait_until(metadata: &Metadata, key: &ClusterKey, condition: impl Fn(&MetadataImage) -> bool) {
     let started = Instant::now();
     while !metadata.image(key).is_some_and(|image| condition(&image)) {
         assert!(started.elapsed() < METADATA_TIMEOUT, "{:?}", metadata.image(key));
@@ -81,14 +81,14 @@ async fn follows_the_metadata_log_of_an_apache_kafka_controller() {
 
     let metadata = Metadata::new(Arc::default());
     let key = ClusterKey { namespace: "shop".into(), name: "demo".into() };
-    metadata.follow(&key, CLUSTER_ID, vec![format!("127.0.0.1:{controller}")], Security::default());
-    until(&metadata, &key, |image| image.active_broker(1).is_some()).await;
+    metadata.follow(&key, CLUSTER_ID, vec![format!("127.0.0.1:{controller}")], ConnectionSecurity::default());
+    wait_until(&metadata, &key, |image| image.active_broker(1).is_some()).await;
 
-    let options = Options {
+    let options = ConnectionOptions {
         client_id: "test".into(),
         deadline: Duration::from_secs(30),
-        longest_answer: 1 << 20,
-        security: Security::default(),
+        max_response_bytes: 1 << 20,
+        security: ConnectionSecurity::default(),
     };
     let mut client = Connection::open(&format!("127.0.0.1:{broker}"), options).await.unwrap();
     let topic = CreatableTopic {
@@ -102,5 +102,5 @@ async fn follows_the_metadata_log_of_an_apache_kafka_controller() {
 
     let response = client.send(&request).await.unwrap();
     assert_eq!(response.topics.iter().map(|topic| topic.error_code).collect::<Vec<_>>(), [0]);
-    until(&metadata, &key, |image| image.partition("orders", 2).is_some_and(|p| p.isr == [1])).await;
+    wait_until(&metadata, &key, |image| image.partition("orders", 2).is_some_and(|p| p.isr == [1])).await;
 }

@@ -1,8 +1,8 @@
 //! The fetch loop that follows one cluster's metadata log and publishes the image.
 
-use super::{Cluster, route::Route};
-use crate::telemetry::Usage;
-use ottla_client::{CallError, Connection, Options, Security, address};
+use super::{Cluster, route::ControllerSelector};
+use crate::telemetry::MemoryUsage;
+use ottla_client::{CallError, Connection, ConnectionOptions, ConnectionSecurity, address};
 use ottla_quorum::{FetchOutcome, Observer, QuorumRequest, QuorumResponse};
 use ottla_wire::Str;
 use std::{sync::Arc, time::Duration};
@@ -12,9 +12,9 @@ use tokio::time::Instant;
 /// append a record twice a second.
 const MAX_WAIT_MS: i32 = 2_000;
 /// The timeout for connecting and for each request.
-const DEADLINE: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Must fit the largest metadata batch, because batches are not split.
-const LONGEST_ANSWER: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// Delay before a cluster that was over the memory budget is read again.
 const RETRY_TOO_LARGE: Duration = Duration::from_secs(300);
@@ -25,8 +25,8 @@ const LOG_INTERVAL: Duration = Duration::from_mins(1);
 pub(super) async fn run(cluster: Arc<Cluster>) {
     let new_observer = || Observer::new(cluster.id.as_str().into(), MAX_WAIT_MS);
     let mut observer = new_observer();
-    let limit = Usage::now().limit;
-    let mut route = Route::default();
+    let limit = MemoryUsage::now().limit;
+    let mut route = ControllerSelector::default();
     let mut connection = None;
     let mut is_followed = false;
     let mut logged_at = Instant::now();
@@ -35,7 +35,7 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
         let controllers = cluster.controllers();
         let Some(target) = route.next(&controllers).map(str::to_owned) else { return };
         cluster.count_fetch();
-        let outcome = match ask(&mut connection, &target, &cluster.security, &observer.request()).await {
+        let outcome = match fetch(&mut connection, &target, &cluster.security, &observer.request()).await {
             Ok(response) => observer.receive(response).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
@@ -47,8 +47,8 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
         }
 
         let pause = match outcome {
-            Ok(FetchOutcome::Current) => {
-                route.answered();
+            Ok(FetchOutcome::CaughtUp) => {
+                route.succeeded();
                 cluster.confirm(&observer, &target);
                 if !std::mem::replace(&mut is_followed, true) {
                     tracing::info!(
@@ -60,11 +60,11 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
                 Duration::ZERO
             }
             Ok(FetchOutcome::Behind) => {
-                route.answered();
+                route.succeeded();
                 Duration::ZERO
             }
-            Ok(FetchOutcome::Elsewhere(Some((host, port)))) => route.redirected(address(&host, port)),
-            Ok(FetchOutcome::Elsewhere(None)) => route.failed(),
+            Ok(FetchOutcome::NotLeader(Some((host, port)))) => route.redirected(address(&host, port)),
+            Ok(FetchOutcome::NotLeader(None)) => route.failed(),
             Err(error) => {
                 if is_followed || logged_at.elapsed() >= LOG_INTERVAL {
                     logged_at = Instant::now();
@@ -82,7 +82,7 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
 
         if !pause.is_zero() {
             if std::mem::replace(&mut is_followed, false) {
-                cluster.lost();
+                cluster.on_leader_lost();
             }
             tokio::time::sleep(pause).await;
         }
@@ -90,10 +90,10 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
 }
 
 /// Sends `request`, reusing the cached connection if it is connected to `address`.
-async fn ask(
+async fn fetch(
     cached: &mut Option<(String, Connection)>,
     address: &str,
-    security: &Security,
+    security: &ConnectionSecurity,
     request: &QuorumRequest,
 ) -> Result<QuorumResponse, CallError> {
     let mut connection = match cached.take().filter(|(peer, _)| peer == address) {
@@ -112,11 +112,11 @@ async fn ask(
     Ok(response)
 }
 
-fn options(security: &Security) -> Options {
-    Options {
+fn options(security: &ConnectionSecurity) -> ConnectionOptions {
+    ConnectionOptions {
         client_id: Str::from_static("ottla-operator"),
-        deadline: DEADLINE,
-        longest_answer: LONGEST_ANSWER,
+        deadline: REQUEST_TIMEOUT,
+        max_response_bytes: MAX_RESPONSE_BYTES,
         security: security.clone(),
     }
 }

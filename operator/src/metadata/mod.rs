@@ -20,7 +20,7 @@ use crate::{
     triggers::{ClusterKey, Triggers},
 };
 use futures::Stream;
-use ottla_client::Security;
+use ottla_client::ConnectionSecurity;
 use ottla_quorum::{
     MetadataImage, Observer, VoterSet,
     image::{ConfigResource, PartitionImage, TopicImage, resource_type},
@@ -38,7 +38,7 @@ use std::{
 use tokio::{sync::Notify, task::AbortHandle, time::Instant};
 
 /// An image that no leader has confirmed for this long is not used.
-const STALE: Duration = Duration::from_secs(5);
+const STALE_AFTER: Duration = Duration::from_secs(5);
 /// Changes within this time trigger a single reconciliation.
 const DEBOUNCE: Duration = Duration::from_millis(300);
 /// The debounce time if topics were only created, deleted or reconfigured. Such changes can come by the
@@ -47,21 +47,21 @@ const TOPICS_DEBOUNCE: Duration = Duration::from_secs(3);
 
 /// The metadata images of all followed clusters.
 pub struct Metadata {
-    clusters: Mutex<HashMap<ClusterKey, Followed>>,
-    calls: Arc<Calls>,
+    clusters: Mutex<HashMap<ClusterKey, Follower>>,
+    subscribers: Arc<Subscribers>,
     /// Notified whenever any cluster's image is confirmed.
-    heard: Arc<Notify>,
+    image_confirmed: Arc<Notify>,
     metrics: Arc<Metrics>,
 }
 
-struct Followed {
+struct Follower {
     cluster: Arc<Cluster>,
     task: AbortHandle,
 }
 
 /// The subscribers to metadata changes, each with its watched namespace (`None` for all).
 #[derive(Default)]
-struct Calls(Mutex<Vec<(Option<String>, Triggers)>>);
+struct Subscribers(Mutex<Vec<(Option<String>, Triggers)>>);
 
 /// The state of one cluster, shared with its fetch loop.
 struct Cluster {
@@ -69,18 +69,18 @@ struct Cluster {
     id: String,
     controllers: Mutex<Vec<String>>,
     /// The security settings for connections to the controllers.
-    security: Security,
-    known: Mutex<Option<Known>>,
+    security: ConnectionSecurity,
+    confirmed: Mutex<Option<ConfirmedImage>>,
     /// Its metadata was over the [`budget`] when it was last read.
     is_too_large: AtomicBool,
-    calls: Arc<Calls>,
-    heard: Arc<Notify>,
+    subscribers: Arc<Subscribers>,
+    image_confirmed: Arc<Notify>,
     metrics: Arc<Metrics>,
 }
 
 /// An image that the leader has confirmed as up to date.
 #[derive(Clone)]
-struct Known {
+struct ConfirmedImage {
     image: Arc<MetadataImage>,
     voters: Option<VoterSet>,
     /// The leader's address, as `host:port`.
@@ -91,14 +91,19 @@ struct Known {
 impl Metadata {
     /// Creates an instance that follows no cluster yet.
     pub fn new(metrics: Arc<Metrics>) -> Self {
-        Self { clusters: Mutex::default(), calls: Arc::default(), heard: Arc::default(), metrics }
+        Self {
+            clusters: Mutex::default(),
+            subscribers: Arc::default(),
+            image_confirmed: Arc::default(),
+            metrics,
+        }
     }
 
     /// Starts following the cluster with this ID through any of its `controllers` (`host:port`). An empty
     /// list stops following it.
-    pub fn follow(&self, key: &ClusterKey, id: &str, controllers: Vec<String>, security: Security) {
+    pub fn follow(&self, key: &ClusterKey, id: &str, controllers: Vec<String>, security: ConnectionSecurity) {
         if controllers.is_empty() {
-            return self.forget(key);
+            return self.unfollow(key);
         }
 
         let mut clusters = self.clusters.lock();
@@ -112,14 +117,14 @@ impl Metadata {
             id: id.to_owned(),
             controllers: Mutex::new(controllers),
             security,
-            known: Mutex::default(),
+            confirmed: Mutex::default(),
             is_too_large: AtomicBool::new(false),
-            calls: Arc::clone(&self.calls),
-            heard: Arc::clone(&self.heard),
+            subscribers: Arc::clone(&self.subscribers),
+            image_confirmed: Arc::clone(&self.image_confirmed),
             metrics: Arc::clone(&self.metrics),
         });
         let task = tokio::spawn(follow::run(Arc::clone(&cluster))).abort_handle();
-        clusters.insert(key.clone(), Followed { cluster, task });
+        clusters.insert(key.clone(), Follower { cluster, task });
     }
 
     /// Whether the cluster is being followed, even if no controller has responded yet.
@@ -136,38 +141,38 @@ impl Metadata {
     }
 
     /// Stops following a cluster and removes its metadata metrics.
-    pub fn forget(&self, key: &ClusterKey) {
+    pub fn unfollow(&self, key: &ClusterKey) {
         if self.clusters.lock().remove(key).is_some() {
-            self.metrics.metadata.forget(&labels(key));
+            self.metrics.metadata.remove(&labels(key));
         }
     }
 
     /// The cluster's metadata image. `None` if it is unknown or stale.
     pub fn image(&self, key: &ClusterKey) -> Option<Arc<MetadataImage>> {
         let clusters = self.clusters.lock();
-        let known = clusters.get(key)?.cluster.known.lock();
+        let known = clusters.get(key)?.cluster.confirmed.lock();
         known.as_ref().filter(|known| known.is_fresh(Instant::now())).map(|known| Arc::clone(&known.image))
     }
 
     /// The address (`host:port`) of the controller that last confirmed the metadata, unless that is stale.
     pub fn active_controller(&self, key: &ClusterKey) -> Option<String> {
         let clusters = self.clusters.lock();
-        let known = clusters.get(key)?.cluster.known.lock();
+        let known = clusters.get(key)?.cluster.confirmed.lock();
         known.as_ref().filter(|known| known.is_fresh(Instant::now())).map(|known| known.leader.clone())
     }
 
     /// The IDs of the voters, unless the metadata is stale.
     pub fn voters(&self, key: &ClusterKey) -> Option<Vec<i32>> {
         let clusters = self.clusters.lock();
-        let known = clusters.get(key)?.cluster.known.lock();
+        let known = clusters.get(key)?.cluster.confirmed.lock();
         let voters = known.as_ref().filter(|known| known.is_fresh(Instant::now()))?.voters.as_ref()?;
         Some(voters.iter().map(|voter| voter.id).collect())
     }
 
     /// Waits until the image contains all records below the offset `end`, and returns it.
-    pub async fn reached(&self, key: &ClusterKey, end: i64) -> Arc<MetadataImage> {
+    pub async fn wait_for_offset(&self, key: &ClusterKey, end: i64) -> Arc<MetadataImage> {
         loop {
-            let notified = self.heard.notified();
+            let notified = self.image_confirmed.notified();
             if let Some(image) = self.image(key).filter(|image| image.offset().saturating_add(1) >= end) {
                 return image;
             }
@@ -176,40 +181,45 @@ impl Metadata {
     }
 
     /// Triggers a reconciliation of the cluster, as if its metadata had changed.
-    pub fn call(&self, key: &ClusterKey) {
-        self.calls.call(key, DEBOUNCE);
+    pub fn trigger_reconcile(&self, key: &ClusterKey) {
+        self.subscribers.notify(key, DEBOUNCE);
     }
 
     /// A debounced stream of the clusters in `namespace` (`None` for all) whose metadata has changed.
     pub fn changes(&self, namespace: Option<&str>) -> impl Stream<Item = ClusterKey> + Send + use<> {
         let triggers = Triggers::default();
-        self.calls.0.lock().push((namespace.map(str::to_owned), triggers.clone()));
-        triggers.calls()
+        self.subscribers.0.lock().push((namespace.map(str::to_owned), triggers.clone()));
+        triggers.into_stream()
     }
 }
 
 #[cfg(test)]
 impl Metadata {
     /// Sets `image` as the confirmed metadata of all followed clusters.
-    pub(crate) fn know(&self, key: &ClusterKey, image: MetadataImage) {
-        self.follow(key, "id", vec!["127.0.0.1:1".to_owned()], Security::default());
+    pub(crate) fn set_image(&self, key: &ClusterKey, image: MetadataImage) {
+        self.follow(key, "id", vec!["127.0.0.1:1".to_owned()], ConnectionSecurity::default());
         let clusters = self.clusters.lock();
-        let known = Known { image: Arc::new(image), voters: None, leader: String::new(), at: Instant::now() };
-        clusters.values().for_each(|follower| *follower.cluster.known.lock() = Some(known.clone()));
-        self.heard.notify_waiters();
+        let known = ConfirmedImage {
+            image: Arc::new(image),
+            voters: None,
+            leader: String::new(),
+            at: Instant::now(),
+        };
+        clusters.values().for_each(|follower| *follower.cluster.confirmed.lock() = Some(known.clone()));
+        self.image_confirmed.notify_waiters();
     }
 
     /// Sets the metadata of one cluster as confirmed by `leader`, without connecting to it.
-    pub(crate) fn know_from(&self, key: &ClusterKey, image: MetadataImage, leader: String) {
-        self.follow(key, "id", vec![leader.clone()], Security::default());
+    pub(crate) fn set_image_from(&self, key: &ClusterKey, image: MetadataImage, leader: String) {
+        self.follow(key, "id", vec![leader.clone()], ConnectionSecurity::default());
         let followed = &self.clusters.lock()[key];
         followed.task.abort();
-        let known = Known { image: Arc::new(image), voters: None, leader, at: Instant::now() };
-        *followed.cluster.known.lock() = Some(known);
+        let known = ConfirmedImage { image: Arc::new(image), voters: None, leader, at: Instant::now() };
+        *followed.cluster.confirmed.lock() = Some(known);
     }
 }
 
-impl Drop for Followed {
+impl Drop for Follower {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -241,8 +251,8 @@ impl Cluster {
         );
 
         self.is_too_large.store(true, Ordering::Relaxed);
-        *self.known.lock() = None;
-        self.calls.call(&self.key, DEBOUNCE);
+        *self.confirmed.lock() = None;
+        self.subscribers.notify(&self.key, DEBOUNCE);
         true
     }
 
@@ -253,52 +263,54 @@ impl Cluster {
         let at = Instant::now();
         self.is_too_large.store(false, Ordering::Relaxed);
 
-        let mut known = self.known.lock();
+        let mut known = self.confirmed.lock();
         let debounce = match &*known {
-            Some(known) if known.is_fresh(at) && known.voters.as_ref() == voters => news(&known.image, image),
+            Some(known) if known.is_fresh(at) && known.voters.as_ref() == voters => {
+                reconcile_delay(&known.image, image)
+            }
             _ => Some(DEBOUNCE),
         };
 
         let partitions = || image.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let counts = debounce.map(|_| (partitions(), lacking(image).count()));
+        let counts = debounce.map(|_| (partitions(), under_replicated_partitions(image).count()));
         self.metrics.metadata.confirmed(&labels(&self.key), image.offset(), counts);
 
         let leader = leader.to_owned();
-        *known = Some(Known { image: Arc::new(image.clone()), voters: voters.cloned(), leader, at });
+        *known = Some(ConfirmedImage { image: Arc::new(image.clone()), voters: voters.cloned(), leader, at });
         drop(known);
 
-        self.heard.notify_waiters();
+        self.image_confirmed.notify_waiters();
         if let Some(delay) = debounce {
-            self.calls.call(&self.key, delay);
+            self.subscribers.notify(&self.key, delay);
         }
     }
 
     /// Called when contact with the leader is lost. Schedules a reconciliation for when the image becomes
     /// stale.
-    fn lost(&self) {
-        self.calls.call(&self.key, STALE);
+    fn on_leader_lost(&self) {
+        self.subscribers.notify(&self.key, STALE_AFTER);
     }
 }
 
-impl Known {
+impl ConfirmedImage {
     fn is_fresh(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.at) < STALE
+        now.saturating_duration_since(self.at) < STALE_AFTER
     }
 }
 
-impl Calls {
-    fn call(&self, key: &ClusterKey, after: Duration) {
+impl Subscribers {
+    fn notify(&self, key: &ClusterKey, after: Duration) {
         let all = self.0.lock();
         let matching = all
             .iter()
             .filter(|(scope, _)| scope.as_ref().is_none_or(|namespace| *namespace == key.namespace));
-        matching.for_each(|(_, triggers)| triggers.call(key.clone(), after));
+        matching.for_each(|(_, triggers)| triggers.schedule(key.clone(), after));
     }
 }
 
 /// The delay before reconciling after a change, or `None` if nothing relevant changed. An advancing offset is
 /// not relevant. Successive images share their unchanged parts, so comparing pointers is enough.
-fn news(before: &MetadataImage, after: &MetadataImage) -> Option<Duration> {
+fn reconcile_delay(before: &MetadataImage, after: &MetadataImage) -> Option<Duration> {
     let are_same_topics = Arc::ptr_eq(&before.topics, &after.topics);
     let are_same_configs = Arc::ptr_eq(&before.configs, &after.configs);
     let is_same_cluster =
@@ -308,13 +320,15 @@ fn news(before: &MetadataImage, after: &MetadataImage) -> Option<Duration> {
     }
 
     let is_urgent = !is_same_cluster
-        || (!are_same_configs && !of_brokers(before).eq(of_brokers(after)))
+        || (!are_same_configs && !non_topic_configs(before).eq(non_topic_configs(after)))
         || (!are_same_topics && has_changed_partitions(before, after));
     Some(if is_urgent { DEBOUNCE } else { TOPICS_DEBOUNCE })
 }
 
 /// The configs of all resources except topics.
-fn of_brokers(image: &MetadataImage) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<Str, Str>>)> {
+fn non_topic_configs(
+    image: &MetadataImage,
+) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<Str, Str>>)> {
     image.configs.iter().filter(|(resource, _)| resource.resource_type != resource_type::TOPIC)
 }
 
@@ -328,7 +342,9 @@ fn has_changed_partitions(before: &MetadataImage, after: &MetadataImage) -> bool
 }
 
 /// The under-replicated partitions, each with its topic and index.
-pub fn lacking(image: &MetadataImage) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
+pub fn under_replicated_partitions(
+    image: &MetadataImage,
+) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
     let all = image
         .topics
         .iter()
@@ -338,7 +354,7 @@ pub fn lacking(image: &MetadataImage) -> impl Iterator<Item = (&TopicImage, i32,
 
 /// The partition's preferred leader, if it is eligible but another broker leads. `None` during a
 /// reassignment.
-pub fn claimant(image: &MetadataImage, partition: &PartitionImage) -> Option<i32> {
+pub fn electable_preferred_leader(image: &MetadataImage, partition: &PartitionImage) -> Option<i32> {
     let preferred = partition.preferred_leader().filter(|id| *id != partition.leader)?;
     // If there is no leader, the preferred replica is ineligible, or it would have been elected.
     let is_eligible =

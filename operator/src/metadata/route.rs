@@ -3,50 +3,50 @@
 
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(100);
-const LONGEST: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The state of the controller selection.
 #[derive(Debug, Default)]
-pub struct Route {
+pub struct ControllerSelector {
     leader: Option<String>,
-    turn: usize,
+    index: usize,
     /// Consecutive requests that failed or were redirected.
-    vain: u32,
+    failures: u32,
 }
 
-impl Route {
+impl ControllerSelector {
     /// The address for the next request. `None` if there are no controllers.
     pub fn next<'a>(&'a self, controllers: &'a [String]) -> Option<&'a str> {
-        let round_robin = || controllers.get(self.turn.checked_rem(controllers.len())?);
+        let round_robin = || controllers.get(self.index.checked_rem(controllers.len())?);
         self.leader.as_ref().or_else(round_robin).map(String::as_str)
     }
 
     /// Records that the selected controller responded as the leader.
-    pub fn answered(&mut self) {
-        self.vain = 0;
+    pub fn succeeded(&mut self) {
+        self.failures = 0;
     }
 
     /// Records a redirect to `leader`, and returns the delay. It is zero unless the redirects keep repeating.
     pub fn redirected(&mut self, leader: String) -> Duration {
         self.leader = Some(leader);
-        self.vain = self.vain.saturating_add(1);
-        if self.vain > 2 { self.pause() } else { Duration::ZERO }
+        self.failures = self.failures.saturating_add(1);
+        if self.failures > 2 { self.backoff() } else { Duration::ZERO }
     }
 
     /// Records a missing or unusable response, and returns the delay before trying the next controller.
     pub fn failed(&mut self) -> Duration {
         // A controller that redirected to an unreachable leader would do so again, so skip it too.
-        let leader_had_responded = self.leader.take().is_some() && self.vain == 0;
+        let leader_had_responded = self.leader.take().is_some() && self.failures == 0;
         if !leader_had_responded {
-            self.turn = self.turn.wrapping_add(1);
+            self.index = self.index.wrapping_add(1);
         }
-        self.vain = self.vain.saturating_add(1);
-        self.pause()
+        self.failures = self.failures.saturating_add(1);
+        self.backoff()
     }
 
-    fn pause(&self) -> Duration {
-        FIRST.saturating_mul(1 << self.vain.saturating_sub(1).min(16)).min(LONGEST)
+    fn backoff(&self) -> Duration {
+        INITIAL_BACKOFF.saturating_mul(1 << self.failures.saturating_sub(1).min(16)).min(MAX_BACKOFF)
     }
 }
 
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn tries_controllers_round_robin_with_backoff() {
-        let mut route = Route::default();
+        let mut route = ControllerSelector::default();
         let mut targets = Vec::new();
         let pauses: Vec<_> = (0..9)
             .map(|_| {
@@ -71,24 +71,24 @@ mod tests {
 
         assert_eq!(targets[..4], ["a", "b", "c", "a"]);
         assert!(pauses.is_sorted());
-        assert_eq!((pauses[0], pauses[8]), (FIRST, LONGEST));
+        assert_eq!((pauses[0], pauses[8]), (INITIAL_BACKOFF, MAX_BACKOFF));
         assert_eq!(route.next(&[]), None);
     }
 
     #[test]
     fn follows_a_redirect_immediately_and_drops_a_failed_leader() {
-        let mut route = Route::default();
+        let mut route = ControllerSelector::default();
         assert_eq!(route.redirected("c".to_owned()), Duration::ZERO);
         assert_eq!(route.next(&controllers()), Some("c"));
 
-        route.answered();
-        assert_eq!(route.failed(), FIRST);
+        route.succeeded();
+        assert_eq!(route.failed(), INITIAL_BACKOFF);
         assert_eq!(route.next(&controllers()), Some("a"));
     }
 
     #[test]
     fn tries_another_controller_after_a_redirect_to_an_unreachable_leader() {
-        let mut route = Route::default();
+        let mut route = ControllerSelector::default();
         for expected in ["b", "c", "a"] {
             route.redirected("unreachable".to_owned());
             route.failed();
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn backs_off_in_a_redirect_loop() {
-        let mut route = Route::default();
+        let mut route = ControllerSelector::default();
         let pauses: Vec<_> = (0..5).map(|_| route.redirected("b".to_owned())).collect();
         assert!(pauses[2] > Duration::ZERO && pauses.is_sorted());
     }

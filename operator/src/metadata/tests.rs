@@ -18,16 +18,16 @@ fn key() -> ClusterKey {
 }
 
 /// A followed cluster with an unreachable controller, and an observer that the test feeds directly.
-struct World {
+struct Fixture {
     metadata: Metadata,
     observer: Observer,
     next: i64,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         let metadata = Metadata::new(Arc::default());
-        metadata.follow(&key(), "id", vec!["127.0.0.1:1".into()], Security::default());
+        metadata.follow(&key(), "id", vec!["127.0.0.1:1".into()], ConnectionSecurity::default());
         Self { metadata, observer: Observer::new("id".into(), 0), next: 0 }
     }
 
@@ -36,7 +36,7 @@ impl World {
     }
 
     /// Delivers a committed record from the leader.
-    fn committed(&mut self, record: impl Into<MetadataRecord>) {
+    fn commit(&mut self, record: impl Into<MetadataRecord>) {
         let value = record.into().at(MetadataVersion::LATEST).encode().unwrap();
         let mut batch = BatchBuilder::new(self.next).leader_epoch(1);
         batch.push(Record { timestamp: 0, key: None, value: Some(value), headers: Vec::new() });
@@ -52,39 +52,39 @@ impl World {
         let response = FetchResponse { responses: vec![topic], ..FetchResponse::default() };
 
         let outcome = self.observer.receive(QuorumResponse::Fetch(Box::new(response))).unwrap();
-        assert_eq!(outcome, FetchOutcome::Current);
+        assert_eq!(outcome, FetchOutcome::CaughtUp);
         self.cluster().confirm(&self.observer, "first:9090");
     }
 
-    fn topic(&mut self, name: &str) {
+    fn create_topic(&mut self, name: &str) {
         let [first, ..] = name.as_bytes() else { return };
         let topic_id = ottla_wire::Uuid::from_bytes([*first; 16]);
-        self.committed(TopicRecord { name: name.into(), topic_id, ..TopicRecord::default() });
+        self.commit(TopicRecord { name: name.into(), topic_id, ..TopicRecord::default() });
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn debounces_changes_and_ignores_no_op_records() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let mut ours = Box::pin(fixture.metadata.changes(Some("shop")));
     let mut others = Box::pin(fixture.metadata.changes(Some("elsewhere")));
     let mut all = Box::pin(fixture.metadata.changes(None));
 
-    fixture.topic("a");
-    fixture.topic("b");
+    fixture.create_topic("a");
+    fixture.create_topic("b");
     assert_eq!(ours.next().await, Some(key()));
     assert_eq!(all.next().await, Some(key()));
 
     let started = Instant::now();
-    fixture.topic("c");
+    fixture.create_topic("c");
     assert_eq!(ours.next().await, Some(key()));
     assert!(started.elapsed() >= TOPICS_DEBOUNCE, "a new topic can wait");
 
-    fixture.committed(RegisterBrokerRecord::default());
+    fixture.commit(RegisterBrokerRecord::default());
     assert_eq!(ours.next().await, Some(key()));
     assert!(started.elapsed() < TOPICS_DEBOUNCE + DEBOUNCE * 2, "a new broker cannot");
 
-    fixture.committed(NoOpRecord::default());
+    fixture.commit(NoOpRecord::default());
     tokio::time::sleep(DEBOUNCE * 2).await;
     assert_eq!(ours.next().now_or_never(), None);
     assert_eq!(others.next().now_or_never(), None);
@@ -93,15 +93,15 @@ async fn debounces_changes_and_ignores_no_op_records() {
 
 #[tokio::test(start_paused = true)]
 async fn stale_image_is_hidden_until_confirmed_again() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     assert_eq!(fixture.metadata.image(&key()), None);
 
-    fixture.topic("a");
+    fixture.create_topic("a");
     let mut changes = Box::pin(fixture.metadata.changes(None));
-    tokio::time::advance(STALE).await;
+    tokio::time::advance(STALE_AFTER).await;
     assert_eq!(fixture.metadata.image(&key()), None);
 
-    fixture.committed(NoOpRecord::default());
+    fixture.commit(NoOpRecord::default());
     assert!(fixture.metadata.image(&key()).is_some());
     assert_eq!(changes.next().await, Some(key()), "subscribers are notified");
 }
@@ -110,37 +110,37 @@ async fn stale_image_is_hidden_until_confirmed_again() {
 async fn the_active_controller_is_the_last_one_that_confirmed_the_metadata() {
     let metadata = Metadata::new(Arc::default());
     let observer = Observer::new("id".into(), 0);
-    metadata.know_from(&key(), MetadataImage::default(), "first:9090".into());
+    metadata.set_image_from(&key(), MetadataImage::default(), "first:9090".into());
     let cluster = Arc::clone(&metadata.clusters.lock()[&key()].cluster);
 
     cluster.confirm(&observer, "second:9090");
     assert_eq!(metadata.active_controller(&key()).as_deref(), Some("second:9090"));
 
-    tokio::time::advance(STALE).await;
+    tokio::time::advance(STALE_AFTER).await;
     assert_eq!(metadata.active_controller(&key()), None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_cluster_id_discards_the_image() {
-    let mut fixture = World::new();
-    fixture.topic("a");
+    let mut fixture = Fixture::new();
+    fixture.create_topic("a");
 
-    fixture.metadata.follow(&key(), "id", vec!["127.0.0.1:2".into()], Security::default());
+    fixture.metadata.follow(&key(), "id", vec!["127.0.0.1:2".into()], ConnectionSecurity::default());
     assert!(fixture.metadata.image(&key()).is_some());
     assert_eq!(fixture.cluster().controllers(), ["127.0.0.1:2"]);
 
-    fixture.metadata.follow(&key(), "other", vec!["127.0.0.1:1".into()], Security::default());
+    fixture.metadata.follow(&key(), "other", vec!["127.0.0.1:1".into()], ConnectionSecurity::default());
     assert_eq!(fixture.metadata.image(&key()), None);
 
-    fixture.metadata.follow(&key(), "other", Vec::new(), Security::default());
+    fixture.metadata.follow(&key(), "other", Vec::new(), ConnectionSecurity::default());
     assert!(fixture.metadata.clusters.lock().is_empty());
 }
 
 #[tokio::test]
 async fn a_cluster_over_the_memory_budget_is_dropped_until_it_fits() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     for name in ["a", "b", "c"] {
-        fixture.topic(name);
+        fixture.create_topic(name);
     }
 
     let gives_up = |limit| fixture.cluster().give_up_if_too_large(&fixture.observer, limit);
@@ -148,6 +148,6 @@ async fn a_cluster_over_the_memory_budget_is_dropped_until_it_fits() {
     assert!(gives_up(Some(4_000)));
     assert!(fixture.metadata.is_too_large(&key()) && fixture.metadata.image(&key()).is_none());
 
-    fixture.committed(NoOpRecord::default());
+    fixture.commit(NoOpRecord::default());
     assert!(!fixture.metadata.is_too_large(&key()));
 }

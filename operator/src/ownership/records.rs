@@ -113,7 +113,7 @@ impl OwnerRecords {
             let request: BTreeMap<_, _> = batch.iter().cloned().collect();
             for (group, result) in admin.alter_all(&request).await? {
                 match result {
-                    Err(error) if error.is_final() => tracing::warn!(
+                    Err(error) if error.is_permanent() => tracing::warn!(
                         record = &*group, %error,
                         "failed to record an owner in Kafka; delete the duplicate, or upgrade the brokers"
                     ),

@@ -177,7 +177,7 @@ fn check_user(world: &World, kafka: &Kafka, name: &str) -> Verdict {
     let stored = kafka.image.security.scram.get(&(Mechanism::Sha512.code(), name.into()));
     let password = certificates::text(&secret, "password");
     let can_log_in = password.is_none_or(|password| {
-        stored.is_some_and(|credential| Mechanism::Sha512.is_of(credential, password))
+        stored.is_some_and(|credential| Mechanism::Sha512.matches(credential, password))
     });
     let certificate = certificates::text(&secret, "user.crt");
     let is_accepted = certificate.is_none_or(|pem| kafka.nodes.values().all(|node| node.accepts(pem)));

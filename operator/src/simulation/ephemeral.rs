@@ -16,7 +16,7 @@ const DELETE_ALL: [Step; 4] =
 
 /// Runs a script on a ready, secured cluster. `controllers` are persistent ones in a pool of their own.
 fn simulate(replicas: usize, controllers: usize, run: impl FnOnce(&mut Player) -> Verdict + Send) {
-    let seed = ottla_testkit::seeds::asked("OTTLA_OPERATOR_SEED").unwrap_or(0);
+    let seed = ottla_testkit::seeds::env_number("OTTLA_OPERATOR_SEED").unwrap_or(0);
     script(seed, &History { replicas, is_secured: true, steps: Vec::new() }, |player| {
         (player.wanted.spec.is_ephemeral, player.wanted.spec.controllers) = (true, controllers);
         player.converge()?;

@@ -18,7 +18,7 @@ const SECONDS: u32 = 1200;
 /// placeholders that cause no requests but count toward the resync period.
 #[test]
 fn a_hundred_idle_clusters_with_5000_users_cause_fewer_than_two_requests_per_second() {
-    let clusters = u32::try_from(seeds::asked("OTTLA_OPERATOR_CLUSTERS").unwrap_or(2)).unwrap();
+    let clusters = u32::try_from(seeds::env_number("OTTLA_OPERATOR_CLUSTERS").unwrap_or(2)).unwrap();
     let requests = super::on_large_stack(|| {
         let mut harness = Harness::new(0);
         (0..clusters).for_each(|index| create_tenant(&harness, &format!("tenant-{index}")));

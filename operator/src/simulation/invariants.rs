@@ -9,7 +9,7 @@ use super::{
     world::{Ms, World},
 };
 use crate::{
-    certificates::{self, CertificateAuthority, Facts},
+    certificates::{self, CertificateAuthority, CertificateInfo},
     clock, metadata,
 };
 use ottla_api::names;
@@ -127,7 +127,7 @@ impl World {
 
         let (value, may_change) = match name.ends_with("-ca") {
             true => {
-                let is_rotated = self.ledger.has_rotated_ca && *name == names::authority_secret(CLUSTER);
+                let is_rotated = self.ledger.has_rotated_ca && *name == names::cluster_ca_secret(CLUSTER);
                 (CertificateAuthority::read(&secret).map(|ca| ca.current.key), is_rotated)
             }
             false => (
@@ -304,7 +304,7 @@ impl World {
         let users = self.store.list(USERS, NAMESPACE).into_iter().filter(|_| is_available(kafka)).filter_map(
             |user| {
                 let secret = self.store.get(&key(SECRETS, &user.key.name))?.secret();
-                let facts = Facts::read(certificates::text(&secret, "user.crt")?)?;
+                let facts = CertificateInfo::read(certificates::text(&secret, "user.crt")?)?;
                 Some((user.key.to_string(), Some(facts.not_after)))
             },
         );

@@ -68,8 +68,8 @@ fn run(seed: u64, history: &History, bug: Option<Bug>) -> Result<(), String> {
 fn play(seed: u64, history: &History, bug: Option<Bug>) -> (Verdict, Vec<String>) {
     on_large_stack(|| {
         fault_injection::inject(bug);
-        let _told = seeds::Told("OTTLA_OPERATOR_SEED", seed);
-        let _logs = seeds::asked("OTTLA_OPERATOR_SEED").map(|_| print_log());
+        let _told = seeds::SeedGuard("OTTLA_OPERATOR_SEED", seed);
+        let _logs = seeds::env_number("OTTLA_OPERATOR_SEED").map(|_| print_log());
         let mut player = Player::new(seed, history);
         let verdict = player.play(&history.steps);
         (verdict, std::mem::take(&mut player.harness.world.lock().trace))
@@ -386,7 +386,7 @@ fn random_histories_keep_the_invariants() {
         result.is_err()
     };
 
-    let first = seeds::asked("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
+    let first = seeds::env_number("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
     let failed: Vec<_> = seeds::from_environment(SEEDS, first, HISTORIES).into_iter().filter(fails).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }

@@ -170,7 +170,7 @@ impl World {
             let ca = CertificateAuthority::read(&self.store.get(&key(SECRETS, &name))?.secret())?;
             Some((name, ca.current.key))
         };
-        let secrets = [names::authority_secret(CLUSTER), names::clients_authority_secret(CLUSTER)];
+        let secrets = [names::cluster_ca_secret(CLUSTER), names::clients_ca_secret(CLUSTER)];
         secrets.into_iter().filter_map(read).collect()
     }
 

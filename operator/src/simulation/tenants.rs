@@ -376,8 +376,8 @@ fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
 
 #[test]
 fn random_revocations_under_faults_lose_no_topic_and_spare_the_other_team() {
-    let count = seeds::asked("OTTLA_OPERATOR_SEEDS").unwrap_or(super::HISTORIES) / 10;
-    for seed in seeds::asked("OTTLA_OPERATOR_SEED").map_or(0..count, |seed| seed..seed + 1) {
+    let count = seeds::env_number("OTTLA_OPERATOR_SEEDS").unwrap_or(super::HISTORIES) / 10;
+    for seed in seeds::env_number("OTTLA_OPERATOR_SEED").map_or(0..count, |seed| seed..seed + 1) {
         simulate(seed, |player| {
             let rng = &mut Rng::new(seed);
             (0..3).try_for_each(|_| random_round(player, rng))?;

@@ -20,7 +20,7 @@ pub struct KafkaClusters(Arc<OnceLock<Vec<Store<Guarded>>>>);
 
 impl KafkaClusters {
     /// Sets the caches, one per watched namespace.
-    pub fn are_in(&self, stores: Vec<Store<Guarded>>) {
+    pub fn set_stores(&self, stores: Vec<Store<Guarded>>) {
         // Only the first call has an effect.
         drop(self.0.set(stores));
     }
@@ -64,10 +64,10 @@ impl Collector for KafkaClusters {
         let conditions = all.iter().flat_map(|(of, status)| conditions(of, status.as_ref()));
         gauges(&mut encoder, "condition", "1 if this condition of the KafkaCluster is True", conditions)?;
 
-        let due = all.iter().map(|(of, status)| (of.clone(), due(status.as_ref())));
+        let due = all.iter().map(|(of, status)| (of.clone(), pending_restarts(status.as_ref())));
         gauges(&mut encoder, "rollout_nodes", "Nodes with a pending restart", due)?;
 
-        let open = all.iter().flat_map(|(of, status)| open(of, status.as_ref()));
+        let open = all.iter().flat_map(|(of, status)| unauthenticated_listeners(of, status.as_ref()));
         gauges(&mut encoder, "listener_open", "1 if the listener accepts unauthenticated clients", open)?;
 
         let drills = all.iter().filter_map(|(of, status)| {
@@ -125,7 +125,10 @@ fn conditions(cluster: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> V
     }
 }
 
-fn open(cluster: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> Vec<(ListenerLabels, i64)> {
+fn unauthenticated_listeners(
+    cluster: &ClusterLabels,
+    status: Option<&KafkaClusterStatus>,
+) -> Vec<(ListenerLabels, i64)> {
     let sample = |(name, stage): (&String, &Stage)| {
         let listener = name.strip_suffix(".authentication")?.to_owned();
         Some((ListenerLabels { of: cluster.clone(), listener }, i64::from(*stage != Stage::Enforced)))
@@ -138,9 +141,9 @@ fn open(cluster: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> Vec<(Li
         .collect()
 }
 
-fn due(status: Option<&KafkaClusterStatus>) -> i64 {
+fn pending_restarts(status: Option<&KafkaClusterStatus>) -> i64 {
     let plan = status.and_then(|status| status.plan.as_ref());
-    plan.map_or(0, |plan| super::gauged(plan.nodes.len()))
+    plan.map_or(0, |plan| super::gauge_value(plan.nodes.len()))
 }
 
 fn rollout(cluster: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> [(RolloutLabels, i64); 3] {
@@ -185,7 +188,7 @@ mod tests {
         encode(&mut before, &registry).unwrap();
         assert!(!before.contains('{'), "nothing is known yet: {before}");
 
-        clusters.are_in(vec![reader]);
+        clusters.set_stores(vec![reader]);
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
         let common = r#"namespace="shop",cluster="demo",ottla_cluster="demo""#;

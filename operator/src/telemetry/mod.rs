@@ -9,7 +9,7 @@ use crate::lease::Leadership;
 use axum::{Router, extract::State, http::StatusCode, routing::get};
 pub use certificates::{CertificateExpiries, Expiries};
 pub use clusters::KafkaClusters;
-pub use memory::Usage;
+pub use memory::MemoryUsage;
 use prometheus_client::{
     encoding::{EncodeLabel, EncodeLabelSet, LabelSetEncoder, text::encode},
     metrics::{
@@ -60,7 +60,7 @@ pub struct Metrics {
     restarts: Counter,
     permits: Family<Permit, Counter>,
     /// Metrics of the metadata followers.
-    pub metadata: Following,
+    pub metadata: MetadataMetrics,
     /// Metrics derived from the status of KafkaClusters.
     pub clusters: KafkaClusters,
     /// The expiry times of CAs and certificates.
@@ -92,7 +92,7 @@ impl EncodeLabelSet for ClusterLabels {
 
 /// Metrics of the metadata followers and their images.
 #[derive(Default)]
-pub struct Following {
+pub struct MetadataMetrics {
     fetches: Counter,
     offset: Family<ClusterLabels, Gauge>,
     confirmed: Family<ClusterLabels, Gauge<f64, AtomicU64>>,
@@ -100,7 +100,7 @@ pub struct Following {
     out_of_sync: Family<ClusterLabels, Gauge>,
 }
 
-impl Following {
+impl MetadataMetrics {
     fn new(registry: &mut Registry) -> Self {
         let all = Self::default();
         registry.register(
@@ -139,13 +139,13 @@ impl Following {
         self.confirmed.get_or_create(labels).set(now.as_secs_f64());
         self.offset.get_or_create(labels).set(offset);
         if let Some((partitions, out_of_sync)) = counts {
-            self.partitions.get_or_create(labels).set(gauged(partitions));
-            self.out_of_sync.get_or_create(labels).set(gauged(out_of_sync));
+            self.partitions.get_or_create(labels).set(gauge_value(partitions));
+            self.out_of_sync.get_or_create(labels).set(gauge_value(out_of_sync));
         }
     }
 
     /// Removes the series of a cluster.
-    pub fn forget(&self, labels: &ClusterLabels) {
+    pub fn remove(&self, labels: &ClusterLabels) {
         self.confirmed.remove(labels);
         self.offset.remove(labels);
         self.partitions.remove(labels);
@@ -153,7 +153,7 @@ impl Following {
     }
 }
 
-fn gauged(count: usize) -> i64 {
+fn gauge_value(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
@@ -193,13 +193,13 @@ impl Default for Metrics {
             permits.clone(),
         );
 
-        let metadata = Following::new(&mut registry);
+        let metadata = MetadataMetrics::new(&mut registry);
         let clusters = KafkaClusters::default();
         registry.register_collector(Box::new(clusters.clone()));
         let certificates = CertificateExpiries::default();
         registry.register_collector(Box::new(certificates.clone()));
         let topics = KafkaTopics::new(&mut registry);
-        registry.register_collector(Box::new(memory::Gauges));
+        registry.register_collector(Box::new(memory::MemoryCollector));
 
         Self {
             registry,
@@ -235,27 +235,27 @@ impl Metrics {
     }
 
     /// Counts a request to a broker.
-    pub fn asked_kafka(&self) {
+    pub fn count_kafka_request(&self) {
         self.kafka_requests.inc();
     }
 
     /// Counts a mutating request to a broker.
-    pub fn changes_kafka(&self) {
+    pub fn count_kafka_change(&self) {
         self.kafka_changes.inc();
     }
 
     /// Counts a write to the API server.
-    pub fn writes(&self) {
+    pub fn count_write(&self) {
         self.kubernetes_writes.inc();
     }
 
     /// Counts a node restart that applies a spec change.
-    pub fn restarts(&self) {
+    pub fn count_restart(&self) {
         self.restarts.inc();
     }
 
     /// Counts a response to a shutdown permit request.
-    pub fn asked_to_stop(&self, is_granted: bool) {
+    pub fn count_permit(&self, is_granted: bool) {
         let answer = if is_granted { "granted" } else { "refused" };
         self.permits.get_or_create(&Permit { answer }).inc();
     }

@@ -86,7 +86,7 @@ impl TenantController {
         match event {
             // The operator's own status writes change no grant.
             Event::Apply(DeserializeGuard(Ok(tenant))) if is_reconciled(&tenant) => {
-                self.context.tenants.tenant_triggers.call(cluster_of(&tenant), METADATA_DEBOUNCE);
+                self.context.tenants.tenant_triggers.schedule(cluster_of(&tenant), METADATA_DEBOUNCE);
             }
             Event::Apply(DeserializeGuard(Ok(tenant))) | Event::Delete(DeserializeGuard(Ok(tenant))) => {
                 self.reconcile_members(cluster_of(&tenant));
@@ -107,9 +107,9 @@ impl TenantController {
     /// Has a cluster's tenants, topics and users reconciled.
     fn reconcile_members(&self, key: ClusterKey) {
         let Context { triggers, tenants, .. } = &*self.context;
-        triggers.call(key.clone(), DEBOUNCE);
-        tenants.user_triggers.call(key.clone(), DEBOUNCE);
-        tenants.tenant_triggers.call(key, DEBOUNCE);
+        triggers.schedule(key.clone(), DEBOUNCE);
+        tenants.user_triggers.schedule(key.clone(), DEBOUNCE);
+        tenants.tenant_triggers.schedule(key, DEBOUNCE);
     }
 
     async fn schedule(&self) {
@@ -126,7 +126,7 @@ impl TenantController {
         batches.run(self.clone(), future::ready(())).await;
     }
 
-    async fn work(self, key: ClusterKey) {
+    async fn run_reconcile(self, key: ClusterKey) {
         let context = &*self.context;
         if context.writer.is_leading().is_err() {
             return;
@@ -158,7 +158,7 @@ impl TenantController {
                     cluster = key.name, namespace = key.namespace, error, retry_in = ?delay,
                     "failed to reconcile KafkaTenants; will retry"
                 );
-                context.tenants.tenant_triggers.call(key, delay);
+                context.tenants.tenant_triggers.schedule(key, delay);
             }
         }
     }
@@ -183,7 +183,7 @@ impl BatchController for TenantController {
     }
 
     fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, ()> {
-        self.clone().work(key).boxed()
+        self.clone().run_reconcile(key).boxed()
     }
 }
 

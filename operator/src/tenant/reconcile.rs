@@ -103,7 +103,8 @@ async fn report_waiting(
     for tenant in tenants {
         let status = tenant.status.clone().unwrap_or_default();
         let is_applied = status.observed_generation == tenant.metadata.generation && status.usage.is_some();
-        let is_rejected = conditions::lacks(ConditionType::Ready, PREFIX_OVERLAPS, &status.conditions);
+        let is_rejected =
+            conditions::is_false_with_reason(ConditionType::Ready, PREFIX_OVERLAPS, &status.conditions);
         if !is_applied && !is_rejected && !conditions::is_ready(&status.conditions) {
             write(tenant, &outcome, status, context).await?;
         }
@@ -130,7 +131,7 @@ async fn set_limits(
     let change = [(PARTITION_LIMITS.to_owned(), wanted)];
     match admin.alter_configs(&ConfigResource::default_broker(), &change).await {
         Ok(()) => Ok(None),
-        Err(error) if error.is_final() => Ok(Some(error.to_string())),
+        Err(error) if error.is_permanent() => Ok(Some(error.to_string())),
         Err(error) => Err(error),
     }
 }
@@ -149,7 +150,7 @@ async fn write(
     if status != before {
         let namespace = tenant.namespace().unwrap_or_default();
         context.writer.status::<KafkaTenant>(&namespace, &tenant.name_any(), &status).await?;
-        context.tell(&tenant.object_ref(&()), &before.conditions, outcome).await;
+        context.publish_outcome(&tenant.object_ref(&()), &before.conditions, outcome).await;
     }
 
     Ok(())

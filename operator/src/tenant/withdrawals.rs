@@ -96,7 +96,7 @@ pub fn withhold(tenants: &mut [KafkaTenant], image: &MetadataImage) {
 ///
 /// # Errors
 /// Kafka does not respond.
-pub async fn note(
+pub async fn record_withdrawals(
     withdrawn: &BTreeSet<NamespaceGrant>,
     image: &MetadataImage,
     admin: &Admin,
@@ -127,7 +127,7 @@ async fn write(groups: &[ConfigResource], value: Option<&str>, admin: &Admin) ->
         for (group, result) in admin.alter_all(&changes).await? {
             match result {
                 // Brokers without group configs have no backups either.
-                Err(error) if error.is_final() => {
+                Err(error) if error.is_permanent() => {
                     tracing::info!(%group, %error, "the brokers rejected the note of a removed grant");
                 }
                 result => result?,

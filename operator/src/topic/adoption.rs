@@ -5,9 +5,9 @@
 //! adoption is atomic: after a crash, or the loss of the status, it starts again with the same result.
 
 use super::{
-    plan::Present,
+    plan::ExistingTopic,
     resource::{Overrides, Topic},
-    status::update::InKafka,
+    status::update::ObservedTopic,
 };
 use crate::kafka::configs;
 use ottla_api::ids::Uuid;
@@ -31,14 +31,14 @@ fn protects_data(key: &str) -> bool {
 
 /// Whether the resource's status records that it manages the topic with this ID.
 pub fn is_managed(topic: &Topic, id: Uuid) -> bool {
-    matches!(topic.status_digest.found(), InKafka::There(recorded, _) if recorded == id)
+    matches!(topic.status_digest.observed_topic(), ObservedTopic::Exists(recorded, _) if recorded == id)
 }
 
 /// The value of `status.adoptedConfig`.
 ///
 /// An override stays until the value in `spec.config` is in effect. Otherwise, removing a value that the
 /// brokers rejected would reset the override.
-pub fn adopted_config(topic: &Topic, present: Option<&Present>) -> Overrides {
+pub fn adopted_config(topic: &Topic, present: Option<&ExistingTopic>) -> Overrides {
     let Some(present) = present else { return topic.status_digest.adopted_config().clone() };
 
     let mut adopted: Vec<_> = if is_managed(topic, present.id) {

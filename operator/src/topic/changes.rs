@@ -1,13 +1,13 @@
 //! Applies the planned topic changes, batching many topics into each request.
 
 use super::{
-    due::{Due, Tried, batches},
-    plan::{self, Step},
+    due::{DueTopic, RecentAttempts, batches},
+    plan::{self, TopicStep},
     restore,
 };
 use crate::{
     cluster::spec::tiering,
-    kafka::{Admin, ConfigChange, KafkaError, NewTopic, topics::Results},
+    kafka::{Admin, ConfigChange, KafkaError, NewTopic, topics::TopicResults},
     metadata::REMOTE_STORAGE,
 };
 use ottla_api::conditions::Outcome;
@@ -20,14 +20,14 @@ use std::{
 
 /// Limits on the topics and partitions per request, so that the controller finishes well within the request
 /// timeout.
-const TOPICS: usize = 200;
-const PARTITIONS: usize = 2_000;
+const MAX_TOPICS_PER_REQUEST: usize = 200;
+const MAX_PARTITIONS_PER_REQUEST: usize = 2_000;
 
 /// The result of applying a set of changes.
 #[derive(Debug, Default)]
-pub struct Left<'a> {
+pub struct ChangeResults<'a> {
     /// Topics with a change that was neither applied nor permanently rejected.
-    pub open: BTreeSet<&'a str>,
+    pub unresolved: BTreeSet<&'a str>,
     /// The first error that left a change unresolved.
     pub failure: Option<KafkaError>,
     /// Topics whose config change the cluster acknowledged.
@@ -35,19 +35,19 @@ pub struct Left<'a> {
 }
 
 /// One topic's entry in a batched request.
-struct Request<'a, T> {
+struct RequestEntry<'a, T> {
     name: &'a str,
-    step: &'a Step,
-    what: T,
+    step: &'a TopicStep,
+    payload: T,
 }
 
 /// Applies all changes in `due`, and records the rejected ones in `attempts`.
-pub async fn carry_out<'a>(
+pub async fn apply_changes<'a>(
     admin: &Admin,
-    due: &'a [Due<'_>],
-    attempts: &mut Tried,
+    due: &'a [DueTopic<'_>],
+    attempts: &mut RecentAttempts,
     now: Duration,
-) -> Left<'a> {
+) -> ChangeResults<'a> {
     let mut create = Vec::new();
     let mut grow = Vec::new();
     let mut alter = Vec::new();
@@ -55,80 +55,96 @@ pub async fn carry_out<'a>(
         due.iter().flat_map(|entry| entry.steps.iter().map(|step| (entry.name, entry.topic, step)))
     {
         match step {
-            Step::Create { partitions, replicas, config } => {
+            TopicStep::Create { partitions, replicas, config } => {
                 let payload = NewTopic { name, partitions: *partitions, replicas: *replicas, config };
-                create.push(Request { name, step, what: payload });
+                create.push(RequestEntry { name, step, payload });
             }
             // Recorded like a rejected change, so that it is checked again until the topic exists.
-            Step::Restore(spec) => {
-                drop(attempts.refused(name, step, restore::advance(admin, topic, spec), now))
+            TopicStep::Restore(spec) => {
+                attempts.record_rejection(name, step, restore::advance(admin, topic, spec), now);
             }
-            Step::AddPartitions(count) => grow.push(Request { name, step, what: *count }),
-            Step::AlterConfig(changes) => alter.push(Request { name, step, what: changes }),
+            TopicStep::AddPartitions(count) => grow.push(RequestEntry { name, step, payload: *count }),
+            TopicStep::AlterConfig(changes) => alter.push(RequestEntry { name, step, payload: changes }),
         }
     }
 
-    let mut results = Left::default();
+    let mut results = ChangeResults::default();
     let count = |partitions: i32| usize::try_from(partitions).unwrap_or_default();
-    for batch in batches(&create, TOPICS, PARTITIONS, |entry| count(entry.what.partitions.unwrap_or(1))) {
-        let topics: Vec<_> = batch.iter().map(|entry| entry.what.clone()).collect();
-        results.take(batch, "created topics", admin.create_topics(&topics).await, attempts, now);
+    for batch in batches(&create, MAX_TOPICS_PER_REQUEST, MAX_PARTITIONS_PER_REQUEST, |entry| {
+        count(entry.payload.partitions.unwrap_or(1))
+    }) {
+        let topics: Vec<_> = batch.iter().map(|entry| entry.payload.clone()).collect();
+        results.record_response(batch, "created topics", admin.create_topics(&topics).await, attempts, now);
     }
 
-    for batch in batches(&grow, TOPICS, PARTITIONS, |entry| count(entry.what)) {
-        let topics: Vec<_> = batch.iter().map(|entry| (entry.name, entry.what)).collect();
-        results.take(batch, "added partitions", admin.grow_topics(&topics).await, attempts, now);
+    for batch in
+        batches(&grow, MAX_TOPICS_PER_REQUEST, MAX_PARTITIONS_PER_REQUEST, |entry| count(entry.payload))
+    {
+        let topics: Vec<_> = batch.iter().map(|entry| (entry.name, entry.payload)).collect();
+        results.record_response(
+            batch,
+            "added partitions",
+            admin.create_partitions(&topics).await,
+            attempts,
+            now,
+        );
     }
 
-    for batch in batches(&alter, TOPICS, TOPICS, |_| 1) {
-        let changes = batch.iter().map(|entry| change(entry.name, entry.what)).collect();
-        results.take(batch, "updated topic configs", admin.alter_all(&changes).await, attempts, now);
+    for batch in batches(&alter, MAX_TOPICS_PER_REQUEST, MAX_TOPICS_PER_REQUEST, |_| 1) {
+        let changes = batch.iter().map(|entry| config_request(entry.name, entry.payload)).collect();
+        results.record_response(
+            batch,
+            "updated topic configs",
+            admin.alter_all(&changes).await,
+            attempts,
+            now,
+        );
     }
 
     results
 }
 
-fn change(name: &str, changes: &[ConfigChange]) -> (ConfigResource, Vec<ConfigChange>) {
+fn config_request(name: &str, changes: &[ConfigChange]) -> (ConfigResource, Vec<ConfigChange>) {
     (ConfigResource::topic(name.into()), changes.to_vec())
 }
 
-impl<'a> Left<'a> {
+impl<'a> ChangeResults<'a> {
     /// Records the per-topic results of the request for `batch`.
-    fn take<T>(
+    fn record_response<T>(
         &mut self,
-        batch: &[Request<'a, T>],
+        batch: &[RequestEntry<'a, T>],
         log_message: &str,
-        response: Result<Results, KafkaError>,
-        attempts: &mut Tried,
+        response: Result<TopicResults, KafkaError>,
+        attempts: &mut RecentAttempts,
         now: Duration,
     ) {
         let mut results: BTreeMap<_, _> = match response {
             Ok(results) => results.into_iter().collect(),
             Err(error) => {
-                self.open.extend(batch.iter().map(|entry| entry.name));
+                self.unresolved.extend(batch.iter().map(|entry| entry.name));
                 self.failure.get_or_insert(error);
                 return;
             }
         };
 
         let mut applied = 0;
-        for Request { name, step, .. } in batch {
+        for RequestEntry { name, step, .. } in batch {
             match results.remove(*name) {
                 Some(Ok(())) => {
                     applied += 1;
-                    self.altered.extend(matches!(step, Step::AlterConfig(_)).then_some(*name));
+                    self.altered.extend(matches!(step, TopicStep::AlterConfig(_)).then_some(*name));
                 }
                 // Another client created it first, or an earlier response was lost. The metadata will show
                 // the topic.
                 Some(Err(error)) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
-                Some(Err(error)) => match judge(step, &error) {
-                    Some(rejection) => refused(name, step, rejection, attempts, now),
+                Some(Err(error)) => match rejection_outcome(step, &error) {
+                    Some(rejection) => record_rejection(name, step, rejection, attempts, now),
                     None => {
-                        self.open.insert(name);
-                        self.failure.get_or_insert(error.about(name));
+                        self.unresolved.insert(name);
+                        self.failure.get_or_insert(error.with_resource_name(name));
                     }
                 },
-                None => drop(self.open.insert(name)),
+                None => drop(self.unresolved.insert(name)),
             }
         }
 
@@ -142,9 +158,15 @@ impl<'a> Left<'a> {
     }
 }
 
-fn refused(name: &str, step: &Step, rejection: Outcome, attempts: &mut Tried, now: Duration) {
+fn record_rejection(
+    name: &str,
+    step: &TopicStep,
+    rejection: Outcome,
+    attempts: &mut RecentAttempts,
+    now: Duration,
+) {
     let reason = rejection.message.clone();
-    if attempts.refused(name, step, rejection, now) {
+    if attempts.record_rejection(name, step, rejection, now) {
         tracing::warn!(
             topic = name,
             reason,
@@ -154,9 +176,9 @@ fn refused(name: &str, step: &Step, rejection: Outcome, attempts: &mut Tried, no
 }
 
 /// Converts a permanent rejection into a `Degraded` outcome. Returns `None` for a retriable error.
-fn judge(step: &Step, error: &KafkaError) -> Option<Outcome> {
+fn rejection_outcome(step: &TopicStep, error: &KafkaError) -> Option<Outcome> {
     let KafkaError::Broker { code, message } = error else { return None };
-    if !error.is_final() {
+    if !error.is_permanent() {
         return None;
     }
 
@@ -172,7 +194,7 @@ fn judge(step: &Step, error: &KafkaError) -> Option<Outcome> {
         return Some(Outcome::degraded("InvalidConfig", message, false));
     }
 
-    let field = plan::field(step, *code, message);
+    let field = plan::rejected_field(step, *code, message);
     let reason = match code {
         ErrorCode::InvalidConfig => "InvalidConfig",
         ErrorCode::InvalidPartitions => "InvalidPartitions",
@@ -194,7 +216,7 @@ mod tests {
                        remote.log.storage.system.enable=true on all brokers and controllers";
         let error = KafkaError::Broker { code: ErrorCode::InvalidConfig, message: message.to_owned() };
 
-        let outcome = judge(&Step::AlterConfig(Vec::new()), &error).unwrap();
+        let outcome = rejection_outcome(&TopicStep::AlterConfig(Vec::new()), &error).unwrap();
         assert_eq!(outcome.reason, "InvalidConfig");
         assert!(outcome.message.contains("spec.tieredStorage") && !outcome.message.contains(tiering::ENABLE));
     }

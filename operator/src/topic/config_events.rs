@@ -1,9 +1,9 @@
 //! Publishes an event for every topic whose config a reconciliation changed.
 
 use super::{
-    due::Due,
-    plan::{Present, Step},
-    reconcile::Pass,
+    due::DueTopic,
+    plan::{ExistingTopic, TopicStep},
+    reconcile::TopicReconciler,
 };
 use crate::{context::report, kafka::ConfigChange};
 use kube::runtime::events::EventType;
@@ -15,17 +15,17 @@ use std::collections::BTreeSet;
 /// `after` is the metadata that includes them. It also shows a change whose response was lost, and a request
 /// that changed nothing. Without it, the topics in `acknowledged` count as changed.
 pub async fn publish(
-    reconciler: &Pass<'_>,
-    due: &[Due<'_>],
+    reconciler: &TopicReconciler<'_>,
+    due: &[DueTopic<'_>],
     acknowledged: &BTreeSet<&str>,
     before: &MetadataImage,
     after: Option<&MetadataImage>,
 ) {
     for entry in due {
         for step in &entry.steps {
-            let Step::AlterConfig(changes) = step else { continue };
-            let Some(old) = Present::of(entry.name, before) else { continue };
-            let has_changed = match after.and_then(|image| Present::of(entry.name, image)) {
+            let TopicStep::AlterConfig(changes) = step else { continue };
+            let Some(old) = ExistingTopic::of(entry.name, before) else { continue };
+            let has_changed = match after.and_then(|image| ExistingTopic::of(entry.name, image)) {
                 Some(new) => changes.iter().any(|(key, _)| value(&new, key) != value(&old, key)),
                 None => acknowledged.contains(entry.name),
             };
@@ -41,12 +41,12 @@ pub async fn publish(
     }
 }
 
-fn value<'a>(topic: &'a Present, key: &str) -> Option<&'a str> {
+fn value<'a>(topic: &'a ExistingTopic, key: &str) -> Option<&'a str> {
     topic.config.iter().find(|(name, _)| ***name == *key).map(|(_, value)| &**value)
 }
 
 /// Identical events are suppressed for a while. The offset distinguishes a change that is made twice.
-fn message(topic: &str, changes: &[ConfigChange], old: &Present, offset: i64) -> String {
+fn message(topic: &str, changes: &[ConfigChange], old: &ExistingTopic, offset: i64) -> String {
     const DEFAULT: &str = "the cluster default";
     let describe = |(key, new): &ConfigChange| {
         format!("{key} from {} to {}", value(old, key).unwrap_or(DEFAULT), new.as_deref().unwrap_or(DEFAULT))

@@ -2,7 +2,7 @@
 
 use super::{
     adoption,
-    plan::{CONFLICT, CREATING, Claimants, Claims, Present, Refusal},
+    plan::{CONFLICT, CREATING, Claimants, Claims, ExistingTopic, SpecRejection},
     resource::Topic,
     restore,
 };
@@ -18,12 +18,12 @@ pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
             continue;
         }
 
-        match choose(claim, &records, Present::of(name, image).as_ref()) {
+        match choose(claim, &records, ExistingTopic::of(name, image).as_ref()) {
             Ok(owner) => {
                 claim.others = claim.all().filter(|topic| topic.name != owner.name).collect();
                 claim.owner = owner;
             }
-            Err(problem) => claim.refusal = Some(Box::new(refusal(claim, &problem))),
+            Err(problem) => claim.rejection = Some(Box::new(refusal(claim, &problem))),
         }
     }
 }
@@ -34,7 +34,7 @@ pub fn records(claims: &Claims<'_>, image: &MetadataImage) -> OwnerRecords {
     let mut records = OwnerRecords::read(OwnedKind::Topic, image);
     for (name, claim) in claims.iter().filter(|(_, claim)| claim.has_manager(image)) {
         // A tenant gets no records for topics beyond its limits.
-        let is_contested = !claim.others.is_empty() && (claim.refusal.is_none() || exists(name));
+        let is_contested = !claim.others.is_empty() && (claim.rejection.is_none() || exists(name));
         records.confirm(name, &claim.owner.name, is_contested);
 
         let copies = claim.others.iter().copied().filter(|other| can_succeed(claim.owner, other));
@@ -62,7 +62,7 @@ fn successor(topic: &Topic) -> Successor {
 fn choose<'a>(
     claim: &Claimants<'a>,
     records: &OwnerRecords,
-    present: Option<&Present>,
+    present: Option<&ExistingTopic>,
 ) -> Result<&'a Topic, NoOwner> {
     let mut topics: Vec<_> = claim.all().collect();
     let mut recorded = records.owner(claim.owner.topic_name());
@@ -79,7 +79,7 @@ fn choose<'a>(
     Ok(topics.swap_remove(index))
 }
 
-fn claimant<'a>(topic: &'a Topic, records: &OwnerRecords, present: Option<&Present>) -> Claimant<'a> {
+fn claimant<'a>(topic: &'a Topic, records: &OwnerRecords, present: Option<&ExistingTopic>) -> Claimant<'a> {
     let is_creating =
         [CREATING, restore::RESTORING].iter().any(|reason| topic.status_digest.has_reason(reason));
     Claimant {
@@ -92,10 +92,13 @@ fn claimant<'a>(topic: &'a Topic, records: &OwnerRecords, present: Option<&Prese
 }
 
 /// All resources of the topic get the same message.
-fn refusal(claim: &Claimants<'_>, problem: &NoOwner) -> Refusal {
+fn refusal(claim: &Claimants<'_>, problem: &NoOwner) -> SpecRejection {
     let value = match claim.others.is_empty() {
         true => &*claim.owner.name,
         false => "its own name (NAMESPACE/NAME in a tenant's namespace)",
     };
-    Refusal { reason: CONFLICT, message: problem.message(OwnedKind::Topic, claim.owner.topic_name(), value) }
+    SpecRejection {
+        reason: CONFLICT,
+        message: problem.message(OwnedKind::Topic, claim.owner.topic_name(), value),
+    }
 }

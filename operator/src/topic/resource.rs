@@ -121,7 +121,7 @@ impl Topic {
     }
 
     /// Whether the status reports `Ready` for the current generation.
-    pub fn is_carried_out(&self) -> bool {
+    pub fn is_applied(&self) -> bool {
         self.status_digest.is_ready_at(self.generation)
     }
 
@@ -146,19 +146,19 @@ impl Topic {
 
 /// A `KafkaTopic` from a watch, deserialized directly into its compact form.
 #[derive(Clone, Debug)]
-pub struct Sighted {
+pub struct WatchedTopic {
     metadata: ObjectMeta,
     /// The cluster and the compact topic, or the parse error.
-    read: Result<(ClusterKey, Topic), String>,
+    parsed: Result<(ClusterKey, Topic), String>,
 }
 
-impl Sighted {
+impl WatchedTopic {
     /// Returns the cluster and the compact topic.
     ///
     /// # Errors
     /// Fails if this release cannot parse the resource.
     pub fn into_topic(self) -> Result<(ClusterKey, Topic), Box<InvalidObject>> {
-        let Self { metadata, read: parsed } = self;
+        let Self { metadata, parsed } = self;
         parsed.map_err(|error| Box::new(InvalidObject { error, metadata }))
     }
 }
@@ -191,7 +191,7 @@ struct Object {
     status: Value,
 }
 
-impl<'de> Deserialize<'de> for Sighted {
+impl<'de> Deserialize<'de> for WatchedTopic {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Object { metadata, spec, status } = Object::deserialize(deserializer)?;
 
@@ -208,11 +208,11 @@ impl<'de> Deserialize<'de> for Sighted {
         let Metadata { name, namespace, uid, resource_version, generation, .. } = metadata;
         let metadata =
             ObjectMeta { name, namespace, uid, resource_version, generation, ..ObjectMeta::default() };
-        Ok(Self { metadata, read: parsed })
+        Ok(Self { metadata, parsed })
     }
 }
 
-impl Resource for Sighted {
+impl Resource for WatchedTopic {
     type DynamicType = ();
     type Scope = NamespaceResourceScope;
 
@@ -247,14 +247,14 @@ mod tests {
     use ottla_api::conditions::Outcome;
     use serde_json::json;
 
-    fn sighted(object: Value) -> Result<(ClusterKey, Topic), Box<InvalidObject>> {
-        serde_json::from_value::<Sighted>(object).unwrap().into_topic()
+    fn parse_topic(object: Value) -> Result<(ClusterKey, Topic), Box<InvalidObject>> {
+        serde_json::from_value::<WatchedTopic>(object).unwrap().into_topic()
     }
 
     #[test]
     fn the_compact_form_keeps_the_spec_and_status() {
         let conditions = Outcome::ready("x").conditions(&[], Some(3), jiff::Timestamp::UNIX_EPOCH);
-        let (key, topic) = sighted(json!({
+        let (key, topic) = parse_topic(json!({
             "apiVersion": "ottla.dev/v1alpha1",
             "kind": "KafkaTopic",
             "metadata": {
@@ -272,8 +272,8 @@ mod tests {
         let config = topic.config.as_ref().unwrap().iter().map(|(k, v)| (&**k, &**v)).collect::<Vec<_>>();
         assert_eq!(config, [("cleanup.policy", "compact"), ("retention.ms", "1000")]);
         assert_eq!(topic.deletion_policy, DeletionPolicy::Delete);
-        assert!(topic.is_carried_out());
-        assert!(!Topic { generation: Some(4), ..topic }.is_carried_out());
+        assert!(topic.is_applied());
+        assert!(!Topic { generation: Some(4), ..topic }.is_applied());
     }
 
     #[test]
@@ -288,11 +288,11 @@ mod tests {
     fn a_parse_error_identifies_the_resource() {
         let metadata = json!({"name": "odd", "namespace": "shop", "generation": 7});
         let invalid =
-            sighted(json!({"metadata": metadata, "spec": {"cluster": "demo", "partitions": "many"}}));
+            parse_topic(json!({"metadata": metadata, "spec": {"cluster": "demo", "partitions": "many"}}));
         let invalid = invalid.unwrap_err();
 
         assert!(invalid.error.starts_with("spec: "), "{}", invalid.error);
         assert_eq!((invalid.metadata.name.as_deref(), invalid.metadata.generation), (Some("odd"), Some(7)));
-        assert!(sighted(json!({"metadata": metadata})).is_err(), "no spec at all");
+        assert!(parse_topic(json!({"metadata": metadata})).is_err(), "no spec at all");
     }
 }

@@ -1,6 +1,6 @@
 //! `KafkaTopic.spec.restore`: a missing topic is restored instead of created.
 
-use super::{adoption, plan::Present, reconcile::Pass, resource::Topic};
+use super::{adoption, plan::ExistingTopic, reconcile::TopicReconciler, resource::Topic};
 use crate::{context::report, kafka::Admin};
 use kube::runtime::events::EventType;
 use ottla_api::{conditions::Outcome, topic::TopicRestoreSpec};
@@ -15,7 +15,7 @@ pub const RESTORING: &str = "Restoring";
 const FAILED: &str = "RestoreFailed";
 
 /// Whether another topic has the name. Adopting it would report a restore that did not happen.
-pub fn is_name_taken(topic: &Topic, present: &Present) -> bool {
+pub fn is_name_taken(topic: &Topic, present: &ExistingTopic) -> bool {
     topic.restore.is_some()
         && !(present.is_restored && is_announced(topic))
         && !adoption::is_managed(topic, present.id)
@@ -24,7 +24,8 @@ pub fn is_name_taken(topic: &Topic, present: &Present) -> bool {
 /// A restore starts only after the status shows it, to distinguish its topic from an earlier restore.
 fn is_announced(topic: &Topic) -> bool {
     let status = &topic.status_digest;
-    status.is_of(topic.generation) && [RESTORING, FAILED].iter().any(|reason| status.has_reason(reason))
+    status.is_for_generation(topic.generation)
+        && [RESTORING, FAILED].iter().any(|reason| status.has_reason(reason))
 }
 
 /// Starts or continues a restore. Returns the resource's condition until the topic exists.
@@ -51,7 +52,7 @@ pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec) -> Outcome
 }
 
 /// Publishes events about the restores that have ended.
-pub async fn publish(reconciler: &Pass<'_>) {
+pub async fn publish(reconciler: &TopicReconciler<'_>) {
     for (name, restored) in reconciler.admin.take_restored() {
         let Some(claim) = reconciler.claims.get(name.as_str()) else { continue };
         let object = claim.owner.reference(&reconciler.input.key.namespace);
@@ -104,7 +105,7 @@ mod tests {
     use crate::{
         fixtures,
         topic::{
-            plan::{Step, plan},
+            plan::{TopicStep, plan},
             status::digest::StatusDigest,
         },
     };
@@ -115,12 +116,12 @@ mod tests {
     #[test]
     fn a_topic_to_restore_is_never_created_empty_and_no_other_topic_is_changed() {
         let mut topic = fixtures::topic("orders", 0, &json!({"restore": {}, "config": {"retention.ms": 1}}));
-        assert!(matches!(plan(&topic, None).steps[..], [Step::Restore(_)]));
+        assert!(matches!(plan(&topic, None).steps[..], [TopicStep::Restore(_)]));
 
-        let taken = plan(&topic, Some(&Present::default()));
-        assert_eq!((taken.steps, taken.refused.unwrap().reason), (vec![], "TopicExists"));
+        let taken = plan(&topic, Some(&ExistingTopic::default()));
+        assert_eq!((taken.steps, taken.rejected.unwrap().reason), (vec![], "TopicExists"));
 
-        let present = Present { is_restored: true, ..Present::default() };
+        let present = ExistingTopic { is_restored: true, ..ExistingTopic::default() };
         assert!(is_name_taken(&topic, &present), "it comes from an earlier restore");
 
         let conditions =
@@ -130,10 +131,10 @@ mod tests {
             conditions,
             ..Default::default()
         });
-        assert!(is_name_taken(&topic, &Present::default()), "a client has created it");
+        assert!(is_name_taken(&topic, &ExistingTopic::default()), "a client has created it");
 
         let restored = plan(&topic, Some(&present));
-        assert!(matches!((&restored.steps[..], restored.refused), ([Step::AlterConfig(_)], None)));
+        assert!(matches!((&restored.steps[..], restored.rejected), ([TopicStep::AlterConfig(_)], None)));
     }
 
     #[test]

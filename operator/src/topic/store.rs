@@ -2,7 +2,7 @@
 
 use super::{
     deletion::final_policies::ObservedDeletions,
-    resource::{Sighted, Topic},
+    resource::{Topic, WatchedTopic},
     status::digest::StatusDigest,
 };
 use crate::{fault_injection::Bug, triggers::ClusterKey};
@@ -18,20 +18,20 @@ use std::{
 
 /// The effect of a watch event on the cache.
 #[derive(Debug)]
-pub enum News {
+pub enum StoreChange {
     /// No reconciliation is needed.
     Nothing,
     /// A topic of this cluster was created, changed or deleted.
     Topics(ClusterKey),
     /// A list has completed. Topics of these clusters may have been removed.
-    Complete(BTreeSet<ClusterKey>),
+    Relisted(BTreeSet<ClusterKey>),
     /// A resource that this release cannot parse.
     Unreadable(Box<InvalidObject>),
 }
 
 /// The cached `KafkaTopic`s.
 #[derive(Debug, Default)]
-pub struct Topics {
+pub struct TopicStore {
     /// Resources whose delete event has arrived.
     pub deletions: ObservedDeletions,
     clusters: HashMap<ClusterKey, BTreeSet<ByName>>,
@@ -71,27 +71,27 @@ impl Ord for ByName {
     }
 }
 
-impl Topics {
+impl TopicStore {
     /// Applies an event from the watch of `scope`, which is a namespace or `None` for all.
-    pub fn take(&mut self, scope: Option<&str>, event: Event<Sighted>) -> News {
+    pub fn apply_event(&mut self, scope: Option<&str>, event: Event<WatchedTopic>) -> StoreChange {
         match event {
             Event::Init => {
                 self.lists.insert(scope.map(str::to_owned), HashSet::new());
-                News::Nothing
+                StoreChange::Nothing
             }
             Event::InitApply(object) => self.put(object, Some(scope)),
             Event::Apply(object) => self.put(object, None),
             Event::Delete(object) => self.remove(object),
-            Event::InitDone => self.complete(scope),
+            Event::InitDone => self.finish_list(scope),
         }
     }
 
-    fn put(&mut self, object: Sighted, list: Option<Option<&str>>) -> News {
+    fn put(&mut self, object: WatchedTopic, list: Option<Option<&str>>) -> StoreChange {
         let parsed = object.into_topic();
         if let Some(listed) = list.and_then(|scope| self.lists.get_mut(&scope.map(str::to_owned))) {
             listed.insert(match &parsed {
-                Ok((key, topic)) => mark(&key.namespace, Some(&key.name), &topic.name),
-                Err(invalid) => mark_unreadable(&called(invalid)),
+                Ok((key, topic)) => list_hash(&key.namespace, Some(&key.name), &topic.name),
+                Err(invalid) => unreadable_list_hash(&invalid_location(invalid)),
             });
         }
 
@@ -100,7 +100,7 @@ impl Topics {
             Err(invalid) => return self.put_unreadable(invalid),
         };
         if !self.unreadable.is_empty() {
-            self.unreadable.remove(&located(&key, &topic));
+            self.unreadable.remove(&topic_location(&key, &topic));
         }
         self.deletions.remove(&key, &qualify(topic.tenant_namespace(), topic.topic_name()));
 
@@ -116,48 +116,48 @@ impl Topics {
         });
 
         topics.replace(topic);
-        if is_unchanged { News::Nothing } else { News::Topics(key) }
+        if is_unchanged { StoreChange::Nothing } else { StoreChange::Topics(key) }
     }
 
     /// Evicts the cached resource, because its topic name is no longer known.
-    fn put_unreadable(&mut self, invalid: Box<InvalidObject>) -> News {
-        let location = called(&invalid);
-        self.take_out(&location.0, &location.1);
+    fn put_unreadable(&mut self, invalid: Box<InvalidObject>) -> StoreChange {
+        let location = invalid_location(&invalid);
+        self.evict(&location.0, &location.1);
         self.unreadable.insert(location);
-        News::Unreadable(invalid)
+        StoreChange::Unreadable(invalid)
     }
 
-    fn take_out(&mut self, namespace: &str, name: &str) {
+    fn evict(&mut self, namespace: &str, name: &str) {
         let qualified = qualify(Some(namespace), name);
         for (key, topics) in &mut self.clusters {
             topics.remove(if key.namespace == namespace { name } else { &qualified });
         }
     }
 
-    fn remove(&mut self, object: Sighted) -> News {
+    fn remove(&mut self, object: WatchedTopic) -> StoreChange {
         match object.into_topic() {
             Ok((key, topic)) => {
-                let location = located(&key, &topic);
-                self.take_out(&location.0, &location.1);
+                let location = topic_location(&key, &topic);
+                self.evict(&location.0, &location.1);
                 self.unreadable.remove(&location);
 
                 if !topic.is_rejected() || Bug::AnyClaimLiftsHold.is_injected() {
                     let name = qualify(topic.tenant_namespace(), topic.topic_name());
                     self.deletions.insert(&key, &name, topic.deletion_policy);
                 }
-                News::Topics(key)
+                StoreChange::Topics(key)
             }
             Err(invalid) => {
-                let location = called(&invalid);
-                self.take_out(&location.0, &location.1);
+                let location = invalid_location(&invalid);
+                self.evict(&location.0, &location.1);
                 self.unreadable.remove(&location);
-                News::Nothing
+                StoreChange::Nothing
             }
         }
     }
 
     /// Removes the resources of `scope` that the completed list did not include.
-    fn complete(&mut self, scope: Option<&str>) -> News {
+    fn finish_list(&mut self, scope: Option<&str>) -> StoreChange {
         let listed = self.lists.remove(&scope.map(str::to_owned)).unwrap_or_default();
         let is_watched = |namespace: &str| scope.is_none_or(|scope| scope == namespace);
 
@@ -168,14 +168,15 @@ impl Topics {
                 keys.insert(key.clone());
             }
             topics.retain(|entry| {
-                !is_in_scope(entry) || listed.contains(&mark(&key.namespace, Some(&key.name), &entry.0.name))
+                !is_in_scope(entry)
+                    || listed.contains(&list_hash(&key.namespace, Some(&key.name), &entry.0.name))
             });
         }
 
         self.unreadable
-            .retain(|location| !is_watched(&location.0) || listed.contains(&mark_unreadable(location)));
+            .retain(|location| !is_watched(&location.0) || listed.contains(&unreadable_list_hash(location)));
         self.clusters.retain(|_, topics| !topics.is_empty());
-        News::Complete(keys)
+        StoreChange::Relisted(keys)
     }
 
     /// The topics of one cluster, sorted by name.
@@ -228,22 +229,22 @@ impl Topics {
 }
 
 /// Identifies a resource compactly while a list is in progress.
-fn mark(namespace: &str, cluster: Option<&str>, name: &str) -> u64 {
+fn list_hash(namespace: &str, cluster: Option<&str>, name: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     (namespace, cluster, name).hash(&mut hasher);
     hasher.finish()
 }
 
-fn mark_unreadable((namespace, name): &(String, String)) -> u64 {
-    mark(namespace, None, name)
+fn unreadable_list_hash((namespace, name): &(String, String)) -> u64 {
+    list_hash(namespace, None, name)
 }
 
-fn located(cluster: &ClusterKey, topic: &Topic) -> (String, String) {
+fn topic_location(cluster: &ClusterKey, topic: &Topic) -> (String, String) {
     let (namespace, name) = topic.location(&cluster.namespace);
     (namespace.to_owned(), name.to_owned())
 }
 
-fn called(invalid: &InvalidObject) -> (String, String) {
+fn invalid_location(invalid: &InvalidObject) -> (String, String) {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     (text(&invalid.metadata.namespace), text(&invalid.metadata.name))
 }
@@ -253,7 +254,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn sighted(name: &str, cluster: &str, generation: i64) -> Sighted {
+    fn watched_topic(name: &str, cluster: &str, generation: i64) -> WatchedTopic {
         serde_json::from_value(json!({
             "metadata": {"name": name, "namespace": "shop", "uid": format!("uid-{name}"), "generation": generation},
             "spec": {"cluster": cluster},
@@ -261,7 +262,7 @@ mod tests {
         .unwrap()
     }
 
-    fn odd(name: &str) -> Sighted {
+    fn invalid_topic(name: &str) -> WatchedTopic {
         serde_json::from_value(json!({"metadata": {"name": name, "namespace": "shop"}, "spec": {}})).unwrap()
     }
 
@@ -269,72 +270,79 @@ mod tests {
         ClusterKey { namespace: "shop".into(), name: "demo".into() }
     }
 
-    fn names(topics: &Topics) -> BTreeSet<String> {
+    fn names(topics: &TopicStore) -> BTreeSet<String> {
         topics.of(&demo()).iter().map(|topic| topic.name.to_string()).collect()
     }
 
     #[test]
     fn a_spec_change_triggers_reconciliation_but_a_status_write_does_not() {
-        let mut topics = Topics::default();
-        let mut triggers_reconcile =
-            |topic| matches!(topics.take(None, Event::Apply(topic)), News::Topics(key) if key == demo());
+        let mut topics = TopicStore::default();
+        let mut triggers_reconcile = |topic| matches!(topics.apply_event(None, Event::Apply(topic)), StoreChange::Topics(key) if key == demo());
 
-        assert!(triggers_reconcile(sighted("a", "demo", 1)));
-        assert!(!triggers_reconcile(sighted("a", "demo", 1)));
-        assert!(triggers_reconcile(sighted("a", "demo", 2)));
+        assert!(triggers_reconcile(watched_topic("a", "demo", 1)));
+        assert!(!triggers_reconcile(watched_topic("a", "demo", 1)));
+        assert!(triggers_reconcile(watched_topic("a", "demo", 2)));
 
         let recreated = json!({"metadata": {"name": "a", "namespace": "shop", "uid": "other", "generation": 2}, "spec": {"cluster": "demo"}});
         assert!(triggers_reconcile(serde_json::from_value(recreated).unwrap()), "the resource was recreated");
 
-        assert!(matches!(topics.take(None, Event::Delete(sighted("a", "demo", 2))), News::Topics(_)));
+        assert!(matches!(
+            topics.apply_event(None, Event::Delete(watched_topic("a", "demo", 2))),
+            StoreChange::Topics(_)
+        ));
         assert!(topics.is_empty());
     }
 
     #[test]
     fn a_relist_removes_missing_resources_only_when_complete() {
-        let mut topics = Topics::default();
+        let mut topics = TopicStore::default();
         for name in ["a", "b", "c"] {
-            topics.take(None, Event::Apply(sighted(name, "demo", 1)));
+            topics.apply_event(None, Event::Apply(watched_topic(name, "demo", 1)));
         }
 
-        topics.take(None, Event::Init);
-        topics.take(None, Event::InitApply(sighted("a", "demo", 1)));
-        topics.take(None, Event::InitApply(sighted("b", "other", 1)));
+        topics.apply_event(None, Event::Init);
+        topics.apply_event(None, Event::InitApply(watched_topic("a", "demo", 1)));
+        topics.apply_event(None, Event::InitApply(watched_topic("b", "other", 1)));
         assert_eq!(names(&topics).len(), 3, "a partial list removes nothing");
 
-        let News::Complete(keys) = topics.take(None, Event::InitDone) else { panic!("a list is complete") };
+        let StoreChange::Relisted(keys) = topics.apply_event(None, Event::InitDone) else {
+            panic!("a list is complete")
+        };
         assert!(keys.contains(&demo()) && keys.len() == 2);
         assert_eq!(names(&topics), ["a".to_owned()].into());
     }
 
     #[test]
     fn relisting_a_namespace_keeps_the_topics_of_others() {
-        let mut topics = Topics::default();
-        topics.take(Some("shop"), Event::Apply(sighted("a", "demo", 1)));
-        topics.take(Some("elsewhere"), Event::Init);
-        topics.take(Some("elsewhere"), Event::InitDone);
+        let mut topics = TopicStore::default();
+        topics.apply_event(Some("shop"), Event::Apply(watched_topic("a", "demo", 1)));
+        topics.apply_event(Some("elsewhere"), Event::Init);
+        topics.apply_event(Some("elsewhere"), Event::InitDone);
         assert_eq!(names(&topics).len(), 1);
     }
 
     #[test]
     fn an_unreadable_resource_is_tracked_until_it_is_fixed_or_deleted() {
-        let mut topics = Topics::default();
-        topics.take(None, Event::Apply(sighted("a", "demo", 1)));
-        assert!(matches!(topics.take(None, Event::Apply(odd("a"))), News::Unreadable(_)));
+        let mut topics = TopicStore::default();
+        topics.apply_event(None, Event::Apply(watched_topic("a", "demo", 1)));
+        assert!(matches!(
+            topics.apply_event(None, Event::Apply(invalid_topic("a"))),
+            StoreChange::Unreadable(_)
+        ));
         assert!(
             topics.has_unreadable("shop") && !topics.has_unreadable("other") && names(&topics).is_empty()
         );
 
-        topics.take(None, Event::Apply(sighted("a", "demo", 2)));
+        topics.apply_event(None, Event::Apply(watched_topic("a", "demo", 2)));
         assert!(!topics.has_unreadable("shop"));
 
-        topics.take(None, Event::Apply(odd("b")));
-        topics.take(None, Event::Init);
-        topics.take(None, Event::InitApply(odd("b")));
-        topics.take(None, Event::InitDone);
+        topics.apply_event(None, Event::Apply(invalid_topic("b")));
+        topics.apply_event(None, Event::Init);
+        topics.apply_event(None, Event::InitApply(invalid_topic("b")));
+        topics.apply_event(None, Event::InitDone);
         assert!(topics.has_unreadable("shop"));
 
-        topics.take(None, Event::Delete(odd("b")));
+        topics.apply_event(None, Event::Delete(invalid_topic("b")));
         assert!(!topics.has_unreadable("shop"));
     }
 }

@@ -2,10 +2,10 @@
 //! based on it.
 
 use super::{
-    due::{Situation, Tried},
+    due::{RecentAttempts, TopicSnapshot},
     plan,
-    resource::Sighted,
-    store::Topics,
+    resource::WatchedTopic,
+    store::TopicStore,
 };
 use crate::triggers::ClusterKey;
 use allocation_counter::measure;
@@ -54,17 +54,17 @@ fn object(index: usize) -> Value {
     })
 }
 
-fn resources() -> Topics {
-    let mut topics = Topics::default();
+fn resources() -> TopicStore {
+    let mut topics = TopicStore::default();
     for index in 0..TOPICS {
         let text = object(index).to_string();
-        topics.take(None, Event::Apply(serde_json::from_str::<Sighted>(&text).unwrap()));
+        topics.apply_event(None, Event::Apply(serde_json::from_str::<WatchedTopic>(&text).unwrap()));
     }
     topics
 }
 
 /// Decodes the record from a larger buffer, as if it had been fetched from a controller.
-fn arrived(record: impl Into<MetadataRecord>) -> MetadataRecord {
+fn as_fetched(record: impl Into<MetadataRecord>) -> MetadataRecord {
     let encoded = record.into().at(MetadataVersion::LATEST).encode().unwrap();
     let mut frame = BytesMut::with_capacity(4096);
     frame.put(encoded);
@@ -95,15 +95,15 @@ fn metadata() -> MetadataImage {
             ..ConfigRecord::default()
         };
 
-        image.apply(&arrived(topic)).unwrap();
-        image.apply(&arrived(config)).unwrap();
-        image.apply(&arrived(partition)).unwrap();
+        image.apply(&as_fetched(topic)).unwrap();
+        image.apply(&as_fetched(config)).unwrap();
+        image.apply(&as_fetched(partition)).unwrap();
     }
     image
 }
 
 /// Runs `build`, and returns the bytes per topic that stay allocated, along with its result.
-fn kept<T>(build: impl FnOnce() -> T) -> (usize, T) {
+fn retained_bytes<T>(build: impl FnOnce() -> T) -> (usize, T) {
     let mut built = None;
     let bytes = measure(|| built = Some(build())).bytes_current;
     (usize::try_from(bytes).unwrap() / TOPICS, built.unwrap())
@@ -111,16 +111,21 @@ fn kept<T>(build: impl FnOnce() -> T) -> (usize, T) {
 
 #[test]
 fn a_topic_uses_about_two_kilobytes() {
-    let (resource, topics) = kept(resources);
-    let (in_kafka, image) = kept(metadata);
+    let (resource, topics) = retained_bytes(resources);
+    let (in_kafka, image) = retained_bytes(metadata);
 
     let key = ClusterKey { namespace: "shop".into(), name: "demo".into() };
-    let attempts = Tried::default();
+    let attempts = RecentAttempts::default();
     let planning = measure(|| {
         let topics = topics.of(&key);
         let claims = plan::claimants(topics.iter().map(AsRef::as_ref));
-        let snapshot =
-            Situation { claims: &claims, image: &image, grants: None, tried: &attempts, now: Duration::ZERO };
+        let snapshot = TopicSnapshot {
+            claims: &claims,
+            image: &image,
+            grants: None,
+            attempts: &attempts,
+            now: Duration::ZERO,
+        };
         assert_eq!(
             snapshot.due(500, |_| false).1,
             TOPICS,

@@ -1,6 +1,6 @@
 //! The watches of `KafkaTopic`s, which can be stopped and restarted.
 
-use super::resource::Sighted;
+use super::resource::WatchedTopic;
 use futures::{StreamExt, stream::BoxStream, stream::SelectAll};
 use kube::{
     Api, Client,
@@ -13,17 +13,17 @@ use std::collections::BTreeSet;
 
 /// The list page size. It is small, because full objects are large until they are converted to their compact
 /// form.
-const PAGE: u32 = 100;
+const PAGE_SIZE: u32 = 100;
 
 /// One watch for each scope.
 pub struct Watches {
     client: Client,
     scopes: Vec<Option<String>>,
-    events: SelectAll<BoxStream<'static, Shown>>,
+    events: SelectAll<BoxStream<'static, ScopedEvent>>,
 }
 
 /// A watch event with its scope, which is a namespace or `None` for all.
-type Shown = (Option<String>, Event<Sighted>);
+type ScopedEvent = (Option<String>, Event<WatchedTopic>);
 
 impl Watches {
     /// Creates the watches without starting them.
@@ -37,27 +37,27 @@ impl Watches {
     }
 
     /// Starts all watches, each with a full list.
-    pub fn begin(&mut self) {
+    pub fn start(&mut self) {
         self.events = self.scopes.iter().map(|scope| watch(&self.client, scope.clone())).collect();
     }
 
     /// Stops all watches.
-    pub fn end(&mut self) {
+    pub fn stop(&mut self) {
         self.events = SelectAll::new();
     }
 
     /// The events of all scopes. Empty while nothing is watched.
-    pub fn events(&mut self) -> &mut SelectAll<BoxStream<'static, Shown>> {
+    pub fn events(&mut self) -> &mut SelectAll<BoxStream<'static, ScopedEvent>> {
         &mut self.events
     }
 }
 
-fn watch(client: &Client, scope: Option<String>) -> BoxStream<'static, Shown> {
-    let api: Api<Sighted> = match &scope {
+fn watch(client: &Client, scope: Option<String>) -> BoxStream<'static, ScopedEvent> {
+    let api: Api<WatchedTopic> = match &scope {
         Some(namespace) => Api::namespaced(client.clone(), namespace),
         None => Api::all(client.clone()),
     };
-    let events = watcher(api, watcher::Config::default().page_size(PAGE)).default_backoff();
+    let events = watcher(api, watcher::Config::default().page_size(PAGE_SIZE)).default_backoff();
 
     let with_scope = move |event| match event {
         Ok(event) => Some((scope.clone(), event)),

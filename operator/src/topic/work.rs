@@ -1,13 +1,13 @@
 //! Runs one reconciliation of a cluster's topics with a deadline, and handles its failure.
 
 use super::{
-    due::REFUSED_FOR,
-    reconcile::{self, Done, Input, Memory, PassError},
+    due::REJECTION_BACKOFF,
+    reconcile::{self, TopicInput, TopicProgress, TopicReconcileError, TopicState},
 };
 use crate::{
     context::{Context, RECONCILE_DEADLINE},
     triggers::ClusterKey,
-    write::TOLD_AFTER,
+    write::REPORT_AFTER,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -16,58 +16,63 @@ use tokio::time::Instant;
 pub const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The result of a reconciliation, which is returned to the controller.
-pub struct Ended {
+pub struct TopicReconcileResult {
     /// The cluster.
     pub key: ClusterKey,
     /// The state for the next reconciliation. `None` if this one was skipped.
-    pub memory: Option<Memory>,
+    pub state: Option<TopicState>,
     /// The number of topics in the input. More may have been created since.
     pub seen: usize,
     /// The statuses written, and the work that remains.
-    pub done: Done,
+    pub progress: TopicProgress,
     /// Delay until the next reconciliation, even if no event triggers one.
-    pub again: Option<Duration>,
+    pub requeue_after: Option<Duration>,
 }
 
 /// Reconciles a cluster's topics, unless this instance is not the leader.
-pub async fn work(input: Input, mut state: Memory, context: Arc<Context>) -> Ended {
+pub async fn run_reconcile(
+    input: TopicInput,
+    mut state: TopicState,
+    context: Arc<Context>,
+) -> TopicReconcileResult {
     let key = input.key.clone();
     let seen = input.topics.len();
     // An estimate from the statuses, until the topics are compared with the metadata.
-    let pending = input.topics.iter().filter(|topic| !topic.is_carried_out()).count();
-    let mut progress = Done { pending, ..Done::default() };
+    let pending = input.topics.iter().filter(|topic| !topic.is_applied()).count();
+    let mut progress = TopicProgress { pending, ..TopicProgress::default() };
     if context.writer.is_leading().is_err() {
-        return Ended { key, memory: None, seen, done: progress, again: None };
+        return TopicReconcileResult { key, state: None, seen, progress, requeue_after: None };
     }
 
     let start = Instant::now();
-    let reconciliation = reconcile::pass(&input, &mut state, &mut progress, &context);
-    let result =
-        tokio::time::timeout(RECONCILE_DEADLINE, reconciliation).await.unwrap_or(Err(PassError::Deadline));
+    let reconciliation = reconcile::reconcile_topics(&input, &mut state, &mut progress, &context);
+    let result = tokio::time::timeout(RECONCILE_DEADLINE, reconciliation)
+        .await
+        .unwrap_or(Err(TopicReconcileError::Deadline));
 
     let name = format!("KafkaTopic/{}/{}", key.namespace, key.name);
     let (label, requeue_after) = match &result {
         Ok(()) => {
             context.backoff.succeeded(&name);
-            ("ok", progress.again)
+            ("ok", progress.requeue_after)
         }
         Err(error) => {
-            let delay = fail(&input, error, &name, &mut state, &mut progress, &context).await;
+            let delay = handle_failure(&input, error, &name, &mut state, &mut progress, &context).await;
             ("failed", Some(delay))
         }
     };
 
     context.metrics.reconciled("KafkaTopic", label, start.elapsed());
-    Ended { key, memory: Some(state), seen, done: progress, again: requeue_after }
+    TopicReconcileResult { key, state: Some(state), seen, progress, requeue_after }
 }
 
 /// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.
-async fn fail(
-    input: &Input,
-    error: &PassError,
+async fn handle_failure(
+    input: &TopicInput,
+    error: &TopicReconcileError,
     name: &str,
-    state: &mut Memory,
-    progress: &mut Done,
+    state: &mut TopicState,
+    progress: &mut TopicProgress,
     context: &Context,
 ) -> Duration {
     let failing_for = context.backoff.failing_for(name);
@@ -75,7 +80,7 @@ async fn fail(
     let key = &input.key;
 
     // Missing metadata is normal right after the operator starts.
-    if !matches!(error, PassError::Unknown) || failing_for >= TOLD_AFTER {
+    if !matches!(error, TopicReconcileError::MetadataUnavailable) || failing_for >= REPORT_AFTER {
         tracing::warn!(
             cluster = key.name, namespace = key.namespace, %error, retry_in = ?delay,
             "failed to reconcile KafkaTopics; will retry"
@@ -91,5 +96,5 @@ async fn fail(
         );
     }
 
-    delay.min(REFUSED_FOR)
+    delay.min(REJECTION_BACKOFF)
 }

@@ -2,7 +2,7 @@
 
 mod queue;
 
-pub use queue::{ClusterKey, Queue};
+pub use queue::{ClusterKey, ReconcileQueue};
 
 use futures::{Stream, stream};
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use tokio::{sync::Notify, time::Instant};
 pub struct Triggers(Arc<Shared>);
 
 struct Shared {
-    queue: Mutex<Queue>,
+    queue: Mutex<ReconcileQueue>,
     changed: Notify,
     epoch: Instant,
 }
@@ -27,14 +27,14 @@ impl Default for Triggers {
 
 impl Triggers {
     /// Schedules a reconciliation of `key` after `delay`.
-    pub fn call(&self, key: ClusterKey, delay: Duration) {
+    pub fn schedule(&self, key: ClusterKey, delay: Duration) {
         let at = self.now() + delay;
         self.with(|queue| queue.add(key, at));
         self.0.changed.notify_one();
     }
 
     /// A stream of the scheduled keys, each yielded when it is due.
-    pub fn calls(self) -> impl Stream<Item = ClusterKey> + Send {
+    pub fn into_stream(self) -> impl Stream<Item = ClusterKey> + Send {
         stream::unfold(self, async |triggers| {
             loop {
                 match triggers.start(1) {
@@ -42,7 +42,7 @@ impl Triggers {
                         triggers.finish(&key);
                         return Some((key, triggers));
                     }
-                    None => triggers.due().await,
+                    None => triggers.wait_until_due().await,
                 }
             }
         })
@@ -59,7 +59,7 @@ impl Triggers {
     }
 
     /// Waits until a key may be due.
-    pub async fn due(&self) {
+    pub async fn wait_until_due(&self) {
         let wait = self.with(|queue| queue.next()).map(|at| at.saturating_sub(self.now()));
         let timer = async {
             match wait {
@@ -80,7 +80,7 @@ impl Triggers {
         self.0.epoch.elapsed()
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut Queue) -> T) -> T {
+    fn with<T>(&self, f: impl FnOnce(&mut ReconcileQueue) -> T) -> T {
         f(&mut self.0.queue.lock())
     }
 }

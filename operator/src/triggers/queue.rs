@@ -47,12 +47,12 @@ impl ClusterKey {
 
 /// The scheduled and running keys. Times are measured from an arbitrary fixed point.
 #[derive(Debug, Default)]
-pub struct Queue {
+pub struct ReconcileQueue {
     due: BTreeMap<ClusterKey, Duration>,
     running: BTreeSet<ClusterKey>,
 }
 
-impl Queue {
+impl ReconcileQueue {
     /// Schedules `key` for `at`, unless it is already scheduled earlier.
     pub fn add(&mut self, key: ClusterKey, at: Duration) {
         self.due.entry(key).and_modify(|due| *due = (*due).min(at)).or_insert(at);
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn keeps_the_earliest_due_time() {
-        let mut queue = Queue::default();
+        let mut queue = ReconcileQueue::default();
         queue.add(key("a"), at(60));
         queue.add(key("a"), at(1));
         queue.add(key("a"), at(30));
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn defers_a_trigger_for_a_running_key() {
-        let mut queue = Queue::default();
+        let mut queue = ReconcileQueue::default();
         queue.add(key("a"), at(0));
         assert_eq!(queue.start(at(0), 9), Some(key("a")));
 
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn respects_the_limit_and_starts_the_most_overdue_key_first() {
-        let mut queue = Queue::default();
+        let mut queue = ReconcileQueue::default();
         queue.add(key("a"), at(2));
         queue.add(key("b"), at(1));
 

@@ -44,13 +44,13 @@ pub(super) const ALTER_CONFIGS: i8 = 11;
 pub(super) const IDEMPOTENT_WRITE: i8 = 12;
 
 /// The ACLs of one user.
-pub type Entries = BTreeSet<AclEntry>;
+pub type AclSet = BTreeSet<AclEntry>;
 
 /// Expands the rules into one ACL per operation.
-pub fn wanted(rules: &[AclRule]) -> Entries {
+pub fn from_rules(rules: &[AclRule]) -> AclSet {
     let entry = |rule: &AclRule, operation: &Operation| AclEntry {
         permission: permission(rule.type_),
-        operation: code(*operation),
+        operation: operation_code(*operation),
         resource_type: resource_type(rule.resource.type_),
         pattern_type: pattern_type(rule.resource.pattern_type),
         host: host(&rule.host),
@@ -63,8 +63,8 @@ pub fn wanted(rules: &[AclRule]) -> Entries {
 }
 
 /// Groups the cluster's ACLs by principal.
-pub fn by_principal(acls: &AclRecords) -> BTreeMap<&str, Entries> {
-    let mut all = BTreeMap::<_, Entries>::new();
+pub fn by_principal(acls: &AclRecords) -> BTreeMap<&str, AclSet> {
+    let mut all = BTreeMap::<_, AclSet>::new();
     for record in acls.values() {
         all.entry(&*record.principal).or_default().insert(AclEntry::of(record));
     }
@@ -74,10 +74,10 @@ pub fn by_principal(acls: &AclRecords) -> BTreeMap<&str, Entries> {
 /// Formats an ACL for a status, such as `allow Read topic literal * orders`.
 pub fn text(entry: &AclEntry) -> String {
     let [permission, operation, resource, pattern] = [
-        word(&PERMISSIONS, entry.permission),
-        word(&OPERATIONS, entry.operation),
-        word(&RESOURCES, entry.resource_type),
-        word(&PATTERNS, entry.pattern_type),
+        name_of_code(&PERMISSIONS, entry.permission),
+        name_of_code(&OPERATIONS, entry.operation),
+        name_of_code(&RESOURCES, entry.resource_type),
+        name_of_code(&PATTERNS, entry.pattern_type),
     ];
     format!("{permission} {operation} {resource} {pattern} {} {}", entry.host, entry.name)
 }
@@ -87,21 +87,21 @@ pub fn parse(text: &str) -> Option<AclEntry> {
     // The resource name is last, and may contain spaces.
     let mut words = text.splitn(6, ' ');
     Some(AclEntry {
-        permission: number(&PERMISSIONS, words.next()?)?,
-        operation: number(&OPERATIONS, words.next()?)?,
-        resource_type: number(&RESOURCES, words.next()?)?,
-        pattern_type: number(&PATTERNS, words.next()?)?,
+        permission: code_of_name(&PERMISSIONS, words.next()?)?,
+        operation: code_of_name(&OPERATIONS, words.next()?)?,
+        resource_type: code_of_name(&RESOURCES, words.next()?)?,
+        pattern_type: code_of_name(&PATTERNS, words.next()?)?,
         host: words.next()?.to_owned(),
         name: words.next()?.to_owned(),
     })
 }
 
-fn word(table: &[(i8, &str)], code: i8) -> String {
+fn name_of_code(table: &[(i8, &str)], code: i8) -> String {
     let known = table.iter().find(|(candidate, _)| *candidate == code);
     known.map_or_else(|| code.to_string(), |(_, word)| (*word).to_owned())
 }
 
-fn number(table: &[(i8, &str)], text: &str) -> Option<i8> {
+fn code_of_name(table: &[(i8, &str)], text: &str) -> Option<i8> {
     let known = table.iter().find(|(_, word)| *word == text);
     known.map_or_else(|| text.parse().ok(), |(code, _)| Some(*code))
 }
@@ -135,7 +135,7 @@ fn resource_type(resource: ResourceType) -> i8 {
     }
 }
 
-fn code(operation: Operation) -> i8 {
+fn operation_code(operation: Operation) -> i8 {
     match operation {
         Operation::All => ALL,
         Operation::Read => READ,
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_rule_expands_to_one_acl_per_operation() {
-        let entries = wanted(&rules(json!([
+        let entries = from_rules(&rules(json!([
             {"resource": {"type": "topic", "name": "orders"}, "operations": ["Read", "Describe"]},
             {"type": "deny", "resource": {"type": "group", "name": "a b", "patternType": "prefix"}, "host": "fe80::1", "operations": ["All"]},
             {"resource": {"type": "cluster"}, "operations": ["IdempotentWrite"]},
@@ -183,22 +183,25 @@ mod tests {
         let word_of = |value: &dyn Fn() -> serde_json::Value| value().as_str().unwrap().to_owned();
         for (_, word) in OPERATIONS.iter().take(11) {
             let operation: Operation = serde_json::from_value(json!(word)).unwrap();
-            assert_eq!(super::word(&OPERATIONS, code(operation)), word_of(&|| json!(operation)));
+            assert_eq!(
+                super::name_of_code(&OPERATIONS, operation_code(operation)),
+                word_of(&|| json!(operation))
+            );
         }
 
         for (_, word) in RESOURCES.iter().take(4) {
             let resource: ResourceType = serde_json::from_value(json!(word)).unwrap();
-            assert_eq!(super::word(&RESOURCES, resource_type(resource)), *word);
+            assert_eq!(super::name_of_code(&RESOURCES, resource_type(resource)), *word);
         }
 
         for (_, word) in PATTERNS {
             let pattern: PatternType = serde_json::from_value(json!(word)).unwrap();
-            assert_eq!(super::word(&PATTERNS, pattern_type(pattern)), word);
+            assert_eq!(super::name_of_code(&PATTERNS, pattern_type(pattern)), word);
         }
 
         for (_, word) in PERMISSIONS {
             let permission_: Permission = serde_json::from_value(json!(word)).unwrap();
-            assert_eq!(super::word(&PERMISSIONS, permission(permission_)), word);
+            assert_eq!(super::name_of_code(&PERMISSIONS, permission(permission_)), word);
         }
     }
 

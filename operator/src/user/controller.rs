@@ -1,7 +1,7 @@
 //! Watches `KafkaUser`s, and connects their reconciliation to the batch loop.
 
 use super::{
-    reconcile::{self, Input, Memory, PassError},
+    reconcile::{self, UserCache, UserInput, UserReconcileError},
     removed::Removed,
 };
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     context::{Context, RECONCILE_DEADLINE, report},
     lease::Leadership,
     triggers::{ClusterKey, Triggers},
-    write::TOLD_AFTER,
+    write::REPORT_AFTER,
 };
 use futures::{
     FutureExt, StreamExt,
@@ -40,7 +40,7 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// A `KafkaUser` from the watch, or the error from deserializing it.
-type Sighted = DeserializeGuard<KafkaUser>;
+type GuardedUser = DeserializeGuard<KafkaUser>;
 
 /// Reconciles until `stop` is canceled, then waits for running reconciliations.
 pub async fn run(
@@ -76,16 +76,19 @@ pub async fn run(
         users,
         events,
         is_ready: false,
-        memories: HashMap::new(),
+        caches: HashMap::new(),
         removed: HashMap::new(),
     };
 
     BatchLoop { triggers, metadata, leadership: Some(leadership), stop }.run(controller, synced).await;
 }
 
-fn watch(context: &Context, scope: Option<String>) -> (Store<Sighted>, BoxStream<'static, Event<Sighted>>) {
+fn watch(
+    context: &Context,
+    scope: Option<String>,
+) -> (Store<GuardedUser>, BoxStream<'static, Event<GuardedUser>>) {
     let client = context.writer.client().clone();
-    let api: Api<Sighted> = match &scope {
+    let api: Api<GuardedUser> = match &scope {
         Some(namespace) => Api::namespaced(client, namespace),
         None => Api::all(client),
     };
@@ -105,23 +108,23 @@ fn watch(context: &Context, scope: Option<String>) -> (Store<Sighted>, BoxStream
     (store, events.filter_map(move |event| future::ready(skip_errors(event))).boxed())
 }
 
-struct Ended {
+struct UserReconcileResult {
     key: ClusterKey,
     /// The cache for the next reconciliation. `None` if this one was skipped.
-    memory: Option<Memory>,
+    cache: Option<UserCache>,
     /// Delay until the next reconciliation, even if no event triggers one.
-    again: Option<Duration>,
+    requeue_after: Option<Duration>,
 }
 
 struct Controller {
     context: Arc<Context>,
     triggers: Triggers,
     clusters: Vec<Store<Guarded>>,
-    users: Vec<Store<Sighted>>,
-    events: SelectAll<BoxStream<'static, Event<Sighted>>>,
+    users: Vec<Store<GuardedUser>>,
+    events: SelectAll<BoxStream<'static, Event<GuardedUser>>>,
     /// Whether the watches have synced. Until then, a missing resource must not be treated as deleted.
     is_ready: bool,
-    memories: HashMap<ClusterKey, Memory>,
+    caches: HashMap<ClusterKey, UserCache>,
     /// Resources that were deleted without their finalizer since the cluster's last reconciliation started.
     removed: HashMap<ClusterKey, Removed>,
 }
@@ -132,14 +135,14 @@ impl Controller {
         self.users.iter().flat_map(Store::state).filter_map(move |guarded| select(guarded.0.as_ref().ok()?))
     }
 
-    fn input(&self, key: &ClusterKey) -> Input {
+    fn input(&self, key: &ClusterKey) -> UserInput {
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         let mut users: Vec<_> =
             self.readable(|user| (self::key(user) == *key).then(|| Arc::new(user.clone()))).collect();
         users.sort_by_cached_key(|user| user.qualified_name());
 
-        Input {
+        UserInput {
             key: key.clone(),
             cluster: cluster.and_then(|guarded| self.context.clusters.parsed_or_substitute(&guarded)),
             users,
@@ -149,8 +152,8 @@ impl Controller {
 }
 
 impl BatchController for Controller {
-    type Event = Event<Sighted>;
-    type Outcome = Ended;
+    type Event = Event<GuardedUser>;
+    type Outcome = UserReconcileResult;
 
     const CONCURRENCY: usize = 4;
     // Few metadata changes concern users.
@@ -160,7 +163,7 @@ impl BatchController for Controller {
         // A cluster without users may have tombstones.
         let clusters = self.clusters.iter().flat_map(Store::state);
         let clusters = clusters.map(|cluster| ClusterKey::of(&*cluster));
-        let cached = self.memories.keys().cloned();
+        let cached = self.caches.keys().cloned();
         self.readable(|user| Some(key(user))).chain(clusters).chain(cached).collect()
     }
 
@@ -168,23 +171,23 @@ impl BatchController for Controller {
         self.is_ready
     }
 
-    fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, Ended> {
-        let mut cache = self.memories.remove(&key).unwrap_or_default();
+    fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, UserReconcileResult> {
+        let mut cache = self.caches.remove(&key).unwrap_or_default();
         cache.removed.extend(self.removed.remove(&key).unwrap_or_default());
 
-        work(self.input(&key), cache, Arc::clone(&self.context)).boxed()
+        run_reconcile(self.input(&key), cache, Arc::clone(&self.context)).boxed()
     }
 
-    fn finish(&mut self, finished: Ended) {
-        let Ended { key, memory: cache, again: requeue_after } = finished;
-        let expiries = cache.as_ref().map(Memory::expiries).unwrap_or_default();
+    fn finish(&mut self, finished: UserReconcileResult) {
+        let UserReconcileResult { key, cache, requeue_after } = finished;
+        let expiries = cache.as_ref().map(UserCache::expiries).unwrap_or_default();
         self.context.metrics.certificates.set_users(&key.namespace, &key.name, expiries);
 
         if let Some(delay) = requeue_after {
-            self.triggers.call(key.clone(), delay);
+            self.triggers.schedule(key.clone(), delay);
         }
         if let Some(cache) = cache.filter(|cache| !cache.is_empty()) {
-            self.memories.insert(key, cache);
+            self.caches.insert(key, cache);
         }
     }
 
@@ -192,11 +195,11 @@ impl BatchController for Controller {
         Sources { reports: None, events: Some(&mut self.events) }
     }
 
-    async fn on_event(&mut self, event: Event<Sighted>) {
+    async fn on_event(&mut self, event: Event<GuardedUser>) {
         match event {
-            Event::Apply(DeserializeGuard(Ok(user))) => self.triggers.call(key(&user), DEBOUNCE),
+            Event::Apply(DeserializeGuard(Ok(user))) => self.triggers.schedule(key(&user), DEBOUNCE),
             Event::Delete(DeserializeGuard(Ok(user))) => {
-                self.triggers.call(key(&user), DEBOUNCE);
+                self.triggers.schedule(key(&user), DEBOUNCE);
                 self.removed.entry(key(&user)).or_default().add(user);
             }
             Event::Apply(DeserializeGuard(Err(invalid)))
@@ -214,7 +217,7 @@ impl BatchController for Controller {
 
     fn on_takeover(&mut self) {
         // The previous leader may have written tombstones.
-        self.memories.clear();
+        self.caches.clear();
         self.removed.clear();
     }
 }
@@ -225,17 +228,18 @@ fn key(user: &KafkaUser) -> ClusterKey {
 }
 
 /// Reconciles a cluster's users, unless this instance is not the leader.
-async fn work(input: Input, mut cache: Memory, context: Arc<Context>) -> Ended {
+async fn run_reconcile(input: UserInput, mut cache: UserCache, context: Arc<Context>) -> UserReconcileResult {
     let key = input.key.clone();
     let is_unused = input.users.is_empty() && input.cluster.is_none() && cache.removed.is_empty();
     if is_unused || context.writer.is_leading().is_err() {
-        return Ended { key, memory: None, again: None };
+        return UserReconcileResult { key, cache: None, requeue_after: None };
     }
 
     let start = Instant::now();
-    let reconciliation = reconcile::pass(&input, &mut cache, &context);
-    let result =
-        tokio::time::timeout(RECONCILE_DEADLINE, reconciliation).await.unwrap_or(Err(PassError::Deadline));
+    let reconciliation = reconcile::reconcile_cluster(&input, &mut cache, &context);
+    let result = tokio::time::timeout(RECONCILE_DEADLINE, reconciliation)
+        .await
+        .unwrap_or(Err(UserReconcileError::Deadline));
 
     let name = format!("KafkaUser/{}/{}", key.namespace, key.name);
     let (label, requeue_after) = match result {
@@ -243,19 +247,19 @@ async fn work(input: Input, mut cache: Memory, context: Arc<Context>) -> Ended {
             context.backoff.succeeded(&name);
             ("ok", requeue_after)
         }
-        Err(error) => ("failed", Some(fail(&input, &error, &name, &mut cache, &context).await)),
+        Err(error) => ("failed", Some(handle_failure(&input, &error, &name, &mut cache, &context).await)),
     };
 
     context.metrics.reconciled("KafkaUser", label, start.elapsed());
-    Ended { key, memory: Some(cache), again: requeue_after }
+    UserReconcileResult { key, cache: Some(cache), requeue_after }
 }
 
 /// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.
-async fn fail(
-    input: &Input,
-    error: &PassError,
+async fn handle_failure(
+    input: &UserInput,
+    error: &UserReconcileError,
     name: &str,
-    cache: &mut Memory,
+    cache: &mut UserCache,
     context: &Context,
 ) -> Duration {
     let failing_for = context.backoff.failing_for(name);
@@ -263,7 +267,7 @@ async fn fail(
     let key = &input.key;
 
     // Missing metadata is normal right after the operator starts.
-    if !matches!(error, PassError::Unknown) || failing_for >= TOLD_AFTER {
+    if !matches!(error, UserReconcileError::MetadataUnavailable) || failing_for >= REPORT_AFTER {
         tracing::warn!(
             cluster = key.name, namespace = key.namespace, %error, retry_in = ?delay,
             "failed to reconcile KafkaUsers; will retry"

@@ -5,10 +5,10 @@
 //! unchanged when the resources are restored.
 
 use super::{
-    credentials::secret::is_ours,
-    reconcile::{Input, Pass, PassError},
+    credentials::secret::is_managed_secret,
+    reconcile::{UserInput, UserReconcileError, UserReconciler},
     revocation, tombstone,
-    work::{FINALIZER, Known, UserAction, Work, has_credentials},
+    work::{CachedUser, FINALIZER, UserAction, UserTask, has_credentials},
 };
 use crate::{cluster::observe::permitted, context::Context};
 use k8s_openapi::{
@@ -27,7 +27,10 @@ pub(super) const CRD: &str = "kafkausers.ottla.dev";
 ///
 /// # Errors
 /// The API server does not respond.
-pub async fn go_with_others(namespace: &str, context: &Context) -> Result<bool, kube::Error> {
+pub async fn is_crd_or_namespace_terminating(
+    namespace: &str,
+    context: &Context,
+) -> Result<bool, kube::Error> {
     let client = context.writer.client();
     let crds: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
@@ -53,14 +56,14 @@ pub async fn is_crd_deleted(name: &str, context: &Context) -> Result<bool, kube:
 ///
 /// # Errors
 /// The API server rejects a write.
-pub async fn let_go(
+pub async fn release_without_cleanup(
     users: &[Arc<KafkaUser>],
-    cached: &mut HashMap<String, &mut Known>,
+    cached: &mut HashMap<String, &mut CachedUser>,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     for user in users.iter().filter(|user| user.metadata.deletion_timestamp.is_some()) {
-        if let Some(cached) = cached.get_mut(&user.qualified_name()).filter(|entry| entry.is_held) {
-            release(user, cached, context).await?;
+        if let Some(cached) = cached.get_mut(&user.qualified_name()).filter(|entry| entry.has_finalizer) {
+            remove_finalizer(user, cached, context).await?;
         }
     }
     Ok(())
@@ -71,46 +74,48 @@ pub async fn let_go(
 ///
 /// # Errors
 /// The API server does not respond, or rejects a write.
-pub async fn without_cluster(
-    input: &Input,
-    cached: &mut HashMap<String, &mut Known>,
+pub async fn finalize_without_cluster(
+    input: &UserInput,
+    cached: &mut HashMap<String, &mut CachedUser>,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     let deleted = || input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_some());
-    if deleted().next().is_none() || go_with_others(&input.key.namespace, context).await? {
-        return let_go(&input.users, cached, context).await;
+    if deleted().next().is_none() || is_crd_or_namespace_terminating(&input.key.namespace, context).await? {
+        return release_without_cleanup(&input.users, cached, context).await;
     }
 
     let owners = tombstone::owners(&input.key, context).await?;
     for user in deleted() {
         if let Some(cached) = cached
             .get_mut(&user.qualified_name())
-            .filter(|entry| entry.is_held && !revocation::is_due(user, entry))
+            .filter(|entry| entry.has_finalizer && !revocation::is_due(user, entry))
         {
             tombstone::write(user, &cached.status, &owners, context).await?;
             delete_secret(user, context).await?;
-            release(user, cached, context).await?;
+            remove_finalizer(user, cached, context).await?;
         }
     }
     Ok(())
 }
 
 /// Completes deletions and renames after the cleanup in Kafka, and deletes Secrets that are no longer needed.
-pub async fn finish(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
-    for task in tasks.iter_mut().filter(|task| task.goes_on() && !revocation::is_due(task.user, task.known)) {
-        let is_deleted = task.action == UserAction::Forget && task.known.is_held;
-        let needs_no_secret = task.action == UserAction::Settle && task.proof().is_none();
-        if (is_deleted || (needs_no_secret && task.known.status.secret.is_some()))
+pub async fn finish(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
+    for task in
+        tasks.iter_mut().filter(|task| task.is_active() && !revocation::is_due(task.user, task.cached))
+    {
+        let is_deleted = task.action == UserAction::Delete && task.cached.has_finalizer;
+        let needs_no_secret = task.action == UserAction::Apply && task.credential_type().is_none();
+        if (is_deleted || (needs_no_secret && task.cached.status.secret.is_some()))
             && let Err(error) = delete_secret(task.user, reconciler.context).await
         {
-            task.failed(error);
+            task.record_failure(error);
             continue;
         }
 
         match task.action {
-            UserAction::Forget if task.known.is_held => {
-                if let Err(error) = release(task.user, task.known, reconciler.context).await {
-                    task.failed(error);
+            UserAction::Delete if task.cached.has_finalizer => {
+                if let Err(error) = remove_finalizer(task.user, task.cached, reconciler.context).await {
+                    task.record_failure(error);
                 } else {
                     tracing::info!(
                         user = task.username,
@@ -121,8 +126,8 @@ pub async fn finish(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
             }
             // The status is written when the user is reconciled under its new name.
             UserAction::Rename => {
-                let status = std::mem::take(&mut task.known.status);
-                task.known.status = KafkaUserStatus {
+                let status = std::mem::take(&mut task.cached.status);
+                task.cached.status = KafkaUserStatus {
                     conditions: status.conditions,
                     secret: status.secret,
                     ..KafkaUserStatus::default()
@@ -134,12 +139,12 @@ pub async fn finish(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
 }
 
 /// Deletes the user's Secret, unless it is not the operator's.
-pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result<(), PassError> {
+pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result<(), UserReconcileError> {
     let namespace = user.namespace().unwrap_or_default();
     let name = user.name_any();
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &namespace);
 
-    let found = api.get_opt(&name).await?.filter(|secret| is_ours(secret, &user.spec.cluster));
+    let found = api.get_opt(&name).await?.filter(|secret| is_managed_secret(secret, &user.spec.cluster));
     if let Some(uid) = found.and_then(|secret| secret.uid()) {
         context.writer.delete::<Secret>(&namespace, &name, uid).await?;
     }
@@ -150,10 +155,14 @@ pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result
 ///
 /// # Errors
 /// The API server rejects the write.
-pub async fn hold(user: &KafkaUser, cached: &mut Known, context: &Context) -> Result<(), PassError> {
-    if !cached.is_held {
+pub async fn add_finalizer(
+    user: &KafkaUser,
+    cached: &mut CachedUser,
+    context: &Context,
+) -> Result<(), UserReconcileError> {
+    if !cached.has_finalizer {
         set_finalizer(user, true, context).await?;
-        cached.is_held = true;
+        cached.has_finalizer = true;
     }
     Ok(())
 }
@@ -164,35 +173,39 @@ pub async fn hold(user: &KafkaUser, cached: &mut Known, context: &Context) -> Re
 /// The first write that failed. The others are still tried.
 pub async fn restore_finalizers(
     users: &[Arc<KafkaUser>],
-    mut cached: HashMap<String, &mut Known>,
+    mut cached: HashMap<String, &mut CachedUser>,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     let mut result = Ok(());
     for user in users.iter().filter(|user| user.metadata.deletion_timestamp.is_none()) {
         if let Some(cached) =
             cached.remove(&user.qualified_name()).filter(|entry| has_credentials(&entry.status))
         {
-            result = result.and(hold(user, cached, context).await);
+            result = result.and(add_finalizer(user, cached, context).await);
         }
     }
     result
 }
 
-pub(super) async fn release(
+pub(super) async fn remove_finalizer(
     user: &KafkaUser,
-    cached: &mut Known,
+    cached: &mut CachedUser,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     if !cached.is_removed {
         set_finalizer(user, false, context).await?;
     }
-    cached.is_held = false;
+    cached.has_finalizer = false;
     Ok(())
 }
 
 /// Adds or removes the finalizer on the resource with this UID. The patch replaces the whole list, including
 /// other controllers' finalizers, so a conflict is retried with a freshly read resource.
-async fn set_finalizer(user: &KafkaUser, is_present: bool, context: &Context) -> Result<(), PassError> {
+async fn set_finalizer(
+    user: &KafkaUser,
+    is_present: bool,
+    context: &Context,
+) -> Result<(), UserReconcileError> {
     let namespace = user.namespace().unwrap_or_default();
     let name = user.name_any();
     let set = async |user: &KafkaUser| {
@@ -200,7 +213,7 @@ async fn set_finalizer(user: &KafkaUser, is_present: bool, context: &Context) ->
         let finalizers: Vec<_> = others.chain(is_present.then(|| FINALIZER.to_owned())).collect();
         let ObjectMeta { uid, resource_version, .. } = &user.metadata;
         let metadata = json!({"uid": uid, "resourceVersion": resource_version, "finalizers": finalizers});
-        context.writer.amend::<KafkaUser>(&namespace, &name, &json!({ "metadata": metadata })).await
+        context.writer.patch::<KafkaUser>(&namespace, &name, &json!({ "metadata": metadata })).await
     };
 
     let Err(error) = set(user).await else { return Ok(()) };

@@ -3,20 +3,20 @@
 
 use super::{
     credentials::{
-        certificate::{self, Certified},
+        certificate::{self, UserCertificate},
         password::{self, Secrets},
         scram::Mechanism,
-        secret::{self, Proof},
+        secret::{self, UserCredential},
     },
     finalizer, outdated,
-    reconcile::Pass,
+    reconcile::UserReconciler,
     revocation,
-    work::{SecretCheck, Work},
+    work::{SecretCheck, UserTask},
 };
 use crate::{
-    certificates::{BACKDATED, CertificateAuthority, DAY, Due, later},
+    certificates::{BACKDATED, CertificateAuthority, DAY, IssueReason, later},
     clock, ids,
-    kafka::Salted,
+    kafka::SaltedPassword,
     write::WriteError,
 };
 use futures::{StreamExt, stream};
@@ -30,21 +30,21 @@ use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Limit on the users whose Secrets are read or written concurrently.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// Postpones the check of Secrets that are unchanged according to the watch.
-pub fn skip_unchanged(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
+pub fn skip_unchanged(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
     let signer = digest(reconciler.signer.as_ref());
     let now = clock::now();
 
-    for task in tasks.iter_mut().filter(|task| task.is_due_for_a_look(reconciler.input.now)) {
+    for task in tasks.iter_mut().filter(|task| task.is_secret_check_due(reconciler.input.now)) {
         let namespace = task.user.namespace().unwrap_or_default();
         let is_at = |name: &str, version: &Option<String>| {
             reconciler.context.secret_versions.is_at(&namespace, name, version.as_deref())
         };
-        let is_unchanged = task.known.look.as_ref().is_some_and(|check| {
+        let is_unchanged = task.cached.last_check.as_ref().is_some_and(|check| {
             let [own, provided] = &check.versions;
-            task.is_same_as(check)
+            task.has_same_inputs(check)
                 && check.problem.is_none()
                 && check.signer == with_revocation(signer, reconciler, task)
                 && now < check.expires
@@ -52,7 +52,7 @@ pub fn skip_unchanged(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
                 && password::source(task.user).is_none_or(|(name, _)| is_at(name, provided))
         });
 
-        if let Some(check) = task.known.look.as_mut().filter(|_| is_unchanged) {
+        if let Some(check) = task.cached.last_check.as_mut().filter(|_| is_unchanged) {
             check.at = reconciler.input.now;
         }
     }
@@ -65,48 +65,48 @@ fn digest(signer: Option<&CertificateAuthority>) -> u64 {
 }
 
 /// Extends the digest of the CA by the user's entry in the revocation list.
-fn with_revocation(signer: u64, reconciler: &Pass<'_>, task: &Work<'_>) -> u64 {
+fn with_revocation(signer: u64, reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> u64 {
     signer ^ reconciler.revoked.valid_from(&task.username).unwrap_or(0).unsigned_abs()
 }
 
 /// When the user's certificate is next due for renewal. One that expires with its CA is not renewed.
-fn renewal_time(task: &Work<'_>, now: Timestamp) -> Option<Timestamp> {
-    let renewal = certificate::wanted("", task.user.spec.authentication.as_ref()?).renewal?;
+fn renewal_time(task: &UserTask<'_>, now: Timestamp) -> Option<Timestamp> {
+    let renewal = certificate::desired_certificate("", task.user.spec.authentication.as_ref()?).renewal?;
     let not_after = task.not_after?;
     Some(Some(later(not_after, -renewal)).filter(|at| *at > now).unwrap_or(not_after))
 }
 
 /// Checks the Secrets that are due, and plans the passwords to set in Kafka and the Secrets to write.
-pub async fn carry_out(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
-    let active = stream::iter(tasks.iter_mut().filter(|task| task.goes_on()));
-    active.for_each_concurrent(AT_ONCE, |task| look(reconciler, task)).await;
+pub async fn check_secrets(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
+    let active = stream::iter(tasks.iter_mut().filter(|task| task.is_active()));
+    active.for_each_concurrent(CONCURRENCY, |task| check_user_secrets(reconciler, task)).await;
 }
 
-async fn look(reconciler: &Pass<'_>, task: &mut Work<'_>) {
-    let Some(type_) = task.proof() else { return };
-    if !task.is_due_for_a_look(reconciler.input.now) {
-        let problem = task.known.look.as_ref().and_then(|previous| previous.problem.clone());
-        return problem.into_iter().for_each(|outcome| task.note(outcome));
+async fn check_user_secrets(reconciler: &UserReconciler<'_>, task: &mut UserTask<'_>) {
+    let Some(type_) = task.credential_type() else { return };
+    if !task.is_secret_check_due(reconciler.input.now) {
+        let problem = task.cached.last_check.as_ref().and_then(|previous| previous.problem.clone());
+        return problem.into_iter().for_each(|outcome| task.record_problem(outcome));
     }
 
     let secrets = match Secrets::read(task.user, reconciler.context.writer.client()).await {
         Ok(secrets) => secrets,
-        Err(error) => return task.failed(error),
+        Err(error) => return task.record_failure(error),
     };
 
     // A Secret that is deleted with its namespace cannot be recreated, and the backup must keep its password.
     if secrets.own.is_none() && !task.stored.is_empty() {
         let namespace = task.user.namespace().unwrap_or_default();
-        match finalizer::go_with_others(&namespace, reconciler.context).await {
+        match finalizer::is_crd_or_namespace_terminating(&namespace, reconciler.context).await {
             Ok(false) => {}
             Ok(true) => return,
-            Err(error) => return task.failed(error),
+            Err(error) => return task.record_failure(error),
         }
     }
 
     let now = clock::now();
     let check = SecretCheck {
-        with: task.compared_with,
+        inputs_digest: task.inputs_digest,
         salts: task.salts(),
         versions: secrets.versions(),
         at: reconciler.input.now,
@@ -118,31 +118,31 @@ async fn look(reconciler: &Pass<'_>, task: &mut Work<'_>) {
     let is_same = |before: &SecretCheck| {
         SecretCheck { at: check.at, signer: check.signer, expires: check.expires, ..before.clone() } == check
     };
-    let is_unchanged = task.known.look.as_ref().is_some_and(is_same);
-    task.looked = Some(check);
+    let is_unchanged = task.cached.last_check.as_ref().is_some_and(is_same);
+    task.pending_check = Some(check);
 
     // A certificate can become due for renewal even if nothing has changed.
     if (!is_unchanged || type_ == AuthenticationType::Tls)
-        && let Err(problem) = compare(reconciler, task, type_, secrets).await
+        && let Err(problem) = plan_credentials(reconciler, task, type_, secrets).await
     {
-        task.known.look =
-            task.looked.take().map(|check| SecretCheck { problem: Some(problem.clone()), ..check });
-        task.note(problem);
+        task.cached.last_check =
+            task.pending_check.take().map(|check| SecretCheck { problem: Some(problem.clone()), ..check });
+        task.record_problem(problem);
     }
 
-    if let (Some(renewal), Some(check)) = (renewal_time(task, now), &mut task.looked) {
+    if let (Some(renewal), Some(check)) = (renewal_time(task, now), &mut task.pending_check) {
         check.expires = check.expires.min(renewal);
     }
 }
 
 /// Computes the desired Secret, and the credentials that must be updated in Kafka.
-async fn compare(
-    reconciler: &Pass<'_>,
-    task: &mut Work<'_>,
+async fn plan_credentials(
+    reconciler: &UserReconciler<'_>,
+    task: &mut UserTask<'_>,
     type_: AuthenticationType,
     secrets: Secrets,
 ) -> Result<(), Outcome> {
-    password::refuse_foreign(task.user, &secrets)?;
+    password::check_secret_ownership(task.user, &secrets)?;
     if secrets.own.is_none() && reconciler.client_listeners.is_changing {
         // An application starts as soon as its Secret appears, and exits if any broker rejects it.
         return Err(Outcome::progressing(
@@ -154,31 +154,41 @@ async fn compare(
     let data = match Mechanism::of(type_) {
         Some(_) => {
             let password = password(task, type_, &secrets)?;
-            for credential in &task.plan.made.passwords {
+            for credential in &task.plan.managed.passwords {
                 let Some(mechanism) = Mechanism::of(*credential) else { continue };
-                let salted = news(mechanism, task.stored.get(credential).cloned(), password.clone()).await;
+                let salted =
+                    credential_if_changed(mechanism, task.stored.get(credential).cloned(), password.clone())
+                        .await;
                 task.passwords.extend(salted.map(|salted| (mechanism, salted)));
             }
             outdated::withhold_password(task, type_);
-            secret::data(&task.username, &Proof::Password(type_, &password), &reconciler.client_listeners)
+            secret::data(
+                &task.username,
+                &UserCredential::Password(type_, &password),
+                &reconciler.client_listeners,
+            )
         }
         None => {
-            let issued = certified(reconciler, task, &secrets).await?;
+            let issued = ensure_certificate(reconciler, task, &secrets).await?;
             task.not_after = issued.not_after();
-            secret::data(&task.username, &Proof::Certificate(&issued), &reconciler.client_listeners)
+            secret::data(&task.username, &UserCredential::Certificate(&issued), &reconciler.client_listeners)
         }
     };
 
     let wanted = secret::secret(task.user, data);
-    let is_new_spec = task.known.status.observed_generation != task.user.metadata.generation;
-    if is_new_spec || !secrets.own.as_ref().is_some_and(|own| secret::is_as(own, &wanted)) {
+    let is_new_spec = task.cached.status.observed_generation != task.user.metadata.generation;
+    if is_new_spec || !secrets.own.as_ref().is_some_and(|own| secret::is_up_to_date(own, &wanted)) {
         task.secret = Some((wanted, secrets.own));
     }
     Ok(())
 }
 
-fn password(task: &mut Work<'_>, type_: AuthenticationType, secrets: &Secrets) -> Result<String, Outcome> {
-    let own = &task.known.status.made.passwords;
+fn password(
+    task: &mut UserTask<'_>,
+    type_: AuthenticationType,
+    secrets: &Secrets,
+) -> Result<String, Outcome> {
+    let own = &task.cached.status.made.passwords;
     let found =
         password::find(task.user, secrets, task.stored.keys().any(|stored_type| !own.contains(stored_type)));
     let found = found.map_err(|problem| {
@@ -188,16 +198,16 @@ fn password(task: &mut Work<'_>, type_: AuthenticationType, secrets: &Secrets) -
         Outcome { state, ..problem }
     });
 
-    let generated = || task.known.unsaved_password.get_or_insert_with(password::fresh).clone();
+    let generated = || task.cached.unsaved_password.get_or_insert_with(password::generate).clone();
     Ok(found?.map_or_else(generated, str::to_owned))
 }
 
 /// Returns the existing certificate if it is still valid, and otherwise issues a new one.
-async fn certified(
-    reconciler: &Pass<'_>,
-    task: &mut Work<'_>,
+async fn ensure_certificate(
+    reconciler: &UserReconciler<'_>,
+    task: &mut UserTask<'_>,
     secrets: &Secrets,
-) -> Result<Certified, Outcome> {
+) -> Result<UserCertificate, Outcome> {
     let waiting = || {
         Outcome::progressing(
             "ClusterNotReady",
@@ -208,13 +218,13 @@ async fn certified(
         return Err(waiting());
     };
 
-    let wanted = certificate::wanted(&task.user.common_name(), authentication);
+    let wanted = certificate::desired_certificate(&task.user.common_name(), authentication);
     let now = clock::now();
     let current = revocation::current_certificate(task.user, secrets.own.as_ref());
     let valid_from = later(Timestamp::UNIX_EPOCH, reconciler.revoked.valid_from(&task.username).unwrap_or(0));
-    let why = match Certified::read(secrets.own.as_ref(), &wanted, ca, now) {
+    let why = match UserCertificate::read(secrets.own.as_ref(), &wanted, ca, now) {
         Ok(_) if current.as_ref().is_some_and(|facts| facts.not_before < valid_from) => {
-            Due::Invalid("the certificate is revoked".to_owned())
+            IssueReason::Invalid("the certificate is revoked".to_owned())
         }
         Ok(existing) => return Ok(existing),
         Err(why) => why,
@@ -224,50 +234,50 @@ async fn certified(
         user = task.username, cluster = reconciler.input.key.name, reason = %why,
         "issuing a KafkaUser's certificate"
     );
-    task.replaced_not_after = revocation::last_expiry(current.as_ref(), task.known);
+    task.replaced_not_after = revocation::last_expiry(current.as_ref(), task.cached);
 
     // Backdating must not move the certificate before the revocation of its name.
     let ca = ca.clone();
     let now = now.max(later(valid_from, BACKDATED));
-    let issued = move || Certified::issue(&wanted, &ca, now, password::fresh());
+    let issued = move || UserCertificate::issue(&wanted, &ca, now, password::generate());
     let issued = crate::blocking::run(issued).await.map_err(|_| waiting())?;
     issued.map_err(|error| Outcome::degraded("CertificateFailed", error.to_string(), false))
 }
 
 /// Returns a new credential if the stored one is missing or does not match `password`. Hashing takes
 /// milliseconds of CPU time, so it runs on a blocking thread.
-async fn news(
+async fn credential_if_changed(
     mechanism: Mechanism,
     stored: Option<UserScramCredentialRecord>,
     password: String,
-) -> Option<Salted> {
+) -> Option<SaltedPassword> {
     let compared = crate::blocking::run(move || {
-        let is_current = stored.is_some_and(|credential| mechanism.is_of(&credential, &password));
+        let is_current = stored.is_some_and(|credential| mechanism.matches(&credential, &password));
         (!is_current).then(|| mechanism.salted(&password, ids::fill))
     });
     compared.await.ok().flatten()
 }
 
 /// Writes the Secrets of the users whose changes were applied.
-pub async fn hand_out(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
-    let ready = stream::iter(tasks.iter_mut().filter(|task| task.goes_on()));
-    let write = async |task: &mut Work<'_>| {
+pub async fn write_secrets(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
+    let ready = stream::iter(tasks.iter_mut().filter(|task| task.is_active()));
+    let write = async |task: &mut UserTask<'_>| {
         if let Err(error) = write_secret(reconciler, task).await {
-            return task.failed(error);
+            return task.record_failure(error);
         }
 
-        if let Some(mut check) = task.looked.take() {
+        if let Some(mut check) = task.pending_check.take() {
             for (mechanism, salted) in &task.passwords {
                 check.salts.insert(mechanism.code(), salted.salt.clone().into());
             }
-            task.known.look = Some(check);
+            task.cached.last_check = Some(check);
         }
     };
-    ready.for_each_concurrent(AT_ONCE, write).await;
+    ready.for_each_concurrent(CONCURRENCY, write).await;
 }
 
 /// A rejection becomes the user's own condition, and is retried later.
-async fn write_secret(reconciler: &Pass<'_>, task: &mut Work<'_>) -> Result<(), WriteError> {
+async fn write_secret(reconciler: &UserReconciler<'_>, task: &mut UserTask<'_>) -> Result<(), WriteError> {
     let Some((wanted, present)) = task.secret.take() else { return Ok(()) };
     let is_usable = present.as_ref().is_some_and(|existing| {
         secret::text(existing, secret::PASSWORD) == secret::text(&wanted, secret::PASSWORD)
@@ -276,17 +286,17 @@ async fn write_secret(reconciler: &Pass<'_>, task: &mut Work<'_>) -> Result<(), 
     let namespace = task.user.namespace().unwrap_or_default();
     match reconciler.context.writer.apply(&namespace, &[wanted], present.as_slice()).await {
         Ok(written) => {
-            task.known.unsaved_password = None;
-            if let (Some(check), [own]) = (&mut task.looked, &*written) {
+            task.cached.unsaved_password = None;
+            if let (Some(check), [own]) = (&mut task.pending_check, &*written) {
                 check.versions[0] = own.resource_version();
             }
         }
         Err(error) => {
-            let Some(why) = error.refusal() else { return Err(error) };
+            let Some(why) = error.rejection_message() else { return Err(error) };
             let outcome = Outcome::degraded("ApplyRefused", why, is_usable);
-            task.looked.iter_mut().for_each(|check| check.problem = Some(outcome.clone()));
+            task.pending_check.iter_mut().for_each(|check| check.problem = Some(outcome.clone()));
             task.not_after = None;
-            task.note(outcome);
+            task.record_problem(outcome);
         }
     }
     Ok(())

@@ -4,11 +4,11 @@
 //! is not applied. That ends with the resource's annotation, which the operator removes once the two agree.
 
 use super::{
-    acl::{self, Entries},
+    acl::{self, AclSet},
     credentials::scram::Mechanism,
-    plan::{Present, Wanted},
-    reconcile::Pass,
-    work::Work,
+    plan::{ExistingUsers, UserSettings},
+    reconcile::UserReconciler,
+    work::UserTask,
 };
 use crate::tenant::withdrawals::ACCESS_WITHDRAWN;
 use futures::{StreamExt, stream};
@@ -25,36 +25,40 @@ use serde_json::json;
 const AT_ONCE: usize = 8;
 
 /// Takes the allow ACLs that Kafka lacks out of `wanted`. Returns `None` unless the resource is outdated.
-pub fn withhold_acls(user: &KafkaUser, wanted: &mut Wanted, present: &Present<'_>) -> Option<Entries> {
+pub fn withhold_acls(
+    user: &KafkaUser,
+    wanted: &mut UserSettings,
+    present: &ExistingUsers<'_>,
+) -> Option<AclSet> {
     let exported: Timestamp = user.annotations().get(EXPORTED_AT)?.parse().ok()?;
     if present.restored_point_ms()? <= exported.as_millisecond() {
         return None;
     }
 
-    let held = present.held(&user.username()).acls;
-    let withheld: Entries =
+    let held = present.settings_of(&user.username()).acls;
+    let withheld: AclSet =
         wanted.acls.difference(&held).filter(|entry| entry.permission != acl::DENY).cloned().collect();
     wanted.acls.retain(|entry| !withheld.contains(entry));
     Some(withheld)
 }
 
 /// Keeps an outdated resource from setting a password that differs from the restored one.
-pub fn withhold_password(task: &mut Work<'_>, type_: AuthenticationType) {
+pub fn withhold_password(task: &mut UserTask<'_>, type_: AuthenticationType) {
     let differs = task.passwords.iter().any(|(mechanism, _)| Some(*mechanism) == Mechanism::of(type_));
     // A password that was generated just now is not from the export.
-    let is_rotation = task.known.unsaved_password.is_some() && task.stored.contains_key(&type_);
+    let is_rotation = task.cached.unsaved_password.is_some() && task.stored.contains_key(&type_);
 
-    task.known.is_password_withheld = task.withheld_acls.is_some() && differs && !is_rotation;
-    if task.known.is_password_withheld {
+    task.cached.is_password_withheld = task.withheld_acls.is_some() && differs && !is_rotation;
+    if task.cached.is_password_withheld {
         task.passwords.clear();
     }
 }
 
 /// The condition of a resource from which something is withheld.
-pub fn outcome(task: &Work<'_>) -> Option<Outcome> {
+pub fn outcome(task: &UserTask<'_>) -> Option<Outcome> {
     let acls = task.withheld_acls.as_ref()?;
     let mut missing = Vec::new();
-    if task.known.is_password_withheld && !task.plan.made.passwords.is_empty() {
+    if task.cached.is_password_withheld && !task.plan.managed.passwords.is_empty() {
         missing.push("the password in its Secret".to_owned());
     }
     if let Some(first) = acls.first() {
@@ -73,19 +77,21 @@ pub fn outcome(task: &Work<'_>) -> Option<Outcome> {
 }
 
 /// Removes the annotation from the resources that agree with the backup, so that later changes apply.
-pub async fn finish(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
-    let agrees =
-        |task: &&mut Work<'_>| task.withheld_acls.is_some() && task.goes_on() && outcome(task).is_none();
+pub async fn finish(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
+    let agrees = |task: &&mut UserTask<'_>| {
+        task.withheld_acls.is_some() && task.is_active() && outcome(task).is_none()
+    };
     let finished = stream::iter(tasks.iter_mut().filter(agrees));
     finished.for_each_concurrent(AT_ONCE, |task| remove_annotation(reconciler, task)).await;
 }
 
-async fn remove_annotation(reconciler: &Pass<'_>, task: &mut Work<'_>) {
+async fn remove_annotation(reconciler: &UserReconciler<'_>, task: &mut UserTask<'_>) {
     let namespace = task.user.namespace().unwrap_or_default();
     let name = task.user.name_any();
     let patch = json!({"metadata": {"uid": task.user.uid(), "annotations": {EXPORTED_AT: null}}});
-    if let Err(error) = reconciler.context.writer.amend_if_there::<KafkaUser>(&namespace, &name, &patch).await
+    if let Err(error) =
+        reconciler.context.writer.patch_if_exists::<KafkaUser>(&namespace, &name, &patch).await
     {
-        task.failed(error);
+        task.record_failure(error);
     }
 }

@@ -1,7 +1,7 @@
 //! Which `KafkaUser` owns a user in Kafka, by the rules of [`crate::ownership`]. Pure.
 
 use super::{
-    plan::{Present, Wanted},
+    plan::{ExistingUsers, UserSettings},
     work::has_credentials,
 };
 use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords};
@@ -28,9 +28,9 @@ pub struct UserClaims<'a> {
 pub fn claims<'a>(
     users: Vec<&'a Arc<KafkaUser>>,
     records: &mut OwnerRecords,
-    present: &Present<'_>,
+    present: &ExistingUsers<'_>,
 ) -> UserClaims<'a> {
-    let (admitted, own): (Vec<_>, Vec<_>) = users.into_iter().partition(|user| user.is_of_tenant());
+    let (admitted, own): (Vec<_>, Vec<_>) = users.into_iter().partition(|user| user.belongs_to_tenant());
     let mut by_name = BTreeMap::<_, Vec<&'a Arc<KafkaUser>>>::new();
     for user in own {
         by_name.entry(user.username()).or_default().push(user);
@@ -65,7 +65,7 @@ pub fn choose(
     resources: &[&KafkaUser],
     recorded: Option<&str>,
     is_in_effect: impl Fn(&KafkaUser) -> bool,
-    present: &Present<'_>,
+    present: &ExistingUsers<'_>,
 ) -> Result<String, NoOwner> {
     let names: Vec<_> = resources.iter().map(|user| user.qualified_name()).collect();
     let claimants = resources.iter().copied().zip(&names).map(|(user, resource)| Claimant {
@@ -84,8 +84,8 @@ pub fn choose(
 }
 
 /// Whether the user has a password, an ACL or a quota.
-pub fn exists(name: &str, present: &Present<'_>) -> bool {
-    present.held(name) != Wanted::default()
+pub fn exists(name: &str, present: &ExistingUsers<'_>) -> bool {
+    present.settings_of(name) != UserSettings::default()
 }
 
 /// The condition of a resource, unless it is the `owner`.
@@ -104,7 +104,7 @@ pub fn conflict(user: &KafkaUser, owner: &Result<String, NoOwner>) -> Option<Out
 
 fn shows_ownership(user: &KafkaUser) -> bool {
     user.status.as_ref().is_some_and(|status| {
-        let ready = conditions::of(ConditionType::Ready, &status.conditions);
+        let ready = conditions::find(ConditionType::Ready, &status.conditions);
         has_credentials(status)
             && status.username == Some(user.username())
             && ready.is_none_or(|condition| condition.reason != CONFLICT)
@@ -122,7 +122,7 @@ mod tests {
     fn owners(users: &[KafkaUser], image: &MetadataImage) -> Vec<String> {
         let users: Vec<_> = users.iter().cloned().map(Arc::new).collect();
         let mut records = OwnerRecords::read(OwnedKind::User, image);
-        let claims = claims(users.iter().collect(), &mut records, &Present::new(image));
+        let claims = claims(users.iter().collect(), &mut records, &ExistingUsers::new(image));
         assert_eq!(claims.owners.len() + claims.rejected.len(), users.len());
         claims.owners.iter().map(|user| user.name_any()).collect()
     }

@@ -5,9 +5,9 @@
 
 use super::{
     finalizer,
-    reconcile::{Input, PassError},
+    reconcile::{UserInput, UserReconcileError},
     revocation,
-    work::{Known, has_credentials},
+    work::{CachedUser, has_credentials},
 };
 use crate::{clock, context::Context};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -20,16 +20,16 @@ use std::{
 
 /// Such resources of one cluster, by name.
 #[derive(Default)]
-pub struct Removed(BTreeMap<String, (Arc<KafkaUser>, Known)>);
+pub struct Removed(BTreeMap<String, (Arc<KafkaUser>, CachedUser)>);
 
 impl Removed {
     /// Adds the resource of a delete event, unless it went through its finalizer or has nothing to revoke.
     pub fn add(&mut self, mut user: KafkaUser) {
         // The record of tenants' users covers theirs.
-        let has_access = !user.is_of_tenant() && user.status.as_ref().is_some_and(has_credentials);
+        let has_access = !user.belongs_to_tenant() && user.status.as_ref().is_some_and(has_credentials);
         if user.metadata.deletion_timestamp.is_none() && has_access {
             user.metadata.deletion_timestamp = Some(Time(clock::now()));
-            let cached = Known::of_removed(&user);
+            let cached = CachedUser::of_removed(&user);
             self.0.insert(user.name_any(), (Arc::new(user), cached));
         }
     }
@@ -53,7 +53,7 @@ impl Removed {
     ///
     /// # Errors
     /// The API server does not respond, or rejects a write. The remaining resources are kept.
-    pub async fn record(&mut self, input: &Input, context: &Context) -> Result<(), PassError> {
+    pub async fn record(&mut self, input: &UserInput, context: &Context) -> Result<(), UserReconcileError> {
         if finalizer::is_crd_deleted(finalizer::CRD, context).await? {
             self.0.clear();
             return Ok(());
@@ -61,13 +61,13 @@ impl Removed {
 
         let input = input.with_users(self.0.values().map(|(user, _)| Arc::clone(user)).collect());
         let revoked = revocation::record(&input, self.known(), &mut None, context).await;
-        let recorded = finalizer::without_cluster(&input, &mut self.known(), context).await;
+        let recorded = finalizer::finalize_without_cluster(&input, &mut self.known(), context).await;
 
-        self.0.retain(|_, (_, cached)| cached.is_held);
+        self.0.retain(|_, (_, cached)| cached.has_finalizer);
         revoked.and(recorded)
     }
 
-    fn known(&mut self) -> HashMap<String, &mut Known> {
+    fn known(&mut self) -> HashMap<String, &mut CachedUser> {
         self.0.iter_mut().map(|(name, (_, cached))| (name.clone(), cached)).collect()
     }
 }

@@ -6,17 +6,17 @@
 use super::{
     credentials::{
         certificate,
-        secret::{is_ours, text},
+        secret::{is_managed_secret, text},
     },
     finalizer,
     owners::CONFLICT,
-    reconcile::{Input, Pass, PassError},
-    work::{Known, Work},
+    reconcile::{UserInput, UserReconcileError, UserReconciler},
+    work::{CachedUser, UserTask},
 };
 use crate::{
     certificates::{
-        self, BACKDATED, CertificateAuthority, Facts,
-        authority::LIFE,
+        self, BACKDATED, CertificateAuthority, CertificateInfo,
+        authority::CA_VALIDITY,
         revocation::{self, HOW_TO_SHORTEN},
     },
     clock,
@@ -72,10 +72,10 @@ pub fn subject(user: &KafkaUser) -> String {
 }
 
 /// Whether the user may have certificates that are yet to be revoked.
-pub fn is_due(user: &KafkaUser, cached: &Known) -> bool {
+pub fn is_due(user: &KafkaUser, cached: &CachedUser) -> bool {
     let status = &cached.status;
     // A team can put any certificate into its Secret, and that must not take up room in the list.
-    if user.is_of_tenant() && !cached.has_recorded_certificate {
+    if user.belongs_to_tenant() && !cached.has_recorded_certificate {
         return false;
     }
 
@@ -84,7 +84,7 @@ pub fn is_due(user: &KafkaUser, cached: &Known) -> bool {
         status.observed_generation == user.metadata.generation && conditions::is_ready(&status.conditions);
     cached.revocation_checked != Some(version(user))
         && match user.metadata.deletion_timestamp {
-            Some(_) => cached.is_held,
+            Some(_) => cached.has_finalizer,
             None => !is_tls(user) && (status.certificate_not_after.is_some() || !is_current),
         }
 }
@@ -95,16 +95,16 @@ pub fn is_due(user: &KafkaUser, cached: &Known) -> bool {
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
 pub async fn record(
-    input: &Input,
-    mut cached: HashMap<String, &mut Known>,
+    input: &UserInput,
+    mut cached: HashMap<String, &mut CachedUser>,
     ca: &mut Option<Secret>,
     context: &Context,
-) -> Result<Option<Duration>, PassError> {
+) -> Result<Option<Duration>, UserReconcileError> {
     let all = input.users.iter().filter_map(|user| Some((&**user, cached.remove(&user.qualified_name())?)));
     let mut due: Vec<_> = all.filter(|(user, cached)| is_due(user, cached)).collect();
     let is_deleted = |user: &KafkaUser| user.metadata.deletion_timestamp.is_some();
     if due.iter().any(|candidate| is_deleted(candidate.0))
-        && finalizer::go_with_others(&input.key.namespace, context).await?
+        && finalizer::is_crd_or_namespace_terminating(&input.key.namespace, context).await?
     {
         due.retain(|candidate| !is_deleted(candidate.0));
     }
@@ -134,13 +134,13 @@ pub async fn record(
     Ok(due.iter().any(|(user, cached)| is_due(user, cached)).then_some(SOON))
 }
 
-async fn check(user: &KafkaUser, cached: &Known, context: &Context) -> Result<Finding, kube::Error> {
+async fn check(user: &KafkaUser, cached: &CachedUser, context: &Context) -> Result<Finding, kube::Error> {
     let client = context.writer.client();
     let namespace = user.namespace().unwrap_or_default();
     let secret = Api::<Secret>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
     let current = current_certificate(user, secret.as_ref());
     if let Some(certificate) = &current
-        && conditions::lacks(ConditionType::Ready, CONFLICT, &cached.status.conditions)
+        && conditions::is_false_with_reason(ConditionType::Ready, CONFLICT, &cached.status.conditions)
         && is_from_discarded_ca(certificate, user, context).await?
     {
         return Ok(Finding::Nothing);
@@ -157,45 +157,46 @@ async fn check(user: &KafkaUser, cached: &Known, context: &Context) -> Result<Fi
     let current = current.map(|facts| facts.not_before.as_second());
     // The operator that issued the certificate may have had a faster clock.
     let newest = current.unwrap_or(0).clamp(now - BACKDATED, now);
-    let entry = Revocation { issued_before: newest + 1, expires: expires.as_second().min(now + LIFE) };
+    let entry = Revocation { issued_before: newest + 1, expires: expires.as_second().min(now + CA_VALIDITY) };
     Ok(Finding::Issued(entry, current))
 }
 
 /// A duplicate can have a certificate from an empty cluster that ran before a restore. No broker accepts it,
 /// so revoking its subject would hit only the owner.
 async fn is_from_discarded_ca(
-    certificate: &Facts,
+    certificate: &CertificateInfo,
     user: &KafkaUser,
     context: &Context,
 ) -> Result<bool, kube::Error> {
     let namespace = user.spec.cluster_namespace.clone().or_else(|| user.namespace()).unwrap_or_default();
     let api = Api::<Secret>::namespaced(context.writer.client().clone(), &namespace);
-    let secret = api.get_opt(&names::clients_authority_secret(&user.spec.cluster)).await?;
-    let Some(authority) = certificates::of_clients(secret.as_ref(), &user.spec.cluster) else {
+    let secret = api.get_opt(&names::clients_ca_secret(&user.spec.cluster)).await?;
+    let Some(authority) = certificates::read_clients_ca(secret.as_ref(), &user.spec.cluster) else {
         return Ok(false);
     };
 
     let trusted = authority.trusted();
-    Ok(certificates::each(&trusted).all(|(_, ca)| ca.subject != certificate.issuer))
+    Ok(certificates::split_bundle(&trusted).all(|(_, ca)| ca.subject != certificate.issuer))
 }
 
 /// The certificate in the user's own Secret.
-pub fn current_certificate(user: &KafkaUser, secret: Option<&Secret>) -> Option<Facts> {
-    let secret = secret.filter(|secret| is_ours(secret, &user.spec.cluster))?;
-    Facts::read(text(secret, certificate::CERTIFICATE)?).filter(|facts| facts.subject == subject(user))
+pub fn current_certificate(user: &KafkaUser, secret: Option<&Secret>) -> Option<CertificateInfo> {
+    let secret = secret.filter(|secret| is_managed_secret(secret, &user.spec.cluster))?;
+    CertificateInfo::read(text(secret, certificate::CERTIFICATE)?)
+        .filter(|facts| facts.subject == subject(user))
 }
 
 /// The later of the expiry times in the user's Secret and in its status.
-pub fn last_expiry(current: Option<&Facts>, cached: &Known) -> Option<Timestamp> {
+pub fn last_expiry(current: Option<&CertificateInfo>, cached: &CachedUser) -> Option<Timestamp> {
     let recorded = cached.status.certificate_not_after.as_ref().and_then(|time| time.parse().ok());
     current.map(|facts| facts.not_after).max(recorded)
 }
 
 async fn revoke(
-    input: &Input,
+    input: &UserInput,
     issued: &[(&KafkaUser, Revocation, Option<i64>)],
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     let entries = |list: &RevocationList| {
         // Repeating it after a restart would hit a resource that has taken over the name since.
         let is_done = |user: &KafkaUser, current: Option<i64>| {
@@ -212,7 +213,7 @@ async fn revoke(
         input.cluster.as_ref().is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_none());
     let rejected = match store(&input.key, entries, context).await {
         // The CA was deleted with the cluster.
-        Err(PassError::NoClientsCa) if !has_cluster => return Ok(()),
+        Err(UserReconcileError::NoClientsCa) if !has_cluster => return Ok(()),
         result => result?,
     };
 
@@ -232,7 +233,10 @@ async fn revoke(
 ///
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
-pub async fn revoke_subjects(reconciler: &Pass<'_>, subjects: Vec<(String, i64)>) -> Result<(), PassError> {
+pub async fn revoke_subjects(
+    reconciler: &UserReconciler<'_>,
+    subjects: Vec<(String, i64)>,
+) -> Result<(), UserReconcileError> {
     if subjects.is_empty() {
         return Ok(());
     }
@@ -241,7 +245,7 @@ pub async fn revoke_subjects(reconciler: &Pass<'_>, subjects: Vec<(String, i64)>
         let entry = |(subject, expires): (String, i64)| {
             // A certificate that was issued after an earlier revocation starts at that one's time.
             let newest = clock::now().as_second().max(list.valid_from(&subject).unwrap_or(0));
-            (subject, Revocation { issued_before: newest + 1, expires: expires.min(newest + LIFE) })
+            (subject, Revocation { issued_before: newest + 1, expires: expires.min(newest + CA_VALIDITY) })
         };
         subjects.into_iter().map(entry).collect()
     };
@@ -249,16 +253,16 @@ pub async fn revoke_subjects(reconciler: &Pass<'_>, subjects: Vec<(String, i64)>
 }
 
 /// The value of `status.certificatesRevokedBefore`. A tenant's resource can outlive the revocation list.
-pub fn time_for_status(reconciler: &Pass<'_>, task: &Work<'_>) -> Option<String> {
+pub fn time_for_status(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<String> {
     let seconds = reconciler.revoked.valid_from(&task.username)?;
     let time = Timestamp::from_second(seconds).ok()?;
-    (task.user.is_of_tenant() && lost_entry(reconciler, task).is_none()).then(|| time.to_string())
+    (task.user.belongs_to_tenant() && lost_entry(reconciler, task).is_none()).then(|| time.to_string())
 }
 
 /// The entry that a user's status has, and that a restored list lacks.
-pub fn lost_entry(reconciler: &Pass<'_>, task: &Work<'_>) -> Option<(String, Revocation)> {
-    let time: Timestamp = task.known.status.certificates_revoked_before.as_ref()?.parse().ok()?;
-    let entry = Revocation { issued_before: time.as_second(), expires: time.as_second() + LIFE };
+pub fn lost_entry(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<(String, Revocation)> {
+    let time: Timestamp = task.cached.status.certificates_revoked_before.as_ref()?.parse().ok()?;
+    let entry = Revocation { issued_before: time.as_second(), expires: time.as_second() + CA_VALIDITY };
     let is_lost =
         is_tls(task.user) && reconciler.revoked.valid_from(&task.username) < Some(entry.issued_before);
     is_lost.then(|| (task.username.clone(), entry))
@@ -269,9 +273,9 @@ pub fn lost_entry(reconciler: &Pass<'_>, task: &Work<'_>) -> Option<(String, Rev
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
 pub async fn restore_entries(
-    reconciler: &Pass<'_>,
+    reconciler: &UserReconciler<'_>,
     entries: Vec<(String, Revocation)>,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     if entries.is_empty() {
         return Ok(());
     }
@@ -279,9 +283,9 @@ pub async fn restore_entries(
 }
 
 async fn store_or_report(
-    reconciler: &Pass<'_>,
+    reconciler: &UserReconciler<'_>,
     entries: impl FnOnce(&RevocationList) -> Vec<(String, Revocation)>,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     for subject in store(&reconciler.input.key, entries, reconciler.context).await? {
         let Some(cluster) = &reconciler.input.cluster else { continue };
         report_full(&subject, &cluster.object_ref(&()), &reconciler.input.key.name, reconciler.context).await;
@@ -304,8 +308,8 @@ async fn report_full(subject: &str, object: &ObjectReference, cluster: &str, con
 
 /// Records the expiry of certificates that outlive their replacement, as after `validityDays` was lowered. A
 /// later revocation then lasts long enough.
-pub async fn record_replaced(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
-    let entry = |task: &Work<'_>| {
+pub async fn record_replaced(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
+    let entry = |task: &UserTask<'_>| {
         let expires =
             task.replaced_not_after.filter(|not_after| Some(*not_after) > task.not_after)?.as_second();
         Some((subject(task.user), Revocation { issued_before: 0, expires }))
@@ -317,7 +321,7 @@ pub async fn record_replaced(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
     {
         let message = error.to_string();
         for task in tasks.iter_mut().filter(|task| entry(task).is_some()) {
-            task.failed(PassError::RevocationList(message.clone()));
+            task.record_failure(UserReconcileError::RevocationList(message.clone()));
         }
     }
 }
@@ -327,12 +331,12 @@ async fn store(
     cluster: &ClusterKey,
     entries: impl FnOnce(&RevocationList) -> Vec<(String, Revocation)>,
     context: &Context,
-) -> Result<BTreeSet<String>, PassError> {
-    let name = names::clients_authority_secret(&cluster.name);
+) -> Result<BTreeSet<String>, UserReconcileError> {
+    let name = names::clients_ca_secret(&cluster.name);
     let api = Api::<Secret>::namespaced(context.writer.client().clone(), &cluster.namespace);
     let ca =
         api.get_opt(&name).await?.filter(|secret| secret.labels().get(names::CLUSTER) == Some(&cluster.name));
-    let ca = ca.ok_or(PassError::NoClientsCa)?;
+    let ca = ca.ok_or(UserReconcileError::NoClientsCa)?;
 
     let mut list = revocation::read(Some(&ca));
     let entries = entries(&list);
@@ -341,10 +345,10 @@ async fn store(
 
     let mut written = Ok(());
     if let Some(patch) = revocation::patch(&ca, &list) {
-        written = context.writer.amend::<Secret>(&cluster.namespace, &name, &patch).await.map(drop);
+        written = context.writer.patch::<Secret>(&cluster.namespace, &name, &patch).await.map(drop);
     }
 
     // The cluster's reconciliation copies the list to the nodes. A write can succeed without a response.
-    context.metadata.call(cluster);
+    context.metadata.trigger_reconcile(cluster);
     Ok(written.map(|()| rejected)?)
 }

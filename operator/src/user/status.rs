@@ -3,9 +3,9 @@
 
 use super::{
     finalizer, outdated,
-    reconcile::{Input, Pass, PassError},
+    reconcile::{UserInput, UserReconcileError, UserReconciler},
     revocation,
-    work::{Known, UserAction, Work},
+    work::{CachedUser, UserAction, UserTask},
 };
 use crate::{
     clock,
@@ -27,58 +27,61 @@ use std::{
     },
 };
 
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_WRITES: usize = 8;
 /// Limit on the events that one batch publishes. Further users get only their condition.
-const EVENTS: usize = 10;
+const MAX_EVENTS: usize = 10;
 
 /// Adds the finalizer, and records in `status.made` the entries that are about to be created. If the
 /// reconciliation is then interrupted, they are not mistaken for unmanaged entries.
-pub async fn announce(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
-    let has_intent = |task: &&mut Work<'_>| {
+pub async fn record_intents(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
+    let has_intent = |task: &&mut UserTask<'_>| {
         // A resource that finds everything in place needs the finalizer too.
-        let adopts = !task.known.is_held && (!task.plan.made.is_empty() || task.not_after.is_some());
-        task.goes_on()
-            && task.action == UserAction::Settle
+        let adopts =
+            !task.cached.has_finalizer && (!task.plan.managed.is_empty() || task.not_after.is_some());
+        task.is_active()
+            && task.action == UserAction::Apply
             && (task.changes_kafka() || task.secret.is_some() || adopts)
     };
 
-    let record = async |task: &mut Work<'_>| {
-        if let Err(error) = announce_one(reconciler.context, task).await {
-            task.failed(error);
+    let record = async |task: &mut UserTask<'_>| {
+        if let Err(error) = record_intent(reconciler.context, task).await {
+            task.record_failure(error);
         }
     };
-    stream::iter(tasks.iter_mut().filter(has_intent)).for_each_concurrent(AT_ONCE, record).await;
+    stream::iter(tasks.iter_mut().filter(has_intent))
+        .for_each_concurrent(MAX_CONCURRENT_WRITES, record)
+        .await;
 }
 
-async fn announce_one(context: &Context, task: &mut Work<'_>) -> Result<(), PassError> {
-    finalizer::hold(task.user, task.known, context).await?;
+async fn record_intent(context: &Context, task: &mut UserTask<'_>) -> Result<(), UserReconcileError> {
+    finalizer::add_finalizer(task.user, task.cached, context).await?;
 
-    let managed = task.made_meanwhile();
-    if task.changes_kafka() && task.known.status.made != managed {
+    let managed = task.managed_during_changes();
+    if task.changes_kafka() && task.cached.status.made != managed {
         let username = Some(task.username.clone());
-        let mut status = KafkaUserStatus { made: managed, username, ..task.known.status.clone() };
+        let mut status = KafkaUserStatus { made: managed, username, ..task.cached.status.clone() };
         if status.conditions.is_empty() {
             let creating = Outcome::progressing("Creating", "the user is being created");
             status.conditions = creating.conditions(&[], task.user.metadata.generation, clock::now());
         }
-        write(context, task.user, task.known, status).await?;
+        write(context, task.user, task.cached, status).await?;
     }
     Ok(())
 }
 
 /// Writes each task's outcome to its user's status.
-pub async fn tell(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
+pub async fn report_results(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
     let events = AtomicUsize::new(0);
-    let update_status = async |task: &mut Work<'_>| {
-        let secret = task.proof().and_then(|_| {
-            let previous = task.known.status.secret.clone();
+    let update_status = async |task: &mut UserTask<'_>| {
+        let secret = task.credential_type().and_then(|_| {
+            let previous = task.cached.status.secret.clone();
             if task.problem.is_none() { Some(task.user.name_any()) } else { previous }
         });
         let outcome = outcome(task, reconciler);
 
-        let is_new = task.not_after.map(|time| time.to_string()) != task.known.status.certificate_not_after;
+        let is_new = task.not_after.map(|time| time.to_string()) != task.cached.status.certificate_not_after;
         if let Some(note) = shortened(task, reconciler).filter(|_| is_new && task.not_after.is_some())
-            && events.fetch_add(1, Ordering::Relaxed) < EVENTS
+            && events.fetch_add(1, Ordering::Relaxed) < MAX_EVENTS
         {
             let user = task.user.object_ref(&());
             report::event(reconciler.context, &user, EventType::Warning, "CertificateShortened", note).await;
@@ -88,22 +91,24 @@ pub async fn tell(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
         if let Some(time) = revocation::time_for_status(reconciler, task) {
             status.certificates_revoked_before = Some(time);
         }
-        if let Err(error) = say(reconciler.context, task.user, task.known, status, &outcome, &events).await {
-            task.failed(error);
+        if let Err(error) =
+            write_if_changed(reconciler.context, task.user, task.cached, status, &outcome, &events).await
+        {
+            task.record_failure(error);
         }
     };
 
     let completed =
-        tasks.iter_mut().filter(|task| task.failure.is_none() && task.action == UserAction::Settle);
-    stream::iter(completed).for_each_concurrent(AT_ONCE, update_status).await;
+        tasks.iter_mut().filter(|task| task.failure.is_none() && task.action == UserAction::Apply);
+    stream::iter(completed).for_each_concurrent(MAX_CONCURRENT_WRITES, update_status).await;
 }
 
-fn outcome(task: &Work<'_>, reconciler: &Pass<'_>) -> Outcome {
-    let problem = task.problem.as_ref().or(task.flaw.as_ref());
+fn outcome(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Outcome {
+    let problem = task.problem.as_ref().or(task.warning.as_ref());
     let cluster = &reconciler.input.key.name;
     let listener_problem = || {
         let type_ = task.user.spec.authentication.as_ref()?.type_;
-        if reconciler.client_listeners.of(type_).is_none()
+        if reconciler.client_listeners.for_user_type(type_).is_none()
             && super::credentials::client_listeners::has_listener(reconciler.input.cluster.as_ref()?, type_)
         {
             let message = format!(
@@ -118,7 +123,7 @@ fn outcome(task: &Work<'_>, reconciler: &Pass<'_>) -> Outcome {
         }
 
         let type_ = serde_json::to_value(
-            Some(type_).filter(|type_| reconciler.client_listeners.of(*type_).is_none())?,
+            Some(type_).filter(|type_| reconciler.client_listeners.for_user_type(*type_).is_none())?,
         )
         .ok()?;
         let listener_type = type_.as_str()?.trim_end_matches("-external");
@@ -131,7 +136,7 @@ fn outcome(task: &Work<'_>, reconciler: &Pass<'_>) -> Outcome {
 
     let ready = || {
         let mut message = "the user is as specified".to_owned();
-        let others = task.plan.others.len();
+        let others = task.plan.unmanaged_acls.len();
         if others > 0 {
             message += &format!(
                 "; {others} ACL(s) that this KafkaUser does not manage also apply, see status.otherAcls"
@@ -140,7 +145,7 @@ fn outcome(task: &Work<'_>, reconciler: &Pass<'_>) -> Outcome {
 
         let lacks_authorizer =
             reconciler.input.cluster.as_ref().is_some_and(|cluster| cluster.spec.authorization.is_none());
-        if lacks_authorizer && !task.plan.made.acls.is_empty() {
+        if lacks_authorizer && !task.plan.managed.acls.is_empty() {
             message +=
                 &format!("; its ACLs are not enforced until KafkaCluster {cluster} has spec.authorization");
         }
@@ -154,11 +159,11 @@ fn outcome(task: &Work<'_>, reconciler: &Pass<'_>) -> Outcome {
 }
 
 /// Explains a certificate that expires with the clients CA, and so earlier than its spec requests.
-fn shortened(task: &Work<'_>, reconciler: &Pass<'_>) -> Option<String> {
-    task.proof().filter(|type_| *type_ == AuthenticationType::Tls)?;
-    let recorded = || task.known.status.certificate_not_after.as_ref()?.parse().ok();
+fn shortened(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Option<String> {
+    task.credential_type().filter(|type_| *type_ == AuthenticationType::Tls)?;
+    let recorded = || task.cached.status.certificate_not_after.as_ref()?.parse().ok();
     let not_after = task.not_after.or_else(recorded)?;
-    (not_after == reconciler.signer.as_ref()?.current.facts.not_after).then(|| {
+    (not_after == reconciler.signer.as_ref()?.current.info.not_after).then(|| {
         format!(
             "the certificate expires with the clients CA at {not_after}, earlier than validityDays allows. Renew the CA before then"
         )
@@ -169,13 +174,13 @@ fn shortened(task: &Work<'_>, reconciler: &Pass<'_>) -> Option<String> {
 ///
 /// # Errors
 /// The API server does not accept a status.
-pub async fn tell_all(
-    input: &Input,
+pub async fn report_outcome(
+    input: &UserInput,
     outcome: &Outcome,
-    is_affected: impl Fn(&Known) -> bool,
-    mut cached: HashMap<String, &mut Known>,
+    is_affected: impl Fn(&CachedUser) -> bool,
+    mut cached: HashMap<String, &mut CachedUser>,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     let events = AtomicUsize::new(0);
     let live = input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_none());
     let affected = live.filter_map(|user| {
@@ -183,24 +188,25 @@ pub async fn tell_all(
     });
     let affected: Vec<_> = affected.collect();
 
-    let update_status = async |(user, cached): (&Arc<KafkaUser>, &mut Known)| {
-        let status = about_the_rest(user, cached, outcome);
-        say(context, user, cached, status, outcome, &events).await
+    let update_status = async |(user, cached): (&Arc<KafkaUser>, &mut CachedUser)| {
+        let status = with_outcome(user, cached, outcome);
+        write_if_changed(context, user, cached, status, outcome, &events).await
     };
-    let results: Vec<_> = stream::iter(affected).map(update_status).buffer_unordered(AT_ONCE).collect().await;
-    results.into_iter().try_for_each(|result| result.map_err(PassError::from))
+    let results: Vec<_> =
+        stream::iter(affected).map(update_status).buffer_unordered(MAX_CONCURRENT_WRITES).collect().await;
+    results.into_iter().try_for_each(|result| result.map_err(UserReconcileError::from))
 }
 
 /// Reports on terminating users why their deletion is blocked.
 ///
 /// # Errors
 /// The API server does not accept a status.
-pub async fn tell_deleted(
-    input: &Input,
+pub async fn report_blocked_deletions(
+    input: &UserInput,
     waiting: &Outcome,
-    mut cached: HashMap<String, &mut Known>,
+    mut cached: HashMap<String, &mut CachedUser>,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     let message = format!(
         "{}, so the user's credentials and ACLs cannot be deleted yet. The deletion completes when the cluster \
          runs; do not remove the finalizer",
@@ -211,10 +217,10 @@ pub async fn tell_deleted(
     let events = AtomicUsize::new(0);
     for user in input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_some()) {
         if let Some(cached) =
-            cached.remove(&user.qualified_name()).filter(|entry| entry.is_held && !entry.is_removed)
+            cached.remove(&user.qualified_name()).filter(|entry| entry.has_finalizer && !entry.is_removed)
         {
-            let status = about_the_rest(user, cached, &outcome);
-            say(context, user, cached, status, &outcome, &events).await?;
+            let status = with_outcome(user, cached, &outcome);
+            write_if_changed(context, user, cached, status, &outcome, &events).await?;
         }
     }
     Ok(())
@@ -226,14 +232,14 @@ pub async fn tell_deleted(
 /// The API server does not accept the status.
 pub async fn reject(
     user: &KafkaUser,
-    cached: &mut Known,
+    cached: &mut CachedUser,
     outcome: &Outcome,
     events: &AtomicUsize,
     context: &Context,
-) -> Result<(), PassError> {
-    (cached.look, cached.revocation_checked) = (None, None);
+) -> Result<(), UserReconcileError> {
+    (cached.last_check, cached.revocation_checked) = (None, None);
     let KafkaUserStatus { observed_generation, conditions, secret, certificates_revoked_before, .. } =
-        about_the_rest(user, cached, outcome);
+        with_outcome(user, cached, outcome);
     let status = KafkaUserStatus {
         observed_generation,
         conditions,
@@ -241,7 +247,7 @@ pub async fn reject(
         certificates_revoked_before,
         ..KafkaUserStatus::default()
     };
-    Ok(say(context, user, cached, status, outcome, events).await?)
+    Ok(write_if_changed(context, user, cached, status, outcome, events).await?)
 }
 
 /// Reports what a tenant's user waits for. A result for its current spec stays, unless `outcome` is an error.
@@ -250,11 +256,11 @@ pub async fn reject(
 /// The API server does not accept the status.
 pub async fn report_waiting(
     user: &KafkaUser,
-    cached: &mut Known,
+    cached: &mut CachedUser,
     outcome: &Outcome,
     events: &AtomicUsize,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     let has_result = cached.status.observed_generation == user.metadata.generation
         || conditions::is_ready(&cached.status.conditions);
     cached.is_reported = true;
@@ -262,12 +268,12 @@ pub async fn report_waiting(
         return Ok(());
     }
 
-    let status = about_the_rest(user, cached, outcome);
-    Ok(say(context, user, cached, status, outcome, events).await?)
+    let status = with_outcome(user, cached, outcome);
+    Ok(write_if_changed(context, user, cached, status, outcome, events).await?)
 }
 
 /// The current status with the conditions of `outcome`.
-fn about_the_rest(user: &KafkaUser, cached: &Known, outcome: &Outcome) -> KafkaUserStatus {
+fn with_outcome(user: &KafkaUser, cached: &CachedUser, outcome: &Outcome) -> KafkaUserStatus {
     let generation = user.metadata.generation;
     KafkaUserStatus {
         observed_generation: generation,
@@ -277,10 +283,10 @@ fn about_the_rest(user: &KafkaUser, cached: &Known, outcome: &Outcome) -> KafkaU
 }
 
 /// Writes the status if it has changed, and publishes an event if the reason has changed.
-async fn say(
+async fn write_if_changed(
     context: &Context,
     user: &KafkaUser,
-    cached: &mut Known,
+    cached: &mut CachedUser,
     status: KafkaUserStatus,
     outcome: &Outcome,
     events: &AtomicUsize,
@@ -293,10 +299,10 @@ async fn say(
     let before = cached.status.conditions.clone();
     write(context, user, cached, status).await?;
 
-    let is_new_reason = conditions::of(ConditionType::Ready, &before)
+    let is_new_reason = conditions::find(ConditionType::Ready, &before)
         .is_none_or(|condition| condition.reason != outcome.reason);
-    if is_new_reason && events.fetch_add(1, Ordering::Relaxed) < EVENTS {
-        context.tell(&user.object_ref(&()), &before, outcome).await;
+    if is_new_reason && events.fetch_add(1, Ordering::Relaxed) < MAX_EVENTS {
+        context.publish_outcome(&user.object_ref(&()), &before, outcome).await;
     }
     Ok(())
 }
@@ -304,7 +310,7 @@ async fn say(
 async fn write(
     context: &Context,
     user: &KafkaUser,
-    cached: &mut Known,
+    cached: &mut CachedUser,
     status: KafkaUserStatus,
 ) -> Result<(), WriteError> {
     let namespace = user.namespace().unwrap_or_default();
@@ -317,16 +323,16 @@ async fn write(
 ///
 /// # Errors
 /// The API server does not accept a status.
-pub async fn tell_conflicts(
-    reconciler: &Pass<'_>,
+pub async fn report_conflicts(
+    reconciler: &UserReconciler<'_>,
     rejected: &[(&KafkaUser, Outcome)],
-    mut cached: HashMap<String, &mut Known>,
-) -> Result<(), PassError> {
+    mut cached: HashMap<String, &mut CachedUser>,
+) -> Result<(), UserReconcileError> {
     let events = AtomicUsize::new(0);
     for (user, outcome) in rejected {
         let Some(cached) = cached.remove(&user.qualified_name()) else { continue };
-        let status = about_the_rest(user, cached, outcome);
-        say(reconciler.context, user, cached, status, outcome, &events).await?;
+        let status = with_outcome(user, cached, outcome);
+        write_if_changed(reconciler.context, user, cached, status, outcome, &events).await?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Expires the delegation tokens of revoked users. A token would otherwise act as the next user of that name.
 
-use super::{plan::principal, reconcile::Pass};
+use super::{plan::principal, reconcile::UserReconciler};
 use crate::{context::report, kafka::KafkaError};
 use kube::{Resource, runtime::events::EventType};
 use std::collections::BTreeSet;
@@ -12,7 +12,10 @@ const BATCH: usize = 100;
 ///
 /// # Errors
 /// Kafka does not respond.
-pub async fn expire(reconciler: &Pass<'_>, users: &BTreeSet<String>) -> Result<BTreeSet<String>, KafkaError> {
+pub async fn expire(
+    reconciler: &UserReconciler<'_>,
+    users: &BTreeSet<String>,
+) -> Result<BTreeSet<String>, KafkaError> {
     let owners = owners_among(reconciler, users);
     if owners.is_empty() {
         return Ok(owners);
@@ -20,7 +23,7 @@ pub async fn expire(reconciler: &Pass<'_>, users: &BTreeSet<String>) -> Result<B
 
     match expire_batch(reconciler, &owners).await {
         // Brokers of earlier releases refuse, and that must not block the deletion of a KafkaUser.
-        Err(error) if error.is_final() => {
+        Err(error) if error.is_permanent() => {
             report_refusal(reconciler, owners, &error).await;
             Ok(BTreeSet::new())
         }
@@ -28,7 +31,7 @@ pub async fn expire(reconciler: &Pass<'_>, users: &BTreeSet<String>) -> Result<B
     }
 }
 
-fn owners_among(reconciler: &Pass<'_>, users: &BTreeSet<String>) -> BTreeSet<String> {
+fn owners_among(reconciler: &UserReconciler<'_>, users: &BTreeSet<String>) -> BTreeSet<String> {
     // A token can be newer than the image that the reconciliation began with.
     let latest = reconciler.context.metadata.image(&reconciler.input.key);
     let tokens = &latest.as_ref().unwrap_or(&reconciler.image).security.tokens;
@@ -37,7 +40,7 @@ fn owners_among(reconciler: &Pass<'_>, users: &BTreeSet<String>) -> BTreeSet<Str
 }
 
 async fn expire_batch(
-    reconciler: &Pass<'_>,
+    reconciler: &UserReconciler<'_>,
     owners: &BTreeSet<String>,
 ) -> Result<BTreeSet<String>, KafkaError> {
     let tokens = reconciler.admin.delegation_tokens(owners).await?;
@@ -47,7 +50,7 @@ async fn expire_batch(
     Ok(tokens.into_iter().skip(BATCH).map(|token| token.owner).collect())
 }
 
-async fn report_refusal(reconciler: &Pass<'_>, owners: BTreeSet<String>, error: &KafkaError) {
+async fn report_refusal(reconciler: &UserReconciler<'_>, owners: BTreeSet<String>, error: &KafkaError) {
     let Some(cluster) = &reconciler.input.cluster else { return };
     let note = format!(
         "the brokers refused to expire delegation tokens ({error}). Upgrade the brokers. Until the tokens \

@@ -5,10 +5,10 @@
 
 use super::{
     changes,
-    confirm::confirm,
-    plan::Present,
-    reconcile::{Pass, PassError},
-    work::{Known, Work},
+    confirm::wait_for_propagation,
+    plan::ExistingUsers,
+    reconcile::{UserReconcileError, UserReconciler},
+    work::{CachedUser, UserTask},
 };
 use crate::{context::Context, fault_injection::Bug, triggers::ClusterKey};
 use jiff::Timestamp;
@@ -17,7 +17,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time},
 };
 use kube::{Api, Resource, ResourceExt, api::ListParams};
-use ottla_api::{KafkaUser, KafkaUserSpec, KafkaUserStatus, names, user::Made};
+use ottla_api::{KafkaUser, KafkaUserSpec, KafkaUserStatus, names, user::ManagedEntries};
 use serde_json::json;
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -48,7 +48,7 @@ pub async fn write(
     status: &KafkaUserStatus,
     owners: &[OwnerReference],
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     if owners.is_empty() || status.made.is_empty() || Bug::DeletedUserForgotten.is_injected() {
         return Ok(());
     }
@@ -91,7 +91,7 @@ fn parse(map: &ConfigMap, cluster: &str) -> Option<KafkaUser> {
 }
 
 /// Stands in for a deleted resource that has created `made`.
-pub fn deleted_user(cluster: &str, username: &str, made: Made) -> KafkaUser {
+pub fn deleted_user(cluster: &str, username: &str, made: ManagedEntries) -> KafkaUser {
     let username = Some(username.to_owned());
     KafkaUser {
         metadata: ObjectMeta {
@@ -109,17 +109,19 @@ pub fn deleted_user(cluster: &str, username: &str, made: Made) -> KafkaUser {
 
 /// Removes what [`deleted_user`]s have created. Returns those that are done, and the first failure.
 pub async fn remove_from_kafka<'a>(
-    reconciler: &Pass<'_>,
+    reconciler: &UserReconciler<'_>,
     users: &'a [Arc<KafkaUser>],
-    present: &Present<'_>,
-) -> (Vec<&'a KafkaUser>, Option<PassError>) {
-    let mut cached: Vec<_> = users.iter().map(|user| Known::of(user)).collect();
-    let new_task =
-        |(user, cached)| Work::new(user, cached, present, &reconciler.client_listeners, reconciler.input.now);
+    present: &ExistingUsers<'_>,
+) -> (Vec<&'a KafkaUser>, Option<UserReconcileError>) {
+    let mut cached: Vec<_> = users.iter().map(|user| CachedUser::of(user)).collect();
+    let new_task = |(user, cached)| {
+        UserTask::new(user, cached, present, &reconciler.client_listeners, reconciler.input.now)
+    };
     let mut tasks: Vec<_> = users.iter().zip(&mut cached).map(new_task).collect();
-    changes::carry_out(&reconciler.admin, &mut tasks, reconciler.input.now).await;
-    confirm(reconciler, &tasks).await;
-    let done = users.iter().zip(&tasks).filter(|(_, task)| task.goes_on()).map(|(user, _)| &**user).collect();
+    changes::apply_changes(&reconciler.admin, &mut tasks, reconciler.input.now).await;
+    wait_for_propagation(reconciler, &tasks).await;
+    let done =
+        users.iter().zip(&tasks).filter(|(_, task)| task.is_active()).map(|(user, _)| &**user).collect();
     (done, tasks.into_iter().find_map(|task| task.failure))
 }
 
@@ -128,10 +130,10 @@ pub async fn remove_from_kafka<'a>(
 /// # Errors
 /// Kafka or the API server does not respond.
 pub async fn revoke(
-    reconciler: &Pass<'_>,
+    reconciler: &UserReconciler<'_>,
     tombstones: &mut Vec<Arc<KafkaUser>>,
-    present: &Present<'_>,
-) -> Result<(), PassError> {
+    present: &ExistingUsers<'_>,
+) -> Result<(), UserReconcileError> {
     // Kafka rejects a request that names a user twice.
     let mut usernames = BTreeSet::new();
     let distinct = tombstones.iter().filter(|user| usernames.insert(user.username()));

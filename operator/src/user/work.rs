@@ -1,13 +1,13 @@
 //! The reconciliation of one user: its cached state, the planned changes, and their results.
 
 use super::{
-    acl::{self, Entries},
+    acl::{self, AclSet},
     credentials::{client_listeners::ClientListeners, scram::Mechanism},
     outdated,
-    plan::{Changes, Plan, Present, Wanted, add_credentials, either, plan},
-    reconcile::PassError,
+    plan::{ExistingUsers, UserChanges, UserPlan, UserSettings, add_credentials, merge_managed, plan},
+    reconcile::UserReconcileError,
 };
-use crate::kafka::{KafkaError, Salted};
+use crate::kafka::{KafkaError, SaltedPassword};
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -15,7 +15,7 @@ use kube::ResourceExt;
 use ottla_api::{
     KafkaUser, KafkaUserStatus,
     conditions::{Outcome, State},
-    user::{AuthenticationType, Made},
+    user::{AuthenticationType, ManagedEntries},
 };
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::{
@@ -28,19 +28,19 @@ use std::{
 /// The finalizer of every `KafkaUser` that may have created something in its cluster.
 pub const FINALIZER: &str = "ottla.dev/user";
 /// Delay before retrying rejected changes. Different changes are not delayed.
-pub const REFUSED_FOR: Duration = Duration::from_secs(8);
+pub const REJECTION_BACKOFF: Duration = Duration::from_secs(8);
 /// Interval at which valid Secrets are checked again, against the watch or else by reading them.
-const LOOKED_FOR: Duration = Duration::from_secs(50);
+const SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(50);
 
 /// Per-user state that is kept between reconciliations.
 #[derive(Default)]
-pub struct Known {
+pub struct CachedUser {
     /// UID of the resource.
     pub uid: Option<String>,
     /// The status as last written, or as first read. It can be newer than the watch's copy.
     pub status: KafkaUserStatus,
     /// Whether the resource has the finalizer.
-    pub is_held: bool,
+    pub has_finalizer: bool,
     /// The resource version from which `has_finalizer` was last read.
     version: Option<String>,
     /// The resource no longer exists: it was deleted while it lacked the finalizer.
@@ -50,9 +50,9 @@ pub struct Known {
     /// A generated password that is not in the Secret yet. Retries use it again.
     pub unsaved_password: Option<String>,
     /// The last check of its Secrets.
-    pub look: Option<SecretCheck>,
+    pub last_check: Option<SecretCheck>,
     /// Changes that the cluster has rejected.
-    pub refused: Option<Refused>,
+    pub rejected: Option<RejectedChanges>,
     /// The generation, and whether it was being deleted, for which no certificate is left to revoke.
     pub revocation_checked: Option<(Option<i64>, bool)>,
     /// Set while its tenant does not allow its spec.
@@ -69,7 +69,7 @@ pub struct Restriction {
     /// Why the spec is not applied.
     pub outcome: Outcome,
     /// Replaces the ACLs of the spec.
-    pub acls: Entries,
+    pub acls: AclSet,
     /// Replaces the quotas of the spec.
     pub quotas: BTreeMap<&'static str, f64>,
 }
@@ -78,7 +78,7 @@ pub struct Restriction {
 #[derive(Clone, Debug, PartialEq)]
 pub struct SecretCheck {
     /// Digest of the inputs that the Secrets were compared with, except the password.
-    pub with: u64,
+    pub inputs_digest: u64,
     /// The salts of the credentials that the cluster has stored since the check, by mechanism code.
     pub salts: BTreeMap<i8, Bytes>,
     /// The versions of the Secrets' contents.
@@ -94,9 +94,9 @@ pub struct SecretCheck {
 }
 
 /// Changes that the cluster rejected, with the outcome to report and the time of the attempt.
-pub struct Refused {
+pub struct RejectedChanges {
     generation: Option<i64>,
-    changes: Changes,
+    changes: UserChanges,
     outcome: Outcome,
     at: Duration,
 }
@@ -105,15 +105,15 @@ pub struct Refused {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserAction {
     /// Create or update the user to match the resource.
-    Settle,
+    Apply,
     /// The username has changed: delete the previous user from Kafka.
     Rename,
     /// The resource was deleted: delete the user from Kafka.
-    Forget,
+    Delete,
 }
 
 /// The state of one user during a reconciliation.
-pub struct Work<'a> {
+pub struct UserTask<'a> {
     /// The resource.
     pub user: &'a Arc<KafkaUser>,
     /// Its name in Kafka.
@@ -121,19 +121,19 @@ pub struct Work<'a> {
     /// The action to take.
     pub action: UserAction,
     /// State from earlier reconciliations.
-    pub known: &'a mut Known,
+    pub cached: &'a mut CachedUser,
     /// The planned changes in Kafka.
-    pub plan: Plan,
+    pub plan: UserPlan,
     /// Set if the resource is older than the restored backup: its allow ACLs that the backup lacks.
-    pub withheld_acls: Option<Entries>,
+    pub withheld_acls: Option<AclSet>,
     /// The user's current SCRAM credentials in Kafka.
     pub stored: BTreeMap<AuthenticationType, UserScramCredentialRecord>,
     /// Digest of the other inputs that its Secret depends on.
-    pub compared_with: u64,
+    pub inputs_digest: u64,
     /// This reconciliation's check of the Secrets. It is cached only after all resulting writes are done.
-    pub looked: Option<SecretCheck>,
+    pub pending_check: Option<SecretCheck>,
     /// The credentials to store in the cluster.
-    pub passwords: Vec<(Mechanism, Salted)>,
+    pub passwords: Vec<(Mechanism, SaltedPassword)>,
     /// The certificate's expiry time, if it was checked in this reconciliation.
     pub not_after: Option<Timestamp>,
     /// When the certificate that a new one replaces expires.
@@ -143,18 +143,18 @@ pub struct Work<'a> {
     /// A problem that blocks further changes to the user.
     pub problem: Option<Outcome>,
     /// A problem that leaves the user usable, but with part of its spec not in effect.
-    pub flaw: Option<Outcome>,
+    pub warning: Option<Outcome>,
     /// A failed request to Kafka or the API server.
-    pub failure: Option<PassError>,
+    pub failure: Option<UserReconcileError>,
 }
 
-impl Known {
+impl CachedUser {
     /// The initial state of a resource that has not been reconciled yet.
     pub fn of(user: &KafkaUser) -> Self {
         Self {
             uid: user.uid(),
             status: user.status.clone().unwrap_or_default(),
-            is_held: has_finalizer(user),
+            has_finalizer: has_finalizer(user),
             version: user.resource_version(),
             ..Self::default()
         }
@@ -162,30 +162,30 @@ impl Known {
 
     /// The state of a resource that was deleted while it lacked the finalizer.
     pub fn of_removed(user: &KafkaUser) -> Self {
-        Self { is_held: true, is_removed: true, ..Self::of(user) }
+        Self { has_finalizer: true, is_removed: true, ..Self::of(user) }
     }
 
     /// Notices that a client has removed the finalizer, as `kubectl replace` does.
     pub fn observe_finalizer(&mut self, user: &KafkaUser) {
         // An unchanged version may predate the operator's own write.
-        let is_followed = user.metadata.deletion_timestamp.is_none() || user.is_of_tenant();
+        let is_followed = user.metadata.deletion_timestamp.is_none() || user.belongs_to_tenant();
         if self.version != user.metadata.resource_version && is_followed {
-            (self.is_held, self.version) = (has_finalizer(user), user.resource_version());
+            (self.has_finalizer, self.version) = (has_finalizer(user), user.resource_version());
         }
     }
 
     /// A tenant's resource owns its user's passwords and allow ACLs, even those that it did not create.
     /// Otherwise a tenant could keep an ACL by re-creating the resource without its finalizer.
-    fn apply_tenancy(&mut self, wanted: &mut Wanted, mut current: Wanted) {
+    fn apply_tenancy(&mut self, wanted: &mut UserSettings, mut current: UserSettings) {
         current.acls.retain(|entry| entry.permission != acl::DENY);
         current.quotas.clear();
 
         let before = &self.status.made;
-        let current = current.made();
+        let current = current.to_managed();
         let is_recorded = current.acls.iter().all(|entry| before.acls.contains(entry))
             && current.passwords.iter().all(|type_| before.passwords.contains(type_));
         if !is_recorded {
-            self.status.made = either(before, &current);
+            self.status.made = merge_managed(before, &current);
         }
 
         if let Some(restriction) = &self.restriction {
@@ -198,8 +198,9 @@ impl Known {
     pub fn recover_status(&mut self, user: &KafkaUser) {
         let is_recorded = |status: &KafkaUserStatus| status.username.is_some() || !status.made.is_empty();
         let has_record = is_recorded(&self.status) || user.status.as_ref().is_some_and(is_recorded);
-        if user.metadata.deletion_timestamp.is_some() && self.is_held && !has_record {
-            (self.status.username, self.status.made) = (Some(user.username()), Wanted::of(user).made());
+        if user.metadata.deletion_timestamp.is_some() && self.has_finalizer && !has_record {
+            (self.status.username, self.status.made) =
+                (Some(user.username()), UserSettings::of(user).to_managed());
         }
     }
 }
@@ -213,37 +214,38 @@ pub fn has_credentials(status: &KafkaUserStatus) -> bool {
     !status.made.is_empty() || status.secret.is_some() || status.certificate_not_after.is_some()
 }
 
-impl<'a> Work<'a> {
+impl<'a> UserTask<'a> {
     /// Plans the changes by comparing the resource with the cluster's metadata.
     pub fn new(
         user: &'a Arc<KafkaUser>,
-        cached: &'a mut Known,
-        present: &Present<'_>,
+        cached: &'a mut CachedUser,
+        present: &ExistingUsers<'_>,
         client_listeners: &ClientListeners,
         now: Duration,
     ) -> Self {
         let before = cached.status.username.clone().filter(|_| !cached.status.made.is_empty());
         let username = user.username();
         let action = match &before {
-            _ if user.metadata.deletion_timestamp.is_some() => UserAction::Forget,
+            _ if user.metadata.deletion_timestamp.is_some() => UserAction::Delete,
             Some(before) if *before != username => UserAction::Rename,
-            _ => UserAction::Settle,
+            _ => UserAction::Apply,
         };
 
-        let mut wanted = if action == UserAction::Settle { Wanted::of(user) } else { Wanted::default() };
-        let username = if action == UserAction::Settle { username } else { before.unwrap_or(username) };
+        let mut wanted =
+            if action == UserAction::Apply { UserSettings::of(user) } else { UserSettings::default() };
+        let username = if action == UserAction::Apply { username } else { before.unwrap_or(username) };
         add_credentials(&mut wanted.passwords, &client_listeners.credentials);
-        if action == UserAction::Forget {
+        if action == UserAction::Delete {
             // A status that was recovered from the spec lists only the user's own type.
             add_credentials(&mut cached.status.made.passwords, &client_listeners.credentials);
         }
-        if action == UserAction::Settle && user.is_of_tenant() {
-            cached.apply_tenancy(&mut wanted, present.held(&username));
+        if action == UserAction::Apply && user.belongs_to_tenant() {
+            cached.apply_tenancy(&mut wanted, present.settings_of(&username));
         }
 
         let withheld_acls = match action {
-            UserAction::Settle => outdated::withhold_acls(user, &mut wanted, present),
-            UserAction::Rename | UserAction::Forget => None,
+            UserAction::Apply => outdated::withhold_acls(user, &mut wanted, present),
+            UserAction::Rename | UserAction::Delete => None,
         };
 
         let warning = cached.restriction.as_ref().map(|restriction| restriction.outcome.clone());
@@ -260,60 +262,62 @@ impl<'a> Work<'a> {
             user,
             username,
             action,
-            known: cached,
+            cached,
             plan,
             withheld_acls,
             stored,
-            compared_with: digest.finish(),
-            looked: None,
+            inputs_digest: digest.finish(),
+            pending_check: None,
             passwords: Vec::new(),
             not_after: None,
             replaced_not_after: None,
             secret: None,
             problem: None,
-            flaw: warning,
+            warning,
             failure: None,
         };
-        task.recall(now);
+        task.skip_recently_rejected(now);
         task
     }
 
     /// Drops the planned changes if they were rejected recently, and reports that rejection again.
-    fn recall(&mut self, now: Duration) {
-        let is_same = |previous: &&Refused| {
+    fn skip_recently_rejected(&mut self, now: Duration) {
+        let is_same = |previous: &&RejectedChanges| {
             previous.generation == self.user.metadata.generation
-                && self.plan.changes.are_among(&previous.changes)
-                && now.saturating_sub(previous.at) < REFUSED_FOR
+                && self.plan.changes.is_subset_of(&previous.changes)
+                && now.saturating_sub(previous.at) < REJECTION_BACKOFF
         };
-        let rejected = self.known.refused.as_ref().filter(is_same);
+        let rejected = self.cached.rejected.as_ref().filter(is_same);
         if let Some(outcome) = rejected.map(|previous| previous.outcome.clone()) {
-            self.note(outcome);
-            self.plan.changes = Changes::default();
+            self.record_problem(outcome);
+            self.plan.changes = UserChanges::default();
         }
     }
 
     /// The authentication type, if the operator must provide a credential for it.
-    pub fn proof(&self) -> Option<AuthenticationType> {
+    pub fn credential_type(&self) -> Option<AuthenticationType> {
         let type_ = self.user.spec.authentication.as_ref()?.type_;
-        (type_ != AuthenticationType::TlsExternal && self.action == UserAction::Settle).then_some(type_)
+        (type_ != AuthenticationType::TlsExternal && self.action == UserAction::Apply).then_some(type_)
     }
 
     /// The time until the next check of the user's Secrets. `None` if it needs no Secret.
-    pub fn next_look(&self, now: Duration) -> Option<Duration> {
-        self.proof()?;
-        let recent = self.known.look.as_ref().filter(|check| self.is_same_as(check));
-        let interval = |check: &SecretCheck| if check.problem.is_some() { REFUSED_FOR } else { LOOKED_FOR };
+    pub fn next_secret_check(&self, now: Duration) -> Option<Duration> {
+        self.credential_type()?;
+        let recent = self.cached.last_check.as_ref().filter(|check| self.has_same_inputs(check));
+        let interval = |check: &SecretCheck| {
+            if check.problem.is_some() { REJECTION_BACKOFF } else { SECRET_CHECK_INTERVAL }
+        };
         Some(recent.map_or(Duration::ZERO, |check| (check.at + interval(check)).saturating_sub(now)))
     }
 
     /// Whether the user's Secrets must be checked now.
-    pub fn is_due_for_a_look(&self, now: Duration) -> bool {
-        self.next_look(now) == Some(Duration::ZERO)
+    pub fn is_secret_check_due(&self, now: Duration) -> bool {
+        self.next_secret_check(now) == Some(Duration::ZERO)
     }
 
     /// Whether all inputs other than the Secrets themselves are unchanged since `check`.
-    pub fn is_same_as(&self, check: &SecretCheck) -> bool {
-        check.with == self.compared_with && check.salts == self.salts()
+    pub fn has_same_inputs(&self, check: &SecretCheck) -> bool {
+        check.inputs_digest == self.inputs_digest && check.salts == self.salts()
     }
 
     /// The salts of the stored credentials, by mechanism code.
@@ -322,7 +326,7 @@ impl<'a> Work<'a> {
     }
 
     /// Whether the task can continue, because it has had no blocking problem or failure.
-    pub fn goes_on(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.problem.is_none() && self.failure.is_none()
     }
 
@@ -332,46 +336,47 @@ impl<'a> Work<'a> {
     }
 
     /// The value of `status.made` while changes are in progress. It covers both the old and the new entries.
-    pub fn made_meanwhile(&self) -> Made {
-        either(&self.known.status.made, &self.plan.made)
+    pub fn managed_during_changes(&self) -> ManagedEntries {
+        merge_managed(&self.cached.status.made, &self.plan.managed)
     }
 
     /// Records that the cluster rejected the planned changes.
-    pub fn refused(&mut self, outcome: Outcome, now: Duration) {
+    pub fn record_rejection(&mut self, outcome: Outcome, now: Duration) {
         let changes = self.plan.changes.clone();
         let generation = self.user.metadata.generation;
-        self.known.refused = Some(Refused { generation, changes, outcome: outcome.clone(), at: now });
-        self.note(outcome);
+        self.cached.rejected =
+            Some(RejectedChanges { generation, changes, outcome: outcome.clone(), at: now });
+        self.record_problem(outcome);
     }
 
     /// Records a problem. It is only a warning if the user stays ready.
-    pub fn note(&mut self, outcome: Outcome) {
+    pub fn record_problem(&mut self, outcome: Outcome) {
         match outcome.state {
-            State::ReadyDegraded => self.flaw = Some(outcome),
+            State::ReadyDegraded => self.warning = Some(outcome),
             _ => self.problem = Some(outcome),
         }
     }
 
     /// Records a failed request. Only the first failure is kept.
-    pub fn failed(&mut self, error: impl Into<PassError>) {
+    pub fn record_failure(&mut self, error: impl Into<UserReconcileError>) {
         self.failure.get_or_insert(error.into());
     }
 
     /// Records Kafka's response to a change of the spec field `field`.
-    pub fn take(&mut self, field: &str, response: Result<(), KafkaError>, now: Duration) {
+    pub fn record_result(&mut self, field: &str, response: Result<(), KafkaError>, now: Duration) {
         match response {
             Ok(()) => {}
-            Err(error) => match judge(field, &error) {
-                Some(outcome) => self.refused(outcome, now),
-                None => self.failed(error),
+            Err(error) => match rejection_outcome(field, &error) {
+                Some(outcome) => self.record_rejection(outcome, now),
+                None => self.record_failure(error),
             },
         }
     }
 
     /// The status to write at the end of the reconciliation.
     pub fn status(&self, outcome: &Outcome, secret: Option<String>, at: Timestamp) -> KafkaUserStatus {
-        let is_done = self.goes_on() && self.flaw.is_none();
-        let previous = &self.known.status;
+        let is_done = self.is_active() && self.warning.is_none();
+        let previous = &self.cached.status;
         let not_after =
             self.not_after.map(|time| time.to_string()).or(previous.certificate_not_after.clone());
 
@@ -380,16 +385,17 @@ impl<'a> Work<'a> {
             conditions: outcome.conditions(&previous.conditions, self.user.metadata.generation, at),
             username: Some(self.username.clone()),
             secret,
-            certificate_not_after: not_after.filter(|_| self.proof() == Some(AuthenticationType::Tls)),
+            certificate_not_after: not_after
+                .filter(|_| self.credential_type() == Some(AuthenticationType::Tls)),
             certificates_revoked_before: previous.certificates_revoked_before.clone(),
-            made: if is_done { self.plan.made.clone() } else { previous.made.clone() },
-            other_acls: self.plan.others.iter().map(acl::text).collect(),
+            made: if is_done { self.plan.managed.clone() } else { previous.made.clone() },
+            other_acls: self.plan.unmanaged_acls.iter().map(acl::text).collect(),
         }
     }
 }
 
 /// Converts a permanent rejection into a `Degraded` outcome. Returns `None` for a retriable error.
-fn judge(field: &str, error: &KafkaError) -> Option<Outcome> {
+fn rejection_outcome(field: &str, error: &KafkaError) -> Option<Outcome> {
     use ottla_wire::ErrorCode as E;
     let KafkaError::Broker { code, message } = error else { return None };
     if *code == E::SecurityDisabled {
@@ -400,5 +406,5 @@ fn judge(field: &str, error: &KafkaError) -> Option<Outcome> {
         return Some(Outcome::degraded("AuthorizationDisabled", message, true));
     }
 
-    error.is_final().then(|| Outcome::degraded("Refused", format!("{field}: {message}"), false))
+    error.is_permanent().then(|| Outcome::degraded("Refused", format!("{field}: {message}"), false))
 }

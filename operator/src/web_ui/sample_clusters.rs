@@ -42,7 +42,7 @@ pub fn context() -> Context {
     for cluster in running.into_iter().chain([resource(&key("staging", "new"), |_| {}), unreadable]) {
         writer.apply_watcher_event(&Event::Apply(serde_json::from_value::<Guarded>(cluster).unwrap()));
     }
-    context.metrics.clusters.are_in(vec![reader]);
+    context.metrics.clusters.set_stores(vec![reader]);
     context
 }
 
@@ -53,7 +53,7 @@ fn healthy(context: &Context) -> Value {
     let mut cluster = running(context, &key, &pools, &Outcome::ready("all nodes are ready"), "Enforced");
     let mut image = metadata(&[("orders", &[&[3, 4, 5][..]; 24]), ("invoices", &[&[4, 5, 3][..]; 12])]);
     add_tiering(&mut cluster["status"], &mut image, "invoices", "kafka");
-    context.metadata.know_from(&key, image, names::voter_address("orders-controllers-1", "shop"));
+    context.metadata.set_image_from(&key, image, names::voter_address("orders-controllers-1", "shop"));
     add_traffic(context, &key, 42_000, "shipping", 3..6);
     cluster
 }
@@ -67,7 +67,7 @@ fn degraded(context: &Context) -> Value {
 
     let status = &mut cluster["status"];
     let why = Some(("SingleReplica", "topics with one replica: audit, scratch".to_owned()));
-    let single = conditions::about(ConditionType::TopicsReplicated, false, why, &[], Some(1), time(0));
+    let single = conditions::build(ConditionType::TopicsReplicated, false, why, &[], Some(1), time(0));
     status["conditions"].as_array_mut().unwrap().push(json!(single));
     status["nodes"][2]["ready"] = json!(false);
     status["warnings"] = json!(["spec.nodePools: 2 of 3 voters run on Kubernetes node <i>worker</i>"]);
@@ -81,7 +81,7 @@ fn degraded(context: &Context) -> Value {
     (0..60).for_each(|index| change(&mut image, "payments", index, 0, &[0, 1]));
     change(&mut image, "scratch", 0, -1, &[2]);
     add_tiering(status, &mut image, "payments", "ledger-bucket");
-    context.metadata.know_from(&key, image, names::voter_address("payments-main-0", "shop"));
+    context.metadata.set_image_from(&key, image, names::voter_address("payments-main-0", "shop"));
 
     let mut expiries = context.metrics.certificates.of("shop", "payments");
     expiries.insert(("listener", "internal".to_owned()), in_days(5));
@@ -108,12 +108,12 @@ fn upgrading(context: &Context) -> Value {
     status["rollout"] = json!({"state": "Restarting", "node": 1});
 
     context.clusters.update_reading(&key, |reading| reading.nodes.get_mut(&2).unwrap().image = Some(new));
-    context.clusters.update(&key, |state| state.rolls.began(2, "first", &changes, time(-60)));
+    context.clusters.update(&key, |state| state.rolls.record_restart(2, "first", &changes, time(-60)));
     context.clusters.update(&key, |state| state.rolls.observe(|_| true, true, time(-48)));
-    context.clusters.update(&key, |state| state.rolls.began(1, "second", &changes, time(-8)));
+    context.clusters.update(&key, |state| state.rolls.record_restart(1, "second", &changes, time(-8)));
 
     let image = metadata(&[("clicks", &[&[0, 2][..]; 48])]);
-    context.metadata.know_from(&key, image, names::voter_address("clicks-main-2", "analytics"));
+    context.metadata.set_image_from(&key, image, names::voter_address("clicks-main-2", "analytics"));
     add_traffic(context, &key, 310_000, "sessions", 0..3);
     cluster
 }
@@ -179,7 +179,7 @@ fn add_tiering(status: &mut Value, image: &mut MetadataImage, topic: &str, bucke
     let usage = json!({"remoteBytes": 3_i64 << 40, "copyLagBytes": 1 << 30, "copyLagSegments": 1});
     status["tieredStorage"] = json!({"location": format!("s3://{bucket}/tiered/"), "usage": usage});
     for (type_, holds) in [(ConditionType::StoreReachable, true), (ConditionType::StoreFenced, false)] {
-        let condition = conditions::about(type_, holds, None, &[], Some(1), time(0));
+        let condition = conditions::build(type_, holds, None, &[], Some(1), time(0));
         status["conditions"].as_array_mut().unwrap().push(json!(condition));
     }
 

@@ -4,7 +4,7 @@ use crate::{
     clock,
     context::{
         Context,
-        readings::{DeployedNode, Disk, Lags, Rates, Reading},
+        readings::{ClusterReading, DeployedNode, Disk, Lags, Rates},
         rolls::Roll,
     },
     metadata,
@@ -106,7 +106,7 @@ impl ClusterView {
         let resource = cluster.0.as_ref().ok();
         let image = context.metadata.image(&key);
         let mut status = resource.and_then(|parsed| parsed.status.clone());
-        let reading = context.clusters.reading(&key, Reading::clone).unwrap_or_default();
+        let reading = context.clusters.reading(&key, ClusterReading::clone).unwrap_or_default();
         if let Some((backup, health)) =
             status.as_mut().and_then(|status| status.backup.as_mut()).zip(reading.backup)
         {
@@ -189,8 +189,8 @@ fn partitions(image: &MetadataImage) -> Partitions {
     let offline = || all().filter(|(_, _, partition)| partition.leader < 0);
     Partitions {
         count: image.topics.iter().map(|topic| topic.partitions.len()).sum(),
-        lacking: metadata::lacking(image).count(),
-        named: metadata::lacking(image).take(MAX_NAMED).map(partition).collect(),
+        lacking: metadata::under_replicated_partitions(image).count(),
+        named: metadata::under_replicated_partitions(image).take(MAX_NAMED).map(partition).collect(),
         offline: Listing {
             count: offline().count(),
             named: offline().take(MAX_NAMED).map(partition).collect(),

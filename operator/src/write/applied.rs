@@ -16,30 +16,34 @@ use std::{
 use tokio::time::Instant;
 
 /// A record that is unused for this long belongs to a deleted object, and is evicted.
-const KEPT: Duration = Duration::from_secs(3600);
+const RECORD_TTL: Duration = Duration::from_secs(3600);
 
 /// The last apply of each object, by UID.
 #[derive(Debug, Default)]
-pub struct Applied(Mutex<HashMap<String, Record>>);
+pub struct ApplyCache(Mutex<HashMap<String, Record>>);
 
 #[derive(Debug)]
 struct Record {
     sent: String,
-    became: String,
+    stored: String,
     /// Hash of both objects when they last matched. It is several times cheaper than their digests.
     matched: Option<u64>,
     seen: Instant,
 }
 
-impl Applied {
+impl ApplyCache {
     /// Records that applying `desired` resulted in `stored`.
-    pub fn note<K: Resource + Serialize>(&self, desired: &K, stored: &K) {
+    pub fn record<K: Resource + Serialize>(&self, desired: &K, stored: &K) {
         let Some(uid) = stored.uid() else { return };
-        let record =
-            Record { sent: content(desired), became: content(stored), matched: None, seen: Instant::now() };
+        let record = Record {
+            sent: content_digest(desired),
+            stored: content_digest(stored),
+            matched: None,
+            seen: Instant::now(),
+        };
 
         let mut records = self.0.lock();
-        records.retain(|_, record| record.seen.elapsed() < KEPT);
+        records.retain(|_, record| record.seen.elapsed() < RECORD_TTL);
         records.insert(uid, record);
     }
 
@@ -52,14 +56,15 @@ impl Applied {
 
         let mut records = self.0.lock();
         let record = records.get_mut(&uid).filter(|record| {
-            record.matched == hash || (record.sent == content(desired) && record.became == content(live))
+            record.matched == hash
+                || (record.sent == content_digest(desired) && record.stored == content_digest(live))
         });
         record.map(|record| (record.matched, record.seen) = (hash, Instant::now())).is_some()
     }
 }
 
 /// The digest of an object without its status and server-maintained metadata.
-fn content<K: Serialize>(object: &K) -> String {
+fn content_digest<K: Serialize>(object: &K) -> String {
     // Go through JSON text, as requests do. Instantiating a second serializer for every kind would add half a
     // megabyte of code.
     let text = serde_json::to_vec(object).unwrap_or_default();
@@ -89,13 +94,13 @@ mod tests {
 
     #[test]
     fn object_is_current_until_the_desired_or_live_state_changes() {
-        let applied = Applied::default();
+        let applied = ApplyCache::default();
         let desired = service(json!({"name": "a"}), 1);
         let live =
             |version, port| service(json!({"name": "a", "uid": "u", "resourceVersion": version}), port);
         assert!(!applied.is_current(&desired, &live("1", 1)));
 
-        applied.note(&desired, &live("1", 1));
+        applied.record(&desired, &live("1", 1));
         assert!(applied.is_current(&desired, &live("1", 1)));
         assert!(applied.is_current(&desired, &live("2", 1)), "its status has changed");
         assert!(!applied.is_current(&desired, &live("2", 2)), "edited manually");

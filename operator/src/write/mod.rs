@@ -4,10 +4,10 @@
 mod applied;
 
 use crate::{
-    lease::{Leadership, REQUEST},
+    lease::{KUBE_REQUEST_TIMEOUT, Leadership},
     telemetry::Metrics,
 };
-use applied::Applied;
+use applied::ApplyCache;
 use futures::{StreamExt, TryStreamExt, stream};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
@@ -22,8 +22,8 @@ use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 /// A transient failure is reported to users once it has lasted this long.
-pub const TOLD_AFTER: Duration = Duration::from_secs(2);
-const AT_ONCE: usize = 8;
+pub const REPORT_AFTER: Duration = Duration::from_secs(2);
+const MAX_CONCURRENT_WRITES: usize = 8;
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 
 /// Performs the operator's writes to Kubernetes objects.
@@ -32,7 +32,7 @@ pub struct Writer {
     client: Client,
     leadership: Leadership,
     metrics: Arc<Metrics>,
-    applied: Arc<Applied>,
+    applied: Arc<ApplyCache>,
 }
 
 /// A failed write.
@@ -57,7 +57,7 @@ pub enum WriteError {
         "Secret {name} exists and does not belong to this cluster, so it is left unchanged. If it holds this cluster's CA, run: kubectl label secret {name} --overwrite {}={cluster} {MANAGED_BY}={FIELD_MANAGER}",
         names::CLUSTER
     )]
-    ForeignAuthority {
+    ForeignCa {
         /// Name of the Secret.
         name: String,
         /// Name of the cluster.
@@ -65,7 +65,7 @@ pub enum WriteError {
     },
     /// Another client created the object first.
     #[error("{kind} {name} was created by another client during this reconciliation; will retry")]
-    Appeared {
+    CreatedConcurrently {
         /// Kind of the object.
         kind: String,
         /// Name of the object.
@@ -99,9 +99,9 @@ pub enum WriteError {
 
 impl WriteError {
     /// The error message, if the write was rejected and a retry would fail in the same way.
-    pub fn refusal(&self) -> Option<String> {
+    pub fn rejection_message(&self) -> Option<String> {
         match self {
-            Self::NameTaken { .. } | Self::ForeignAuthority { .. } | Self::SecretUnusable(_) => {
+            Self::NameTaken { .. } | Self::ForeignCa { .. } | Self::SecretUnusable(_) => {
                 Some(self.to_string())
             }
             Self::Api { kind, name, source } => match source.as_ref() {
@@ -110,15 +110,18 @@ impl WriteError {
                 }
                 _ => None,
             },
-            Self::NotLeader | Self::Deadline { .. } | Self::Appeared { .. } | Self::Certificate(_) => None,
+            Self::NotLeader
+            | Self::Deadline { .. }
+            | Self::CreatedConcurrently { .. }
+            | Self::Certificate(_) => None,
         }
     }
 
     /// The message for users after writes have failed for `failing_for`. A rejection is reported immediately.
     /// Other errors, such as an admission webhook timeout, are reported only if they persist.
-    pub fn told(&self, failing_for: Duration) -> Option<String> {
-        let persists = failing_for >= TOLD_AFTER && !matches!(self, Self::NotLeader);
-        self.refusal().or_else(|| persists.then(|| self.to_string()))
+    pub fn user_message(&self, failing_for: Duration) -> Option<String> {
+        let persists = failing_for >= REPORT_AFTER && !matches!(self, Self::NotLeader);
+        self.rejection_message().or_else(|| persists.then(|| self.to_string()))
     }
 
     /// Whether the object has changed since it was read.
@@ -128,7 +131,7 @@ impl WriteError {
 
     /// Whether the object with the requested UID no longer exists. If it was recreated under the same name,
     /// newer API servers report an invalid change of `metadata.uid`.
-    fn is_of_the_gone(&self) -> bool {
+    fn is_object_gone(&self) -> bool {
         let Self::Api { source, .. } = self else { return false };
         let kube::Error::Api(status) = source.as_ref() else { return false };
         let mut causes = status.details.iter().flat_map(|details| &details.causes);
@@ -206,7 +209,7 @@ impl Writer {
         let present = |object: &K| present.iter().find(|p| p.name_any() == object.name_any());
         let write = |object| self.apply_one(&api, object, present(object), body(object));
         let writes: Vec<_> = objects.iter().map(write).collect();
-        stream::iter(writes).buffered(AT_ONCE).try_collect().await
+        stream::iter(writes).buffered(MAX_CONCURRENT_WRITES).try_collect().await
     }
 
     async fn apply_one<K>(
@@ -223,7 +226,7 @@ impl Writer {
         match present {
             Some(present) if self.applied.is_current(object, present) => return Ok(present.clone()),
             Some(_) => {}
-            None => self.refuse_foreign(api, object, &name).await?,
+            None => self.check_not_foreign(api, object, &name).await?,
         }
 
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
@@ -233,7 +236,7 @@ impl Writer {
             }
             None => self.write::<K, _>(&name, api.patch(&name, &parameters, &Patch::Apply(object))).await?,
         };
-        self.applied.note(object, &stored);
+        self.applied.record(object, &stored);
         Ok(stored)
     }
 
@@ -252,7 +255,7 @@ impl Writer {
         let api = Api::<K>::namespaced(self.client.clone(), namespace);
         let name = object.name_any();
         if api.get_metadata_opt(&name).await.map_err(|e| failed::<K>(&name, e))?.is_some() {
-            return Err(WriteError::Appeared { kind: K::kind(&()).into_owned(), name });
+            return Err(WriteError::CreatedConcurrently { kind: K::kind(&()).into_owned(), name });
         }
 
         let parameters = PatchParams::apply(FIELD_MANAGER);
@@ -263,7 +266,7 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed, or the API server would reject the object.
-    pub async fn try_out<K>(&self, namespace: &str, name: &str, object: &Value) -> Result<(), WriteError>
+    pub async fn dry_run<K>(&self, namespace: &str, name: &str, object: &Value) -> Result<(), WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
     {
@@ -273,7 +276,7 @@ impl Writer {
     }
 
     /// Fails if the object exists without our labels, because applying would take it over from its owner.
-    async fn refuse_foreign<K>(&self, api: &Api<K>, object: &K, name: &str) -> Result<(), WriteError>
+    async fn check_not_foreign<K>(&self, api: &Api<K>, object: &K, name: &str) -> Result<(), WriteError>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
     {
@@ -322,7 +325,7 @@ impl Writer {
         replicas: i32,
     ) -> Result<(), WriteError> {
         let change = json!({"metadata": {"uid": uid}, "spec": {"replicas": replicas}});
-        self.amend_if_there::<StatefulSet>(namespace, name, &change).await
+        self.patch_if_exists::<StatefulSet>(namespace, name, &change).await
     }
 
     /// Sets or removes a label of the object with this `uid`. Does nothing if it was deleted or recreated.
@@ -341,7 +344,7 @@ impl Writer {
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
     {
         let change = json!({"metadata": {"uid": uid, "labels": {key: value}}});
-        self.amend_if_there::<K>(namespace, name, &change).await
+        self.patch_if_exists::<K>(namespace, name, &change).await
     }
 
     /// Like `patch`, but does nothing if the object was deleted. If `change` includes the `uid`, a recreated
@@ -349,7 +352,7 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed or was rejected.
-    pub async fn amend_if_there<K>(
+    pub async fn patch_if_exists<K>(
         &self,
         namespace: &str,
         name: &str,
@@ -358,8 +361,8 @@ impl Writer {
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
     {
-        match self.amend::<K>(namespace, name, change).await {
-            Err(error) if error.is_of_the_gone() => Ok(()),
+        match self.patch::<K>(namespace, name, change).await {
+            Err(error) if error.is_object_gone() => Ok(()),
             result => result.map(drop),
         }
     }
@@ -377,7 +380,7 @@ impl Writer {
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
 
         match self.write::<K, _>(name, api.delete(name, &parameters)).await {
-            Err(error) if error.is_of_the_gone() => Ok(()),
+            Err(error) if error.is_object_gone() => Ok(()),
             result => result.map(drop),
         }
     }
@@ -386,7 +389,7 @@ impl Writer {
     ///
     /// # Errors
     /// The request failed or was rejected.
-    pub async fn amend<K>(&self, namespace: &str, name: &str, change: &Value) -> Result<K, WriteError>
+    pub async fn patch<K>(&self, namespace: &str, name: &str, change: &Value) -> Result<K, WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
     {
@@ -425,7 +428,7 @@ impl Writer {
     ///
     /// # Errors
     /// The API server rejects the patch, also if the object is gone.
-    pub async fn amend_status<K>(&self, object: &K, change: &Value) -> Result<(), WriteError>
+    pub async fn patch_status<K>(&self, object: &K, change: &Value) -> Result<(), WriteError>
     where
         K: Resource<DynamicType = ()>,
     {
@@ -450,13 +453,13 @@ impl Writer {
         request: impl Future<Output = Result<T, kube::Error>>,
     ) -> Result<T, WriteError> {
         self.is_leading()?;
-        self.metrics.writes();
+        self.metrics.count_write();
 
         tokio::select! {
             biased;
             () = self.leadership.ended() => Err(WriteError::NotLeader),
             result = request => result.map_err(|e| failed::<K>(name, e)),
-            () = sleep(REQUEST) => {
+            () = sleep(KUBE_REQUEST_TIMEOUT) => {
                 Err(WriteError::Deadline { kind: K::kind(&()).into_owned(), name: name.to_owned() })
             }
         }

@@ -102,7 +102,7 @@ async fn does_not_take_over_a_foreign_object() {
         let (writer, requests) = writer(Leadership::always(), move |_, _| (200, foreign.clone()));
         let error = writer.apply("shop", &[ours()], &[]).await.unwrap_err();
         assert!(matches!(&error, WriteError::NameTaken { kind, .. } if kind == "ConfigMap"), "{error}");
-        assert!(error.refusal().is_some());
+        assert!(error.rejection_message().is_some());
         assert_eq!(steps(&requests), [format!("GET {PATH}")]);
     }
 }
@@ -185,7 +185,7 @@ async fn distinguishes_rejections_from_transient_errors() {
     for (code, is_rejection) in [(422, true), (403, true), (500, false), (409, false), (429, false)] {
         let (writer, _) = writer(Leadership::always(), move |_, _| status(code));
         let error = writer.apply("shop", &[ours()], &[ours()]).await.unwrap_err();
-        assert_eq!(error.refusal().is_some(), is_rejection, "{code}");
+        assert_eq!(error.rejection_message().is_some(), is_rejection, "{code}");
     }
 }
 
@@ -198,7 +198,7 @@ async fn times_out_if_the_api_server_does_not_respond() {
     let start = tokio::time::Instant::now();
     let result = writer.apply("shop", &objects, &objects).await;
     assert!(matches!(result, Err(WriteError::Deadline { .. })));
-    assert_eq!(start.elapsed(), REQUEST);
+    assert_eq!(start.elapsed(), KUBE_REQUEST_TIMEOUT);
 }
 
 /// A writer to an API server whose admission webhooks delay each response by `webhooks`.

@@ -14,7 +14,7 @@ use crate::compare::node::CLUSTER_ID;
 use crate::compare::scratch::Scratch;
 use crate::compare::store::minio::{KEY_PREFIX, Minio};
 use crate::compare::store::{borrowed, wait_for, wait_for_brokers};
-use crate::compare::{Cluster, Kind, Node, Programs, READY};
+use crate::compare::{BrokerKind, BrokerOptions, Cluster, Node, READY_TIMEOUT};
 
 const NEWEST_POINT: &str = "ottla_backup_newest_point_timestamp_seconds ";
 const METRICS_POLL: Duration = Duration::from_millis(100);
@@ -60,9 +60,15 @@ impl Broker {
         properties: &[(String, String)],
     ) -> anyhow::Result<Self> {
         let home = Scratch::create(&options.disk, &format!("backup-{side:?}"))?;
-        let programs = Programs { port: options.programs.port + 3 * side as u16, ..options.programs.clone() };
-        let mut cluster =
-            Cluster::configure(Kind::Ottla, &home.path().join("node"), &programs, 1, &borrowed(properties))?;
+        let programs =
+            BrokerOptions { port: options.programs.port + 3 * side as u16, ..options.programs.clone() };
+        let mut cluster = Cluster::configure(
+            BrokerKind::Ottla,
+            &home.path().join("node"),
+            &programs,
+            1,
+            &borrowed(properties),
+        )?;
         cluster.nodes().try_for_each(|node| node.format_storage_as(cluster_id))?;
         Ok(Self { cluster, home })
     }
@@ -151,7 +157,7 @@ impl BackedUpBroker {
         let mut socket = TcpStream::connect(address)?;
         let mut response = String::new();
 
-        socket.set_read_timeout(Some(READY))?;
+        socket.set_read_timeout(Some(READY_TIMEOUT))?;
         socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
         socket.read_to_string(&mut response)?;
 

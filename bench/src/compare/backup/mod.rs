@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use clap::value_parser;
 
-use super::Programs;
+use super::BrokerOptions;
 use super::store::report::Report;
 use crate::load::Priority;
 
@@ -23,7 +23,7 @@ const RECORD_BYTES: u32 = 1024;
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     #[command(flatten)]
-    programs: Programs,
+    programs: BrokerOptions,
     /// Measures to run, in order
     #[arg(
         long,

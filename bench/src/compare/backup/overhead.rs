@@ -8,8 +8,8 @@ use super::deployment::{BackedUpBroker, BackupWork, Broker, Side};
 use super::{INTERVAL_SECONDS, Options, RECORD_BYTES};
 use crate::compare::BROKER_CPU;
 use crate::compare::coordinators::transactions::unpaced;
-use crate::compare::coordinators::{TOPIC, create, pin_clients};
-use crate::compare::phase::Phase;
+use crate::compare::coordinators::{TOPIC, create_topic, pin_clients};
+use crate::compare::phase::LoadRun;
 use crate::compare::store::join;
 use crate::compare::store::report::Report;
 
@@ -28,7 +28,7 @@ pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<
             .pair("latency: p99 ms, with backup / without", sides.map(|phase| phase.outcome.latency.p99_ms));
         report.pair("latency: p50 ms", sides.map(|phase| phase.outcome.latency.p50_ms));
         report.pair("latency: broker CPU s", sides.map(|phase| phase.cpu));
-        report.pair("latency: cores of the store and other processes", sides.map(|phase| phase.others));
+        report.pair("latency: cores of the store and other processes", sides.map(|phase| phase.other_cores));
         report.value("latency: points under load", work.points_under_load as f64);
         report.value("latency: bytes uploaded per byte produced", work.uploaded_per_byte);
         warn_if_behind(options, "latency", &work, report);
@@ -60,20 +60,20 @@ fn start(options: &Options, cpu: Option<usize>) -> anyhow::Result<(BackedUpBroke
     let backed_up = BackedUpBroker::start(options, "overhead", Side::Measured, cpu)?;
     let plain = Broker::start(options, Side::Baseline, cpu, &[])?;
     for broker in [&backed_up.broker, &plain] {
-        create(broker.cluster.first()?, TOPIC, PARTITIONS)?;
+        create_topic(broker.cluster.first_address()?, TOPIC, PARTITIONS)?;
     }
     Ok((backed_up, plain))
 }
 
 /// Returns the results and the bytes produced.
-fn produce(options: &Options, broker: &mut Broker) -> anyhow::Result<(Phase, f64)> {
+fn produce(options: &Options, broker: &mut Broker) -> anyhow::Result<(LoadRun, f64)> {
     let seconds = options.seconds + RAMP_SECONDS;
     let rate = options.latency_rate;
     let command = format!("pour --topic={TOPIC} --rate={rate} --seconds={seconds} --ramp={RAMP_SECONDS}");
     let arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
 
     let phase =
-        Phase::of(&mut broker.cluster, &arguments, None, broker.home.path(), f64::from(seconds + 120))?;
+        LoadRun::run(&mut broker.cluster, &arguments, None, broker.home.path(), f64::from(seconds + 120))?;
     ensure!(phase.outcome.failed == 0, "failed to produce {} records", phase.outcome.failed);
 
     let bytes = phase.outcome.bytes as f64;

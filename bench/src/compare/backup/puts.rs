@@ -7,7 +7,7 @@ use ottla_wire::batch::{BatchBuilder, Record};
 
 use super::deployment::{BackedUpBroker, Broker, Side};
 use super::{Options, RECORD_BYTES};
-use crate::compare::coordinators::{TOPIC, create, produce_to};
+use crate::compare::coordinators::{TOPIC, create_topic, produce_to};
 use crate::compare::store::join;
 use crate::compare::store::report::Report;
 use crate::connection::Connection;
@@ -47,7 +47,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 /// Writes to every partition once, so that creating their files is not measured.
 fn start(options: &Options, name: &str, side: Side, partitions: i32) -> anyhow::Result<BackedUpBroker> {
     let mut backed_up = BackedUpBroker::start(options, name, side, None)?;
-    create(backed_up.broker.cluster.first()?, TOPIC, partitions)?;
+    create_topic(backed_up.broker.cluster.first_address()?, TOPIC, partitions)?;
     produce(options, &backed_up.broker, partitions, f64::from(partitions) * f64::from(RECORD_BYTES))?;
     backed_up.wait_until_backed_up()?;
     Ok(backed_up)
@@ -56,7 +56,7 @@ fn start(options: &Options, name: &str, side: Side, partitions: i32) -> anyhow::
 /// Writes batches of one record to the partitions in turn. A client library would make larger batches for
 /// fewer partitions. Returns the MB/s and the bytes produced.
 fn produce(options: &Options, broker: &Broker, partitions: i32, bytes: f64) -> anyhow::Result<(f64, f64)> {
-    let mut connection = Connection::open(broker.cluster.first()?, "backup")?;
+    let mut connection = Connection::open(broker.cluster.first_address()?, "backup")?;
     let mut batch = BatchBuilder::new(0);
     let timestamp = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
     batch.push(Record {

@@ -11,7 +11,7 @@ use crate::compare::store::partition::{Partition, directory, segments};
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
 use crate::compare::store::wait_for;
-use crate::compare::{READY, first_ack};
+use crate::compare::{READY_TIMEOUT, first_ack};
 use crate::load::MB;
 
 const TOPIC: &str = "history";
@@ -91,14 +91,14 @@ impl StoredBackup {
     /// Seconds until a record is acknowledged, and until offset 0 is fetched too. Then it kills the broker.
     fn time_first_requests(&self, options: &Options) -> anyhow::Result<(f64, f64)> {
         let (mut broker, partition, start) = self.restore(options)?;
-        let acknowledged = first_ack::wait(partition.leader, TOPIC, start + READY);
+        let acknowledged = first_ack::wait(partition.leader, TOPIC, start + READY_TIMEOUT);
         broker.cluster.pids().and(acknowledged)?;
         let produced = start.elapsed().as_secs_f64();
 
         let mut reader = CheckingReader::open(&partition, FETCH_BYTES)?;
         // Until the replica has the restore plan, a fetch can fail.
         wait_for("offset 0", || match reader.fetch(&mut 0) {
-            Err(_) if start.elapsed() < READY => Ok(false),
+            Err(_) if start.elapsed() < READY_TIMEOUT => Ok(false),
             bytes => Ok(bytes? > 0),
         })?;
         let fetched = start.elapsed().as_secs_f64();

@@ -9,41 +9,41 @@ use ottla_wire::messages::ConsumerGroupHeartbeatRequest;
 use ottla_wire::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_wire::{Str, Uuid};
 
-use super::{Figures, RETRY_TIMEOUT, TOPIC, Target, create, insist};
+use super::{Measurements, RETRY_TIMEOUT, TOPIC, Target, call_with_retry, create_topic};
 use crate::connection::Connection;
 
-const WIDE: &str = "wide";
+const WIDE_TOPIC: &str = "wide";
 const PARTITIONS: usize = 900;
 const MEMBERS: usize = 100;
 /// The delay between member starts.
-const START_PACE: Duration = Duration::from_millis(20);
+const START_INTERVAL: Duration = Duration::from_millis(20);
 /// The delay between member restarts.
-const RESTART_PACE: Duration = Duration::from_millis(100);
+const RESTART_INTERVAL: Duration = Duration::from_millis(100);
 const GROUPS: usize = 1_000;
 const GROUP_MEMBERS: usize = 10;
 /// The duration of each phase of `many_groups`: first the groups stabilize, then they idle.
-const PHASE: Duration = Duration::from_secs(30);
+const PHASE_DURATION: Duration = Duration::from_secs(30);
 
 /// A group grows from one member to a hundred. Then each of them is replaced, at a fixed pace.
-pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn rebalances(target: &Target) -> anyhow::Result<Measurements> {
     target.find_coordinator(0)?;
     if target.round == 0 {
-        create(target.address, WIDE, i32::try_from(PARTITIONS)?)?;
+        create_topic(target.address, WIDE_TOPIC, i32::try_from(PARTITIONS)?)?;
     }
 
     let group = Str::from(format!("wide-{}", target.round));
-    let mut members = Members::new(target, WIDE)?;
+    let mut members = Members::new(target, WIDE_TOPIC)?;
     members.join(&group, 0);
-    members.until_shared()?;
+    members.run_until_balanced()?;
 
-    let growing = members.measured(&format!("1 to {MEMBERS} members"), |members| {
+    let growing = members.measure(&format!("1 to {MEMBERS} members"), |members| {
         (1..MEMBERS).try_for_each(|index| {
             members.join(&group, index);
-            members.run_for(START_PACE)
+            members.run_for(START_INTERVAL)
         })
     })?;
-    let restarting = members.measured("their restart at a fixed pace", |members| {
-        members.replace_all(&group, |members| members.run_for(RESTART_PACE))
+    let restarting = members.measure("their restart at a fixed pace", |members| {
+        members.replace_all(&group, |members| members.run_for(RESTART_INTERVAL))
     })?;
 
     (MEMBERS..2 * MEMBERS).try_for_each(|index| members.leave(index))?;
@@ -51,22 +51,22 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
 }
 
 /// A hundred members are replaced one by one, each as soon as the group is stable again.
-pub(super) fn rolling_restart(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn rolling_restart(target: &Target) -> anyhow::Result<Measurements> {
     target.find_coordinator(0)?;
-    create(target.address, WIDE, i32::try_from(PARTITIONS)?)?;
+    create_topic(target.address, WIDE_TOPIC, i32::try_from(PARTITIONS)?)?;
 
     let group = Str::from_static("rolled");
-    let mut members = Members::new(target, WIDE)?;
+    let mut members = Members::new(target, WIDE_TOPIC)?;
     (0..MEMBERS).for_each(|index| members.join(&group, index));
-    members.until_shared()?;
+    members.run_until_balanced()?;
 
-    members.measured(&format!("rolling restart of {MEMBERS} members"), |members| {
-        members.replace_all(&group, Members::until_shared)
+    members.measure(&format!("rolling restart of {MEMBERS} members"), |members| {
+        members.replace_all(&group, Members::run_until_balanced)
     })
 }
 
 /// Forms a thousand groups concurrently, and then leaves them idle.
-pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn many_groups(target: &Target) -> anyhow::Result<Measurements> {
     const CLIENTS: usize = 8;
     target.find_coordinator(0)?;
 
@@ -80,10 +80,11 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
     }
 
     let label = format!("{GROUPS} groups of {GROUP_MEMBERS}");
-    let mut measurements = Figures::new();
+    let mut measurements = Measurements::new();
     for phase in ["form", "rest"] {
-        let (_, _, cpu) = target.together(clients.iter_mut().collect(), |members| members.run_for(PHASE))?;
-        measurements.push((format!("CPU-s while {label} {phase} for {PHASE:?}"), cpu));
+        let (_, _, cpu) = target
+            .run_concurrently(clients.iter_mut().collect(), |members| members.run_for(PHASE_DURATION))?;
+        measurements.push((format!("CPU-s while {label} {phase} for {PHASE_DURATION:?}"), cpu));
     }
 
     measurements.push((format!("RSS MB with {label}"), target.resident_mb()?));
@@ -97,7 +98,7 @@ struct Member {
     topic_id: Uuid,
     partitions: BTreeSet<i32>,
     /// Whether the member has reported its current partitions to the coordinator.
-    has_told: bool,
+    assignment_reported: bool,
 }
 
 /// Group members that share a connection. Tracks how long partitions have no owner.
@@ -105,31 +106,31 @@ struct Members {
     connection: Connection,
     topic: &'static str,
     members: BTreeMap<usize, Member>,
-    due: BTreeSet<(Instant, usize)>,
+    heartbeats_due: BTreeSet<(Instant, usize)>,
     unread_since: BTreeMap<i32, Instant>,
     gaps: Vec<Duration>,
 }
 
 impl Members {
     fn new(target: &Target, topic: &'static str) -> anyhow::Result<Self> {
-        let (members, due, unread_since, gaps) = Default::default();
-        Ok(Self { connection: target.connect()?, topic, members, due, unread_since, gaps })
+        let (members, heartbeats_due, unread_since, gaps) = Default::default();
+        Ok(Self { connection: target.connect()?, topic, members, heartbeats_due, unread_since, gaps })
     }
 
     /// Applies `change`. Measures the time until the assignment is balanced, and how long partitions have no
     /// owner.
-    fn measured(
+    fn measure(
         &mut self,
         label: &str,
         change: impl FnOnce(&mut Self) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Figures> {
+    ) -> anyhow::Result<Measurements> {
         // Long enough for either broker to consider the group settled.
         self.run_for(Duration::from_secs(12))?;
         self.gaps.clear();
 
         let start = Instant::now();
         change(self)?;
-        self.until_shared()?;
+        self.run_until_balanced()?;
 
         let longest = self.gaps.iter().max().copied().unwrap_or_default();
         Ok(vec![
@@ -141,14 +142,15 @@ impl Members {
 
     fn join(&mut self, group: &Str, index: usize) {
         self.members.insert(index, Member { group: group.clone(), ..Member::default() });
-        self.due.insert((Instant::now(), index));
+        self.heartbeats_due.insert((Instant::now(), index));
     }
 
     fn leave(&mut self, index: usize) -> anyhow::Result<()> {
         let Some(member) = self.members.remove(&index) else { return Ok(()) };
         self.unread_since.extend(member.partitions.iter().map(|partition| (*partition, Instant::now())));
-        let request = request(&Member { epoch: -1, has_told: true, ..member }, index, self.topic);
-        insist(&mut self.connection, &request, 1, |response| response.error_code).map(drop)
+        let request =
+            heartbeat_request(&Member { epoch: -1, assignment_reported: true, ..member }, index, self.topic);
+        call_with_retry(&mut self.connection, &request, 1, |response| response.error_code).map(drop)
     }
 
     /// Replaces the members one by one, calling `pause` after each.
@@ -160,7 +162,7 @@ impl Members {
         })
     }
 
-    fn until_shared(&mut self) -> anyhow::Result<()> {
+    fn run_until_balanced(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + 2 * RETRY_TIMEOUT;
         let per_member = PARTITIONS / self.members.len().max(1);
         while self.members.values().any(|member| member.partitions.len() != per_member) {
@@ -172,8 +174,8 @@ impl Members {
 
     fn run_for(&mut self, time: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + time;
-        while let Some((due, index)) = self.due.first().copied().filter(|(due, _)| *due < end) {
-            self.due.pop_first();
+        while let Some((due, index)) = self.heartbeats_due.first().copied().filter(|(due, _)| *due < end) {
+            self.heartbeats_due.pop_first();
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
             self.heartbeat(index)?;
         }
@@ -184,11 +186,14 @@ impl Members {
 
     fn heartbeat(&mut self, index: usize) -> anyhow::Result<()> {
         let Some(member) = self.members.get_mut(&index) else { return Ok(()) };
-        let heartbeat = insist(&mut self.connection, &request(member, index, self.topic), 1, |response| {
-            response.error_code
-        })?;
+        let heartbeat = call_with_retry(
+            &mut self.connection,
+            &heartbeat_request(member, index, self.topic),
+            1,
+            |response| response.error_code,
+        )?;
         let now = Instant::now();
-        (member.epoch, member.has_told) = (heartbeat.member_epoch, true);
+        (member.epoch, member.assignment_reported) = (heartbeat.member_epoch, true);
 
         if let Some(assignment) = heartbeat.assignment {
             let topic = assignment.topic_partitions.into_iter().next().unwrap_or_default();
@@ -199,17 +204,18 @@ impl Members {
                 .difference(&member.partitions)
                 .filter_map(|partition| self.unread_since.remove(partition));
             self.gaps.extend(unowned_since.map(|since| now - since));
-            member.has_told = partitions == member.partitions;
+            member.assignment_reported = partitions == member.partitions;
             (member.topic_id, member.partitions) = (topic.topic_id, partitions);
         }
 
-        let delay_ms = if member.has_told { heartbeat.heartbeat_interval_ms.unsigned_abs() } else { 0 };
-        self.due.insert((now + Duration::from_millis(delay_ms.into()), index));
+        let delay_ms =
+            if member.assignment_reported { heartbeat.heartbeat_interval_ms.unsigned_abs() } else { 0 };
+        self.heartbeats_due.insert((now + Duration::from_millis(delay_ms.into()), index));
         Ok(())
     }
 }
 
-fn request(member: &Member, index: usize, topic: &'static str) -> ConsumerGroupHeartbeatRequest {
+fn heartbeat_request(member: &Member, index: usize, topic: &'static str) -> ConsumerGroupHeartbeatRequest {
     let is_joining = member.epoch == 0;
     let partitions = Vec::from_iter(member.partitions.iter().copied());
     let owned = TopicPartitions { topic_id: member.topic_id, partitions, ..Default::default() };
@@ -220,7 +226,7 @@ fn request(member: &Member, index: usize, topic: &'static str) -> ConsumerGroupH
         member_epoch: member.epoch,
         rebalance_timeout_ms: if is_joining { 300_000 } else { -1 },
         subscribed_topic_names: is_joining.then(|| vec![topic.into()]),
-        topic_partitions: (!member.has_told)
+        topic_partitions: (!member.assignment_reported)
             .then(|| Vec::from_iter(Some(owned).filter(|entry| !entry.partitions.is_empty()))),
         ..Default::default()
     }

@@ -10,7 +10,7 @@ use ottla_wire::messages::sync_group_request::SyncGroupRequestAssignment;
 use ottla_wire::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, SyncGroupRequest};
 use ottla_wire::{ErrorCode, Str};
 
-use super::{Figures, TOPIC, Target, insist};
+use super::{Measurements, TOPIC, Target, call_with_retry};
 use crate::connection::Connection;
 
 const COMMITTERS: usize = 16;
@@ -19,11 +19,11 @@ const REBALANCES: u32 = 10;
 const GROUPS: usize = 10_000;
 
 /// Commits offsets for four partitions per request, as fast as the broker responds.
-pub(super) fn commits(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn commits(target: &Target) -> anyhow::Result<Measurements> {
     target.find_coordinator(0)?;
 
     let end = Instant::now() + target.time;
-    let (counts, seconds, cpu) = target.together((0..COMMITTERS).collect(), |client| {
+    let (counts, seconds, cpu) = target.run_concurrently((0..COMMITTERS).collect(), |client| {
         let mut connection = target.connect()?;
         let mut count = 0_u32;
         while Instant::now() < end {
@@ -38,17 +38,19 @@ pub(super) fn commits(target: &Target) -> anyhow::Result<Figures> {
 }
 
 /// Rebalances repeatedly: all members rejoin with a new subscription and receive their assignments.
-pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn rebalances(target: &Target) -> anyhow::Result<Measurements> {
     let group = Str::from(format!("large-{}", target.round));
     let mut first = target.connect()?;
     // Until the first member rejoins, the group waits for all members that have been assigned an ID.
-    let id =
-        insist(&mut first, &join(&group, Str::default(), 0), 3, |response| response.error_code)?.member_id;
+    let id = call_with_retry(&mut first, &join_request(&group, Str::default(), 0), 3, |response| {
+        response.error_code
+    })?
+    .member_id;
 
     let mut members = Vec::new();
     for _ in 1..MEMBERS {
         let mut connection = target.connect()?;
-        let rejection = connection.call(&join(&group, Str::default(), 0), 5)?;
+        let rejection = connection.call(&join_request(&group, Str::default(), 0), 5)?;
         anyhow::ensure!(
             rejection.error_code == ErrorCode::MemberIdRequired.code(),
             "join: {}",
@@ -61,20 +63,24 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
 
     let run_rebalances =
         |members: &mut Vec<_>| (0..REBALANCES).try_for_each(|round| rebalance(&group, members, round + 2));
-    let (_, seconds, _) = target.together(vec![&mut members], run_rebalances)?;
+    let (_, seconds, _) = target.run_concurrently(vec![&mut members], run_rebalances)?;
     Ok(vec![(format!("rebalances of {MEMBERS} members a second"), f64::from(REBALANCES) / seconds)])
 }
 
 /// Measures the memory usage of stable groups with one member and four offsets each.
-pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn memory(target: &Target) -> anyhow::Result<Measurements> {
     target.find_coordinator(0)?;
 
-    target.together((0..8).collect(), |client| {
+    target.run_concurrently((0..8).collect(), |client| {
         let mut connection = target.connect()?;
         for group in (client..GROUPS).step_by(8).map(|index| Str::from(format!("group-{index}"))) {
             let joined =
-                insist(&mut connection, &join(&group, Str::default(), 0), 3, |response| response.error_code)?;
-            insist(&mut connection, &sync(&group, &joined), 3, |response| response.error_code)?;
+                call_with_retry(&mut connection, &join_request(&group, Str::default(), 0), 3, |response| {
+                    response.error_code
+                })?;
+            call_with_retry(&mut connection, &sync_request(&group, &joined), 3, |response| {
+                response.error_code
+            })?;
             commit(&mut connection, group, joined.member_id, joined.generation_id)?;
         }
         Ok(())
@@ -85,13 +91,13 @@ pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
 
 fn rebalance(group: &Str, members: &mut [(Connection, Str)], subscription: u32) -> anyhow::Result<()> {
     for (connection, id) in members.iter_mut() {
-        connection.send(&connection.frame(&join(group, id.clone(), subscription), 5)?)?;
+        connection.send(&connection.frame(&join_request(group, id.clone(), subscription), 5)?)?;
     }
 
     for (connection, _) in members.iter_mut() {
         let joined = connection.receive::<JoinGroupRequest>(5)?;
         anyhow::ensure!(joined.error_code == 0, "join: error code {}", joined.error_code);
-        connection.send(&connection.frame(&sync(group, &joined), 3)?)?;
+        connection.send(&connection.frame(&sync_request(group, &joined), 3)?)?;
     }
 
     for (connection, _) in members {
@@ -103,7 +109,7 @@ fn rebalance(group: &Str, members: &mut [(Connection, Str)], subscription: u32) 
     Ok(())
 }
 
-fn join(group: &Str, member_id: Str, subscription: u32) -> JoinGroupRequest {
+fn join_request(group: &Str, member_id: Str, subscription: u32) -> JoinGroupRequest {
     let metadata = Bytes::from(format!("{subscription:040}"));
     JoinGroupRequest {
         group_id: group.clone(),
@@ -116,7 +122,7 @@ fn join(group: &Str, member_id: Str, subscription: u32) -> JoinGroupRequest {
     }
 }
 
-fn sync(group: &Str, joined: &JoinGroupResponse) -> SyncGroupRequest {
+fn sync_request(group: &Str, joined: &JoinGroupResponse) -> SyncGroupRequest {
     let assignment = |member_id| SyncGroupRequestAssignment {
         member_id,
         assignment: Bytes::from_static(&[1; 40]),
@@ -159,5 +165,5 @@ fn commit(connection: &mut Connection, group_id: Str, member_id: Str, generation
             .find(|code| *code != 0)
             .unwrap_or(0)
     };
-    insist(connection, &request, 8, first_error).map(drop)
+    call_with_retry(connection, &request, 8, first_error).map(drop)
 }

@@ -21,9 +21,9 @@ use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceDa
 use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse, ProduceRequest, ProduceResponse};
 use ottla_wire::{ErrorCode, Records, Request, Str};
 
-use super::node::{Kind, Node, Place, Programs};
-use super::results::{median, spread};
-use super::{BROKER_CPU, GENERATOR_CPU, home};
+use super::node::{BrokerKind, BrokerOptions, Node, NodeSlot};
+use super::results::{format_with_range, median};
+use super::{BROKER_CPU, GENERATOR_CPU, fresh_home_dir};
 use crate::connection::Connection;
 use crate::usage;
 
@@ -32,14 +32,14 @@ const PARTITIONS: i32 = 16;
 /// How long to retry a request that the broker cannot serve yet.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Matches the Java producer's backoff while a transaction is completing.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     /// The brokers
     #[command(flatten)]
-    pub programs: Programs,
+    pub programs: BrokerOptions,
     /// Compare with this earlier Ottla build instead of Apache Kafka
     #[arg(long, value_name = "FILE")]
     pub before: Option<PathBuf>,
@@ -80,7 +80,7 @@ pub enum Load {
 }
 
 /// Labeled values, in table order.
-type Figures = Vec<(String, f64)>;
+type Measurements = Vec<(String, f64)>;
 
 /// A broker under load.
 struct Target {
@@ -102,15 +102,18 @@ struct Target {
 pub fn run(options: &Options) -> anyhow::Result<String> {
     pin_clients()?;
 
-    let other = Programs {
+    let other = BrokerOptions {
         ottla: options.before.clone(),
         port: options.programs.port + 3,
         ..options.programs.clone()
     };
-    let (name, kind) =
-        if options.before.is_some() { ("before", Kind::Ottla) } else { ("Apache Kafka", Kind::Apache) };
-    let sides = [(kind, &other), (Kind::Ottla, &options.programs)];
-    let mut measurements = [Figures::new(), Figures::new()];
+    let (name, kind) = if options.before.is_some() {
+        ("before", BrokerKind::Ottla)
+    } else {
+        ("Apache Kafka", BrokerKind::Apache)
+    };
+    let sides = [(kind, &other), (BrokerKind::Ottla, &options.programs)];
+    let mut measurements = [Measurements::new(), Measurements::new()];
 
     let mut nodes = sides
         .iter()
@@ -119,7 +122,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     for round in 0..options.warm_up + options.rounds {
         for (node, measurements) in nodes.iter_mut().zip(&mut measurements) {
             for load in &options.loads {
-                let measured = load.round(&target(options, node, round)?)?;
+                let measured = load.run_round(&target(options, node, round)?)?;
                 measurements.extend(measured.into_iter().filter(|_| round >= options.warm_up));
             }
         }
@@ -129,7 +132,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     for load in &options.loads {
         for ((kind, programs), measurements) in sides.into_iter().zip(&mut measurements) {
             let mut fresh = start(options, kind, programs)?;
-            measurements.extend(load.at_scale(&target(options, &mut fresh, 0)?)?);
+            measurements.extend(load.run_at_scale(&target(options, &mut fresh, 0)?)?);
         }
     }
 
@@ -137,18 +140,18 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
 }
 
 impl Load {
-    fn round(self, target: &Target) -> anyhow::Result<Figures> {
+    fn run_round(self, target: &Target) -> anyhow::Result<Measurements> {
         match self {
             Self::Classic => Ok([groups::commits(target)?, groups::rebalances(target)?].concat()),
             Self::Consumers => consumers::rebalances(target),
-            Self::Restart => Ok(Figures::new()),
+            Self::Restart => Ok(Measurements::new()),
             Self::Share => share::queue(target),
             Self::Transactions => transactions::all(target),
         }
     }
 
     /// Measures the cost of many groups or transactional IDs on a freshly started broker.
-    fn at_scale(self, target: &Target) -> anyhow::Result<Figures> {
+    fn run_at_scale(self, target: &Target) -> anyhow::Result<Measurements> {
         match self {
             Self::Classic => groups::memory(target),
             Self::Consumers => consumers::many_groups(target),
@@ -171,34 +174,34 @@ pub(super) fn pin_clients() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn start(options: &Options, kind: Kind, programs: &Programs) -> anyhow::Result<Node> {
-    let home = home(&options.disk.join(programs.port.to_string()))?;
+fn start(options: &Options, kind: BrokerKind, programs: &BrokerOptions) -> anyhow::Result<Node> {
+    let home = fresh_home_dir(&options.disk.join(programs.port.to_string()))?;
     let extra_properties = [
         ("group.initial.rebalance.delay.ms", "0"),
         ("socket.listen.backlog.size", "4096"),
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("share.coordinator.state.topic.min.isr", "1"),
     ];
-    let mut node = Node::format(kind, home, programs, Place::ALONE, &extra_properties)?;
+    let mut node = Node::format(kind, home, programs, NodeSlot::STANDALONE, &extra_properties)?;
     node.start(Some(BROKER_CPU))?;
 
     let deadline = Instant::now() + RETRY_TIMEOUT;
     while Connection::open(node.address(), "coordinators").is_err() {
         anyhow::ensure!(Instant::now() < deadline, "process {} does not listen", node.pid()?);
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(RETRY_BACKOFF);
     }
 
-    create(node.address(), TOPIC, PARTITIONS)?;
+    create_topic(node.address(), TOPIC, PARTITIONS)?;
     Ok(node)
 }
 
-pub(super) fn create(address: SocketAddr, name: &str, num_partitions: i32) -> anyhow::Result<()> {
+pub(super) fn create_topic(address: SocketAddr, name: &str, num_partitions: i32) -> anyhow::Result<()> {
     let topic =
         CreatableTopic { name: name.into(), num_partitions, replication_factor: 1, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
     let error =
         |response: &CreateTopicsResponse| response.topics.first().map_or(-1, |topic| topic.error_code);
-    insist(&mut Connection::open(address, "coordinators")?, &request, 7, error).map(drop)
+    call_with_retry(&mut Connection::open(address, "coordinators")?, &request, 7, error).map(drop)
 }
 
 /// Writes the first batch to partition 0, the second to partition 1, and so on.
@@ -236,7 +239,7 @@ pub(super) fn produce_to(
         let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         partitions.map(|partition| partition.error_code).find(|code| *code != 0).unwrap_or(0)
     };
-    insist(connection, &request, 12, error).map(drop)
+    call_with_retry(connection, &request, 12, error).map(drop)
 }
 
 fn target(options: &Options, node: &mut Node, round: u32) -> anyhow::Result<Target> {
@@ -262,7 +265,7 @@ impl Target {
             key_type,
             ..Default::default()
         };
-        insist(&mut self.connect()?, &request, 3, |response| response.error_code).map(drop)
+        call_with_retry(&mut self.connect()?, &request, 3, |response| response.error_code).map(drop)
     }
 
     fn resident_mb(&self) -> anyhow::Result<f64> {
@@ -271,7 +274,7 @@ impl Target {
 
     /// Runs each client on its own thread. Returns their results, the elapsed seconds and the broker's
     /// CPU-seconds.
-    fn together<C: Send, T: Send>(
+    fn run_concurrently<C: Send, T: Send>(
         &self,
         clients: Vec<C>,
         run: impl Fn(C) -> anyhow::Result<T> + Sync,
@@ -294,7 +297,7 @@ impl Target {
 }
 
 /// Retries a request until it succeeds. `error` extracts the error code from the response.
-fn insist<R: Request>(
+fn call_with_retry<R: Request>(
     connection: &mut Connection,
     request: &R,
     version: i16,
@@ -310,15 +313,15 @@ fn insist<R: Request>(
 
         let is_retriable = code.is_retriable() || code == ErrorCode::ConcurrentTransactions;
         anyhow::ensure!(is_retriable && Instant::now() < deadline, "{:?}: {code}", R::KEY);
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(RETRY_BACKOFF);
     }
 }
 
-fn table(other: &str, [baseline, ottla]: &[Figures; 2]) -> String {
+fn table(other: &str, [baseline, ottla]: &[Measurements; 2]) -> String {
     let mut table = format!("| | {other} | Ottla | ratio |\n|---|---|---|---|\n");
     let mut shown = Vec::new();
     for (name, _) in ottla {
-        let values = |side: &Figures| {
+        let values = |side: &Measurements| {
             side.iter().filter(|entry| entry.0 == *name).map(|entry| entry.1).collect::<Vec<_>>()
         };
         let baseline = values(baseline);
@@ -329,8 +332,8 @@ fn table(other: &str, [baseline, ottla]: &[Figures; 2]) -> String {
             let _ = writeln!(
                 table,
                 "| {name} | {} | {} | {:.2} |",
-                spread(baseline_median, &baseline),
-                spread(ottla_median, &ottla),
+                format_with_range(baseline_median, &baseline),
+                format_with_range(ottla_median, &ottla),
                 ottla_median / baseline_median
             );
             shown.push(name);

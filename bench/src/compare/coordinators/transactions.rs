@@ -10,28 +10,29 @@ use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_wire::messages::{EndTxnRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest};
 
-use super::{Figures, TOPIC, Target, insist, produce};
+use super::{Measurements, TOPIC, Target, call_with_retry, produce};
 use crate::compare::{GIB, Node};
 use crate::connection::Connection;
 
 /// The offered load: total commits per second if the broker responded instantly.
-const OFFERED: u64 = 8_000;
+const OFFERED_COMMITS_PER_SECOND: u64 = 8_000;
 /// The rate of the latency workload in KiB/s. It writes once per `WRITE_INTERVAL`.
 const RATE: u64 = 19_200;
-const WRITE_EVERY: Duration = Duration::from_millis(10);
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 const IDS: usize = 100_000;
 
 /// Runs the workloads with commits every 10 and 100 ms, on 1 and 16 partitions.
-pub(super) fn all(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn all(target: &Target) -> anyhow::Result<Measurements> {
     target.find_coordinator(1)?;
 
-    let mut measurements = Figures::new();
+    let mut measurements = Measurements::new();
     for (ms, partitions) in [(10, 1), (10, 16), (100, 1), (100, 16)] {
         let interval = Duration::from_millis(ms);
         let name = format!("{ms} ms, {partitions} partitions");
-        measurements.push((format!("transactions a second: {name}"), most(target, interval, partitions)?));
+        measurements
+            .push((format!("transactions a second: {name}"), peak_rate(target, interval, partitions)?));
 
-        let (reads, cpu) = steady(target, interval, partitions)?;
+        let (reads, cpu) = run_fixed_rate(target, interval, partitions)?;
         let last_write = |due: Duration| last_write_due(due, interval);
         measurements.extend([
             (format!("... at 20 MB/s, p99 ms to a reader: {name}"), p99_ms(&reads, |due| due)?),
@@ -44,14 +45,14 @@ pub(super) fn all(target: &Target) -> anyhow::Result<Figures> {
 }
 
 /// Measures the memory usage of idle transactional IDs.
-pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn memory(target: &Target) -> anyhow::Result<Measurements> {
     target.find_coordinator(1)?;
 
-    target.together((0..16).collect(), |client| {
+    target.run_concurrently((0..16).collect(), |client| {
         let mut connection = target.connect()?;
-        (client..IDS)
-            .step_by(16)
-            .try_for_each(|index| init(&mut connection, &format!("idle-{index}").into()).map(drop))
+        (client..IDS).step_by(16).try_for_each(|index| {
+            init_producer_id(&mut connection, &format!("idle-{index}").into()).map(drop)
+        })
     })?;
 
     Ok(vec![(format!("RSS MB with {IDS} transactional ids"), target.resident_mb()?)])
@@ -59,8 +60,8 @@ pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
 
 /// Measures transactions per second with enough producers to saturate the broker. Each transaction writes a 1
 /// KiB record to every partition.
-fn most(target: &Target, interval: Duration, partitions: i32) -> anyhow::Result<f64> {
-    let count = OFFERED * u64::try_from(interval.as_millis())? / 1_000;
+fn peak_rate(target: &Target, interval: Duration, partitions: i32) -> anyhow::Result<f64> {
+    let count = OFFERED_COMMITS_PER_SECOND * u64::try_from(interval.as_millis())? / 1_000;
     rate(target, count, interval, partitions)
 }
 
@@ -76,7 +77,7 @@ fn rate(target: &Target, count: u64, interval: Duration, partitions: i32) -> any
     let producers = producers.collect::<Result<Vec<_>, _>>()?;
 
     let start = Instant::now();
-    let (counts, seconds, _) = target.together(producers, |mut producer| {
+    let (counts, seconds, _) = target.run_concurrently(producers, |mut producer| {
         let mut count = 0_u32;
         while start.elapsed() < target.time {
             let due = Instant::now() + interval;
@@ -93,18 +94,22 @@ fn rate(target: &Target, count: u64, interval: Duration, partitions: i32) -> any
 
 /// Runs one fixed-rate producer and a `read_committed` consumer. Returns the timing of each batch, and the
 /// broker's CPU-seconds per GiB.
-fn steady(target: &Target, interval: Duration, partitions: i32) -> anyhow::Result<(Vec<Read>, f64)> {
+fn run_fixed_rate(
+    target: &Target,
+    interval: Duration,
+    partitions: i32,
+) -> anyhow::Result<(Vec<BatchTiming>, f64)> {
     let mut producer = Producer::new(target, "steady".to_owned(), partitions)?;
     let mut reader = Reader::new(target, partitions)?;
-    let writes = u32::try_from(target.time.as_millis() / WRITE_EVERY.as_millis())?;
-    let records = RATE * u64::try_from(WRITE_EVERY.as_millis())? / 1_000 / u64::try_from(partitions)?;
+    let writes = u32::try_from(target.time.as_millis() / WRITE_INTERVAL.as_millis())?;
+    let records = RATE * u64::try_from(WRITE_INTERVAL.as_millis())? / 1_000 / u64::try_from(partitions)?;
 
     let start = Instant::now();
     let mut write = || {
-        for (done, due) in (1..=writes).map(|done| (done, WRITE_EVERY * (done - 1))) {
+        for (done, due) in (1..=writes).map(|done| (done, WRITE_INTERVAL * (done - 1))) {
             std::thread::sleep(due.saturating_sub(start.elapsed()));
             producer.write(records, u64::try_from(due.as_micros())?)?;
-            if done == writes || (WRITE_EVERY * done).as_millis().is_multiple_of(interval.as_millis()) {
+            if done == writes || (WRITE_INTERVAL * done).as_millis().is_multiple_of(interval.as_millis()) {
                 producer.commit()?;
             }
         }
@@ -113,21 +118,23 @@ fn steady(target: &Target, interval: Duration, partitions: i32) -> anyhow::Resul
     let batches = usize::try_from(writes)? * usize::try_from(partitions)?;
     let mut read = || reader.read(batches, start);
 
-    let both: Vec<&mut (dyn FnMut() -> anyhow::Result<Vec<Read>> + Send)> = vec![&mut write, &mut read];
-    let (results, _, cpu) = target.together(both, |client| client())?;
+    let both: Vec<&mut (dyn FnMut() -> anyhow::Result<Vec<BatchTiming>> + Send)> =
+        vec![&mut write, &mut read];
+    let (results, _, cpu) = target.run_concurrently(both, |client| client())?;
     Ok((results.concat(), cpu * GIB / (batches as f64 * records as f64 * 1_024.0)))
 }
 
 /// When a batch was scheduled and when it was read, both relative to the start of the load.
 #[derive(Clone, Copy)]
-struct Read {
+struct BatchTiming {
     due: Duration,
-    at: Duration,
+    read_at: Duration,
 }
 
 /// `since` maps a batch's scheduled time to the start of its latency measurement.
-fn p99_ms(reads: &[Read], since: impl Fn(Duration) -> Duration) -> anyhow::Result<f64> {
-    let mut latencies: Vec<_> = reads.iter().map(|read| read.at.saturating_sub(since(read.due))).collect();
+fn p99_ms(reads: &[BatchTiming], since: impl Fn(Duration) -> Duration) -> anyhow::Result<f64> {
+    let mut latencies: Vec<_> =
+        reads.iter().map(|read| read.read_at.saturating_sub(since(read.due))).collect();
     latencies.sort();
     Ok(latencies.get(latencies.len() * 99 / 100).context("nothing was read")?.as_secs_f64() * 1e3)
 }
@@ -135,16 +142,16 @@ fn p99_ms(reads: &[Read], since: impl Fn(Duration) -> Duration) -> anyhow::Resul
 /// The scheduled time of the last write in the same transaction. No broker can expose a record before then.
 fn last_write_due(due: Duration, interval: Duration) -> Duration {
     let into_transaction = Duration::from_nanos_u128(due.as_nanos() % interval.as_nanos());
-    due - into_transaction + interval - WRITE_EVERY
+    due - into_transaction + interval - WRITE_INTERVAL
 }
 
-fn init(connection: &mut Connection, id: &Str) -> anyhow::Result<(i64, i16)> {
+fn init_producer_id(connection: &mut Connection, id: &Str) -> anyhow::Result<(i64, i16)> {
     let request = InitProducerIdRequest {
         transactional_id: Some(id.clone()),
         transaction_timeout_ms: 60_000,
         ..Default::default()
     };
-    insist(connection, &request, 5, |response| response.error_code)
+    call_with_retry(connection, &request, 5, |response| response.error_code)
         .map(|response| (response.producer_id, response.producer_epoch))
 }
 
@@ -160,7 +167,7 @@ impl Producer {
     fn new(target: &Target, id: String, partitions: i32) -> anyhow::Result<Self> {
         let mut connection = target.connect()?;
         let id = Str::from(id);
-        let producer = init(&mut connection, &id)?;
+        let producer = init_producer_id(&mut connection, &id)?;
         Ok(Self { connection, id, producer, partitions, sequence: 0 })
     }
 
@@ -191,7 +198,7 @@ impl Producer {
             ..Default::default()
         };
 
-        let next = insist(&mut self.connection, &request, 5, |response| response.error_code)?;
+        let next = call_with_retry(&mut self.connection, &request, 5, |response| response.error_code)?;
         (self.producer, self.sequence) = ((next.producer_id, next.producer_epoch), 0);
         Ok(())
     }
@@ -222,7 +229,7 @@ impl Reader {
     }
 
     /// Reads `count` batches.
-    fn read(&mut self, count: usize, start: Instant) -> anyhow::Result<Vec<Read>> {
+    fn read(&mut self, count: usize, start: Instant) -> anyhow::Result<Vec<BatchTiming>> {
         let mut reads = Vec::with_capacity(count);
         while reads.len() < count {
             anyhow::ensure!(
@@ -247,7 +254,7 @@ impl Reader {
                         let value =
                             batch.records()?.next().context("an empty batch")??.value.unwrap_or_default();
                         let due = u64::from_be_bytes(*value.first_chunk().context("a foreign record")?);
-                        reads.push(Read { due: Duration::from_micros(due), at: read_at });
+                        reads.push(BatchTiming { due: Duration::from_micros(due), read_at });
                     }
                 }
             }

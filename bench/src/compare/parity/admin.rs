@@ -48,7 +48,7 @@ impl NodeAdmin {
 
     pub fn connect(&self) -> anyhow::Result<Connection> {
         let timeout = Duration::from_millis(TIMEOUT_MS.into());
-        Connection::open_within(self.address, "parity", timeout)?.encrypted(self.tls.as_ref())
+        Connection::open_with_timeout(self.address, "parity", timeout)?.with_tls(self.tls.as_ref())
     }
 
     pub fn call<R: Request>(&mut self, request: &R, version: i16) -> anyhow::Result<R::Response> {

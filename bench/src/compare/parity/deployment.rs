@@ -14,9 +14,9 @@ use super::client::jobs::{BYSTANDER_PARTITIONS, BYSTANDER_TOPIC, LOAD_TOPIC, lar
 use super::client::protocol::ClientProperties;
 use super::deadline::RunDeadline;
 use super::machine::{DelayedNetwork, LoopDisk, NodeLimits, is_cgroup_v2};
-use crate::compare::durable::tracer;
+use crate::compare::durable::strace_wrapper;
 use crate::compare::scratch::{Identity, Scratch};
-use crate::compare::{Kind, Node, Place};
+use crate::compare::{BrokerKind, Node, NodeSlot};
 
 /// Shorter waits than the defaults, so that their effects show within a case.
 const SETTINGS: [(&str, &str); 5] = [
@@ -56,7 +56,12 @@ impl NodeHost {
 
 impl ParityDeployment {
     /// Creates the machines and starts the nodes. They are not ready when this returns.
-    pub fn start(case: &ParityCase, kind: Kind, options: &Options, logs: &Path) -> anyhow::Result<Self> {
+    pub fn start(
+        case: &ParityCase,
+        kind: BrokerKind,
+        options: &Options,
+        logs: &Path,
+    ) -> anyhow::Result<Self> {
         let directory = Scratch::create(&options.disk, "parity")?;
         let identity = case.cluster.tls.then(|| Identity::create(&directory)).transpose()?;
         let tls = identity.as_ref().map(resuming_tls).transpose()?;
@@ -66,7 +71,8 @@ impl ParityDeployment {
         let logs = logs.to_owned();
         let mut deployment = Self { case: case.clone(), hosts, network, identity, tls, logs, directory };
         for index in 0..case.cluster.nodes {
-            let host = deployment.create_host(kind, options, Place { index, nodes: case.cluster.nodes })?;
+            let host =
+                deployment.create_host(kind, options, NodeSlot { index, nodes: case.cluster.nodes })?;
             deployment.hosts.push(host);
         }
 
@@ -79,7 +85,7 @@ impl ParityDeployment {
         Ok(deployment)
     }
 
-    fn create_host(&self, kind: Kind, options: &Options, place: Place) -> anyhow::Result<NodeHost> {
+    fn create_host(&self, kind: BrokerKind, options: &Options, place: NodeSlot) -> anyhow::Result<NodeHost> {
         let path = |name: &str| self.directory.path().join(format!("node{}-{name}", place.index + 1));
         let disks = (0..self.case.cluster.disks).map(|disk| LoopDisk::mount(path(&format!("disk{disk}"))));
         let disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
@@ -96,18 +102,18 @@ impl ParityDeployment {
         let node = Node::configure(kind, path("home"), &options.programs, place, &properties)?;
 
         let mut limits = NodeLimits::new(place.index);
-        if kind == Kind::Ottla && self.case.machine.memory_limit {
+        if kind == BrokerKind::Ottla && self.case.machine.memory_limit {
             limits.limit_memory(self.case.recommended_memory())?;
         }
         Ok(NodeHost { node, limits, disks, advertised, wrapper: self.wrapper(kind, options) })
     }
 
-    fn wrapper(&self, kind: Kind, options: &Options) -> Vec<String> {
+    fn wrapper(&self, kind: BrokerKind, options: &Options) -> Vec<String> {
         let machine = &self.case.machine;
         let variable = match kind {
-            Kind::Ottla => format!("TOKIO_WORKER_THREADS={}", machine.workers),
+            BrokerKind::Ottla => format!("TOKIO_WORKER_THREADS={}", machine.workers),
             // The class archive of `tests/setup.sh` shortens the start. The JVM ignores it if it is missing.
-            Kind::Apache => {
+            BrokerKind::Apache => {
                 let archive = options.programs.peers.join("kafka/broker.jsa");
                 format!("JAVA_TOOL_OPTIONS=\"-XX:SharedArchiveFile={}\"", archive.display())
             }
@@ -115,7 +121,7 @@ impl ParityDeployment {
 
         let mut wrapper = vec!["env".to_owned(), variable];
         if machine.fsync_delay_ms > 0 {
-            wrapper.extend(tracer(Path::new("/dev/null"), machine.fsync_delay_ms));
+            wrapper.extend(strace_wrapper(Path::new("/dev/null"), machine.fsync_delay_ms));
         }
         wrapper
     }

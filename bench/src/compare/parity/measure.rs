@@ -16,7 +16,7 @@ use super::isr_watch::IsrWatch;
 use super::machine::LoopDisk;
 use super::outcome::{ParityMetric, Problem, SideOutcome};
 use super::tally::{ClientTally, Promises};
-use crate::compare::Kind;
+use crate::compare::BrokerKind;
 
 /// Records per second.
 const BYSTANDER_RATE: f64 = 100.0;
@@ -56,7 +56,7 @@ impl AttemptPlan<'_> {
     /// An error means that this machine cannot run the case. A broker's failure is part of the outcome.
     pub fn measure(
         self,
-        kind: Kind,
+        kind: BrokerKind,
         reference_peak: Option<f64>,
         deadline: RunDeadline,
     ) -> anyhow::Result<SideOutcome> {

@@ -37,7 +37,7 @@ use self::measure::AttemptPlan;
 use self::outcome::{CaseResult, CaseVerdict, ParityAttempt, ParityMetric};
 use self::results::ResultDirectory;
 use super::scratch::Scratch;
-use super::{Kind, Programs};
+use super::{BrokerKind, BrokerOptions};
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
@@ -51,7 +51,7 @@ pub struct Options {
     pub print: bool,
     /// The brokers
     #[command(flatten)]
-    pub programs: Programs,
+    pub programs: BrokerOptions,
     /// Seconds of load before the first measurement
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..))]
     pub warm_up: u8,
@@ -93,7 +93,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
     run_cases(cases, &options)
 }
 
-fn check_machine(programs: &Programs) -> anyhow::Result<()> {
+fn check_machine(programs: &BrokerOptions) -> anyhow::Result<()> {
     ensure!(geteuid().is_root(), "the cases mount file systems and create cgroups; run them as root");
     machine::execute(Command::new("strace").arg("--version"))?;
 
@@ -165,15 +165,15 @@ fn attempt(plan: AttemptPlan<'_>) -> anyhow::Result<ParityAttempt> {
     let start = Instant::now();
     let limit = Duration::from_secs(155 + 4 * load_seconds);
 
-    let apache = plan.measure(Kind::Apache, None, RunDeadline(start + limit.mul_f64(0.58)))?;
+    let apache = plan.measure(BrokerKind::Apache, None, RunDeadline(start + limit.mul_f64(0.58)))?;
     check_interrupt()?;
 
     let peak = apache.metrics.get(&ParityMetric::Peak).copied();
-    let ottla = plan.measure(Kind::Ottla, peak, RunDeadline(start + limit))?;
+    let ottla = plan.measure(BrokerKind::Ottla, peak, RunDeadline(start + limit))?;
     Ok(ParityAttempt { apache, ottla })
 }
 
-fn build_of(programs: &Programs) -> anyhow::Result<String> {
+fn build_of(programs: &BrokerOptions) -> anyhow::Result<String> {
     let path = programs.ottla()?;
     let binary =
         std::fs::read(&path).with_context(|| format!("cannot read {}; check --ottla", path.display()))?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::client::protocol::{ClientEvent, ClientJob, FlushOutcome, PlacedRecord, RUN};
 use super::outcome::{Problem, Problems};
-use crate::checker::{Deliveries, Judge, Ledger, LogRecord};
+use crate::checker::{Deliveries, Ledger, LogChecker, LogRecord};
 use crate::record::RecordId;
 
 /// What a client's settings promise.
@@ -136,11 +136,12 @@ impl ClientTally {
         let aborted = self.log.iter().filter(|record| self.is_aborted(record)).count() as u64;
 
         let ledgers = self.producers.drain(..).map(|producer| producer.ledger).collect();
-        let mut judge = Judge::new(RUN, ledgers, self.groups.drain(..).map(|(group, _)| group).collect());
+        let mut judge =
+            LogChecker::new(RUN, ledgers, self.groups.drain(..).map(|(group, _)| group).collect());
         for record in &self.log {
             let partition = record.partition;
             let offset = record.offset;
-            judge.found(LogRecord { partition, offset, id: Some(id_of(record)), whole: true });
+            judge.check_record(LogRecord { partition, offset, id: Some(id_of(record)), is_intact: true });
         }
         let verdict = judge.verdict();
 
@@ -169,7 +170,7 @@ impl ClientTally {
         if let Some((deliveries, frontier)) = self.groups.get_mut(group)
             && !self.job.shares_key(record.number)
         {
-            deliveries.given(record.partition, record.offset, id_of(&record));
+            deliveries.record_delivery(record.partition, record.offset, id_of(&record));
             frontier.advance(&record);
         }
     }
@@ -177,13 +178,13 @@ impl ClientTally {
     fn flushed(&mut self, index: u32, count: u64, outcome: FlushOutcome) {
         let Some(producer) = self.producers.get_mut(index as usize) else { return };
         let numbers = std::mem::replace(&mut producer.flushed, count)..count;
-        numbers.clone().for_each(|number| producer.ledger.sent(self.job.partition_of(index, number)));
+        numbers.clone().for_each(|number| producer.ledger.record_send(self.job.partition_of(index, number)));
 
         let acked = std::mem::take(&mut producer.unflushed);
         match outcome {
             FlushOutcome::Committed => {
                 for record in acked.iter().filter(|record| !self.job.shares_key(record.number)) {
-                    producer.ledger.acked(record.number, record.offset);
+                    producer.ledger.record_ack(record.number, record.offset);
                     self.expected.advance(record);
                 }
             }

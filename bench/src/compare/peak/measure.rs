@@ -10,9 +10,9 @@ use super::topic::{Topic, check_single_broker};
 use super::{Contender, Options};
 use crate::client::Target;
 use crate::compare::floor_process::FloorProcess;
-use crate::compare::phase::Phase;
+use crate::compare::phase::LoadRun;
 use crate::compare::scratch::{Identity, Scratch};
-use crate::compare::{BROKER_CPU, GENERATOR_CPU, Kind, Node, Place, Programs, READY};
+use crate::compare::{BROKER_CPU, BrokerKind, BrokerOptions, GENERATOR_CPU, Node, NodeSlot, READY_TIMEOUT};
 use crate::load::MB;
 use crate::usage;
 
@@ -51,18 +51,18 @@ pub(super) fn run(contender: Contender<'_>, load: Load, options: &Options) -> an
         cpu_seconds_per_gib: phase.cpu_per_gib(),
         broker_cores: phase.cpu / seconds,
         client_cores: phase.outcome.cpu / seconds,
-        other_cores: phase.others,
+        other_cores: phase.other_cores,
         rss_mb: phase.resident as f64 / MB,
         seconds,
     })
 }
 
 impl Measurement<'_> {
-    fn ottla(&self) -> anyhow::Result<Phase> {
+    fn ottla(&self) -> anyhow::Result<LoadRun> {
         let options = self.options;
         let identity = Identity::create(&self.scratch)?;
         let ottla = options.broker.as_deref().map(std::path::absolute).transpose()?;
-        let programs = Programs { ottla, peers: Default::default(), port: options.port };
+        let programs = BrokerOptions { ottla, peers: Default::default(), port: options.port };
         let mut target = identity.target(format!("127.0.0.1:{}", options.port));
         let mut properties =
             vec![("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "1000")];
@@ -76,7 +76,8 @@ impl Measurement<'_> {
         // Another broker on this port would be measured in Ottla's place.
         std::net::TcpListener::bind(&target.bootstrap).with_context(|| format!("--port {}", options.port))?;
         let home = self.scratch.path().join("node");
-        let mut node = Node::format(Kind::Ottla, home.clone(), &programs, Place::ALONE, &properties)?;
+        let mut node =
+            Node::format(BrokerKind::Ottla, home.clone(), &programs, NodeSlot::STANDALONE, &properties)?;
 
         let output = std::fs::read_to_string(home.join("format.log"))?;
         for warning in output.lines().filter_map(|line| line.strip_prefix("ottla-broker: ")) {
@@ -87,10 +88,10 @@ impl Measurement<'_> {
         }
 
         node.start(Some(BROKER_CPU))?;
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while let Err(error) = check_single_broker(&target) {
             node.pid()?;
-            ensure!(Instant::now() < deadline, "the broker is not ready after {READY:?}: {error:#}");
+            ensure!(Instant::now() < deadline, "the broker is not ready after {READY_TIMEOUT:?}: {error:#}");
             std::thread::sleep(Duration::from_millis(20));
         }
 
@@ -99,7 +100,7 @@ impl Measurement<'_> {
         node.pid().and(phase)
     }
 
-    fn floor(&self) -> anyhow::Result<Phase> {
+    fn floor(&self) -> anyhow::Result<LoadRun> {
         let port = self.options.port;
         let identity = Identity::create(&self.scratch)?;
         let mut arguments = vec![
@@ -117,7 +118,7 @@ impl Measurement<'_> {
         self.flood(&target, &pids, "load", 1)
     }
 
-    fn running(&self, running: &Running) -> anyhow::Result<Phase> {
+    fn running(&self, running: &Running) -> anyhow::Result<LoadRun> {
         let free = self.free_bytes()?;
         let phase = self.broker(&running.target(self.options), &running.pids)?;
         ensure!(
@@ -139,7 +140,7 @@ impl Measurement<'_> {
         Ok(phase)
     }
 
-    fn broker(&self, target: &Target, pids: &[u32]) -> anyhow::Result<Phase> {
+    fn broker(&self, target: &Target, pids: &[u32]) -> anyhow::Result<LoadRun> {
         let configs = [
             ("segment.bytes", SEGMENT_BYTES),
             ("retention.bytes", self.retention().unwrap_or("-1")),
@@ -157,7 +158,7 @@ impl Measurement<'_> {
         Ok(phase)
     }
 
-    fn flood(&self, target: &Target, pids: &[u32], topic: &str, divisor: u32) -> anyhow::Result<Phase> {
+    fn flood(&self, target: &Target, pids: &[u32], topic: &str, divisor: u32) -> anyhow::Result<LoadRun> {
         let seconds = f64::from(self.options.seconds) / f64::from(divisor);
         let mut arguments: Vec<_> = ["flood", "--topic-exists", "--ramp=0"].map(str::to_owned).into();
         arguments.extend([
@@ -171,7 +172,7 @@ impl Measurement<'_> {
         ]);
         arguments.extend(target.settings.iter().map(|(key, value)| format!("--client={key}={value}")));
 
-        Phase::of_processes(pids, &arguments, Some(GENERATOR_CPU), self.scratch.path(), seconds + 30.0)
+        LoadRun::run_with_pids(pids, &arguments, Some(GENERATOR_CPU), self.scratch.path(), seconds + 30.0)
     }
 
     fn retention(&self) -> Option<&'static str> {

@@ -13,7 +13,7 @@ use clap::value_parser;
 
 use self::report::{Load, Report};
 use self::running::Running;
-use crate::client::pair;
+use crate::client::parse_key_value;
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
@@ -22,7 +22,7 @@ pub struct Options {
     #[arg(long, alias = "ottla", value_name = "FILE")]
     broker: Option<PathBuf>,
     /// Additional property of Ottla's node
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     broker_config: Vec<(String, String)>,
     /// Use mTLS, and also measure the floor
     #[arg(long)]
@@ -31,7 +31,7 @@ pub struct Options {
     #[arg(long, value_name = "NAME=HOST:PORT,PID[,PID]")]
     running: Vec<Running>,
     /// PEM files for running brokers: ssl.ca.location, ssl.certificate.location and ssl.key.location
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair, requires = "tls")]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value, requires = "tls")]
     client: Vec<(String, String)>,
     /// Record sizes in bytes
     #[arg(long, value_delimiter = ',', default_value = "100,1024")]

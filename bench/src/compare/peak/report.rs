@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::Serialize;
 
-use crate::compare::results::{median, ratio_of, spread};
+use crate::compare::results::{format_ratio, format_with_range, median};
 
 /// A client that uses this much of its core may be the bottleneck.
 const SATURATED: f64 = 0.9;
@@ -110,9 +110,11 @@ impl Report {
 
     fn cells(&self, load: Load, metric: Metric) -> Vec<String> {
         let columns: Vec<_> = self.contenders.iter().map(|name| self.values(load, name, metric)).collect();
-        let spreads = columns.iter().map(|values| Some(spread(median(values)?, values)));
+        let spreads = columns.iter().map(|values| Some(format_with_range(median(values)?, values)));
         let ratios = columns.iter().skip(1).map(|other| {
-            Some(median(columns.first()?)? / median(other)?).filter(|ratio| ratio.is_finite()).map(ratio_of)
+            Some(median(columns.first()?)? / median(other)?)
+                .filter(|ratio| ratio.is_finite())
+                .map(format_ratio)
         });
         spreads.chain(ratios).map(Option::unwrap_or_default).collect()
     }

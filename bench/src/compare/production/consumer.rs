@@ -11,7 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use super::deployment::{Deployment, TIMEOUT, TOPIC};
 use super::load::Load;
 use super::tool::{Tool, check_consumed, consumed};
-use crate::client::{Complaints, Target};
+use crate::client::{ClientErrorLogger, Target};
 
 pub(super) enum Consumer {
     Tool(Tool),
@@ -60,7 +60,8 @@ impl Librdkafka {
     fn start(target: &Target) -> anyhow::Result<Self> {
         let mut config = target.config();
         config.set("group.id", "sessionless").set("auto.offset.reset", "earliest");
-        let client: BaseConsumer<_> = config.create_with_context(Complaints::of("consumer".to_owned()))?;
+        let client: BaseConsumer<_> =
+            config.create_with_context(ClientErrorLogger::new("consumer".to_owned()))?;
         client.subscribe(&[TOPIC])?;
 
         let progress = Arc::new(Progress::default());

@@ -11,7 +11,7 @@ use super::tool::Tool;
 use crate::client::Target;
 use crate::compare::floor_process::FloorProcess;
 use crate::compare::scratch::{Identity, Scratch};
-use crate::compare::{Cluster, Kind, Programs};
+use crate::compare::{BrokerKind, BrokerOptions, Cluster};
 use crate::connection::Connection;
 
 /// The time limit of a step, in addition to its planned duration.
@@ -30,8 +30,8 @@ const SETTINGS: [(&str, &str); 3] = [
 pub(super) enum Server {
     /// `formatted` keeps a copy of each node's newly formatted log directory.
     Broker {
-        kind: Kind,
-        programs: Programs,
+        kind: BrokerKind,
+        programs: BrokerOptions,
         formatted: Scratch,
     },
     Floor {
@@ -145,7 +145,7 @@ impl Deployment {
         let tls = self.target.tls()?;
         let nodes = usize::from(NODES);
         for node in cluster.nodes() {
-            let mut connection = Connection::open(node.address(), "bench")?.encrypted(tls.as_ref())?;
+            let mut connection = Connection::open(node.address(), "bench")?.with_tls(tls.as_ref())?;
             let metadata = connection.call(&MetadataRequest { topics: None, ..Default::default() }, 9)?;
             ensure!(metadata.brokers.len() == nodes, "{} brokers are available", metadata.brokers.len());
 

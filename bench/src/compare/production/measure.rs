@@ -111,10 +111,10 @@ fn with_usage<T>(
     step: impl FnOnce(&Deployment) -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, f64, f64)> {
     let before = total_cpu_seconds(&deployment.pids()?)?;
-    let memory = MemoryPeak::follow(deployment.pids()?);
+    let memory = MemoryPeak::start(deployment.pids()?);
     let result = step(deployment);
     let after = deployment.pids().and_then(|pids| total_cpu_seconds(&pids));
-    let rss = memory.end() as f64 / MB;
+    let rss = memory.finish() as f64 / MB;
     // A node's exit is reported first, because it explains a client's failure.
     let cpu = after? - before;
     Ok((result?, cpu, rss))

@@ -20,7 +20,7 @@ use self::deployment::{Deployment, Server};
 use self::load::{Load, Rate};
 use self::report::{Contender, Report};
 use super::scratch::Scratch;
-use super::{Kind, Programs};
+use super::{BrokerKind, BrokerOptions};
 
 const LOADS: &str = "10x1,1000x1,10000x1,5000xidle,100x10,100xpeak,1000x1-sessionless";
 
@@ -100,9 +100,9 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let programs = Programs { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
+    let programs = BrokerOptions { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
     let client = resolve(&programs.ottla()?)?;
-    let contenders = contenders(options, Programs { ottla: Some(client.clone()), ..programs })?;
+    let contenders = contenders(options, BrokerOptions { ottla: Some(client.clone()), ..programs })?;
 
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
@@ -128,20 +128,20 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn contenders(options: &Options, current: Programs) -> anyhow::Result<Vec<(Contender, Server)>> {
+fn contenders(options: &Options, current: BrokerOptions) -> anyhow::Result<Vec<(Contender, Server)>> {
     let broker = |contender: Contender, kind, programs| {
         let formatted = Scratch::create(&options.disk, &format!("{contender:?}"))?;
         anyhow::Ok((contender, Server::Broker { kind, programs, formatted }))
     };
 
-    let mut all = vec![broker(Contender::Ottla, Kind::Ottla, current.clone())?];
+    let mut all = vec![broker(Contender::Ottla, BrokerKind::Ottla, current.clone())?];
     if let Some(peers) = &options.peers {
-        let programs = Programs { peers: resolve(peers)?, ..current.clone() };
-        all.push(broker(Contender::Apache, Kind::Apache, programs)?);
+        let programs = BrokerOptions { peers: resolve(peers)?, ..current.clone() };
+        all.push(broker(Contender::Apache, BrokerKind::Apache, programs)?);
     }
     if let Some(before) = &options.before {
-        let programs = Programs { ottla: Some(resolve(before)?), ..current };
-        all.push(broker(Contender::Before, Kind::Ottla, programs)?);
+        let programs = BrokerOptions { ottla: Some(resolve(before)?), ..current };
+        all.push(broker(Contender::Before, BrokerKind::Ottla, programs)?);
     }
     all.extend(options.floor.then_some((Contender::Floor, Server::Floor { port: options.port })));
     Ok(all)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::load::{Load, Rate};
-use crate::compare::results::{median, ratio_of, spread};
+use crate::compare::results::{format_ratio, format_with_range, median};
 use crate::plot::{self, Line, Panel};
 
 /// The limit on Ottla's CPU at 1 MB/s with 1,000 partitions, relative to 10 partitions.
@@ -94,7 +94,7 @@ impl Metric {
         Some(if self == Self::Cores {
             format!("{median:.3} ({min:.3}–{max:.3})")
         } else {
-            spread(median, values)
+            format_with_range(median, values)
         })
     }
 }
@@ -163,7 +163,7 @@ impl Report {
 
         for ((load, metric), row) in &self.rows {
             let values = contenders.iter().map(|contender| metric.cell(row.get(contender)?));
-            let ratios = others().map(|contender| ratio(row, *contender).map(ratio_of));
+            let ratios = others().map(|contender| ratio(row, *contender).map(format_ratio));
             let cells: Vec<_> = values.chain(ratios).map(Option::unwrap_or_default).collect();
             let _ = writeln!(text, "| {load} | {} | {} |", metric.title(), cells.join(" | "));
         }

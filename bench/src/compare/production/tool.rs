@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
-use crate::compare::prepared;
+use crate::compare::child_command;
 
 /// A child process that is killed on drop.
 pub(super) struct Tool {
@@ -26,7 +26,7 @@ pub(super) struct Produced {
 impl Tool {
     pub fn spawn(command: &[String], log: &Path) -> anyhow::Result<Self> {
         let file = File::create(log)?;
-        let child = prepared(command, None)?.stdout(file.try_clone()?).stderr(file).spawn()?;
+        let child = child_command(command, None)?.stdout(file.try_clone()?).stderr(file).spawn()?;
         Ok(Self { child, log: log.to_owned() })
     }
 

@@ -7,9 +7,9 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use self::server::{Listener, Server};
-use super::phase::Phase;
-use super::results::{median, spread};
-use super::{Kind, Programs};
+use super::phase::LoadRun;
+use super::results::{format_with_range, median};
+use super::{BrokerKind, BrokerOptions};
 
 /// The number of clients in a connection storm.
 const CLIENTS: usize = 5000;
@@ -23,7 +23,7 @@ const SMALL_FLOOD: &str = "flood --batch=16384";
 pub struct Options {
     /// The brokers
     #[command(flatten)]
-    pub programs: Programs,
+    pub programs: BrokerOptions,
     /// Another Ottla build to compare with over plaintext
     #[arg(long, value_name = "FILE")]
     pub before: Option<PathBuf>,
@@ -52,14 +52,14 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<String> {
     let mut table = Table::default();
     if !options.without_tls {
-        encryption(options, &mut table)?;
+        compare_tls(options, &mut table)?;
     }
 
-    let mut secured = Server::guarded(options, 0)?;
-    let unsecured = Server::open(options, 1)?;
-    secured.load("pour", Listener::Plain, 1, 1.0)?;
-    secured.make_entries(1000)?;
-    side_by_side(
+    let mut secured = Server::with_scram_and_acls(options, 0)?;
+    let unsecured = Server::unsecured(options, 1)?;
+    secured.run_load("pour", Listener::Plain, 1, 1.0)?;
+    secured.create_user_and_acls(1000)?;
+    compare_concurrently(
         "SCRAM and 1,000 ACLs / neither",
         (secured, Listener::Scram),
         unsecured,
@@ -68,57 +68,57 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     )?;
 
     if let Some(before) = &options.before {
-        let programs = Programs { ottla: Some(before.clone()), ..options.programs.clone() };
-        let before = Server::open(&Options { programs, ..options.clone() }, 1)?;
-        side_by_side(
+        let programs = BrokerOptions { ottla: Some(before.clone()), ..options.programs.clone() };
+        let before = Server::unsecured(&Options { programs, ..options.clone() }, 1)?;
+        compare_concurrently(
             "plain text, this build / before",
-            (Server::open(options, 0)?, Listener::Plain),
+            (Server::unsecured(options, 0)?, Listener::Plain),
             before,
             options,
             &mut table,
         )?;
     }
 
-    Ok(table.text())
+    Ok(table.to_markdown())
 }
 
 /// Measures both brokers alternately, each on one CPU, with TLS 1.3 and client certificates.
-fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
-    let mut ottla = Server::encrypted(Kind::Ottla, options, 0)?;
-    let mut apache = Server::encrypted(Kind::Apache, options, 1)?;
+fn compare_tls(options: &Options, table: &mut Table) -> anyhow::Result<()> {
+    let mut ottla = Server::with_tls(BrokerKind::Ottla, options, 0)?;
+    let mut apache = Server::with_tls(BrokerKind::Apache, options, 1)?;
     for (load, rate) in [("flood", 0), (SMALL_FLOOD, 0), ("pour", RATE)] {
-        apache.load(load, Listener::Tls, rate, options.warm_up / 3.0)?;
+        apache.run_load(load, Listener::Tls, rate, options.warm_up / 3.0)?;
     }
 
     for _ in 0..options.rounds {
-        let mut run_both = |load, rate| -> anyhow::Result<[Phase; 2]> {
+        let mut run_both = |load, rate| -> anyhow::Result<[LoadRun; 2]> {
             Ok([
-                ottla.load(load, Listener::Tls, rate, options.seconds)?,
-                apache.load(load, Listener::Tls, rate, options.seconds)?,
+                ottla.run_load(load, Listener::Tls, rate, options.seconds)?,
+                apache.run_load(load, Listener::Tls, rate, options.seconds)?,
             ])
         };
 
         let steady = run_both("pour", RATE)?;
         let peak = run_both("flood", 0)?.map(|phase| phase.outcome.rate);
         let small = run_both(SMALL_FLOOD, 0)?.map(|phase| phase.outcome.rate);
-        table.note_steady("TLS, Ottla / Apache", &steady);
-        table.note("TLS, Ottla / Apache: peak, MB/s", peak);
-        table.note("TLS, Ottla / Apache: peak in batches of 16 KiB, MB/s", small);
+        table.record_fixed_rate("TLS, Ottla / Apache", &steady);
+        table.record("TLS, Ottla / Apache: peak, MB/s", peak);
+        table.record("TLS, Ottla / Apache: peak in batches of 16 KiB, MB/s", small);
 
-        let plain = ottla.load("flood", Listener::Plain, 0, options.seconds)?;
-        table.note("Ottla, TLS / plain text: peak, MB/s", [peak[0], plain.outcome.rate]);
+        let plain = ottla.run_load("flood", Listener::Plain, 0, options.seconds)?;
+        table.record("Ottla, TLS / plain text: peak, MB/s", [peak[0], plain.outcome.rate]);
     }
 
-    table.note(
+    table.record(
         "TLS, Ottla / Apache: 5,000 clients connect, s",
-        [ottla.storm(CLIENTS)?, apache.storm(CLIENTS)?],
+        [ottla.time_connection_storm(CLIENTS)?, apache.time_connection_storm(CLIENTS)?],
     );
     Ok(())
 }
 
 /// Runs the same load on two nodes concurrently, so that noise affects both equally. Alternating runs vary by
 /// more than the few percent being measured.
-fn side_by_side(
+fn compare_concurrently(
     title: &str,
     (mut one, listener): (Server, Listener),
     mut other: Server,
@@ -126,20 +126,20 @@ fn side_by_side(
     table: &mut Table,
 ) -> anyhow::Result<()> {
     let mut run_both = |load, rate| {
-        std::thread::scope(|scope| -> anyhow::Result<[Phase; 2]> {
-            let first = scope.spawn(|| one.load(load, listener, rate, options.seconds));
-            let second = other.load(load, Listener::Plain, rate, options.seconds)?;
+        std::thread::scope(|scope| -> anyhow::Result<[LoadRun; 2]> {
+            let first = scope.spawn(|| one.run_load(load, listener, rate, options.seconds));
+            let second = other.run_load(load, Listener::Plain, rate, options.seconds)?;
             Ok([first.join().map_err(|_| anyhow::anyhow!("a load's thread panicked"))??, second])
         })
     };
 
     for _ in 0..options.rounds {
-        table.note_steady(title, &run_both("pour", RATE)?);
+        table.record_fixed_rate(title, &run_both("pour", RATE)?);
     }
 
     // `flood` does not support SASL.
     for _ in (0..options.rounds).filter(|_| listener == Listener::Plain) {
-        table.note(
+        table.record(
             &format!("{title}: peak on a shared CPU, MB/s"),
             run_both("flood", 0)?.map(|phase| phase.outcome.rate),
         );
@@ -152,25 +152,28 @@ fn side_by_side(
 struct Table(Vec<(String, Vec<[f64; 2]>)>);
 
 impl Table {
-    fn note(&mut self, label: &str, pair: [f64; 2]) {
+    fn record(&mut self, label: &str, pair: [f64; 2]) {
         match self.0.iter_mut().find(|(existing, _)| existing == label) {
             Some((_, pairs)) => pairs.push(pair),
             None => self.0.push((label.to_owned(), vec![pair])),
         }
     }
 
-    fn note_steady(&mut self, title: &str, phases: &[Phase; 2]) {
-        self.note(&format!("{title}: CPU-s per GiB"), phases.each_ref().map(Phase::cpu_per_gib));
-        self.note(&format!("{title}: p99, ms"), phases.each_ref().map(|phase| phase.outcome.latency.p99_ms));
-        self.note(&format!("{title}: RSS, MB"), phases.each_ref().map(|phase| phase.resident as f64 / 1e6));
+    fn record_fixed_rate(&mut self, title: &str, phases: &[LoadRun; 2]) {
+        self.record(&format!("{title}: CPU-s per GiB"), phases.each_ref().map(LoadRun::cpu_per_gib));
+        self.record(
+            &format!("{title}: p99, ms"),
+            phases.each_ref().map(|phase| phase.outcome.latency.p99_ms),
+        );
+        self.record(&format!("{title}: RSS, MB"), phases.each_ref().map(|phase| phase.resident as f64 / 1e6));
     }
 
-    fn text(&self) -> String {
+    fn to_markdown(&self) -> String {
         let mut text = "| first / second | first | second | ratio |\n|---|---|---|---|\n".to_owned();
         for (label, pairs) in &self.0 {
             let cell = |select: fn(&[f64; 2]) -> f64| {
                 let values: Vec<_> = pairs.iter().map(select).collect();
-                median(&values).map(|median| spread(median, &values)).unwrap_or_default()
+                median(&values).map(|median| format_with_range(median, &values)).unwrap_or_default()
             };
             let _ = writeln!(
                 text,

@@ -16,14 +16,14 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::Options;
 use crate::client::Target;
-use crate::compare::phase::Phase;
-use crate::compare::{BOUNDED, BROKER_CPU, Cluster, GENERATOR_CPU, Kind, Programs};
+use crate::compare::phase::LoadRun;
+use crate::compare::{BROKER_CPU, BrokerKind, BrokerOptions, Cluster, GENERATOR_CPU, TMPFS_TOPIC_CONFIGS};
 use crate::connection::Connection;
 
 /// Ports per node: the usual three, followed by the secured listener's port.
 const PORTS: u16 = 4;
 /// The number of concurrent handshakes in a connection storm.
-const AT_ONCE: usize = 250;
+const CONCURRENT_HANDSHAKES: usize = 250;
 /// Used as the user name, the password and the topic name.
 const NAME: &str = "bench";
 
@@ -43,22 +43,22 @@ pub(super) struct Server {
 
 impl Server {
     /// Starts Ottla without security. Concurrent nodes need distinct values of `slot`.
-    pub(super) fn open(options: &Options, slot: u16) -> anyhow::Result<Self> {
-        Self::start(Kind::Ottla, options, slot, None, &[])
+    pub(super) fn unsecured(options: &Options, slot: u16) -> anyhow::Result<Self> {
+        Self::start(BrokerKind::Ottla, options, slot, None, &[])
     }
 
     /// Starts Ottla with SCRAM and the authorizer.
-    pub(super) fn guarded(options: &Options, slot: u16) -> anyhow::Result<Self> {
+    pub(super) fn with_scram_and_acls(options: &Options, slot: u16) -> anyhow::Result<Self> {
         let settings = [
             ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", "User:ANONYMOUS"),
         ];
-        Self::start(Kind::Ottla, options, slot, Some("SASL_PLAINTEXT"), &settings)
+        Self::start(BrokerKind::Ottla, options, slot, Some("SASL_PLAINTEXT"), &settings)
     }
 
     /// Starts a node with TLS. The node and its clients present the same certificate.
-    pub(super) fn encrypted(kind: Kind, options: &Options, slot: u16) -> anyhow::Result<Self> {
+    pub(super) fn with_tls(kind: BrokerKind, options: &Options, slot: u16) -> anyhow::Result<Self> {
         let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
         let pem = generated.signing_key.serialize_pem() + &generated.cert.pem();
         let line = pem.replace('\n', "\\n");
@@ -81,7 +81,7 @@ impl Server {
     }
 
     fn start(
-        kind: Kind,
+        kind: BrokerKind,
         options: &Options,
         slot: u16,
         secured: Option<&str>,
@@ -106,7 +106,7 @@ impl Server {
             std::path::absolute(&options.tmpfs)?.join(format!("ottla-bench-{}-{slot}", std::process::id()));
         std::fs::create_dir_all(&home)?;
 
-        let programs = Programs { port, ..options.programs.clone() };
+        let programs = BrokerOptions { port, ..options.programs.clone() };
         let mut cluster = Cluster::format(kind, &home, &programs, 1, &[&common, extra_properties].concat())?;
         cluster.start(Some(BROKER_CPU))?;
         Ok(Self { cluster, home })
@@ -114,15 +114,15 @@ impl Server {
 
     /// Creates the user and `count` ACLs for it. Half of the ACLs are prefixed, and one allows access to the
     /// topic.
-    pub(super) fn make_entries(&self, count: usize) -> anyhow::Result<()> {
-        let mut admin = Connection::open(self.cluster.first()?, NAME)?;
+    pub(super) fn create_user_and_acls(&self, count: usize) -> anyhow::Result<()> {
+        let mut admin = Connection::open(self.cluster.first_address()?, NAME)?;
         let user = ScramCredentialUpsertion {
             name: NAME.into(),
             mechanism: 2,
             iterations: 4096,
             salt: NAME.into(),
             salted_password: ScramHash::Sha512
-                .salted(NAME, NAME.as_bytes(), NonZeroU32::try_from(4096)?)
+                .salted_password(NAME, NAME.as_bytes(), NonZeroU32::try_from(4096)?)
                 .into(),
             ..Default::default()
         };
@@ -173,7 +173,7 @@ impl Server {
             ],
         };
 
-        let bootstrap = format!("127.0.0.1:{}", self.cluster.first()?.port() + PORTS - 1);
+        let bootstrap = format!("127.0.0.1:{}", self.cluster.first_address()?.port() + PORTS - 1);
         Ok(Target {
             bootstrap,
             settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
@@ -182,35 +182,35 @@ impl Server {
 
     /// Runs a load with 1 KiB values at `rate` MB/s. `load` is `pour` or `flood`, optionally followed by
     /// flags.
-    pub(super) fn load(
+    pub(super) fn run_load(
         &mut self,
         load: &str,
         listener: Listener,
         rate: u32,
         seconds: f64,
-    ) -> anyhow::Result<Phase> {
+    ) -> anyhow::Result<LoadRun> {
         let Target { bootstrap, settings } = self.target(listener)?;
         let command = format!(
             "{load} --bootstrap={bootstrap} --topic={NAME} --partitions=4 --rate={rate} --seconds={seconds} --ramp=1"
         );
         let mut arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
-        arguments.extend(BOUNDED.map(|config| format!("--topic-config={config}")));
+        arguments.extend(TMPFS_TOPIC_CONFIGS.map(|config| format!("--topic-config={config}")));
         arguments.extend(settings.iter().map(|(key, value)| format!("--client={key}={value}")));
 
         let phase =
-            Phase::of(&mut self.cluster, &arguments, Some(GENERATOR_CPU), &self.home, seconds + 120.0)?;
+            LoadRun::run(&mut self.cluster, &arguments, Some(GENERATOR_CPU), &self.home, seconds + 120.0)?;
         anyhow::ensure!(phase.outcome.failed == 0, "{} records have failed", phase.outcome.failed);
         Ok(phase)
     }
 
     /// Returns the seconds until all clients have completed the TLS handshake and fetched metadata. They all
     /// stay connected until then.
-    pub(super) fn storm(&self, clients: usize) -> anyhow::Result<f64> {
+    pub(super) fn time_connection_storm(&self, clients: usize) -> anyhow::Result<f64> {
         let target = self.target(Listener::Tls)?;
         let address = target.bootstrap.parse::<SocketAddr>()?;
         let tls = target.tls()?;
         let connect = |_| -> anyhow::Result<Connection> {
-            let mut connection = Connection::open(address, NAME)?.encrypted(tls.as_ref())?;
+            let mut connection = Connection::open(address, NAME)?.with_tls(tls.as_ref())?;
             connection.call(&ApiVersionsRequest::default(), 0)?;
             connection.call(&MetadataRequest::default(), 9)?;
             Ok(connection)
@@ -218,8 +218,9 @@ impl Server {
 
         let start = Instant::now();
         let _connected = std::thread::scope(|scope| {
-            let connect_clients = || (0..clients / AT_ONCE).map(connect).collect::<anyhow::Result<Vec<_>>>();
-            let threads: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(connect_clients)).collect();
+            let connect_clients =
+                || (0..clients / CONCURRENT_HANDSHAKES).map(connect).collect::<anyhow::Result<Vec<_>>>();
+            let threads: Vec<_> = (0..CONCURRENT_HANDSHAKES).map(|_| scope.spawn(connect_clients)).collect();
             let results = threads
                 .into_iter()
                 .map(|thread| thread.join().map_err(|_| anyhow::anyhow!("a client's thread panicked"))?);

@@ -12,7 +12,7 @@ use ottla_store::{Store, StoreConfig};
 use super::proxy::DelayProxy;
 use super::wait_for;
 use crate::compare::scratch::Scratch;
-use crate::compare::{Programs, READY, prepared};
+use crate::compare::{BrokerOptions, READY_TIMEOUT, child_command};
 use crate::load::Priority;
 
 pub(crate) const KEY_PREFIX: &str = "bench/";
@@ -28,7 +28,7 @@ pub(crate) struct Minio {
 }
 
 impl Minio {
-    pub fn start(programs: &Programs, home: Scratch, priority: Priority) -> anyhow::Result<Self> {
+    pub fn start(programs: &BrokerOptions, home: Scratch, priority: Priority) -> anyhow::Result<Self> {
         std::fs::create_dir_all(home.path().join("data").join(BUCKET))?;
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let proxy = DelayProxy::start(address, priority)?;
@@ -39,7 +39,7 @@ impl Minio {
             Priority::Low => ["nice", "-n", "19"],
             Priority::Idle => ["chrt", "--idle", "0"],
         };
-        let process = prepared(&wrapper.map(str::to_owned), None)?
+        let process = child_command(&wrapper.map(str::to_owned), None)?
             .arg(programs.peer("minio/bin/minio")?)
             .args(["server", &home.file("data"), "--address", &address.to_string()])
             .env_clear()
@@ -89,7 +89,7 @@ impl Drop for Minio {
 fn is_healthy(address: SocketAddr) -> io::Result<bool> {
     let mut socket = TcpStream::connect(address)?;
     let mut status = [0; 12];
-    socket.set_read_timeout(Some(READY))?;
+    socket.set_read_timeout(Some(READY_TIMEOUT))?;
     write!(socket, "GET /minio/health/cluster HTTP/1.1\r\nHost: {address}\r\n\r\n")?;
     socket.read_exact(&mut status)?;
     Ok(&status == b"HTTP/1.1 200")

@@ -36,7 +36,8 @@ pub(super) fn wait_for_brokers(cluster: &mut Cluster) -> anyhow::Result<()> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     wait_for("the brokers", || {
         let nodes = cluster.pids()?.len();
-        let response = Connection::open(cluster.first()?, "bench").and_then(|mut it| it.call(&request, 9));
+        let response =
+            Connection::open(cluster.first_address()?, "bench").and_then(|mut it| it.call(&request, 9));
         Ok(response.is_ok_and(|metadata| metadata.brokers.len() == nodes))
     })
 }

@@ -46,7 +46,7 @@ impl DelayProxy {
         let state = Arc::clone(&proxy.state);
         let (sender, started) = mpsc::channel();
         std::thread::spawn(move || {
-            let _ = sender.send(priority.take());
+            let _ = sender.send(priority.apply());
             for client in listener.incoming().map_while(Result::ok).take_while(|_| !state.lock().is_stopped) {
                 let state = Arc::clone(&state);
                 std::thread::spawn(move || serve(&client, server, &state));

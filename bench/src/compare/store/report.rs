@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::ensure;
 use serde::Serialize;
 
-use crate::compare::results::{median, ratio_of, spread};
+use crate::compare::results::{format_ratio, format_with_range, median};
 
 #[derive(Default, Serialize)]
 pub(crate) struct Report {
@@ -88,8 +88,10 @@ impl Report {
         let column = |pick: fn(&Sample) -> Option<f64>| -> Vec<f64> {
             self.samples.iter().filter(|sample| sample.title == title).filter_map(pick).collect()
         };
-        let [value, baseline] = [column(|sample| Some(sample.value)), column(|sample| sample.baseline)]
-            .map(|values| median(&values).map(|middle| spread(middle, &values)).unwrap_or_default());
+        let [value, baseline] =
+            [column(|sample| Some(sample.value)), column(|sample| sample.baseline)].map(|values| {
+                median(&values).map(|middle| format_with_range(middle, &values)).unwrap_or_default()
+            });
         let ratio = ratio_spread(column(|sample| {
             Some(sample.value / sample.baseline?).filter(|ratio| ratio.is_finite())
         }))
@@ -100,7 +102,7 @@ impl Report {
 
 fn ratio_spread(mut ratios: Vec<f64>) -> Option<String> {
     ratios.sort_by(f64::total_cmp);
-    let [median, least, most] = [median(&ratios)?, *ratios.first()?, *ratios.last()?].map(ratio_of);
+    let [median, least, most] = [median(&ratios)?, *ratios.first()?, *ratios.last()?].map(format_ratio);
     Some(format!("{median} ({least}–{most})"))
 }
 

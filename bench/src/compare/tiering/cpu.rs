@@ -12,7 +12,7 @@ use crate::compare::scratch::Scratch;
 use crate::compare::store::partition::{Partition, SEGMENT_BYTES};
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
-use crate::compare::{Cluster, GIB, Kind};
+use crate::compare::{BrokerKind, Cluster, GIB};
 
 /// The chunk size and the cache are those of the plugin's README. Ottla accepts the same properties.
 const PLUGIN: [(&str, &str); 7] = [
@@ -41,8 +41,8 @@ struct RoundCost {
 }
 
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let mut apache = DirectoryDeployment::start(options.clone(), Kind::Apache)?;
-    let mut ottla = DirectoryDeployment::start(options.clone(), Kind::Ottla)?;
+    let mut apache = DirectoryDeployment::start(options.clone(), BrokerKind::Apache)?;
+    let mut ottla = DirectoryDeployment::start(options.clone(), BrokerKind::Ottla)?;
 
     for round in 0..options.warm_up_rounds {
         apache.round(&format!("warm-up-{round}"), options.cpu_mb, WARM_UP_FETCH_BYTES)?;
@@ -60,7 +60,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 }
 
 impl DirectoryDeployment {
-    fn start(mut options: Options, kind: Kind) -> anyhow::Result<Self> {
+    fn start(mut options: Options, kind: BrokerKind) -> anyhow::Result<Self> {
         let home = Scratch::create(&options.disk, &format!("{kind:?}"))?;
         let root = home.file("store");
         let cache = home.file("cache");
@@ -72,7 +72,7 @@ impl DirectoryDeployment {
             ("rsm.config.storage.root", &root),
             ("rsm.config.fetch.chunk.cache.path", &cache),
         ];
-        if kind == Kind::Apache {
+        if kind == BrokerKind::Apache {
             link_earlier_kafka(&options, &home.path().join("kafka"))?;
             options.programs.peers = home.path().to_owned();
             options.programs.port += 3;
@@ -90,7 +90,7 @@ impl DirectoryDeployment {
         let (received, read) =
             self.cost(|| CheckingReader::open(&partition, fetch_bytes)?.read(0..local_start))?;
         ensure!(received == uploaded, "read {received} of {uploaded} bytes of {topic}");
-        partition.target().delete(topic)?;
+        partition.target().delete_topic(topic)?;
         Ok(RoundCost { tiered, read })
     }
 

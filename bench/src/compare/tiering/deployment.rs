@@ -10,7 +10,7 @@ use crate::compare::store::minio::Minio;
 use crate::compare::store::partition::{Partition, SEGMENT_BYTES};
 use crate::compare::store::proxy::Traffic;
 use crate::compare::store::{borrowed, join, wait_for_brokers};
-use crate::compare::{Cluster, Kind};
+use crate::compare::{BrokerKind, Cluster};
 use crate::load::Priority;
 
 const SETTLE: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ impl MinioDeployment {
             Minio::start(&options.programs, Scratch::create(&options.tmpfs, "minio")?, Priority::Idle)?;
         let home = Scratch::create(&options.disk, "tiering")?;
         let store = minio.properties("rsm.config.");
-        let cluster = start_cluster(options, Kind::Ottla, &home, nodes, &borrowed(&store))?;
+        let cluster = start_cluster(options, BrokerKind::Ottla, &home, nodes, &borrowed(&store))?;
         Ok(Self { cluster, minio, home })
     }
 
@@ -103,7 +103,7 @@ pub(super) fn in_parallel<'a, T: Send>(
 /// Starts nodes that upload and delete promptly, and waits for them.
 pub(super) fn start_cluster(
     options: &Options,
-    kind: Kind,
+    kind: BrokerKind,
     home: &Scratch,
     nodes: u16,
     store: &[(&str, &str)],

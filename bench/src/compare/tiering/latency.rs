@@ -8,7 +8,7 @@ use anyhow::ensure;
 
 use super::Options;
 use super::deployment::History;
-use crate::compare::phase::Phase;
+use crate::compare::phase::LoadRun;
 use crate::compare::store::join;
 use crate::compare::store::reader::CheckingReader;
 use crate::compare::store::report::Report;
@@ -50,7 +50,7 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
         );
         report.pair("latency: p50 ms", sides.map(|side| side.outcome.latency.p50_ms));
         report.pair("latency: broker CPU s", sides.map(|side| side.cpu));
-        report.value("latency: cores of the store, the reader and other processes", tiered.others);
+        report.value("latency: cores of the store, the reader and other processes", tiered.other_cores);
         report.value("latency: reader MB/s", read_rate);
         report.value("latency: bytes uploaded per byte produced", uploaded);
 
@@ -67,7 +67,7 @@ fn produce(
     pids: &[u32],
     topic: &str,
     configs: &str,
-) -> anyhow::Result<Phase> {
+) -> anyhow::Result<LoadRun> {
     let seconds = u32::from(options.seconds) + RAMP_SECONDS;
     let leader = history.partition.leader;
     let command = format!(
@@ -76,10 +76,10 @@ fn produce(
     let arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
 
     let files = history.deployment.home.path();
-    let phase = Phase::of_processes(pids, &arguments, None, files, f64::from(seconds + 120))?;
+    let phase = LoadRun::run_with_pids(pids, &arguments, None, files, f64::from(seconds + 120))?;
     ensure!(phase.outcome.failed == 0, "failed to produce {} records to {topic}", phase.outcome.failed);
 
-    history.partition.target().delete(topic)?;
+    history.partition.target().delete_topic(topic)?;
     Ok(phase)
 }
 

@@ -14,15 +14,15 @@ use std::path::PathBuf;
 use clap::value_parser;
 
 use self::deployment::History;
-use super::Programs;
-use crate::client::pair;
+use super::BrokerOptions;
+use crate::client::parse_key_value;
 use crate::compare::store::report::Report;
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     #[command(flatten)]
-    programs: Programs,
+    programs: BrokerOptions,
     /// Measures to run, in order
     #[arg(
         long,
@@ -77,7 +77,7 @@ pub struct Options {
     #[arg(long, default_value_t = 64)]
     cache_mib: u32,
     /// Additional property of all brokers
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     broker_config: Vec<(String, String)>,
     /// Directory on a disk, for the logs and the file system backend
     #[arg(long, default_value = "target/bench-data")]

@@ -56,7 +56,7 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
 fn timed(history: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<ReadPass> {
     history.take_traffic(0)?;
 
-    let machine = usage::machine_seconds()?;
+    let machine = usage::host_cpu_seconds()?;
     let start = Instant::now();
     let bytes = read()?;
     let seconds = start.elapsed().as_secs_f64();
@@ -67,7 +67,7 @@ fn timed(history: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyho
         mb_per_second: bytes as f64 / MB / seconds,
         downloaded_per_byte: traffic.downloaded as f64 / bytes as f64,
         requests_per_gib: traffic.requests as f64 * GIB / bytes as f64,
-        busy_cores: (usage::machine_seconds()? - machine) / seconds,
+        busy_cores: (usage::host_cpu_seconds()? - machine) / seconds,
     })
 }
 

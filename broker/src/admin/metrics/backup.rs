@@ -15,9 +15,9 @@ use crate::backup::BackupService;
 
 /// Reads a broker's backup status.
 #[derive(Debug)]
-pub struct BackupState(pub Weak<BackupService>);
+pub struct BackupCollector(pub Weak<BackupService>);
 
-impl Collector for BackupState {
+impl Collector for BackupCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(service) = self.0.upgrade() else { return Ok(()) };
         let status = service.status();

@@ -20,7 +20,7 @@ const RUNNING: i64 = 3;
 
 /// Collects a broker's metrics, or nothing once the broker is dropped.
 #[derive(Debug)]
-pub struct BrokerState(pub Weak<Broker>);
+pub struct BrokerCollector(pub Weak<Broker>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PartitionLabel {
@@ -28,11 +28,11 @@ struct PartitionLabel {
     partition: i32,
 }
 
-impl Collector for BrokerState {
+impl Collector for BrokerCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(broker) = self.0.upgrade() else { return Ok(()) };
 
-        for (name, help, value) in numbers(&broker) {
+        for (name, help, value) in broker_gauges(&broker) {
             let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             ConstGauge::new(value).encode(family)?;
         }
@@ -48,29 +48,31 @@ impl Collector for BrokerState {
 }
 
 /// A gauge: its name, its help text, and its value.
-pub(super) type Number = (&'static str, &'static str, i64);
+pub(super) type GaugeSample = (&'static str, &'static str, i64);
 
-fn numbers(broker: &Broker) -> Vec<Number> {
-    let mut gauges = replicas(broker);
-    gauges.push(super::late_transactions::late(broker));
+fn broker_gauges(broker: &Broker) -> Vec<GaugeSample> {
+    let mut gauges = replica_gauges(broker);
+    gauges.push(super::late_transactions::late_partitions_gauge(broker));
     gauges.extend(broker.cleaner.metrics());
-    gauges.extend(memory(broker));
+    gauges.extend(memory_gauges(broker));
 
     let offline = broker.partitions.directories().iter().filter(|directory| directory.is_offline()).count();
     gauges.push((
         "kafka_log_logmanager_offlinelogdirectorycount",
         "Offline log directories",
-        number(offline),
+        gauge_value(offline),
     ));
     gauges.push((
         "kafka_log_logmanager_cordonedlogdirectorycount",
         "Cordoned log directories, which receive no new partitions",
-        number(broker.partitions.directories().iter().filter(|directory| directory.is_cordoned()).count()),
+        gauge_value(
+            broker.partitions.directories().iter().filter(|directory| directory.is_cordoned()).count(),
+        ),
     ));
     gauges.push((
         "kafka_server_fetchsessioncache_numincrementalfetchsessions",
         "Open fetch sessions",
-        number(broker.fetch_sessions.len()),
+        gauge_value(broker.fetch_sessions.len()),
     ));
 
     let state = if broker.is_ready() { RUNNING } else { 1 };
@@ -82,28 +84,28 @@ fn numbers(broker: &Broker) -> Vec<Number> {
     gauges
 }
 
-fn memory(broker: &Broker) -> Vec<Number> {
+fn memory_gauges(broker: &Broker) -> Vec<GaugeSample> {
     let used = broker.resources.memory.used();
     let size = broker.resources.memory.size();
     vec![
-        ("kafka_network_socketserver_memorypoolused", "Bytes of memory used by requests", number(used)),
+        ("kafka_network_socketserver_memorypoolused", "Bytes of memory used by requests", gauge_value(used)),
         (
             "kafka_network_socketserver_memorypoolavailable",
             "Bytes of queued.max.request.bytes that are free",
-            number(size.saturating_sub(used)),
+            gauge_value(size.saturating_sub(used)),
         ),
         (
             "ottla_network_unsentresponsebytes",
             "Bytes of memory used by responses that clients have not read yet",
-            number(broker.resources.memory.responses()),
+            gauge_value(broker.resources.memory.unsent_bytes()),
         ),
     ]
 }
 
-fn replicas(broker: &Broker) -> Vec<Number> {
+fn replica_gauges(broker: &Broker) -> Vec<GaugeSample> {
     let all = broker.partitions.all();
     let count = |predicate: &dyn Fn(&crate::partition::Leadership) -> bool| {
-        number(all.iter().filter(|partition| predicate(&partition.leadership())).count())
+        gauge_value(all.iter().filter(|partition| predicate(&partition.leadership())).count())
     };
     let offline = all.iter().filter(|partition| partition.directory().is_offline()).count();
 
@@ -111,34 +113,38 @@ fn replicas(broker: &Broker) -> Vec<Number> {
         (
             "kafka_server_replicamanager_partitioncount",
             "Partition replicas on this broker",
-            number(all.len()),
+            gauge_value(all.len()),
         ),
-        ("kafka_server_replicamanager_leadercount", "Partitions that this broker leads", count(&|l| l.here)),
+        (
+            "kafka_server_replicamanager_leadercount",
+            "Partitions that this broker leads",
+            count(&|l| l.is_leader),
+        ),
         (
             "kafka_server_replicamanager_underreplicatedpartitions",
             "Under-replicated partitions that this broker leads",
-            count(&|l| l.here && l.isr.len() < l.replicas.len()),
+            count(&|l| l.is_leader && l.isr.len() < l.replicas.len()),
         ),
         (
             "kafka_server_replicamanager_underminisrpartitioncount",
             "Partitions led by this broker whose ISR is smaller than min.insync.replicas",
-            count(&|l| l.here && l.isr.len() < l.effective_min_isr()),
+            count(&|l| l.is_leader && l.isr.len() < l.effective_min_isr()),
         ),
         (
             "kafka_server_replicamanager_atminisrpartitioncount",
             "Partitions led by this broker whose ISR size equals min.insync.replicas",
-            count(&|l| l.here && l.isr.len() == l.effective_min_isr()),
+            count(&|l| l.is_leader && l.isr.len() == l.effective_min_isr()),
         ),
         (
             "kafka_server_replicamanager_offlinereplicacount",
             "Replicas in offline log directories",
-            number(offline),
+            gauge_value(offline),
         ),
     ]
 }
 
 fn isr_changes(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
-    let changes = broker.partitions.context().isr_changes.counted();
+    let changes = broker.partitions.context().isr_changes.counts();
     for (name, help, count) in [
         (
             "kafka_server_replicamanager_isrshrinks",
@@ -173,7 +179,7 @@ impl EncodeLabelSet for MovesLabel {
 }
 
 fn moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
-    let stalled = number(metrics.standing);
+    let stalled = gauge_value(metrics.stalled);
     for (name, help, value) in [
         (
             "maxlag",
@@ -187,17 +193,17 @@ fn moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(
         ConstGauge::new(value).encode(family.encode_family(&MovesLabel)?)?;
     }
 
-    let remaining = i64::try_from(metrics.left_bytes).unwrap_or(i64::MAX);
+    let remaining = i64::try_from(metrics.remaining_bytes).unwrap_or(i64::MAX);
     for (name, help, value) in [
         (
             "ottla_moves_partitions",
             "Partitions being moved between log directories",
-            number(metrics.partitions),
+            gauge_value(metrics.partitions),
         ),
         (
             "ottla_moves_waiting",
             "Log directory moves waiting because the target disk is full",
-            number(metrics.waiting),
+            gauge_value(metrics.waiting),
         ),
         ("ottla_moves_left_bytes", "Bytes remaining to copy between log directories", remaining),
     ] {
@@ -310,7 +316,7 @@ const LOG_METRICS: [LogMetric; 5] = [
         i64::try_from(partition.size()).unwrap_or(i64::MAX)
     }),
     ("kafka_log_log_numlogsegments", "Number of segments in the partition's log", |partition| {
-        number(partition.segment_count())
+        gauge_value(partition.segment_count())
     }),
     ("kafka_log_log_logstartoffset", "Log start offset of the partition", |partition| {
         partition.log_start_offset().0
@@ -344,7 +350,7 @@ const LEADER_METRICS: [LogMetric; 2] = [
 
 fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let all = broker.partitions.all();
-    let led: Vec<_> = all.iter().filter(|partition| partition.leadership().here).cloned().collect();
+    let led: Vec<_> = all.iter().filter(|partition| partition.leadership().is_leader).cloned().collect();
 
     let metrics = LOG_METRICS.iter().map(|metric| (metric, &all));
     for ((name, help, read), partitions) in metrics.chain(LEADER_METRICS.iter().map(|metric| (metric, &led)))
@@ -372,6 +378,6 @@ fn failed_reads(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<
     Ok(())
 }
 
-pub(super) fn number(count: usize) -> i64 {
+pub(super) fn gauge_value(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }

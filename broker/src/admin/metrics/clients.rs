@@ -12,21 +12,21 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::broker::Broker;
-use crate::client_metrics::Report;
+use crate::client_metrics::PushedMetrics;
 
 /// Collects the latest push of each client.
 #[derive(Debug)]
-pub struct ClientState(pub Weak<Broker>);
+pub struct ClientMetricsCollector(pub Weak<Broker>);
 
 /// Instance ID, client ID, and the labels that the client supplied.
 type Series<'a> = (String, &'a str, &'a [(String, String)]);
 
-impl Collector for ClientState {
+impl Collector for ClientMetricsCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(broker) = self.0.upgrade() else { return Ok(()) };
         let (reports, dropped) = {
             let mut instances = broker.client_metrics.instances.lock();
-            (instances.reports(clock::monotonic()), instances.left_out)
+            (instances.reports(clock::monotonic()), instances.dropped_pushes)
         };
 
         for (name, series) in by_name(&reports) {
@@ -50,7 +50,7 @@ impl Collector for ClientState {
 }
 
 /// Groups samples by name, because a scrape must list each family contiguously and each series once.
-fn by_name(reports: &[Arc<Report>]) -> BTreeMap<&str, BTreeMap<Series<'_>, f64>> {
+fn by_name(reports: &[Arc<PushedMetrics>]) -> BTreeMap<&str, BTreeMap<Series<'_>, f64>> {
     let mut families = BTreeMap::<_, BTreeMap<_, _>>::new();
     for report in reports {
         for sample in &report.samples {

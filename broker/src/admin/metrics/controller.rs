@@ -9,14 +9,14 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use super::broker::{Number, number};
+use super::broker::{GaugeSample, gauge_value};
 use crate::broker::NodeContext;
 
 /// Collects metrics from a controller's latest committed metadata.
 #[derive(Debug)]
-pub struct ControllerState(pub Arc<NodeContext>);
+pub struct ControllerCollector(pub Arc<NodeContext>);
 
-impl Collector for ControllerState {
+impl Collector for ControllerCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         for (name, help, value) in metadata(&self.0).into_iter().chain(quorum(&self.0)) {
             let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -26,10 +26,10 @@ impl Collector for ControllerState {
     }
 }
 
-fn metadata(node: &NodeContext) -> Vec<Number> {
+fn metadata(node: &NodeContext) -> Vec<GaugeSample> {
     let image = node.controller.image();
     let brokers = |fenced: bool| {
-        number(image.cluster.brokers.values().filter(|broker| broker.fenced == fenced).count())
+        gauge_value(image.cluster.brokers.values().filter(|broker| broker.fenced == fenced).count())
     };
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
     let has_other_leader = |leader: i32, replicas: &[i32]| replicas.first() != Some(&leader);
@@ -42,17 +42,21 @@ fn metadata(node: &NodeContext) -> Vec<Number> {
         ),
         ("kafka_controller_kafkacontroller_activebrokercount", "Brokers that are not fenced", brokers(false)),
         ("kafka_controller_kafkacontroller_fencedbrokercount", "Fenced brokers", brokers(true)),
-        ("kafka_controller_kafkacontroller_globaltopiccount", "Topics", number(image.topics.len())),
-        ("kafka_controller_kafkacontroller_globalpartitioncount", "Partitions", number(partitions().count())),
+        ("kafka_controller_kafkacontroller_globaltopiccount", "Topics", gauge_value(image.topics.len())),
+        (
+            "kafka_controller_kafkacontroller_globalpartitioncount",
+            "Partitions",
+            gauge_value(partitions().count()),
+        ),
         (
             "kafka_controller_kafkacontroller_offlinepartitionscount",
             "Partitions without a leader",
-            number(partitions().filter(|partition| partition.leader < 0).count()),
+            gauge_value(partitions().filter(|partition| partition.leader < 0).count()),
         ),
         (
             "kafka_controller_kafkacontroller_preferredreplicaimbalancecount",
             "Partitions that are not led by their preferred replica",
-            number(
+            gauge_value(
                 partitions()
                     .filter(|partition| has_other_leader(partition.leader, &partition.replicas))
                     .count(),
@@ -66,7 +70,7 @@ fn metadata(node: &NodeContext) -> Vec<Number> {
     ]
 }
 
-fn quorum(node: &NodeContext) -> Vec<Number> {
+fn quorum(node: &NodeContext) -> Vec<GaugeSample> {
     let leader = node.controller.leader();
     let leader = leader.borrow();
     vec![

@@ -15,18 +15,18 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::broker::number;
+use super::broker::gauge_value;
 use crate::broker::Broker;
 
 /// How long a scrape waits for the groups of one partition of `__consumer_offsets`.
 pub(super) const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of offsets per scrape, since clients can create any number of groups. A group that
 /// would exceed the limit is omitted entirely.
-pub(super) const MOST_OFFSETS: usize = 20_000;
+pub(super) const MAX_OFFSETS: usize = 20_000;
 
 /// Collects metrics for the groups that a broker coordinates. Encoding must run on a blocking thread.
 #[derive(Debug)]
-pub struct GroupState(pub Weak<Broker>);
+pub struct GroupCollector(pub Weak<Broker>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct GroupLabel {
@@ -40,10 +40,10 @@ struct OffsetLabel {
     partition: i32,
 }
 
-impl Collector for GroupState {
+impl Collector for GroupCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(broker) = self.0.upgrade() else { return Ok(()) };
-        write(group_progress(&broker).0, encoder)
+        encode_groups(group_progress(&broker).0, encoder)
     }
 }
 
@@ -59,9 +59,9 @@ pub fn group_progress(broker: &Broker) -> (Vec<GroupProgress>, bool) {
     (results.into_iter().flatten().flatten().flatten().collect(), is_complete)
 }
 
-fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
+fn encode_groups(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
     let total = groups.len();
-    let mut remaining = MOST_OFFSETS;
+    let mut remaining = MAX_OFFSETS;
     groups.retain(|group| {
         let rest = remaining.checked_sub(group.offsets.len().max(1));
         remaining = rest.unwrap_or(remaining);
@@ -73,7 +73,7 @@ fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> 
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     for group in &groups {
         let label = GroupLabel { consumergroup: group.id.to_string() };
-        ConstGauge::new(number(group.members)).encode(family.encode_family(&label)?)?;
+        ConstGauge::new(gauge_value(group.members)).encode(family.encode_family(&label)?)?;
     }
 
     let name = "kafka_consumergroup_current_offset";
@@ -91,5 +91,5 @@ fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> 
     let name = "ottla_consumergroups_left_out";
     let help = "Consumer groups omitted from the metrics because of the series limit";
     let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    ConstGauge::new(number(total - groups.len())).encode(family)
+    ConstGauge::new(gauge_value(total - groups.len())).encode(family)
 }

@@ -2,38 +2,38 @@
 
 use std::time::Duration;
 
-use ottla_client::admin::{AT_MOST, LateTransaction};
+use ottla_client::admin::{LateTransaction, MAX_LIST_LEN};
 use ottla_common::clock;
 use ottla_log::{ActiveProducer, TimestampMs};
 
-use super::broker::{Number, number};
+use super::broker::{GaugeSample, gauge_value};
 use crate::broker::Broker;
 
 /// The time that a coordinator has to end a transaction after its timeout.
 const GRACE: Duration = Duration::from_secs(300);
 
 /// Counts the local replicas, leaders or followers, whose oldest open transaction is hanging.
-pub(super) fn late(broker: &Broker) -> Number {
+pub(super) fn late_partitions_gauge(broker: &Broker) -> GaugeSample {
     let now = clock::now();
-    let max_timeout = longest(broker);
+    let max_timeout = max_transaction_timeout(broker);
     let all = broker.partitions.all();
     let oldest = all.iter().filter_map(|partition| partition.oldest_transaction_time());
     (
         "kafka_server_replicamanager_partitionswithlatetransactionscount",
         "Partitions with a transaction that has been open for longer than the maximum timeout",
-        number(oldest.filter(|written| is_late(*written, now, max_timeout)).count()),
+        gauge_value(oldest.filter(|written| is_late(*written, now, max_timeout)).count()),
     )
 }
 
-/// Lists up to [`AT_MOST`] late transactions in the partitions that this broker leads.
+/// Lists up to [`MAX_LIST_LEN`] late transactions in the partitions that this broker leads.
 pub fn late_transactions(broker: &Broker) -> Vec<LateTransaction> {
     let now = clock::now();
-    let max_timeout = longest(broker);
+    let max_timeout = max_transaction_timeout(broker);
     let all = broker.partitions.all();
     let is_late = |written| is_late(written, now, max_timeout);
 
     let affected = all.iter().filter(|partition| {
-        partition.leadership().here && partition.oldest_transaction_time().is_some_and(is_late)
+        partition.leadership().is_leader && partition.oldest_transaction_time().is_some_and(is_late)
     });
     let late = affected.filter(|partition| !partition.is_write_blocked()).flat_map(|partition| {
         let to_late_transaction = move |producer: ActiveProducer| {
@@ -46,10 +46,10 @@ pub fn late_transactions(broker: &Broker) -> Vec<LateTransaction> {
         };
         partition.active_producers().unwrap_or_default().into_iter().filter_map(to_late_transaction)
     });
-    late.take(AT_MOST).collect()
+    late.take(MAX_LIST_LEN).collect()
 }
 
-fn longest(broker: &Broker) -> Duration {
+fn max_transaction_timeout(broker: &Broker) -> Duration {
     Duration::from_millis(u64::try_from(broker.config.transaction_coordinator.max_timeout_ms).unwrap_or(0))
 }
 

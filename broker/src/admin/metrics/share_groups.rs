@@ -13,7 +13,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::groups::{MOST_OFFSETS, SCRAPE_TIMEOUT};
+use super::groups::{MAX_OFFSETS, SCRAPE_TIMEOUT};
 use crate::broker::Broker;
 
 /// Reads the share partitions that a broker coordinates. Encoding blocks.
@@ -42,13 +42,13 @@ impl Collector for ShareGroupLag {
 
 /// Leaves out partitions whose coordinator or leader does not answer in time.
 async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
-    let results = broker.share_states().read_all(|states, _| states.progress(MOST_OFFSETS));
+    let results = broker.share_states().read_all(|states, _| states.progress(MAX_OFFSETS));
     let results = join_all(results.into_iter().map(|result| timeout(SCRAPE_TIMEOUT, result))).await;
 
     let image = broker.image();
     let progress = results.into_iter().flatten().flatten().flatten();
     let rows: Vec<_> = progress
-        .take(MOST_OFFSETS)
+        .take(MAX_OFFSETS)
         .filter_map(|(key, done)| {
             Some((key.group, (&image.topics.by_id(&key.topic_id)?.name, key.partition), done))
         })
@@ -56,7 +56,10 @@ async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
 
     let partitions: BTreeSet<_> = rows.iter().map(|(_, partition, _)| *partition).collect();
     let ends = partitions.into_iter().map(async |(topic, index)| {
-        Some(((topic, index), timeout(SCRAPE_TIMEOUT, broker.sharing.end_of(topic, index)).await.ok()?.ok()?))
+        Some((
+            (topic, index),
+            timeout(SCRAPE_TIMEOUT, broker.sharing.end_offset(topic, index)).await.ok()?.ok()?,
+        ))
     });
     let ends: HashMap<_, _> = join_all(ends).await.into_iter().flatten().collect();
 

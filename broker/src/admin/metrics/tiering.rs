@@ -62,9 +62,9 @@ const PARTITION_GAUGES: [LeaderGauge; 2] = [
 
 /// Reads a broker's tiered storage.
 #[derive(Debug)]
-pub struct TieringState(pub Weak<TieredStorage>);
+pub struct TieringCollector(pub Weak<TieredStorage>);
 
-impl Collector for TieringState {
+impl Collector for TieringCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(storage) = self.0.upgrade() else { return Ok(()) };
         let topics = storage.topic_stats();

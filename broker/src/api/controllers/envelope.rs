@@ -6,12 +6,12 @@ use ottla_wire::messages::{EnvelopeRequest, EnvelopeResponse};
 use ottla_wire::{ApiKey, Decoder, ErrorCode, decode_request_header};
 use tracing::warn;
 
-use crate::api::controller_apis::{self, CONTROLLER_APIS, Decided};
+use crate::api::controller_apis::{self, CONTROLLER_APIS, ControllerOutcome};
 use crate::api::{Call, envelope};
 use crate::broker::NodeContext;
 
 /// Handles the client's request inside the Envelope.
-pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeRequest) -> EnvelopeResponse {
+pub(super) async fn handle(node: &NodeContext, call: &Call, request: EnvelopeRequest) -> EnvelopeResponse {
     let error_response = |code: ErrorCode| EnvelopeResponse { error_code: code.code(), ..Default::default() };
     if !node.allows(&call.context, Operation::ClusterAction, Resource::Cluster) {
         return error_response(ErrorCode::ClusterAuthorizationFailed);
@@ -21,7 +21,7 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
         return error_response(ErrorCode::NotController);
     }
 
-    let (inner, body) = match open(call, request) {
+    let (inner, body) = match unwrap_request(call, request) {
         Ok(unwrapped) => unwrapped,
         Err(code) => return error_response(code),
     };
@@ -37,8 +37,8 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
 
     match handler.await {
         // The broker, not the client, must find the active controller.
-        Ok(Decided { is_elsewhere: true, .. }) => error_response(ErrorCode::NotController),
-        Ok(Decided { response, .. }) => {
+        Ok(ControllerOutcome { is_not_controller: true, .. }) => error_response(ErrorCode::NotController),
+        Ok(ControllerOutcome { response, .. }) => {
             EnvelopeResponse { response_data: response.parts.into_bytes(), ..Default::default() }
         }
         Err(reason) => {
@@ -49,7 +49,7 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
 }
 
 /// Decodes the embedded request's principal and header, and returns its call and body.
-fn open(call: &Call, request: EnvelopeRequest) -> Result<(Call, Decoder), ErrorCode> {
+fn unwrap_request(call: &Call, request: EnvelopeRequest) -> Result<(Call, Decoder), ErrorCode> {
     let principal = request.request_principal.and_then(envelope::read_principal);
     let principal = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
     let address = envelope::read_address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
@@ -65,5 +65,5 @@ fn open(call: &Call, request: EnvelopeRequest) -> Result<(Call, Decoder), ErrorC
         return Err(ErrorCode::UnsupportedVersion);
     }
 
-    Ok((call.within(api, header, principal, address, size), body))
+    Ok((call.embedded_call(api, header, principal, address, size), body))
 }

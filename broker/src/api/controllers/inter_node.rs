@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_common::clock;
-use ottla_controller::connection_ended;
+use ottla_controller::on_heartbeat_connection_closed;
 use ottla_quorum::{QuorumRequest, QuorumResponse};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{
@@ -12,16 +12,16 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ApiKey, Decoder, ErrorCode};
 
-use crate::api::{Call, Refusal};
+use crate::api::{Call, FatalRequestError};
 use crate::broker::NodeContext;
-use crate::net::{Answer, Handling};
+use crate::net::{HandlerFuture, HandlerOutcome};
 
 macro_rules! among_nodes {
     ($($api:ident: $request:ident, $response:ident => |$node:ident, $call:ident, $decoded:ident| $handler:expr;)+) => {
         /// The inter-node APIs. They require `ClusterAction` on the cluster.
         pub(super) const SERVED: &[ApiKey] = &[$(ApiKey::$api),+];
 
-        pub(super) fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, Refusal> {
+        pub(super) fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<HandlerFuture, FatalRequestError> {
             match call.api {
                 $(ApiKey::$api => {
                     let request = call.decode::<messages::$request>(body)?;
@@ -34,10 +34,10 @@ macro_rules! among_nodes {
                             messages::$response { error_code, ..Default::default() }
                         };
                         // Nodes are never throttled.
-                        call.encode(&response).map(Answer::Now)
+                        call.encode(&response).map(HandlerOutcome::Now)
                     }))
                 })+
-                other => Err(Refusal::UnknownApi(other.code())),
+                other => Err(FatalRequestError::UnknownApi(other.code())),
             }
         }
     };
@@ -77,7 +77,7 @@ among_nodes! {
     AlterPartition: AlterPartitionRequest, AlterPartitionResponse => |node, call, request|
         node.controller.alter_partition(request, call.context.api_version).await;
     AllocateProducerIds: AllocateProducerIdsRequest, AllocateProducerIdsResponse => |node, _call, request|
-        node.controller.allocate_producer_ids_for(request).await;
+        node.controller.allocate_producer_ids(request).await;
     AssignReplicasToDirs: AssignReplicasToDirsRequest, AssignReplicasToDirsResponse => |node, _call, request|
         node.controller.assign_replicas_to_dirs(request).await;
 }
@@ -104,12 +104,12 @@ async fn heartbeat(
     let response = node.controller.broker_heartbeat(request, arrived_ms(call)).await;
 
     let lifetime = &call.context.lifetime;
-    if response.error_code == 0 && lifetime.is_first_of(epoch) {
+    if response.error_code == 0 && lifetime.is_first_heartbeat(epoch) {
         let node = Arc::clone(node);
         let lifetime = Arc::clone(lifetime);
         tokio::spawn(async move {
             lifetime.ended().await;
-            connection_ended(&node.controller, id, epoch).await;
+            on_heartbeat_connection_closed(&node.controller, id, epoch).await;
         });
     }
 

@@ -24,23 +24,24 @@ use tracing::{error, warn};
 
 use crate::api::controller_apis::{self, CONTROLLER_APIS};
 use crate::api::{
-    Call, Opened, Refusal, api_versions, delegation_tokens, describe_acls, describe_cluster, describe_configs,
+    Call, FatalRequestError, ParsedFrame, api_versions, delegation_tokens, describe_acls, describe_cluster,
+    describe_configs,
 };
 use crate::broker::NodeContext;
 use crate::config::{Config, ListenerName};
 use crate::configuration::current_config;
 use crate::net::{
-    Answer, BindError, ConnectionContext, ConnectionLimits, ConnectionSlots, Frame, Handling, Listener,
-    MemoryBudget, Reserved, Resources, Service, SocketOptions, timed,
+    BindError, BoundSocket, ConnectionContext, ConnectionLimits, ConnectionSlots, Frame, HandlerFuture,
+    HandlerOutcome, Listener, MemoryBudget, Service, ServiceResources, SocketOptions, timed,
 };
 
 /// The memory limit for requests. A lower `queued.max.request.bytes` takes precedence.
-const MEMORY: usize = 32 << 20;
+const MAX_REQUEST_MEMORY_BYTES: usize = 32 << 20;
 /// The time that in-flight requests get to complete at shutdown.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// APIs that every controller serves, in addition to [`CONTROLLER_APIS`] and the inter-node APIs.
-const OWN: &[ApiKey] = &[
+const LOCAL_APIS: &[ApiKey] = &[
     ApiKey::ApiVersions,
     ApiKey::DescribeConfigs,
     ApiKey::DescribeCluster,
@@ -70,7 +71,7 @@ pub async fn bind(config: &Config, runtime: &Handle) -> Result<Vec<Listener>, Bi
     for listener in config.listeners.iter().filter(is_controller_listener) {
         let name = listener.name.clone();
         let options = SocketOptions::of(config);
-        let socket = Reserved::bind(name, &listener.host, listener.port, options).await?;
+        let socket = BoundSocket::bind(name, &listener.host, listener.port, options).await?;
         let _entered = runtime.enter();
         bound.push(socket.listen()?);
     }
@@ -83,8 +84,8 @@ pub fn start(node: Arc<NodeContext>, listeners: Vec<Listener>, runtime: &Handle)
     let stopping = CancellationToken::new();
     let config = current_config(&node.config, &node.controller.image());
     let size = config.network.queued_max_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-    let resources = Resources {
-        memory: MemoryBudget::new(size.unwrap_or(MEMORY).min(MEMORY)),
+    let resources = ServiceResources {
+        memory: MemoryBudget::new(size.unwrap_or(MAX_REQUEST_MEMORY_BYTES).min(MAX_REQUEST_MEMORY_BYTES)),
         connections: ConnectionSlots::new(ConnectionLimits::of(&config.network)),
         quotas: Arc::clone(&node.quotas),
         metrics: Arc::clone(&node.metrics),
@@ -99,7 +100,7 @@ pub fn start(node: Arc<NodeContext>, listeners: Vec<Listener>, runtime: &Handle)
     let addresses = addresses.collect();
 
     tasks.spawn_on(follow_metadata(Arc::clone(&service)), runtime);
-    let removal = delegation_tokens::remove_ended(Arc::clone(&service.node));
+    let removal = delegation_tokens::remove_expired(Arc::clone(&service.node));
     tasks.spawn_on(stopping.clone().run_until_cancelled_owned(removal), runtime);
 
     for listener in listeners {
@@ -127,7 +128,7 @@ impl ControllerServer {
             self.tasks.wait().await;
             self.connections.wait().await;
         };
-        if tokio::time::timeout(DRAIN, drained).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             warn!(
                 connections = self.connections.len(),
                 "timed out waiting for controller connections to close during shutdown; \
@@ -141,73 +142,79 @@ impl ControllerServer {
 #[derive(Debug)]
 struct ControllerService {
     node: Arc<NodeContext>,
-    resources: Resources,
+    resources: ServiceResources,
 }
 
 impl ControllerService {
     /// Whether the security metadata or this node's dynamic configs differ between the images.
-    fn differ(&self, before: &MetadataImage, now: &MetadataImage) -> bool {
+    fn settings_differ(&self, before: &MetadataImage, now: &MetadataImage) -> bool {
         let id = self.node.node_id;
         let configs = |image: &MetadataImage| (image.configs.default_broker(), image.configs.broker(id));
         !Arc::ptr_eq(&before.security, &now.security) || configs(before) != configs(now)
     }
 
-    fn limit(&self, image: &MetadataImage) {
+    fn apply_settings(&self, image: &MetadataImage) {
         self.node.quotas.set(&image.security);
         if !self.node.config.roles.broker {
             self.node.access.configure(image.configs.broker(self.node.node_id));
         }
         self.resources
             .connections
-            .limit(ConnectionLimits::of(&current_config(&self.node.config, image).network));
+            .set_limits(ConnectionLimits::of(&current_config(&self.node.config, image).network));
     }
 }
 
 impl Service for ControllerService {
-    fn start(self: &Arc<Self>, peer: &mut ConnectionContext, frame: Frame) -> Result<Handling, Refusal> {
+    fn start(
+        self: &Arc<Self>,
+        peer: &mut ConnectionContext,
+        frame: Frame,
+    ) -> Result<HandlerFuture, FatalRequestError> {
         match Call::open(&SERVED, &self.node, peer, frame)? {
-            Opened::Call(call, body) => route(Arc::clone(&self.node), call, body),
-            Opened::Answered(handling) => Ok(handling),
+            ParsedFrame::Call(call, body) => route(Arc::clone(&self.node), call, body),
+            ParsedFrame::Handled(handling) => Ok(handling),
         }
     }
 
-    fn resources(&self) -> &Resources {
+    fn resources(&self) -> &ServiceResources {
         &self.resources
     }
 }
 
 /// All APIs that the listeners serve, each in all its stable versions.
-static SERVED: LazyLock<Vec<ApiKey>> = LazyLock::new(|| [OWN, CONTROLLER_APIS, inter_node::SERVED].concat());
+static SERVED: LazyLock<Vec<ApiKey>> =
+    LazyLock::new(|| [LOCAL_APIS, CONTROLLER_APIS, inter_node::SERVED].concat());
 
-fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, Refusal> {
+fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<HandlerFuture, FatalRequestError> {
     match call.api {
         ApiKey::ApiVersions => {
             let request: ApiVersionsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
                 let image = node.controller.image();
                 let served = SERVED.iter().copied().map(api_versions::range);
-                let response = api_versions::answer(served, &image, &call.context, &request);
-                call.encode(&response).map(Answer::Now)
+                let response = api_versions::build_response(served, &image, &call.context, &request);
+                call.encode(&response).map(HandlerOutcome::Now)
             }))
         }
         ApiKey::DescribeConfigs => {
             let request: DescribeConfigsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
                 let image = node.controller.image();
-                let (mut response, spent) =
-                    timed(pin!(async { describe_configs::answer(&node, &image, &call.context, request) }))
-                        .await;
+                let (mut response, spent) = timed(pin!(async {
+                    describe_configs::build_response(&node, &image, &call.context, request)
+                }))
+                .await;
                 response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
-                call.encode(&response).map(Answer::Now)
+                call.encode(&response).map(HandlerOutcome::Now)
             }))
         }
         ApiKey::DescribeAcls => {
             let request: DescribeAclsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
                 let (mut response, spent) =
-                    timed(pin!(async { describe_acls::answer(&node, &call.context, request) })).await;
+                    timed(pin!(async { describe_acls::build_response(&node, &call.context, request) })).await;
                 response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
-                call.encode(&response).map(Answer::Now)
+                call.encode(&response).map(HandlerOutcome::Now)
             }))
         }
         ApiKey::DescribeCluster => {
@@ -216,19 +223,19 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, 
                 let (mut response, spent) =
                     timed(pin!(describe_cluster::controllers(&node, &call.context, request))).await;
                 response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
-                call.encode(&response).map(Answer::Now)
+                call.encode(&response).map(HandlerOutcome::Now)
             }))
         }
         ApiKey::Envelope => {
             let request: EnvelopeRequest = call.decode(body)?;
             Ok(Box::pin(async move {
-                let response = envelope::answer(&node, &call, request).await;
-                call.encode(&response).map(Answer::Now)
+                let response = envelope::handle(&node, &call, request).await;
+                call.encode(&response).map(HandlerOutcome::Now)
             }))
         }
         api if CONTROLLER_APIS.contains(&api) => Ok(Box::pin(async move {
             let outcome = controller_apis::decide(&node, call, body)?.await?;
-            Ok(Answer::Now(outcome.response))
+            Ok(HandlerOutcome::Now(outcome.response))
         })),
         _ => inter_node::route(node, call, body),
     }
@@ -240,10 +247,10 @@ async fn follow_metadata(service: Arc<ControllerService>) {
     let mut before: Option<Arc<MetadataImage>> = None;
     loop {
         let image = Arc::clone(&changes.borrow_and_update());
-        if before.replace(Arc::clone(&image)).is_none_or(|before| service.differ(&before, &image)) {
+        if before.replace(Arc::clone(&image)).is_none_or(|before| service.settings_differ(&before, &image)) {
             let task_service = Arc::clone(&service);
             // This may block on DNS.
-            if tokio::task::spawn_blocking(move || task_service.limit(&image)).await.is_err() {
+            if tokio::task::spawn_blocking(move || task_service.apply_settings(&image)).await.is_err() {
                 error!(
                     "internal error: the task that applies connection limits and quotas to the controller \
                      listeners panicked, so their last change may not be in effect. Restart this node and \

@@ -20,7 +20,7 @@ use crate::broker::Broker;
 use crate::broker::NodeContext;
 use crate::config::keys::{self, Key, Scope, UpdateMode, Visibility};
 use crate::config::{
-    BrokerLayers, ConfigSource, Lookup, Synonym, group_synonyms, is_dynamic, is_security_by_request,
+    BrokerLayers, ConfigSource, Lookup, Synonym, group_synonyms, is_dynamic, is_dynamic_security_key,
     passes_through, topic_synonyms, topic_value,
 };
 use crate::telemetry::loggers::Loggers;
@@ -33,17 +33,17 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    answer(broker, &broker.image(), context, request)
+    build_response(broker, &broker.image(), context, request)
 }
 
 /// Builds the response from `image`, on a broker or a controller.
-pub(crate) fn answer(
+pub(crate) fn build_response(
     node: &NodeContext,
     image: &MetadataImage,
     context: &RequestContext,
     mut request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    duplicates::bound(&mut request.resources, |resource| {
+    duplicates::limit(&mut request.resources, |resource| {
         Some((resource.resource_type, resource.resource_name.clone()))
     });
 
@@ -67,14 +67,18 @@ pub(crate) fn answer(
     };
 
     let config = node.access.config();
-    let layers = BrokerLayers { broker: &*broker_configs, cluster: &*cluster, fixed: &config.settings };
+    let layers =
+        BrokerLayers { broker: &*broker_configs, cluster: &*cluster, static_settings: &config.settings };
     let node_id = node.node_id;
     let loggers = &node.loggers;
-    describe(&View { node_id, layers, topic: &topic, stored: &stored, loggers, allowed: &allowed }, &request)
+    describe(
+        &ConfigView { node_id, layers, topic: &topic, stored: &stored, loggers, allowed: &allowed },
+        &request,
+    )
 }
 
 /// The inputs of a response.
-struct View<'a> {
+struct ConfigView<'a> {
     node_id: i32,
     /// This node's configuration.
     layers: BrokerLayers<'a>,
@@ -90,10 +94,10 @@ struct View<'a> {
 }
 
 /// Describes every resource, in request order.
-fn describe(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+fn describe(view: &ConfigView<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let results = request.resources.iter().map(|resource| {
         let described = describe_resource(view, resource, request).map_err(|error| {
-            let Refusal(code, message) = error;
+            let ResourceError(code, message) = error;
             (code.code(), message)
         });
         let (configs, error_code, message) = match described {
@@ -112,23 +116,23 @@ fn describe(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfig
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
-struct Refusal(ErrorCode, String);
+struct ResourceError(ErrorCode, String);
 
-fn refusal(code: ErrorCode) -> Refusal {
-    Refusal(code, code.to_string())
+fn resource_error(code: ErrorCode) -> ResourceError {
+    ResourceError(code, code.to_string())
 }
 
 fn describe_resource(
-    view: &View<'_>,
+    view: &ConfigView<'_>,
     resource: &DescribeConfigsResource,
     request: &DescribeConfigsRequest,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
-    let invalid = |reason: String| Err(Refusal(ErrorCode::InvalidRequest, reason));
+) -> Result<Vec<DescribeConfigsResourceResult>, ResourceError> {
+    let invalid = |reason: String| Err(ResourceError(ErrorCode::InvalidRequest, reason));
     if !(view.allowed)(resource) {
         return Err(match resource.resource_type {
-            TOPIC => refusal(ErrorCode::TopicAuthorizationFailed),
-            GROUP => refusal(ErrorCode::GroupAuthorizationFailed),
-            _ => refusal(ErrorCode::ClusterAuthorizationFailed),
+            TOPIC => resource_error(ErrorCode::TopicAuthorizationFailed),
+            GROUP => resource_error(ErrorCode::GroupAuthorizationFailed),
+            _ => resource_error(ErrorCode::ClusterAuthorizationFailed),
         });
     }
 
@@ -149,8 +153,8 @@ fn describe_resource(
         CLIENT_METRICS => Ok(describe_subscription(view, &resource.resource_name, &requested)),
         GROUP => Ok(describe_group(view, &resource.resource_name, &requested)),
         BROKER_LOGGER => logger_levels::check_node(&resource.resource_name, view.node_id)
-            .map(|()| logger_levels::describe(view.loggers, |name| requested.wants(name)))
-            .map_err(|error| Refusal(error.code, error.message.to_string())),
+            .map(|()| logger_levels::describe(view.loggers, |name| requested.includes(name)))
+            .map_err(|error| ResourceError(error.code, error.message.to_string())),
         other => invalid(format!(
             "configs of resource type {other} are not supported by the node that received the request"
         )),
@@ -174,7 +178,7 @@ impl<'a> RequestedKeys<'a> {
     }
 
     /// An empty list selects all keys.
-    fn wants(&self, name: &str) -> bool {
+    fn includes(&self, name: &str) -> bool {
         self.keys.is_empty() || self.keys.iter().any(|key| **key == *name)
     }
 
@@ -186,7 +190,7 @@ impl<'a> RequestedKeys<'a> {
         read_only: bool,
     ) -> DescribeConfigsResourceResult {
         let redact = |value: String| (!key.is_sensitive()).then(|| Str::from(value));
-        let sources = below_the_key_itself(key, sources);
+        let sources = reported_synonyms(key, sources);
         let source = sources.first().map_or(ConfigSource::Default, |synonym| synonym.source);
         let synonyms = sources.into_iter().filter(|_| self.synonyms).map(|synonym| DescribeConfigsSynonym {
             name: synonym.name.into(),
@@ -212,7 +216,7 @@ impl<'a> RequestedKeys<'a> {
 /// Drops the broker synonyms that precede the first setting of the key itself or of its primary broker
 /// equivalent, as Kafka does. For example, `log.retention.hours` alone does not show as a source of
 /// `retention.ms`.
-fn below_the_key_itself(key: &Key, synonyms: Vec<Synonym>) -> Vec<Synonym> {
+fn reported_synonyms(key: &Key, synonyms: Vec<Synonym>) -> Vec<Synonym> {
     let primary_name = match key.scope {
         Scope::Topic | Scope::Group => key.synonyms.first().copied().unwrap_or(key.name),
         Scope::Broker | Scope::ClientMetrics => key.name,
@@ -227,18 +231,21 @@ fn below_the_key_itself(key: &Key, synonyms: Vec<Synonym>) -> Vec<Synonym> {
 }
 
 fn describe_topic(
-    view: &View<'_>,
+    view: &ConfigView<'_>,
     name: &str,
     requested: &RequestedKeys<'_>,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
-    check_topic_name(name).map_err(|error| Refusal(error.code, error.message.to_string()))?;
+) -> Result<Vec<DescribeConfigsResourceResult>, ResourceError> {
+    check_topic_name(name).map_err(|error| ResourceError(error.code, error.message.to_string()))?;
     let Some(overrides) = (view.topic)(name) else {
-        return Err(Refusal(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")));
+        return Err(ResourceError(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("topic {name} does not exist"),
+        ));
     };
 
     let overrides = overrides.as_ref();
     let is_listed = |key: &&Key| {
-        requested.wants(key.name)
+        requested.includes(key.name)
             && (key.visibility == Visibility::Public || overrides.lookup(key.name).is_some())
     };
     let entry = |key: &'static Key| {
@@ -249,13 +256,13 @@ fn describe_topic(
 }
 
 fn describe_group(
-    view: &View<'_>,
+    view: &ConfigView<'_>,
     name: &Str,
     requested: &RequestedKeys<'_>,
 ) -> Vec<DescribeConfigsResourceResult> {
     let overrides = (view.stored)(GROUP, name);
     let is_listed = |key: &&Key| {
-        requested.wants(key.name)
+        requested.includes(key.name)
             && (key.visibility == Visibility::Public || overrides.lookup(key.name).is_some())
     };
     let entry = |key: &'static Key| {
@@ -266,7 +273,7 @@ fn describe_group(
 }
 
 fn describe_subscription(
-    view: &View<'_>,
+    view: &ConfigView<'_>,
     name: &Str,
     requested: &RequestedKeys<'_>,
 ) -> Vec<DescribeConfigsResourceResult> {
@@ -282,11 +289,14 @@ fn describe_subscription(
             false,
         )
     };
-    keys::all(Scope::ClientMetrics).filter(|key| requested.wants(key.name)).map(entry).collect()
+    keys::all(Scope::ClientMetrics).filter(|key| requested.includes(key.name)).map(entry).collect()
 }
 
 /// The node's configuration: every public key, and other keys that were set.
-fn describe_broker(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
+fn describe_broker(
+    view: &ConfigView<'_>,
+    requested: &RequestedKeys<'_>,
+) -> Vec<DescribeConfigsResourceResult> {
     let entry = |key: &'static Key| {
         let synonyms = view.layers.synonyms(&key.synonyms);
         let value = broker_value(key, &synonyms);
@@ -297,7 +307,7 @@ fn describe_broker(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<Descri
         is_listed.then(|| requested.entry(key, value, synonyms, !is_dynamic(key)))
     };
 
-    let known = keys::all(Scope::Broker).filter(|key| requested.wants(key.name)).filter_map(entry);
+    let known = keys::all(Scope::Broker).filter(|key| requested.includes(key.name)).filter_map(entry);
     known.chain(plugin_entries(view, requested)).collect()
 }
 
@@ -308,15 +318,18 @@ fn broker_value(key: &Key, synonyms: &[Synonym]) -> Option<String> {
 
 /// Overrides per listener, and settings of plugins. Those of an unknown type may be secret, so they are
 /// hidden.
-fn plugin_entries(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
-    let BrokerLayers { broker, fixed, .. } = view.layers;
-    let names: BTreeSet<_> = fixed.iter().map(|(name, _)| name).chain(broker.keys()).collect();
+fn plugin_entries(
+    view: &ConfigView<'_>,
+    requested: &RequestedKeys<'_>,
+) -> Vec<DescribeConfigsResourceResult> {
+    let BrokerLayers { broker, static_settings, .. } = view.layers;
+    let names: BTreeSet<_> = static_settings.iter().map(|(name, _)| name).chain(broker.keys()).collect();
     let entry = |name: &str| {
         let key = keys::of_listener_override(name);
         let is_sensitive = key.is_none_or(Key::is_sensitive);
         let layers = [
             (broker.lookup(name), ConfigSource::DynamicBroker),
-            (fixed.text(name), ConfigSource::StaticBroker),
+            (static_settings.text(name), ConfigSource::StaticBroker),
         ];
         let synonyms = layers.into_iter().filter(|(value, _)| value.is_some()).map(|(value, source)| {
             let value = value.filter(|_| !is_sensitive).map(Str::from);
@@ -327,7 +340,7 @@ fn plugin_entries(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<Describ
         Some(DescribeConfigsResourceResult {
             name: name.into(),
             value: synonyms.first()?.value.clone(),
-            read_only: !is_security_by_request(name),
+            read_only: !is_dynamic_security_key(name),
             config_source: synonyms.first()?.source,
             is_sensitive,
             synonyms: if requested.synonyms { synonyms } else { Vec::new() },
@@ -337,11 +350,18 @@ fn plugin_entries(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<Describ
         })
     };
 
-    names.into_iter().filter(|name| passes_through(name) && requested.wants(name)).filter_map(entry).collect()
+    names
+        .into_iter()
+        .filter(|name| passes_through(name) && requested.includes(name))
+        .filter_map(entry)
+        .collect()
 }
 
 /// The cluster-wide dynamic broker configs.
-fn describe_cluster(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
+fn describe_cluster(
+    view: &ConfigView<'_>,
+    requested: &RequestedKeys<'_>,
+) -> Vec<DescribeConfigsResourceResult> {
     let entry = |name: &str| {
         let key = keys::broker(name)?;
         let mut synonyms = view.layers.synonyms(&key.synonyms);
@@ -349,7 +369,7 @@ fn describe_cluster(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<Descr
         let value = view.layers.cluster.lookup(name).map(str::to_owned);
         Some(requested.entry(key, value, synonyms, key.mode == UpdateMode::ReadOnly))
     };
-    view.layers.cluster.keys().into_iter().filter(|name| requested.wants(name)).filter_map(entry).collect()
+    view.layers.cluster.keys().into_iter().filter(|name| requested.includes(name)).filter_map(entry).collect()
 }
 
 #[cfg(test)]

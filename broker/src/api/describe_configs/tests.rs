@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::config::{Config, Nothing};
+use crate::config::{Config, NoConfigs};
 
 fn lookup(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
@@ -10,7 +10,7 @@ fn lookup(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
 /// Describes a resource on a broker with `log.retention.minutes=5` and a password in its static config.
-fn ask(
+fn describe_with(
     (kind, name): (i8, &str),
     keys: &[&str],
     (broker, cluster, topic): (Pairs<'_>, Pairs<'_>, Pairs<'_>),
@@ -27,7 +27,7 @@ fn ask(
     };
     let broker = lookup(broker);
     let cluster = lookup(cluster);
-    let layers = BrokerLayers { broker: &broker, cluster: &cluster, fixed: &config.settings };
+    let layers = BrokerLayers { broker: &broker, cluster: &cluster, static_settings: &config.settings };
 
     let resource = DescribeConfigsResource {
         resource_type: kind,
@@ -43,11 +43,11 @@ fn ask(
     };
 
     describe(
-        &View {
+        &ConfigView {
             node_id: 1,
             layers,
             topic: &topics,
-            stored: &|_, _| Arc::new(crate::config::Nothing),
+            stored: &|_, _| Arc::new(crate::config::NoConfigs),
             loggers: &Loggers::default(),
             allowed: &|resource| &*resource.resource_name != "secret",
         },
@@ -77,13 +77,13 @@ fn a_topic_config_comes_from_the_source_with_the_highest_precedence() {
     let broker: &[_] = &[("log.retention.ms", "3")];
     let cluster: &[_] = &[("log.retention.ms", "2")];
 
-    let result = ask((TOPIC, "t"), &key, (&[], &[], &[]));
+    let result = describe_with((TOPIC, "t"), &key, (&[], &[], &[]));
     assert_eq!(value(&result), ("300000", 5, false));
     assert_eq!(synonyms(&result), []);
-    assert_eq!(value(&ask((TOPIC, "t"), &key, (&[], cluster, &[]))), ("2", 3, false));
-    assert_eq!(value(&ask((TOPIC, "t"), &key, (broker, cluster, &[]))), ("3", 2, false));
+    assert_eq!(value(&describe_with((TOPIC, "t"), &key, (&[], cluster, &[]))), ("2", 3, false));
+    assert_eq!(value(&describe_with((TOPIC, "t"), &key, (broker, cluster, &[]))), ("3", 2, false));
 
-    let result = ask((TOPIC, "t"), &key, (broker, cluster, &[("retention.ms", "4")]));
+    let result = describe_with((TOPIC, "t"), &key, (broker, cluster, &[("retention.ms", "4")]));
     assert_eq!(value(&result), ("4", 1, false));
     assert_eq!(
         synonyms(&result),
@@ -100,7 +100,7 @@ fn a_topic_config_comes_from_the_source_with_the_highest_precedence() {
 
 #[test]
 fn all_public_topic_keys_are_described_without_a_filter() {
-    let result = ask((TOPIC, "t"), &[], (&[], &[], &[]));
+    let result = describe_with((TOPIC, "t"), &[], (&[], &[], &[]));
     let names: Vec<_> = result.configs.iter().map(|entry| entry.name.to_string()).collect();
     assert_eq!(names.len(), keys::all(Scope::Topic).count() - 1, "{names:?}");
     assert!(!names.contains(&"internal.segment.bytes".to_owned()));
@@ -110,13 +110,19 @@ fn all_public_topic_keys_are_described_without_a_filter() {
 #[test]
 fn a_broker_config_reports_its_source_and_read_only_flag() {
     let no_overrides: (Pairs<'_>, Pairs<'_>, Pairs<'_>) = (&[], &[], &[]);
-    assert_eq!(value(&ask((BROKER, "1"), &["node.id"], no_overrides)), ("1", 4, true));
-    assert_eq!(value(&ask((BROKER, "1"), &["log.retention.minutes"], no_overrides)), ("5", 4, true));
-    assert_eq!(value(&ask((BROKER, "1"), &["message.max.bytes"], no_overrides)), ("1048588", 5, false));
+    assert_eq!(value(&describe_with((BROKER, "1"), &["node.id"], no_overrides)), ("1", 4, true));
+    assert_eq!(
+        value(&describe_with((BROKER, "1"), &["log.retention.minutes"], no_overrides)),
+        ("5", 4, true)
+    );
+    assert_eq!(
+        value(&describe_with((BROKER, "1"), &["message.max.bytes"], no_overrides)),
+        ("1048588", 5, false)
+    );
 
     let changed: (Pairs<'_>, Pairs<'_>, Pairs<'_>) =
         (&[("message.max.bytes", "9")], &[("message.max.bytes", "8")], &[]);
-    let result = ask((BROKER, "1"), &["message.max.bytes"], changed);
+    let result = describe_with((BROKER, "1"), &["message.max.bytes"], changed);
     assert_eq!(value(&result), ("9", 2, false));
     let expected =
         [("message.max.bytes", "9", 2), ("message.max.bytes", "8", 3), ("message.max.bytes", "1048588", 5)];
@@ -126,7 +132,7 @@ fn a_broker_config_reports_its_source_and_read_only_flag() {
 #[test]
 fn secrets_are_not_shown() {
     for key in ["ssl.key.password", "listener.name.plaintext.ssl.key.password"] {
-        let result = ask((BROKER, "1"), &[key], (&[], &[], &[]));
+        let result = describe_with((BROKER, "1"), &[key], (&[], &[], &[]));
         assert_eq!(value(&result).0, "null", "{key}");
         assert!(result.configs[0].is_sensitive);
         assert!(!format!("{result:?}").contains("secret"));
@@ -135,7 +141,7 @@ fn secrets_are_not_shown() {
 
 #[test]
 fn listener_overrides_are_shown_unless_they_may_be_secret() {
-    let describe = |key: &str| ask((BROKER, "1"), &[key], (&[(key, "text")], &[], &[]));
+    let describe = |key: &str| describe_with((BROKER, "1"), &[key], (&[(key, "text")], &[], &[]));
     let key = "listener.name.internal.ssl.keystore.location";
     assert_eq!(value(&describe(key)), ("text", 2, false));
     assert_eq!(synonyms(&describe(key)), [(key, "text", 2)]);
@@ -148,7 +154,7 @@ fn listener_overrides_are_shown_unless_they_may_be_secret() {
 
 #[test]
 fn the_cluster_default_lists_only_configs_that_are_set() {
-    let result = ask((BROKER, ""), &[], (&[], &[("log.retention.ms", "2")], &[]));
+    let result = describe_with((BROKER, ""), &[], (&[], &[("log.retention.ms", "2")], &[]));
     assert_eq!(value(&result), ("2", 3, false));
     assert_eq!(synonyms(&result), [("log.retention.ms", "2", 3)]);
 }
@@ -166,9 +172,9 @@ fn rejects_invalid_unknown_and_unauthorized_resources() {
         ((TOPIC, "secret"), ErrorCode::TopicAuthorizationFailed),
         ((BROKER, "secret"), ErrorCode::ClusterAuthorizationFailed),
     ] {
-        let result = ask(resource, &[], no_overrides);
+        let result = describe_with(resource, &[], no_overrides);
         assert_eq!(result.error_code, code.code(), "{resource:?}");
         assert!(result.configs.is_empty() && result.error_message.is_some());
     }
-    assert!(Nothing.keys().is_empty());
+    assert!(NoConfigs.keys().is_empty());
 }

@@ -4,7 +4,7 @@
 use ottla_wire::ErrorCode;
 
 use super::super::RequestContext;
-use super::reading::{DiskAccess, Limits, Reading, pass};
+use super::reading::{DiskAccess, FetchLimits, FetchResult, read_partitions};
 use super::{preferred, remote};
 use crate::blocking;
 use crate::broker::Broker;
@@ -19,46 +19,46 @@ pub(super) async fn read(
     broker: &Broker,
     context: &RequestContext,
     targets: &[FetchTarget],
-    limits: &Limits,
-) -> Reading {
+    limits: &FetchLimits,
+) -> FetchResult {
     let preferred = |target: &FetchTarget| {
         let partition = target.partition.as_ref().ok().filter(|_| limits.prefers_own_rack(broker))?;
-        preferred::replica(broker, context, partition, target.wanted.offset, &limits.rack)
+        preferred::replica(broker, context, partition, target.params.offset, &limits.rack)
     };
 
-    let mut reading = Reading::of(targets);
+    let mut reading = FetchResult::of(targets);
     loop {
         let rest = |read| targets.iter().skip(read).map(|target| (target, preferred(target)));
-        let read_before = reading.answers.len();
-        let Some(device) = pass(&mut reading, rest(read_before), limits, DiskAccess::None) else {
+        let read_before = reading.responses.len();
+        let Some(device) = read_partitions(&mut reading, rest(read_before), limits, DiskAccess::None) else {
             remote::start_downloads(broker, context, &mut reading, targets, limits);
             return reading;
         };
 
-        let rows = rest(reading.answers.len()).take(PARTITIONS_PER_PERMIT);
+        let rows = rest(reading.responses.len()).take(PARTITIONS_PER_PERMIT);
         let rows = rows.map(|(target, preferred)| (target.clone(), preferred)).collect();
         match Box::pin(read_from_disk(reading, rows, limits.clone(), device)).await {
             Ok(continued) => reading = continued,
-            Err(_) => return Reading::failed(targets, ErrorCode::KafkaStorageError),
+            Err(_) => return FetchResult::failed(targets, ErrorCode::KafkaStorageError),
         }
     }
 }
 
 async fn read_from_disk(
-    mut reading: Reading,
+    mut reading: FetchResult,
     rows: Vec<(FetchTarget, Option<i32>)>,
-    limits: Limits,
+    limits: FetchLimits,
     device: u64,
-) -> std::io::Result<Reading> {
+) -> std::io::Result<FetchResult> {
     let is_follower = limits.replica.is_some();
     let read = move || {
         let rows = rows.iter().map(|(target, preferred)| (target, *preferred));
-        pass(&mut reading, rows, &limits, DiskAccess::Device(device));
+        read_partitions(&mut reading, rows, &limits, DiskAccess::Device(device));
         Ok(reading)
     };
 
     if is_follower {
-        blocking::followers_read(device, read).await
+        blocking::follower_read(device, read).await
     } else {
         blocking::disk_read(device, read).await
     }

@@ -10,35 +10,35 @@ use std::time::Duration;
 use ottla_wire::messages::fetch_response::PartitionData;
 use tokio::time::Instant;
 
-use super::reading::Reading;
-use crate::fetch_session::{PartitionKey, Wanted, has_records};
+use super::reading::FetchResult;
+use crate::fetch_session::{PartitionFetchParams, PartitionKey, has_records};
 
 /// The approximate delay. Timers have millisecond resolution.
-const MOMENT: Duration = Duration::from_millis(1);
+const LINGER: Duration = Duration::from_millis(1);
 /// A response of at least this size is sent immediately.
-const FULL: usize = 64 * 1024;
+const FULL_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// The linger state of a follower's fetch.
 #[derive(Debug)]
-pub(super) struct Gathering {
+pub(super) struct FollowerLinger {
     until: Instant,
     /// The partitions that the request lists, for which the follower has just received records.
-    taken: Vec<PartitionKey>,
+    listed: Vec<PartitionKey>,
 }
 
-impl Gathering {
+impl FollowerLinger {
     /// Creates the state for a fetch that arrives `now`, and lists these of its session's partitions.
-    pub(super) fn after(partitions: &[Wanted], now: Instant) -> Option<Self> {
+    pub(super) fn new(partitions: &[PartitionFetchParams], now: Instant) -> Option<Self> {
         let listed: Vec<_> = partitions.iter().map(|partition| partition.key.clone()).collect();
-        (!listed.is_empty()).then(|| Self { until: now + MOMENT, taken: listed })
+        (!listed.is_empty()).then(|| Self { until: now + LINGER, listed })
     }
 
     /// The time until which to delay this response, if at all.
-    pub(super) fn until(&self, result: &Reading, now: Instant) -> Option<Instant> {
+    pub(super) fn until(&self, result: &FetchResult, now: Instant) -> Option<Instant> {
         let is_unlisted_with_records =
-            |(key, data): &(PartitionKey, PartitionData)| has_records(data) && !self.taken.contains(key);
-        let may_linger = now < self.until && !result.urgent && result.bytes < FULL;
-        (may_linger && result.answers.iter().any(is_unlisted_with_records)).then_some(self.until)
+            |(key, data): &(PartitionKey, PartitionData)| has_records(data) && !self.listed.contains(key);
+        let may_linger = now < self.until && !result.urgent && result.bytes < FULL_RESPONSE_BYTES;
+        (may_linger && result.responses.iter().any(is_unlisted_with_records)).then_some(self.until)
     }
 }
 
@@ -53,22 +53,29 @@ mod tests {
         PartitionKey { topic: Str::default(), topic_id: Uuid::from_bytes([7; 16]), partition }
     }
 
-    fn names(partition: i32) -> Wanted {
+    fn requested(partition: i32) -> PartitionFetchParams {
         let offset = 0;
         let log_start = 0;
         let max_bytes = 1 << 20;
-        Wanted { key: key(partition), leader_epoch: 0, offset, last_fetched_epoch: 0, log_start, max_bytes }
+        PartitionFetchParams {
+            key: key(partition),
+            leader_epoch: 0,
+            offset,
+            last_fetched_epoch: 0,
+            log_start,
+            max_bytes,
+        }
     }
 
     /// Builds a read result from pairs of a partition and its record bytes.
-    fn found(rows: &[(i32, usize)]) -> Reading {
+    fn read_result(rows: &[(i32, usize)]) -> FetchResult {
         let response = |&(partition, bytes): &(i32, usize)| {
             let records = Some(Records::Bytes(Bytes::from(vec![0; bytes])));
             (key(partition), PartitionData { partition_index: partition, records, ..Default::default() })
         };
 
-        let mut result = Reading::default();
-        result.answers.extend(rows.iter().map(response));
+        let mut result = FetchResult::default();
+        result.responses.extend(rows.iter().map(response));
         result.bytes = rows.iter().map(|(_, bytes)| bytes).sum();
         result
     }
@@ -76,31 +83,31 @@ mod tests {
     #[test]
     fn lingers_for_records_of_an_unlisted_partition() {
         let now = Instant::now();
-        let linger = Gathering::after(&[names(1)], now).unwrap();
-        assert_eq!(linger.until(&found(&[(1, 0), (2, 100)]), now), Some(now + MOMENT));
-        assert_eq!(linger.until(&found(&[(1, 100), (2, 100)]), now), Some(now + MOMENT));
-        assert_eq!(linger.until(&found(&[(2, 100)]), now + MOMENT), None, "the delay has passed");
+        let linger = FollowerLinger::new(&[requested(1)], now).unwrap();
+        assert_eq!(linger.until(&read_result(&[(1, 0), (2, 100)]), now), Some(now + LINGER));
+        assert_eq!(linger.until(&read_result(&[(1, 100), (2, 100)]), now), Some(now + LINGER));
+        assert_eq!(linger.until(&read_result(&[(2, 100)]), now + LINGER), None, "the delay has passed");
     }
 
     #[test]
     fn does_not_linger_for_records_of_listed_partitions() {
         let now = Instant::now();
-        let linger = Gathering::after(&[names(1), names(3)], now).unwrap();
-        assert_eq!(linger.until(&found(&[(1, 100), (2, 0), (3, 100)]), now), None);
+        let linger = FollowerLinger::new(&[requested(1), requested(3)], now).unwrap();
+        assert_eq!(linger.until(&read_result(&[(1, 100), (2, 0), (3, 100)]), now), None);
     }
 
     #[test]
     fn does_not_linger_if_the_fetch_lists_no_partition() {
-        assert!(Gathering::after(&[], Instant::now()).is_none());
+        assert!(FollowerLinger::new(&[], Instant::now()).is_none());
     }
 
     #[test]
     fn does_not_linger_for_full_or_urgent_responses() {
         let now = Instant::now();
-        let linger = Gathering::after(&[names(1)], now).unwrap();
-        assert_eq!(linger.until(&found(&[(2, FULL)]), now), None);
+        let linger = FollowerLinger::new(&[requested(1)], now).unwrap();
+        assert_eq!(linger.until(&read_result(&[(2, FULL_RESPONSE_BYTES)]), now), None);
 
-        let mut failed = found(&[(2, 100)]);
+        let mut failed = read_result(&[(2, 100)]);
         failed.urgent = true;
         assert_eq!(linger.until(&failed, now), None);
     }

@@ -19,13 +19,13 @@ use ottla_wire::messages::fetch_response::{FetchableTopicResponse, NodeEndpoint,
 use ottla_wire::messages::{FetchRequest, FetchResponse};
 use ottla_wire::{ErrorCode, Str};
 
-use self::linger::Gathering;
+use self::linger::FollowerLinger;
 use self::pending::PendingFetch;
-use self::reading::{Limits, Reading};
+use self::reading::{FetchLimits, FetchResult};
 use super::RequestContext;
 use super::leader_hint::{HintedNode, LeaderHints};
 use crate::broker::Broker;
-use crate::fetch_session::{FetchTarget, PartitionKey, Wanted};
+use crate::fetch_session::{FetchTarget, PartitionFetchParams, PartitionKey};
 use crate::net::timed;
 use crate::quota::QuotaKind;
 
@@ -41,18 +41,18 @@ const HINTS_FROM: i16 = 16;
 /// Resolves the fetch session, waits for enough data, and responds with the changes since the last fetch.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: FetchRequest) -> FetchResponse {
     if !matches!(request.isolation_level, 0 | 1) {
-        return refused(context, request, ErrorCode::InvalidRequest);
+        return error_response(context, request, ErrorCode::InvalidRequest);
     }
 
-    let limits = Limits::of(broker, context, &request);
+    let limits = FetchLimits::of(broker, context, &request);
     let deadline = limits.max_wait.map(|wait| tokio::time::Instant::now() + wait);
     let epoch = (request.session_id, request.session_epoch);
     let (requested, forgotten) = partitions(request);
     if limits.replica.is_some() && !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
-        return replica::unauthorised(requested);
+        return replica::unauthorized_response(requested);
     }
 
-    let linger = limits.replica.and_then(|_| Gathering::after(&requested, tokio::time::Instant::now()));
+    let linger = limits.replica.and_then(|_| FollowerLinger::new(&requested, tokio::time::Instant::now()));
     let sessions = &broker.fetch_sessions;
     let partitions = broker.partitions.context();
     let session = match sessions.begin(epoch, limits.by_id, requested, &forgotten, Instant::now()) {
@@ -69,10 +69,10 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
         return FetchResponse { session_id: fetch.session.id(), throttle_time_ms, ..Default::default() };
     }
 
-    count(broker, &fetch, &result);
+    record_metrics(broker, &fetch, &result);
     let is_follower = fetch.limits.replica.is_some();
     let (session_id, responses) = fetch.finish(sessions, result, partitions, Instant::now());
-    let mut response = respond(broker, context, session_id, responses);
+    let mut response = build_response(broker, context, session_id, responses);
     if is_follower {
         // As in Kafka: followers get addresses from the metadata log.
         response.node_endpoints.clear();
@@ -85,8 +85,8 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
 fn throttle(
     broker: &Broker,
     context: &RequestContext,
-    limits: &Limits,
-    result: &Reading,
+    limits: &FetchLimits,
+    result: &FetchResult,
     spent: Duration,
 ) -> Option<i32> {
     if limits.replica.is_some() {
@@ -95,19 +95,19 @@ fn throttle(
 
     let client = context.client_id.as_deref().unwrap_or_default();
     let user = &context.principal.name;
-    let bytes = result.bytes + ROW_BYTES * result.answers.len();
+    let bytes = result.bytes + ROW_BYTES * result.responses.len();
     let pause = broker.quotas.record(QuotaKind::Fetch, user, client, bytes, Instant::now());
     let request_throttle_ms = context.throttle_time(&broker.quotas, spent);
     if pause.is_zero() && request_throttle_ms == 0 {
         return None;
     }
 
-    broker.quotas.take_back(QuotaKind::Fetch, user, client, bytes);
+    broker.quotas.unrecord(QuotaKind::Fetch, user, client, bytes);
     Some(context.mute.pause(pause).max(request_throttle_ms))
 }
 
 /// Fails the whole request. Versions without a top-level error code get the error in each partition.
-fn refused(context: &RequestContext, request: FetchRequest, error: ErrorCode) -> FetchResponse {
+fn error_response(context: &RequestContext, request: FetchRequest, error: ErrorCode) -> FetchResponse {
     if context.api_version >= SESSIONS_FROM {
         return FetchResponse { error_code: error.code(), ..Default::default() };
     }
@@ -117,22 +117,22 @@ fn refused(context: &RequestContext, request: FetchRequest, error: ErrorCode) ->
         partitions: topic
             .partitions
             .iter()
-            .map(|partition| reading::not_read(partition.partition, error))
+            .map(|partition| reading::lookup_error(partition.partition, error))
             .collect(),
         ..Default::default()
     };
     FetchResponse { responses: request.topics.into_iter().map(row).collect(), ..Default::default() }
 }
 
-fn count(broker: &Broker, fetch: &PendingFetch, result: &Reading) {
+fn record_metrics(broker: &Broker, fetch: &PendingFetch, result: &FetchResult) {
     fn topic(target: &FetchTarget) -> Option<&str> {
         target.partition.as_ref().ok().map(|partition| &*partition.name().topic)
     }
 
     let is_follower = fetch.limits.replica.is_some();
-    let mut responses = result.answers.iter().map(|(_, data)| data);
+    let mut responses = result.responses.iter().map(|(_, data)| data);
     for run in fetch.targets.chunk_by(|one, next| topic(one) == topic(next)) {
-        broker.metrics.topics.fetched(
+        broker.metrics.topics.record_fetch(
             run.first().and_then(topic),
             responses.by_ref().take(run.len()),
             is_follower,
@@ -140,13 +140,13 @@ fn count(broker: &Broker, fetch: &PendingFetch, result: &Reading) {
     }
 
     if is_follower {
-        replica::count(broker, &fetch.targets, result);
+        replica::record_throttled_bytes(broker, &fetch.targets, result);
     } else if result.bytes > 0 {
-        count_consumed(broker, fetch, result);
+        record_consumer_metrics(broker, fetch, result);
     }
 }
 
-fn count_consumed(broker: &Broker, fetch: &PendingFetch, result: &Reading) {
+fn record_consumer_metrics(broker: &Broker, fetch: &PendingFetch, result: &FetchResult) {
     let rack = broker.config.rack.as_deref();
     let limits = &fetch.limits;
     broker.metrics.locality.fetched(rack, &limits.rack, result.bytes);
@@ -156,7 +156,7 @@ fn count_consumed(broker: &Broker, fetch: &PendingFetch, result: &Reading) {
         return;
     }
 
-    for (target, (_, data)) in fetch.targets.iter().zip(&result.answers) {
+    for (target, (_, data)) in fetch.targets.iter().zip(&result.responses) {
         if let (Ok(partition), Some(records)) = (&target.partition, &data.records) {
             partition.count_bytes_out(records.len());
         }
@@ -170,8 +170,8 @@ async fn poll(
     context: &RequestContext,
     fetch: &mut PendingFetch,
     mut deadline: Option<tokio::time::Instant>,
-    mut linger: Option<Gathering>,
-) -> Reading {
+    mut linger: Option<FollowerLinger>,
+) -> FetchResult {
     let mut result = disk_reads::read(broker, context, &fetch.targets, &fetch.limits).await;
     if let (Some(tiering), Some(0)) = (&broker.tiering, result.remote_bytes) {
         // Any records end this wait, so that a slow store does not delay the local partitions.
@@ -181,7 +181,7 @@ async fn poll(
 
     let Some(deadline) = deadline else { return result };
     loop {
-        let lingers_until = |linger: &Gathering| linger.until(&result, tokio::time::Instant::now());
+        let lingers_until = |linger: &FollowerLinger| linger.until(&result, tokio::time::Instant::now());
         if let Some(until) = linger.as_ref().and_then(lingers_until) {
             tokio::time::sleep_until(until).await;
             linger = None;
@@ -213,8 +213,8 @@ async fn read_again(
     broker: &Broker,
     context: &RequestContext,
     fetch: &mut PendingFetch,
-    mut last: Reading,
-) -> Reading {
+    mut last: FetchResult,
+) -> FetchResult {
     let mut find = reading::finder(broker, context, fetch.limits.replica.is_some());
     let Some(outdated) = fetch.outdated(&last, &mut find) else {
         fetch.refresh(find);
@@ -228,13 +228,13 @@ async fn read_again(
 
 /// Returns the requested partitions without duplicates, and the partitions to remove from the session. For a
 /// duplicate, the last entry wins, at the position of the first.
-pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKey>) {
-    let has_duplicates = has_repeats(&request.topics);
+pub(crate) fn partitions(request: FetchRequest) -> (Vec<PartitionFetchParams>, Vec<PartitionKey>) {
+    let has_duplicates = contains_duplicates(&request.topics);
     let mut requested = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     let mut positions: HashMap<PartitionKey, usize> = HashMap::new();
     for FetchTopic { topic, topic_id, partitions, .. } in request.topics {
         for partition in partitions {
-            let entry = Wanted {
+            let entry = PartitionFetchParams {
                 key: PartitionKey { topic: topic.clone(), topic_id, partition: partition.partition },
                 leader_epoch: partition.current_leader_epoch,
                 offset: partition.fetch_offset,
@@ -262,7 +262,7 @@ pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKe
 }
 
 /// Whether a partition is named twice. Requests are mostly in order, so sorting is cheaper than hashing.
-fn has_repeats(topics: &[FetchTopic]) -> bool {
+fn contains_duplicates(topics: &[FetchTopic]) -> bool {
     let keys = topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (partition.partition, &topic.topic_id, &topic.topic))
     });
@@ -276,7 +276,7 @@ fn has_repeats(topics: &[FetchTopic]) -> bool {
 }
 
 /// Builds the response: groups consecutive partitions by topic, and adds leader hints to leadership errors.
-fn respond(
+fn build_response(
     broker: &Broker,
     context: &RequestContext,
     session_id: i32,
@@ -286,7 +286,7 @@ fn respond(
     let mut hints = LeaderHints::new(&image, &context.listener);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     for (key, mut data) in partitions {
-        if context.api_version >= HINTS_FROM && is_about_the_leader(data.error_code) {
+        if context.api_version >= HINTS_FROM && is_leadership_error(data.error_code) {
             let name = topic_name(&image, &key);
             let (leader, epoch) = hints.leader(&name, key.partition);
             data.current_leader.leader_id = leader;
@@ -317,7 +317,7 @@ fn respond(
     FetchResponse { session_id, responses, node_endpoints, ..Default::default() }
 }
 
-fn is_about_the_leader(code: i16) -> bool {
+fn is_leadership_error(code: i16) -> bool {
     [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].iter().any(|error| error.code() == code)
 }
 

@@ -15,7 +15,7 @@ pub(super) fn replica(
     offset: i64,
     rack: &str,
 ) -> Option<i32> {
-    if rack.is_empty() || !partition.leadership().here {
+    if rack.is_empty() || !partition.leadership().is_leader {
         return None;
     }
 

@@ -11,16 +11,16 @@ use ottla_wire::{ErrorCode, Records, Str, Uuid};
 
 use super::super::RequestContext;
 use super::remote::RemoteDownloads;
-use super::replica::{self, Replica};
+use super::replica::{self, FetchingReplica};
 use crate::broker::Broker;
-use crate::fetch_session::{FetchTarget, PartitionKey, SessionReader, Wanted};
+use crate::fetch_session::{FetchTarget, PartitionFetchParams, PartitionKey, SessionReader};
 use crate::partition::{
-    Isolation, MAX_REMOTE_BYTES, Partition, PartitionError, PartitionReader, Read, WakeupCount,
+    Isolation, LogRead, MAX_REMOTE_BYTES, Partition, PartitionError, PartitionReader, WakeupCount,
 };
 use crate::quota::QuotaKind;
 
 /// From this version on, consumers may read from followers (KIP-392).
-const FROM_ANY_FROM: i16 = 11;
+const FOLLOWER_READS_FROM: i16 = 11;
 
 /// From this version on, consumers are redirected by their address. aiokafka sends version 11, and would poll
 /// the leader forever, because it ignores a redirect unless it has sent a rack.
@@ -35,32 +35,33 @@ pub(crate) enum DiskAccess {
 
 /// The limits and options of a fetch request, capped by the broker's config and the client's quota.
 #[derive(Debug, Clone)]
-pub(crate) struct Limits {
+pub(crate) struct FetchLimits {
     pub(crate) max_wait: Option<Duration>,
     pub(super) min_bytes: usize,
     max_bytes: usize,
     /// Whether `max_bytes` is negative, which is an error.
-    negative: bool,
+    has_negative_max_bytes: bool,
     pub(super) isolation: Isolation,
     /// Whether topics are named by ID.
     pub(super) by_id: bool,
     /// Whether the request continues a fetch session, which rotates its partitions.
     pub(super) is_incremental: bool,
     /// The follower that sent the request, if one did.
-    pub(crate) replica: Option<Replica>,
+    pub(crate) replica: Option<FetchingReplica>,
     /// Whether the client is a consumer that may read from followers (KIP-392).
-    from_any: bool,
+    allows_follower_reads: bool,
     /// The consumer's rack; empty if it is not known.
     pub(super) rack: Str,
     follows_redirects: bool,
 }
 
-impl Limits {
+impl FetchLimits {
     pub(super) fn of(broker: &Broker, context: &RequestContext, request: &FetchRequest) -> Self {
         let cap = broker.config.fetch.max_bytes;
-        let quota = quota(broker, context).filter(|_| Replica::of(context.api_version, request).is_none());
+        let quota =
+            quota(broker, context).filter(|_| FetchingReplica::of(context.api_version, request).is_none());
         let mut limits =
-            Self::within(quota.map_or(cap, |quota| quota.min(cap)), context.api_version, request);
+            Self::capped_at(quota.map_or(cap, |quota| quota.min(cap)), context.api_version, request);
 
         if limits.rack.is_empty() && limits.replica.is_none() {
             let racks = broker.client_racks.load();
@@ -72,8 +73,8 @@ impl Limits {
     }
 
     /// The limits of a request whose response is capped at `cap` bytes.
-    pub(crate) fn within(cap: i32, api_version: i16, request: &FetchRequest) -> Self {
-        let replica = Replica::of(api_version, request);
+    pub(crate) fn capped_at(cap: i32, api_version: i16, request: &FetchRequest) -> Self {
+        let replica = FetchingReplica::of(api_version, request);
         let max_bytes = request.max_bytes.min(cap);
         let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
 
@@ -81,13 +82,13 @@ impl Limits {
             max_wait: super::max_wait(request.max_wait_ms),
             min_bytes: size(request.min_bytes).min(size(max_bytes)),
             max_bytes: size(max_bytes),
-            negative: request.max_bytes < 0,
+            has_negative_max_bytes: request.max_bytes < 0,
             isolation: match request.isolation_level {
                 _ if replica.is_some() => Isolation::LogEnd,
                 1 => Isolation::ReadCommitted,
                 _ => Isolation::ReadUncommitted,
             },
-            from_any: replica.is_none() && api_version >= FROM_ANY_FROM,
+            allows_follower_reads: replica.is_none() && api_version >= FOLLOWER_READS_FROM,
             replica,
             rack: request.rack_id.clone(),
             follows_redirects: true,
@@ -98,27 +99,32 @@ impl Limits {
 
     /// Whether the consumer is sent to a replica in its rack, if there is one.
     pub(super) fn prefers_own_rack(&self, broker: &Broker) -> bool {
-        self.from_any && self.follows_redirects && broker.config.replication.rack_aware
+        self.allows_follower_reads && self.follows_redirects && broker.config.replication.rack_aware
     }
 
     pub(super) fn reader(&self, acl_version: usize) -> SessionReader {
         let follower = self.replica.map(|replica| (replica.id, replica.broker_epoch));
-        SessionReader { isolation: self.isolation, follower, is_valid: !self.negative, acl_version }
+        SessionReader {
+            isolation: self.isolation,
+            follower,
+            is_valid: !self.has_negative_max_bytes,
+            acl_version,
+        }
     }
 }
 
 /// The largest response that the client's quota allows, in bytes.
 fn quota(broker: &Broker, context: &RequestContext) -> Option<i32> {
     let client = context.client_id.as_deref().unwrap_or_default();
-    let largest = broker.quotas.largest(QuotaKind::Fetch, &context.principal.name, client)?;
+    let largest = broker.quotas.max_bytes_in_window(QuotaKind::Fetch, &context.principal.name, client)?;
     Some(i32::try_from(largest).unwrap_or(i32::MAX))
 }
 
 /// The result of one pass over the requested partitions.
 #[derive(Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct FetchResult {
     /// One entry per target, in the same order.
-    pub(crate) answers: Vec<(PartitionKey, PartitionData)>,
+    pub(crate) responses: Vec<(PartitionKey, PartitionData)>,
     /// Each target's wakeup count from before it was read, or `None` if its partition was not found.
     pub(super) wakeups: Vec<Option<WakeupCount>>,
     pub(crate) bytes: usize,
@@ -132,13 +138,13 @@ pub(crate) struct Reading {
 }
 
 /// One partition's response, and whether a limit excluded readable records from it.
-type PartitionAnswer = (PartitionData, bool);
+type PartitionResult = (PartitionData, bool);
 
-impl Reading {
+impl FetchResult {
     /// The start of a pass over `targets`.
     pub(crate) fn of(targets: &[FetchTarget]) -> Self {
         Self {
-            answers: Vec::with_capacity(targets.len()),
+            responses: Vec::with_capacity(targets.len()),
             wakeups: Vec::with_capacity(targets.len()),
             ..Self::default()
         }
@@ -147,19 +153,19 @@ impl Reading {
     /// The same error for all `targets`.
     pub(super) fn failed(targets: &[FetchTarget], error: ErrorCode) -> Self {
         let response =
-            |target: &FetchTarget| (target.wanted.key.clone(), failed(target.wanted.key.partition, error));
+            |target: &FetchTarget| (target.params.key.clone(), failed(target.params.key.partition, error));
         let responses = targets.iter().map(response).collect();
         let wakeups = vec![None; targets.len()];
-        Self { answers: responses, wakeups, urgent: true, ..Self::default() }
+        Self { responses, wakeups, urgent: true, ..Self::default() }
     }
 
     /// Whether to respond now, because there are enough bytes or something urgent, such as an error.
-    pub(crate) fn is_enough(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_enough(&self, limits: &FetchLimits) -> bool {
         self.urgent || self.bytes >= limits.min_bytes
     }
 
     /// How many more bytes a partition may add.
-    fn room(&self, limits: &Limits, is_remote: bool) -> usize {
+    fn room(&self, limits: &FetchLimits, is_remote: bool) -> usize {
         let left = limits.max_bytes.saturating_sub(self.bytes);
         if is_remote {
             left.min(MAX_REMOTE_BYTES.saturating_sub(self.remote_bytes.unwrap_or(0)))
@@ -175,18 +181,18 @@ impl Reading {
         partition: &Partition,
         offset: Offset,
         requested_bytes: usize,
-        limits: &Limits,
+        limits: &FetchLimits,
     ) -> bool {
         let max_bytes = requested_bytes.min(limits.max_bytes);
         let Some(fetch) = partition.remote_fetch(offset, max_bytes, limits.isolation) else { return false };
 
-        let size = self.downloads.add(self.answers.len(), partition, fetch);
+        let size = self.downloads.add(self.responses.len(), partition, fetch);
         size.is_none_or(|size| {
             self.remote_bytes > Some(0) && size.min(requested_bytes) > self.room(limits, true)
         })
     }
 
-    fn add(&mut self, target: &FetchTarget, (data, has_more): PartitionAnswer, is_remote: bool) {
+    fn add(&mut self, target: &FetchTarget, (data, has_more): PartitionResult, is_remote: bool) {
         let bytes = data.records.as_ref().map_or(0, Records::len);
         self.bytes += bytes;
         if is_remote {
@@ -208,45 +214,45 @@ impl Reading {
             || data.diverging_epoch.end_offset >= 0
             || data.preferred_read_replica >= 0;
 
-        self.answers.push((target.wanted.key.clone(), data));
+        self.responses.push((target.params.key.clone(), data));
     }
 }
 
 /// Reads `rows`, which are partitions with their preferred read replicas, into `result`. Stops before a
 /// partition that needs a disk outside `access`, and returns that disk.
-pub(crate) fn pass<'a>(
-    result: &mut Reading,
+pub(crate) fn read_partitions<'a>(
+    result: &mut FetchResult,
     rows: impl Iterator<Item = (&'a FetchTarget, Option<i32>)>,
-    limits: &Limits,
+    limits: &FetchLimits,
     access: DiskAccess,
 ) -> Option<u64> {
     for (target, preferred) in rows {
-        let FetchTarget { wanted, partition: found } = target;
-        let wakeups = found.as_ref().ok().map(|partition| partition.told(limits.isolation));
-        let offset = Offset(wanted.offset);
+        let FetchTarget { params, partition: found } = target;
+        let wakeups = found.as_ref().ok().map(|partition| partition.wakeup_count(limits.isolation));
+        let offset = Offset(params.offset);
         let offset =
             found.as_ref().map_or(offset, |partition| partition.remote_fetch_start(offset, limits.isolation));
         let is_remote = found.as_ref().is_ok_and(|partition| partition.is_remote(offset));
-        let index = wanted.key.partition;
+        let index = params.key.partition;
         let room = result.room(limits, is_remote);
-        let requested_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0);
+        let requested_bytes = usize::try_from(params.max_bytes).unwrap_or(0);
 
         let response = match found {
-            Ok(_) if limits.negative || wanted.max_bytes < 0 => {
+            Ok(_) if limits.has_negative_max_bytes || params.max_bytes < 0 => {
                 (failed(index, ErrorCode::InvalidRequest), false)
             }
             Ok(partition) => {
                 let is_postponed = is_remote && result.postpones(partition, offset, requested_bytes, limits);
                 let size =
                     if is_postponed { (0, false) } else { (requested_bytes.min(room), result.bytes == 0) };
-                let fetch = PartitionFetch { partition, wanted, offset, limits, preferred, size };
+                let fetch = PartitionFetch { partition, wanted: params, offset, limits, preferred, size };
                 match fetch.run(result, access) {
                     Err(PartitionError::NeedsDisk) => return Some(partition.device()),
                     response => response.unwrap_or_else(|error| (failed(index, error.code()), false)),
                 }
             }
             Err(error @ ErrorCode::NotLeaderOrFollower) => (failed(index, *error), false),
-            Err(error) => (not_read(index, *error), false),
+            Err(error) => (lookup_error(index, *error), false),
         };
 
         let is_cut_by_room = response.1 && room <= requested_bytes;
@@ -289,10 +295,10 @@ pub(super) fn finder<'a>(
 #[derive(Clone, Copy)]
 struct PartitionFetch<'a> {
     partition: &'a Partition,
-    wanted: &'a Wanted,
+    wanted: &'a PartitionFetchParams,
     /// The fetch offset, after any emptied remote segments.
     offset: Offset,
-    limits: &'a Limits,
+    limits: &'a FetchLimits,
     preferred: Option<i32>,
     /// The byte limit, and whether a first batch that exceeds it is returned anyway.
     size: (usize, bool),
@@ -300,7 +306,7 @@ struct PartitionFetch<'a> {
 
 impl PartitionFetch<'_> {
     /// Reads from memory if it can, and else from the disk.
-    fn run(self, result: &Reading, access: DiskAccess) -> Result<PartitionAnswer, PartitionError> {
+    fn run(self, result: &FetchResult, access: DiskAccess) -> Result<PartitionResult, PartitionError> {
         match self.read(FileAccess::Denied) {
             Err(PartitionError::NeedsDisk | PartitionError::Outdated) => {}
             response => return response,
@@ -317,11 +323,11 @@ impl PartitionFetch<'_> {
         }
     }
 
-    fn read(self, files: FileAccess) -> Result<PartitionAnswer, PartitionError> {
+    fn read(self, files: FileAccess) -> Result<PartitionResult, PartitionError> {
         let Self { partition, wanted, limits, .. } = self;
         check(partition, wanted, limits)?;
         let reader = partition.reader()?;
-        let empty = || bounds(partition, &reader, wanted);
+        let empty = || offsets_only(partition, &reader, wanted);
 
         if let Some(replica) = self.preferred {
             return Ok((PartitionData { preferred_read_replica: replica, ..empty() }, false));
@@ -331,12 +337,13 @@ impl PartitionFetch<'_> {
             return Ok((PartitionData { diverging_epoch, ..empty() }, false));
         }
 
-        let is_throttled =
-            limits.replica.is_some_and(|follower| replica::is_held(partition.context(), partition, follower));
+        let is_throttled = limits
+            .replica
+            .is_some_and(|follower| replica::is_throttled(partition.context(), partition, follower));
         let size = if is_throttled { (0, false) } else { self.size };
         let offset = reader.fetch_start(self.offset, limits.isolation);
         if files == FileAccess::Allowed {
-            reader.look_up(offset, size.0);
+            reader.prepare_read(offset, size.0);
         }
 
         match reader.read(offset, size, limits.isolation, files) {
@@ -356,10 +363,14 @@ impl PartitionFetch<'_> {
 }
 
 /// Checks that this broker may serve the fetch for this partition.
-fn check(partition: &Partition, wanted: &Wanted, limits: &Limits) -> Result<(), PartitionError> {
+fn check(
+    partition: &Partition,
+    wanted: &PartitionFetchParams,
+    limits: &FetchLimits,
+) -> Result<(), PartitionError> {
     // In Fetch, unlike in ListOffsets, any negative epoch means none.
     let epoch = wanted.leader_epoch.max(-1);
-    if limits.from_any {
+    if limits.allows_follower_reads {
         return partition.check_replica(epoch);
     }
 
@@ -367,7 +378,7 @@ fn check(partition: &Partition, wanted: &Wanted, limits: &Limits) -> Result<(), 
     limits.replica.map_or(Ok(()), |replica| replica.check(partition, epoch))
 }
 
-fn with_records(read: Read, wanted: &Wanted, isolation: Isolation) -> PartitionData {
+fn with_records(read: LogRead, wanted: &PartitionFetchParams, isolation: Isolation) -> PartitionData {
     let aborted = |txn: &ottla_log::AbortedTxn| AbortedTransaction {
         producer_id: txn.producer_id,
         first_offset: txn.first_offset.0,
@@ -388,7 +399,7 @@ fn with_records(read: Read, wanted: &Wanted, isolation: Isolation) -> PartitionD
 /// Where the reader's log diverges from this one, if it does (KIP-595).
 pub(super) fn diverging(
     reader: &PartitionReader<'_>,
-    wanted: &Wanted,
+    wanted: &PartitionFetchParams,
 ) -> Result<Option<(LeaderEpoch, Offset)>, PartitionError> {
     if wanted.last_fetched_epoch < 0 {
         return Ok(None);
@@ -401,7 +412,11 @@ pub(super) fn diverging(
 }
 
 /// A response with the log's offsets, but without records.
-fn bounds(partition: &Partition, reader: &PartitionReader<'_>, wanted: &Wanted) -> PartitionData {
+fn offsets_only(
+    partition: &Partition,
+    reader: &PartitionReader<'_>,
+    wanted: &PartitionFetchParams,
+) -> PartitionData {
     PartitionData {
         partition_index: wanted.key.partition,
         high_watermark: partition.high_watermark().0,
@@ -414,7 +429,7 @@ fn bounds(partition: &Partition, reader: &PartitionReader<'_>, wanted: &Wanted) 
 }
 
 /// The error response for a partition whose log was not accessed.
-pub(super) fn not_read(partition_index: i32, error: ErrorCode) -> PartitionData {
+pub(super) fn lookup_error(partition_index: i32, error: ErrorCode) -> PartitionData {
     PartitionData { aborted_transactions: Some(Vec::new()), ..failed(partition_index, error) }
 }
 

@@ -9,7 +9,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use ottla_log::Offset;
 
 use super::super::RequestContext;
-use super::reading::{Limits, Reading};
+use super::reading::{FetchLimits, FetchResult};
 use crate::broker::Broker;
 use crate::fetch_session::{FetchTarget, has_records};
 use crate::partition::{Partition, RemoteFetch};
@@ -48,9 +48,9 @@ impl RemoteDownloads {
 pub(super) fn start_downloads(
     broker: &Broker,
     context: &RequestContext,
-    reading: &mut Reading,
+    reading: &mut FetchResult,
     targets: &[FetchTarget],
-    limits: &Limits,
+    limits: &FetchLimits,
 ) {
     if !limits.is_incremental {
         reading.downloads.shuffle(context.correlation_id);
@@ -58,7 +58,7 @@ pub(super) fn start_downloads(
 
     let RemoteDownloads { mut claimed, missing } = std::mem::take(&mut reading.downloads);
     for (row, fetch) in missing {
-        let waits_for_records = reading.answers.get(row).is_some_and(|(_, data)| {
+        let waits_for_records = reading.responses.get(row).is_some_and(|(_, data)| {
             data.error_code == 0 && data.diverging_epoch.end_offset < 0 && data.preferred_read_replica < 0
         });
         let Some(partition) = targets.get(row).and_then(|target| target.partition.as_ref().ok()) else {
@@ -78,11 +78,11 @@ pub(super) fn start_downloads(
 }
 
 /// Keeps the remote records of a response that is not sent, for the client's next fetch.
-pub(super) fn keep_unsent(reading: &Reading, targets: &[FetchTarget], limits: &Limits) {
-    let rows = targets.iter().zip(&reading.answers).filter(|(_, (_, data))| has_records(data));
+pub(super) fn keep_unsent(reading: &FetchResult, targets: &[FetchTarget], limits: &FetchLimits) {
+    let rows = targets.iter().zip(&reading.responses).filter(|(_, (_, data))| has_records(data));
     for (target, _) in rows {
         let Ok(partition) = &target.partition else { continue };
-        let offset = partition.remote_fetch_start(Offset(target.wanted.offset), limits.isolation);
+        let offset = partition.remote_fetch_start(Offset(target.params.offset), limits.isolation);
         if let Some(fetch) = partition.remote_fetch(offset, 0, limits.isolation)
             && let Some(tier) = partition.remote_tier(offset)
         {

@@ -9,9 +9,9 @@ use ottla_wire::messages::fetch_response::FetchableTopicResponse;
 use ottla_wire::messages::{FetchRequest, FetchResponse};
 use ottla_wire::{ErrorCode, Records};
 
-use super::reading::{self, Reading};
+use super::reading::{self, FetchResult};
 use crate::broker::Broker;
-use crate::fetch_session::{FetchTarget, PartitionKey, Wanted, has_records};
+use crate::fetch_session::{FetchTarget, PartitionFetchParams, PartitionKey, has_records};
 use crate::partition::{BrokerContext, FollowerFetch, NO_BROKER_EPOCH, Partition, PartitionError};
 
 /// From this version on, followers send their broker epoch (KIP-903).
@@ -19,12 +19,12 @@ const BROKER_EPOCH_FROM: i16 = 15;
 
 /// The follower that sends a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Replica {
+pub(crate) struct FetchingReplica {
     pub(super) id: i32,
     pub(super) broker_epoch: i64,
 }
 
-impl Replica {
+impl FetchingReplica {
     /// Returns the follower that sent the request, or `None` for a consumer.
     pub(super) fn of(api_version: i16, request: &FetchRequest) -> Option<Self> {
         let (id, broker_epoch) = if api_version < BROKER_EPOCH_FROM {
@@ -36,7 +36,7 @@ impl Replica {
     }
 
     /// The progress that this follower's request reports for one partition.
-    pub(super) fn fetch(self, requested: &Wanted, at: Millis) -> FollowerFetch {
+    pub(super) fn fetch(self, requested: &PartitionFetchParams, at: Millis) -> FollowerFetch {
         let offset = Offset(requested.offset);
         let log_start = Offset(requested.log_start);
         FollowerFetch { replica: self.id, broker_epoch: self.broker_epoch, offset, log_start, at }
@@ -49,20 +49,20 @@ impl Replica {
 }
 
 /// Whether the replica is out of sync, and the quota for such replicas is used up (KIP-73).
-pub(super) fn is_held(context: &BrokerContext, partition: &Partition, replica: Replica) -> bool {
+pub(super) fn is_throttled(context: &BrokerContext, partition: &Partition, replica: FetchingReplica) -> bool {
     partition.leadership().throttled.leading
         && context.quotas.leader.is_exceeded(context.now())
         && !partition.isr().contains(&replica.id)
 }
 
 /// Charges the bytes sent for throttled partitions to the leader replication quota.
-pub(super) fn count(broker: &Broker, targets: &[FetchTarget], result: &Reading) {
+pub(super) fn record_throttled_bytes(broker: &Broker, targets: &[FetchTarget], result: &FetchResult) {
     let quota = &broker.partitions.context().quotas.leader;
     if !quota.is_limited() {
         return;
     }
 
-    for (target, (_, data)) in targets.iter().zip(&result.answers) {
+    for (target, (_, data)) in targets.iter().zip(&result.responses) {
         let bytes = data.records.as_ref().map_or(0, Records::len);
         if bytes > 0
             && target.partition.as_ref().is_ok_and(|partition| partition.leadership().throttled.leading)
@@ -75,16 +75,16 @@ pub(super) fn count(broker: &Broker, targets: &[FetchTarget], result: &Reading) 
 /// Records the follower's progress. This happens once per request, because reading again during a long poll
 /// reveals nothing new about the follower. Returns the partitions for which the follower requests the same
 /// records again, which is rare.
-pub(super) fn note(
+pub(super) fn record_progress(
     targets: &[FetchTarget],
-    replica: Replica,
+    replica: FetchingReplica,
     at: Millis,
 ) -> Vec<(PartitionKey, Arc<Partition>)> {
     let mut repeated = Vec::new();
-    for FetchTarget { wanted, partition } in targets {
+    for FetchTarget { params, partition } in targets {
         let Ok(partition) = partition else { continue };
-        if note_one(partition, wanted, replica, at) {
-            repeated.push((wanted.key.clone(), Arc::clone(partition)));
+        if record_partition_progress(partition, params, replica, at) {
+            repeated.push((params.key.clone(), Arc::clone(partition)));
         }
     }
     repeated
@@ -92,24 +92,36 @@ pub(super) fn note(
 
 /// Records which partitions' records were resent. The leader stops waiting for a follower that never appends
 /// them.
-pub(super) fn note_sent(repeated: &[(PartitionKey, Arc<Partition>)], result: &Reading, replica: Replica) {
+pub(super) fn record_resent(
+    repeated: &[(PartitionKey, Arc<Partition>)],
+    result: &FetchResult,
+    replica: FetchingReplica,
+) {
     for (key, partition) in repeated {
-        if result.answers.iter().any(|(sent, data)| sent == key && has_records(data)) {
-            partition.follower_sent_again(replica.id);
+        if result.responses.iter().any(|(sent, data)| sent == key && has_records(data)) {
+            partition.record_follower_resend(replica.id);
         }
     }
 }
 
 /// Whether `result` has a high watermark for which the follower's consumers may be waiting.
-pub(super) fn needs_high_watermark(targets: &[FetchTarget], result: &Reading, replica: Replica) -> bool {
+pub(super) fn needs_high_watermark(
+    targets: &[FetchTarget],
+    result: &FetchResult,
+    replica: FetchingReplica,
+) -> bool {
     high_watermarks(targets, result)
         .any(|(partition, offset)| partition.follower_needs_high_watermark(replica.id, offset))
 }
 
 /// Records the high watermarks of a response, so that each ends only one long poll.
-pub(super) fn note_high_watermarks(targets: &[FetchTarget], result: &Reading, replica: Replica) {
+pub(super) fn record_high_watermarks(
+    targets: &[FetchTarget],
+    result: &FetchResult,
+    replica: FetchingReplica,
+) {
     for (partition, offset) in high_watermarks(targets, result) {
-        partition.follower_sent_high_watermark(replica.id, offset);
+        partition.record_sent_high_watermark(replica.id, offset);
     }
 }
 
@@ -117,27 +129,32 @@ pub(super) fn note_high_watermarks(targets: &[FetchTarget], result: &Reading, re
 /// diverging epoch.
 fn high_watermarks<'a>(
     targets: &'a [FetchTarget],
-    result: &'a Reading,
+    result: &'a FetchResult,
 ) -> impl Iterator<Item = (&'a Arc<Partition>, Offset)> {
-    targets.iter().zip(&result.answers).filter_map(|(target, (_, data))| {
+    targets.iter().zip(&result.responses).filter_map(|(target, (_, data))| {
         let is_applied = data.error_code == 0 && data.diverging_epoch.end_offset < 0;
         is_applied.then_some((target.partition.as_ref().ok()?, Offset(data.high_watermark)))
     })
 }
 
-fn note_one(partition: &Arc<Partition>, requested: &Wanted, replica: Replica, at: Millis) -> bool {
+fn record_partition_progress(
+    partition: &Arc<Partition>,
+    requested: &PartitionFetchParams,
+    replica: FetchingReplica,
+    at: Millis,
+) -> bool {
     let epoch = requested.leader_epoch.max(-1);
     let is_valid = partition.check_leader(epoch).is_ok()
         && partition.reader().is_ok_and(|reader| matches!(reading::diverging(&reader, requested), Ok(None)));
-    is_valid && partition.follower_fetched(&replica.fetch(requested, at), epoch)
+    is_valid && partition.record_follower_fetch(&replica.fetch(requested, at), epoch)
 }
 
 /// The response to a client that claims to be a follower, but lacks `ClusterAction`.
-pub(super) fn unauthorised(requested: Vec<Wanted>) -> FetchResponse {
-    let row = |requested: Wanted| FetchableTopicResponse {
+pub(super) fn unauthorized_response(requested: Vec<PartitionFetchParams>) -> FetchResponse {
+    let row = |requested: PartitionFetchParams| FetchableTopicResponse {
         topic: requested.key.topic,
         topic_id: requested.key.topic_id,
-        partitions: vec![reading::not_read(requested.key.partition, ErrorCode::TopicAuthorizationFailed)],
+        partitions: vec![reading::lookup_error(requested.key.partition, ErrorCode::TopicAuthorizationFailed)],
         ..Default::default()
     };
     FetchResponse { responses: requested.into_iter().map(row).collect(), ..Default::default() }

@@ -17,27 +17,27 @@ use crate::broker::{Broker, NodeContext};
 /// The longest wait for an active controller, as in Kafka. A shorter timeout in the request takes precedence.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each attempt gets at least this long, because the controller also serves requests with a timeout of 0.
-const ATTEMPT: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(50);
+const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// An API that the active controller handles. The table in `controller_apis` implements this trait.
 pub(crate) trait ControllerApi: Request<Response: Send> + Clone + Send + Sync + 'static {
     /// Whether the request may change metadata.
-    const CHANGES: bool;
+    const CHANGES_METADATA: bool;
 
     /// Authorizes and handles the request. Responds with `NOT_CONTROLLER` if this node is not the active
     /// controller.
-    fn decide(
+    fn handle_on_controller(
         node: &NodeContext,
         context: &RequestContext,
         request: Self,
     ) -> impl Future<Output = Self::Response> + Send;
 
     /// Builds a response that fails the whole request with `error`.
-    fn refused(&self, error: &TopicError) -> Self::Response;
+    fn error_response(&self, error: &TopicError) -> Self::Response;
 
     /// Whether the response reports that the node is not the active controller.
-    fn is_elsewhere(response: &Self::Response) -> bool;
+    fn is_not_controller(response: &Self::Response) -> bool;
 
     /// The field for the throttle time, if the response has one.
     fn throttle_time(response: &mut Self::Response) -> Option<&mut i32>;
@@ -48,9 +48,9 @@ pub(crate) trait ControllerApi: Request<Response: Send> + Clone + Send + Sync + 
 
 /// A failed attempt to forward a request.
 #[derive(Debug, PartialEq, Eq)]
-enum Failure {
+enum ForwardError {
     Retriable(String),
-    Final(ErrorCode),
+    Fatal(ErrorCode),
 }
 
 /// Sends the request to the active controller, and retries until the request times out while there is none.
@@ -61,7 +61,7 @@ pub(super) async fn handle<R: ControllerApi>(
     request: R,
 ) -> R::Response {
     let deadline = deadline(&request, Instant::now());
-    until_decided(&request, deadline, &broker.resources.stopping, || {
+    retry_until_handled(&request, deadline, &broker.resources.stopping, || {
         attempt(broker, context, &request, deadline)
     })
     .await
@@ -73,27 +73,27 @@ fn deadline<R: ControllerApi>(request: &R, now: Instant) -> Instant {
 }
 
 /// Returns the first response from an active controller, or the last error response at the deadline.
-async fn until_decided<R: ControllerApi, A>(
+async fn retry_until_handled<R: ControllerApi, A>(
     request: &R,
     deadline: Instant,
     stopping: &CancellationToken,
     mut attempt: impl FnMut() -> A + Send,
 ) -> R::Response
 where
-    A: Future<Output = Result<R::Response, Failure>> + Send,
+    A: Future<Output = Result<R::Response, ForwardError>> + Send,
 {
     loop {
         let error_response = match attempt().await {
-            Ok(response) if !R::is_elsewhere(&response) => return response,
+            Ok(response) if !R::is_not_controller(&response) => return response,
             Ok(response) => response,
-            Err(Failure::Final(code)) => return request.refused(&TopicError::from(code)),
-            Err(Failure::Retriable(reason)) => {
+            Err(ForwardError::Fatal(code)) => return request.error_response(&TopicError::from(code)),
+            Err(ForwardError::Retriable(reason)) => {
                 debug!(api = %R::KEY, %reason, "failed to forward request to the controller");
-                request.refused(&TopicError::from(ErrorCode::RequestTimedOut))
+                request.error_response(&TopicError::from(ErrorCode::RequestTimedOut))
             }
         };
 
-        let is_stopping = tokio::time::timeout(PAUSE, stopping.cancelled()).await.is_ok();
+        let is_stopping = tokio::time::timeout(RETRY_BACKOFF, stopping.cancelled()).await.is_ok();
         if is_stopping || Instant::now() >= deadline {
             return error_response;
         }
@@ -105,17 +105,22 @@ async fn attempt<R: ControllerApi>(
     context: &RequestContext,
     request: &R,
     deadline: Instant,
-) -> Result<R::Response, Failure> {
+) -> Result<R::Response, ForwardError> {
     if broker.controller.is_active() {
-        let response = R::decide(&broker.node, context, request.clone()).await;
-        if R::CHANGES {
+        let response = R::handle_on_controller(&broker.node, context, request.clone()).await;
+        if R::CHANGES_METADATA {
             broker.catch_up().await;
         }
         return Ok(response);
     }
 
-    let mut response =
-        send(&*broker.remote_controller, context, request, deadline.max(Instant::now() + ATTEMPT)).await?;
+    let mut response = send(
+        &*broker.remote_controller,
+        context,
+        request,
+        deadline.max(Instant::now() + MIN_ATTEMPT_TIMEOUT),
+    )
+    .await?;
     if let Some(throttle_ms) = R::throttle_time(&mut response) {
         let pause = Duration::from_millis(u64::try_from(*throttle_ms).unwrap_or(0));
         *throttle_ms = context.mute.pause(pause);
@@ -129,27 +134,27 @@ async fn send<R: ControllerApi>(
     context: &RequestContext,
     request: &R,
     deadline: Instant,
-) -> Result<R::Response, Failure> {
+) -> Result<R::Response, ForwardError> {
     let internal_error = |reason: &dyn fmt::Display| {
         warn!(api = %R::KEY, %reason, "failed to encode a forwarded request or decode its response; \
              the client gets UNKNOWN_SERVER_ERROR");
-        Failure::Final(ErrorCode::UnknownServerError)
+        ForwardError::Fatal(ErrorCode::UnknownServerError)
     };
 
     let wrapped = envelope::wrap(context, request).map_err(|reason| internal_error(&reason))?;
     let result = tokio::time::timeout_at(deadline, controller.send(wrapped)).await;
-    let reply = result.map_err(|_| Failure::Retriable("request timed out".to_owned()))?;
-    let reply = reply.map_err(|error| Failure::Retriable(error.to_string()))?;
+    let reply = result.map_err(|_| ForwardError::Retriable("request timed out".to_owned()))?;
+    let reply = reply.map_err(|error| ForwardError::Retriable(error.to_string()))?;
 
     match ErrorCode::try_from(reply.error_code) {
         Ok(ErrorCode::None) => {
             let data = reply.response_data.unwrap_or_default();
-            envelope::response::<R>(context, data).map_err(|reason| internal_error(&reason))
+            envelope::decode_response::<R>(context, data).map_err(|reason| internal_error(&reason))
         }
         Ok(ErrorCode::NotController) => {
-            Err(Failure::Retriable("the node is no longer the active controller".to_owned()))
+            Err(ForwardError::Retriable("the node is no longer the active controller".to_owned()))
         }
-        Ok(ErrorCode::UnsupportedVersion) => Err(Failure::Final(ErrorCode::UnsupportedVersion)),
+        Ok(ErrorCode::UnsupportedVersion) => Err(ForwardError::Fatal(ErrorCode::UnsupportedVersion)),
         // The problem is between the nodes, so the original error would mean nothing to the client.
         Ok(code) => Err(internal_error(&code)),
         Err(unknown) => Err(internal_error(&unknown)),

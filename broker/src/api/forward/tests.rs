@@ -20,20 +20,20 @@ use super::*;
 /// requests.
 #[derive(Debug)]
 struct ScriptedController {
-    answers: Vec<Result<EnvelopeResponse, PeerError>>,
+    responses: Vec<Result<EnvelopeResponse, PeerError>>,
     sent: Mutex<Vec<EnvelopeRequest>>,
 }
 
 impl ScriptedController {
-    fn to(responses: Vec<Result<EnvelopeResponse, PeerError>>) -> Self {
-        Self { answers: responses, sent: Mutex::default() }
+    fn new(responses: Vec<Result<EnvelopeResponse, PeerError>>) -> Self {
+        Self { responses, sent: Mutex::default() }
     }
 }
 
 impl RemoteController for ScriptedController {
     fn send(&self, request: EnvelopeRequest) -> BoxFuture<'static, Result<EnvelopeResponse, PeerError>> {
         let mut sent = self.sent.lock();
-        let response = self.answers[sent.len().min(self.answers.len() - 1)].clone();
+        let response = self.responses[sent.len().min(self.responses.len() - 1)].clone();
         sent.push(request);
         Box::pin(std::future::ready(response))
     }
@@ -51,7 +51,7 @@ fn created(name: &str, code: ErrorCode, correlation_id: i32) -> Result<EnvelopeR
     Ok(EnvelopeResponse { response_data: parts.into_bytes(), ..Default::default() })
 }
 
-fn refused(code: ErrorCode) -> Result<EnvelopeResponse, PeerError> {
+fn envelope_error(code: ErrorCode) -> Result<EnvelopeResponse, PeerError> {
     Ok(EnvelopeResponse { error_code: code.code(), ..Default::default() })
 }
 
@@ -63,8 +63,8 @@ async fn forward<R: ControllerApi>(
 ) -> (R::Response, usize) {
     let context = RequestContext::example(version);
     let until = deadline(&request, Instant::now());
-    let attempt = || send(controller, &context, &request, until.max(Instant::now() + ATTEMPT));
-    let response = until_decided(&request, until, &CancellationToken::new(), attempt).await;
+    let attempt = || send(controller, &context, &request, until.max(Instant::now() + MIN_ATTEMPT_TIMEOUT));
+    let response = retry_until_handled(&request, until, &CancellationToken::new(), attempt).await;
     (response, controller.sent.lock().len())
 }
 
@@ -74,7 +74,7 @@ fn codes(response: &CreateTopicsResponse) -> Vec<i16> {
 
 #[tokio::test]
 async fn the_controller_gets_the_request_as_the_client_sent_it() {
-    let controller = ScriptedController::to(vec![created("t", ErrorCode::None, 77)]);
+    let controller = ScriptedController::new(vec![created("t", ErrorCode::None, 77)]);
     let (response, sent) = forward(&controller, 7, create("t", 5000)).await;
     assert_eq!((codes(&response), response.throttle_time_ms, sent), (vec![0], 40, 1));
 
@@ -92,9 +92,9 @@ async fn the_controller_gets_the_request_as_the_client_sent_it() {
 
 #[tokio::test]
 async fn retries_until_it_reaches_the_active_controller() {
-    let controller = ScriptedController::to(vec![
+    let controller = ScriptedController::new(vec![
         Err(PeerError("refused".to_owned())),
-        refused(ErrorCode::NotController),
+        envelope_error(ErrorCode::NotController),
         created("t", ErrorCode::NotController, 77),
         created("t", ErrorCode::TopicAlreadyExists, 77),
     ]);
@@ -106,7 +106,7 @@ async fn retries_until_it_reaches_the_active_controller() {
 #[tokio::test]
 async fn returns_request_timed_out_at_the_deadline() {
     let began = Instant::now();
-    let controller = ScriptedController::to(vec![Err(PeerError("nobody".to_owned()))]);
+    let controller = ScriptedController::new(vec![Err(PeerError("nobody".to_owned()))]);
     let (response, sent) = forward(&controller, 7, create("t", 500)).await;
     assert_eq!(codes(&response), [ErrorCode::RequestTimedOut.code()]);
     assert!(began.elapsed() >= Duration::from_millis(500) && sent > 1, "{sent} in {:?}", began.elapsed());
@@ -116,7 +116,7 @@ async fn returns_request_timed_out_at_the_deadline() {
     assert_eq!(deadline(&create("t", i32::MAX), began), began + FORWARD_TIMEOUT);
 
     // A request with a timeout of 0 still gets one attempt.
-    let controller = ScriptedController::to(vec![created("t", ErrorCode::None, 77)]);
+    let controller = ScriptedController::new(vec![created("t", ErrorCode::None, 77)]);
     assert_eq!(codes(&forward(&controller, 7, create("t", 0)).await.0), [0]);
 }
 
@@ -136,7 +136,7 @@ async fn an_attempt_times_out_if_the_controller_does_not_respond() {
     let began = Instant::now();
 
     let failure = send(&controller, &RequestContext::example(7), &request, deadline(&request, began)).await;
-    assert!(matches!(failure, Err(Failure::Retriable(_))));
+    assert!(matches!(failure, Err(ForwardError::Retriable(_))));
     assert!(began.elapsed() >= Duration::from_millis(200));
     assert_eq!(controller.0.into_inner(), 1);
 }
@@ -145,13 +145,13 @@ async fn an_attempt_times_out_if_the_controller_does_not_respond() {
 async fn does_not_retry_fatal_envelope_errors() {
     let garbage = EnvelopeResponse { response_data: Some(Bytes::from_static(b"x")), ..Default::default() };
     for (reply, code) in [
-        (refused(ErrorCode::ClusterAuthorizationFailed), ErrorCode::UnknownServerError),
-        (refused(ErrorCode::PrincipalDeserializationFailure), ErrorCode::UnknownServerError),
-        (refused(ErrorCode::UnsupportedVersion), ErrorCode::UnsupportedVersion),
+        (envelope_error(ErrorCode::ClusterAuthorizationFailed), ErrorCode::UnknownServerError),
+        (envelope_error(ErrorCode::PrincipalDeserializationFailure), ErrorCode::UnknownServerError),
+        (envelope_error(ErrorCode::UnsupportedVersion), ErrorCode::UnsupportedVersion),
         (created("t", ErrorCode::None, 78), ErrorCode::UnknownServerError),
         (Ok(garbage), ErrorCode::UnknownServerError),
     ] {
-        let (response, sent) = forward(&ScriptedController::to(vec![reply]), 7, create("t", 5000)).await;
+        let (response, sent) = forward(&ScriptedController::new(vec![reply]), 7, create("t", 5000)).await;
         assert_eq!((codes(&response), sent), (vec![code.code()], 1));
     }
 }
@@ -163,8 +163,8 @@ async fn stops_retrying_at_shutdown() {
     stopping.cancel();
     let began = Instant::now();
 
-    let attempt = || async { Err(Failure::Retriable("nobody".to_owned())) };
-    let response = until_decided(&request, began + FORWARD_TIMEOUT, &stopping, attempt).await;
+    let attempt = || async { Err(ForwardError::Retriable("nobody".to_owned())) };
+    let response = retry_until_handled(&request, began + FORWARD_TIMEOUT, &stopping, attempt).await;
     assert_eq!(response.error_code, ErrorCode::RequestTimedOut.code());
     assert!(began.elapsed() < FORWARD_TIMEOUT);
 }

@@ -7,12 +7,12 @@ use futures::future::join_all;
 use ottla_common::clock;
 use tokio::time::Instant;
 
-use super::batches::{Batch, Batches, Due};
+use super::batches::{AcceptedBatch, PartitionBatch, ProduceBatches};
 use super::{LARGE, timed};
 use crate::blocking;
 use crate::broker::Broker;
 use crate::partition::{AppendMode, Partition, ProduceError, WriteKind};
-use crate::request::Refusal;
+use crate::request::FatalRequestError;
 
 /// From this [cost](Batches::decompression_cost) on, decompression would hold up a worker's other clients.
 const EXPENSIVE: usize = 256 * 1024;
@@ -25,7 +25,7 @@ pub(super) struct WaitLimit<'a> {
 }
 
 impl<'a> WaitLimit<'a> {
-    pub(super) fn of(broker: &'a Broker, batches: &Batches) -> Self {
+    pub(super) fn of(broker: &'a Broker, batches: &ProduceBatches) -> Self {
         Self { broker, deadline: batches.deadline }
     }
 
@@ -39,7 +39,7 @@ impl<'a> WaitLimit<'a> {
     }
 
     /// Rejects a batch that has stopped waiting.
-    pub(super) fn reject(self, accepted: &Due) -> ProduceError {
+    pub(super) fn reject(self, accepted: &AcceptedBatch) -> ProduceError {
         let error = if self.has_timed_out() { ProduceError::TimedOut } else { ProduceError::Stalled };
         accepted.partition.reject(&accepted.records, error, clock::now())
     }
@@ -53,9 +53,9 @@ impl<'a> WaitLimit<'a> {
 /// then all that must wait, at once. Also returns the time that the quick ones took.
 pub(super) async fn append(
     broker: &Broker,
-    mut batches: Batches,
+    mut batches: ProduceBatches,
     size: usize,
-) -> Result<(Batches, Duration), Refusal> {
+) -> Result<(ProduceBatches, Duration), FatalRequestError> {
     let limit = WaitLimit::of(broker, &batches);
     let kind = write_kind(&batches, size);
     let mut spent = Duration::ZERO;
@@ -73,7 +73,9 @@ pub(super) async fn append(
         let took;
         (batches, took) = match kind {
             WriteKind::Ordinary => broker.partitions.context().run_appends(append),
-            _ => blocking::holding(permit, append).await.map_err(|_| Refusal::Stopping)?,
+            _ => {
+                blocking::run_holding_permit(permit, append).await.map_err(|_| FatalRequestError::Stopping)?
+            }
         };
         spent += took;
     }
@@ -83,7 +85,7 @@ pub(super) async fn append(
     Ok((batches, spent))
 }
 
-fn write_kind(batches: &Batches, size: usize) -> WriteKind {
+fn write_kind(batches: &ProduceBatches, size: usize) -> WriteKind {
     if size >= LARGE {
         WriteKind::Large
     } else if batches.decompression_cost() >= EXPENSIVE {
@@ -93,8 +95,8 @@ fn write_kind(batches: &Batches, size: usize) -> WriteKind {
     }
 }
 
-async fn append_queued(batch: &mut Batch, limit: WaitLimit<'_>) {
-    let Ok(accepted) = &batch.due else { return };
+async fn append_queued(batch: &mut PartitionBatch, limit: WaitLimit<'_>) {
+    let Ok(accepted) = &batch.accepted else { return };
     let queued = accepted.clone();
 
     let append = move |_: &Arc<Partition>| queued.append(AppendMode::MayBlock);

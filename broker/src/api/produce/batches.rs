@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_common::clock;
-use ottla_log::Appended;
+use ottla_log::LogAppendInfo;
 use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::batch::{BatchHeader, Compression};
@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::IDS_FROM;
-use super::failure::Failure;
-use super::pending::{PartitionProduction, PendingProduce, TopicProduction};
+use super::failure::ProduceFailure;
+use super::pending::{PartitionProduceStatus, PendingProduce, TopicProduceStatus};
 use crate::broker::Broker;
 use crate::partition::{
     AppendMode, LogDirectory, Partition, ProduceError, RequiredAcks, STALL_TICK, Verification,
@@ -31,7 +31,7 @@ const ZSTD_FROM: i16 = 7;
 const ADMIN_CLIENT: &str = "__admin_client";
 
 /// The batches to append for one produce request.
-pub(super) struct Batches {
+pub(super) struct ProduceBatches {
     acks: Option<RequiredAcks>,
     timeout: Duration,
     /// The end of the wait for a slow disk.
@@ -42,18 +42,18 @@ pub(super) struct Batches {
 struct TopicBatches {
     name: Str,
     id: Uuid,
-    batches: Vec<Batch>,
+    batches: Vec<PartitionBatch>,
 }
 
 /// The records for one partition.
-pub(super) struct Batch {
+pub(super) struct PartitionBatch {
     index: i32,
-    pub(super) due: Result<Due, Failure>,
+    pub(super) accepted: Result<AcceptedBatch, ProduceFailure>,
 }
 
 /// A batch that has passed all checks so far.
 #[derive(Clone)]
-pub(super) struct Due {
+pub(super) struct AcceptedBatch {
     pub(super) partition: Arc<Partition>,
     pub(super) records: Bytes,
     pub(super) verification: Verification,
@@ -66,10 +66,10 @@ enum AppendProgress {
     Untried,
     /// It must wait in its partition's queue.
     Postponed,
-    Done(Appended),
+    Done(LogAppendInfo),
 }
 
-impl Batches {
+impl ProduceBatches {
     /// Resolves the partitions, and runs the checks that need no log access. `request_error` fails all
     /// batches.
     pub(super) fn of(
@@ -90,11 +90,13 @@ impl Batches {
         let resolve_topic = |topic: TopicProduceData| {
             let name = topic_name(&image, context, topic.name, topic.topic_id);
             let acks = request_acks
-                .and_then(|acks| refusal(broker, context, &image, name.as_ref()).map_or(Ok(acks), Err));
+                .and_then(|acks| check_topic(broker, context, &image, name.as_ref()).map_or(Ok(acks), Err));
             let name = name.unwrap_or_default();
-            let batch = |data: PartitionProduceData| Batch {
+            let batch = |data: PartitionProduceData| PartitionBatch {
                 index: data.index,
-                due: acks.and_then(|acks| Due::of(broker, context, &name, data, acks)).map_err(Failure::from),
+                accepted: acks
+                    .and_then(|acks| AcceptedBatch::of(broker, context, &name, data, acks))
+                    .map_err(ProduceFailure::from),
             };
             let batches = topic.partition_data.into_iter().map(batch).collect();
             TopicBatches { name, id: topic.topic_id, batches }
@@ -107,18 +109,18 @@ impl Batches {
             acks,
             timeout,
             deadline: can_time_out.then(|| Instant::now() + timeout),
-            topics: without_repeats(request.topic_data).into_iter().map(resolve_topic).collect(),
+            topics: deduplicate(request.topic_data).into_iter().map(resolve_topic).collect(),
         }
     }
 
     /// Iterates over the batches of all topics.
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Batch> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut PartitionBatch> {
         self.topics.iter_mut().flat_map(|topic| &mut topic.batches)
     }
 
     /// The batches for which no append was attempted yet.
-    pub(super) fn untried(&self) -> impl Iterator<Item = &Due> {
-        self.topics.iter().flat_map(|topic| &topic.batches).filter_map(Batch::untried)
+    pub(super) fn untried(&self) -> impl Iterator<Item = &AcceptedBatch> {
+        self.topics.iter().flat_map(|topic| &topic.batches).filter_map(PartitionBatch::untried)
     }
 
     /// A log directory with untried batches. Paused directories come last.
@@ -130,7 +132,9 @@ impl Batches {
 
     /// The compressed bytes, weighted by how slow their codec is.
     pub(super) fn decompression_cost(&self) -> usize {
-        let cost = |batch: &Due| match BatchHeader::parse(&batch.records).map(|header| header.compression()) {
+        let cost = |batch: &AcceptedBatch| match BatchHeader::parse(&batch.records)
+            .map(|header| header.compression())
+        {
             Ok(Ok(Compression::Gzip)) => 8 * batch.records.len(),
             Ok(Ok(Compression::None)) | Err(_) => 0,
             Ok(_) => batch.records.len(),
@@ -140,12 +144,17 @@ impl Batches {
 
     /// Appends or postpones the batches whose partitions are in `directory`.
     pub(super) fn append_in(mut self, directory: &LogDirectory) -> Self {
-        self.try_each(|batch| batch.partition.lies_in(directory).then(|| batch.append(AppendMode::Quick)));
+        self.try_each(|batch| {
+            batch.partition.is_stored_in(directory).then(|| batch.append(AppendMode::Quick))
+        });
         self
     }
 
     /// Gives each untried batch the outcome that `attempt` returns for it, if any.
-    pub(super) fn try_each(&mut self, attempt: impl Fn(&Due) -> Option<Result<Appended, ProduceError>>) {
+    pub(super) fn try_each(
+        &mut self,
+        attempt: impl Fn(&AcceptedBatch) -> Option<Result<LogAppendInfo, ProduceError>>,
+    ) {
         for batch in self.iter_mut() {
             if let Some(outcome) = batch.untried().and_then(&attempt) {
                 batch.complete(outcome);
@@ -155,7 +164,7 @@ impl Batches {
 
     /// Collects the outcomes, once no batch is untried or postponed.
     pub(super) fn into_pending(self, broker: &Broker) -> PendingProduce {
-        let appended = |topic: TopicBatches| TopicProduction {
+        let appended = |topic: TopicBatches| TopicProduceStatus {
             partitions: topic.batches.into_iter().map(|batch| batch.finish(broker, &topic.name)).collect(),
             name: topic.name,
             id: topic.id,
@@ -169,27 +178,27 @@ impl Batches {
     }
 }
 
-impl Batch {
-    fn untried(&self) -> Option<&Due> {
-        self.due.as_ref().ok().filter(|batch| batch.progress == AppendProgress::Untried)
+impl PartitionBatch {
+    fn untried(&self) -> Option<&AcceptedBatch> {
+        self.accepted.as_ref().ok().filter(|batch| batch.progress == AppendProgress::Untried)
     }
 
     pub(super) fn is_postponed(&self) -> bool {
-        self.due.as_ref().is_ok_and(|batch| batch.progress == AppendProgress::Postponed)
+        self.accepted.as_ref().is_ok_and(|batch| batch.progress == AppendProgress::Postponed)
     }
 
     /// Records the outcome of an attempt to append it.
-    pub(super) fn complete(&mut self, outcome: Result<Appended, ProduceError>) {
-        let Ok(batch) = &mut self.due else { return };
+    pub(super) fn complete(&mut self, outcome: Result<LogAppendInfo, ProduceError>) {
+        let Ok(batch) = &mut self.accepted else { return };
         match outcome {
             Ok(appended) => batch.progress = AppendProgress::Done(appended),
             Err(ProduceError::WouldBlock) => batch.progress = AppendProgress::Postponed,
-            Err(error) => self.due = Err(Failure::of_append(&batch.partition, error)),
+            Err(error) => self.accepted = Err(ProduceFailure::of_append(&batch.partition, error)),
         }
     }
 
-    fn finish(self, broker: &Broker, topic: &Str) -> PartitionProduction {
-        let (outcome, awaited) = match self.due.and_then(Due::outcome) {
+    fn finish(self, broker: &Broker, topic: &Str) -> PartitionProduceStatus {
+        let (outcome, awaited) = match self.accepted.and_then(AcceptedBatch::outcome) {
             Ok((appended, awaited)) => (Ok(appended), awaited),
             Err(failure) => {
                 debug!(%topic, partition = self.index, error = %failure.code, "rejected produce request");
@@ -197,12 +206,12 @@ impl Batch {
             }
         };
 
-        broker.metrics.topics.produced(topic, outcome.as_ref().map_err(|failure| failure.code));
-        PartitionProduction { index: self.index, awaited, outcome }
+        broker.metrics.topics.record_produce(topic, outcome.as_ref().map_err(|failure| failure.code));
+        PartitionProduceStatus { index: self.index, awaited, outcome }
     }
 }
 
-impl Due {
+impl AcceptedBatch {
     fn of(
         broker: &Broker,
         context: &RequestContext,
@@ -228,7 +237,7 @@ impl Due {
         })
     }
 
-    pub(super) fn append(&self, mode: AppendMode) -> Result<Appended, ProduceError> {
+    pub(super) fn append(&self, mode: AppendMode) -> Result<LogAppendInfo, ProduceError> {
         self.partition.append_from_client(
             self.records.clone(),
             self.acks,
@@ -239,7 +248,7 @@ impl Due {
     }
 
     /// Returns the partition, too, if the batch must wait for replication or a handover.
-    fn outcome(self) -> Result<(Appended, Option<Arc<Partition>>), Failure> {
+    fn outcome(self) -> Result<(LogAppendInfo, Option<Arc<Partition>>), ProduceFailure> {
         let Self { partition, acks, progress: AppendProgress::Done(appended), .. } = self else {
             return Err(ErrorCode::UnknownServerError.into());
         };
@@ -254,7 +263,7 @@ impl Due {
 }
 
 /// Keeps the last entry of each duplicate partition, and drops topics without partitions.
-fn without_repeats(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
+fn deduplicate(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     if let [topic] = topics.as_slice()
         && topic.partition_data.len() == 1
     {
@@ -273,11 +282,11 @@ fn without_repeats(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     }
 
     topics.retain(|topic| !topic.partition_data.is_empty());
-    merged(topics)
+    merge_topics(topics)
 }
 
 /// Merges duplicate entries of a topic.
-fn merged(topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
+fn merge_topics(topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     let mut positions: HashMap<(Str, Uuid), usize> = HashMap::with_capacity(topics.len());
     let mut merged: Vec<TopicProduceData> = Vec::with_capacity(topics.len());
     for topic in topics {
@@ -299,7 +308,7 @@ fn topic_name(image: &MetadataImage, context: &RequestContext, name: Str, id: Uu
 }
 
 /// Returns the error if the client may not produce to the topic.
-fn refusal(
+fn check_topic(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,

@@ -7,32 +7,32 @@ use ottla_wire::{ErrorCode, Str};
 use crate::partition::{Partition, ProduceError};
 
 /// An error, and its details for the response.
-pub(super) struct Failure {
+pub(super) struct ProduceFailure {
     pub(super) code: ErrorCode,
     pub(super) log_start_offset: i64,
     pub(super) message: Option<Str>,
     pub(super) records: Vec<BatchIndexAndErrorMessage>,
 }
 
-impl Failure {
-    pub(super) fn saying(code: ErrorCode, message: impl Into<Str>) -> Self {
+impl ProduceFailure {
+    pub(super) fn with_message(code: ErrorCode, message: impl Into<Str>) -> Self {
         Self { message: Some(message.into()), ..code.into() }
     }
 
     /// Converts the error of a failed append.
     pub(super) fn of_append(partition: &Partition, error: ProduceError) -> Self {
-        let log_start_offset = if tells_log_start(&error) { partition.log_start_offset().0 } else { -1 };
+        let log_start_offset = if includes_log_start(&error) { partition.log_start_offset().0 } else { -1 };
         Self { log_start_offset, ..error.into() }
     }
 }
 
-impl From<ErrorCode> for Failure {
+impl From<ErrorCode> for ProduceFailure {
     fn from(code: ErrorCode) -> Self {
         Self { code, log_start_offset: -1, message: None, records: Vec::new() }
     }
 }
 
-impl From<ProduceError> for Failure {
+impl From<ProduceError> for ProduceFailure {
     fn from(error: ProduceError) -> Self {
         let row = |row: &ottla_log::RecordError| BatchIndexAndErrorMessage {
             batch_index: row.batch_index,
@@ -55,7 +55,7 @@ impl From<ProduceError> for Failure {
 
 /// Whether the response has the log start offset. In Kafka it does only after errors from checking the batch
 /// against the log.
-fn tells_log_start(error: &ProduceError) -> bool {
+fn includes_log_start(error: &ProduceError) -> bool {
     let early_errors = [
         ErrorCode::CorruptMessage,
         ErrorCode::MessageTooLarge,

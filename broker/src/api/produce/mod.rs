@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 use ottla_wire::messages::ProduceRequest;
 use ottla_wire::{Decoder, ErrorCode};
 
-use self::batches::Batches;
+use self::batches::ProduceBatches;
 use super::call::Call;
-use super::{Refusal, RequestContext};
+use super::{FatalRequestError, RequestContext};
 use crate::blocking;
 use crate::broker::Broker;
-use crate::net::{Answer, Handling};
+use crate::net::{HandlerFuture, HandlerOutcome};
 use crate::partition::RequiredAcks;
 use crate::quota::QuotaKind;
 
@@ -35,16 +35,20 @@ const MANY_ENTRIES: usize = 1000;
 
 /// Decodes the request. The returned future appends when it is first polled, unless it must wait for a
 /// coordinator or a disk. The response waits for replication, if that is required.
-pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Result<Handling, Refusal> {
+pub(super) fn start(
+    broker: Arc<Broker>,
+    mut call: Call,
+    body: Decoder,
+) -> Result<HandlerFuture, FatalRequestError> {
     let request = call.decode::<ProduceRequest>(body)?;
     Ok(Box::pin(async move {
         let context = &call.context;
         let size = call.size();
-        let (batches, resolve_time) = if transaction::is_in(&request) {
+        let (batches, resolve_time) = if transaction::is_transactional(&request) {
             // Boxed, to keep the future small for non-transactional requests.
             Box::pin(verified_batches(&broker, context, size, request)).await?
         } else {
-            sort(&broker, context, size, request, None).await?
+            resolve_batches(&broker, context, size, request, None).await?
         };
         let (batches, append_time) = appending::append(&broker, batches, size).await?;
 
@@ -64,7 +68,7 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
         pending.throttle_time_ms = pending.throttle_time_ms.max(request_throttle_ms);
         if !pending.is_waiting() {
             let response = pending.response(&broker, &call.context);
-            return call.encode(&response).map(Answer::Now);
+            return call.encode(&response).map(HandlerOutcome::Now);
         }
 
         pending.release();
@@ -75,7 +79,7 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
             let response = pending.response(&broker, &call.context);
             call.encode(&response)
         });
-        Ok(Answer::Later { response, memory })
+        Ok(HandlerOutcome::Later { response, memory })
     }))
 }
 
@@ -84,10 +88,10 @@ async fn verified_batches(
     context: &RequestContext,
     size: usize,
     request: ProduceRequest,
-) -> Result<(Batches, Duration), Refusal> {
+) -> Result<(ProduceBatches, Duration), FatalRequestError> {
     let id = request.transactional_id.clone();
-    let request_error = transaction::refusal(broker, context, id.as_deref());
-    let (mut batches, resolve_time) = sort(broker, context, size, request, request_error).await?;
+    let request_error = transaction::authorization_error(broker, context, id.as_deref());
+    let (mut batches, resolve_time) = resolve_batches(broker, context, size, request, request_error).await?;
     if let Some(id) = id {
         transaction::verify(broker, &id, context.api_version, &mut batches).await;
     }
@@ -95,23 +99,24 @@ async fn verified_batches(
 }
 
 /// Resolves the partitions of a request of `size` bytes, on the blocking pool if there are very many.
-async fn sort(
+async fn resolve_batches(
     broker: &Arc<Broker>,
     context: &RequestContext,
     size: usize,
     request: ProduceRequest,
     request_error: Option<ErrorCode>,
-) -> Result<(Batches, Duration), Refusal> {
+) -> Result<(ProduceBatches, Duration), FatalRequestError> {
     let entries = || request.topic_data.iter().map(|topic| 1 + topic.partition_data.len()).sum::<usize>();
     if size < LARGE || entries() < MANY_ENTRIES {
-        return Ok(timed(|| Batches::of(broker, context, request, request_error)));
+        return Ok(timed(|| ProduceBatches::of(broker, context, request, request_error)));
     }
 
     let broker = Arc::clone(broker);
     let context = context.clone();
-    let resolved =
-        blocking::large_request(move || timed(|| Batches::of(&broker, &context, request, request_error)));
-    resolved.await.map_err(|_| Refusal::Stopping)
+    let resolved = blocking::large_request(move || {
+        timed(|| ProduceBatches::of(&broker, &context, request, request_error))
+    });
+    resolved.await.map_err(|_| FatalRequestError::Stopping)
 }
 
 fn timed<T>(job: impl FnOnce() -> T) -> (T, Duration) {

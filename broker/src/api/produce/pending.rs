@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_log::{Appended, Offset};
+use ottla_log::{LogAppendInfo, Offset};
 use ottla_wire::messages::ProduceResponse;
 use ottla_wire::messages::produce_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
@@ -11,13 +11,13 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
 
 use super::IDS_FROM;
-use super::failure::Failure;
+use super::failure::ProduceFailure;
 use crate::api::call::Call;
 use crate::api::leader_hint::{HintedNode, LeaderHints};
 use crate::broker::Broker;
-use crate::net::Answer;
+use crate::net::HandlerOutcome;
 use crate::partition::{Partition, RequiredAcks};
-use crate::request::{Refusal, RequestContext};
+use crate::request::{FatalRequestError, RequestContext};
 
 /// From this version on, NOT_LEADER_OR_FOLLOWER comes with the partition's current leader.
 const HINTS_FROM: i16 = 10;
@@ -28,20 +28,20 @@ pub(super) struct PendingProduce {
     pub(super) acks: Option<RequiredAcks>,
     pub(super) deadline: Instant,
     pub(super) throttle_time_ms: i32,
-    pub(super) topics: Vec<TopicProduction>,
+    pub(super) topics: Vec<TopicProduceStatus>,
 }
 
-pub(super) struct TopicProduction {
+pub(super) struct TopicProduceStatus {
     pub(super) name: Str,
     pub(super) id: Uuid,
-    pub(super) partitions: Vec<PartitionProduction>,
+    pub(super) partitions: Vec<PartitionProduceStatus>,
 }
 
-pub(super) struct PartitionProduction {
+pub(super) struct PartitionProduceStatus {
     pub(super) index: i32,
     /// The partition, if the batch must wait for replication or a handover.
     pub(super) awaited: Option<Arc<Partition>>,
-    pub(super) outcome: Result<Appended, Failure>,
+    pub(super) outcome: Result<LogAppendInfo, ProduceFailure>,
 }
 
 impl PendingProduce {
@@ -58,7 +58,7 @@ impl PendingProduce {
 
     /// The memory that this holds, in bytes.
     pub(super) fn memory(&self) -> usize {
-        let of_topic = |topic: &TopicProduction| {
+        let of_topic = |topic: &TopicProduceStatus| {
             size_of_val(topic) + topic.name.len() + size_of_val(topic.partitions.as_slice())
         };
         size_of::<Call>() + size_of_val(self) + self.topics.iter().map(of_topic).sum::<usize>()
@@ -90,11 +90,11 @@ impl PendingProduce {
     }
 
     /// Completes an acks=0 request, which has no response. An error closes the connection.
-    pub(super) fn unacknowledged(self) -> Result<Answer, Refusal> {
+    pub(super) fn unacknowledged(self) -> Result<HandlerOutcome, FatalRequestError> {
         let mut outcomes = self.topics.into_iter().flat_map(|topic| topic.partitions).map(|p| p.outcome);
         match outcomes.find_map(Result::err) {
-            None => Ok(Answer::Nothing),
-            Some(failure) => Err(Refusal::UnackedProduce(failure.code)),
+            None => Ok(HandlerOutcome::Nothing),
+            Some(failure) => Err(FatalRequestError::UnackedProduce(failure.code)),
         }
     }
 
@@ -129,7 +129,7 @@ impl PendingProduce {
 
 fn partition_response(
     topic: &str,
-    produced: PartitionProduction,
+    produced: PartitionProduceStatus,
     hints: Option<&mut LeaderHints<'_>>,
 ) -> PartitionProduceResponse {
     let index = produced.index;
@@ -167,21 +167,21 @@ mod tests {
     use ottla_wire::ApiKey;
 
     use super::*;
-    use crate::telemetry::Timing;
+    use crate::telemetry::RequestTiming;
 
     #[test]
     fn a_pending_response_does_not_retain_the_request_frame() {
         let frame = Bytes::from(b"client and topic".to_vec());
         let text = |range| Str::try_from(frame.slice(range)).unwrap();
-        let timing = Timing {
+        let timing = RequestTiming {
             api: ApiKey::Produce,
             version: 9,
             arrived: std::time::Instant::now(),
             bytes: frame.len(),
         };
         let context = RequestContext { client_id: Some(text(0..6)), ..RequestContext::example(9) };
-        let mut call = Call { api: ApiKey::Produce, context, timing, permit: None, counted: true };
-        let topic = TopicProduction { name: text(11..16), id: Uuid::ZERO, partitions: Vec::new() };
+        let mut call = Call { api: ApiKey::Produce, context, timing, permit: None, charges_send_time: true };
+        let topic = TopicProduceStatus { name: text(11..16), id: Uuid::ZERO, partitions: Vec::new() };
         let mut pending =
             PendingProduce { acks: None, deadline: Instant::now(), throttle_time_ms: 0, topics: vec![topic] };
         assert!(!frame.is_unique());

@@ -9,8 +9,8 @@ use ottla_wire::messages::ProduceRequest;
 use ottla_wire::{ErrorCode, Records, Str};
 
 use super::appending::WaitLimit;
-use super::batches::{Batch, Batches};
-use super::failure::Failure;
+use super::batches::{PartitionBatch, ProduceBatches};
+use super::failure::ProduceFailure;
 use crate::broker::Broker;
 use crate::partition::Verification;
 use crate::request::RequestContext;
@@ -21,7 +21,7 @@ const ABORTABLE_FROM: i16 = 11;
 const ADDS_FROM: i16 = 12;
 
 /// Whether any batch is transactional. A transactional ID in the request does not imply that.
-pub(super) fn is_in(request: &ProduceRequest) -> bool {
+pub(super) fn is_transactional(request: &ProduceRequest) -> bool {
     let mut data = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     data.any(|data| match &data.records {
         Some(Records::Bytes(records)) => {
@@ -32,7 +32,11 @@ pub(super) fn is_in(request: &ProduceRequest) -> bool {
 }
 
 /// Returns the error if the client lacks `Write` permission on the transactional ID.
-pub(super) fn refusal(broker: &Broker, context: &RequestContext, id: Option<&str>) -> Option<ErrorCode> {
+pub(super) fn authorization_error(
+    broker: &Broker,
+    context: &RequestContext,
+    id: Option<&str>,
+) -> Option<ErrorCode> {
     let is_allowed =
         id.is_some_and(|id| broker.allows(context, Operation::Write, Resource::TransactionalId(id)));
     (!is_allowed).then_some(ErrorCode::TransactionalIdAuthorizationFailed)
@@ -40,20 +44,20 @@ pub(super) fn refusal(broker: &Broker, context: &RequestContext, id: Option<&str
 
 /// Verifies with the coordinator the partitions in which the transaction is not open yet. Their batches get a
 /// verification guard, or fail. A failure does not affect the request's other batches.
-pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mut Batches) {
+pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mut ProduceBatches) {
     let producers: Vec<_> =
         batches.iter_mut().filter_map(|batch| header(batch).as_ref().map(producer)).collect();
     let Some(first @ (producer_id, epoch)) = producers.first().copied() else { return };
     if producers.iter().any(|other| *other != first) {
         let message = "all transactional batches in a request must have the same producer ID and epoch";
-        batches
-            .iter_mut()
-            .for_each(|batch| batch.due = Err(Failure::saying(ErrorCode::InvalidProducerIdMapping, message)));
+        batches.iter_mut().for_each(|batch| {
+            batch.accepted = Err(ProduceFailure::with_message(ErrorCode::InvalidProducerIdMapping, message))
+        });
         return;
     }
 
     let adds = version >= ADDS_FROM;
-    if !broker.verifier.asks(!adds) {
+    if !broker.verifier.needs_coordinator(!adds) {
         return;
     }
 
@@ -61,7 +65,7 @@ pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mu
     let mut partitions = Vec::new();
     let mut guarded = Vec::new();
     for batch in batches.iter_mut() {
-        if let Some(partition) = guard(batch, adds, limit).await {
+        if let Some(partition) = start_verification(batch, adds, limit).await {
             partitions.push(partition);
             guarded.push(batch);
         }
@@ -69,13 +73,13 @@ pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mu
 
     let codes = broker.verifier.verify(id, producer_id, epoch, !adds, partitions).await;
     for (batch, code) in guarded.into_iter().zip(codes).filter(|(_, code)| *code != ErrorCode::None) {
-        refuse(batch, failure(code, version));
+        reject_batch(batch, to_produce_failure(code, version));
     }
 }
 
 /// The batch's header, if the batch is transactional and has not failed.
-fn header(batch: &Batch) -> Option<BatchHeader> {
-    let header = BatchHeader::parse(&batch.due.as_ref().ok()?.records).ok()?;
+fn header(batch: &PartitionBatch) -> Option<BatchHeader> {
+    let header = BatchHeader::parse(&batch.accepted.as_ref().ok()?.records).ok()?;
     (header.is_transactional() && header.has_producer_id()).then_some(header)
 }
 
@@ -84,9 +88,13 @@ fn producer(header: &BatchHeader) -> (i64, i16) {
 }
 
 /// Starts verification if the batch needs it, and then returns the partition to send to the coordinator.
-async fn guard(batch: &mut Batch, adds: bool, limit: WaitLimit<'_>) -> Option<(Str, i32)> {
+async fn start_verification(
+    batch: &mut PartitionBatch,
+    adds: bool,
+    limit: WaitLimit<'_>,
+) -> Option<(Str, i32)> {
     let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = header(batch)?;
-    let accepted = batch.due.as_mut().ok()?;
+    let accepted = batch.accepted.as_mut().ok()?;
 
     let started = accepted.partition.run_when_unlocked(
         || limit.is_reached(&accepted.partition),
@@ -101,32 +109,32 @@ async fn guard(batch: &mut Batch, adds: bool, limit: WaitLimit<'_>) -> Option<(S
             guard.map(|_| (name.topic.clone(), name.partition))
         }
         Err(error) => {
-            batch.due = Err(error.into());
+            batch.accepted = Err(error.into());
             None
         }
     }
 }
 
-fn refuse(batch: &mut Batch, failure: Failure) {
+fn reject_batch(batch: &mut PartitionBatch, failure: ProduceFailure) {
     if let (ErrorCode::NotEnoughReplicas, Ok(accepted), Some(header)) =
-        (failure.code, &batch.due, header(batch))
+        (failure.code, &batch.accepted, header(batch))
     {
-        accepted.partition.note_unverified(&header, clock::now());
+        accepted.partition.record_unverified(&header, clock::now());
     }
-    batch.due = Err(failure);
+    batch.accepted = Err(failure);
 }
 
 /// Maps the coordinator's error to the producer's. Older clients treat unexpected Produce errors as fatal.
-fn failure(code: ErrorCode, version: i16) -> Failure {
+fn to_produce_failure(code: ErrorCode, version: i16) -> ProduceFailure {
     // Every client retries after NOT_ENOUGH_REPLICAS, without refreshing its metadata.
     let retriable = || {
-        Failure::saying(
+        ProduceFailure::with_message(
             ErrorCode::NotEnoughReplicas,
             format!("failed to verify that the partition is in the transaction: {code}"),
         )
     };
     let not_in_transaction = || {
-        Failure::saying(
+        ProduceFailure::with_message(
             ErrorCode::InvalidTxnState,
             "the partition was not added to the transaction, or the transaction has already ended; abort it \
              and start a new one",
@@ -142,7 +150,7 @@ fn failure(code: ErrorCode, version: i16) -> Failure {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch.into(),
         ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => not_in_transaction(),
         ErrorCode::InvalidTxnState => not_in_transaction(),
-        ErrorCode::ClusterAuthorizationFailed => Failure::saying(
+        ErrorCode::ClusterAuthorizationFailed => ProduceFailure::with_message(
             ErrorCode::InvalidTxnState,
             "this broker is not authorized to verify the transaction with its coordinator: grant the \
              brokers' principal ClusterAction on the cluster",
@@ -172,7 +180,7 @@ mod tests {
             (E::InvalidProducerIdMapping, [E::InvalidProducerIdMapping; 3]),
         ] {
             assert_eq!(
-                [10, 11, 12].map(|version| failure(coordinator_error, version).code),
+                [10, 11, 12].map(|version| to_produce_failure(coordinator_error, version).code),
                 expected,
                 "{coordinator_error}"
             );

@@ -17,24 +17,27 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use super::leader_hint::{HintedNode, LeaderHints};
-use super::share_sessions::{Sent, Topics, acknowledge, hint, identify, message, rows_by_topic, sent};
+use super::share_sessions::{
+    AcknowledgedRanges, TopicResolver, acknowledge, default_error_message, identify, leader_hint_for,
+    rows_by_topic, sent,
+};
 use crate::broker::Broker;
 use crate::quota::QuotaKind;
-use crate::share_leader::{CLOSING_EPOCH, Fetched, OPENING_EPOCH, Session};
-use poll::Poll;
+use crate::share_leader::{CLOSING_EPOCH, OPENING_EPOCH, ShareFetchResult, ShareSession};
+use poll::SharePoll;
 
 /// The limit on unknown partitions in a session. Some are allowed, because this broker's metadata may lag.
-const MOST_UNKNOWN: usize = 1_000;
+const MAX_UNKNOWN_PARTITIONS: usize = 1_000;
 
 /// The result for one partition.
 #[derive(Debug, Default)]
-struct Row {
-    fetched: Fetched,
+struct PartitionResult {
+    fetched: ShareFetchResult,
     error: ErrorCode,
-    acknowledged: ErrorCode,
+    acknowledge_error: ErrorCode,
 }
 
-type Rows = BTreeMap<TopicPartition, Row>;
+type PartitionResults = BTreeMap<TopicPartition, PartitionResult>;
 
 /// Responds once the acknowledgements are stored, and records are available or `max_wait_ms` has passed.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
@@ -44,7 +47,10 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
         Err(error) => {
             if error == ErrorCode::ShareSessionLimitReached {
                 // The client retries at once, so the response waits until a retry can succeed.
-                let room = broker.resources.stopping.run_until_cancelled(broker.sharing.sessions.has_room());
+                let room = broker
+                    .resources
+                    .stopping
+                    .run_until_cancelled(broker.sharing.sessions.wait_for_capacity());
                 drop(tokio::time::timeout(wait, room).await);
             }
             Response { error_code: error.code(), ..Default::default() }
@@ -60,25 +66,26 @@ async fn serve(
     let mut acks = sent!(request);
     let epoch = request.share_session_epoch;
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
-    let session = session(broker, context, (group, member), &request, &acks)?;
+    let session = open_or_resume_session(broker, context, (group, member), &request, &acks)?;
     let requested = Vec::from_iter(acks.keys().copied());
     let limits = broker.sharing.limits(group);
 
     if acks.values().all(Vec::is_empty) {
         acks.clear();
     }
-    let stored = acknowledge(Topics::new(broker, context), &session, acks, (&limits, request.is_renew_ack));
+    let stored =
+        acknowledge(TopicResolver::new(broker, context), &session, acks, (&limits, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
         broker.sharing.close(&session);
     } else {
-        change(broker, &session, &requested, &request)?;
+        update_session(broker, &session, &requested, &request)?;
     }
 
-    let poll = Poll::new(broker, context, &session, &limits, &request);
-    let fetched = async { if request.is_renew_ack { Rows::new() } else { poll.run().await } };
+    let poll = SharePoll::new(broker, context, &session, &limits, &request);
+    let fetched = async { if request.is_renew_ack { PartitionResults::new() } else { poll.run().await } };
     let (outcomes, mut rows) = tokio::join!(stored, fetched);
     for (partition, outcome) in outcomes {
-        rows.entry(partition).or_default().acknowledged = outcome;
+        rows.entry(partition).or_default().acknowledge_error = outcome;
     }
 
     let throttle_time_ms = throttle(broker, context, &rows);
@@ -89,15 +96,15 @@ async fn serve(
     })
 }
 
-fn session(
+fn open_or_resume_session(
     broker: &Broker,
     context: &RequestContext,
     (group, member): (&Str, &Str),
     request: &Request,
-    acks: &Sent,
-) -> Result<Arc<Session>, ErrorCode> {
+    acks: &AcknowledgedRanges,
+) -> Result<Arc<ShareSession>, ErrorCode> {
     let fetches = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4];
-    let is_known_mode = matches!(request.share_acquire_mode, poll::WHOLE_BATCHES | poll::EXACTLY);
+    let is_known_mode = matches!(request.share_acquire_mode, poll::BATCH_OPTIMIZED | poll::RECORD_LIMIT);
     match request.share_session_epoch {
         _ if (request.is_renew_ack && fetches) || !is_known_mode => Err(ErrorCode::InvalidRequest),
         OPENING_EPOCH if acks.values().any(|ranges| !ranges.is_empty()) => Err(ErrorCode::InvalidRequest),
@@ -106,9 +113,9 @@ fn session(
     }
 }
 
-fn change(
+fn update_session(
     broker: &Broker,
-    session: &Arc<Session>,
+    session: &Arc<ShareSession>,
     requested: &[TopicPartition],
     request: &Request,
 ) -> Result<(), ErrorCode> {
@@ -122,8 +129,8 @@ fn change(
     };
 
     let unknown =
-        session.partitions.lock().change(&session.member, requested, &Vec::from_iter(forgotten), exists);
-    if unknown > MOST_UNKNOWN {
+        session.partitions.lock().update(&session.member, requested, &Vec::from_iter(forgotten), exists);
+    if unknown > MAX_UNKNOWN_PARTITIONS {
         broker.sharing.close(session);
         return Err(ErrorCode::ShareSessionNotFound);
     }
@@ -132,7 +139,7 @@ fn change(
 
 /// Charges the response's bytes to the client's quota, and returns the throttle time in milliseconds. The
 /// records are sent even if the client is throttled, because they are already locked for this member.
-fn throttle(broker: &Broker, context: &RequestContext, rows: &Rows) -> i32 {
+fn throttle(broker: &Broker, context: &RequestContext, rows: &PartitionResults) -> i32 {
     let bytes = rows.values().map(|row| row.fetched.records.len()).sum();
     let pause = broker.quotas.record(
         QuotaKind::Fetch,
@@ -144,7 +151,7 @@ fn throttle(broker: &Broker, context: &RequestContext, rows: &Rows) -> i32 {
     context.mute.pause(pause)
 }
 
-fn response(broker: &Broker, context: &RequestContext, rows: Rows) -> Response {
+fn response(broker: &Broker, context: &RequestContext, rows: PartitionResults) -> Response {
     let image = broker.committed_image();
     let mut hints = LeaderHints::new(&image, &context.listener);
     let range = |Span { first, last, value }| AcquiredRecords {
@@ -153,14 +160,15 @@ fn response(broker: &Broker, context: &RequestContext, rows: Rows) -> Response {
         delivery_count: value,
         ..Default::default()
     };
-    let row = |(partition, row): (TopicPartition, Row)| {
-        let (leader_id, leader_epoch) = hint(&mut hints, &image, partition, &[row.error, row.acknowledged]);
+    let row = |(partition, row): (TopicPartition, PartitionResult)| {
+        let (leader_id, leader_epoch) =
+            leader_hint_for(&mut hints, &image, partition, &[row.error, row.acknowledge_error]);
         let data = PartitionData {
             partition_index: partition.1,
             error_code: row.error.code(),
-            error_message: message(row.error),
-            acknowledge_error_code: row.acknowledged.code(),
-            acknowledge_error_message: message(row.acknowledged),
+            error_message: default_error_message(row.error),
+            acknowledge_error_code: row.acknowledge_error.code(),
+            acknowledge_error_message: default_error_message(row.acknowledge_error),
             current_leader: LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() },
             records: Some(row.fetched.records),
             acquired_records: row.fetched.acquired.into_iter().map(range).collect(),

@@ -3,53 +3,54 @@
 use std::sync::Arc;
 
 use ottla_common::clock::Millis;
-use ottla_coordinators::share_state::{AcquireRequest, Key, Limits, Span};
+use ottla_coordinators::share_state::{AcquireRequest, DeliverySettings, SharePartitionKey, Span};
 use ottla_wire::ErrorCode;
 use tokio::time::Instant;
 
-use super::{Request, Row, Rows, max_wait};
+use super::{PartitionResult, PartitionResults, Request, max_wait};
 use crate::api::RequestContext;
-use crate::api::share_sessions::Topics;
+use crate::api::share_sessions::TopicResolver;
 use crate::broker::Broker;
 use crate::partition::Waiter;
 use crate::quota::QuotaKind;
-use crate::share_leader::{ActivePartitions, Hosted, Session};
+use crate::share_leader::{ActivePartitions, HostedSharePartition, ShareSession};
 use crate::timer::left_until;
 
 /// The acquire modes (KIP-1206).
-pub(super) const WHOLE_BATCHES: i8 = 0;
-pub(super) const EXACTLY: i8 = 1;
+pub(super) const BATCH_OPTIMIZED: i8 = 0;
+pub(super) const RECORD_LIMIT: i8 = 1;
 
-pub(super) struct Poll<'a> {
+pub(super) struct SharePoll<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
-    session: &'a Arc<Session>,
-    limits: &'a Limits,
-    wish: AcquireRequest,
+    session: &'a Arc<ShareSession>,
+    limits: &'a DeliverySettings,
+    acquire_request: AcquireRequest,
     min_bytes: usize,
     max_bytes: usize,
     deadline: Instant,
     /// Each request starts with a different partition, so that none starves.
-    turn: usize,
+    rotation: usize,
 }
 
-impl<'a> Poll<'a> {
+impl<'a> SharePoll<'a> {
     pub(super) fn new(
         broker: &'a Broker,
         context: &'a RequestContext,
-        session: &'a Arc<Session>,
-        limits: &'a Limits,
+        session: &'a Arc<ShareSession>,
+        limits: &'a DeliverySettings,
         request: &Request,
     ) -> Self {
         let size = |number: i32| usize::try_from(number).unwrap_or(0);
-        let quota = broker.quotas.largest(QuotaKind::Fetch, &context.principal.name, context.client());
+        let quota =
+            broker.quotas.max_bytes_in_window(QuotaKind::Fetch, &context.principal.name, context.client());
         let cap = size(request.max_bytes.min(broker.config.fetch.max_bytes));
         let max_bytes = quota.map_or(cap, |quota| quota.clamp(cap.min(1), cap));
 
         let acquire_request = AcquireRequest {
             member: session.member.clone(),
             records: request.max_records.into(),
-            is_exact: request.share_acquire_mode == EXACTLY,
+            is_exact: request.share_acquire_mode == RECORD_LIMIT,
             range_size: request.batch_size.into(),
         };
         let min_bytes = size(request.min_bytes).min(max_bytes);
@@ -60,20 +61,20 @@ impl<'a> Poll<'a> {
             context,
             session,
             limits,
-            wish: acquire_request,
+            acquire_request,
             min_bytes,
             max_bytes,
             deadline: Instant::now() + max_wait(request),
-            turn: rotation,
+            rotation,
         }
     }
 
     /// Returns the partitions that have records or an error, or have not been reported in this session yet.
-    pub(super) async fn run(&self) -> Rows {
+    pub(super) async fn run(&self) -> PartitionResults {
         let mut waiter = None;
         let stopping = &self.broker.resources.stopping;
         loop {
-            let active = self.find(waiter.as_ref());
+            let active = self.active_partitions(waiter.as_ref());
             // Register the waiter before reading the partitions, so that no wakeup is missed.
             let next_lock_expiry = waiter.as_ref().and_then(|waiter| {
                 hosted(&active).filter_map(|partition| partition.watch(waiter, self.limits)).min()
@@ -81,7 +82,7 @@ impl<'a> Poll<'a> {
 
             let is_last =
                 self.is_urgent(&active) || stopping.is_cancelled() || Instant::now() >= self.deadline;
-            let mut rows = Rows::new();
+            let mut rows = PartitionResults::new();
             if is_last || self.has_min_bytes(&active).await {
                 rows = self.acquire(&active).await;
             }
@@ -102,18 +103,24 @@ impl<'a> Poll<'a> {
         }
     }
 
-    fn find(&self, waiter: Option<&Arc<Waiter>>) -> ActivePartitions {
-        let mut topics = Topics::new(self.broker, self.context);
+    fn active_partitions(&self, waiter: Option<&Arc<Waiter>>) -> ActivePartitions {
+        let mut topics = TopicResolver::new(self.broker, self.context);
         let mut partitions = self.session.partitions.lock();
         partitions.refresh(self.limits, self.broker.acl_version(), waiter);
         let mut active = partitions.active(|partition, cached| {
             topics.name(partition.0)?;
-            let key =
-                || Key { group: self.session.group.clone(), topic_id: partition.0, partition: partition.1 };
-            cached.map_or_else(|| Ok(self.broker.sharing.host(key(), topics.led(partition)?)), Ok)
+            let key = || SharePartitionKey {
+                group: self.session.group.clone(),
+                topic_id: partition.0,
+                partition: partition.1,
+            };
+            cached.map_or_else(
+                || Ok(self.broker.sharing.get_or_load(key(), topics.leader_partition(partition)?)),
+                Ok,
+            )
         });
 
-        let first = self.turn.checked_rem(active.len()).unwrap_or(0);
+        let first = self.rotation.checked_rem(active.len()).unwrap_or(0);
         active.rotate_left(first);
         active
     }
@@ -124,8 +131,8 @@ impl<'a> Poll<'a> {
         let is_empty = hosted(active).next().is_none() && !partitions.has_idle();
         let has_new_error = active
             .iter()
-            .any(|(key, result)| result.as_ref().is_err_and(|error| partitions.is_news(key, *error)));
-        has_new_error || is_empty || self.wish.records <= 0 || self.min_bytes == 0
+            .any(|(key, result)| result.as_ref().is_err_and(|error| partitions.error_changed(key, *error)));
+        has_new_error || is_empty || self.acquire_request.records <= 0 || self.min_bytes == 0
     }
 
     async fn has_min_bytes(&self, active: &ActivePartitions) -> bool {
@@ -138,9 +145,9 @@ impl<'a> Poll<'a> {
         missing == 0
     }
 
-    async fn acquire(&self, active: &ActivePartitions) -> Rows {
-        let mut rows = Rows::new();
-        let mut request = self.wish.clone();
+    async fn acquire(&self, active: &ActivePartitions) -> PartitionResults {
+        let mut rows = PartitionResults::new();
+        let mut request = self.acquire_request.clone();
         let mut bytes = 0;
         for (key, partition) in active {
             let Some(partition) =
@@ -154,23 +161,25 @@ impl<'a> Poll<'a> {
                 Ok(fetched) => {
                     request.records -= fetched.acquired.iter().map(Span::size).sum::<i64>();
                     bytes += fetched.records.len();
-                    self.broker.metrics.topics.shared(partition.topic(), fetched.records.len());
+                    self.broker.metrics.topics.record_share_fetch(partition.topic(), fetched.records.len());
                     partition.count_bytes_out(fetched.records.len());
-                    rows.insert(*key, Row { fetched, ..Row::default() });
+                    rows.insert(*key, PartitionResult { fetched, ..PartitionResult::default() });
                 }
-                Err(error) => drop(rows.insert(*key, Row { error, ..Row::default() })),
+                Err(error) => {
+                    drop(rows.insert(*key, PartitionResult { error, ..PartitionResult::default() }))
+                }
             }
         }
 
         rows
     }
 
-    fn complete(&self, mut rows: Rows, active: ActivePartitions) -> Rows {
+    fn complete(&self, mut rows: PartitionResults, active: ActivePartitions) -> PartitionResults {
         let mut partitions = self.session.partitions.lock();
         for (key, partition) in active {
             let error = partition.err().or(rows.get(&key).map(|row| row.error)).unwrap_or(ErrorCode::None);
-            if error.is_error() || partitions.is_news(&key, error) {
-                partitions.tell(&key, error);
+            if error.is_error() || partitions.error_changed(&key, error) {
+                partitions.record_response(&key, error);
                 rows.entry(key).or_default().error = error;
             }
             partitions.try_idle(key, self.limits);
@@ -180,6 +189,6 @@ impl<'a> Poll<'a> {
     }
 }
 
-fn hosted(active: &ActivePartitions) -> impl Iterator<Item = &Arc<Hosted>> {
+fn hosted(active: &ActivePartitions) -> impl Iterator<Item = &Arc<HostedSharePartition>> {
     active.iter().filter_map(|(_, partition)| partition.as_ref().ok())
 }

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_coordinators::placement::partition_of;
-use ottla_coordinators::runtime::{Answer, Job, Reply, Settings, Start, StateMachine, WriteContext};
+use ottla_coordinators::runtime::{
+    CoordinatorSettings, Job, Reply, ReplyFuture, RuntimeParams, StateMachine, WriteContext,
+};
 use ottla_log::LeaderEpoch;
 use ottla_quorum::image::{MetadataImage, PartitionImage};
 use ottla_wire::{ErrorCode, Uuid};
@@ -22,17 +24,17 @@ use crate::partition::{Partition, ReplicaManager};
 pub struct Coordinator<M: StateMachine> {
     node_id: i32,
     config: M::Config,
-    settings: Settings,
+    settings: CoordinatorSettings,
     spawn: Spawn<M>,
     image: Arc<ArcSwap<MetadataImage>>,
-    hosted: Mutex<BTreeMap<i32, Hosted<M>>>,
+    hosted: Mutex<BTreeMap<i32, HostedPartition<M>>>,
 }
 
 /// A partition that this broker leads. Dropping it stops its task.
-struct Hosted<M: StateMachine> {
+struct HostedPartition<M: StateMachine> {
     topic_id: Uuid,
     log: Arc<PartitionLog>,
-    serves: Arc<AtomicBool>,
+    is_ready: Arc<AtomicBool>,
     /// Unbounded, because each job belongs to a request that already holds a memory permit.
     jobs: mpsc::UnboundedSender<Job<M>>,
     _stop: DropGuard,
@@ -40,7 +42,12 @@ struct Hosted<M: StateMachine> {
 
 impl<M: StateMachine> Coordinator<M> {
     /// A coordinator without partitions, until [`Coordinator::apply`].
-    pub(crate) fn new(node_id: i32, config: M::Config, settings: Settings, spawn: Spawn<M>) -> Self {
+    pub(crate) fn new(
+        node_id: i32,
+        config: M::Config,
+        settings: CoordinatorSettings,
+        spawn: Spawn<M>,
+    ) -> Self {
         Self { node_id, config, settings, spawn, image: Arc::default(), hosted: Mutex::default() }
     }
 
@@ -53,7 +60,7 @@ impl<M: StateMachine> Coordinator<M> {
 
         let led = |index: &i32| topic.partitions.get(index).filter(|state| state.leader == self.node_id);
         hosted.retain(|index, entry| {
-            entry.topic_id == topic.id && led(index).is_some_and(|state| entry.goes_on(state))
+            entry.topic_id == topic.id && led(index).is_some_and(|state| entry.should_keep(state))
         });
 
         for (index, state) in topic.partitions.iter().filter(|(_, state)| state.leader == self.node_id) {
@@ -61,7 +68,7 @@ impl<M: StateMachine> Coordinator<M> {
                 && let Some(partition) = partitions.find(M::TOPIC, *index)
                 && !partitions.is_deferred(partition.name())
             {
-                hosted.insert(*index, self.host(*index, topic.id, state.leader_epoch, partition));
+                hosted.insert(*index, self.start_task(*index, topic.id, state.leader_epoch, partition));
             }
         }
     }
@@ -85,33 +92,33 @@ impl<M: StateMachine> Coordinator<M> {
 
     /// Whether all partitions that this broker leads have been loaded.
     pub fn is_loaded(&self) -> bool {
-        !self.hosted.lock().values().any(Hosted::loads)
+        !self.hosted.lock().values().any(HostedPartition::is_loading)
     }
 
     /// Runs an operation on the state machine that owns `key`. The result arrives once its records are
     /// replicated.
-    pub fn decide<T, F>(&self, key: &str, operation: F) -> Answer<T>
+    pub fn execute<T, F>(&self, key: &str, operation: F) -> ReplyFuture<T>
     where
         T: Send + 'static,
         F: FnOnce(&mut M, &mut WriteContext<M>) -> Result<T, ErrorCode> + Send + 'static,
     {
-        self.ask(key, |machine, context, reply| {
+        self.submit(key, |machine, context, reply| {
             let result = operation(machine, context);
-            context.answer(reply, result);
+            context.respond(reply, result);
         })
     }
 
     /// Submits a request to the state machine that owns `key`, which may reply later.
-    pub fn ask<T, F>(&self, key: &str, request: F) -> Answer<T>
+    pub fn submit<T, F>(&self, key: &str, request: F) -> ReplyFuture<T>
     where
         T: Send + 'static,
         F: FnOnce(&mut M, &mut WriteContext<M>, Reply<T>) + Send + 'static,
     {
-        self.ask_partition(self.partition_for(key).unwrap_or(-1), request)
+        self.submit_to_partition(self.partition_for(key).unwrap_or(-1), request)
     }
 
     /// Submits a request to the state machine of a partition.
-    pub fn ask_partition<T, F>(&self, index: i32, request: F) -> Answer<T>
+    pub fn submit_to_partition<T, F>(&self, index: i32, request: F) -> ReplyFuture<T>
     where
         T: Send + 'static,
         F: FnOnce(&mut M, &mut WriteContext<M>, Reply<T>) + Send + 'static,
@@ -121,7 +128,7 @@ impl<M: StateMachine> Coordinator<M> {
             Some(hosted) if hosted.log.partition.is_handed_over() => {
                 reply.send(Err(ErrorCode::NotCoordinator));
             }
-            Some(hosted) if hosted.loads() => reply.send(Err(ErrorCode::CoordinatorLoadInProgress)),
+            Some(hosted) if hosted.is_loading() => reply.send(Err(ErrorCode::CoordinatorLoadInProgress)),
             Some(hosted) => {
                 drop(hosted.jobs.send(Box::new(|machine, context| request(machine, context, reply))))
             }
@@ -136,14 +143,14 @@ impl<M: StateMachine> Coordinator<M> {
     }
 
     /// Reads from every local state machine.
-    pub fn read_all<T, F>(&self, read: F) -> Vec<Answer<T>>
+    pub fn read_all<T, F>(&self, read: F) -> Vec<ReplyFuture<T>>
     where
         T: Send + 'static,
         F: FnOnce(&M, &WriteContext<M>) -> T + Clone + Send + 'static,
     {
         let indexes = self.hosted_partitions();
         let submit = |(index, read): (i32, F)| {
-            self.ask_partition(index, |machine, context, reply| reply.send(Ok(read(machine, context))))
+            self.submit_to_partition(index, |machine, context, reply| reply.send(Ok(read(machine, context))))
         };
         indexes.into_iter().zip(std::iter::repeat(read)).map(submit).collect()
     }
@@ -169,14 +176,20 @@ impl<M: StateMachine> Coordinator<M> {
     }
 
     /// Sends an event to every local state machine, including those that are still loading.
-    pub fn tell_all(&self, event: impl FnOnce(&mut M, &mut WriteContext<M>) + Clone + Send + 'static) {
+    pub fn broadcast(&self, event: impl FnOnce(&mut M, &mut WriteContext<M>) + Clone + Send + 'static) {
         for hosted in self.hosted.lock().values() {
             drop(hosted.jobs.send(Box::new(event.clone())));
         }
     }
 
-    fn host(&self, index: i32, topic_id: Uuid, epoch: i32, partition: Arc<Partition>) -> Hosted<M> {
-        let log = Arc::new(PartitionLog { partition, since: LeaderEpoch(epoch) });
+    fn start_task(
+        &self,
+        index: i32,
+        topic_id: Uuid,
+        epoch: i32,
+        partition: Arc<Partition>,
+    ) -> HostedPartition<M> {
+        let log = Arc::new(PartitionLog { partition, start_epoch: LeaderEpoch(epoch) });
         let (sender, jobs) = mpsc::unbounded_channel();
         let is_ready = Arc::<AtomicBool>::default();
         let stop = CancellationToken::new();
@@ -184,25 +197,25 @@ impl<M: StateMachine> Coordinator<M> {
         let image = Arc::clone(&self.image);
 
         let task =
-            Task { index, log: Arc::clone(&log), jobs, serves: Arc::clone(&is_ready), stop: stop.clone() };
+            Task { index, log: Arc::clone(&log), jobs, is_ready: Arc::clone(&is_ready), stop: stop.clone() };
         (self.spawn)(
             task,
-            Start { log: Arc::clone(&log) as _, config, settings: self.settings, image, epoch },
+            RuntimeParams { log: Arc::clone(&log) as _, config, settings: self.settings, image, epoch },
         );
 
-        Hosted { topic_id, log, serves: is_ready, jobs: sender, _stop: stop.drop_guard() }
+        HostedPartition { topic_id, log, is_ready, jobs: sender, _stop: stop.drop_guard() }
     }
 }
 
-impl<M: StateMachine> Hosted<M> {
-    fn loads(&self) -> bool {
-        !self.serves.load(Ordering::Acquire) && !self.jobs.is_closed()
+impl<M: StateMachine> HostedPartition<M> {
+    fn is_loading(&self) -> bool {
+        !self.is_ready.load(Ordering::Acquire) && !self.jobs.is_closed()
     }
 
     /// Whether to keep the task. It survives a leader epoch bump if this broker has led without interruption.
     /// A task that exited on its own is restarted in the next epoch.
-    fn goes_on(&self, state: &PartitionImage) -> bool {
-        let start_epoch = self.log.since.0;
+    fn should_keep(&self, state: &PartitionImage) -> bool {
+        let start_epoch = self.log.start_epoch.0;
         state.leader_epoch == start_epoch
             || (!self.jobs.is_closed() && self.log.partition.leads_since(start_epoch))
     }

@@ -72,7 +72,7 @@ impl Fixture {
         self.partitions.apply(&old, &self.image, clock::now());
     }
 
-    fn tell(&self, coordinator: &Coordinator<Counters>) {
+    fn apply_to(&self, coordinator: &Coordinator<Counters>) {
         coordinator.apply(&Arc::new(self.image.clone()), &self.partitions);
     }
 }
@@ -93,7 +93,7 @@ fn coordinator() -> Coordinator<Counters> {
     Coordinator::new(1, (), SETTINGS, on_tokio(slow_command))
 }
 
-async fn until(condition: impl AsyncFn() -> bool) {
+async fn wait_until(condition: impl AsyncFn() -> bool) {
     let wait = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -102,11 +102,11 @@ async fn until(condition: impl AsyncFn() -> bool) {
     tokio::time::timeout(Duration::from_secs(30), wait).await.unwrap();
 }
 
-fn add(coordinator: &Coordinator<Counters>) -> Answer<i64> {
-    coordinator.decide("a", |counters, context| counters.add("a", 1, context))
+fn add(coordinator: &Coordinator<Counters>) -> ReplyFuture<i64> {
+    coordinator.execute("a", |counters, context| counters.add("a", 1, context))
 }
 
-async fn numbers(coordinator: &Coordinator<Counters>) -> Result<Vec<i64>, ErrorCode> {
+async fn list_counters(coordinator: &Coordinator<Counters>) -> Result<Vec<i64>, ErrorCode> {
     coordinator.list(|counters, _| counters.numbers.values().copied().collect()).await
 }
 
@@ -121,18 +121,18 @@ async fn rejects_requests_while_loading_and_after_stop() {
     let fixture = Fixture::new(&[1]);
     let coordinator = coordinator();
     assert_eq!(
-        (add(&coordinator).await, numbers(&coordinator).await),
+        (add(&coordinator).await, list_counters(&coordinator).await),
         (Err(ErrorCode::NotCoordinator), Ok(vec![]))
     );
 
     for sum in 1..3 {
-        fixture.tell(&coordinator);
+        fixture.apply_to(&coordinator);
         assert!(!coordinator.is_loaded());
-        let (added, listed) = tokio::join!(add(&coordinator), numbers(&coordinator));
+        let (added, listed) = tokio::join!(add(&coordinator), list_counters(&coordinator));
         assert_eq!([added.err(), listed.err()], [Some(ErrorCode::CoordinatorLoadInProgress); 2]);
 
-        until(async || coordinator.is_loaded()).await;
-        assert_eq!((add(&coordinator).await, numbers(&coordinator).await), (Ok(sum), Ok(vec![sum])));
+        wait_until(async || coordinator.is_loaded()).await;
+        assert_eq!((add(&coordinator).await, list_counters(&coordinator).await), (Ok(sum), Ok(vec![sum])));
 
         coordinator.stop();
         assert_eq!(add(&coordinator).await, Err(ErrorCode::NotCoordinator));
@@ -143,12 +143,12 @@ async fn rejects_requests_while_loading_and_after_stop() {
 async fn slow_commands_do_not_block_requests_and_stale_results_are_dropped() {
     let fixture = Fixture::new(&[1]);
     let coordinator = coordinator();
-    fixture.tell(&coordinator);
-    until(async || coordinator.is_loaded()).await;
+    fixture.apply_to(&coordinator);
+    wait_until(async || coordinator.is_loaded()).await;
 
     assert_eq!(tokio::join!(add(&coordinator), add(&coordinator)), (Ok(1), Ok(2)));
-    until(async || numbers(&coordinator).await.is_ok_and(|numbers| numbers.len() == 2)).await;
-    assert_eq!(numbers(&coordinator).await, Ok(vec![2, 2]));
+    wait_until(async || list_counters(&coordinator).await.is_ok_and(|numbers| numbers.len() == 2)).await;
+    assert_eq!(list_counters(&coordinator).await, Ok(vec![2, 2]));
 }
 
 /// Removing replicas raises the epoch, too.
@@ -156,15 +156,15 @@ async fn slow_commands_do_not_block_requests_and_stale_results_are_dropped() {
 async fn reloads_after_a_leader_change_but_not_after_an_epoch_bump() {
     let mut fixture = Fixture::new(&[1, 2]);
     let coordinator = coordinator();
-    fixture.tell(&coordinator);
-    until(async || coordinator.is_loaded()).await;
+    fixture.apply_to(&coordinator);
+    wait_until(async || coordinator.is_loaded()).await;
 
-    let task = || coordinator.hosted.lock().get(&0).map(|hosted| Arc::clone(&hosted.serves));
+    let task = || coordinator.hosted.lock().get(&0).map(|hosted| Arc::clone(&hosted.is_ready));
     let first = task().unwrap();
     let waiting = add(&coordinator);
     let mut elect = |leader| {
         fixture.elect(leader);
-        fixture.tell(&coordinator);
+        fixture.apply_to(&coordinator);
     };
 
     elect(1);
@@ -184,7 +184,7 @@ async fn reloads_after_a_leader_change_but_not_after_an_epoch_bump() {
 async fn records_from_another_coordinator_do_not_confirm_a_write() {
     let mut fixture = Fixture::new(&[1, 2]);
     let partition = fixture.partitions.find(Counters::TOPIC, 0).unwrap();
-    let log = PartitionLog { partition: Arc::clone(&partition), since: LeaderEpoch(0) };
+    let log = PartitionLog { partition: Arc::clone(&partition), start_epoch: LeaderEpoch(0) };
     assert_eq!((log.append(batch(0, 0, 1), None), log.committed()), (Ok(1), Some(0)));
     fixture.elect(1);
     assert_eq!((log.append(batch(0, 0, 1), None), log.committed()), (Ok(2), Some(0)), "still the leader");
@@ -192,7 +192,7 @@ async fn records_from_another_coordinator_do_not_confirm_a_write() {
     fixture.elect(2);
     let epoch = partition.leadership().epoch;
     partition.truncate_to_leader(epoch, (LeaderEpoch(-1), Offset(0)), clock::now()).unwrap();
-    fixture.partitions.note_cuts();
+    fixture.partitions.checkpoint_truncations();
     let leader = LeaderBounds { high_watermark: Offset(5), log_start: Offset(0) };
     partition.append_as_follower(epoch, Offset(0), batch(0, epoch, 5), leader, clock::now()).unwrap();
     assert_eq!(partition.high_watermark(), Offset(5));
@@ -208,16 +208,16 @@ async fn records_from_another_coordinator_do_not_confirm_a_write() {
 async fn adopts_the_new_epoch_after_an_unobserved_leader_change() {
     let mut fixture = Fixture::new(&[1, 2]);
     let coordinator = coordinator();
-    fixture.tell(&coordinator);
-    until(async || coordinator.is_loaded()).await;
+    fixture.apply_to(&coordinator);
+    wait_until(async || coordinator.is_loaded()).await;
 
     let unseen =
         PartitionChangeRecord { partition_id: 0, topic_id: TOPIC_ID, leader: 2, ..Default::default() };
     fixture.image.apply(&unseen.into()).unwrap();
     fixture.elect(1);
-    fixture.tell(&coordinator);
+    fixture.apply_to(&coordinator);
 
-    assert_eq!(coordinator.log_of("any").unwrap().since, LeaderEpoch(2));
+    assert_eq!(coordinator.log_of("any").unwrap().start_epoch, LeaderEpoch(2));
 }
 
 /// Runs `write` on a worker that has just woken a task. The worker then blocks, as on a stalled disk.
@@ -236,7 +236,7 @@ async fn assert_the_woken_task_runs(write: impl Future<Output = ()> + Send + 'st
 async fn a_blocked_write_does_not_delay_an_earlier_response() {
     let fixture = Fixture::new(&[1]);
     let partition = fixture.partitions.find(Counters::TOPIC, 0).unwrap();
-    let log = || PartitionLog { partition: Arc::clone(&partition), since: LeaderEpoch(0) };
+    let log = || PartitionLog { partition: Arc::clone(&partition), start_epoch: LeaderEpoch(0) };
     let appending = log();
     let deleting = log();
 

@@ -10,21 +10,21 @@ use memmap2::MmapMut;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Frame, FrameError, LENGTH, MAPPED};
+use super::{Frame, FrameError, LENGTH, MMAP_THRESHOLD};
 use crate::blocking;
-use crate::net::budget::{FREE, MemoryBudget, MemoryPermit};
+use crate::net::budget::{MAX_SMALL_FRAME, MemoryBudget, MemoryPermit};
 use crate::net::spool::{ArrivalRate, SpoolFile, SpoolSpace};
 use crate::net::stream::Stream;
 
 /// The number of bytes that one frame reads before it yields to other connections.
-const TURN: usize = 256 * 1024;
+const YIELD_AFTER_BYTES: usize = 256 * 1024;
 /// While other requests wait for memory, a frame that holds memory must receive [`PROGRESS`] bytes in each
 /// window.
 const WINDOW: Duration = Duration::from_secs(5);
 /// 64 KiB a second.
 const PROGRESS: usize = 5 * 64 * 1024;
 /// The minimum time that a frame gets after this node resumes reading the connection.
-const RESUMED: Duration = Duration::from_secs(1);
+const RESUME_GRACE: Duration = Duration::from_secs(1);
 /// A spooled frame must receive [`MAX_SMALL_FRAME`] bytes in this time, so that dead clients free the disk
 /// space.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,7 +51,7 @@ impl Stage {
 impl LargeFrame {
     /// Starts from the bytes already read, including the length prefix. They must not be the whole frame.
     pub(super) fn new(mut beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
-        let memory = if length < MAPPED {
+        let memory = if length < MMAP_THRESHOLD {
             beginning.reserve((LENGTH + length).saturating_sub(beginning.len()));
             Memory::Heap(beginning)
         } else {
@@ -71,12 +71,12 @@ impl LargeFrame {
     ) -> Result<Frame, FrameError> {
         loop {
             let mut space = None;
-            match self.0.as_mut().ok_or(FrameError::Half)? {
+            match self.0.as_mut().ok_or(FrameError::Truncated)? {
                 Stage::InMemory(frame) => space = frame.fill(stream, budget).await?,
                 Stage::Spooled(file, chunk) => {
                     let arrived = file.written;
                     let length = file.length;
-                    let filled = fill_chunk(stream, chunk, FREE.min(length - arrived));
+                    let filled = fill_chunk(stream, chunk, MAX_SMALL_FRAME.min(length - arrived));
                     let filled = tokio::time::timeout(CHUNK_TIMEOUT, filled).await;
                     filled.map_err(|_| FrameError::Stalled { arrived, length })??;
                 }
@@ -105,7 +105,7 @@ async fn fill_chunk(stream: &mut Stream, chunk: &mut Vec<u8>, length: usize) -> 
         stream.readable(missing).await?;
         chunk.reserve(missing);
         match stream.try_read(&mut (&mut *chunk).limit(missing)) {
-            Ok(0) => return Err(FrameError::Half),
+            Ok(0) => return Err(FrameError::Truncated),
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error.into()),
             _ => {}
         }
@@ -121,7 +121,7 @@ async fn write_chunk(mut file: SpoolFile, chunk: Vec<u8>, budget: MemoryBudget) 
         return Ok(Stage::Spooled(file, Vec::new()));
     }
 
-    let permit = budget.take(length).await;
+    let permit = budget.reserve(length).await;
     let load = move || {
         let mut pages = MmapMut::map_anon(length)?;
         file.read(&mut pages)?;
@@ -169,16 +169,16 @@ impl BufferedFrame {
         stream: &mut Stream,
         budget: &MemoryBudget,
     ) -> Result<Option<SpoolSpace>, FrameError> {
-        self.window.deadline = self.window.deadline.max(Instant::now() + RESUMED);
+        self.window.deadline = self.window.deadline.max(Instant::now() + RESUME_GRACE);
 
         let mut since_yield = 0;
         while self.arrived().len() < self.length {
             match self.try_read(stream) {
-                Ok(0) => return Err(FrameError::Half),
+                Ok(0) => return Err(FrameError::Truncated),
                 Ok(read) => {
                     self.window.progress += read;
                     since_yield += read;
-                    if since_yield >= TURN {
+                    if since_yield >= YIELD_AFTER_BYTES {
                         since_yield = 0;
                         tokio::task::yield_now().await;
                     }
@@ -190,7 +190,7 @@ impl BufferedFrame {
                         ready = stream.readable(length - arrived) => ready?,
                         Some(space) = evicted(&mut self.rate, arrived, length, budget) => return Ok(Some(space)),
                         () = self.window.stalled(budget) => {
-                            let space = self.rate.as_ref().and_then(|_| budget.spool(length));
+                            let space = self.rate.as_ref().and_then(|_| budget.reserve_spool_space(length));
                             return space.map(Some).ok_or(FrameError::Stalled { arrived, length });
                         }
                     }
@@ -252,7 +252,7 @@ async fn evicted(
     loop {
         budget.contended().await;
         if rate.is_slow(length - arrived).await
-            && let Some(space) = budget.spool(length)
+            && let Some(space) = budget.reserve_spool_space(length)
         {
             return Some(space);
         }

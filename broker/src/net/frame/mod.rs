@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use ottla_wire::ApiKey;
 
 use self::large::LargeFrame;
-use super::budget::{FREE, MemoryBudget, MemoryPermit, SmallKind};
+use super::budget::{MAX_SMALL_FRAME, MemoryBudget, MemoryPermit, SmallKind};
 use super::stream::Stream;
 
 /// The minimum size of a read, in bytes.
@@ -20,14 +20,14 @@ const LENGTH: usize = 4;
 /// The length and the API key.
 const HEAD: usize = LENGTH + 2;
 /// Frames of at least this many bytes get their own memory mapping, which returns to the OS on drop.
-const MAPPED: usize = 1024 * 1024;
+const MMAP_THRESHOLD: usize = 1024 * 1024;
 
 /// A failure to read a frame.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The client disconnected in the middle of a frame.
     #[error("connection closed in the middle of a request")]
-    Half,
+    Truncated,
     /// The length is negative or above `socket.request.max.bytes`.
     #[error(
         "request size {length} is outside the range 0 to {max} (socket.request.max.bytes): the request is \
@@ -80,18 +80,18 @@ pub struct Frame {
 pub(super) struct FrameReader {
     buffer: BytesMut,
     large: Option<LargeFrame>,
-    taking: Option<BoxFuture<'static, MemoryPermit>>,
+    reservation: Option<BoxFuture<'static, MemoryPermit>>,
     max: usize,
     budget: MemoryBudget,
 }
 
 impl FrameReader {
     pub(super) fn new(max: usize, budget: MemoryBudget) -> Self {
-        Self { buffer: BytesMut::new(), large: None, taking: None, max, budget }
+        Self { buffer: BytesMut::new(), large: None, reservation: None, max, budget }
     }
 
     /// Sets the maximum length of subsequent frames.
-    pub(super) fn limit(&mut self, max: usize) {
+    pub(super) fn set_max_length(&mut self, max: usize) {
         self.max = max;
     }
 
@@ -106,17 +106,19 @@ impl FrameReader {
 
             let read = match self.length()? {
                 None => self.read(stream, LENGTH, LENGTH).await?,
-                Some(length) if self.buffer.len() >= LENGTH + length => return Ok(Some(self.cut(length))),
-                Some(length) if length > FREE => {
+                Some(length) if self.buffer.len() >= LENGTH + length => {
+                    return Ok(Some(self.split_frame(length)));
+                }
+                Some(length) if length > MAX_SMALL_FRAME => {
                     // A frame that will have to wait leaves its bytes in the socket.
-                    let will_wait = self.taking.is_some() || self.budget.has_large_waiters();
-                    let until = if will_wait { SMALL } else { LENGTH + FREE };
+                    let will_wait = self.reservation.is_some() || self.budget.has_large_waiters();
+                    let until = if will_wait { SMALL } else { LENGTH + MAX_SMALL_FRAME };
                     if self.buffer.len() >= until {
-                        self.grow(length).await?;
+                        self.start_large_frame(length).await?;
                         continue;
                     }
 
-                    let space = if will_wait || length >= MAPPED { until } else { LENGTH + length };
+                    let space = if will_wait || length >= MMAP_THRESHOLD { until } else { LENGTH + length };
                     self.read(stream, until, space).await?
                 }
                 Some(length) if length > SMALL && self.buffer.len() < HEAD => {
@@ -127,7 +129,7 @@ impl FrameReader {
             };
 
             if read == 0 {
-                return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Half) };
+                return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Truncated) };
             }
         }
     }
@@ -161,9 +163,9 @@ impl FrameReader {
 
             loop {
                 match self.try_read(stream, end, end) {
-                    Ok(0) => return Err(FrameError::Half),
+                    Ok(0) => return Err(FrameError::Truncated),
                     Ok(_) if self.buffer.len() < end => {}
-                    Ok(_) => return Ok(Frame { permit, ..self.cut(length) }),
+                    Ok(_) => return Ok(Frame { permit, ..self.split_frame(length) }),
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => return Err(error.into()),
                 }
@@ -173,7 +175,7 @@ impl FrameReader {
 
     async fn reserve_small(&mut self, length: usize) -> Option<MemoryPermit> {
         let kind = self.small_kind()?;
-        if let Some(permit) = self.budget.try_take_small(kind, length) {
+        if let Some(permit) = self.budget.try_reserve_small(kind, length) {
             return Some(permit);
         }
 
@@ -184,10 +186,10 @@ impl FrameReader {
     }
 
     /// Reserves memory for the whole frame. The frame keeps its place in the queue if this is canceled.
-    async fn grow(&mut self, length: usize) -> io::Result<()> {
-        let reservation = self.taking.get_or_insert_with(|| Box::pin(self.budget.take(length)));
+    async fn start_large_frame(&mut self, length: usize) -> io::Result<()> {
+        let reservation = self.reservation.get_or_insert_with(|| Box::pin(self.budget.reserve(length)));
         let permit = reservation.await;
-        self.taking = None;
+        self.reservation = None;
 
         self.large = Some(LargeFrame::new(std::mem::take(&mut self.buffer), length, permit)?);
         Ok(())
@@ -217,7 +219,7 @@ impl FrameReader {
         stream.try_read(&mut (&mut self.buffer).limit(room))
     }
 
-    fn cut(&mut self, length: usize) -> Frame {
+    fn split_frame(&mut self, length: usize) -> Frame {
         let mut bytes = self.buffer.split_to(LENGTH + length).freeze();
         bytes::Buf::advance(&mut bytes, LENGTH);
         if self.buffer.is_empty() {

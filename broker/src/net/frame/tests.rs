@@ -46,7 +46,7 @@ async fn waits(frame: impl Future<Output = Frame>) -> bool {
 /// A budget in which frames of `kind` have room for only one more of [`SIZE`] bytes.
 fn nearly_full(kind: SmallKind) -> (MemoryBudget, Vec<MemoryPermit>) {
     let budget = MemoryBudget::new(8 * BUDGET);
-    let mut held: Vec<_> = std::iter::from_fn(|| budget.try_take_small(kind, SIZE)).collect();
+    let mut held: Vec<_> = std::iter::from_fn(|| budget.try_reserve_small(kind, SIZE)).collect();
     held.pop();
     (budget, held)
 }
@@ -99,7 +99,7 @@ async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
 async fn slow_senders_long_polls_and_large_requests_delay_no_small_produce_request() {
     let budget = MemoryBudget::new(BUDGET);
     let produce = request(ApiKey::Produce, SIZE);
-    let _large = budget.take(BUDGET).await;
+    let _large = budget.reserve(BUDGET).await;
     let _long_poll = Peer::sending(&budget, &request(ApiKey::Fetch, SIZE)).await.frame().await;
 
     for sent in [LENGTH, HEAD, SIZE] {
@@ -119,8 +119,8 @@ async fn slow_senders_long_polls_and_large_requests_delay_no_small_produce_reque
 async fn a_large_request_behind_others_waits_in_its_socket() {
     let budget = MemoryBudget::new(BUDGET);
     let produce = request(ApiKey::Produce, 40_000);
-    let all = budget.take(BUDGET).await;
-    let mut ahead = Box::pin(budget.take(BUDGET));
+    let all = budget.reserve(BUDGET).await;
+    let mut ahead = Box::pin(budget.reserve(BUDGET));
     assert!(ahead.as_mut().now_or_never().is_none());
 
     let mut peer = Peer::sending(&budget, &produce).await;

@@ -73,7 +73,7 @@ impl Checkpoints {
     }
 
     /// Whether any of the files has a nonzero offset for `name`.
-    pub(in crate::partition) fn tell_of(&self, name: &TopicPartition) -> bool {
+    pub(in crate::partition) fn has_nonzero_offset(&self, name: &TopicPartition) -> bool {
         let files = [&self.recovery_point, &self.log_start, &self.high_watermark, &self.cleaner];
         files.iter().any(|file| file.get(name).is_some_and(|offset| offset > Offset::ZERO))
     }

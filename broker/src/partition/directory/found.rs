@@ -5,36 +5,36 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_log::checkpoint::CleanShutdown;
-use ottla_log::{LogError, Offset, Opening};
+use ottla_log::{LogError, LogOpenOptions, Offset};
 use ottla_wire::Uuid;
 use tracing::warn;
 
-use super::partition_dir::{DELETED, STRAY, copy_name, partition_name, remove, topic_id, unique};
+use super::partition_dir::{DELETED, STRAY, copy_name, partition_name, remove, topic_id, unique_suffix};
 use super::{Checkpoints, LogDirectory};
 use crate::partition::TopicPartition;
 
 /// The contents of a log directory at startup.
 #[derive(Debug)]
-pub(in crate::partition) struct Found {
+pub(in crate::partition) struct DirectoryScan {
     pub(in crate::partition) directory: Arc<LogDirectory>,
     pub(in crate::partition) checkpoints: Checkpoints,
     pub(in crate::partition) clean: bool,
     partitions: BTreeMap<TopicPartition, Option<Uuid>>,
-    copies: Vec<Copy>,
-    left: Vec<TopicPartition>,
+    copies: Vec<FutureDir>,
+    preserved: Vec<TopicPartition>,
 }
 
 /// The directory of a future replica, left by an unfinished move between log directories.
 #[derive(Debug)]
-struct Copy {
+struct FutureDir {
     name: TopicPartition,
     topic_id: Option<Uuid>,
     path: PathBuf,
 }
 
-impl Found {
+impl DirectoryScan {
     /// Lists the partitions with their topic IDs, and removes directories marked for deletion.
-    pub(in crate::partition) fn look(directory: &Arc<LogDirectory>) -> Result<Self, LogError> {
+    pub(in crate::partition) fn scan(directory: &Arc<LogDirectory>) -> Result<Self, LogError> {
         let disk = directory.disk();
         let path = directory.path();
         let clean = CleanShutdown::read(&**disk, path)?.is_some();
@@ -50,7 +50,7 @@ impl Found {
                 partitions.insert(partition, topic_id(&**disk, &path.join(&name))?);
             } else if let Some(partition) = copy_name(&name) {
                 let path = path.join(&name);
-                copies.push(Copy { name: partition, topic_id: topic_id(&**disk, &path)?, path });
+                copies.push(FutureDir { name: partition, topic_id: topic_id(&**disk, &path)?, path });
             }
         }
 
@@ -61,13 +61,13 @@ impl Found {
             clean,
             partitions,
             copies,
-            left: Vec::new(),
+            preserved: Vec::new(),
         })
     }
 
     /// Claims the partition's directory, and returns whether there is one. A directory of an older topic with
     /// the same name stays unclaimed and becomes a stray.
-    pub(in crate::partition) fn take(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
+    pub(in crate::partition) fn claim(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
         let is_match = match self.partitions.get(name) {
             None => false,
             Some(Some(id)) => *id == topic_id,
@@ -81,12 +81,12 @@ impl Found {
     }
 
     /// Claims a future replica of the partition, and returns its path.
-    pub(in crate::partition) fn take_copy(
+    pub(in crate::partition) fn claim_copy(
         &mut self,
         name: &TopicPartition,
         topic_id: Uuid,
     ) -> Option<PathBuf> {
-        let is_match = |copy: &Copy| copy.name == *name && copy.topic_id == Some(topic_id);
+        let is_match = |copy: &FutureDir| copy.name == *name && copy.topic_id == Some(topic_id);
         let index = self.copies.iter().position(is_match)?;
         Some(self.copies.swap_remove(index).path)
     }
@@ -97,17 +97,17 @@ impl Found {
     }
 
     /// Keeps the partition's future replicas from being renamed as strays.
-    pub(in crate::partition) fn leave(&mut self, name: &TopicPartition) {
+    pub(in crate::partition) fn preserve_copies(&mut self, name: &TopicPartition) {
         let before = self.copies.len();
         self.copies.retain(|copy| copy.name != *name);
         if self.copies.len() < before {
-            self.left.push(name.clone());
+            self.preserved.push(name.clone());
         }
     }
 
     /// Takes the list of partitions whose future replicas were preserved.
-    pub(in crate::partition) fn take_left(&mut self) -> Vec<TopicPartition> {
-        std::mem::take(&mut self.left)
+    pub(in crate::partition) fn take_preserved(&mut self) -> Vec<TopicPartition> {
+        std::mem::take(&mut self.preserved)
     }
 
     /// Whether the partition has no records. After a power failure, `partition.metadata` may be missing if
@@ -128,13 +128,13 @@ impl Found {
     }
 
     /// Renames all unclaimed directories, so that their data is kept but not used.
-    pub(in crate::partition) fn set_strays_aside(&mut self) {
+    pub(in crate::partition) fn rename_strays(&mut self) {
         let partitions = std::mem::take(&mut self.partitions).into_keys();
         let partitions = partitions.map(|name| (self.directory.path().join(name.to_string()), name));
         let copies = std::mem::take(&mut self.copies).into_iter().map(|copy| (copy.path, copy.name));
 
         for (from, name) in partitions.chain(copies).collect::<Vec<_>>() {
-            let to = self.directory.path().join(format!("{name}.{}{STRAY}", unique()));
+            let to = self.directory.path().join(format!("{name}.{}{STRAY}", unique_suffix()));
             match self.directory.disk().rename(&from, &to) {
                 Ok(()) => {
                     warn!(
@@ -153,17 +153,21 @@ impl Found {
 
     /// The partition's checkpointed state. A log `without_replicas` whose recovery point is unknown is not
     /// truncated at a gap, because no other replica has the records after it.
-    pub(in crate::partition) fn noted(&self, name: &TopicPartition, without_replicas: bool) -> Noted {
+    pub(in crate::partition) fn checkpointed_state(
+        &self,
+        name: &TopicPartition,
+        without_replicas: bool,
+    ) -> CheckpointedState {
         let Checkpoints { recovery_point, log_start, high_watermark, cleaner } = &self.checkpoints;
-        Noted {
-            opening: Opening {
+        CheckpointedState {
+            opening: LogOpenOptions {
                 restored: None,
                 clean: self.clean,
                 recovery_point: recovery_point.get(name).unwrap_or_default(),
                 log_start_offset: log_start.get(name).unwrap_or_default(),
                 cleaned_up_to: cleaner.get(name),
                 keep_gaps: without_replicas && recovery_point.get(name).is_none(),
-                ..Opening::default()
+                ..LogOpenOptions::default()
             },
             high_watermark: high_watermark.get(name).unwrap_or_default(),
         }
@@ -172,9 +176,9 @@ impl Found {
 
 /// A partition's state according to the checkpoint files. A new partition uses the default.
 #[derive(Debug, Default)]
-pub(in crate::partition) struct Noted {
+pub(in crate::partition) struct CheckpointedState {
     /// Options for opening the log.
-    pub(in crate::partition) opening: Opening,
+    pub(in crate::partition) opening: LogOpenOptions,
     /// The last checkpointed high watermark, or 0 if there is none.
     pub(in crate::partition) high_watermark: Offset,
 }

@@ -17,18 +17,18 @@ use std::sync::Arc;
 
 use ottla_common::clock;
 use ottla_log::disk::DiskTree;
-use ottla_log::{Flush, TimestampMs};
+use ottla_log::{PendingFlush, TimestampMs};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tracing::warn;
 
 use super::LogDirectory;
-use super::sync_costs::{SyncCosts, Way};
+use super::sync_costs::{SyncCosts, SyncStrategy};
 use crate::partition::Partition;
 use crate::partition::in_parallel::in_parallel;
-use crate::partition::replica::FlushTurn;
+use crate::partition::replica::FlushGuard;
 
 /// Applies only while syncs are slow. Otherwise one round runs at a time.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_ROUNDS: usize = 4;
 
 /// A directory's group commit state.
 #[derive(Debug, Default)]
@@ -41,17 +41,17 @@ pub(super) struct GroupCommit {
 #[derive(Debug, Default)]
 struct Rounds {
     /// Requests queued for the next round.
-    waiting: Vec<Waiting>,
-    under_way: usize,
+    waiting: Vec<FlushRequest>,
+    running: usize,
     /// Memory addresses of the partitions in running rounds.
-    in_hand: HashSet<usize>,
+    flushing: HashSet<usize>,
     /// Number of threads that are running a round or waiting to begin one.
-    hands: usize,
+    workers: usize,
     costs: SyncCosts,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct FlushRequest {
     partition: Arc<Partition>,
     /// Shared with the follower's fetcher, which blocks until this is dropped.
     ticket: Option<Arc<()>>,
@@ -71,12 +71,15 @@ pub fn flush_together<'a>(partitions: impl Iterator<Item = &'a Arc<Partition>>) 
     }
 
     let first = by_directory.first().and_then(|(_, partitions)| partitions.first());
-    let threads =
-        if first.is_some_and(|partition| partition.context().is_one_thread) { 1 } else { by_directory.len() };
+    let threads = if first.is_some_and(|partition| partition.context().is_single_threaded) {
+        1
+    } else {
+        by_directory.len()
+    };
     in_parallel(by_directory, threads, |(directory, partitions)| directory.flush_together(partitions));
 }
 
-impl Waiting {
+impl FlushRequest {
     fn address(&self) -> usize {
         Arc::as_ptr(&self.partition).addr()
     }
@@ -85,33 +88,33 @@ impl Waiting {
 impl Rounds {
     /// Whether a new round can start now.
     fn may_begin(&self) -> bool {
-        if self.under_way == 0 {
+        if self.running == 0 {
             return !self.waiting.is_empty();
         }
 
-        let is_urgent = |request: &Waiting| request.ticket.is_some() && self.is_free(request);
-        self.under_way < AT_ONCE && self.costs.are_high() && self.waiting.iter().any(is_urgent)
+        let is_urgent = |request: &FlushRequest| request.ticket.is_some() && self.is_free(request);
+        self.running < MAX_CONCURRENT_ROUNDS && self.costs.are_high() && self.waiting.iter().any(is_urgent)
     }
 
-    fn is_free(&self, request: &Waiting) -> bool {
-        !self.in_hand.contains(&request.address())
+    fn is_free(&self, request: &FlushRequest) -> bool {
+        !self.flushing.contains(&request.address())
     }
 
-    fn begin(&mut self) -> Vec<Waiting> {
+    fn begin(&mut self) -> Vec<FlushRequest> {
         let waiting = std::mem::take(&mut self.waiting);
         let (round, later): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|request| self.is_free(request));
         self.waiting = later;
 
-        self.in_hand.extend(round.iter().map(Waiting::address));
-        self.under_way += 1;
+        self.flushing.extend(round.iter().map(FlushRequest::address));
+        self.running += 1;
         round
     }
 
-    fn end(&mut self, round: Vec<Waiting>) {
+    fn end(&mut self, round: Vec<FlushRequest>) {
         for request in round {
-            self.in_hand.remove(&request.address());
+            self.flushing.remove(&request.address());
         }
-        self.under_way -= 1;
+        self.running -= 1;
     }
 }
 
@@ -119,41 +122,42 @@ impl LogDirectory {
     /// Queues the partition for the next round. It must already be marked as having a flush pending.
     pub(in crate::partition) fn flush_soon(self: &Arc<Self>, partition: Arc<Partition>) {
         let mut rounds = self.commits.rounds.lock();
-        rounds.waiting.push(Waiting { partition, ticket: None });
-        self.hand_over(&mut rounds);
+        rounds.waiting.push(FlushRequest { partition, ticket: None });
+        self.schedule_next_round(&mut rounds);
     }
 
     pub(in crate::partition) fn flush_together(self: &Arc<Self>, partitions: Vec<Arc<Partition>>) {
         let ticket = Arc::new(());
-        let waiting =
-            partitions.into_iter().map(|partition| Waiting { partition, ticket: Some(Arc::clone(&ticket)) });
+        let waiting = partitions
+            .into_iter()
+            .map(|partition| FlushRequest { partition, ticket: Some(Arc::clone(&ticket)) });
 
         let mut rounds = self.commits.rounds.lock();
         rounds.waiting.extend(waiting);
-        rounds.hands += 1;
+        rounds.workers += 1;
         while Arc::strong_count(&ticket) > 1 {
             self.next_round(&mut rounds);
         }
 
-        rounds.hands -= 1;
-        self.hand_over(&mut rounds);
+        rounds.workers -= 1;
+        self.schedule_next_round(&mut rounds);
     }
 
     /// Wakes or spawns a thread for the next round, if that round can begin. Otherwise a thread that is
     /// running a round checks again when it finishes.
-    fn hand_over(self: &Arc<Self>, rounds: &mut Rounds) {
+    fn schedule_next_round(self: &Arc<Self>, rounds: &mut Rounds) {
         if !rounds.may_begin() {
             return;
         }
-        if rounds.hands > rounds.under_way {
+        if rounds.workers > rounds.running {
             self.commits.changed.notify_one();
             return;
         }
 
-        let Some(Waiting { partition, .. }) = rounds.waiting.first() else { return };
+        let Some(FlushRequest { partition, .. }) = rounds.waiting.first() else { return };
         let directory = Arc::clone(self);
         partition.context().spawn(move || directory.flush_waiting());
-        rounds.hands += 1;
+        rounds.workers += 1;
     }
 
     fn flush_waiting(&self) {
@@ -161,7 +165,7 @@ impl LogDirectory {
         while !rounds.waiting.is_empty() {
             self.next_round(&mut rounds);
         }
-        rounds.hands -= 1;
+        rounds.workers -= 1;
     }
 
     /// Runs a round, or waits until one may begin or has ended.
@@ -171,25 +175,26 @@ impl LogDirectory {
         }
 
         let round = rounds.begin();
-        let began = clock::running();
-        let tree = self.tree().filter(|_| rounds.costs.choose(round.len(), began) == Way::Together);
+        let began = clock::uptime();
+        let tree =
+            self.tree().filter(|_| rounds.costs.choose(round.len(), began) == SyncStrategy::FileSystem);
         MutexGuard::unlocked(rounds, || self.flush_all(&round, tree, clock::now()));
 
-        let strategy = if tree.is_some() { Way::Together } else { Way::Each };
-        rounds.costs.took(strategy, round.len(), clock::running().saturating_sub(began));
+        let strategy = if tree.is_some() { SyncStrategy::FileSystem } else { SyncStrategy::PerLog };
+        rounds.costs.record(strategy, round.len(), clock::uptime().saturating_sub(began));
         rounds.end(round);
         self.commits.changed.notify_all();
     }
 
     /// Flushes a round. With `tree`, all partitions still in this directory share one sync.
-    fn flush_all(&self, round: &[Waiting], tree: Option<&dyn DiskTree>, now: TimestampMs) {
+    fn flush_all(&self, round: &[FlushRequest], tree: Option<&dyn DiskTree>, now: TimestampMs) {
         let partitions: Vec<_> = round.iter().map(|request| &request.partition).collect();
         // From here on, an append requests a new flush in the next round.
-        partitions.iter().for_each(|partition| partition.take_up_flush());
+        partitions.iter().for_each(|partition| partition.clear_flush_request());
 
         let individual = match tree {
             Some(tree) => {
-                let (prepared, individual) = self.begin(&partitions);
+                let (prepared, individual) = self.prepare_flushes(&partitions);
                 sync(tree, &prepared, now);
                 individual
             }
@@ -202,16 +207,19 @@ impl LogDirectory {
 
     /// Prepares the flushes of one round. Also returns the partitions to flush individually afterward,
     /// because they have moved to another directory or another thread is flushing them.
-    fn begin<'a>(&self, partitions: &[&'a Arc<Partition>]) -> (Vec<Begun<'a>>, Vec<&'a Arc<Partition>>) {
+    fn prepare_flushes<'a>(
+        &self,
+        partitions: &[&'a Arc<Partition>],
+    ) -> (Vec<PreparedFlush<'a>>, Vec<&'a Arc<Partition>>) {
         let mut prepared = Vec::with_capacity(partitions.len());
         let mut individual = Vec::new();
         for &partition in partitions {
             // Never wait for a flush lock while holding another. The lock keeps the partition in its
             // directory.
-            match partition.try_flush_turn() {
-                Some(flush_lock) if partition.lies_in(self) => {
+            match partition.try_lock_flush() {
+                Some(flush_lock) if partition.is_stored_in(self) => {
                     let Ok(Some(flush)) = partition.prepare_flush(&flush_lock) else { continue };
-                    prepared.push(Begun { partition, flush, turn: flush_lock });
+                    prepared.push(PreparedFlush { partition, flush, flush_lock });
                 }
                 _ => individual.push(partition),
             }
@@ -221,14 +229,14 @@ impl LogDirectory {
     }
 }
 
-struct Begun<'a> {
+struct PreparedFlush<'a> {
     partition: &'a Partition,
-    flush: Flush,
-    turn: FlushTurn<'a>,
+    flush: PendingFlush,
+    flush_lock: FlushGuard<'a>,
 }
 
 /// Syncs the file system and completes each prepared flush.
-fn sync(tree: &dyn DiskTree, prepared: &[Begun<'_>], now: TimestampMs) {
+fn sync(tree: &dyn DiskTree, prepared: &[PreparedFlush<'_>], now: TimestampMs) {
     if prepared.is_empty() {
         return;
     }
@@ -238,7 +246,7 @@ fn sync(tree: &dyn DiskTree, prepared: &[Begun<'_>], now: TimestampMs) {
         warn!(%error, "file system sync failed, possibly because of another program's file; syncing each log separately");
     }
 
-    for Begun { partition, flush, turn: flush_lock } in prepared {
+    for PreparedFlush { partition, flush, flush_lock } in prepared {
         let result = if synced.is_ok() { Ok(()) } else { flush.run() };
         // A failure has already taken the directory offline.
         drop(partition.complete_flush(flush_lock, flush, result, now));

@@ -27,7 +27,7 @@ pub use write_queue::WriteKind;
 pub(super) use write_queue::acquire_unless;
 
 #[cfg(test)]
-pub(crate) use partition_dir::count_names;
+pub(crate) use partition_dir::set_deterministic_names;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub struct LogDirectory {
     offline: AtomicBool,
     cordoned: AtomicBool,
     hosted: AtomicUsize,
-    opening: Mutex<Opening>,
+    load_progress: Mutex<LogLoadProgress>,
     failures: Arc<Notify>,
     /// Opened up front, because a sync reports only the write errors since the open. `None` if the platform
     /// cannot sync a whole tree.
@@ -73,13 +73,13 @@ pub struct LogDirectory {
 
 /// Progress of loading a directory's logs at startup.
 #[derive(Clone, Copy, Debug)]
-pub struct Opening {
+pub struct LogLoadProgress {
     /// Number of logs to open.
     pub found: usize,
     /// Number of logs that were opened or abandoned.
     pub opened: usize,
     /// When `opened` last increased, or when the node started if it is still 0.
-    pub last: Millis,
+    pub last_progress: Millis,
 }
 
 impl LogDirectory {
@@ -91,7 +91,7 @@ impl LogDirectory {
         file_system: Arc<FileSystem>,
         failures: Arc<Notify>,
     ) -> Arc<Self> {
-        Arc::new(Self::with(path, id, disk, file_system, failures, false))
+        Arc::new(Self::build(path, id, disk, file_system, failures, false))
     }
 
     /// A directory that could not even be identified when the node started; its id is zero.
@@ -101,11 +101,11 @@ impl LogDirectory {
         file_system: Arc<FileSystem>,
         failures: Arc<Notify>,
     ) -> Arc<Self> {
-        Arc::new(Self::with(path, Uuid::ZERO, disk, file_system, failures, true))
+        Arc::new(Self::build(path, Uuid::ZERO, disk, file_system, failures, true))
     }
 
     #[expect(clippy::disallowed_methods, reason = "the time is only shown, as the progress of a start")]
-    fn with(
+    fn build(
         path: PathBuf,
         id: Uuid,
         disk: Arc<dyn Disk>,
@@ -126,7 +126,11 @@ impl LogDirectory {
             offline,
             cordoned,
             hosted,
-            opening: Mutex::new(Opening { found: 0, opened: 0, last: clock::monotonic() }),
+            load_progress: Mutex::new(LogLoadProgress {
+                found: 0,
+                opened: 0,
+                last_progress: clock::monotonic(),
+            }),
             failures,
             tree,
             commits,
@@ -181,28 +185,28 @@ impl LogDirectory {
     }
 
     /// The progress of log loading at startup.
-    pub fn opening(&self) -> Opening {
-        *self.opening.lock()
+    pub fn load_progress(&self) -> LogLoadProgress {
+        *self.load_progress.lock()
     }
 
     /// Counts a log to open at startup.
-    pub(in crate::partition) fn will_open(&self) {
-        self.opening.lock().found += 1;
+    pub(in crate::partition) fn record_log_found(&self) {
+        self.load_progress.lock().found += 1;
     }
 
     /// Counts a log that was opened or abandoned.
     #[expect(clippy::disallowed_methods, reason = "the time is only shown, as the progress of a start")]
-    pub(in crate::partition) fn has_opened(&self) {
-        let mut progress = self.opening.lock();
+    pub(in crate::partition) fn record_log_opened(&self) {
+        let mut progress = self.load_progress.lock();
         progress.opened += 1;
-        progress.last = clock::monotonic();
+        progress.last_progress = clock::monotonic();
     }
 
-    pub(in crate::partition) fn took(&self) {
+    pub(in crate::partition) fn increment_hosted(&self) {
         self.hosted.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(in crate::partition) fn gave(&self) {
+    pub(in crate::partition) fn decrement_hosted(&self) {
         self.hosted.fetch_sub(1, Ordering::Relaxed);
     }
 
@@ -268,7 +272,7 @@ impl LogDirectory {
     }
 
     /// Takes the directory offline, unless the error is a full disk, which is temporary.
-    pub fn judge(&self, partition: &TopicPartition, error: &LogError) {
+    pub fn handle_log_error(&self, partition: &TopicPartition, error: &LogError) {
         if error.is_no_space() {
             warn!(%partition, %error, "disk full: a write to the partition's log failed. Free space or \
                 expand the disk");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_log::checkpoint::PartitionMetadata;
 use ottla_log::disk::Disk;
-use ottla_log::{Log, LogConfig, LogError, Offset, Opening, TimestampMs};
+use ottla_log::{Log, LogConfig, LogError, LogOpenOptions, Offset, TimestampMs};
 use ottla_wire::Uuid;
 use tracing::{info, warn};
 
@@ -26,7 +26,7 @@ pub(in crate::partition) fn open(
     name: &TopicPartition,
     topic_id: Uuid,
     config: LogConfig,
-    opening: Opening,
+    opening: LogOpenOptions,
     now: TimestampMs,
 ) -> Result<Log, LogError> {
     open_at(directory, directory.path().join(name.to_string()), topic_id, config, opening, now)
@@ -46,11 +46,18 @@ pub(in crate::partition) fn create(
     let path = directory.path().join(name.to_string());
     let mut existed = !matches!(disk.len(&path), Ok(None));
     if existed && self::topic_id(&**disk, &path)? != Some(topic_id) {
-        set_aside(directory, &path)?;
+        rename_stray(directory, &path)?;
         existed = false;
     }
 
-    let created = open(directory, name, topic_id, config, Opening { restored, ..Opening::default() }, now);
+    let created = open(
+        directory,
+        name,
+        topic_id,
+        config,
+        LogOpenOptions { restored, ..LogOpenOptions::default() },
+        now,
+    );
     if created.is_err()
         && !existed
         && let Err(error) = disk.remove_dir_all(&path)
@@ -66,9 +73,9 @@ pub(in crate::partition) fn create(
 }
 
 /// Renames a directory that an older topic of the same name left behind, for example on a full disk.
-fn set_aside(directory: &LogDirectory, path: &Path) -> Result<(), LogError> {
+fn rename_stray(directory: &LogDirectory, path: &Path) -> Result<(), LogError> {
     let disk = directory.disk();
-    let stray = with_suffix(path, &format!(".{}{STRAY}", unique()));
+    let stray = with_suffix(path, &format!(".{}{STRAY}", unique_suffix()));
     let renamed = disk.rename(path, &stray).and_then(|()| disk.sync_dir(directory.path()));
     renamed.map_err(|source| match source.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => LogError::NoSpace { path: path.to_owned() },
@@ -89,7 +96,7 @@ pub(in crate::partition) fn open_at(
     path: PathBuf,
     topic_id: Uuid,
     config: LogConfig,
-    opening: Opening,
+    opening: LogOpenOptions,
     now: TimestampMs,
 ) -> Result<Log, LogError> {
     let disk = directory.disk();
@@ -163,12 +170,12 @@ thread_local! {
 /// Switches [`unique_suffix`] on this thread between random values and a fixed sequence, which makes
 /// simulations reproducible.
 #[cfg(test)]
-pub(crate) fn count_names(enabled: bool) {
+pub(crate) fn set_deterministic_names(enabled: bool) {
     COUNTED.set(enabled.then_some(0));
 }
 
 /// Distinguishes renamed directories: 32 hexadecimal digits, as in Kafka.
-pub(in crate::partition) fn unique() -> String {
+pub(in crate::partition) fn unique_suffix() -> String {
     #[cfg(test)]
     if let Some(next) = COUNTED.get() {
         COUNTED.set(Some(next + 1));
@@ -209,7 +216,7 @@ mod tests {
 
     #[test]
     fn parses_kafka_future_directory_names() {
-        let unique = unique();
+        let unique = unique_suffix();
         assert_eq!(copy_name(&format!("a.b-c-3.{unique}-future")), Some(TopicPartition::new("a.b-c", 3)));
         for other in ["a-3", "a-3.-delete", "a-x.1-future", "a-3-future"] {
             assert_eq!(copy_name(other), None, "{other}");

@@ -5,91 +5,101 @@
 use std::time::Duration;
 
 /// One sync uses less CPU than several, so it is preferred until it is slower by this factor.
-const PREFERENCE: u32 = 2;
+const FILE_SYSTEM_SYNC_BIAS: u32 = 2;
 /// Initial interval between probes of the slower strategy.
-const SOON: Duration = Duration::from_secs(1);
-const LATE: Duration = Duration::from_secs(64);
+const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(64);
 
 /// Approximate number of samples in a moving average.
-const STEADY: u32 = 8;
+const AVERAGE_WINDOW: u32 = 8;
 
 /// Syncs count as slow once the average round takes this long.
-const LONG: Duration = Duration::from_millis(2);
+const SLOW_SYNC: Duration = Duration::from_millis(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum SyncStrategy {
     /// A sync of each log's files.
-    Each,
+    PerLog,
     /// One sync of the file system.
-    Together,
+    FileSystem,
 }
 
 /// Moving averages of the sync latency of both strategies.
 #[derive(Debug)]
 pub(super) struct SyncCosts {
     /// Time to sync one log.
-    each: Option<Duration>,
+    per_log: Option<Duration>,
     /// Time to sync the file system, for any number of logs.
-    together: Option<Duration>,
+    file_system: Option<Duration>,
     /// Duration of a round with either strategy.
     wait: Duration,
-    better: Way,
+    preferred: SyncStrategy,
     /// When the slower strategy is next tried.
-    trial: Duration,
-    put_off: Duration,
+    next_probe: Duration,
+    probe_interval: Duration,
 }
 
 impl Default for SyncCosts {
     fn default() -> Self {
         let wait = Duration::ZERO;
         let next_probe = Duration::ZERO;
-        Self { each: None, together: None, wait, better: Way::Together, trial: next_probe, put_off: SOON }
+        Self {
+            per_log: None,
+            file_system: None,
+            wait,
+            preferred: SyncStrategy::FileSystem,
+            next_probe,
+            probe_interval: MIN_PROBE_INTERVAL,
+        }
     }
 }
 
 impl SyncCosts {
     /// Chooses the strategy for a round of `logs` logs. `now` is monotonic, with an arbitrary origin.
-    pub(super) fn choose(&mut self, logs: usize, now: Duration) -> Way {
-        let (per_log, file_system) = match (self.each, self.together) {
-            _ if logs < 2 => return Way::Each,
-            (_, None) => return Way::Together,
-            (None, _) => return Way::Each,
+    pub(super) fn choose(&mut self, logs: usize, now: Duration) -> SyncStrategy {
+        let (per_log, file_system) = match (self.per_log, self.file_system) {
+            _ if logs < 2 => return SyncStrategy::PerLog,
+            (_, None) => return SyncStrategy::FileSystem,
+            (None, _) => return SyncStrategy::PerLog,
             (Some(per_log), Some(file_system)) => (per_log, file_system),
         };
 
-        let threshold = per_log.saturating_mul(count(logs)).saturating_mul(PREFERENCE);
-        let preferred = if file_system <= threshold { Way::Together } else { Way::Each };
-        if preferred != self.better {
-            (self.better, self.put_off) = (preferred, SOON);
-            self.trial = now + SOON;
+        let threshold = per_log.saturating_mul(count(logs)).saturating_mul(FILE_SYSTEM_SYNC_BIAS);
+        let preferred =
+            if file_system <= threshold { SyncStrategy::FileSystem } else { SyncStrategy::PerLog };
+        if preferred != self.preferred {
+            (self.preferred, self.probe_interval) = (preferred, MIN_PROBE_INTERVAL);
+            self.next_probe = now + MIN_PROBE_INTERVAL;
         }
 
-        if now < self.trial {
+        if now < self.next_probe {
             return preferred;
         }
 
-        self.put_off = (self.put_off * 2).min(LATE);
-        self.trial = now + self.put_off;
+        self.probe_interval = (self.probe_interval * 2).min(MAX_PROBE_INTERVAL);
+        self.next_probe = now + self.probe_interval;
         match preferred {
-            Way::Each => Way::Together,
-            Way::Together => Way::Each,
+            SyncStrategy::PerLog => SyncStrategy::FileSystem,
+            SyncStrategy::FileSystem => SyncStrategy::PerLog,
         }
     }
 
     /// Whether syncs are so slow that several should run concurrently.
     pub(super) fn are_high(&self) -> bool {
-        self.wait >= LONG
+        self.wait >= SLOW_SYNC
     }
 
     /// Records the duration of a round.
-    pub(super) fn took(&mut self, strategy: Way, logs: usize, time: Duration) {
-        self.wait = smoothed(Some(self.wait), time, STEADY);
+    pub(super) fn record(&mut self, strategy: SyncStrategy, logs: usize, time: Duration) {
+        self.wait = smoothed(Some(self.wait), time, AVERAGE_WINDOW);
 
         // The slower strategy's average is stale, so the new sample replaces it.
-        let window = if strategy == self.better { STEADY } else { 1 };
+        let window = if strategy == self.preferred { AVERAGE_WINDOW } else { 1 };
         match strategy {
-            Way::Each => self.each = Some(smoothed(self.each, time / count(logs).max(1), window)),
-            Way::Together => self.together = Some(smoothed(self.together, time, window)),
+            SyncStrategy::PerLog => {
+                self.per_log = Some(smoothed(self.per_log, time / count(logs).max(1), window))
+            }
+            SyncStrategy::FileSystem => self.file_system = Some(smoothed(self.file_system, time, window)),
         }
     }
 }
@@ -126,14 +136,14 @@ mod tests {
         while *now < end {
             let strategy = costs.choose(LOGS, *now);
             let time = match strategy {
-                Way::Each => ms(per_log_ms * LOGS as u64),
-                Way::Together => ms(file_system_ms),
+                SyncStrategy::PerLog => ms(per_log_ms * LOGS as u64),
+                SyncStrategy::FileSystem => ms(file_system_ms),
             };
-            costs.took(strategy, LOGS, time);
+            costs.record(strategy, LOGS, time);
             *now += time;
             match strategy {
-                Way::Each => counts.0 += 1,
-                Way::Together => counts.1 += 1,
+                SyncStrategy::PerLog => counts.0 += 1,
+                SyncStrategy::FileSystem => counts.1 += 1,
             }
         }
 
@@ -152,7 +162,7 @@ mod tests {
         assert!(per_log > 15_000 && (5..12).contains(&file_system), "{per_log} {file_system}");
 
         // The other process stops.
-        rounds(&mut costs, &mut now, LATE.as_secs() + 1, 1, 2);
+        rounds(&mut costs, &mut now, MAX_PROBE_INTERVAL.as_secs() + 1, 1, 2);
         let (per_log, file_system) = rounds(&mut costs, &mut now, 10, 1, 2);
         assert!(per_log < 5 && file_system > 4_000, "{per_log} {file_system}");
     }
@@ -161,12 +171,12 @@ mod tests {
     fn slow_syncs_are_detected_per_round_not_per_log() {
         let mut costs = SyncCosts::default();
         for _ in 0..LOGS {
-            costs.took(Way::Each, LOGS, 4 * LONG);
+            costs.record(SyncStrategy::PerLog, LOGS, 4 * SLOW_SYNC);
         }
         assert!(costs.are_high());
 
         for _ in 0..2 * LOGS {
-            costs.took(Way::Together, LOGS, LONG / 4);
+            costs.record(SyncStrategy::FileSystem, LOGS, SLOW_SYNC / 4);
         }
         assert!(!costs.are_high());
     }
@@ -174,7 +184,7 @@ mod tests {
     #[test]
     fn a_single_log_is_synced_individually() {
         let mut costs = SyncCosts::default();
-        costs.took(Way::Together, 1, Duration::ZERO);
-        assert_eq!(costs.choose(1, Duration::ZERO), Way::Each);
+        costs.record(SyncStrategy::FileSystem, 1, Duration::ZERO);
+        assert_eq!(costs.choose(1, Duration::ZERO), SyncStrategy::PerLog);
     }
 }

@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_log::disk::{Disk, DiskFile, DiskTree, OpenFiles, OpenMode, Space};
+use ottla_log::disk::{Disk, DiskFile, DiskSpace, DiskTree, OpenFiles, OpenMode};
 use ottla_wire::Records;
 
 use super::StallDetector;
@@ -77,7 +77,7 @@ impl Disk for WatchedDisk<dyn Disk> {
         Ok(WatchedDisk::new(self.inner.tree(dir)?, &self.stalls))
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
         self.inner.space(dir)
     }
 

@@ -12,7 +12,7 @@ use super::LogDirectory;
 use crate::partition::Partition;
 
 /// Per directory. More than one thread runs only if logs become due faster than it can flush them.
-const AT_ONCE: usize = 4;
+const MAX_FLUSH_WORKERS: usize = 4;
 
 /// A directory's queue of logs to flush.
 #[derive(Debug, Default)]
@@ -22,29 +22,29 @@ pub(super) struct WriteBack(Mutex<Queue>);
 struct Queue {
     waiting: VecDeque<Arc<Partition>>,
     /// Number of threads that drain the queue.
-    hands: usize,
+    workers: usize,
 }
 
 impl LogDirectory {
     /// Queues the partition for a background flush. It must already be marked as having a flush pending.
-    pub(in crate::partition) fn flush_in_turn(self: &Arc<Self>, partition: Arc<Partition>) {
+    pub(in crate::partition) fn queue_write_back(self: &Arc<Self>, partition: Arc<Partition>) {
         let context = Arc::clone(partition.context());
         let mut queue = self.write_back.0.lock();
         queue.waiting.push_back(partition);
 
-        if queue.hands < AT_ONCE {
-            queue.hands += 1;
+        if queue.workers < MAX_FLUSH_WORKERS {
+            queue.workers += 1;
             drop(queue);
             let directory = Arc::clone(self);
-            context.spawn(move || directory.flush_one_by_one());
+            context.spawn(move || directory.drain_write_back());
         }
     }
 
-    fn flush_one_by_one(&self) {
+    fn drain_write_back(&self) {
         while let Some(partition) = self.write_back.next() {
             let flushed = partition.flush(clock::now());
-            partition.take_up_flush();
-            if flushed.is_ok() && partition.look(|log| log.should_flush(clock::now())).unwrap_or(false) {
+            partition.clear_flush_request();
+            if flushed.is_ok() && partition.read_log(|log| log.should_flush(clock::now())).unwrap_or(false) {
                 partition.flush_soon();
             }
         }
@@ -57,7 +57,7 @@ impl WriteBack {
         let mut queue = self.0.lock();
         let next = queue.waiting.pop_front();
         if next.is_none() {
-            queue.hands -= 1;
+            queue.workers -= 1;
         }
         next
     }

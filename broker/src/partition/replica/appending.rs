@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_common::transaction::Guard;
 use ottla_log::{
-    AppendError, Appended, LeaderEpoch, Log, Offset, Origin, Standing, TimestampMs, ValidatedBatch,
+    AppendError, AppendOrigin, LeaderEpoch, Log, LogAppendInfo, Offset, TimestampMs, TxnVerification,
+    ValidatedBatch,
 };
 use ottla_wire::batch::BatchHeader;
 
@@ -47,28 +48,28 @@ pub enum Verification {
 /// The arguments of an append on the leader.
 pub(super) struct LeaderAppend<'a> {
     pub(super) records: Bytes,
-    pub(super) origin: Origin,
+    pub(super) origin: AppendOrigin,
     pub(super) acks: RequiredAcks,
-    pub(super) claim: Claim<'a>,
+    pub(super) txn_check: TransactionCheck<'a>,
     pub(super) now: TimestampMs,
 }
 
 /// The basis on which a batch may begin or end a transaction.
 #[derive(Clone, Copy)]
-pub(super) enum Claim<'a> {
+pub(super) enum TransactionCheck<'a> {
     /// The caller has already determined the verification status.
-    Standing(Standing),
+    Resolved(TxnVerification),
     /// A verification guard, which must still be valid once the log is locked.
     Guard(Guard),
     /// A marker. `is_current` must accept the leader epoch once the log is locked.
-    Marker { standing: Standing, is_current: &'a dyn Fn(i32) -> bool },
+    Marker { status: TxnVerification, is_current: &'a dyn Fn(i32) -> bool },
 }
 
-impl From<Verification> for Claim<'_> {
+impl From<Verification> for TransactionCheck<'_> {
     fn from(verification: Verification) -> Self {
         match verification {
-            Verification::Skipped => Self::Standing(Standing::Trusted),
-            Verification::Passed(None) => Self::Standing(Standing::Unverified),
+            Verification::Skipped => Self::Resolved(TxnVerification::Trusted),
+            Verification::Passed(None) => Self::Resolved(TxnVerification::Unverified),
             Verification::Passed(Some(guard)) => Self::Guard(guard),
         }
     }
@@ -84,15 +85,12 @@ impl Partition {
     pub fn append(
         self: &Arc<Self>,
         records: Bytes,
-        origin: Origin,
+        origin: AppendOrigin,
         acks: RequiredAcks,
         now: TimestampMs,
-    ) -> Result<Appended, ProduceError> {
+    ) -> Result<LogAppendInfo, ProduceError> {
         let txn_check = Verification::Skipped.into();
-        self.append_as_leader(
-            &LeaderAppend { records, origin, acks, claim: txn_check, now },
-            AppendMode::MayBlock,
-        )
+        self.append_as_leader(&LeaderAppend { records, origin, acks, txn_check, now }, AppendMode::MayBlock)
     }
 
     /// As [`Self::append`] or [`Self::append_verified`], for a produce request. The write may block until
@@ -107,17 +105,17 @@ impl Partition {
         verification: Verification,
         mode: AppendMode,
         now: TimestampMs,
-    ) -> Result<Appended, ProduceError> {
-        let origin = Origin::Client;
+    ) -> Result<LogAppendInfo, ProduceError> {
+        let origin = AppendOrigin::Client;
         let txn_check = verification.into();
-        self.append_as_leader(&LeaderAppend { records, origin, acks, claim: txn_check, now }, mode)
+        self.append_as_leader(&LeaderAppend { records, origin, acks, txn_check, now }, mode)
     }
 
     pub(super) fn append_as_leader(
         self: &Arc<Self>,
         append: &LeaderAppend<'_>,
         mode: AppendMode,
-    ) -> Result<Appended, ProduceError> {
+    ) -> Result<LogAppendInfo, ProduceError> {
         // Also check before locking, because a follower's truncation can hold the lock for a long time.
         let leadership = self.leadership_state.leadership();
         self.check_may_append(&leadership, RequiredAcks::Leader)?;
@@ -150,28 +148,28 @@ impl Partition {
         log: &mut Log,
         append: &LeaderAppend<'_>,
         batch: Result<ValidatedBatch, AppendError>,
-    ) -> Result<Appended, ProduceError> {
+    ) -> Result<LogAppendInfo, ProduceError> {
         let header = BatchHeader::parse(&append.records).ok();
-        let txn_status = self.standing(append.claim, header.as_ref())?;
-        let client_header = header.filter(|_| append.origin == Origin::Client);
+        let txn_status = self.resolve_txn_check(append.txn_check, header.as_ref())?;
+        let client_header = header.filter(|_| append.origin == AppendOrigin::Client);
         let leader_epoch = self.leadership_state.leadership().epoch;
         if let Some(header) = &client_header {
-            self.refusals.lock().check(header, leader_epoch, append.now)?;
+            self.rejected_batches.lock().check(header, leader_epoch, append.now)?;
         }
 
         let outcome = self.write_batch(log, append, batch, txn_status);
 
         if let Some(header) = header.filter(BatchHeader::is_transactional)
-            && let Ok(Appended { duplicate: false, .. }) = outcome
+            && let Ok(LogAppendInfo { duplicate: false, .. }) = outcome
         {
-            self.guards.lock().appended(&header);
+            self.guards.lock().on_append(&header);
             log.forget_replicated(self.high_watermark());
         }
 
         if let Some(header) = &client_header {
-            let mut refusals = self.refusals.lock();
+            let mut refusals = self.rejected_batches.lock();
             if outcome.is_err() || !refusals.is_empty() {
-                refusals.note(header, &outcome, leader_epoch, append.now);
+                refusals.record(header, &outcome, leader_epoch, append.now);
             }
         }
 
@@ -185,10 +183,11 @@ impl Partition {
     /// The append failed, or the log is blocked.
     pub async fn append_unless_blocked(
         self: &Arc<Self>,
-        append: impl FnOnce(&Arc<Self>) -> Result<Appended, ProduceError> + Send + 'static,
-    ) -> Result<Appended, ProduceError> {
+        append: impl FnOnce(&Arc<Self>) -> Result<LogAppendInfo, ProduceError> + Send + 'static,
+    ) -> Result<LogAppendInfo, ProduceError> {
         let is_blocked = || self.is_paused() || self.is_write_blocked();
-        let blocked = || if self.leadership().here { ProduceError::Stalled } else { ProduceError::NotLeader };
+        let blocked =
+            || if self.leadership().is_leader { ProduceError::Stalled } else { ProduceError::NotLeader };
 
         // With several disks, the calling task may be a coordinator whose own log is on another one.
         if self.context.has_several_disks() || self.lock_briefly().is_none() {
@@ -207,30 +206,43 @@ impl Partition {
     /// rejected too, until it resends this one.
     pub fn reject(&self, records: &Bytes, error: ProduceError, now: TimestampMs) -> ProduceError {
         let leadership = self.leadership_state.leadership();
-        if !leadership.here {
+        if !leadership.is_leader {
             return ProduceError::NotLeader;
         }
 
         if let Ok(batch) = BatchHeader::parse(records) {
-            self.refusals.lock().note(&batch, &Err::<(), _>(ProduceError::Stalled), leadership.epoch, now);
+            self.rejected_batches.lock().record(
+                &batch,
+                &Err::<(), _>(ProduceError::Stalled),
+                leadership.epoch,
+                now,
+            );
         }
         error
     }
 
-    fn standing(&self, txn_check: Claim, batch: Option<&BatchHeader>) -> Result<Standing, ProduceError> {
+    fn resolve_txn_check(
+        &self,
+        txn_check: TransactionCheck,
+        batch: Option<&BatchHeader>,
+    ) -> Result<TxnVerification, ProduceError> {
         match (txn_check, batch) {
-            (Claim::Standing(status), _) => Ok(status),
-            (Claim::Marker { standing: status, is_current }, _) => {
+            (TransactionCheck::Resolved(status), _) => Ok(status),
+            (TransactionCheck::Marker { status, is_current }, _) => {
                 is_current(self.leadership_state.leadership().epoch)
                     .then_some(status)
                     .ok_or(ProduceError::NotLeader)
             }
             // Another broker has led since the verification, so return an error that the producer retries.
-            (Claim::Guard(guard), _) if !self.leadership_state.epochs_led().contains(guard.leader_epoch) => {
+            (TransactionCheck::Guard(guard), _)
+                if !self.leadership_state.epochs_led().contains(guard.leader_epoch) =>
+            {
                 Err(ProduceError::NotLeader)
             }
-            (Claim::Guard(guard), Some(batch)) => Ok(self.guards.lock().standing(batch.producer_id, guard)),
-            (Claim::Guard(_), None) => Ok(Standing::Unverified),
+            (TransactionCheck::Guard(guard), Some(batch)) => {
+                Ok(self.guards.lock().status(batch.producer_id, guard))
+            }
+            (TransactionCheck::Guard(_), None) => Ok(TxnVerification::Unverified),
         }
     }
 
@@ -240,24 +252,24 @@ impl Partition {
         log: &mut Log,
         append: &LeaderAppend<'_>,
         batch: Result<ValidatedBatch, AppendError>,
-        txn_status: Standing,
-    ) -> Result<Appended, ProduceError> {
+        txn_status: TxnVerification,
+    ) -> Result<LogAppendInfo, ProduceError> {
         let leadership = self.leadership_state.leadership();
         self.check_may_append(&leadership, append.acks)?;
-        self.take_room(append.records.len(), append.origin)?;
+        self.reserve_space(append.records.len(), append.origin)?;
 
         let epoch = LeaderEpoch(leadership.epoch);
         let now = append.now;
         let mut appended = batch
             .and_then(|batch| log.append_validated(batch, epoch, txn_status, now))
-            .inspect_err(|error| self.judge_append(error))
+            .inspect_err(|error| self.handle_append_error(error))
             .map_err(ProduceError::Append)?;
 
         if appended.duplicate {
             // The batch is in the log, so acknowledge it under this epoch even if another leader appended it.
             appended.leader_epoch = epoch;
         } else {
-            self.advance(log, appended.size);
+            self.publish_log_state(log, appended.size);
             if log.should_flush(now) {
                 self.flush_soon();
             }
@@ -273,12 +285,12 @@ impl Partition {
         if self.log.is_offline() {
             return Err(ProduceError::Offline);
         }
-        if !leadership.here {
+        if !leadership.is_leader {
             return Err(ProduceError::NotLeader);
         }
 
         if acks == RequiredAcks::All {
-            let (isr, min) = self.in_sync(leadership);
+            let (isr, min) = self.isr_size_and_min(leadership);
             if isr < min {
                 return Err(ProduceError::NotEnoughReplicas { isr, min });
             }
@@ -288,21 +300,21 @@ impl Partition {
     }
 
     /// Reserves `bytes` of disk space. Always fails while a truncation is not yet checkpointed.
-    fn take_room(&self, bytes: usize, origin: Origin) -> Result<(), ProduceError> {
-        let is_client = origin == Origin::Client && !has_tiering_state(&self.name.topic);
+    fn reserve_space(&self, bytes: usize, origin: AppendOrigin) -> Result<(), ProduceError> {
+        let is_client = origin == AppendOrigin::Client && !has_tiering_state(&self.name.topic);
         let writer = if is_client { Writer::Client } else { Writer::Coordinator };
         let directory = self.log.directory();
         let file_system = directory.file_system();
 
-        if self.pending_truncation.unnoted().is_some() || !file_system.take(bytes, writer) {
+        if self.pending_truncation.uncheckpointed().is_some() || !file_system.try_consume(bytes, writer) {
             return Err(ProduceError::NoSpace { reserve: file_system.reserve() });
         }
         Ok(())
     }
 
-    pub(super) fn judge_append(&self, error: &AppendError) {
+    pub(super) fn handle_append_error(&self, error: &AppendError) {
         if let AppendError::Log(error) = error {
-            self.judge(error);
+            self.handle_log_error(error);
         }
     }
 
@@ -327,8 +339,8 @@ impl Partition {
             return Err(PartitionError::OffsetOutOfRange(before));
         }
 
-        log.advance_start_offset(before).inspect_err(|error| self.judge(error))?;
-        self.advance(log, 0);
+        log.advance_start_offset(before).inspect_err(|error| self.handle_log_error(error))?;
+        self.publish_log_state(log, 0);
         Ok(log.start_offset())
     }
 }

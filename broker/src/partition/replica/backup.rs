@@ -8,7 +8,7 @@ use ottla_backup::protocol::PartitionSample;
 use ottla_backup::restore::HistoryChunk;
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{
-    FileAccess, LeaderEpoch, LogView, Offset, ReadError, ReadLimits, RestoredPrefix, SealedPrefix, Slice,
+    FileAccess, LeaderEpoch, LogSlice, LogView, Offset, ReadError, ReadLimits, RestoredPrefix, SealedPrefix,
     TimestampMs,
 };
 
@@ -31,8 +31,8 @@ impl Partition {
 
     fn sample(&self, log: &LogView) -> Option<PartitionSample> {
         let leadership = self.leadership();
-        let is_settled = self.is_settled() || !is_enforced(Invariant::SampleSettled);
-        (leadership.here && is_settled).then(|| PartitionSample {
+        let is_settled = self.is_high_watermark_current() || !is_enforced(Invariant::SampleSettled);
+        (leadership.is_leader && is_settled).then(|| PartitionSample {
             key: self.backup_key(),
             epoch: LeaderEpoch(leadership.epoch),
             start: log.start_offset(),
@@ -70,7 +70,7 @@ impl Partition {
             Err(ReadError::OffsetOutOfRange { .. }) => {
                 self.read(offsets.start, READ_BYTES, Isolation::ReadUncommitted, true)?.records
             }
-            Ok(Slice { missing: Some(gap), .. }) if !allows_gaps() => {
+            Ok(LogSlice { missing: Some(gap), .. }) if !allows_gaps() => {
                 let fix = "move the leadership to another replica, or set ottla.remote.allow.gaps=true";
                 return Err(PartitionError::Corrupt(format!("{gap}: {fix}")));
             }
@@ -148,6 +148,6 @@ impl Partition {
         let finished =
             self.with_log(|log| log.finish_restore(prefix, now)).ok_or(PartitionError::NotLeader)?;
         self.wake_consumers();
-        Ok(finished.inspect_err(|error| self.judge(error))?)
+        Ok(finished.inspect_err(|error| self.handle_log_error(error))?)
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct Bounds {
     log_start: AtomicI64,
     log_end: AtomicI64,
     /// The end offset that this replica acknowledges for replication.
-    own_end: AtomicI64,
+    acked_end: AtomicI64,
     high_watermark: AtomicI64,
     low_watermark: AtomicI64,
     /// First offset of the earliest open transaction, or `i64::MAX` if there is none.
@@ -28,18 +28,18 @@ pub(super) struct Bounds {
 
 /// The effect of a high watermark increase on the last stable offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stability {
+pub(super) enum LsoChange {
     /// It rises no further than the high watermark did.
     Follows,
     /// A transaction may have ended, which makes older records readable.
-    MayLeap,
+    MayJump,
     /// An open transaction blocks it.
-    IsHeld,
+    Blocked,
 }
 
 /// A consistent snapshot of the offsets that limit consumer reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Readable {
+pub(super) struct ReadBounds {
     pub(super) high_watermark: Offset,
     pub(super) last_stable_offset: Offset,
 }
@@ -50,7 +50,7 @@ impl Bounds {
         Self {
             log_start: AtomicI64::new(start.0),
             log_end: AtomicI64::new(end.0),
-            own_end: AtomicI64::new(start.0),
+            acked_end: AtomicI64::new(start.0),
             high_watermark: AtomicI64::new(checkpointed.clamp(start, end).0),
             low_watermark: AtomicI64::new(UNKNOWN),
             first_open: AtomicI64::new(i64::MAX),
@@ -84,23 +84,23 @@ impl Bounds {
     }
 
     /// The effect on the last stable offset of raising the high watermark from `before`.
-    pub(super) fn stability_above(&self, before: Offset) -> Stability {
+    pub(super) fn lso_change_since(&self, before: Offset) -> LsoChange {
         if self.last_marker.load(Ordering::Acquire) >= before.0 {
-            Stability::MayLeap
+            LsoChange::MayJump
         } else if self.first_open.load(Ordering::Acquire) <= before.0 {
-            Stability::IsHeld
+            LsoChange::Blocked
         } else {
-            Stability::Follows
+            LsoChange::Follows
         }
     }
 
     /// The end offset that this replica acknowledges: the log end, or the end of the flushed data.
-    pub(super) fn own_end(&self) -> Offset {
-        Offset(self.own_end.load(Ordering::Acquire))
+    pub(super) fn acked_end(&self) -> Offset {
+        Offset(self.acked_end.load(Ordering::Acquire))
     }
 
-    pub(super) fn set_own_end(&self, end: Offset) {
-        self.own_end.store(end.0, Ordering::Release);
+    pub(super) fn set_acked_end(&self, end: Offset) {
+        self.acked_end.store(end.0, Ordering::Release);
     }
 
     /// Consumers see nothing at or above it.
@@ -115,16 +115,16 @@ impl Bounds {
 
     /// Clamps the high watermark to a truncated log. Returns its previous value if that was above the new log
     /// end.
-    pub(super) fn cut(&self, start: Offset, end: Offset) -> Option<Offset> {
+    pub(super) fn truncate(&self, start: Offset, end: Offset) -> Option<Offset> {
         let before = self.high_watermark();
         self.high_watermark.store(before.0.clamp(start.0, end.0), Ordering::Release);
         (before > end).then_some(before)
     }
 
     /// The current limits for consumer reads of `log`.
-    pub(super) fn readable(&self, log: &LogView) -> Readable {
+    pub(super) fn read_limits(&self, log: &LogView) -> ReadBounds {
         let high_watermark = self.high_watermark().min(log.end_offset());
-        Readable::new(high_watermark, log.first_unstable_offset(high_watermark))
+        ReadBounds::new(high_watermark, log.first_unstable_offset(high_watermark))
     }
 
     /// The lowest log start offset of all live replicas, if known.
@@ -139,7 +139,7 @@ impl Bounds {
     }
 }
 
-impl Readable {
+impl ReadBounds {
     /// `first_unstable` is the first offset of the earliest transaction without a marker below the high
     /// watermark.
     fn new(high_watermark: Offset, first_unstable: Option<Offset>) -> Self {
@@ -180,7 +180,7 @@ mod tests {
             for (is_truncation, to) in steps {
                 let before = bounds.high_watermark();
                 if is_truncation {
-                    let was_above = bounds.cut(Offset(0), Offset(to));
+                    let was_above = bounds.truncate(Offset(0), Offset(to));
                     prop_assert_eq!(was_above, (before > Offset(to)).then_some(before));
                     prop_assert_eq!(bounds.high_watermark(), before.min(Offset(to)));
                 } else {
@@ -194,7 +194,7 @@ mod tests {
         fn the_last_stable_offset_is_at_most_the_high_watermark(
             high_watermark in 0_i64..100, first_unstable in prop::option::of(0_i64..100)
         ) {
-            let readable = Readable::new(Offset(high_watermark), first_unstable.map(Offset));
+            let readable = ReadBounds::new(Offset(high_watermark), first_unstable.map(Offset));
             let expected = high_watermark.min(first_unstable.unwrap_or(i64::MAX));
             prop_assert_eq!(readable.last_stable_offset, Offset(expected));
         }

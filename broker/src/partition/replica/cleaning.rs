@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_common::clock::Millis;
-use ottla_log::cleaner::{Cleanable, Cleaning, LogAccess};
+use ottla_log::cleaner::{CleanableRange, CompactionJob, LogAccess};
 use ottla_log::{Log, LogError, LogView, Offset, TimestampMs};
 use parking_lot::Mutex;
 
@@ -17,13 +17,13 @@ const BACKUP_LIMIT_MS: i64 = 600_000;
 pub(super) struct CleaningGate {
     /// The cleaner found corruption in the log.
     is_damaged: AtomicBool,
-    turn: Mutex<Turn>,
+    state: Mutex<CleaningState>,
 }
 
 /// A cleaning that began before a pause may still be running.
 #[derive(Debug, Default)]
-struct Turn {
-    is_taken: bool,
+struct CleaningState {
+    is_running: bool,
     is_paused: bool,
     /// The first offset that is not backed up, and the time at which this limit expires.
     limit: Option<(Offset, Millis)>,
@@ -34,13 +34,13 @@ struct Turn {
 impl CleaningGate {
     /// Begins a cleaning, unless it is paused.
     fn begin(&self) -> bool {
-        let mut state = self.turn.lock();
-        state.is_taken |= !state.is_paused;
+        let mut state = self.state.lock();
+        state.is_running |= !state.is_paused;
         !state.is_paused
     }
 
     fn end(&self) {
-        self.turn.lock().is_taken = false;
+        self.state.lock().is_running = false;
     }
 }
 
@@ -69,14 +69,16 @@ impl Partition {
     ///
     /// # Errors
     /// Indexes cannot be read.
-    pub fn cleanable(&self, now: TimestampMs) -> Result<Option<Cleanable>, LogError> {
-        let limit = self.cleaning.turn.lock().limit.filter(|(_, until)| *until > self.context.now());
-        let limit = limit.filter(|_| self.leadership().here).map_or(Offset::MAX, |(offset, _)| offset);
+    pub fn cleanable(&self, now: TimestampMs) -> Result<Option<CleanableRange>, LogError> {
+        let limit = self.cleaning.state.lock().limit.filter(|(_, until)| *until > self.context.now());
+        let limit = limit.filter(|_| self.leadership().is_leader).map_or(Offset::MAX, |(offset, _)| offset);
 
-        let cleanable = self.look(|log| {
+        let cleanable = self.read_log(|log| {
             let compact = log.config().compact && !log.is_restoring();
             compact
-                .then(|| log.cleanable(self.bounds.readable(&log.view()).last_stable_offset.min(limit), now))
+                .then(|| {
+                    log.cleanable(self.bounds.read_limits(&log.view()).last_stable_offset.min(limit), now)
+                })
                 .transpose()
         });
         cleanable.unwrap_or(Ok(None))
@@ -85,7 +87,7 @@ impl Partition {
     /// Keeps the leader's cleaner below an offset. Otherwise the backup must copy the whole log again.
     /// An upload that is stuck at its `position` does not renew the limit, because the disk would fill up.
     pub fn limit_cleaning(&self, limit: Offset, position: Option<Offset>) {
-        let mut state = self.cleaning.turn.lock();
+        let mut state = self.cleaning.state.lock();
         if std::mem::replace(&mut state.upload_position, position) != position
             || position.is_none()
             || state.limit.is_some_and(|current| current.0 != limit)
@@ -99,14 +101,14 @@ impl Partition {
     ///
     /// # Errors
     /// Indexes cannot be read.
-    pub fn begin_cleaning(&self, cleanable: &Cleanable) -> Result<Option<Cleaning>, LogError> {
+    pub fn begin_cleaning(&self, cleanable: &CleanableRange) -> Result<Option<CompactionJob>, LogError> {
         if !self.cleaning.begin() {
             return Ok(None);
         }
 
-        let mut cleaning = self.look(|log| log.cleaning(cleanable)).transpose();
+        let mut cleaning = self.read_log(|log| log.prepare_compaction(cleanable)).transpose();
         match &mut cleaning {
-            Ok(Some(_)) if self.is_in_sync_everywhere() => {}
+            Ok(Some(_)) if self.has_full_isr() => {}
             Ok(Some(cleaning)) => cleaning.keep_markers(),
             _ => self.end_cleaning(),
         }
@@ -115,7 +117,7 @@ impl Partition {
 
     /// Whether all replicas are in the ISR. A lagging replica may have a transaction's records and still need
     /// its marker (decision 23).
-    fn is_in_sync_everywhere(&self) -> bool {
+    fn has_full_isr(&self) -> bool {
         let isr = self.isr();
         self.leadership().replicas.iter().all(|replica| isr.contains(replica))
     }
@@ -128,16 +130,16 @@ impl Partition {
     /// Whether cleaning is paused because the log is moving to another directory. A running cleaning must
     /// then abort.
     pub fn is_cleaning_paused(&self) -> bool {
-        self.cleaning.turn.lock().is_paused
+        self.cleaning.state.lock().is_paused
     }
 
     /// Pauses or resumes cleaning.
     pub(in crate::partition) fn pause_cleaning(&self, is_paused: bool) {
-        self.cleaning.turn.lock().is_paused = is_paused;
+        self.cleaning.state.lock().is_paused = is_paused;
     }
 
     pub(in crate::partition) fn is_being_cleaned(&self) -> bool {
-        self.cleaning.turn.lock().is_taken
+        self.cleaning.state.lock().is_running
     }
 }
 
@@ -156,13 +158,13 @@ mod tests {
         let gate = CleaningGate::default();
         assert!(gate.begin());
 
-        gate.turn.lock().is_paused = true;
-        assert!(!gate.begin() && gate.turn.lock().is_taken, "the first cleaning is still running");
+        gate.state.lock().is_paused = true;
+        assert!(!gate.begin() && gate.state.lock().is_running, "the first cleaning is still running");
 
         gate.end();
-        assert!(!gate.begin() && !gate.turn.lock().is_taken);
+        assert!(!gate.begin() && !gate.state.lock().is_running);
 
-        gate.turn.lock().is_paused = false;
+        gate.state.lock().is_paused = false;
         assert!(gate.begin());
     }
 }

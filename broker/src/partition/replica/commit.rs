@@ -2,7 +2,7 @@
 //! watermark. With acks=0 or 1, a batch waits only during a leadership handover.
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
-use ottla_log::{Appended, LeaderEpoch, Offset};
+use ottla_log::{LeaderEpoch, LogAppendInfo, Offset};
 use tokio::sync::watch;
 
 use super::Partition;
@@ -11,31 +11,31 @@ use crate::partition::{PartitionError, ProduceError};
 
 /// Publishes a partition's commit progress to waiting requests.
 #[derive(Debug)]
-pub(super) struct Commits(watch::Sender<Committed>);
+pub(super) struct CommitWatch(watch::Sender<CommitState>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Committed {
+struct CommitState {
     high_watermark: Offset,
     led: EpochsLed,
     /// The directory has not failed.
     is_alive: bool,
 }
 
-impl Commits {
+impl CommitWatch {
     pub(super) fn new(high_watermark: Offset, led: EpochsLed) -> Self {
-        Self(watch::Sender::new(Committed { high_watermark, led, is_alive: true }))
+        Self(watch::Sender::new(CommitState { high_watermark, led, is_alive: true }))
     }
 }
 
-impl Committed {
+impl CommitState {
     /// Whether the records below `offset` that were appended under `epoch` are committed.
-    fn has(&self, epoch: i32, offset: Offset) -> bool {
+    fn is_committed(&self, epoch: i32, offset: Offset) -> bool {
         self.led.contains(epoch) && self.high_watermark >= offset
     }
 
     /// Whether waiting is pointless: this broker has lost the leadership under `epoch`, or its disk has
     /// failed.
-    fn is_over(&self, epoch: i32) -> bool {
+    fn has_lost_leadership(&self, epoch: i32) -> bool {
         !self.led.contains(epoch) || !self.is_alive
     }
 }
@@ -43,23 +43,23 @@ impl Committed {
 impl Partition {
     /// Whether the batch is already committed because this is the only replica. Otherwise the caller must
     /// wait.
-    pub fn is_committed_alone(&self, appended: &Appended) -> bool {
+    pub fn is_committed_alone(&self, appended: &LogAppendInfo) -> bool {
         let leadership = self.leadership_state.leadership();
-        leadership.is_alone()
+        leadership.is_sole_replica()
             && leadership.epoch == appended.leader_epoch.0
             && self.high_watermark() > appended.last_offset
     }
 
     /// Whether this broker has been the leader continuously since `epoch`.
     pub fn leads_since(&self, epoch: i32) -> bool {
-        self.leadership_state.leadership().here && self.commits.0.borrow().led.contains(epoch)
+        self.leadership_state.leadership().is_leader && self.commits.0.borrow().led.contains(epoch)
     }
 
     /// The high watermark for records appended under `epoch`. Returns `None` once another broker may have
     /// led, because those offsets may then hold different records.
     pub fn committed_under(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let committed = *self.commits.0.borrow();
-        let is_valid = committed.led.contains(epoch.0) || !is_enforced(Invariant::AskForEpoch);
+        let is_valid = committed.led.contains(epoch.0) || !is_enforced(Invariant::CheckLeaderEpoch);
         is_valid.then_some(committed.high_watermark)
     }
 
@@ -77,14 +77,15 @@ impl Partition {
     /// `min.insync.replicas`.
     pub async fn wait_committed_under(&self, epoch: LeaderEpoch, offset: Offset) -> Result<(), ProduceError> {
         let mut committed = self.commits.0.subscribe();
-        let decided = |state: &Committed| state.has(epoch.0, offset) || state.is_over(epoch.0);
+        let decided =
+            |state: &CommitState| state.is_committed(epoch.0, offset) || state.has_lost_leadership(epoch.0);
         match committed.wait_for(decided).await {
-            Ok(current) if current.has(epoch.0, offset) => {}
+            Ok(current) if current.is_committed(epoch.0, offset) => {}
             _ if self.log.is_offline() => return Err(ProduceError::Offline),
             _ => return Err(ProduceError::NotLeader),
         }
 
-        if self.leadership_state.leadership().is_alone() || self.has_enough_in_sync() {
+        if self.leadership_state.leadership().is_sole_replica() || self.has_enough_in_sync() {
             Ok(())
         } else {
             Err(ProduceError::NotEnoughReplicasAfterAppend)
@@ -93,7 +94,7 @@ impl Partition {
 
     /// Whether a batch with acks=0 or 1 needs no wait: this broker still leads, and no stall report or
     /// shutdown can have changed that.
-    pub fn is_acknowledgeable(&self, appended: &Appended) -> bool {
+    pub fn is_acknowledgeable(&self, appended: &LogAppendInfo) -> bool {
         // In this order, because a handover settles after the new leadership is applied.
         let is_in_doubt =
             self.log.directory().is_handover_pending() && !self.possible_successors().is_empty();
@@ -105,13 +106,13 @@ impl Partition {
     ///
     /// # Errors
     /// Another broker has taken over, the partition is gone, or its directory failed.
-    pub async fn wait_acknowledgeable(&self, appended: &Appended) -> Result<(), ProduceError> {
+    pub async fn wait_acknowledgeable(&self, appended: &LogAppendInfo) -> Result<(), ProduceError> {
         let epoch = appended.leader_epoch;
         let end = Offset(appended.last_offset.0 + 1);
         let mut changes = self.commits.0.subscribe();
         loop {
             let committed = *changes.borrow_and_update();
-            if committed.has(epoch.0, end) || self.is_acknowledgeable(appended) {
+            if committed.is_committed(epoch.0, end) || self.is_acknowledgeable(appended) {
                 return Ok(());
             }
 
@@ -126,7 +127,7 @@ impl Partition {
 
     /// Unlike [`Self::leads_since`], this takes no lock, and is current before waiters are woken.
     fn still_leads(&self, epoch: LeaderEpoch) -> bool {
-        self.leadership_state.leadership().here && self.leadership_state.epochs_led().contains(epoch.0)
+        self.leadership_state.leadership().is_leader && self.leadership_state.epochs_led().contains(epoch.0)
     }
 
     /// Waits until the log start offset of every live replica reaches `offset`. Returns the low watermark.
@@ -137,7 +138,7 @@ impl Partition {
         let epoch = self.leadership_state.leadership().epoch;
         let mut committed = self.commits.0.subscribe();
         let reached = || self.low_watermark().filter(|low| *low >= offset);
-        let decided = |state: &Committed| reached().is_some() || state.is_over(epoch);
+        let decided = |state: &CommitState| reached().is_some() || state.has_lost_leadership(epoch);
         let kept_leadership = committed.wait_for(decided).await.is_ok_and(|state| state.led.contains(epoch));
 
         self.check_leader(-1)?;
@@ -146,10 +147,10 @@ impl Partition {
 
     /// Publishes the commit state and wakes the waiters. The high watermark is read under the channel's lock.
     /// Otherwise a thread could overwrite a newer value that another thread has just published.
-    pub(super) fn tell_committed(&self) {
+    pub(super) fn publish_commit_state(&self) {
         self.context.due.mark_high_watermarks();
         self.commits.0.send_modify(|committed| {
-            *committed = Committed {
+            *committed = CommitState {
                 high_watermark: self.high_watermark(),
                 led: self.leadership_state.epochs_led(),
                 is_alive: !self.log.is_offline(),

@@ -53,10 +53,10 @@ pub enum FollowError {
     /// The leader's first batch starts before this log's end, because the leader's log start offset is inside
     /// that batch. The leader can no longer verify that the two logs match below it.
     #[error("the batch fetched from the leader starts at offset {0}, so it overlaps this follower's log")]
-    BeginsBefore(Offset),
+    OverlappingBatch(Offset),
     /// An earlier truncation has not been checkpointed.
     #[error("an earlier log truncation has not been written to the checkpoint files yet")]
-    NotNoted,
+    TruncationNotCheckpointed,
     /// A quick append found the log locked, or would have to roll it, truncate it or write checkpoints.
     #[error("the append would have to wait for the disk")]
     WouldBlock,
@@ -83,7 +83,7 @@ impl Partition {
         }
 
         let log = self.log.view()?;
-        let is_durable = self.leadership_state.leadership().flushed;
+        let is_durable = self.leadership_state.leadership().durable_acks;
         Ok(position(&log, if is_durable { log.recovery_point() } else { log.end_offset() }))
     }
 
@@ -121,31 +121,35 @@ impl Partition {
         let mut guard =
             if is_quick { self.lock_briefly().ok_or(FollowError::WouldBlock)? } else { self.log.write() };
         let leadership = self.leadership();
-        let log = self.followed(&mut guard, &leadership, leader_epoch)?;
+        let log = self.follower_log(&mut guard, &leadership, leader_epoch)?;
         if log.end_offset() != from {
             return Err(FollowError::Moved { asked: from, end: log.end_offset() });
         }
 
         let mut needs_flush = false;
         if !records.is_empty() {
-            if let Some(base) = begins_before(log, &records) {
-                return Err(if is_quick { FollowError::WouldBlock } else { FollowError::BeginsBefore(base) });
+            if let Some(base) = overlapping_base_offset(log, &records) {
+                return Err(if is_quick {
+                    FollowError::WouldBlock
+                } else {
+                    FollowError::OverlappingBatch(base)
+                });
             }
 
-            let refetch_from = self.followed.lock().doubts(log, leader_epoch, &records);
-            let truncates = refetch_from.is_some() || self.pending_truncation.unnoted().is_some();
+            let refetch_from = self.marker_gaps.lock().refetch_offset(log, leader_epoch, &records);
+            let truncates = refetch_from.is_some() || self.pending_truncation.uncheckpointed().is_some();
             if is_quick && (truncates || log.rolls_for_replicated(&records, now)) {
                 return Err(FollowError::WouldBlock);
             }
 
             if let Some(first) = refetch_from {
                 drop(guard);
-                let end = self.give_up_transaction(leader_epoch, first, now)?;
+                let end = self.truncate_open_transaction(leader_epoch, first, now)?;
                 return Err(FollowError::Moved { asked: from, end });
             }
 
             self.slow_writes.track(!is_quick, || self.write_fetched(log, records, now))?;
-            needs_flush = !leadership.flushed && log.should_flush(now);
+            needs_flush = !leadership.durable_acks && log.should_flush(now);
         }
 
         self.follow_high_watermark(leader.high_watermark, log);
@@ -153,8 +157,8 @@ impl Partition {
 
         let start = leader.log_start.min(self.high_watermark());
         if start > log.start_offset() {
-            log.advance_start_offset(start).inspect_err(|error| self.judge(error))?;
-            self.advance(log, 0);
+            log.advance_start_offset(start).inspect_err(|error| self.handle_log_error(error))?;
+            self.publish_log_state(log, 0);
         }
 
         drop(guard);
@@ -165,19 +169,23 @@ impl Partition {
     }
 
     fn write_fetched(&self, log: &mut Log, records: Bytes, now: TimestampMs) -> Result<(), FollowError> {
-        if self.pending_truncation.unnoted().is_some() {
-            return Err(FollowError::NotNoted);
+        if self.pending_truncation.uncheckpointed().is_some() {
+            return Err(FollowError::TruncationNotCheckpointed);
         }
 
         let uses_reserve = is_internal(&self.name.topic) || has_tiering_state(&self.name.topic);
         let writer = if uses_reserve { Writer::Coordinator } else { Writer::Client };
-        if !self.log.directory().file_system().take(records.len(), writer) {
+        if !self.log.directory().file_system().try_consume(records.len(), writer) {
             return Err(FollowError::NoSpace);
         }
 
-        let appended = log.append_as_follower(records, now).inspect_err(|error| self.judge_append(error));
+        let appended =
+            log.append_as_follower(records, now).inspect_err(|error| self.handle_append_error(error));
         // A failed append may have written some batches, and the fetch position comes from the view.
-        self.advance(log, appended.as_ref().ok().and_then(Option::as_ref).map_or(0, |info| info.size));
+        self.publish_log_state(
+            log,
+            appended.as_ref().ok().and_then(Option::as_ref).map_or(0, |info| info.size),
+        );
         appended.map(drop).map_err(FollowError::Append)
     }
 
@@ -221,7 +229,7 @@ impl Partition {
         (epoch, end): (LeaderEpoch, Offset),
         now: TimestampMs,
     ) -> Result<Offset, FollowError> {
-        self.cut(leader_epoch, |log| {
+        self.truncate_with(leader_epoch, |log| {
             let to = match log.end_offset_for_epoch(epoch) {
                 Some((local_epoch, local_end)) if local_epoch == epoch => local_end.min(end),
                 // This log lacks that epoch. Truncate to the end of the preceding one and fetch again.
@@ -245,14 +253,14 @@ impl Partition {
     ///
     /// # Errors
     /// The leader epoch has changed, or the storage failed.
-    pub fn fit_into_leader(
+    pub fn reset_to_leader_range(
         &self,
         leader_epoch: i32,
         start: Offset,
         end: Offset,
         now: TimestampMs,
     ) -> Result<Offset, FollowError> {
-        self.cut(leader_epoch, |log| {
+        self.truncate_with(leader_epoch, |log| {
             let ours = log.end_offset();
             warn!(partition = %self.name(), ours = %ours, %start, %end, "follower's log end offset is outside the leader's offset range; resetting the fetch position");
             if end < ours {
@@ -270,8 +278,13 @@ impl Partition {
     ///
     /// # Errors
     /// The leader epoch has changed, or the storage failed.
-    pub fn begin_at(&self, leader_epoch: i32, base: Offset, now: TimestampMs) -> Result<Offset, FollowError> {
-        self.cut(leader_epoch, |log| {
+    pub fn truncate_to_batch_start(
+        &self,
+        leader_epoch: i32,
+        base: Offset,
+        now: TimestampMs,
+    ) -> Result<Offset, FollowError> {
+        self.truncate_with(leader_epoch, |log| {
             let is_empty = log.start_offset() >= log.end_offset();
             if is_empty { log.truncate_fully_and_start_at(base, now) } else { log.truncate_to(base, now) }
         })
@@ -287,93 +300,93 @@ impl Partition {
         prefix: &RemotePrefix,
         now: TimestampMs,
     ) -> Result<Offset, FollowError> {
-        self.cut(leader_epoch, |log| {
+        self.truncate_with(leader_epoch, |log| {
             if log.config().tiering.is_none() || log.end_offset() >= prefix.offsets.end {
                 return Ok(());
             }
 
-            self.followed.lock().trust(leader_epoch);
+            self.marker_gaps.lock().trust(leader_epoch);
             log.restart_after(prefix, now)
         })
     }
 
     /// Truncates to `first`, the start of an open transaction whose marker the leader may have compacted
     /// away.
-    fn give_up_transaction(
+    fn truncate_open_transaction(
         &self,
         leader_epoch: i32,
         first: Offset,
         now: TimestampMs,
     ) -> Result<Offset, FollowError> {
-        self.cut(leader_epoch, |log| {
+        self.truncate_with(leader_epoch, |log| {
             info!(partition = %self.name(), from = %log.end_offset(), to = %first, "truncating the log to refetch an open transaction from the leader");
             // The transaction may start below the log start offset, which a partial truncation cannot reach.
             if first <= log.start_offset() { log.truncate_fully_and_start_at(first, now) } else { log.truncate_to(first, now) }
         })
     }
 
-    fn cut(
+    fn truncate_with(
         &self,
         leader_epoch: i32,
         work: impl FnOnce(&mut Log) -> Result<(), LogError>,
     ) -> Result<Offset, FollowError> {
         let mut guard = self.log.write();
         let leadership = self.leadership();
-        let log = self.followed(&mut guard, &leadership, leader_epoch)?;
+        let log = self.follower_log(&mut guard, &leadership, leader_epoch)?;
 
         let truncated = self
             .pending_truncation
-            .make(|| self.slow_writes.track(true, || work(log)))
-            .inspect_err(|error| self.judge(error));
+            .run(|| self.slow_writes.track(true, || work(log)))
+            .inspect_err(|error| self.handle_log_error(error));
 
         // A failed truncation may have removed records too.
-        self.pending_truncation.reached(log.end_offset());
-        self.cut_high_watermark(log);
-        self.advance(log, 0);
+        self.pending_truncation.record_end(log.end_offset());
+        self.clamp_high_watermark(log);
+        self.publish_log_state(log, 0);
         truncated?;
         Ok(log.end_offset())
     }
 
     /// Records that recovery ended the log below its checkpointed offsets, which counts as a truncation.
-    pub(in crate::partition) fn was_cut_by_recovery(&self) {
+    pub(in crate::partition) fn record_recovery_truncation(&self) {
         self.pending_truncation.count();
     }
 
     /// The total number of truncations, or `None` if the checkpoints reflect all of them.
-    pub(in crate::partition) fn unnoted_cuts(&self) -> Option<u64> {
-        self.pending_truncation.unnoted()
+    pub(in crate::partition) fn uncheckpointed_truncations(&self) -> Option<u64> {
+        self.pending_truncation.uncheckpointed()
     }
 
     /// Records that the checkpoints reflect the first `count` truncations.
-    pub(in crate::partition) fn cuts_are_noted(&self, count: u64) {
-        self.pending_truncation.are_noted(count);
+    pub(in crate::partition) fn mark_truncations_checkpointed(&self, count: u64) {
+        self.pending_truncation.mark_checkpointed(count);
     }
 
     /// Whether the log was truncated since its future replica was last aligned with it.
-    pub(in crate::partition) fn outdates_copy(&self) -> bool {
-        self.pending_truncation.outdate_copy()
+    pub(in crate::partition) fn is_copy_stale(&self) -> bool {
+        self.pending_truncation.is_copy_stale()
     }
 
     /// The offset at which `copy` diverges from the log, if it does. Resets the tracking of truncations for
     /// the copy.
-    pub(in crate::partition) fn misfit(&self, copy: &Log) -> Option<Offset> {
+    pub(in crate::partition) fn copy_divergence(&self, copy: &Log) -> Option<Offset> {
         // The log's lock ensures that the next call sees any later truncation.
-        self.look(|log| copy.misfit(log, self.pending_truncation.fit_copy())).flatten()
+        self.read_log(|log| copy.diverging_offset(log, self.pending_truncation.take_lowest_end())).flatten()
     }
 
-    fn followed<'a>(
+    fn follower_log<'a>(
         &self,
         log: &'a mut Option<Log>,
         leadership: &Leadership,
         leader_epoch: i32,
     ) -> Result<&'a mut Log, FollowError> {
-        let follows = !leadership.here && leadership.epoch == leader_epoch && !self.log.is_offline();
+        let follows = !leadership.is_leader && leadership.epoch == leader_epoch && !self.log.is_offline();
         log.as_mut().filter(|_| follows).ok_or(FollowError::NotFollower(leader_epoch))
     }
 }
 
 /// The first batch's base offset, if the log end offset is inside that batch.
-fn begins_before(log: &Log, records: &Bytes) -> Option<Offset> {
+fn overlapping_base_offset(log: &Log, records: &Bytes) -> Option<Offset> {
     let first = BatchHeader::parse(records).ok()?;
     let overlaps = first.base_offset < log.end_offset().0 && log.end_offset().0 <= first.last_offset();
     overlaps.then_some(Offset(first.base_offset))

@@ -10,16 +10,16 @@ use ottla_wire::batch::batches;
 
 /// The leader epoch that this replica follows, and the first offset that it fetched in that epoch.
 #[derive(Debug, Default)]
-pub(super) struct Followed(Option<(i32, Offset)>);
+pub(super) struct MarkerGapDetector(Option<(i32, Offset)>);
 
-impl Followed {
+impl MarkerGapDetector {
     /// Treats the whole log as fetched from this leader. Refetching would give the same remote segments.
     pub(super) fn trust(&mut self, leader_epoch: i32) {
         self.0 = Some((leader_epoch, Offset::ZERO));
     }
 
     /// The offset to truncate to before appending, if `records` may be missing a marker.
-    pub(super) fn doubts(&mut self, log: &Log, leader_epoch: i32, records: &Bytes) -> Option<Offset> {
+    pub(super) fn refetch_offset(&mut self, log: &Log, leader_epoch: i32, records: &Bytes) -> Option<Offset> {
         let end = log.end_offset();
         let known = self.0.filter(|(epoch, _)| *epoch == leader_epoch);
         let since = known.map_or(end, |(_, since)| since.min(end));

@@ -8,13 +8,13 @@
 use std::collections::HashMap;
 
 use ottla_common::transaction::Guard;
-use ottla_log::{Standing, TimestampMs};
+use ottla_log::{TimestampMs, TxnVerification};
 use ottla_wire::batch::BatchHeader;
 
 /// A guard that is unused for this long is discarded. No verification takes that long.
 const VERIFICATION_TIMEOUT_MS: i64 = 300_000;
 /// Fewer guards than this are not worth a sweep.
-const FEW: usize = 64;
+const MIN_SWEEP_SIZE: usize = 64;
 
 /// A batch that would start a transaction in this partition.
 #[derive(Debug, Clone, Copy)]
@@ -27,32 +27,33 @@ pub(super) struct FirstBatch {
 
 /// The guards of one partition, by producer id.
 #[derive(Debug, Default)]
-pub(super) struct Guards {
-    waiting: HashMap<i64, Waiting>,
+pub(super) struct VerificationGuards {
+    waiting: HashMap<i64, PendingVerification>,
     issued: u64,
     sweep_at: usize,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingVerification {
     guard: Guard,
     /// The batch with the lowest sequence in the highest producer epoch seen.
     first: FirstBatch,
-    asked: TimestampMs,
+    requested_at: TimestampMs,
 }
 
-impl Guards {
+impl VerificationGuards {
     /// Returns the producer's guard, and creates one if needed.
     pub(super) fn issue(&mut self, batch: FirstBatch, leader_epoch: i32, now: TimestampMs) -> Guard {
-        if self.waiting.len() >= self.sweep_at.max(FEW) {
-            self.waiting.retain(|_, waiting| now.0.saturating_sub(waiting.asked.0) < VERIFICATION_TIMEOUT_MS);
+        if self.waiting.len() >= self.sweep_at.max(MIN_SWEEP_SIZE) {
+            self.waiting
+                .retain(|_, waiting| now.0.saturating_sub(waiting.requested_at.0) < VERIFICATION_TIMEOUT_MS);
             self.sweep_at = self.waiting.len() * 2;
         }
 
         self.issued += 1;
         let guard = Guard::new(self.issued, leader_epoch);
         let waiting = self.waiting.entry(batch.producer_id);
-        let waiting = waiting.or_insert(Waiting { guard, first: batch, asked: now });
+        let waiting = waiting.or_insert(PendingVerification { guard, first: batch, requested_at: now });
 
         let known = waiting.first;
         let comes_earlier = batch.producer_epoch == known.producer_epoch && batch.sequence < known.sequence;
@@ -60,24 +61,24 @@ impl Guards {
             waiting.first = batch;
         }
 
-        waiting.asked = now;
+        waiting.requested_at = now;
         waiting.guard
     }
 
     /// The verification status of a batch that presents `guard`.
-    pub(super) fn standing(&self, producer_id: i64, guard: Guard) -> Standing {
+    pub(super) fn status(&self, producer_id: i64, guard: Guard) -> TxnVerification {
         match self.waiting.get(&producer_id).filter(|waiting| waiting.guard == guard) {
-            Some(Waiting { first, .. }) => {
-                Standing::Verified { lowest_sequence: first.sequence, bumps_epoch: first.bumps_epoch }
+            Some(PendingVerification { first, .. }) => {
+                TxnVerification::Verified { lowest_sequence: first.sequence, bumps_epoch: first.bumps_epoch }
             }
-            None => Standing::Unverified,
+            None => TxnVerification::Unverified,
         }
     }
 
     /// Removes the producer's guard after a transactional batch or marker is appended. With transaction
     /// version 2, a guard with the marker's epoch is kept, because it belongs to the next transaction.
-    pub(super) fn appended(&mut self, batch: &BatchHeader) {
-        let Some(Waiting { first, .. }) = self.waiting.get(&batch.producer_id) else { return };
+    pub(super) fn on_append(&mut self, batch: &BatchHeader) {
+        let Some(PendingVerification { first, .. }) = self.waiting.get(&batch.producer_id) else { return };
         let is_for_next_transaction =
             batch.is_control() && first.bumps_epoch && first.producer_epoch == batch.producer_epoch;
         if !is_for_next_transaction {
@@ -101,20 +102,23 @@ mod tests {
 
     #[test]
     fn tracks_the_lowest_sequence_of_the_highest_epoch() {
-        let mut guards = Guards::default();
+        let mut guards = VerificationGuards::default();
         for (epoch, sequence, lowest_sequence) in [(1, 5, 5), (1, 9, 5), (1, 3, 3), (2, 7, 7), (1, 0, 7)] {
             let guard = guards.issue(first(7, epoch, sequence), 0, TimestampMs(0));
-            assert_eq!(guards.standing(7, guard), Standing::Verified { lowest_sequence, bumps_epoch: false });
-            assert_eq!(guards.standing(8, guard), Standing::Unverified);
+            assert_eq!(
+                guards.status(7, guard),
+                TxnVerification::Verified { lowest_sequence, bumps_epoch: false }
+            );
+            assert_eq!(guards.status(8, guard), TxnVerification::Unverified);
         }
     }
 
     #[test]
     fn unused_guards_expire() {
-        let mut guards = Guards::default();
+        let mut guards = VerificationGuards::default();
         for producer in 0..10_000 {
             guards.issue(first(producer, 0, 0), 0, TimestampMs(producer * VERIFICATION_TIMEOUT_MS / 10));
         }
-        assert!((10..=FEW).contains(&guards.waiting.len()));
+        assert!((10..=MIN_SWEEP_SIZE).contains(&guards.waiting.len()));
     }
 }

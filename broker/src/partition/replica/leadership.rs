@@ -17,7 +17,7 @@ pub struct Leadership {
     /// The leader's node id, -1 if there is none.
     pub leader: i32,
     /// Whether this broker is the leader.
-    pub here: bool,
+    pub is_leader: bool,
     /// The leader epoch, which increases with every leader change.
     pub epoch: i32,
     /// Increases with every change to the partition's state.
@@ -31,7 +31,7 @@ pub struct Leadership {
     /// `min.insync.replicas` of the topic.
     pub min_isr: usize,
     /// Whether records are acknowledged only once they are flushed to disk (`flush.messages` = 1).
-    pub flushed: bool,
+    pub durable_acks: bool,
     /// Whether catch-up traffic counts against this broker's replication quotas.
     pub throttled: Throttled,
 }
@@ -52,7 +52,7 @@ impl Leadership {
     }
 
     /// Whether there is no other replica.
-    pub fn is_alone(&self) -> bool {
+    pub fn is_sole_replica(&self) -> bool {
         self.replicas.len() <= 1
     }
 
@@ -60,13 +60,13 @@ impl Leadership {
     /// any epoch between the two may have been another leader's.
     pub(super) fn continues(&self, earlier: &Self) -> bool {
         let has_skipped =
-            self.epoch > earlier.epoch.saturating_add(1) && is_enforced(Invariant::DoubtSkippedEpochs);
-        earlier.here && self.here && !has_skipped
+            self.epoch > earlier.epoch.saturating_add(1) && is_enforced(Invariant::DetectSkippedEpochs);
+        earlier.is_leader && self.is_leader && !has_skipped
     }
 
     /// The end offset that this replica acknowledges: the log end, or the end of the flushed data.
-    pub(super) fn own_end(&self, log: &Log) -> Offset {
-        if self.flushed { log.recovery_point() } else { log.end_offset() }
+    pub(super) fn acked_end(&self, log: &Log) -> Offset {
+        if self.durable_acks { log.recovery_point() } else { log.end_offset() }
     }
 }
 
@@ -121,7 +121,7 @@ impl LeadershipState {
 
     /// Ends the leadership and empties the range of led epochs.
     pub(super) fn end(&self) {
-        self.leadership.rcu(|leadership| Leadership { here: false, ..(**leadership).clone() });
+        self.leadership.rcu(|leadership| Leadership { is_leader: false, ..(**leadership).clone() });
         self.since.store(i32::MAX, Ordering::Release);
     }
 }
@@ -133,7 +133,7 @@ impl Partition {
     /// This broker is not the leader, or has a different epoch.
     pub fn check_leader(&self, client_epoch: i32) -> Result<(), PartitionError> {
         self.check_replica(client_epoch)?;
-        if self.leadership_state.leadership().here { Ok(()) } else { Err(PartitionError::NotLeader) }
+        if self.leadership_state.leadership().is_leader { Ok(()) } else { Err(PartitionError::NotLeader) }
     }
 
     /// Checks the client's leader epoch for a read from any replica (KIP-392).
@@ -148,7 +148,7 @@ impl Partition {
             e if e != -1 && e < leadership.epoch => Err(PartitionError::FencedLeaderEpoch(e)),
             e if e > leadership.epoch => Err(PartitionError::UnknownLeaderEpoch(e)),
             // A reader would wait until the truncation has published a new view.
-            _ if self.pending_truncation.is_under_way() => Err(PartitionError::NotLeader),
+            _ if self.pending_truncation.is_running() => Err(PartitionError::NotLeader),
             _ if self.is_handed_over() => Err(PartitionError::Stalled),
             _ => Ok(()),
         }
@@ -156,7 +156,7 @@ impl Partition {
 
     /// Whether another replica leads or is taking over, so that a write need not wait for this one.
     pub fn has_other_leader(&self) -> bool {
-        !self.leadership_state.leadership().here || self.is_handed_over()
+        !self.leadership_state.leadership().is_leader || self.is_handed_over()
     }
 
     /// Whether the controller has taken this replica out of service because its disk is stalled.
@@ -182,51 +182,51 @@ impl Partition {
 mod tests {
     use super::*;
 
-    fn under(epoch: i32, is_leader: bool) -> Leadership {
+    fn leadership_in(epoch: i32, is_leader: bool) -> Leadership {
         Leadership {
             leader: if is_leader { 1 } else { 2 },
-            here: is_leader,
+            is_leader,
             epoch,
             partition_epoch: epoch,
             isr: vec![1, 2],
             elr: Vec::new(),
             replicas: vec![1, 2],
             min_isr: 1,
-            flushed: false,
+            durable_acks: false,
             throttled: Throttled::default(),
         }
     }
 
-    fn led(leadership_state: &LeadershipState) -> Vec<i32> {
+    fn led_epochs(leadership_state: &LeadershipState) -> Vec<i32> {
         (0..10).filter(|epoch| leadership_state.epochs_led().contains(*epoch)).collect()
     }
 
     #[test]
     fn led_epochs_reset_when_the_broker_becomes_a_follower() {
-        let leadership_state = LeadershipState::new(under(2, true));
-        assert_eq!(led(&leadership_state), [2]);
+        let leadership_state = LeadershipState::new(leadership_in(2, true));
+        assert_eq!(led_epochs(&leadership_state), [2]);
 
         for epoch in 2..=4 {
-            leadership_state.set(under(epoch, true));
+            leadership_state.set(leadership_in(epoch, true));
         }
-        assert_eq!(led(&leadership_state), [2, 3, 4], "the leadership was uninterrupted");
+        assert_eq!(led_epochs(&leadership_state), [2, 3, 4], "the leadership was uninterrupted");
 
-        leadership_state.set(under(5, false));
-        leadership_state.set(under(7, true));
-        assert_eq!(led(&leadership_state), [7]);
+        leadership_state.set(leadership_in(5, false));
+        leadership_state.set(leadership_in(7, true));
+        assert_eq!(led_epochs(&leadership_state), [7]);
     }
 
     #[test]
     fn a_skipped_epoch_may_have_been_another_leaders() {
-        let leadership_state = LeadershipState::new(under(2, true));
-        leadership_state.set(under(4, true));
-        assert_eq!(led(&leadership_state), [4]);
+        let leadership_state = LeadershipState::new(leadership_in(2, true));
+        leadership_state.set(leadership_in(4, true));
+        assert_eq!(led_epochs(&leadership_state), [4]);
     }
 
     #[test]
     fn a_closed_partition_has_led_under_no_epoch() {
-        let leadership_state = LeadershipState::new(under(2, true));
+        let leadership_state = LeadershipState::new(leadership_in(2, true));
         leadership_state.end();
-        assert!(!leadership_state.leadership().here && led(&leadership_state).is_empty());
+        assert!(!leadership_state.leadership().is_leader && led_epochs(&leadership_state).is_empty());
     }
 }

@@ -9,11 +9,11 @@ use tracing::{info, warn};
 
 use super::replicas::{FollowerError, FollowerFetch, LeaderEnd, Replicas};
 use super::role::Role;
-use super::uncommitted_bytes::Arrivals;
+use super::uncommitted_bytes::UncommittedBytes;
 use super::waiters::WakeUp;
 use super::{LastFetchTime, Leadership, Partition};
 use crate::partition::due::PeriodicTask;
-use crate::partition::{Answer, PartitionError, Proposal};
+use crate::partition::{IsrProposal, PartitionError, ProposalOutcome};
 
 /// A replica that a consumer may read from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,16 +28,16 @@ pub struct ReadableReplica {
 
 impl Partition {
     /// Becomes leader or follower according to the metadata. The caller holds the log's lock.
-    pub(super) fn take_role(&self, log: &Log, leadership: &Leadership) {
+    pub(super) fn apply_role(&self, log: &Log, leadership: &Leadership) {
         let mut role = self.role.lock();
-        if !leadership.here {
+        if !leadership.is_leader {
             if !matches!(*role, Role::Following(_)) {
-                *role = Role::Following(Arrivals::default());
+                *role = Role::Following(UncommittedBytes::default());
             }
             return;
         }
-        if leadership.is_alone() {
-            *role = Role::Alone;
+        if leadership.is_sole_replica() {
+            *role = Role::SoleReplica;
             return;
         }
 
@@ -50,19 +50,23 @@ impl Partition {
                 let epoch_start = log.epoch_start_offset(LeaderEpoch(leadership.epoch));
                 let epoch_start = epoch_start.unwrap_or(log.end_offset());
                 let replicas = Replicas::new(self.context.node_id, leadership, epoch_start, now);
-                *other = Role::Leading(replicas, Arrivals::default());
+                *other = Role::Leading(replicas, UncommittedBytes::default());
             }
         }
     }
 
     /// The ISR's size and its required minimum.
-    pub(super) fn in_sync(&self, leadership: &Leadership) -> (usize, usize) {
+    pub(super) fn isr_size_and_min(&self, leadership: &Leadership) -> (usize, usize) {
         let from_leader_state = || {
             let role = self.role.lock();
             role.replicas().map(|replicas| (replicas.isr().len(), replicas.min_isr()))
         };
         let from_metadata = (leadership.isr.len(), leadership.effective_min_isr());
-        if leadership.is_alone() { from_metadata } else { from_leader_state().unwrap_or(from_metadata) }
+        if leadership.is_sole_replica() {
+            from_metadata
+        } else {
+            from_leader_state().unwrap_or(from_metadata)
+        }
     }
 
     /// The current ISR. After an AlterPartition response it may be newer than the metadata.
@@ -80,7 +84,7 @@ impl Partition {
     pub fn electable_replicas(&self) -> Vec<i32> {
         let mut replicas = self.possible_successors();
         let leadership = self.leadership_state.leadership();
-        if !leadership.here {
+        if !leadership.is_leader {
             return replicas;
         }
 
@@ -129,14 +133,14 @@ impl Partition {
     ///
     /// Returns whether the follower repeats its previous fetch. If the caller then resends records, it must
     /// call [`Self::record_follower_resend`].
-    pub fn follower_fetched(self: &Arc<Self>, fetch: &FollowerFetch, leader_epoch: i32) -> bool {
+    pub fn record_follower_fetch(self: &Arc<Self>, fetch: &FollowerFetch, leader_epoch: i32) -> bool {
         let end = self.log_end_offset();
         if fetch.offset < self.log_start_offset() || fetch.offset > end {
             return false;
         }
 
         let leadership = self.leadership_state.leadership();
-        if !leadership.here || (leader_epoch >= 0 && leadership.epoch != leader_epoch) {
+        if !leadership.is_leader || (leader_epoch >= 0 && leadership.epoch != leader_epoch) {
             return false;
         }
 
@@ -147,12 +151,12 @@ impl Partition {
         }
 
         let cluster = self.context.cluster();
-        let Ok(proposal) = replicas.fetched(fetch, end, self.high_watermark(), &cluster) else {
+        let Ok(proposal) = replicas.record_fetch(fetch, end, self.high_watermark(), &cluster) else {
             return false;
         };
 
-        let is_repeated = replicas.asks_again(fetch.replica);
-        if let Some(proposal) = proposal.as_ref().filter(|proposal| !proposal.grows) {
+        let is_repeated = replicas.is_repeating_fetch(fetch.replica);
+        if let Some(proposal) = proposal.as_ref().filter(|proposal| !proposal.is_expansion) {
             info!(
                 partition = %self.name(), follower = fetch.replica, isr = ?replicas.isr(),
                 proposed_isr = ?proposal.members(),
@@ -162,7 +166,7 @@ impl Partition {
         }
 
         self.propose(proposal);
-        self.reconsider(role);
+        self.update_watermarks(role);
         is_repeated
     }
 
@@ -175,16 +179,16 @@ impl Partition {
     }
 
     /// A session no longer has this partition, so its requests stop counting for an idle follower.
-    pub fn forgotten_by(&self, session: &LastFetchTime) {
+    pub fn detach_session(&self, session: &LastFetchTime) {
         if let Role::Leading(replicas, _) = &mut *self.role.lock() {
-            replicas.forgotten_by(session);
+            replicas.detach_session(session);
         }
     }
 
     /// Records that a repeated fetch was served the same records again.
-    pub fn follower_sent_again(&self, replica: i32) {
+    pub fn record_follower_resend(&self, replica: i32) {
         if let Role::Leading(replicas, _) = &mut *self.role.lock() {
-            replicas.sent_again(replica);
+            replicas.record_resend(replica);
         }
     }
 
@@ -199,11 +203,11 @@ impl Partition {
     }
 
     /// Records the high watermark in a response to the follower.
-    pub fn follower_sent_high_watermark(&self, replica: i32, high_watermark: Offset) {
+    pub fn record_sent_high_watermark(&self, replica: i32, high_watermark: Offset) {
         if self.context.has_follower_fetching
             && let Role::Leading(replicas, _) = &mut *self.role.lock()
         {
-            replicas.sent_high_watermark(replica, high_watermark);
+            replicas.record_sent_high_watermark(replica, high_watermark);
         }
     }
 
@@ -221,30 +225,30 @@ impl Partition {
         }
 
         self.propose(proposal);
-        self.reconsider(role);
+        self.update_watermarks(role);
     }
 
-    fn propose(self: &Arc<Self>, proposal: Option<Proposal>) {
+    fn propose(self: &Arc<Self>, proposal: Option<IsrProposal>) {
         if let Some(proposal) = proposal {
             self.context.proposals.submit(Arc::downgrade(self), proposal);
         }
     }
 
     /// Applies the controller's response to an ISR proposal.
-    pub fn isr_answered(self: &Arc<Self>, proposal: &Proposal, outcome: Answer) {
+    pub fn complete_isr_proposal(self: &Arc<Self>, proposal: &IsrProposal, outcome: ProposalOutcome) {
         self.context.isr_changes.count(proposal, &outcome);
 
         let mut role = self.role.lock();
         let Role::Leading(replicas, _) = &mut *role else { return };
 
         let before = replicas.isr().to_vec();
-        let retry = replicas.answered(proposal.version, outcome);
+        let retry = replicas.complete_proposal(proposal.version, outcome);
         if before != replicas.isr() {
             info!(partition = %self.name(), ?before, isr = ?replicas.isr(), "ISR changed");
         }
 
         self.propose(retry);
-        self.reconsider(role);
+        self.update_watermarks(role);
 
         // A stalled leader serves fetches again once it has no successor.
         if self.log.directory().is_stalled() {
@@ -253,15 +257,15 @@ impl Partition {
     }
 
     /// Recomputes the watermarks after time has passed or broker registrations have changed.
-    pub(in crate::partition) fn look_again(&self) {
-        self.reconsider(self.role.lock());
+    pub(in crate::partition) fn refresh_watermarks(&self) {
+        self.update_watermarks(self.role.lock());
     }
 
     /// Advances the watermarks as far as possible, and wakes waiting requests.
-    fn reconsider(&self, mut role: MutexGuard<'_, Role>) {
+    fn update_watermarks(&self, mut role: MutexGuard<'_, Role>) {
         let Role::Leading(replicas, uncommitted) = &mut *role else { return };
         let cluster = self.context.cluster();
-        let leader_end = LeaderEnd { log: self.log_end_offset(), safe: self.bounds.own_end() };
+        let leader_end = LeaderEnd { log: self.log_end_offset(), acked: self.bounds.acked_end() };
         let now = self.context.now();
         let max_lag = self.context.max_lag_ms;
         if replicas.has_follower_behind(leader_end.log) {
@@ -281,35 +285,35 @@ impl Partition {
         drop(role);
 
         if committed_bytes.is_some() || low_moved {
-            self.tell_committed();
+            self.publish_commit_state();
         }
         if let Some(bytes) = committed_bytes {
-            self.tell_consumers(before, bytes);
+            self.notify_consumers(before, bytes);
             if self.context.has_follower_fetching {
-                self.waiters.followers.tell(WakeUp::Changed);
+                self.waiters.followers.notify(WakeUp::Changed);
             }
         }
     }
 
     /// Updates the replication state after an append of `appended` bytes, or after a flush.
-    pub(super) fn advance_among_replicas(&self, log: &Log, appended: usize) {
+    pub(super) fn advance_replicated(&self, log: &Log, appended: usize) {
         let mut role = self.role.lock();
         if appended > 0
-            && let Some(uncommitted) = role.arrivals()
+            && let Some(uncommitted) = role.uncommitted_bytes()
         {
             uncommitted.push(log.end_offset(), appended);
             if let Role::Leading(replicas, _) = &mut *role {
-                replicas.appended();
+                replicas.on_append();
             }
         }
 
         if self.bounds.raise_high_watermark(log.start_offset()) {
             self.context.due.mark_high_watermarks();
         }
-        self.reconsider(role);
+        self.update_watermarks(role);
 
         if appended > 0 {
-            self.waiters.followers.tell(WakeUp::Bytes(appended));
+            self.waiters.followers.notify(WakeUp::Bytes(appended));
         }
     }
 
@@ -322,20 +326,20 @@ impl Partition {
             return;
         }
 
-        let bytes = role.arrivals().map_or(0, |uncommitted| uncommitted.take(at));
+        let bytes = role.uncommitted_bytes().map_or(0, |uncommitted| uncommitted.take(at));
         drop(role);
 
-        self.tell_committed();
-        self.tell_consumers(before, bytes);
+        self.publish_commit_state();
+        self.notify_consumers(before, bytes);
     }
 
     /// Caps the high watermark at the log end offset after a truncation.
-    pub(super) fn cut_high_watermark(&self, log: &Log) {
+    pub(super) fn clamp_high_watermark(&self, log: &Log) {
         let mut role = self.role.lock();
         if matches!(*role, Role::Following(_)) {
-            *role = Role::Following(Arrivals::default());
+            *role = Role::Following(UncommittedBytes::default());
         }
-        let was_above = self.bounds.cut(log.local_start_offset(), log.end_offset());
+        let was_above = self.bounds.truncate(log.local_start_offset(), log.end_offset());
         drop(role);
 
         if let Some(before) = was_above {
@@ -349,14 +353,14 @@ impl Partition {
 
     /// Whether the latest offset may be returned to clients. A new leader's high watermark may be below one
     /// that the previous leader returned (KIP-207).
-    pub fn is_settled(&self) -> bool {
+    pub fn is_high_watermark_current(&self) -> bool {
         let role = self.role.lock();
-        if matches!(*role, Role::Alone) && self.leadership_state.leadership().flushed {
+        if matches!(*role, Role::SoleReplica) && self.leadership_state.leadership().durable_acks {
             // After a crash, acknowledged records count again only once they have been flushed again.
             return self.high_watermark() >= self.recovered_end.min(self.log_end_offset());
         }
 
-        role.replicas().is_none_or(|replicas| replicas.is_settled(self.high_watermark()))
+        role.replicas().is_none_or(|replicas| replicas.is_high_watermark_current(self.high_watermark()))
     }
 
     /// The in-sync followers that have `offset` and can serve it to consumers.

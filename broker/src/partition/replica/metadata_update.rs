@@ -61,9 +61,9 @@ impl Partition {
     /// Stops leading without the log's lock, so that waiting requests fail and find the new leader. An append
     /// that is in progress counts as one from before the leader change, and is never committed here.
     fn step_down_for(&self, update: &PendingUpdate) {
-        if !update.leadership.here {
+        if !update.leadership.is_leader {
             self.leadership_state.end();
-            self.tell_changed();
+            self.notify_changed();
         }
     }
 
@@ -81,7 +81,7 @@ impl Partition {
 
         if let Some(config) = update.config {
             log.update_config(config);
-            self.advance(log, 0);
+            self.publish_log_state(log, 0);
             self.tier.wake();
         }
 
@@ -89,11 +89,12 @@ impl Partition {
         if **self.leadership_state.leadership() == leadership {
             return;
         }
-        let needs_flush = leadership.here && leadership.flushed && log.recovery_point() < log.end_offset();
+        let needs_flush =
+            leadership.is_leader && leadership.durable_acks && log.recovery_point() < log.end_offset();
         self.enter(log, leadership);
 
         drop(locked);
-        self.tell_changed();
+        self.notify_changed();
         if needs_flush {
             self.flush_soon();
         }
@@ -106,13 +107,13 @@ impl Partition {
             // Another leader may take the markers that would void them.
             self.guards.lock().clear();
         }
-        if leadership.here {
+        if leadership.is_leader {
             log.begin_epoch(LeaderEpoch(leadership.epoch));
         }
 
         self.log.publish(log, || {
             self.leadership_state.set(leadership);
-            self.take_role(log, &self.leadership_state.leadership());
+            self.apply_role(log, &self.leadership_state.leadership());
             self.update_bounds(log, 0);
         });
     }

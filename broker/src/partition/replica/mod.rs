@@ -41,12 +41,12 @@ pub use follower::LastFetchTime;
 pub use following::{FollowError, FollowerPosition, LeaderBounds};
 pub use leadership::{Leadership, Throttled};
 pub use leading::ReadableReplica;
-pub use reading::{Isolation, PartitionReader, Read};
+pub use reading::{Isolation, LogRead, PartitionReader};
 pub use replicas::{FollowerError, FollowerFetch, LeaderEnd, NO_BROKER_EPOCH, Replicas};
 pub use tiering::{MAX_REMOTE_BYTES, RemoteFetch, RemoteSlice, RemoteTier};
 pub use waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
 
-pub(super) use flushing::FlushTurn;
+pub(super) use flushing::FlushGuard;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -57,16 +57,16 @@ use parking_lot::Mutex;
 
 use super::due::{DueMarks, PeriodicTask};
 use super::{BrokerContext, LogDirectory, TopicPartition};
-use bounds::{Bounds, Stability};
+use bounds::{Bounds, LsoChange};
 use cleaning::CleaningGate;
-use commit::Commits;
-use flushing::Flushing;
-use gaps::Followed;
-use guards::Guards;
+use commit::CommitWatch;
+use flushing::FlushState;
+use gaps::MarkerGapDetector;
+use guards::VerificationGuards;
 use leadership::LeadershipState;
 use metadata_update::PendingUpdate;
 use pending_truncation::PendingTruncation;
-use rejected_batches::Refusals;
+use rejected_batches::RejectedBatches;
 use role::Role;
 use slow_writes::SlowWrites;
 use stored_log::StoredLog;
@@ -86,14 +86,14 @@ pub struct Partition {
     leadership_state: LeadershipState,
     role: Mutex<Role>,
     pending_truncation: PendingTruncation,
-    flushing: Flushing,
+    flushing: FlushState,
     cleaning: CleaningGate,
-    commits: Commits,
+    commits: CommitWatch,
     waiters: Waiters,
     tier: TierLink,
-    refusals: Mutex<Refusals>,
-    guards: Mutex<Guards>,
-    followed: Mutex<Followed>,
+    rejected_batches: Mutex<RejectedBatches>,
+    guards: Mutex<VerificationGuards>,
+    marker_gaps: Mutex<MarkerGapDetector>,
     pub(super) due: DueMarks,
     failed_reads: AtomicU64,
     traffic: traffic::LeaderTraffic,
@@ -130,20 +130,20 @@ impl Partition {
             truncating: Mutex::default(),
             pending_update: Mutex::default(),
             log: StoredLog::new(log, directory),
-            commits: Commits::new(bounds.high_watermark(), leadership_state.epochs_led()),
+            commits: CommitWatch::new(bounds.high_watermark(), leadership_state.epochs_led()),
             bounds,
             leadership_state,
             role: Mutex::default(),
             pending_truncation: PendingTruncation::default(),
-            flushing: Flushing::default(),
+            flushing: FlushState::default(),
             cleaning: CleaningGate::default(),
             waiters: Waiters::default(),
             tier: TierLink::default(),
-            refusals: Mutex::default(),
+            rejected_batches: Mutex::default(),
             guards: Mutex::default(),
             failed_reads: AtomicU64::new(0),
             traffic: traffic::LeaderTraffic::default(),
-            followed: Mutex::default(),
+            marker_gaps: Mutex::default(),
         });
 
         partition.with_log(|log| partition.enter(log, leadership));
@@ -179,7 +179,7 @@ impl Partition {
     }
 
     /// Whether the partition is stored in `directory`.
-    pub fn lies_in(&self, directory: &LogDirectory) -> bool {
+    pub fn is_stored_in(&self, directory: &LogDirectory) -> bool {
         std::ptr::eq(&raw const **self.log.directory(), directory)
     }
 
@@ -200,7 +200,7 @@ impl Partition {
 
     /// `read_committed` consumers see nothing at or above it.
     pub fn last_stable_offset(&self) -> Offset {
-        self.inspect(|log| self.bounds.readable(log).last_stable_offset).unwrap_or(Offset::ZERO)
+        self.inspect(|log| self.bounds.read_limits(log).last_stable_offset).unwrap_or(Offset::ZERO)
     }
 
     /// The first offset in the log.
@@ -215,7 +215,7 @@ impl Partition {
 
     /// The lowest log start offset of all live replicas, if known.
     pub fn low_watermark(&self) -> Option<Offset> {
-        if self.leadership_state.leadership().is_alone() {
+        if self.leadership_state.leadership().is_sole_replica() {
             return Some(self.log_start_offset());
         }
         self.bounds.low_watermark()
@@ -247,13 +247,13 @@ impl Partition {
         let mut guard = self.log.write();
         let log = guard.as_mut()?;
         let result = work(log);
-        self.advance(log, 0);
+        self.publish_log_state(log, 0);
         Some(result)
     }
 
     /// Runs `read` under the log's read lock. Returns `None` if the partition is closed.
-    pub(super) fn look<R>(&self, read: impl FnOnce(&Log) -> R) -> Option<R> {
-        self.log.look(read)
+    pub(super) fn read_log<R>(&self, read: impl FnOnce(&Log) -> R) -> Option<R> {
+        self.log.read_with(read)
     }
 
     /// Removes the files whose deletion delay has passed, without blocking appends or reads.
@@ -270,23 +270,23 @@ impl Partition {
         target: &Arc<LogDirectory>,
         prepare: impl FnOnce(&mut Log, &mut Log) -> Result<bool, E>,
     ) -> (Log, Result<bool, E>) {
-        let _no_flush = self.flushing.turn();
+        let _no_flush = self.flushing.lock();
         let mut guard = self.log.write();
         let Some(original) = guard.as_mut() else { return (copy, Ok(false)) };
 
         let prepared = prepare(&mut copy, original);
         if !matches!(prepared, Ok(true)) {
-            self.advance(original, 0);
+            self.publish_log_state(original, 0);
             return (copy, prepared);
         }
 
         // The view changes first, so that the target's checkpoints never get the original's offsets.
         self.log.publish(&copy, || ());
         let replaced = self.log.replace(original, copy, target);
-        self.advance(original, 0);
+        self.publish_log_state(original, 0);
         drop(guard);
 
-        self.waiters.tell_all(WakeUp::Changed);
+        self.waiters.notify_all(WakeUp::Changed);
         (replaced, prepared)
     }
 
@@ -294,32 +294,32 @@ impl Partition {
     pub(super) fn stop_serving(&self) {
         self.pending_update.lock().take();
         self.leadership_state.end();
-        self.tell_changed();
+        self.notify_changed();
     }
 
     /// Detaches and returns the log. All later requests get NOT_LEADER_OR_FOLLOWER.
     pub(super) fn close(&self) -> Option<Log> {
         let log = self.log.close();
         self.leadership_state.end();
-        *self.role.lock() = Role::Alone;
-        self.tell_changed();
+        *self.role.lock() = Role::SoleReplica;
+        self.notify_changed();
         log
     }
 
     /// Wakes all waiters after a leadership change, a change in the directory's health, or a deletion.
-    pub fn tell_changed(&self) {
+    pub fn notify_changed(&self) {
         self.tier.wake();
-        self.tell_committed();
+        self.publish_commit_state();
         self.wake_fetches();
     }
 
     /// Makes all waiting fetches read again.
     pub(super) fn wake_fetches(&self) {
-        self.waiters.tell_all(WakeUp::Changed);
+        self.waiters.notify_all(WakeUp::Changed);
     }
 
     /// Publishes the log's current state to readers, after `appended` bytes were added.
-    fn advance(&self, log: &Log, appended: usize) {
+    fn publish_log_state(&self, log: &Log, appended: usize) {
         self.log.publish(log, || self.update_bounds(log, appended));
     }
 
@@ -343,10 +343,10 @@ impl Partition {
         self.update_tier(log);
         self.bounds.set_log(log.start_offset(), log.end_offset());
 
-        let end = leadership.own_end(log);
-        if !leadership.is_alone() || !leadership.here {
-            self.bounds.set_own_end(end);
-            self.advance_among_replicas(log, appended);
+        let end = leadership.acked_end(log);
+        if !leadership.is_sole_replica() || !leadership.is_leader {
+            self.bounds.set_acked_end(end);
+            self.advance_replicated(log, appended);
             return;
         }
 
@@ -356,26 +356,26 @@ impl Partition {
 
         let before = self.high_watermark();
         if self.bounds.raise_high_watermark(end.max(log.start_offset())) {
-            self.tell_committed();
+            self.publish_commit_state();
             // After a flush, `appended` is 0, because the size of the newly committed records is unknown
             // here.
-            self.tell_consumers(before, appended);
+            self.notify_consumers(before, appended);
         }
     }
 
     /// Wakes consumers after the high watermark rose from `before` by `bytes`. 0 means an unknown size.
-    fn tell_consumers(&self, before: Offset, bytes: usize) {
+    fn notify_consumers(&self, before: Offset, bytes: usize) {
         let wakeup = if bytes > 0 { WakeUp::Bytes(bytes) } else { WakeUp::Changed };
-        self.waiters.uncommitted.tell(wakeup);
-        match self.bounds.stability_above(before) {
-            Stability::Follows => self.waiters.committed.tell(wakeup),
-            Stability::MayLeap => self.waiters.committed.tell(WakeUp::Changed),
-            Stability::IsHeld => self.waiters.committed.mark(),
+        self.waiters.uncommitted.notify(wakeup);
+        match self.bounds.lso_change_since(before) {
+            LsoChange::Follows => self.waiters.committed.notify(wakeup),
+            LsoChange::MayJump => self.waiters.committed.notify(WakeUp::Changed),
+            LsoChange::Blocked => self.waiters.committed.mark(),
         }
     }
 
     /// Takes the directory offline, unless the error is a full disk, which is temporary.
-    pub(super) fn judge(&self, error: &LogError) {
-        self.log.directory().judge(&self.name, error);
+    pub(super) fn handle_log_error(&self, error: &LogError) {
+        self.log.directory().handle_log_error(&self.name, error);
     }
 }

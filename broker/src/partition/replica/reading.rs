@@ -12,7 +12,7 @@ use ottla_log::{
 };
 use ottla_wire::Records;
 
-use super::bounds::Readable;
+use super::bounds::ReadBounds;
 use super::waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
 use super::{Partition, RemoteFetch, RemoteSlice};
 use crate::partition::PartitionError;
@@ -30,7 +30,7 @@ pub enum Isolation {
 
 /// The result of a read.
 #[derive(Debug)]
-pub struct Read {
+pub struct LogRead {
     /// Whole batches: a file region, or bytes from tiered storage.
     pub records: Records,
     /// The high watermark.
@@ -50,7 +50,7 @@ pub struct Read {
 pub struct PartitionReader<'a> {
     partition: &'a Partition,
     log: Arc<LogView>,
-    readable: Readable,
+    readable: ReadBounds,
 }
 
 impl PartitionReader<'_> {
@@ -64,7 +64,7 @@ impl PartitionReader<'_> {
         (max_bytes, min_one): (usize, bool),
         isolation: Isolation,
         files: FileAccess,
-    ) -> Result<Read, PartitionError> {
+    ) -> Result<LogRead, PartitionError> {
         let Self { log, readable, .. } = self;
         let log_start_offset = log.start_offset();
         if offset < log_start_offset || offset > log.end_offset() {
@@ -72,7 +72,7 @@ impl PartitionReader<'_> {
         }
 
         let up_to = self.end_for(isolation);
-        let mut read = Read {
+        let mut read = LogRead {
             records: Records::default(),
             high_watermark: readable.high_watermark,
             last_stable_offset: readable.last_stable_offset,
@@ -84,7 +84,7 @@ impl PartitionReader<'_> {
         while offset < log.local_start_offset().min(up_to) {
             match self.read_remote(offset..up_to, max_bytes, isolation, min_one)? {
                 RemoteSlice::Records(records, aborted) => {
-                    return Ok(Read { records: records.into(), aborted, ..read });
+                    return Ok(LogRead { records: records.into(), aborted, ..read });
                 }
                 RemoteSlice::Gap(end) if end > offset => offset = end,
                 RemoteSlice::Gap(_) => return Ok(read),
@@ -116,7 +116,7 @@ impl PartitionReader<'_> {
 
     fn read_local(
         &self,
-        read: &mut Read,
+        read: &mut LogRead,
         offset: Offset,
         limits: ReadLimits,
         isolation: Isolation,
@@ -131,7 +131,7 @@ impl PartitionReader<'_> {
             if let Err(ReadError::Log(error)) = &aborted
                 && !error.is_out_of_resources()
             {
-                self.partition.judge(error);
+                self.partition.handle_log_error(error);
             }
             read.aborted = aborted?;
         }
@@ -142,7 +142,7 @@ impl PartitionReader<'_> {
 
     /// Checks for corruption at the start of a read of `max_bytes`, so that the read reports it. Blocks on
     /// the disk.
-    pub fn look_up(&self, offset: Offset, max_bytes: usize) {
+    pub fn prepare_read(&self, offset: Offset, max_bytes: usize) {
         if let Ok(Some(lookup)) = self.log.lookup(offset) {
             // An error occurs again in the read, and is reported there.
             drop(lookup.run(max_bytes));
@@ -194,7 +194,7 @@ impl Partition {
         max_bytes: usize,
         isolation: Isolation,
         min_one: bool,
-    ) -> Result<Read, PartitionError> {
+    ) -> Result<LogRead, PartitionError> {
         self.retry_outdated(|| {
             self.reader()?.read(offset, (max_bytes, min_one), isolation, FileAccess::Allowed)
         })
@@ -206,7 +206,7 @@ impl Partition {
     /// The partition is closed, or its directory has failed.
     pub fn reader(&self) -> Result<PartitionReader<'_>, PartitionError> {
         let log = self.log.view()?;
-        Ok(PartitionReader { partition: self, readable: self.bounds.readable(&log), log })
+        Ok(PartitionReader { partition: self, readable: self.bounds.read_limits(&log), log })
     }
 
     /// Repeats `read` while it meets a segment that is being truncated, replaced or deleted. Only then does a
@@ -278,14 +278,14 @@ impl Partition {
             && !matches!(error, LogError::Corrupt { .. })
             && !error.is_out_of_resources()
         {
-            self.judge(error);
+            self.handle_log_error(error);
         }
         self.read_failed(error)
     }
 
     /// The wakeup count for this isolation level. Get it before reading, and pass it to [`Self::watch`].
-    pub fn told(&self, isolation: Isolation) -> WakeupCount {
-        self.waiters.of(isolation).told()
+    pub fn wakeup_count(&self, isolation: Isolation) -> WakeupCount {
+        self.waiters.of(isolation).wakeup_count()
     }
 
     /// Registers a long poll for a fetch that read the partition after `since`. Records that become readable

@@ -19,31 +19,31 @@ use crate::partition::ProduceError;
 /// A producer that has not resent a rejected batch within this time has abandoned it.
 const RESEND_TIMEOUT_MS: i64 = 30_000;
 /// Producers beyond this limit are not tracked, and get the same response as from Kafka.
-const MOST: usize = 1000;
+const MAX_PRODUCERS: usize = 1000;
 
 /// The earliest rejected batch of each producer, by producer ID.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(HashMap<i64, Refused>);
+pub(super) struct RejectedBatches(HashMap<i64, Rejection>);
 
 #[derive(Debug, Clone, Copy)]
-struct Refused {
+struct Rejection {
     epoch: i16,
     sequence: i32,
     leader_epoch: i32,
-    why: Why,
+    reason: RejectionReason,
     at: TimestampMs,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Why {
+enum RejectionReason {
     NotEnoughReplicas { isr: usize, min: usize },
     NoSpace { reserve: i64 },
     Stalled,
     Unverified,
 }
 
-impl Why {
-    fn of(error: &ProduceError) -> Option<Self> {
+impl RejectionReason {
+    fn from_error(error: &ProduceError) -> Option<Self> {
         match error {
             ProduceError::NotEnoughReplicas { isr, min } => {
                 Some(Self::NotEnoughReplicas { isr: *isr, min: *min })
@@ -66,7 +66,7 @@ impl Why {
     }
 }
 
-impl Refusals {
+impl RejectedBatches {
     /// # Errors
     /// The error of an earlier batch of this producer that was rejected in this leader epoch and has not been
     /// resent.
@@ -77,12 +77,12 @@ impl Refusals {
         now: TimestampMs,
     ) -> Result<(), ProduceError> {
         let Some(rejection) = self.0.get(&batch.producer_id) else { return Ok(()) };
-        let applies = rejection.leader_epoch == leader_epoch && !rejection.is_over(now);
-        if applies && rejection.comes_before(batch) { Err(rejection.why.error()) } else { Ok(()) }
+        let applies = rejection.leader_epoch == leader_epoch && !rejection.is_expired(now);
+        if applies && rejection.comes_before(batch) { Err(rejection.reason.error()) } else { Ok(()) }
     }
 
     /// Records the outcome of an append.
-    pub(super) fn note<T>(
+    pub(super) fn record<T>(
         &mut self,
         batch: &BatchHeader,
         outcome: &Result<T, ProduceError>,
@@ -92,22 +92,22 @@ impl Refusals {
         let producer = batch.producer_id;
         match outcome {
             _ if producer < 0 => {}
-            Ok(_) => self.0.retain(|id, rejection| *id != producer || !rejection.is_done_with(batch)),
+            Ok(_) => self.0.retain(|id, rejection| *id != producer || !rejection.is_resolved_by(batch)),
             Err(error) => {
-                let Some(reason) = Why::of(error) else { return };
+                let Some(reason) = RejectionReason::from_error(error) else { return };
                 let epoch = batch.producer_epoch;
                 let sequence = batch.base_sequence;
-                self.remember(batch, Refused { epoch, sequence, leader_epoch, why: reason, at: now });
+                self.remember(batch, Rejection { epoch, sequence, leader_epoch, reason, at: now });
             }
         }
     }
 
-    fn remember(&mut self, batch: &BatchHeader, rejection: Refused) {
-        if self.0.len() >= MOST {
-            self.0.retain(|_, other| !other.is_over(rejection.at));
+    fn remember(&mut self, batch: &BatchHeader, rejection: Rejection) {
+        if self.0.len() >= MAX_PRODUCERS {
+            self.0.retain(|_, other| !other.is_expired(rejection.at));
         }
 
-        let has_room = self.0.len() < MOST;
+        let has_room = self.0.len() < MAX_PRODUCERS;
         match self.0.get_mut(&batch.producer_id) {
             Some(first) if first.leader_epoch == rejection.leader_epoch && first.comes_before(batch) => {
                 first.at = rejection.at;
@@ -124,7 +124,7 @@ impl Refusals {
     }
 }
 
-impl Refused {
+impl Rejection {
     /// Sequences wrap around after `i32::MAX`.
     fn comes_before(&self, batch: &BatchHeader) -> bool {
         let ahead = batch.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
@@ -132,12 +132,12 @@ impl Refused {
     }
 
     /// Whether `written` contains the rejected sequence or has a new producer epoch.
-    fn is_done_with(&self, written: &BatchHeader) -> bool {
+    fn is_resolved_by(&self, written: &BatchHeader) -> bool {
         let delta = self.sequence.wrapping_sub(written.base_sequence) & i32::MAX;
         self.epoch != written.producer_epoch || delta <= written.last_offset_delta
     }
 
-    fn is_over(&self, now: TimestampMs) -> bool {
+    fn is_expired(&self, now: TimestampMs) -> bool {
         now.0.saturating_sub(self.at.0) >= RESEND_TIMEOUT_MS
     }
 }
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     const NOW: TimestampMs = TimestampMs(1_000);
-    const LED: i32 = 3;
+    const LEADER_EPOCH: i32 = 3;
 
     fn batch(epoch: i16, sequence: i32) -> BatchHeader {
         let mut batch = BatchBuilder::new(0).producer(7, epoch, sequence);
@@ -158,55 +158,67 @@ mod tests {
         BatchHeader::parse(&batch.build()).expect("it was just built")
     }
 
-    fn refused(sequence: i32) -> Refusals {
-        let mut rejected = Refusals::default();
+    fn with_rejection(sequence: i32) -> RejectedBatches {
+        let mut rejected = RejectedBatches::default();
         let outcome: Result<(), _> = Err(ProduceError::NotEnoughReplicas { isr: 1, min: 2 });
-        rejected.note(&batch(0, sequence), &outcome, LED, NOW);
+        rejected.record(&batch(0, sequence), &outcome, LEADER_EPOCH, NOW);
         rejected
     }
 
     #[test]
     fn rejects_later_batches_until_the_rejected_one_is_written() {
-        let mut rejected = refused(10);
-        let error = rejected.check(&batch(0, 15), LED, NOW).expect_err("10 is missing");
+        let mut rejected = with_rejection(10);
+        let error = rejected.check(&batch(0, 15), LEADER_EPOCH, NOW).expect_err("10 is missing");
         assert_eq!(error.code(), ErrorCode::NotEnoughReplicas);
         for sequence in [5, 10] {
-            assert!(rejected.check(&batch(0, sequence), LED, NOW).is_ok());
+            assert!(rejected.check(&batch(0, sequence), LEADER_EPOCH, NOW).is_ok());
         }
 
-        rejected.note(&batch(0, 15), &Err::<(), _>(error), LED, NOW);
-        rejected.note(&batch(0, 5), &Ok(()), LED, NOW);
-        assert!(rejected.check(&batch(0, 11), LED, NOW).is_err(), "10 has not been resent yet");
+        rejected.record(&batch(0, 15), &Err::<(), _>(error), LEADER_EPOCH, NOW);
+        rejected.record(&batch(0, 5), &Ok(()), LEADER_EPOCH, NOW);
+        assert!(rejected.check(&batch(0, 11), LEADER_EPOCH, NOW).is_err(), "10 has not been resent yet");
 
-        rejected.note(&batch(0, 10), &Ok(()), LED, NOW);
+        rejected.record(&batch(0, 10), &Ok(()), LEADER_EPOCH, NOW);
         assert!(rejected.is_empty());
     }
 
     #[test]
     fn a_rejection_ends_with_a_timeout_or_a_new_leader_or_producer_epoch() {
-        let mut rejected = refused(10);
-        assert!(rejected.check(&batch(0, 15), LED, TimestampMs(NOW.0 + RESEND_TIMEOUT_MS)).is_ok());
-        assert!(rejected.check(&batch(0, 15), LED + 2, NOW).is_ok(), "another leader may have written it");
-        assert!(rejected.check(&batch(1, 0), LED, NOW).is_ok());
+        let mut rejected = with_rejection(10);
+        assert!(rejected.check(&batch(0, 15), LEADER_EPOCH, TimestampMs(NOW.0 + RESEND_TIMEOUT_MS)).is_ok());
+        assert!(
+            rejected.check(&batch(0, 15), LEADER_EPOCH + 2, NOW).is_ok(),
+            "another leader may have written it"
+        );
+        assert!(rejected.check(&batch(1, 0), LEADER_EPOCH, NOW).is_ok());
 
-        rejected.note(&batch(1, 0), &Ok(()), LED, NOW);
+        rejected.record(&batch(1, 0), &Ok(()), LEADER_EPOCH, NOW);
         assert!(rejected.is_empty());
     }
 
     #[test]
     fn sequences_wrap_around() {
-        assert!(refused(i32::MAX - 1).check(&batch(0, 3), LED, NOW).is_err());
-        assert!(refused(3).check(&batch(0, i32::MAX - 1), LED, NOW).is_ok());
+        assert!(with_rejection(i32::MAX - 1).check(&batch(0, 3), LEADER_EPOCH, NOW).is_err());
+        assert!(with_rejection(3).check(&batch(0, i32::MAX - 1), LEADER_EPOCH, NOW).is_ok());
     }
 
     #[test]
     fn ignores_other_errors_and_other_producers() {
-        let mut rejected = Refusals::default();
-        rejected.note(&batch(0, 1), &Err::<(), _>(ProduceError::NotLeader), LED, NOW);
+        let mut rejected = RejectedBatches::default();
+        rejected.record(&batch(0, 1), &Err::<(), _>(ProduceError::NotLeader), LEADER_EPOCH, NOW);
         let non_idempotent = BatchHeader { producer_id: -1, ..batch(-1, -1) };
-        rejected.note(&non_idempotent, &Err::<(), _>(ProduceError::NoSpace { reserve: 1 }), LED, NOW);
+        rejected.record(
+            &non_idempotent,
+            &Err::<(), _>(ProduceError::NoSpace { reserve: 1 }),
+            LEADER_EPOCH,
+            NOW,
+        );
 
         assert!(rejected.is_empty());
-        assert!(refused(1).check(&BatchHeader { producer_id: 8, ..batch(0, 9) }, LED, NOW).is_ok());
+        assert!(
+            with_rejection(1)
+                .check(&BatchHeader { producer_id: 8, ..batch(0, 9) }, LEADER_EPOCH, NOW)
+                .is_ok()
+        );
     }
 }

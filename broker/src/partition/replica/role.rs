@@ -1,16 +1,16 @@
 //! This broker's replication role for a partition.
 
 use super::replicas::Replicas;
-use super::uncommitted_bytes::Arrivals;
+use super::uncommitted_bytes::UncommittedBytes;
 
 #[derive(Debug, Default)]
 pub(super) enum Role {
     /// The partition's only replica, or no role has been assigned yet.
     #[default]
-    Alone,
+    SoleReplica,
     /// The leader of several replicas.
-    Leading(Replicas, Arrivals),
-    Following(Arrivals),
+    Leading(Replicas, UncommittedBytes),
+    Following(UncommittedBytes),
 }
 
 impl Role {
@@ -21,10 +21,10 @@ impl Role {
         }
     }
 
-    pub(super) fn arrivals(&mut self) -> Option<&mut Arrivals> {
+    pub(super) fn uncommitted_bytes(&mut self) -> Option<&mut UncommittedBytes> {
         match self {
             Self::Leading(_, uncommitted) | Self::Following(uncommitted) => Some(uncommitted),
-            Self::Alone => None,
+            Self::SoleReplica => None,
         }
     }
 }

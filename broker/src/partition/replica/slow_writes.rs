@@ -54,7 +54,7 @@ impl Partition {
         let permit = self.directory().write_permit(WriteKind::Slow, &gives_up).await?;
 
         let partition = Arc::clone(self);
-        blocking::holding((turn, permit), move || work(&partition)).await.ok()
+        blocking::run_holding_permit((turn, permit), move || work(&partition)).await.ok()
     }
 
     /// Runs `work`, which locks the log but does no I/O: at once, or else as [`Self::run_queued`].
@@ -86,7 +86,10 @@ impl Partition {
             }
 
             let partition = Arc::clone(self);
-            if blocking::permitted(move || partition.log.write_within(STALL_TICK).is_some()).await.ok()? {
+            if blocking::run_with_caller_permit(move || partition.log.write_within(STALL_TICK).is_some())
+                .await
+                .ok()?
+            {
                 break;
             }
         }

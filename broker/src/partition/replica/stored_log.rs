@@ -91,7 +91,7 @@ impl StoredLog {
     }
 
     /// Runs `read` under the log's read lock. Returns `None` once the partition is closed.
-    pub(super) fn look<R>(&self, read: impl FnOnce(&Log) -> R) -> Option<R> {
+    pub(super) fn read_with<R>(&self, read: impl FnOnce(&Log) -> R) -> Option<R> {
         self.lock_shared().as_ref().map(read)
     }
 

@@ -180,7 +180,7 @@ impl Partition {
         }
 
         let log = self.log.view().ok()?;
-        let readable = self.bounds.readable(&log);
+        let readable = self.bounds.read_limits(&log);
         let end = match isolation {
             Isolation::ReadUncommitted => readable.high_watermark,
             Isolation::ReadCommitted => readable.last_stable_offset,
@@ -294,8 +294,8 @@ impl Partition {
 
     /// Wakes the fetches that wait for remote records.
     pub fn wake_consumers(&self) {
-        self.waiters.uncommitted.tell(WakeUp::Changed);
-        self.waiters.committed.tell(WakeUp::Changed);
+        self.waiters.uncommitted.notify(WakeUp::Changed);
+        self.waiters.committed.notify(WakeUp::Changed);
     }
 
     /// The aborted transactions that start below `up_to` and whose markers are at or above `from`. `None` if
@@ -363,7 +363,7 @@ impl Partition {
             return Ok(None);
         }
 
-        let readable = self.bounds.readable(&log.view());
+        let readable = self.bounds.read_limits(&log.view());
         Ok(Some(LeaderView {
             lineage,
             remote,
@@ -386,7 +386,7 @@ impl Partition {
         base: Offset,
         now: TimestampMs,
     ) -> Result<Option<SegmentExport>, PartitionError> {
-        self.flush(now).inspect_err(|error| self.judge(error))?;
+        self.flush(now).inspect_err(|error| self.handle_log_error(error))?;
         self.as_leader(epoch, |log| log.export(base, now))
     }
 
@@ -406,7 +406,7 @@ impl Partition {
         let done = self.with_log(|log| self.check_leader(epoch.0).map(|()| work(log)));
         Ok(done.ok_or(PartitionError::NotLeader)??.inspect_err(|error| {
             if matches!(error, LogError::Io { .. }) {
-                self.judge(error);
+                self.handle_log_error(error);
             }
         })?)
     }

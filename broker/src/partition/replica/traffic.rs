@@ -18,7 +18,7 @@ impl Partition {
 
     /// Counts bytes sent to a consumer. Reads from a follower do not move with the leadership.
     pub fn count_bytes_out(&self, bytes: usize) {
-        if bytes > 0 && self.leadership().here {
+        if bytes > 0 && self.leadership().is_leader {
             self.traffic.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
         }
     }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::transaction::{Guard, Marker};
-use ottla_log::{Appended, Origin, Standing, TimestampMs};
+use ottla_log::{AppendOrigin, LogAppendInfo, TimestampMs, TxnVerification};
 use ottla_wire::batch::BatchHeader;
 
-use super::appending::{AppendMode, Claim, LeaderAppend, Verification};
+use super::appending::{AppendMode, LeaderAppend, TransactionCheck, Verification};
 use super::guards::FirstBatch;
 use super::{Partition, RequiredAcks};
 use crate::partition::ProduceError;
@@ -22,7 +22,7 @@ impl Partition {
         self: &Arc<Self>,
         marker: Marker,
         now: TimestampMs,
-    ) -> Result<Appended, ProduceError> {
+    ) -> Result<LogAppendInfo, ProduceError> {
         self.append_marker_if(marker, &|_| true, now)
     }
 
@@ -35,16 +35,14 @@ impl Partition {
         marker: Marker,
         is_current: &dyn Fn(i32) -> bool,
         now: TimestampMs,
-    ) -> Result<Appended, ProduceError> {
-        let status = if marker.has_own_epoch() { Standing::BumpingMarker } else { Standing::Trusted };
-        let txn_check = Claim::Marker { standing: status, is_current };
+    ) -> Result<LogAppendInfo, ProduceError> {
+        let status =
+            if marker.bumps_epoch() { TxnVerification::BumpingMarker } else { TxnVerification::Trusted };
+        let txn_check = TransactionCheck::Marker { standing: status, is_current };
         let records = marker.batch(now);
-        let origin = Origin::Coordinator;
+        let origin = AppendOrigin::Coordinator;
         let acks = RequiredAcks::All;
-        self.append_as_leader(
-            &LeaderAppend { records, origin, acks, claim: txn_check, now },
-            AppendMode::MayBlock,
-        )
+        self.append_as_leader(&LeaderAppend { records, origin, acks, txn_check, now }, AppendMode::MayBlock)
     }
 
     /// Starts verifying a transactional batch. If it returns a guard, the caller checks with the coordinator
@@ -84,23 +82,20 @@ impl Partition {
     pub fn append_verified(
         self: &Arc<Self>,
         records: Bytes,
-        origin: Origin,
+        origin: AppendOrigin,
         acks: RequiredAcks,
         guard: Option<Guard>,
         now: TimestampMs,
-    ) -> Result<Appended, ProduceError> {
+    ) -> Result<LogAppendInfo, ProduceError> {
         let txn_check = Verification::Passed(guard).into();
-        self.append_as_leader(
-            &LeaderAppend { records, origin, acks, claim: txn_check, now },
-            AppendMode::MayBlock,
-        )
+        self.append_as_leader(&LeaderAppend { records, origin, acks, txn_check, now }, AppendMode::MayBlock)
     }
 
     /// Records that no coordinator was available to verify this batch. Until the producer resends it, its
     /// later batches also get a retriable error instead of an out-of-order error.
-    pub fn note_unverified(&self, batch: &BatchHeader, now: TimestampMs) {
+    pub fn record_unverified(&self, batch: &BatchHeader, now: TimestampMs) {
         let outcome = Err::<(), _>(ProduceError::Unverified);
-        self.refusals.lock().note(batch, &outcome, self.leadership_state.leadership().epoch, now);
+        self.rejected_batches.lock().record(batch, &outcome, self.leadership_state.leadership().epoch, now);
     }
 
     /// When the producer of the oldest open transaction last wrote.

@@ -6,16 +6,16 @@ use std::collections::VecDeque;
 use ottla_log::Offset;
 
 /// Further appends are merged into the last entry.
-const MOST: usize = 1024;
+const MAX_ENTRIES: usize = 1024;
 
 /// The end offset and size of each append above the high watermark.
 #[derive(Debug, Default)]
-pub(super) struct Arrivals(VecDeque<(Offset, usize)>);
+pub(super) struct UncommittedBytes(VecDeque<(Offset, usize)>);
 
-impl Arrivals {
+impl UncommittedBytes {
     /// Records an append of `bytes` that ends at `end`.
     pub(super) fn push(&mut self, end: Offset, bytes: usize) {
-        let is_full = self.0.len() >= MOST;
+        let is_full = self.0.len() >= MAX_ENTRIES;
         match self.0.back_mut().filter(|_| is_full) {
             Some(last) => *last = (end, last.1.saturating_add(bytes)),
             None => self.0.push_back((end, bytes)),
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn releases_bytes_as_the_high_watermark_advances() {
-        let mut uncommitted = Arrivals::default();
+        let mut uncommitted = UncommittedBytes::default();
         for (end, bytes) in [(10, 100), (20, 200), (30, 300)] {
             uncommitted.push(Offset(end), bytes);
         }
@@ -54,9 +54,9 @@ mod tests {
 
     #[test]
     fn merges_appends_beyond_the_entry_limit() {
-        let mut uncommitted = Arrivals::default();
+        let mut uncommitted = UncommittedBytes::default();
         (1..=5000).for_each(|end| uncommitted.push(Offset(end), 1));
-        assert!(uncommitted.0.len() <= MOST);
+        assert!(uncommitted.0.len() <= MAX_ENTRIES);
         assert_eq!(uncommitted.take(Offset(5000)), 5000);
     }
 }

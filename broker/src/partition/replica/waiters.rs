@@ -48,11 +48,11 @@ impl Waiter {
 
     /// Counts bytes that arrived before the waiter was registered.
     pub fn count(&self, bytes: usize) {
-        self.tell(WakeUp::Bytes(bytes));
+        self.notify(WakeUp::Bytes(bytes));
     }
 
     /// Delivers an event. Returns whether the waiter is still waiting.
-    fn tell(&self, event: WakeUp) -> bool {
+    fn notify(&self, event: WakeUp) -> bool {
         let enough = match event {
             WakeUp::Changed => true,
             WakeUp::Bytes(bytes) => {
@@ -84,7 +84,7 @@ impl ChangeFeed {
     /// Takes the IDs of the subscriptions that have changed. The caller must [`Subscription::rearm`] each,
     /// then read, and then pass the count to [`Self::watch`].
     pub fn take(&self) -> (WakeupCount, Vec<u64>) {
-        let since = self.polls.told();
+        let since = self.polls.wakeup_count();
         (since, std::mem::take(&mut *self.changed.lock()))
     }
 
@@ -119,7 +119,7 @@ impl Subscription {
         // A poll that still waits for its `min_bytes` must subscribe again.
         let wakeup = if continues { wakeup } else { Some(WakeUp::Changed) };
         if let Some(event) = wakeup.filter(|_| is_enforced(Invariant::WakeFetchSessions)) {
-            self.feed.polls.tell(event);
+            self.feed.polls.notify(event);
         }
         continues
     }
@@ -145,10 +145,10 @@ impl Waiters {
         }
     }
 
-    pub(super) fn tell_all(&self, event: WakeUp) {
-        self.uncommitted.tell(event);
-        self.committed.tell(event);
-        self.followers.tell(event);
+    pub(super) fn notify_all(&self, event: WakeUp) {
+        self.uncommitted.notify(event);
+        self.committed.notify(event);
+        self.followers.notify(event);
     }
 
     pub(super) fn mark_all(&self) {
@@ -161,18 +161,18 @@ impl Waiters {
 /// The waiters of one isolation level. Dropped waiters are removed lazily.
 #[derive(Debug, Default)]
 pub(super) struct WaitList {
-    list: Mutex<Waiting>,
+    list: Mutex<Listeners>,
     /// Modified only while `list` is locked.
-    told: AtomicU64,
+    wakeups: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct Listeners {
     waiters: Vec<Weak<Waiter>>,
     subscriptions: Vec<Weak<Subscription>>,
 }
 
-impl Waiting {
+impl Listeners {
     fn report(&mut self, wakeup: Option<WakeUp>) {
         self.subscriptions
             .retain(|weak| weak.upgrade().is_some_and(|subscription| subscription.report(wakeup)));
@@ -190,15 +190,15 @@ fn push_weak<T>(list: &mut Vec<Weak<T>>, entry: Weak<T>) {
 
 impl WaitList {
     /// Readers get this before they read the partition, and pass it to [`Self::add`].
-    pub(super) fn told(&self) -> WakeupCount {
-        WakeupCount(self.told.load(Ordering::Acquire))
+    pub(super) fn wakeup_count(&self) -> WakeupCount {
+        WakeupCount(self.wakeups.load(Ordering::Acquire))
     }
 
     /// Registers a waiter that read the partition after `since`. Returns `false` if it has missed a wakeup.
     pub(super) fn add(&self, waiter: Weak<Waiter>, since: WakeupCount) -> bool {
         let mut list = self.list.lock();
         push_weak(&mut list.waiters, waiter);
-        self.told() == since
+        self.wakeup_count() == since
     }
 
     pub(super) fn subscribe(&self, feed: &Arc<ChangeFeed>, id: u64) -> Arc<Subscription> {
@@ -212,12 +212,12 @@ impl WaitList {
         self.list.lock().report(None);
     }
 
-    pub(super) fn tell(&self, event: WakeUp) {
+    pub(super) fn notify(&self, event: WakeUp) {
         let mut list = self.list.lock();
         list.report(Some(event));
-        self.told.fetch_add(1, Ordering::Release);
+        self.wakeups.fetch_add(1, Ordering::Release);
         if !list.waiters.is_empty() {
-            list.waiters.retain(|waiter| waiter.upgrade().is_some_and(|waiter| waiter.tell(event)));
+            list.waiters.retain(|waiter| waiter.upgrade().is_some_and(|waiter| waiter.notify(event)));
         }
     }
 }
@@ -232,12 +232,12 @@ mod tests {
     fn wakes_when_min_bytes_are_available() {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(100));
-        assert!(waiters.add(Arc::downgrade(&waiter), waiters.told()));
+        assert!(waiters.add(Arc::downgrade(&waiter), waiters.wakeup_count()));
 
-        waiters.tell(WakeUp::Bytes(60));
+        waiters.notify(WakeUp::Bytes(60));
         assert!(waiter.woken().now_or_never().is_none());
 
-        waiters.tell(WakeUp::Bytes(40));
+        waiters.notify(WakeUp::Bytes(40));
         assert!(waiter.woken().now_or_never().is_some());
     }
 
@@ -245,9 +245,9 @@ mod tests {
     fn wakes_immediately_on_a_change() {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(usize::MAX));
-        assert!(waiters.add(Arc::downgrade(&waiter), waiters.told()));
+        assert!(waiters.add(Arc::downgrade(&waiter), waiters.wakeup_count()));
 
-        waiters.tell(WakeUp::Changed);
+        waiters.notify(WakeUp::Changed);
         assert!(waiter.woken().now_or_never().is_some());
     }
 
@@ -255,13 +255,13 @@ mod tests {
     fn registration_reports_a_missed_wakeup() {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(1));
-        let since = waiters.told();
+        let since = waiters.wakeup_count();
 
-        waiters.tell(WakeUp::Bytes(1));
+        waiters.notify(WakeUp::Bytes(1));
         assert!(!waiters.add(Arc::downgrade(&waiter), since));
         assert!(waiter.woken().now_or_never().is_none());
 
-        waiters.tell(WakeUp::Bytes(1));
+        waiters.notify(WakeUp::Bytes(1));
         assert!(waiter.woken().now_or_never().is_some(), "the waiter was still registered");
     }
 
@@ -274,7 +274,7 @@ mod tests {
         assert!(feed.watch(Arc::downgrade(&waiter), feed.take().0));
 
         for (changes, continues) in [(MAX_UNSEEN_CHANGES, true), (MAX_UNSEEN_CHANGES + 1, false)] {
-            (0..changes).for_each(|_| waiters.tell(WakeUp::Bytes(1)));
+            (0..changes).for_each(|_| waiters.notify(WakeUp::Bytes(1)));
             assert_eq!((feed.take().1, subscription.rearm()), (vec![7], continues));
             assert_eq!(waiter.woken().now_or_never().is_none(), continues);
             assert_eq!(waiters.list.lock().subscriptions.len(), usize::from(continues));
@@ -285,7 +285,7 @@ mod tests {
     fn dropped_waiters_are_removed() {
         let waiters = WaitList::default();
         for _ in 0..1000 {
-            waiters.add(Arc::downgrade(&Arc::new(Waiter::new(1))), waiters.told());
+            waiters.add(Arc::downgrade(&Arc::new(Waiter::new(1))), waiters.wakeup_count());
         }
         assert!(waiters.list.lock().waiters.len() <= 16);
     }

@@ -49,9 +49,9 @@ impl ReplicaManager {
             self.deferred.wake();
         }
 
-        self.moves.note_places(new, self.config.node_id);
+        self.moves.apply_assignments(new, self.config.node_id);
         if brokers_changed {
-            self.all().iter().for_each(|partition| partition.look_again());
+            self.all().iter().for_each(|partition| partition.refresh_watermarks());
         }
     }
 
@@ -76,7 +76,7 @@ impl ReplicaManager {
                     self.update(&partition, reconfigured.then_some(&config.log), leadership);
                 }
                 Some(_) => self.delete(name, now),
-                None if is_replica && (is_new(*index) || !self.may_lie_offline(&name, state)) => {
+                None if is_replica && (is_new(*index) || !self.may_be_in_offline_dir(&name, state)) => {
                     self.create(name, image, &config, now);
                 }
                 None => {}
@@ -112,7 +112,7 @@ impl ReplicaManager {
             return;
         };
 
-        directory.took();
+        directory.increment_hosted();
         let restored = backup_state::restored_offsets(image, &name.topic, name.partition);
         let creation = Creation { directory, topic_id: topic.id, config: config.log.clone(), restored };
         self.changes.push(name, Change::Create(Box::new(creation)), now);
@@ -174,7 +174,7 @@ impl ReplicaManager {
         let leadership = leadership(&self.config, (name.partition, state), config);
         let context = Arc::clone(&self.context);
         let partition = Partition::new(name, topic_id, directory, context, log, leadership, Offset::ZERO);
-        self.new.note(Arc::clone(&partition));
+        self.new.add(Arc::clone(&partition));
         self.insert(partition, Some(state));
         true
     }
@@ -189,7 +189,7 @@ impl ReplicaManager {
 
         if self.finish_changes(image, now) || self.changes.has_pending() {
             // Without a new image, nothing else would trigger reporting their directories to the controller.
-            self.moves.placements.notify_one();
+            self.moves.assignments_changed.notify_one();
         }
     }
 
@@ -200,7 +200,7 @@ impl ReplicaManager {
         self.hosted.write().entry(name.topic).or_default().insert(name.partition, hosted);
 
         self.context.due.mark_high_watermarks();
-        self.note_place(&partition, state);
+        self.track_if_misplaced(&partition, state);
     }
 
     fn delete_topic(&self, topic: &TopicImage, now: TimestampMs) {

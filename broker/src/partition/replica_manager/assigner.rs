@@ -16,30 +16,34 @@ use tracing::warn;
 
 use super::{Placement, ReplicaManager};
 
-const AGAIN_MS: i64 = 1_000;
+const RETRY_BACKOFF_MS: i64 = 1_000;
 
 /// Retries the request until the controller accepts it.
 #[derive(Debug, Default)]
 pub(crate) struct Assigner {
-    again_at: Option<Millis>,
+    retry_at: Option<Millis>,
 }
 
 impl Assigner {
     /// The request to send if any directory assignment in `image` is outdated. Pass its response to
     /// [`Assigner::handle_response`] before calling this again.
-    pub(crate) fn turn(
+    pub(crate) fn next_request(
         &mut self,
         partitions: &ReplicaManager,
         image: &MetadataImage,
         broker_epoch: i64,
     ) -> Option<AssignReplicasToDirsRequest> {
-        self.again_at = None;
+        self.retry_at = None;
         let misplaced = partitions.misplaced(image);
         (!misplaced.is_empty()).then(|| request(partitions.config.node_id, broker_epoch, &misplaced))
     }
 
     /// Schedules a retry if the request failed.
-    pub(crate) fn answered(&mut self, result: Result<AssignReplicasToDirsResponse, PeerError>, now: Millis) {
+    pub(crate) fn handle_response(
+        &mut self,
+        result: Result<AssignReplicasToDirsResponse, PeerError>,
+        now: Millis,
+    ) {
         let error = match result {
             Ok(response) if response.error_code == 0 => return,
             Ok(response) => ErrorCode::try_from(response.error_code).unwrap_or_default().to_string(),
@@ -47,12 +51,12 @@ impl Assigner {
         };
 
         warn!(error, "failed to report log directory assignments to the controller; retrying");
-        self.again_at = Some(now.plus(AGAIN_MS));
+        self.retry_at = Some(now.plus(RETRY_BACKOFF_MS));
     }
 
     /// The time at which a failed request is retried.
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
-        self.again_at
+        self.retry_at
     }
 }
 

@@ -12,7 +12,7 @@ use crate::partition::{Leadership, Throttled, has_tiering_state, is_internal};
 pub(crate) fn topic_config(config: &Config, image: &MetadataImage, topic: &str) -> TopicConfig {
     let broker = image.configs.broker(config.node_id);
     let cluster = image.configs.default_broker();
-    let layers = BrokerLayers { broker: &*broker, cluster: &*cluster, fixed: &config.settings };
+    let layers = BrokerLayers { broker: &*broker, cluster: &*cluster, static_settings: &config.settings };
     let mut resolved = TopicConfig::resolve(&layers, &*image.configs.topic(topic));
 
     if is_internal(topic) || has_tiering_state(topic) {
@@ -29,7 +29,7 @@ pub(super) fn leadership(
     topic: &TopicConfig,
 ) -> Leadership {
     let is_listed =
-        |replicas: &[String]| replicas.iter().any(|replica| names(replica, index, config.node_id));
+        |replicas: &[String]| replicas.iter().any(|replica| matches_replica(replica, index, config.node_id));
     let configured = usize::try_from(topic.min_insync_replicas).unwrap_or(1);
     let at_most = if is_enforced(Invariant::CountAdding) {
         usize::MAX
@@ -39,14 +39,14 @@ pub(super) fn leadership(
 
     Leadership {
         leader: state.leader,
-        here: state.leader == config.node_id,
+        is_leader: state.leader == config.node_id,
         epoch: state.leader_epoch,
         partition_epoch: state.partition_epoch,
         isr: state.isr.clone(),
         elr: state.elr.clone(),
         replicas: state.replicas.clone(),
         min_isr: configured.min(at_most),
-        flushed: topic.log.flush_messages == 1,
+        durable_acks: topic.log.flush_messages == 1,
         throttled: Throttled {
             leading: is_listed(&topic.leader_throttled_replicas),
             following: is_listed(&topic.follower_throttled_replicas),
@@ -55,25 +55,25 @@ pub(super) fn leadership(
 }
 
 /// Whether an entry of `*.replication.throttled.replicas` (`*` or `partition:broker`) matches this replica.
-fn names(entry: &str, partition: i32, broker: i32) -> bool {
+fn matches_replica(entry: &str, partition: i32, broker: i32) -> bool {
     let equals = |text: &str, number: i32| text.parse() == Ok(number);
     entry == "*"
         || entry.split_once(':').is_some_and(|(index, id)| equals(index, partition) && equals(id, broker))
 }
 
 /// Whether a replica is assigned to one particular directory.
-pub(super) fn is_named(assigned: Option<Uuid>) -> bool {
+pub(super) fn is_specific_dir(assigned: Option<Uuid>) -> bool {
     assigned.is_some_and(|id| ![directory_id::UNASSIGNED, directory_id::MIGRATING].contains(&id))
 }
 
 /// Whether this replica may lead with its current log: it is in the ISR, the ELR or the last known ELR.
-pub(super) fn counts(state: &PartitionImage, id: i32) -> bool {
+pub(super) fn is_electable(state: &PartitionImage, id: i32) -> bool {
     [&state.isr, &state.elr, &state.last_known_elr].iter().any(|replicas| replicas.contains(&id))
 }
 
 /// Whether this replica is in the ISR and assigned to a specific directory. If that directory is missing, the
 /// replica must not be recreated, because its empty log would count as in sync. After a disk replacement,
 /// only out-of-sync replicas are recreated.
-pub(super) fn counts_elsewhere(state: &PartitionImage, id: i32) -> bool {
-    is_named(state.directory_of(id)) && state.isr.contains(&id)
+pub(super) fn is_in_sync_in_assigned_dir(state: &PartitionImage, id: i32) -> bool {
+    is_specific_dir(state.directory_of(id)) && state.isr.contains(&id)
 }

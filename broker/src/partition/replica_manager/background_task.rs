@@ -14,13 +14,13 @@ use ottla_log::TimestampMs;
 use tokio::sync::watch;
 
 use super::ReplicaManager;
-use super::checkpoints::Kind;
+use super::checkpoints::CheckpointKind;
 use crate::partition::LogDirectory;
 use crate::storage::FileSystem;
 
 /// Interval between checks for files whose deletion delay has passed.
-const PURGE: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_secs(1);
+const PURGE_INTERVAL: Duration = Duration::from_secs(10);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An interval of at least this length disables a task.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -62,7 +62,7 @@ impl BackgroundTask {
         });
 
         let sync_new = partitions.directories.iter().map(|directory| {
-            let schedule = Schedule::SyncNew(partitions.new.noted.subscribe(), Arc::clone(directory));
+            let schedule = Schedule::SyncNew(partitions.new.added.subscribe(), Arc::clone(directory));
             Self::new("new partitions", partitions, schedule, now)
         });
 
@@ -82,7 +82,7 @@ impl BackgroundTask {
     }
 
     /// The job that is due, if there is one.
-    pub(crate) fn turn(&mut self, now: Millis) -> Option<Job> {
+    pub(crate) fn next_job(&mut self, now: Millis) -> Option<Job> {
         let partitions = Arc::clone(&self.partitions);
         match &self.schedule {
             Schedule::Repeat(..) if self.deadline > Some(now) => None,
@@ -94,8 +94,8 @@ impl BackgroundTask {
                 let directory = Arc::clone(directory);
                 Some(Box::new(move |_| partitions.sync_new(&directory)))
             }
-            Schedule::Move(_) => match partitions.moves.take_one(now) {
-                Ok(moving) => Some(Box::new(move |wall| partitions.advance(&moving, wall, now))),
+            Schedule::Move(_) => match partitions.moves.claim_next(now) {
+                Ok(moving) => Some(Box::new(move |wall| partitions.advance_move(&moving, wall, now))),
                 Err(backoff_end) => {
                     self.deadline = backoff_end;
                     None
@@ -119,7 +119,7 @@ impl BackgroundTask {
     }
 
     /// Returns when there may be work before the deadline.
-    pub(crate) async fn called(&mut self) {
+    pub(crate) async fn notified(&mut self) {
         match &mut self.schedule {
             Schedule::Repeat(..) => std::future::pending().await,
             // This cannot fail, because the task keeps the replica manager, which owns the senders, alive.
@@ -142,14 +142,14 @@ fn periodic(
 
 fn space_check(file_system: Arc<FileSystem>) -> Periodic {
     let check: Task = Arc::new(move |partitions, now| {
-        file_system.look();
+        file_system.check_space();
         let directories = partitions
             .directories
             .iter()
             .filter(|directory| Arc::ptr_eq(directory.file_system(), &file_system));
-        directories.for_each(|directory| partitions.on_space(directory, now));
+        directories.for_each(|directory| partitions.after_space_check(directory, now));
     });
-    ("space", LOOK, LOOK, check)
+    ("space", SPACE_CHECK_INTERVAL, SPACE_CHECK_INTERVAL, check)
 }
 
 /// The maintenance of one log directory.
@@ -164,13 +164,14 @@ fn upkeep(partitions: &ReplicaManager, directory: &Arc<LogDirectory>) -> [Period
         Arc::new(move |partitions, now| work(partitions, &directory, now))
     };
     let recovery_points = task(ReplicaManager::checkpoint_recovery);
-    let log_starts = task(|manager, directory, _| drop(manager.checkpoint_in(directory, Kind::LogStart)));
+    let log_starts =
+        task(|manager, directory, _| drop(manager.checkpoint_in(directory, CheckpointKind::LogStart)));
     let high_watermarks = task(|manager, directory, _| manager.checkpoint_high_watermarks(directory));
 
     [
         ("retention", delay, log.retention_check_interval, task(ReplicaManager::retain_in)),
         ("flush", delay, log.flush_check_interval, task(ReplicaManager::flush_due)),
-        ("purge", PURGE, PURGE, task(ReplicaManager::purge_files)),
+        ("purge", PURGE_INTERVAL, PURGE_INTERVAL, task(ReplicaManager::purge_files)),
         ("producer expiry", expiry_interval, expiry_interval, task(ReplicaManager::expire_producers)),
         ("recovery points", delay, log.recovery_checkpoint_interval, recovery_points),
         ("log starts", delay, log.start_checkpoint_interval, log_starts),

@@ -159,7 +159,7 @@ impl ReplicaManager {
     /// Starts the queued changes, and waits until every queue has drained or is blocked.
     pub(super) fn run_changes(self: &Arc<Self>) {
         for id in self.changes.take_unstarted() {
-            if self.context.is_one_thread || self.spawn_drain(id.clone()).is_err() {
+            if self.context.is_single_threaded || self.spawn_drain(id.clone()).is_err() {
                 self.drain(&id);
             }
         }

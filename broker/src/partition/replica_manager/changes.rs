@@ -78,13 +78,13 @@ impl ReplicaManager {
         let (log, directory) = match change {
             Change::Create(creation) => return self.create_log(name, *creation, now),
             Change::Delete { partition, .. } => {
-                renamed.extend(self.end_move(name, now));
+                renamed.extend(self.cancel_move(name, now));
                 (partition.close(), partition.directory())
             }
             Change::Discard(new) => (Some(new.log), new.directory),
         };
 
-        directory.gave();
+        directory.decrement_hosted();
         if log.is_some_and(|log| self.retire(log, &directory, name, now)) {
             renamed.push(directory);
         }
@@ -94,23 +94,23 @@ impl ReplicaManager {
     fn create_log(&self, name: &TopicPartition, creation: Creation, now: TimestampMs) -> Outcome {
         let Creation { directory, topic_id, config, restored } = creation;
         if directory.is_offline() {
-            directory.gave();
+            directory.decrement_hosted();
             return Outcome::Skipped;
         }
 
-        if self.forget_older(&directory, name) {
+        if self.remove_stale_checkpoints(&directory, name) {
             match partition_dir::create(&directory, name, topic_id, config, restored, now) {
                 Ok(log) => return Outcome::Created(Box::new(NewLog { directory, topic_id, log })),
                 Err(error) => {
                     if error.is_no_space() {
-                        self.shortage.note();
+                        self.shortage.record_missing();
                     }
-                    directory.judge(name, &error);
+                    directory.handle_log_error(name, &error);
                 }
             }
         }
 
-        directory.gave();
+        directory.decrement_hosted();
         Outcome::Absent
     }
 }

@@ -32,7 +32,7 @@ struct DirectoryFiles {
     /// This lock is held for as long as the disk stalls.
     files: Mutex<Checkpoints>,
     /// The files could not be rewritten after a truncation.
-    has_unnoted_cuts: AtomicBool,
+    needs_truncation_retry: AtomicBool,
     are_high_watermarks_due: AtomicBool,
 }
 
@@ -41,7 +41,7 @@ impl CheckpointFiles {
         let directories = files.into_iter().map(|(directory, files)| DirectoryFiles {
             directory,
             files: Mutex::new(files),
-            has_unnoted_cuts: AtomicBool::new(false),
+            needs_truncation_retry: AtomicBool::new(false),
             are_high_watermarks_due: AtomicBool::new(false),
         });
         Self { directories: directories.collect(), is_closing: AtomicBool::new(false) }
@@ -58,17 +58,17 @@ impl CheckpointFiles {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum CheckpointKind {
     RecoveryPoint,
     LogStart,
     HighWatermark,
     Cleaner,
 }
 
-impl Kind {
+impl CheckpointKind {
     const ALL: [Self; 4] = [Self::RecoveryPoint, Self::LogStart, Self::HighWatermark, Self::Cleaner];
 
-    fn of(self, partition: &Partition) -> Option<Offset> {
+    fn offset_of(self, partition: &Partition) -> Option<Offset> {
         match self {
             Self::RecoveryPoint => partition.inspect(LogView::recovery_checkpoint),
             // A start offset of 0 is the default and needs no entry.
@@ -80,10 +80,10 @@ impl Kind {
 
     /// The offset to checkpoint for a future replica. It uses the original's log start offset, which clients
     /// may have seen.
-    fn of_copy(self, moving: &Move) -> Option<Offset> {
+    fn offset_of_copy(self, moving: &Move) -> Option<Offset> {
         match self {
             Self::RecoveryPoint => Some(moving.recovery_point()),
-            Self::LogStart => self.of(moving.partition()),
+            Self::LogStart => self.offset_of(moving.partition()),
             Self::HighWatermark => Some(moving.high_watermark()),
             Self::Cleaner => None,
         }
@@ -114,7 +114,7 @@ impl ReplicaManager {
             .directories
             .iter()
             .filter(|directory| directories.iter().any(|other| Arc::ptr_eq(other, directory)));
-        affected.all(|directory| self.checkpoint_in(directory, Kind::LogStart).is_ok())
+        affected.all(|directory| self.checkpoint_in(directory, CheckpointKind::LogStart).is_ok())
     }
 
     /// Checkpoints the offsets of restored partitions, which the metadata drops once their download ends.
@@ -125,10 +125,10 @@ impl ReplicaManager {
         let mut affected = self
             .directories
             .iter()
-            .filter(|directory| partitions.iter().any(|partition| partition.lies_in(directory)));
+            .filter(|directory| partitions.iter().any(|partition| partition.is_stored_in(directory)));
         affected.try_for_each(|directory| {
-            self.checkpoint_in(directory, Kind::RecoveryPoint)
-                .and(self.checkpoint_in(directory, Kind::LogStart))
+            self.checkpoint_in(directory, CheckpointKind::RecoveryPoint)
+                .and(self.checkpoint_in(directory, CheckpointKind::LogStart))
         })
     }
 
@@ -137,38 +137,41 @@ impl ReplicaManager {
     pub(super) fn persist_tiered_start(&self, partition: &Arc<Partition>) -> bool {
         let is_needed = partition.is_tiered() == Some(true)
             && partition.log_start_offset() >= partition.local_start_offset()
-            && self.tells_too_much(Kind::LogStart, partition);
+            && self.checkpoint_exceeds_log(CheckpointKind::LogStart, partition);
         !is_needed || self.checkpoint_log_starts(std::slice::from_ref(partition))
     }
 
     /// Checkpoints the offsets that truncations have lowered, which unblocks appends to those logs. Returns
     /// whether that succeeded.
-    pub fn note_cuts(&self) -> bool {
-        self.note_cuts_of(self.all())
+    pub fn checkpoint_truncations(&self) -> bool {
+        self.checkpoint_truncations_of(self.all())
     }
 
     /// Like [`Self::checkpoint_truncations`], but waits only for the disks of these partitions.
-    pub fn note_cuts_of(&self, partitions: impl IntoIterator<Item = Arc<Partition>>) -> bool {
-        let pending = |partition: Arc<Partition>| partition.unnoted_cuts().map(|count| (partition, count));
+    pub fn checkpoint_truncations_of(&self, partitions: impl IntoIterator<Item = Arc<Partition>>) -> bool {
+        let pending = |partition: Arc<Partition>| {
+            partition.uncheckpointed_truncations().map(|count| (partition, count))
+        };
         let truncated: Vec<_> = partitions.into_iter().filter_map(pending).collect();
 
         // A truncation is counted before its view is published. It holds the log's lock until then.
         for (partition, _) in &truncated {
-            partition.look(|_| ());
+            partition.read_log(|_| ());
         }
 
         let mut succeeded = true;
-        for DirectoryFiles { directory, has_unnoted_cuts: needs_truncation_retry, .. } in
-            &self.checkpoints.directories
-        {
+        for DirectoryFiles { directory, needs_truncation_retry, .. } in &self.checkpoints.directories {
             let in_directory: Vec<_> =
-                truncated.iter().filter(|(partition, _)| partition.lies_in(directory)).collect();
-            let is_outdated =
-                |kind: &Kind| in_directory.iter().any(|(partition, _)| self.tells_too_much(*kind, partition));
-            let mut outdated = Kind::ALL.into_iter().filter(is_outdated);
+                truncated.iter().filter(|(partition, _)| partition.is_stored_in(directory)).collect();
+            let is_outdated = |kind: &CheckpointKind| {
+                in_directory.iter().any(|(partition, _)| self.checkpoint_exceeds_log(*kind, partition))
+            };
+            let mut outdated = CheckpointKind::ALL.into_iter().filter(is_outdated);
 
             if outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
-                in_directory.iter().for_each(|(partition, count)| partition.cuts_are_noted(*count));
+                in_directory
+                    .iter()
+                    .for_each(|(partition, count)| partition.mark_truncations_checkpointed(*count));
             } else {
                 needs_truncation_retry.store(true, Ordering::Release);
                 succeeded = false;
@@ -179,45 +182,47 @@ impl ReplicaManager {
     }
 
     /// Retries a failed checkpoint of truncations. The affected leaders cannot append until it succeeds.
-    pub(super) fn note_cuts_again(&self, directory: &LogDirectory) {
+    pub(super) fn retry_truncation_checkpoints(&self, directory: &LogDirectory) {
         if self
             .checkpoints
             .of(directory)
-            .is_some_and(|files| files.has_unnoted_cuts.swap(false, Ordering::AcqRel))
+            .is_some_and(|files| files.needs_truncation_retry.swap(false, Ordering::AcqRel))
         {
-            self.note_cuts_of(self.hosted_in(directory));
+            self.checkpoint_truncations_of(self.hosted_in(directory));
         }
     }
 
     /// Treats each log that recovery has ended below its checkpointed offsets as truncated.
-    pub(super) fn note_recoveries(&self) {
+    pub(super) fn checkpoint_recovered_logs(&self) {
         let all = self.all();
         let is_truncated = |partition: &&Arc<Partition>| {
-            Kind::ALL.into_iter().any(|kind| self.tells_too_much(kind, partition))
+            CheckpointKind::ALL.into_iter().any(|kind| self.checkpoint_exceeds_log(kind, partition))
         };
         let truncated: Vec<_> = all.iter().filter(is_truncated).collect();
 
         if !truncated.is_empty() {
-            truncated.iter().for_each(|partition| partition.was_cut_by_recovery());
-            self.note_cuts();
+            truncated.iter().for_each(|partition| partition.record_recovery_truncation());
+            self.checkpoint_truncations();
         }
     }
 
     /// Whether the checkpoint on disk claims records that the partition's log does not have.
-    fn tells_too_much(&self, kind: Kind, partition: &Partition) -> bool {
+    fn checkpoint_exceeds_log(&self, kind: CheckpointKind, partition: &Partition) -> bool {
         let files = self.checkpoints.lock(&partition.directory());
         files.is_some_and(|mut files| {
             let checkpointed = kind.file(&mut files).get(partition.name());
-            let actual = kind.of(partition);
+            let actual = kind.offset_of(partition);
             // In a tiered log, a lower start offset claims remote records.
             checkpointed > actual
-                || (kind == Kind::LogStart && checkpointed < actual && partition.is_tiered() == Some(true))
+                || (kind == CheckpointKind::LogStart
+                    && checkpointed < actual
+                    && partition.is_tiered() == Some(true))
         })
     }
 
     /// Checkpoints the cleaner offsets. A failure only causes extra cleaning after a restart.
     pub fn checkpoint_cleaning(&self, directory: &LogDirectory) {
-        drop(self.checkpoint_in(directory, Kind::Cleaner));
+        drop(self.checkpoint_in(directory, CheckpointKind::Cleaner));
     }
 
     /// Writes a directory's high watermarks, unless none on the broker has changed.
@@ -232,7 +237,7 @@ impl ReplicaManager {
         // A copy that is being moved does not report its changes.
         let is_moving = !self.moves.all().is_empty();
         if files.are_high_watermarks_due.swap(false, Ordering::SeqCst) || is_moving {
-            let has_failed = self.checkpoint_in(directory, Kind::HighWatermark).is_err();
+            let has_failed = self.checkpoint_in(directory, CheckpointKind::HighWatermark).is_err();
             files.are_high_watermarks_due.fetch_or(has_failed || is_moving, Ordering::SeqCst);
         }
     }
@@ -241,12 +246,16 @@ impl ReplicaManager {
     #[cfg(test)]
     pub(crate) fn checkpoint_all(&self) -> Result<(), LogError> {
         let write = |kind| self.directories.iter().map(move |directory| self.checkpoint_in(directory, kind));
-        let written: Vec<_> = Kind::ALL.into_iter().flat_map(write).collect();
+        let written: Vec<_> = CheckpointKind::ALL.into_iter().flat_map(write).collect();
         written.into_iter().collect()
     }
 
     /// Writes one of the files in one directory, unless that is offline.
-    pub(super) fn checkpoint_in(&self, directory: &LogDirectory, kind: Kind) -> Result<(), LogError> {
+    pub(super) fn checkpoint_in(
+        &self,
+        directory: &LogDirectory,
+        kind: CheckpointKind,
+    ) -> Result<(), LogError> {
         if directory.is_offline() {
             return Ok(());
         }
@@ -257,8 +266,8 @@ impl ReplicaManager {
         let moves = self.moves.all();
         let hosted = self.hosted_in(directory);
         let copies = moves.iter().filter(|moving| std::ptr::eq(Arc::as_ptr(moving.target()), directory));
-        let copies = copies.filter_map(|moving| Some((moving.partition(), kind.of_copy(moving)?)));
-        let originals = hosted.iter().filter_map(|partition| Some((partition, kind.of(partition)?)));
+        let copies = copies.filter_map(|moving| Some((moving.partition(), kind.offset_of_copy(moving)?)));
+        let originals = hosted.iter().filter_map(|partition| Some((partition, kind.offset_of(partition)?)));
         let offsets = copies.chain(originals).map(|(partition, offset)| {
             let name = partition.name();
             ((name.topic.to_string(), name.partition), offset)
@@ -266,7 +275,7 @@ impl ReplicaManager {
         let offsets: BTreeMap<_, _> = offsets.collect();
 
         if self.checkpoints.is_closing.load(Ordering::SeqCst)
-            && matches!(kind, Kind::RecoveryPoint | Kind::Cleaner)
+            && matches!(kind, CheckpointKind::RecoveryPoint | CheckpointKind::Cleaner)
         {
             let source = std::io::Error::other("the broker is shutting down");
             return Err(LogError::Io { action: "checkpoint", path: directory.path().to_owned(), source });
@@ -283,14 +292,19 @@ impl ReplicaManager {
     /// Removes the checkpoint entries of an older topic's partition before one with the same name is created.
     /// Otherwise the old log start offset would hide the new records after a crash. Returns false if the
     /// checkpoints cannot be written now.
-    pub(super) fn forget_older(&self, directory: &Arc<LogDirectory>, name: &TopicPartition) -> bool {
-        let has_entry = || self.checkpoints.lock(directory).is_some_and(|files| files.tell_of(name));
+    pub(super) fn remove_stale_checkpoints(
+        &self,
+        directory: &Arc<LogDirectory>,
+        name: &TopicPartition,
+    ) -> bool {
+        let has_entry =
+            || self.checkpoints.lock(directory).is_some_and(|files| files.has_nonzero_offset(name));
         if !has_entry() {
             return true;
         }
 
         let written: Result<(), _> =
-            Kind::ALL.map(|kind| self.checkpoint_in(directory, kind)).into_iter().collect();
+            CheckpointKind::ALL.map(|kind| self.checkpoint_in(directory, kind)).into_iter().collect();
         if !has_entry() {
             return true;
         }
@@ -299,7 +313,7 @@ impl ReplicaManager {
             Err(error) if error.is_no_space() => {
                 error!(partition = %name, %error, "failed to create partition: the disk is full. \
                      Free space or expand the disk (see docs/operations/disks.md)");
-                self.shortage.note();
+                self.shortage.record_missing();
             }
             _ => directory
                 .fence(&format!("failed to replace the checkpoints of a previous partition named {name}")),

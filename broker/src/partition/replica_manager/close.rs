@@ -18,24 +18,24 @@ use crate::partition::{Checkpoints, LogDirectory, Partition};
 /// With more unsynced logs than this, one file system sync replaces the individual syncs. It also writes
 /// other processes' dirty pages: with three loaded brokers on one disk, it took 6 s for 100 logs, compared
 /// with 1 to 3 s for individual syncs.
-const FEW: usize = 500;
+const MAX_INDIVIDUAL_SYNCS: usize = 500;
 /// Interval between checks for a disk failure while waiting for a flush.
-const A_MOMENT: Duration = Duration::from_millis(100);
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ReplicaManager {
     /// Closes all logs, `threads` at a time. Flushes them, writes producer snapshots and checkpoints, and
     /// writes the clean shutdown marker in each directory where all of that succeeded.
     pub fn close(&self, broker_epoch: i64, threads: usize, now: TimestampMs) {
-        let unclean = Unclean::default();
+        let unclean = UncleanDirs::default();
         self.close_unhosted(&unclean, now);
 
         self.checkpoints.is_closing.store(true, Ordering::SeqCst);
         let all = self.all();
-        let mut offsets = Closed::before(&all);
+        let mut offsets = FinalOffsets::capture(&all);
         offsets.rows.extend(self.moves.all().iter().filter_map(|moving| close_copy(moving, &unclean, now)));
 
-        let unsynced = |partition: &&Arc<Partition>| partition.look(Log::is_unsynced).unwrap_or(false);
-        if all.iter().filter(unsynced).count() > FEW {
+        let unsynced = |partition: &&Arc<Partition>| partition.read_log(Log::is_unsynced).unwrap_or(false);
+        if all.iter().filter(unsynced).count() > MAX_INDIVIDUAL_SYNCS {
             self.close_together(&all, &unclean, threads, now);
         } else {
             in_parallel(all, threads, |partition| close_one(&partition, &unclean, now));
@@ -43,7 +43,7 @@ impl ReplicaManager {
 
         for directory in &self.directories {
             // Unflushed data must not be checkpointed as durable. The next startup recovers it.
-            if directory.is_offline() || unclean.has(directory) {
+            if directory.is_offline() || unclean.contains(directory) {
                 continue;
             }
 
@@ -59,7 +59,7 @@ impl ReplicaManager {
     }
 
     /// Lets pending creations and deletions finish, because a clean shutdown vouches for their files too.
-    fn close_unhosted(&self, unclean: &Unclean, now: TimestampMs) {
+    fn close_unhosted(&self, unclean: &UncleanDirs, now: TimestampMs) {
         self.changes.wait_until_drained();
 
         for (name, outcome, _) in self.changes.take_finished() {
@@ -67,23 +67,29 @@ impl ReplicaManager {
                 && !new.directory.is_offline()
                 && let Err(error) = new.log.close_clean(now)
             {
-                new.directory.judge(&name, &error);
+                new.directory.handle_log_error(&name, &error);
                 unclean.0.lock().push(new.directory);
             }
         }
     }
 
     /// Stages the files of all logs, syncs each file system once, and then moves the files into place.
-    fn close_together(&self, all: &[Arc<Partition>], unclean: &Unclean, threads: usize, now: TimestampMs) {
+    fn close_together(
+        &self,
+        all: &[Arc<Partition>],
+        unclean: &UncleanDirs,
+        threads: usize,
+        now: TimestampMs,
+    ) {
         for directory in self.directories() {
             let hosted: Vec<_> =
-                all.iter().filter(|partition| partition.lies_in(directory)).cloned().collect();
+                all.iter().filter(|partition| partition.is_stored_in(directory)).cloned().collect();
             let staged = Mutex::new(Vec::with_capacity(hosted.len()));
             in_parallel(hosted, threads, |partition| {
                 staged.lock().extend(stage(&partition, unclean).map(|log| (partition, log)));
             });
             if !directory.is_offline() {
-                settle(directory, staged.into_inner(), unclean, threads, now);
+                commit_staged(directory, staged.into_inner(), unclean, threads, now);
             }
         }
     }
@@ -91,17 +97,17 @@ impl ReplicaManager {
 
 /// Detaches the log once any running flush has finished, because the log must record whether that failed.
 /// Does not wait on a failed disk, where the flush may never finish.
-fn take(partition: &Partition) -> Option<Log> {
+fn detach_log(partition: &Partition) -> Option<Log> {
     let mut flush_guard = None;
     while flush_guard.is_none() && !partition.directory().is_offline() {
-        flush_guard = partition.flush_turn_within(A_MOMENT);
+        flush_guard = partition.try_lock_flush_for(FAILURE_POLL_INTERVAL);
     }
     partition.close()
 }
 
 /// Detaches the log and writes its in-memory state to files, without syncing.
-fn stage(partition: &Partition, unclean: &Unclean) -> Option<Log> {
-    let mut log = take(partition)?;
+fn stage(partition: &Partition, unclean: &UncleanDirs) -> Option<Log> {
+    let mut log = detach_log(partition)?;
     if partition.directory().is_offline() {
         return None;
     }
@@ -109,7 +115,7 @@ fn stage(partition: &Partition, unclean: &Unclean) -> Option<Log> {
     match log.stage_close() {
         Ok(()) => Some(log),
         Err(error) => {
-            unclean.note(partition, &error);
+            unclean.record_failure(partition, &error);
             None
         }
     }
@@ -118,10 +124,10 @@ fn stage(partition: &Partition, unclean: &Unclean) -> Option<Log> {
 type Staged = (Arc<Partition>, Log);
 
 /// Makes the staged files of a directory's logs durable.
-fn settle(
+fn commit_staged(
     directory: &LogDirectory,
     staged: Vec<Staged>,
-    unclean: &Unclean,
+    unclean: &UncleanDirs,
     threads: usize,
     now: TimestampMs,
 ) {
@@ -137,7 +143,7 @@ fn settle(
     for (partition, log) in staged {
         match log.publish() {
             Ok(any) => replaced |= any,
-            Err(error) => unclean.note(&partition, &error),
+            Err(error) => unclean.record_failure(&partition, &error),
         }
     }
 
@@ -146,15 +152,15 @@ fn settle(
     }
 }
 
-fn close_one(partition: &Partition, unclean: &Unclean, now: TimestampMs) {
-    let Some(log) = take(partition) else { return };
+fn close_one(partition: &Partition, unclean: &UncleanDirs, now: TimestampMs) {
+    let Some(log) = detach_log(partition) else { return };
     if !partition.directory().is_offline() {
         finish(partition, log.close_clean(now), unclean);
     }
 }
 
 /// Closes the copy of an unfinished move, and returns its offsets.
-fn close_copy(moving: &Move, unclean: &Unclean, now: TimestampMs) -> Option<Row> {
+fn close_copy(moving: &Move, unclean: &UncleanDirs, now: TimestampMs) -> Option<Row> {
     let name = moving.partition().name();
     let target = moving.target();
     let copy = moving.take_copy()?;
@@ -170,34 +176,34 @@ fn close_copy(moving: &Move, unclean: &Unclean, now: TimestampMs) -> Option<Row>
             partition = %name, %error,
             "failed to close the future replica's log cleanly; it will be recovered at the next start"
         );
-        target.judge(name, &error);
+        target.handle_log_error(name, &error);
         unclean.0.lock().push(Arc::clone(target));
     }
 
     Some((Arc::clone(target), (name.topic.to_string(), name.partition), start, end, high_watermark))
 }
 
-fn finish(partition: &Partition, closed: Result<(), LogError>, unclean: &Unclean) {
+fn finish(partition: &Partition, closed: Result<(), LogError>, unclean: &UncleanDirs) {
     if let Err(error) = closed {
-        unclean.note(partition, &error);
+        unclean.record_failure(partition, &error);
     }
 }
 
 /// Directories with unflushed data, which must not be marked as clean.
 #[derive(Default)]
-struct Unclean(Mutex<Vec<Arc<LogDirectory>>>);
+struct UncleanDirs(Mutex<Vec<Arc<LogDirectory>>>);
 
-impl Unclean {
-    fn note(&self, partition: &Partition, error: &LogError) {
+impl UncleanDirs {
+    fn record_failure(&self, partition: &Partition, error: &LogError) {
         warn!(
             partition = %partition.name(), %error,
             "failed to close the log cleanly; it will be recovered at the next start"
         );
-        partition.judge(error);
+        partition.handle_log_error(error);
         self.0.lock().push(partition.directory());
     }
 
-    fn has(&self, directory: &Arc<LogDirectory>) -> bool {
+    fn contains(&self, directory: &Arc<LogDirectory>) -> bool {
         self.0.lock().iter().any(|other| Arc::ptr_eq(other, directory))
     }
 }
@@ -206,12 +212,12 @@ impl Unclean {
 type Row = (Arc<LogDirectory>, (String, i32), Offset, Offset, Offset);
 
 /// The partitions' offsets at shutdown, for the checkpoints.
-struct Closed {
+struct FinalOffsets {
     rows: Vec<Row>,
 }
 
-impl Closed {
-    fn before(all: &[Arc<Partition>]) -> Self {
+impl FinalOffsets {
+    fn capture(all: &[Arc<Partition>]) -> Self {
         let row = |partition: &Arc<Partition>| {
             let name = partition.name();
             (

@@ -29,17 +29,17 @@ impl ReplicaManager {
         name: &TopicPartition,
         now: TimestampMs,
     ) -> bool {
-        match log.rename_for_delete(&partition_dir::unique()) {
+        match log.rename_for_delete(&partition_dir::unique_suffix()) {
             Ok(path) => {
                 debug!(partition = %name, path = %path.display(), "log deleted");
                 self.remove_later(log, now);
                 true
             }
             Err(error) if error.is_no_space() => {
-                log.delete().inspect_err(|error| directory.judge(name, error)).is_ok()
+                log.delete().inspect_err(|error| directory.handle_log_error(name, error)).is_ok()
             }
             Err(error) => {
-                directory.judge(name, &error);
+                directory.handle_log_error(name, &error);
                 false
             }
         }

@@ -3,44 +3,44 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_log::{Log, LogError, Offset, Opening, TimestampMs};
+use ottla_log::{Log, LogError, LogOpenOptions, Offset, TimestampMs};
 use ottla_quorum::image::{MetadataImage, PartitionImage};
 use ottla_wire::Uuid;
 use parking_lot::RwLock;
 use tracing::error;
 
 use super::ReplicaManager;
-use super::alter_log_dirs::{self, Moves, Resumed};
-use super::assignment::{counts, counts_elsewhere, leadership, topic_config};
+use super::alter_log_dirs::{self, Moves, ResumableCopy};
+use super::assignment::{is_electable, is_in_sync_in_assigned_dir, leadership, topic_config};
 use super::checkpoints::CheckpointFiles;
 use super::placement::cordon;
 use crate::config::{Config, TopicConfig};
 use crate::configuration::current_config;
-use crate::partition::directory::found::{Found, Noted};
+use crate::partition::directory::found::{CheckpointedState, DirectoryScan};
 use crate::partition::directory::partition_dir;
 use crate::partition::in_parallel::in_parallel;
 use crate::partition::{BrokerContext, Leadership, LogDirectory, Partition, TopicPartition};
 use crate::quota::ReplicationQuotas;
 
 /// The log directory and the log of a future replica.
-type Copy = (Arc<LogDirectory>, Box<Log>);
+type FutureLog = (Arc<LogDirectory>, Box<Log>);
 
 /// One log to open.
-struct Job {
+struct LoadJob {
     name: TopicPartition,
     topic_id: Uuid,
     directory: Arc<LogDirectory>,
     topic: TopicConfig,
     /// `None` if the partition must be created.
-    noted: Option<Noted>,
+    checkpointed: Option<CheckpointedState>,
     restored: Option<(Offset, Offset)>,
     /// The future replica of an interrupted move.
-    copy: Option<Resumed>,
+    copy: Option<ResumableCopy>,
     leadership: Leadership,
 }
 
-enum Opened {
-    Partition(Arc<Partition>, Option<Copy>),
+enum LoadOutcome {
+    Partition(Arc<Partition>, Option<FutureLog>),
     /// The disk is too full to create the partition. That is retried later.
     NoSpaceForNew,
     NoSpace(LogError),
@@ -84,45 +84,45 @@ impl ReplicaManager {
         now: TimestampMs,
     ) -> Result<Arc<Self>, LogError> {
         let effective_config = current_config(&config, image);
-        context.quotas.limit(&effective_config.replication);
+        context.quotas.configure(&effective_config.replication);
         cordon(&directories, &effective_config);
 
-        let mut scans = look_into(&directories);
-        let jobs = jobs(&config, &directories, &mut scans, image);
-        let is_new = |job: &&Job| job.noted.is_none();
+        let mut scans = scan_directories(&directories);
+        let jobs = plan_load_jobs(&config, &directories, &mut scans, image);
+        let is_new = |job: &&LoadJob| job.checkpointed.is_none();
         let created: Vec<_> =
             jobs.iter().filter(is_new).map(|job| (Arc::clone(&job.directory), job.name.clone())).collect();
 
         // Do this first, because a new partition may need the path of an older topic with the same name.
-        scans.iter_mut().for_each(Found::set_strays_aside);
+        scans.iter_mut().for_each(DirectoryScan::rename_strays);
 
         let per_directory = usize::try_from(effective_config.log.recovery_threads).unwrap_or(1).max(1);
-        let threads = if context.is_one_thread { 1 } else { per_directory * directories.len() };
+        let threads = if context.is_single_threaded { 1 } else { per_directory * directories.len() };
         let (opened, lacks_space) = open_all(jobs, threads, &context, now)?;
 
-        let partitions = Self::with(context, config, directories, scans);
+        let partitions = Self::from_scans(context, config, directories, scans);
         if lacks_space {
-            partitions.shortage.note();
+            partitions.shortage.record_missing();
         }
         for (partition, copy) in opened {
-            partitions.take_in(partition, copy, image);
+            partitions.host_loaded(partition, copy, image);
         }
 
         for (directory, name) in &created {
-            partitions.forget_older(directory, name);
+            partitions.remove_stale_checkpoints(directory, name);
         }
-        partitions.note_recoveries();
+        partitions.checkpoint_recovered_logs();
         Ok(Arc::new(partitions))
     }
 
     /// Creates a manager for the scanned directories that hosts no partitions yet.
-    fn with(
+    fn from_scans(
         context: Arc<BrokerContext>,
         config: Arc<Config>,
         directories: Vec<Arc<LogDirectory>>,
-        mut scans: Vec<Found>,
+        mut scans: Vec<DirectoryScan>,
     ) -> Self {
-        let left = scans.iter_mut().flat_map(Found::take_left).collect();
+        let left = scans.iter_mut().flat_map(DirectoryScan::take_preserved).collect();
         let checkpoints = scans.into_iter().map(|scan| (scan.directory, scan.checkpoints)).collect();
         Self {
             config,
@@ -135,15 +135,15 @@ impl ReplicaManager {
             deleted: Default::default(),
             shortage: Default::default(),
             new: Default::default(),
-            moves: Moves::leaving(left),
+            moves: Moves::with_preserved(left),
             misplaced: Default::default(),
         }
     }
 
-    fn take_in(&self, partition: Arc<Partition>, copy: Option<Copy>, image: &MetadataImage) {
+    fn host_loaded(&self, partition: Arc<Partition>, copy: Option<FutureLog>, image: &MetadataImage) {
         let name = partition.name();
         let state = image.partition(&name.topic, name.partition);
-        partition.directory().took();
+        partition.directory().increment_hosted();
         self.insert(Arc::clone(&partition), state.map(|state| &**state));
         if let Some(copy) = copy {
             self.moves.resume(image, self.config.node_id, &partition, copy);
@@ -152,20 +152,20 @@ impl ReplicaManager {
 }
 
 /// Scans the online directories, and takes unreadable ones offline.
-fn look_into(directories: &[Arc<LogDirectory>]) -> Vec<Found> {
+fn scan_directories(directories: &[Arc<LogDirectory>]) -> Vec<DirectoryScan> {
     let scan = |directory: &Arc<LogDirectory>| {
-        Found::look(directory).inspect_err(|error| directory.fence(&error.to_string())).ok()
+        DirectoryScan::scan(directory).inspect_err(|error| directory.fence(&error.to_string())).ok()
     };
     directories.iter().filter(|directory| !directory.is_offline()).filter_map(scan).collect()
 }
 
 /// Lists the logs to open or create, with their directories.
-fn jobs(
+fn plan_load_jobs(
     config: &Arc<Config>,
     directories: &[Arc<LogDirectory>],
-    scans: &mut [Found],
+    scans: &mut [DirectoryScan],
     image: &MetadataImage,
-) -> Vec<Job> {
+) -> Vec<LoadJob> {
     let mut jobs = Vec::new();
     for topic in image.topics.iter() {
         let resolved = topic_config(config, image, &topic.name);
@@ -176,34 +176,25 @@ fn jobs(
 
             let name = TopicPartition::new(topic.name.clone(), *index);
             let all_online = !directories.iter().any(|directory| directory.is_offline());
-            let place = find_place(scans, &name, topic.id, state, config.node_id, all_online);
+            let place = locate_partition(scans, &name, topic.id, state, config.node_id, all_online);
             let Some((place, checkpointed, copy)) = place else {
                 error!(partition = %name, "partition is offline because its log directory is offline (see \
                      docs/operations/disks.md#recover-from-a-failed-disk)");
                 // With no directory offline, the disk was replaced. The copy of an unfinished move must then
                 // become a stray, or it would block creating the replica after another one is elected.
                 if directories.iter().any(|directory| directory.is_offline()) {
-                    scans.iter_mut().for_each(|scan| scan.leave(&name));
+                    scans.iter_mut().for_each(|scan| scan.preserve_copies(&name));
                 }
                 continue;
             };
 
-            place.will_open();
+            place.record_log_found();
             let leadership = leadership(config, (*index, state), &resolved);
             let restored = ottla_backup::state::restored_offsets(image, &topic.name, *index);
             let directory = place;
             let topic_id = topic.id;
             let topic = resolved.clone();
-            jobs.push(Job {
-                name,
-                topic_id,
-                directory,
-                topic,
-                noted: checkpointed,
-                restored,
-                copy,
-                leadership,
-            });
+            jobs.push(LoadJob { name, topic_id, directory, topic, checkpointed, restored, copy, leadership });
         }
     }
     jobs
@@ -211,21 +202,21 @@ fn jobs(
 
 /// Finds a partition's directory, checkpointed state and future replica. A missing partition goes in its
 /// assigned directory, or else the emptiest one. Returns `None` if it may be in an unreadable directory.
-fn find_place(
-    found: &mut [Found],
+fn locate_partition(
+    found: &mut [DirectoryScan],
     name: &TopicPartition,
     topic_id: Uuid,
     state: &PartitionImage,
     node_id: i32,
     all_online: bool,
-) -> Option<(Arc<LogDirectory>, Option<Noted>, Option<Resumed>)> {
+) -> Option<(Arc<LogDirectory>, Option<CheckpointedState>, Option<ResumableCopy>)> {
     let assigned = state.directory_of(node_id);
-    if let Some(at) = alter_log_dirs::current(found, name, topic_id, assigned, all_online) {
-        let copy = alter_log_dirs::resumed(found, name, topic_id, at, assigned);
+    if let Some(at) = alter_log_dirs::claim_current_log(found, name, topic_id, assigned, all_online) {
+        let copy = alter_log_dirs::claim_resumable_copy(found, name, topic_id, at, assigned);
         let found = found.get(at)?;
         return Some((
             Arc::clone(&found.directory),
-            Some(found.noted(name, state.replicas.len() == 1)),
+            Some(found.checkpointed_state(name, state.replicas.len() == 1)),
             copy,
         ));
     }
@@ -233,22 +224,22 @@ fn find_place(
     // The log may not be in its assigned directory, if a move is in progress or its cancellation has not
     // reached the controller.
     let has_copy = || found.iter().any(|scan| scan.has_copy(name, topic_id));
-    if !all_online && (counts(state, node_id) || has_copy()) {
+    if !all_online && (is_electable(state, node_id) || has_copy()) {
         return None;
     }
 
     let assigned_dir = found.iter().find(|scan| Some(scan.directory.id()) == assigned);
-    let may_be_lost = !all_online || counts_elsewhere(state, node_id);
+    let may_be_lost = !all_online || is_in_sync_in_assigned_dir(state, node_id);
     let emptiest = || found.iter().min_by_key(|scan| (scan.directory.is_cordoned(), scan.len()));
     let place = assigned_dir.or_else(|| if may_be_lost { None } else { emptiest() })?;
     Some((Arc::clone(&place.directory), None, None))
 }
 
-type OpenedPartition = (Arc<Partition>, Option<Copy>);
+type OpenedPartition = (Arc<Partition>, Option<FutureLog>);
 
 /// Runs all jobs. Also returns whether a full disk prevented creating any partition.
 fn open_all(
-    jobs: Vec<Job>,
+    jobs: Vec<LoadJob>,
     threads: usize,
     context: &Arc<BrokerContext>,
     now: TimestampMs,
@@ -257,27 +248,27 @@ fn open_all(
     let mut lacks_space = false;
     for outcome in in_parallel(jobs, threads, |job| job.run(context, now)).into_iter().flatten() {
         match outcome {
-            Opened::Partition(partition, copy) => opened.push((partition, copy)),
-            Opened::NoSpaceForNew => lacks_space = true,
-            Opened::NoSpace(error) => return Err(error),
+            LoadOutcome::Partition(partition, copy) => opened.push((partition, copy)),
+            LoadOutcome::NoSpaceForNew => lacks_space = true,
+            LoadOutcome::NoSpace(error) => return Err(error),
         }
     }
     Ok((opened, lacks_space))
 }
 
-impl Job {
+impl LoadJob {
     /// Opens the log. Returns `None` if its directory has failed.
-    fn run(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<Opened> {
+    fn run(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<LoadOutcome> {
         let directory = Arc::clone(&self.directory);
         let opened = if directory.is_offline() { None } else { self.open(context, now) };
-        directory.has_opened();
+        directory.record_log_opened();
         opened
     }
 
-    fn open(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<Opened> {
-        let Self { name, topic_id, directory, topic, noted: checkpointed, restored, copy, leadership } = self;
+    fn open(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<LoadOutcome> {
+        let Self { name, topic_id, directory, topic, checkpointed, restored, copy, leadership } = self;
         let is_new = checkpointed.is_none();
-        let Noted { opening, high_watermark } = checkpointed.unwrap_or_default();
+        let CheckpointedState { opening, high_watermark } = checkpointed.unwrap_or_default();
         let config = topic.log.clone();
 
         let opened = match is_new {
@@ -287,7 +278,7 @@ impl Job {
                 &name,
                 topic_id,
                 topic.log,
-                Opening { restored, ..opening },
+                LogOpenOptions { restored, ..opening },
                 now,
             ),
         };
@@ -298,12 +289,12 @@ impl Job {
                 let at = high_watermark;
                 let context = Arc::clone(context);
                 let partition = Partition::new(name, topic_id, directory, context, log, leadership, at);
-                Some(Opened::Partition(partition, copy))
+                Some(LoadOutcome::Partition(partition, copy))
             }
             Err(error) if error.is_no_space() => {
                 error!(partition = %name, %error, "failed to open partition: the disk is full. \
                      Free space or expand the disk (see docs/operations/disks.md)");
-                Some(if is_new { Opened::NoSpaceForNew } else { Opened::NoSpace(error) })
+                Some(if is_new { LoadOutcome::NoSpaceForNew } else { LoadOutcome::NoSpace(error) })
             }
             Err(error) => {
                 if matches!(error, LogError::Corrupt { .. }) {

@@ -33,7 +33,7 @@ pub(crate) use background_task::BackgroundTask;
 pub use placement::Placement;
 
 #[cfg(test)]
-pub(super) use new_partitions::FEW;
+pub(super) use new_partitions::MAX_EAGER_SYNCS;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ use deferred::DeferredUpdates;
 use deleted::DeletedLogs;
 use new_partitions::NewPartitions;
 use placement::Misplaced;
-use space::Shortage;
+use space::SpaceShortage;
 
 /// The partitions hosted on this broker. Only [`ReplicaManager::apply`] adds and removes them.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ pub struct ReplicaManager {
     changes: ChangeQueues,
     deferred: DeferredUpdates,
     deleted: DeletedLogs,
-    shortage: Shortage,
+    shortage: SpaceShortage,
     new: NewPartitions,
     moves: Moves,
     misplaced: Misplaced,
@@ -98,7 +98,7 @@ impl ReplicaManager {
         hosted
             .values()
             .flat_map(BTreeMap::values)
-            .filter(|partition| partition.lies_in(directory))
+            .filter(|partition| partition.is_stored_in(directory))
             .cloned()
             .collect()
     }
@@ -149,16 +149,16 @@ impl ReplicaManager {
         if was_paused && directory.stalls().state() < before {
             self.all()
                 .iter()
-                .filter(|partition| partition.lies_in(directory))
+                .filter(|partition| partition.is_stored_in(directory))
                 .for_each(|partition| partition.wake_fetches());
         }
     }
 
     /// Cancels moves to offline directories, and wakes all requests that wait on their partitions.
     pub fn directories_failed(&self) {
-        self.forget_impossible_moves();
+        self.cancel_moves_to_offline_dirs();
         for partition in self.all().iter().filter(|partition| partition.directory().is_offline()) {
-            partition.tell_changed();
+            partition.notify_changed();
         }
     }
 }

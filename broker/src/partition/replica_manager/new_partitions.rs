@@ -20,7 +20,7 @@ use super::ReplicaManager;
 use crate::partition::{LogDirectory, Partition};
 
 /// More new partitions than this at once in a log directory are left to the kernel.
-pub(in crate::partition) const FEW: usize = 32;
+pub(in crate::partition) const MAX_EAGER_SYNCS: usize = 32;
 
 /// New partitions whose directory entries are not synced yet.
 #[derive(Debug, Default)]
@@ -28,13 +28,13 @@ pub(super) struct NewPartitions {
     /// By the log directory in which they were created.
     unsynced: Mutex<BTreeMap<PathBuf, Vec<Arc<Partition>>>>,
     /// Wakes the background tasks that sync them.
-    pub(super) noted: watch::Sender<()>,
+    pub(super) added: watch::Sender<()>,
 }
 
 impl NewPartitions {
-    pub(super) fn note(&self, partition: Arc<Partition>) {
+    pub(super) fn add(&self, partition: Arc<Partition>) {
         self.unsynced.lock().entry(partition.directory().path().to_owned()).or_default().push(partition);
-        self.noted.send_replace(());
+        self.added.send_replace(());
     }
 }
 
@@ -43,17 +43,17 @@ impl ReplicaManager {
     /// failure takes the directory offline.
     pub(crate) fn sync_new(&self, directory: &LogDirectory) {
         let new = self.new.unsynced.lock().remove(directory.path()).unwrap_or_default();
-        if new.len() <= FEW {
+        if new.len() <= MAX_EAGER_SYNCS {
             new.iter().for_each(|partition| sync(&partition.directory(), partition));
         }
     }
 }
 
 fn sync(directory: &LogDirectory, partition: &Partition) {
-    let Some(Some(names)) = partition.look(Log::unsynced_names) else { return };
+    let Some(Some(names)) = partition.read_log(Log::unsynced_dir_entries) else { return };
     match names.sync() {
         Ok(()) => {
-            partition.with_log(Log::names_are_synced);
+            partition.with_log(Log::mark_dir_entries_synced);
         }
         // The partition has since been renamed for deletion.
         Err(LogError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {}

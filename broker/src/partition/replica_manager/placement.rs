@@ -9,7 +9,7 @@ use ottla_wire::Uuid;
 use parking_lot::Mutex;
 
 use super::ReplicaManager;
-use super::assignment::{counts, counts_elsewhere, is_named};
+use super::assignment::{is_electable, is_in_sync_in_assigned_dir, is_specific_dir};
 use crate::config::Config;
 use crate::partition::{LogDirectory, Partition, TopicPartition};
 
@@ -24,9 +24,10 @@ pub(super) struct Misplaced(Mutex<BTreeSet<TopicPartition>>);
 impl ReplicaManager {
     /// Whether a partition that is not hosted may be in an unreadable directory. Recreating it elsewhere
     /// would lose its data.
-    pub(super) fn may_lie_offline(&self, name: &TopicPartition, state: &PartitionImage) -> bool {
+    pub(super) fn may_be_in_offline_dir(&self, name: &TopicPartition, state: &PartitionImage) -> bool {
         let any_offline = || self.directories.iter().any(|directory| directory.is_offline());
-        if self.moves.is_left(name) || (any_offline() && counts(state, self.config.node_id)) {
+        if self.moves.has_preserved_copy(name) || (any_offline() && is_electable(state, self.config.node_id))
+        {
             return true;
         }
 
@@ -34,7 +35,7 @@ impl ReplicaManager {
         let online =
             |directory: &Arc<LogDirectory>| !directory.is_offline() && Some(directory.id()) == assigned;
         !self.directories.iter().any(online)
-            && (any_offline() || counts_elsewhere(state, self.config.node_id))
+            && (any_offline() || is_in_sync_in_assigned_dir(state, self.config.node_id))
     }
 
     /// The assigned directory if it is online. Otherwise the one with the fewest partitions, avoiding
@@ -55,9 +56,12 @@ impl ReplicaManager {
     }
 
     /// Records a partition that is assigned to a directory that this broker does not have.
-    pub(super) fn note_place(&self, partition: &Partition, state: Option<&PartitionImage>) {
+    pub(super) fn track_if_misplaced(&self, partition: &Partition, state: Option<&PartitionImage>) {
         let assigned = state.and_then(|state| state.directory_of(self.config.node_id));
-        if self.directories.len() < 2 && is_named(assigned) && assigned != Some(partition.directory().id()) {
+        if self.directories.len() < 2
+            && is_specific_dir(assigned)
+            && assigned != Some(partition.directory().id())
+        {
             self.misplaced.0.lock().insert(partition.name().clone());
         }
     }
@@ -72,7 +76,7 @@ impl ReplicaManager {
         let placement = |partition: &Arc<Partition>| {
             let name = partition.name();
             let assigned = assigned(partition)?;
-            let actual = self.moves.place_of(partition, assigned);
+            let actual = self.moves.directory_to_report(partition, assigned);
             (assigned != actual).then(|| (partition.topic_id(), name.partition, actual))
         };
 

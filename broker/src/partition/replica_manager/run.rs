@@ -20,10 +20,10 @@ impl BackgroundTask {
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => return,
-                () = timer::wait(self.called(), deadline) => {}
+                () = timer::wait(self.notified(), deadline) => {}
             }
 
-            let Some(job) = self.turn(clock::monotonic()) else { continue };
+            let Some(job) = self.next_job(clock::monotonic()) else { continue };
             if tokio::task::spawn_blocking(move || job(clock::now())).await.is_err() {
                 warn!(
                     background_task = self.name,

@@ -16,15 +16,15 @@ const RETENTION_MS: i64 = 2_000;
 
 /// Tracks whether a full disk has prevented creating partitions.
 #[derive(Debug, Default)]
-pub(super) struct Shortage {
+pub(super) struct SpaceShortage {
     missing: AtomicBool,
-    over: Notify,
+    space_available: Notify,
     /// When retention last ran in each full log directory.
-    retained: Mutex<BTreeMap<PathBuf, TimestampMs>>,
+    last_retention: Mutex<BTreeMap<PathBuf, TimestampMs>>,
 }
 
-impl Shortage {
-    pub(super) fn note(&self) {
+impl SpaceShortage {
+    pub(super) fn record_missing(&self) {
         self.missing.store(true, Ordering::Release);
     }
 
@@ -36,34 +36,34 @@ impl Shortage {
 
 impl ReplicaManager {
     /// Whether a full disk has prevented creating partitions.
-    pub fn lack_space(&self) -> bool {
+    pub fn lacks_space(&self) -> bool {
         self.shortage.missing.load(Ordering::Acquire)
     }
 
     /// Waits until there is enough space to call [`ReplicaManager::create_missing`].
     pub async fn space_returned(&self) {
-        self.shortage.over.notified().await;
+        self.shortage.space_available.notified().await;
     }
 
     /// Runs after each free space check. Frees space if it is low, or signals that it is available again.
-    pub(in crate::partition) fn on_space(&self, directory: &LogDirectory, now: TimestampMs) {
+    pub(in crate::partition) fn after_space_check(&self, directory: &LogDirectory, now: TimestampMs) {
         if directory.is_offline() {
             return;
         }
 
-        self.note_cuts_again(directory);
+        self.retry_truncation_checkpoints(directory);
         if directory.file_system().is_low() {
             self.make_room(directory, now);
-        } else if self.lack_space() {
-            self.shortage.over.notify_one();
+        } else if self.lacks_space() {
+            self.shortage.space_available.notify_one();
         }
     }
 
     /// Removes deleted files now instead of after `file.delete.delay.ms`, and runs retention more often.
     fn make_room(&self, directory: &LogDirectory, now: TimestampMs) {
-        let last = self.shortage.retained.lock().get(directory.path()).copied().unwrap_or_default();
+        let last = self.shortage.last_retention.lock().get(directory.path()).copied().unwrap_or_default();
         if now.0.saturating_sub(last.0) >= RETENTION_MS {
-            self.shortage.retained.lock().insert(directory.path().to_owned(), now);
+            self.shortage.last_retention.lock().insert(directory.path().to_owned(), now);
             self.retain_in(directory, now);
         }
 

@@ -6,7 +6,7 @@ use ottla_log::{Log, LogError, TimestampMs};
 use tracing::{info, warn};
 
 use super::ReplicaManager;
-use super::checkpoints::Kind;
+use super::checkpoints::CheckpointKind;
 use crate::partition::due::PeriodicTask;
 use crate::partition::{LogDirectory, Partition};
 
@@ -41,7 +41,7 @@ impl ReplicaManager {
 
                 // Segments under a retention hold are deleted only when space is low, so skip the delete
                 // delay, during which the disk could fill up.
-                let is_held = partition.look(|log| log.config().held_below_epoch.is_some()) == Some(true);
+                let is_held = partition.read_log(|log| log.config().held_below_epoch.is_some()) == Some(true);
                 if is_held && directory.file_system().is_mostly_full() {
                     partition.purge_files(TimestampMs(i64::MAX))?;
                 }
@@ -53,7 +53,7 @@ impl ReplicaManager {
     /// Flushes the logs that have reached `flush.ms` or `flush.messages`.
     pub fn flush_due(&self, directory: &LogDirectory, now: TimestampMs) {
         visit(self.hosted_in(directory), "flush", |partition| {
-            match partition.look(|log| log.should_flush(now)) {
+            match partition.read_log(|log| log.should_flush(now)) {
                 Some(true) => partition.flush(now),
                 _ => Ok(()),
             }
@@ -65,12 +65,12 @@ impl ReplicaManager {
         let due = self.context.due.take_in(directory, PeriodicTask::ResumePoint);
         for (index, batch) in due.chunks(RESUME_POINTS_PER_CHECKPOINT).enumerate() {
             if index > 0 {
-                drop(self.checkpoint_in(directory, Kind::RecoveryPoint));
+                drop(self.checkpoint_in(directory, CheckpointKind::RecoveryPoint));
             }
             visit(batch.iter().cloned(), "resume point", |partition| write_resume_point(partition, now));
         }
 
-        drop(self.checkpoint_in(directory, Kind::RecoveryPoint));
+        drop(self.checkpoint_in(directory, CheckpointKind::RecoveryPoint));
     }
 
     pub(in crate::partition) fn purge_files(&self, directory: &LogDirectory, now: TimestampMs) {
@@ -117,7 +117,7 @@ fn visit(
         if let Err(error) = work(&partition) {
             warn!(partition = %partition.name(), task, %error, "background task failed on the \
                 partition's log; check the disk's health and free space");
-            partition.judge(&error);
+            partition.handle_log_error(&error);
         }
     }
 }

@@ -115,7 +115,7 @@ fn many_creations_on_one_of_several_disks_do_not_pause_the_metadata() {
     let topic_id = Uuid::from_bytes([9; 16]);
     fixture.image.apply(&TopicRecord { name: "a".into(), topic_id, ..Default::default() }.into()).unwrap();
     for index in 0..100 {
-        fixture.image.apply(&PartitionRecord { topic_id, ..led(index) }.into()).unwrap();
+        fixture.image.apply(&PartitionRecord { topic_id, ..led_partition(index) }.into()).unwrap();
     }
     // The last creation keeps the queue from draining.
     fixture.image.apply(&PartitionChangeRecord { partition_id: 0, ..assign(NODE) }.into()).unwrap();

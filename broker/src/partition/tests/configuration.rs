@@ -8,8 +8,8 @@ use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_log::disk::{Disk, DiskFile, DiskTree, OpenMode, Space, StdDisk};
-use ottla_log::{Origin, TimestampMs};
+use ottla_log::disk::{Disk, DiskFile, DiskSpace, DiskTree, OpenMode, StdDisk};
+use ottla_log::{AppendOrigin, TimestampMs};
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{MetadataImage, resource_type};
 use ottla_wire::batch::{BatchBuilder, Record};
@@ -48,7 +48,7 @@ fn image(partitions: i32, replicas: &[i32]) -> MetadataImage {
     image
 }
 
-fn set(resource_type: i8, name: &str, key: &str, value: &str) -> MetadataRecord {
+fn config_record(resource_type: i8, name: &str, key: &str, value: &str) -> MetadataRecord {
     let resource_name = Str::from(name);
     let name = Str::from(key);
     let value = Some(Str::from(value));
@@ -70,7 +70,7 @@ fn load(
 fn append(partitions: &ReplicaManager, acks: RequiredAcks) -> ErrorCode {
     let mut builder = BatchBuilder::new(0);
     builder.push(Record { value: Some(Bytes::from("x")), ..Default::default() });
-    let appended = partitions.find("t", 0).unwrap().append(builder.build(), Origin::Client, acks, NOW);
+    let appended = partitions.find("t", 0).unwrap().append(builder.build(), AppendOrigin::Client, acks, NOW);
     appended.map_or_else(|error| error.code(), |_| ErrorCode::None)
 }
 
@@ -90,10 +90,10 @@ fn acks_all_needs_as_many_replicas_in_sync_as_configured() {
         (&[][..], base.clone(), ErrorCode::None),
         (&node, base.clone(), ErrorCode::NotEnoughReplicas),
         (&node, image(1, &[1]), ErrorCode::None),
-        (&[], with(set(resource_type::TOPIC, "t", KEY, "2")), ErrorCode::NotEnoughReplicas),
-        (&node, with(set(resource_type::TOPIC, "t", KEY, "1")), ErrorCode::None),
-        (&[], with(set(resource_type::BROKER, "", KEY, "2")), ErrorCode::NotEnoughReplicas),
-        (&[], with(set(resource_type::BROKER, "1", KEY, "2")), ErrorCode::NotEnoughReplicas),
+        (&[], with(config_record(resource_type::TOPIC, "t", KEY, "2")), ErrorCode::NotEnoughReplicas),
+        (&node, with(config_record(resource_type::TOPIC, "t", KEY, "1")), ErrorCode::None),
+        (&[], with(config_record(resource_type::BROKER, "", KEY, "2")), ErrorCode::NotEnoughReplicas),
+        (&[], with(config_record(resource_type::BROKER, "1", KEY, "2")), ErrorCode::NotEnoughReplicas),
     ] {
         let (_dir, partitions) = load(settings, &image, Arc::new(StdDisk));
         assert_eq!(append(&partitions, RequiredAcks::All), expected, "{settings:?}");
@@ -108,7 +108,7 @@ fn min_insync_replicas_is_dynamic() {
     assert_eq!(append(&partitions, RequiredAcks::All), ErrorCode::None);
 
     let mut new = old.clone();
-    new.apply(&set(resource_type::BROKER, "", "min.insync.replicas", "2")).unwrap();
+    new.apply(&config_record(resource_type::BROKER, "", "min.insync.replicas", "2")).unwrap();
     partitions.apply(&old, &new, NOW);
     assert_eq!(append(&partitions, RequiredAcks::All), ErrorCode::NotEnoughReplicas);
 }
@@ -116,23 +116,23 @@ fn min_insync_replicas_is_dynamic() {
 /// A disk that records the threads that create directories. Each blocks until `wanted` threads have arrived,
 /// or until a timeout.
 #[derive(Debug)]
-struct Crowd {
+struct BarrierDisk {
     wanted: usize,
     threads: Mutex<HashSet<ThreadId>>,
-    more: Condvar,
+    arrived: Condvar,
 }
 
-impl Crowd {
+impl BarrierDisk {
     fn wait(&self) {
         let mut threads = self.threads.lock();
         threads.insert(std::thread::current().id());
-        self.more.notify_all();
+        self.arrived.notify_all();
         let until = Instant::now() + Duration::from_millis(200);
-        while threads.len() < self.wanted && !self.more.wait_until(&mut threads, until).timed_out() {}
+        while threads.len() < self.wanted && !self.arrived.wait_until(&mut threads, until).timed_out() {}
     }
 }
 
-impl Disk for Crowd {
+impl Disk for BarrierDisk {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.wait();
         StdDisk.create_dir_all(dir)
@@ -170,7 +170,7 @@ impl Disk for Crowd {
         StdDisk.tree(dir)
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
         StdDisk.space(dir)
     }
 
@@ -187,7 +187,7 @@ impl Disk for Crowd {
 fn logs_are_opened_by_as_many_threads_as_configured() {
     const KEY: &str = "num.recovery.threads.per.data.dir";
     let threads = |settings: &[(&str, &str)], image: &MetadataImage| {
-        let disk = Arc::new(Crowd { wanted: 8, threads: Mutex::default(), more: Condvar::new() });
+        let disk = Arc::new(BarrierDisk { wanted: 8, threads: Mutex::default(), arrived: Condvar::new() });
         let (_dir, partitions) = load(settings, image, Arc::clone(&disk) as Arc<dyn Disk>);
         assert_eq!(partitions.all().len(), 8);
         disk.threads.lock().len()
@@ -198,7 +198,7 @@ fn logs_are_opened_by_as_many_threads_as_configured() {
     assert_eq!(threads(&[(KEY, "1")], &image), 1);
     assert_eq!(threads(&[(KEY, "5")], &image), 5);
 
-    image.apply(&set(resource_type::BROKER, "", KEY, "4")).unwrap();
+    image.apply(&config_record(resource_type::BROKER, "", KEY, "4")).unwrap();
     assert_eq!(threads(&[], &image), 4, "the dynamic value applies");
 }
 

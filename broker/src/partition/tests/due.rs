@@ -28,7 +28,8 @@ fn the_isr_is_checked_for_as_long_as_a_follower_is_behind() {
         let offset = Offset(end);
         let log_start = Offset(0);
         let at = clock::monotonic();
-        partition.follower_fetched(&FollowerFetch { replica: 2, broker_epoch: 1, offset, log_start, at }, -1);
+        partition
+            .record_follower_fetch(&FollowerFetch { replica: 2, broker_epoch: 1, offset, log_start, at }, -1);
         fixture.partitions.shrink_isrs();
         assert!(due(&fixture, PeriodicTask::IsrCheck).is_empty());
         append(&partition, 1).unwrap();

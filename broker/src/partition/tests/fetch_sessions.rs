@@ -2,14 +2,14 @@
 //! records wake the long poll. The cluster simulation checks the same for followers.
 
 use futures::FutureExt as _;
-use ottla_common::fault_injection::{Invariant, breaking};
+use ottla_common::fault_injection::{Invariant, with_disabled};
 use ottla_common::transaction::Marker;
 use ottla_testkit::Rng;
 use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 
 use super::*;
-use crate::fetch_session::{PartitionKey, Sessions};
+use crate::fetch_session::{FetchSessionCache, PartitionKey};
 use crate::replication::test_support::ServedFetch;
 
 const FOLLOWER: i32 = 2;
@@ -20,7 +20,7 @@ struct Scenario {
     rng: Rng,
     /// The transactional producer, which changes with each transaction, and its next sequence.
     producer: (i64, i32),
-    sessions: Sessions,
+    sessions: FetchSessionCache,
     request: FetchRequest,
 }
 
@@ -36,7 +36,7 @@ impl Scenario {
 
         let request =
             FetchRequest { min_bytes: 1, session_epoch: 0, topics: from(0, 0), ..Default::default() };
-        Self { fixture, partition, rng, producer: (0, 0), sessions: Sessions::new(1, seed), request }
+        Self { fixture, partition, rng, producer: (0, 0), sessions: FetchSessionCache::new(1, seed), request }
     }
 
     fn change(&mut self) {
@@ -49,7 +49,7 @@ impl Scenario {
             1 => {
                 let mut batch = BatchBuilder::new(0).producer(producer_id, 0, sequence).transactional(true);
                 batch.push(Record { timestamp: now.0, ..Record::default() });
-                partition.append(batch.build(), Origin::Client, RequiredAcks::Leader, now).unwrap();
+                partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::Leader, now).unwrap();
                 self.producer.1 += 1;
             }
             2..=4 if sequence > 0 => {
@@ -71,7 +71,7 @@ impl Scenario {
                 let log_start = partition.log_start_offset();
                 let replica = FOLLOWER;
                 let broker_epoch = NO_BROKER_EPOCH;
-                partition.follower_fetched(
+                partition.record_follower_fetch(
                     &FollowerFetch { replica, broker_epoch, offset, log_start, at: Millis(0) },
                     -1,
                 );
@@ -134,14 +134,14 @@ fn run() -> Result<(), String> {
 #[test]
 fn a_consumers_session_misses_no_change_and_no_wakeup() {
     assert_eq!(run(), Ok(()));
-    assert!(breaking(Invariant::WakeFetchSessions, run).unwrap_err().contains("not woken"));
-    assert!(breaking(Invariant::MarkFetchSessions, run).unwrap_err().contains("skips"));
+    assert!(with_disabled(Invariant::WakeFetchSessions, run).unwrap_err().contains("not woken"));
+    assert!(with_disabled(Invariant::MarkFetchSessions, run).unwrap_err().contains("skips"));
 }
 
 /// A follower that sends its fetches with or without a session.
 struct FollowerClient {
     partition: Arc<Partition>,
-    sessions: Sessions,
+    sessions: FetchSessionCache,
     request: FetchRequest,
 }
 
@@ -149,7 +149,7 @@ impl FollowerClient {
     fn new(partition: &Arc<Partition>, id: i32, session_epoch: i32) -> Self {
         let mut request = FetchRequest { min_bytes: 1, session_epoch, ..Default::default() };
         request.replica_state.replica_id = id;
-        Self { partition: Arc::clone(partition), sessions: Sessions::new(1, 0), request }
+        Self { partition: Arc::clone(partition), sessions: FetchSessionCache::new(1, 0), request }
     }
 
     /// Runs `meanwhile` during the long poll. Returns whether the response comes before the deadline.

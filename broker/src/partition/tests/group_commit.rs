@@ -72,7 +72,7 @@ async fn a_follower_starts_a_concurrent_round_when_syncs_are_slow() {
     });
 
     follower.join().unwrap();
-    assert_eq!(partitions[1].look(ottla_log::Log::recovery_point), Some(Offset(1)));
+    assert_eq!(partitions[1].read_log(ottla_log::Log::recovery_point), Some(Offset(1)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,7 +111,7 @@ fn a_moved_partition_is_flushed_in_its_current_directory() {
         let ends = elsewhere.iter().map(|partition| partition.log_end_offset()).collect::<Vec<_>>();
         other.flush_together(partitions.clone());
         for (partition, end) in elsewhere.iter().zip(ends) {
-            assert_eq!(partition.look(ottla_log::Log::recovery_point), Some(end), "seed {seed}");
+            assert_eq!(partition.read_log(ottla_log::Log::recovery_point), Some(end), "seed {seed}");
         }
     }
 
@@ -125,16 +125,16 @@ fn a_moved_partition_is_flushed_in_its_current_directory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn acknowledged_records_survive_power_loss() {
-    survives_whoever_flushed_it(Duration::ZERO).await;
+    assert_acked_records_survive(Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn acknowledged_records_survive_power_loss_with_concurrent_rounds() {
-    survives_whoever_flushed_it(Duration::from_millis(4)).await;
+    assert_acked_records_survive(Duration::from_millis(4)).await;
 }
 
 /// Runs leader appends, follower flushes and periodic flushes concurrently, then cuts the power.
-async fn survives_whoever_flushed_it(sync_time: Duration) {
+async fn assert_acked_records_survive(sync_time: Duration) {
     let mut fixture = Fixture::new(2, &[DURABLE]);
     fixture.disks.iter().for_each(|disk| disk.set_sync_time(sync_time));
     let partitions = create(&mut fixture, 6);
@@ -184,8 +184,8 @@ async fn a_single_replica_reports_no_latest_offset_until_its_recovered_log_is_fl
 
     fixture.reload();
     let partition = fixture.partitions.find("t", 0).unwrap();
-    assert_eq!((partition.high_watermark(), partition.is_settled()), (Offset(0), false));
+    assert_eq!((partition.high_watermark(), partition.is_high_watermark_current()), (Offset(0), false));
 
     partition.flush(clock::now()).unwrap();
-    assert_eq!((partition.high_watermark(), partition.is_settled()), (Offset(3), true));
+    assert_eq!((partition.high_watermark(), partition.is_high_watermark_current()), (Offset(3), true));
 }

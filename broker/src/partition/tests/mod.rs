@@ -19,7 +19,7 @@ use ottla_common::clock::{self, Millis};
 use ottla_log::checkpoint::{CleanShutdown, LEADER_EPOCH, PartitionMetadata};
 use ottla_log::disk::{Disk, StdDisk};
 use ottla_log::testing::FaultyDisk;
-use ottla_log::{Appended, LeaderEpoch, Offset, Origin};
+use ottla_log::{AppendOrigin, LeaderEpoch, LogAppendInfo, Offset};
 use ottla_quorum::MetadataImage;
 use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::records::metadata::{PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
@@ -78,7 +78,7 @@ impl Fixture {
     /// Adds a partition that this node leads with epoch 0.
     fn create(&mut self, index: i32) -> Arc<Partition> {
         let old = self.image.clone();
-        self.image.apply(&led(index).into()).unwrap();
+        self.image.apply(&led_partition(index).into()).unwrap();
         self.partitions.apply(&old, &self.image, clock::now());
         self.partitions.find("t", index).unwrap()
     }
@@ -102,7 +102,7 @@ impl Fixture {
         let topic_id = Uuid::from_bytes([8; 16]);
         self.image.apply(&RemoveTopicRecord { topic_id: TOPIC, ..Default::default() }.into()).unwrap();
         self.image.apply(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
-        self.image.apply(&PartitionRecord { topic_id, ..led(0) }.into()).unwrap();
+        self.image.apply(&PartitionRecord { topic_id, ..led_partition(0) }.into()).unwrap();
         self.partitions.apply(&old, &self.image, clock::now());
     }
 
@@ -120,7 +120,7 @@ impl Fixture {
 }
 
 /// A partition whose only replica is on this node.
-fn led(partition_id: i32) -> PartitionRecord {
+fn led_partition(partition_id: i32) -> PartitionRecord {
     let replicas = vec![NODE];
     let isr = vec![NODE];
     PartitionRecord {
@@ -134,13 +134,13 @@ fn led(partition_id: i32) -> PartitionRecord {
     }
 }
 
-fn append(partition: &Arc<Partition>, records: usize) -> Result<Appended, ProduceError> {
+fn append(partition: &Arc<Partition>, records: usize) -> Result<LogAppendInfo, ProduceError> {
     let now = clock::now();
     let mut batch = BatchBuilder::new(0);
     for _ in 0..records {
         batch.push(Record { timestamp: now.0, value: Some(Bytes::from_static(b"x")), ..Record::default() });
     }
-    partition.append(batch.build(), Origin::Client, RequiredAcks::All, now)
+    partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::All, now)
 }
 
 fn is_clean(path: &Path) -> bool {
@@ -288,7 +288,7 @@ fn new_partitions_survive_power_loss_once_synced() {
         kept
     };
 
-    let many = i32::try_from(replica_manager::FEW).unwrap() + 3;
+    let many = i32::try_from(replica_manager::MAX_EAGER_SYNCS).unwrap() + 3;
     for seed in 0..10 {
         assert_eq!(survivors(3, true, seed), 3, "seed {seed}");
         survivors(many, true, seed);
@@ -382,7 +382,7 @@ fn a_full_disk_rejects_client_writes_only_in_its_directory() {
         fixture.directories.iter().position(|directory| Arc::ptr_eq(directory, &full.directory())).unwrap();
     let space = |left| {
         fixture.disks[at].set_space_left(left);
-        fixture.directories.iter().for_each(|directory| directory.file_system().look());
+        fixture.directories.iter().for_each(|directory| directory.file_system().check_space());
     };
 
     space(Some(900_000));
@@ -396,7 +396,7 @@ fn a_full_disk_rejects_client_writes_only_in_its_directory() {
     let commit = |partition: &Arc<Partition>| {
         let mut batch = BatchBuilder::new(0);
         batch.push(Record { timestamp: clock::now().0, value: Some(Bytes::new()), ..Record::default() });
-        partition.append(batch.build(), Origin::Coordinator, RequiredAcks::All, clock::now())
+        partition.append(batch.build(), AppendOrigin::Coordinator, RequiredAcks::All, clock::now())
     };
     commit(&full).unwrap();
     space(Some(400_000));
@@ -409,7 +409,7 @@ fn a_full_disk_rejects_client_writes_only_in_its_directory() {
     assert!(!full.directory().is_offline());
 
     fixture.disks[at].set_space_left(None);
-    fixture.directories[at].file_system().look();
+    fixture.directories[at].file_system().check_space();
     append(&full, 1).unwrap();
 }
 
@@ -421,7 +421,7 @@ fn later_batches_are_rejected_until_a_rejected_one_is_resent() {
     let send = |sequence: i32| {
         let mut batch = BatchBuilder::new(0).producer(7, 0, sequence);
         batch.push(Record { timestamp: clock::now().0, value: Some(Bytes::new()), ..Record::default() });
-        let sent = partition.append(batch.build(), Origin::Client, RequiredAcks::All, clock::now());
+        let sent = partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::All, clock::now());
         sent.map(|appended| appended.base_offset).map_err(|error| error.code())
     };
 
@@ -440,14 +440,14 @@ async fn partition_creation_resumes_when_space_is_freed() {
     let mut fixture = Fixture::new(1, &[("ottla.disk.reserve.bytes", "1000000")]);
     fixture.disks[0].set_space_left(Some(0));
     let old = fixture.image.clone();
-    fixture.image.apply(&led(0).into()).unwrap();
+    fixture.image.apply(&led_partition(0).into()).unwrap();
     fixture.partitions.apply(&old, &fixture.image, clock::now());
-    assert!(fixture.partitions.find("t", 0).is_none() && fixture.partitions.lack_space());
+    assert!(fixture.partitions.find("t", 0).is_none() && fixture.partitions.lacks_space());
     assert!(!fixture.directories[0].path().join("t-0").exists(), "nothing is left of it");
 
     let check_space = |partitions: &ReplicaManager| {
-        partitions.directories().iter().for_each(|directory| directory.file_system().look());
-        partitions.on_space(&partitions.directories()[0], clock::now());
+        partitions.directories().iter().for_each(|directory| directory.file_system().check_space());
+        partitions.after_space_check(&partitions.directories()[0], clock::now());
     };
     check_space(&fixture.partitions);
     fixture.disks[0].set_space_left(None);
@@ -456,7 +456,7 @@ async fn partition_creation_resumes_when_space_is_freed() {
     fixture.partitions.space_returned().await;
     fixture.partitions.create_missing(&fixture.image, clock::now());
     append(&fixture.partitions.find("t", 0).unwrap(), 1).unwrap();
-    assert!(!fixture.partitions.lack_space() && !fixture.directories[0].is_offline());
+    assert!(!fixture.partitions.lacks_space() && !fixture.directories[0].is_offline());
 }
 
 /// Data that could not be written at shutdown must not be recorded as durable.
@@ -491,7 +491,7 @@ fn shutdown_waits_for_a_running_flush() {
         }
         let closing = std::thread::spawn(move || partitions.close(1, 1, clock::now()));
         std::thread::sleep(std::time::Duration::from_millis(50));
-        assert!(partition.look(|_| ()).is_some(), "closed before the flush completed");
+        assert!(partition.read_log(|_| ()).is_some(), "closed before the flush completed");
         [flushing, closing]
     });
 
@@ -549,7 +549,7 @@ fn a_replica_whose_directory_is_gone_is_recreated_only_outside_the_isr() {
     for (index, isr) in [(0, vec![other]), (1, vec![NODE, other]), (2, vec![])] {
         let replicas = vec![NODE, other];
         let directories = vec![gone, gone];
-        let record = PartitionRecord { replicas, isr, directories, leader: other, ..led(index) };
+        let record = PartitionRecord { replicas, isr, directories, leader: other, ..led_partition(index) };
         fixture.image.apply(&record.into()).unwrap();
     }
 
@@ -584,17 +584,17 @@ fn a_follower_truncates_to_the_start_of_an_overlapping_batch() {
     let follow = |from: i64, records: Bytes| {
         let leader = LeaderBounds { high_watermark: Offset(0), log_start: Offset(0) };
         let followed = partition.append_as_follower(epoch, Offset(from), records, leader, clock::now());
-        fixture.partitions.note_cuts();
+        fixture.partitions.checkpoint_truncations();
         followed
     };
 
     follow(0, batch(0, 2)).unwrap();
     follow(2, batch(2, 1)).unwrap();
     let rejected = follow(3, batch(2, 2));
-    assert!(matches!(rejected, Err(FollowError::BeginsBefore(Offset(2)))), "{rejected:?}");
+    assert!(matches!(rejected, Err(FollowError::OverlappingBatch(Offset(2)))), "{rejected:?}");
 
-    assert_eq!(partition.begin_at(epoch, Offset(2), clock::now()).unwrap(), Offset(2));
-    fixture.partitions.note_cuts();
+    assert_eq!(partition.truncate_to_batch_start(epoch, Offset(2), clock::now()).unwrap(), Offset(2));
+    fixture.partitions.checkpoint_truncations();
     follow(2, batch(2, 2)).unwrap();
     assert_eq!(partition.log_end_offset(), Offset(4));
 
@@ -608,7 +608,10 @@ fn concurrent_updates_publish_the_latest_high_watermark() {
     let mut fixture = Fixture::new(1, &[]);
     let old = fixture.image.clone();
     let replicas = vec![NODE, 2];
-    fixture.image.apply(&PartitionRecord { isr: replicas.clone(), replicas, ..led(0) }.into()).unwrap();
+    fixture
+        .image
+        .apply(&PartitionRecord { isr: replicas.clone(), replicas, ..led_partition(0) }.into())
+        .unwrap();
     fixture.partitions.apply(&old, &fixture.image, clock::now());
     let partition = fixture.partitions.find("t", 0).unwrap();
 
@@ -626,7 +629,7 @@ fn concurrent_updates_publish_the_latest_high_watermark() {
                 log_start: Offset(0),
                 at: Millis(0),
             };
-            partition.follower_fetched(&fetch, 0);
+            partition.record_follower_fetch(&fetch, 0);
             barrier.wait();
             // A failed assertion here would leave the other thread at the barrier forever.
             let published = partition.committed_under(LeaderEpoch(0));
@@ -661,6 +664,6 @@ fn a_held_log_on_a_low_disk_frees_its_space_without_the_delete_delay() {
         fixture.disks[0].set_space_left(Some(free));
         fixture.partitions.retain(clock::now());
         assert_eq!(partition.log_start_offset(), Offset(3));
-        assert_eq!(partition.look(ottla_log::Log::has_files_to_purge), Some(waits));
+        assert_eq!(partition.read_log(ottla_log::Log::has_files_to_purge), Some(waits));
     }
 }

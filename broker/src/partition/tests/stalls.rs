@@ -107,7 +107,7 @@ fn withheld_until(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Option<R
 
 #[test]
 fn a_pending_handover_withholds_acknowledgments_until_its_outcome_is_known() {
-    assert_eq!(withheld_until(|_, partition| partition.tell_changed()), None);
+    assert_eq!(withheld_until(|_, partition| partition.notify_changed()), None);
 
     for (leader, expected) in [(NODE, Ok(())), (2, Err(ErrorCode::NotLeaderOrFollower))] {
         let result = withheld_until(|fixture, partition| {
@@ -131,7 +131,7 @@ fn a_pending_handover_does_not_withhold_what_no_successor_can_lose() {
     let log_start = Offset::ZERO;
     let fetch = FollowerFetch { replica: 2, broker_epoch: NO_BROKER_EPOCH, offset, log_start, at: Millis(0) };
     let committed = withheld_until(|_, partition| {
-        partition.follower_fetched(&fetch, -1);
+        partition.record_follower_fetch(&fetch, -1);
     });
     assert_eq!(committed, Some(Ok(())));
 }

@@ -4,7 +4,7 @@
 use futures::FutureExt as _;
 use ottla_common::transaction::{Guard, Marker};
 use ottla_log::TimestampMs;
-use ottla_log::cleaner::{Buffers, Unhurried};
+use ottla_log::cleaner::{CleanerBuffers, Unthrottled};
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn guard(partition: &Partition, epoch: i16, sequence: i32, bumps: bool) -> Optio
 
 fn write(partition: &Arc<Partition>, epoch: i16, sequence: i32, guard: Option<Guard>) -> ErrorCode {
     let records = data(0, epoch, sequence);
-    let appended = partition.append_verified(records, Origin::Client, RequiredAcks::Leader, guard, NOW);
+    let appended = partition.append_verified(records, AppendOrigin::Client, RequiredAcks::Leader, guard, NOW);
     appended.map_or_else(|error| error.code(), |_| ErrorCode::None)
 }
 
@@ -98,7 +98,7 @@ fn later_batches_are_rejected_until_an_unverified_one_is_resent() {
     guard(&partition, 0, 0, false);
     assert_eq!(write(&partition, 0, 1, guard(&partition, 0, 1, false)), ErrorCode::OutOfOrderSequenceNumber);
 
-    partition.note_unverified(&ottla_wire::batch::BatchHeader::parse(&data(0, 0, 0)).unwrap(), NOW);
+    partition.record_unverified(&ottla_wire::batch::BatchHeader::parse(&data(0, 0, 0)).unwrap(), NOW);
     assert_eq!(write(&partition, 0, 1, guard(&partition, 0, 1, false)), ErrorCode::NotEnoughReplicas);
 
     begin(&partition);
@@ -109,8 +109,9 @@ fn later_batches_are_rejected_until_an_unverified_one_is_resent() {
 fn a_coordinator_writes_into_transactions_without_sequences() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
-    let commit =
-        |guard| partition.append_verified(data(0, 4, -1), Origin::Coordinator, RequiredAcks::All, guard, NOW);
+    let commit = |guard| {
+        partition.append_verified(data(0, 4, -1), AppendOrigin::Coordinator, RequiredAcks::All, guard, NOW)
+    };
 
     assert_eq!(commit(None).unwrap_err().code(), ErrorCode::InvalidTxnState);
     commit(guard(&partition, 4, -1, true)).unwrap();
@@ -166,14 +167,17 @@ fn a_follower_exposes_a_transaction_once_its_marker_commits_and_reopens_it_on_tr
 
     let waiter = Arc::new(Waiter::new(500));
     let isolation = Isolation::ReadCommitted;
-    partition.watch(Arc::downgrade(&waiter), isolation, partition.told(isolation));
+    partition.watch(Arc::downgrade(&waiter), isolation, partition.wakeup_count(isolation));
     follow(Bytes::new(), 2);
     assert!(waiter.woken().now_or_never().is_some());
     assert_eq!((partition.last_stable_offset(), aborted(&partition)), (Offset(2), vec![(0, 1)]));
 
     partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(1)), NOW).unwrap();
     assert_eq!((partition.last_stable_offset(), partition.high_watermark()), (Offset(0), Offset(1)));
-    assert_eq!(partition.look(|log| log.aborted_transactions(Offset(0), Offset(9)).unwrap()), Some(vec![]));
+    assert_eq!(
+        partition.read_log(|log| log.aborted_transactions(Offset(0), Offset(9)).unwrap()),
+        Some(vec![])
+    );
 }
 
 #[test]
@@ -182,7 +186,7 @@ fn a_read_committed_fetch_is_woken_only_by_the_marker() {
     let partition = fixture.create(0);
     let waiting = |isolation| {
         let waiter = Arc::new(Waiter::new(500));
-        assert!(partition.watch(Arc::downgrade(&waiter), isolation, partition.told(isolation)));
+        assert!(partition.watch(Arc::downgrade(&waiter), isolation, partition.wakeup_count(isolation)));
         waiter
     };
     let committed = waiting(Isolation::ReadCommitted);
@@ -235,10 +239,14 @@ fn markers_stay_while_a_replica_is_out_of_sync() {
     let first_after_cleanings = || {
         for _ in 0..4 {
             let cleaning = partition.begin_cleaning(&partition.cleanable(NOW).unwrap().unwrap());
-            cleaning.unwrap().unwrap().run(&Buffers::default(), &mut Unhurried, &&*partition, NOW).unwrap();
+            cleaning
+                .unwrap()
+                .unwrap()
+                .run(&CleanerBuffers::default(), &mut Unthrottled, &&*partition, NOW)
+                .unwrap();
             partition.end_cleaning();
         }
-        partition.look(|log| log.read(Offset::ZERO, 1, Offset::MAX, true).unwrap().first_offset.0)
+        partition.read_log(|log| log.read(Offset::ZERO, 1, Offset::MAX, true).unwrap().first_offset.0)
     };
 
     let both = || Some(vec![NODE, OTHER]);
@@ -271,7 +279,7 @@ fn a_follower_fetches_an_open_transaction_again_if_another_leader_may_have_remov
     assert_eq!(follow(plain(6)), (7, 1), "nothing is missing");
     assert_eq!(follow([plain(7), plain(9)].concat().into()), (1, 1));
 
-    assert!(fixture.partitions.note_cuts());
+    assert!(fixture.partitions.checkpoint_truncations());
     follow(data(1, 0, 0));
     assert_eq!(follow(plain(9)), (10, 1), "the transaction is refetched only once");
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_log::checkpoint::{CLEANER_OFFSET, HIGH_WATERMARK, LOG_START, OffsetCheckpoint, RECOVERY_POINT};
-use ottla_log::cleaner::{Buffers, Unhurried};
+use ottla_log::cleaner::{CleanerBuffers, Unthrottled};
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn write_and_clean(partition: &Arc<Partition>, keys: std::ops::Range<i32>) {
     let now = clock::now();
     for key in keys {
         let batch = keyed(0, 0, key..key + 1);
-        partition.append(batch, Origin::Client, RequiredAcks::Leader, now).unwrap();
+        partition.append(batch, AppendOrigin::Client, RequiredAcks::Leader, now).unwrap();
     }
 
     partition.with_log(|log| log.roll(now).and_then(|()| log.flush(now))).unwrap().unwrap();
@@ -35,12 +35,12 @@ fn clean(partition: &Arc<Partition>) {
     let now = clock::now();
     let cleanable = partition.cleanable(now).unwrap().unwrap();
     let cleaning = partition.begin_cleaning(&cleanable).unwrap().unwrap();
-    cleaning.run(&Buffers::default(), &mut Unhurried, &&**partition, now).unwrap();
+    cleaning.run(&CleanerBuffers::default(), &mut Unthrottled, &&**partition, now).unwrap();
     partition.end_cleaning();
 }
 
 /// The checkpointed offsets of `t-0`, by file name.
-fn noted(fixture: &Fixture) -> BTreeMap<&'static str, i64> {
+fn checkpointed_offsets(fixture: &Fixture) -> BTreeMap<&'static str, i64> {
     let read = |name: &'static str| {
         let path = fixture.dir.path().join("d0").join(name);
         let offsets = OffsetCheckpoint::new(Arc::new(StdDisk), path).read().unwrap();
@@ -57,14 +57,18 @@ fn truncation_lowers_all_checkpoints() {
     partition.delete_records(Some(Offset(6))).unwrap();
     fixture.partitions.checkpoint_all().unwrap();
     let before = [(RECOVERY_POINT, 10), (LOG_START, 6), (HIGH_WATERMARK, 10), (CLEANER_OFFSET, 10)];
-    assert_eq!(noted(&fixture), before.into());
+    assert_eq!(checkpointed_offsets(&fixture), before.into());
 
     // The new leader's log diverges after three records.
     fixture.elect(2);
     let epoch = partition.leadership().epoch;
     partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(3)), clock::now()).unwrap();
-    assert!(fixture.partitions.note_cuts());
-    assert!(noted(&fixture).values().all(|offset| *offset <= 3), "{:?}", noted(&fixture));
+    assert!(fixture.partitions.checkpoint_truncations());
+    assert!(
+        checkpointed_offsets(&fixture).values().all(|offset| *offset <= 3),
+        "{:?}",
+        checkpointed_offsets(&fixture)
+    );
 
     let leader = LeaderBounds { high_watermark: Offset(23), log_start: Offset(0) };
     let records = keyed(3, epoch, 20..40);
@@ -94,7 +98,11 @@ fn a_recovery_that_shortens_the_log_lowers_the_checkpoints() {
     fixture.reload();
     let partition = fixture.partitions.find("t", 0).unwrap();
     assert_eq!((partition.log_end_offset(), partition.cleaned_up_to()), (Offset(2), None));
-    assert!(noted(&fixture).values().all(|offset| *offset <= 2), "{:?}", noted(&fixture));
+    assert!(
+        checkpointed_offsets(&fixture).values().all(|offset| *offset <= 2),
+        "{:?}",
+        checkpointed_offsets(&fixture)
+    );
 }
 
 /// Otherwise new records could be treated as flushed, deleted or clean after a crash.
@@ -110,15 +118,15 @@ fn appends_are_rejected_until_a_truncation_is_checkpointed() {
     let epoch = partition.leadership().epoch;
     partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(1)), clock::now()).unwrap();
     fixture.disks[0].set_space_left(Some(0));
-    assert!(!fixture.partitions.note_cuts());
+    assert!(!fixture.partitions.checkpoint_truncations());
 
     fixture.disks[0].set_space_left(None);
     fixture.elect(NODE);
     assert_eq!(append(&partition, 1).unwrap_err().code(), ErrorCode::KafkaStorageError);
 
-    fixture.partitions.on_space(&fixture.directories[0], clock::now());
+    fixture.partitions.after_space_check(&fixture.directories[0], clock::now());
     assert_eq!(append(&partition, 1).unwrap().base_offset, Offset(1));
-    assert_eq!(noted(&fixture)[RECOVERY_POINT], 1);
+    assert_eq!(checkpointed_offsets(&fixture)[RECOVERY_POINT], 1);
 }
 
 #[test]
@@ -135,13 +143,17 @@ fn checkpointing_waits_for_a_running_truncation() {
             scope.spawn(|| {
                 partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(3)), clock::now()).unwrap()
             });
-            while partition.unnoted_cuts().is_none() {
+            while partition.uncheckpointed_truncations().is_none() {
                 std::thread::yield_now();
             }
-            scope.spawn(|| assert!(fixture.partitions.note_cuts()));
+            scope.spawn(|| assert!(fixture.partitions.checkpoint_truncations()));
             std::thread::sleep(STALL_TICK);
         });
     });
 
-    assert!(noted(&fixture).values().all(|offset| *offset <= 3), "{:?}", noted(&fixture));
+    assert!(
+        checkpointed_offsets(&fixture).values().all(|offset| *offset <= 3),
+        "{:?}",
+        checkpointed_offsets(&fixture)
+    );
 }

@@ -18,31 +18,31 @@ use tracing::debug;
 
 use super::followed_partition::{FetchState, FollowedPartition};
 use super::requests;
-use super::session::{FollowedKey, Session};
+use super::session::{FollowedKey, FollowerSession};
 use crate::partition::{FollowerPosition, LeaderBounds, TopicPartition};
 
 /// Initial backoff after a failure that is usually brief, such as a leader that is starting or has not yet
 /// learned of its election. It doubles with each failure, and starts low because producers wait for
 /// followers.
-const FIRST_REST_MS: i64 = 10;
+const INITIAL_BACKOFF_MS: i64 = 10;
 /// How often a follower checks whether its bootstrap from tiered storage is done, before the pause doubles.
 const BOOTSTRAP_CHECKS: u32 = 12;
 /// Caps the exponential backoff at about eleven minutes.
-const MOST_DOUBLED: u32 = 16;
+const MAX_BACKOFF_DOUBLINGS: u32 = 16;
 
 /// A partition that another broker leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Followed {
+pub struct FollowerAssignment {
     /// Topic and index.
     pub name: TopicPartition,
     /// The epoch of that leader.
     pub leader_epoch: i32,
 }
 
-impl Followed {
+impl FollowerAssignment {
     /// Returns the leader's ID and the assignment, if broker `node_id` is a follower of the partition and it
     /// has a leader.
-    pub fn by(node_id: i32, topic: &Str, index: i32, state: &PartitionImage) -> Option<(i32, Self)> {
+    pub fn for_broker(node_id: i32, topic: &Str, index: i32, state: &PartitionImage) -> Option<(i32, Self)> {
         let has_other_leader = state.leader >= 0 && state.leader != node_id;
         let follows = has_other_leader && state.replicas.contains(&node_id);
         let followed =
@@ -70,14 +70,14 @@ pub struct FetchSettings {
 
 impl FetchSettings {
     /// The backoff for a failure that follows `failures` consecutive earlier ones.
-    pub(super) fn rest_ms(&self, failures: u32) -> i64 {
-        (FIRST_REST_MS << failures.min(MOST_DOUBLED)).min(self.backoff_ms)
+    pub(super) fn backoff_after(&self, failures: u32) -> i64 {
+        (INITIAL_BACKOFF_MS << failures.min(MAX_BACKOFF_DOUBLINGS)).min(self.backoff_ms)
     }
 }
 
 /// The fetcher's next request or wait.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Step {
+pub enum FetcherStep {
     /// Send this request, [adapted](requests::adapt_to_version) to the version. Then call
     /// [`Fetcher::on_fetch_response`] or [`Fetcher::on_request_failed`].
     Fetch(FetchRequest),
@@ -94,7 +94,7 @@ pub enum Step {
 
 /// A change to one follower log, with the fetch position that it is based on.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Command {
+pub struct LogCommand {
     /// The partition, by topic ID.
     pub key: FollowedKey,
     /// The partition, by topic name.
@@ -106,12 +106,12 @@ pub struct Command {
     /// The leader epoch of the log's last record at that time.
     pub last_epoch: LeaderEpoch,
     /// The change to make.
-    pub action: Action,
+    pub action: LogAction,
 }
 
 /// A change of a follower's log.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Action {
+pub enum LogAction {
     /// Append the fetched records.
     Append {
         /// The fetch offset.
@@ -131,7 +131,7 @@ pub enum Action {
     /// The next records are only in tiered storage.
     Bootstrap,
     /// The follower's log end offset is outside the leader's range.
-    Fit {
+    ResetToRange {
         /// The leader's log start offset.
         start: Offset,
         /// The leader's log end offset.
@@ -146,30 +146,30 @@ pub struct Fetcher {
     broker_epoch: i64,
     partitions: BTreeMap<FollowedKey, FollowedPartition>,
     /// The partitions that changed since the last fetch or were omitted from it. A step examines only these.
-    unsettled: BTreeSet<FollowedKey>,
-    session: Session,
-    resting_until: Millis,
+    dirty: BTreeSet<FollowedKey>,
+    session: FollowerSession,
+    backoff_until: Millis,
     /// Consecutive requests without a response.
     failures: u32,
     /// Whether any partition is currently throttled.
-    holds: bool,
+    is_throttling: bool,
 }
 
 impl Fetcher {
     /// Creates a fetcher with no partitions.
     pub fn new(settings: FetchSettings) -> Self {
         let partitions = BTreeMap::new();
-        let session = Session::default();
+        let session = FollowerSession::default();
         let backoff_until = Millis::default();
         Self {
             settings,
             broker_epoch: -1,
             partitions,
-            unsettled: BTreeSet::new(),
+            dirty: BTreeSet::new(),
             session,
-            resting_until: backoff_until,
+            backoff_until,
             failures: 0,
-            holds: false,
+            is_throttling: false,
         }
     }
 
@@ -179,59 +179,59 @@ impl Fetcher {
     }
 
     /// Starts fetching a partition from `position`, or updates its leader epoch.
-    pub fn follow(&mut self, key: FollowedKey, followed: Followed, position: FollowerPosition) {
+    pub fn follow(&mut self, key: FollowedKey, followed: FollowerAssignment, position: FollowerPosition) {
         self.partitions.insert(key, FollowedPartition::new(followed, position));
-        self.unsettled.insert(key);
+        self.dirty.insert(key);
     }
 
     /// Stops fetching a partition.
     pub fn forget(&mut self, key: &FollowedKey) {
         self.partitions.remove(key);
-        self.unsettled.insert(*key);
+        self.dirty.insert(*key);
     }
 
     /// Omits throttled, out-of-sync partitions from fetches, because their quota is exceeded (KIP-73).
-    pub fn hold(&mut self, throttled: impl Fn(&TopicPartition) -> bool) {
-        self.holds = false;
+    pub fn throttle(&mut self, throttled: impl Fn(&TopicPartition) -> bool) {
+        self.is_throttling = false;
         for (key, progress) in &mut self.partitions {
-            progress.held = !progress.is_in_sync() && throttled(&progress.followed.name);
-            self.holds |= progress.held;
-            self.unsettled.extend(progress.held.then_some(*key));
+            progress.is_throttled = !progress.is_in_sync() && throttled(&progress.assignment.name);
+            self.is_throttling |= progress.is_throttled;
+            self.dirty.extend(progress.is_throttled.then_some(*key));
         }
     }
 
     /// Resumes fetching throttled partitions.
-    pub fn hold_nothing(&mut self) {
-        if self.holds {
-            self.hold(|_| false);
+    pub fn unthrottle(&mut self) {
+        if self.is_throttling {
+            self.throttle(|_| false);
         }
     }
 
     /// Decides the next request or wait.
-    pub fn step(&mut self, now: Millis) -> Step {
-        if self.resting_until > now {
-            return Step::Wait(Some(self.resting_until));
+    pub fn step(&mut self, now: Millis) -> FetcherStep {
+        if self.backoff_until > now {
+            return FetcherStep::Wait(Some(self.backoff_until));
         }
 
-        let mut wake = self.holds.then(|| now.plus(self.settings.backoff_ms));
-        for key in &self.unsettled {
+        let mut wake = self.is_throttling.then(|| now.plus(self.settings.backoff_ms));
+        for key in &self.dirty {
             let Some(progress) = self.partitions.get_mut(key) else { continue };
             match progress.state {
-                FetchState::Resting(until) if until <= now => progress.state = FetchState::Fetching,
-                FetchState::Resting(until) => wake = Some(wake.map_or(until, |wake| wake.min(until))),
+                FetchState::Backoff(until) if until <= now => progress.state = FetchState::Fetching,
+                FetchState::Backoff(until) => wake = Some(wake.map_or(until, |wake| wake.min(until))),
                 _ => {}
             }
         }
 
-        let is_out_of_range = |partition: &&FollowedPartition| partition.state == FetchState::Lost;
-        let dirty = || self.unsettled.iter().filter_map(|key| self.partitions.get(key));
-        let out_of_range = dirty().filter(is_out_of_range).map(|partition| &partition.followed);
+        let is_out_of_range = |partition: &&FollowedPartition| partition.state == FetchState::OutOfRange;
+        let dirty = || self.dirty.iter().filter_map(|key| self.partitions.get(key));
+        let out_of_range = dirty().filter(is_out_of_range).map(|partition| &partition.assignment);
         if let Some((latest, earliest)) = requests::bounds(&self.settings, out_of_range) {
-            return Step::Bounds { latest, earliest };
+            return FetcherStep::Bounds { latest, earliest };
         }
 
-        if dirty().filter(|partition| partition.next_ask().is_none()).count() == self.partitions.len() {
-            return Step::Wait(wake);
+        if dirty().filter(|partition| partition.next_params().is_none()).count() == self.partitions.len() {
+            return FetcherStep::Wait(wake);
         }
 
         // Shorten the long poll so that it ends when the earliest backoff does.
@@ -239,29 +239,30 @@ impl Fetcher {
         let max_wait_ms = i32::try_from(until)
             .map_or(self.settings.max_wait_ms, |until| until.min(self.settings.max_wait_ms));
 
-        let next_params = |key: &FollowedKey| self.partitions.get(key).map(FollowedPartition::next_ask);
-        let delta = self.session.turn(self.unsettled.iter().map(|key| (*key, next_params(key).flatten())));
-        self.unsettled.retain(|key| next_params(key) == Some(None));
-        Step::Fetch(requests::fetch(&self.settings, self.broker_epoch, delta, max_wait_ms))
+        let next_params = |key: &FollowedKey| self.partitions.get(key).map(FollowedPartition::next_params);
+        let delta =
+            self.session.next_request(self.dirty.iter().map(|key| (*key, next_params(key).flatten())));
+        self.dirty.retain(|key| next_params(key) == Some(None));
+        FetcherStep::Fetch(requests::fetch(&self.settings, self.broker_epoch, delta, max_wait_ms))
     }
 
     /// Abandons the in-flight fetch and resets the session.
-    pub fn given_up(&mut self) {
-        self.session.failed();
+    pub fn abandon_fetch(&mut self) {
+        self.session.reset();
     }
 
     /// Resets the session and backs off after a request got no response.
-    pub fn failed(&mut self, now: Millis) {
-        self.session.failed();
-        self.resting_until = now.plus(self.settings.rest_ms(self.failures));
+    pub fn on_request_failed(&mut self, now: Millis) {
+        self.session.reset();
+        self.backoff_until = now.plus(self.settings.backoff_after(self.failures));
         self.failures = self.failures.saturating_add(1);
     }
 
     /// Turns a fetch response into log commands. Call [`Fetcher::complete_command`] after executing each.
-    pub fn fetched(&mut self, response: FetchResponse, now: Millis) -> Vec<Command> {
+    pub fn on_fetch_response(&mut self, response: FetchResponse, now: Millis) -> Vec<LogCommand> {
         self.failures = 0;
         let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
-        if !self.session.answered(error, response.session_id) {
+        if !self.session.handle_response(error, response.session_id) {
             debug!(%error, "the leader rejected a fetch request");
             let session_errors = [
                 ErrorCode::FetchSessionIdNotFound,
@@ -269,7 +270,7 @@ impl Fetcher {
                 ErrorCode::FetchSessionTopicIdError,
             ];
             if !session_errors.contains(&error) {
-                self.resting_until = now.plus(self.settings.backoff_ms);
+                self.backoff_until = now.plus(self.settings.backoff_ms);
             }
             return Vec::new();
         }
@@ -278,41 +279,47 @@ impl Fetcher {
         for topic in response.responses {
             for data in topic.partitions {
                 let key = FollowedKey { topic_id: topic.topic_id, partition: data.partition_index };
-                commands.extend(self.row(key, data, now));
+                commands.extend(self.handle_partition_data(key, data, now));
             }
         }
         commands
     }
 
-    fn row(&mut self, key: FollowedKey, data: PartitionData, now: Millis) -> Option<Command> {
-        let requested = self.session.asked(&key)?;
-        let Some(progress) = self.partitions.get_mut(&key).filter(|progress| progress.asks(requested)) else {
-            self.session.unheard(key);
+    fn handle_partition_data(
+        &mut self,
+        key: FollowedKey,
+        data: PartitionData,
+        now: Millis,
+    ) -> Option<LogCommand> {
+        let requested = self.session.last_sent(&key)?;
+        let Some(progress) = self.partitions.get_mut(&key).filter(|progress| progress.is_awaiting(requested))
+        else {
+            self.session.mark_discarded(key);
             return None;
         };
 
-        self.unsettled.insert(key);
+        self.dirty.insert(key);
         let error = ErrorCode::try_from(data.error_code).unwrap_or(ErrorCode::UnknownServerError);
         let action = match error {
-            ErrorCode::None => progress.digest(data)?,
+            ErrorCode::None => progress.handle_data(data)?,
             ErrorCode::OffsetMovedToTieredStorage => {
-                progress.told = None;
-                Action::Bootstrap
+                progress.leader_bounds = None;
+                LogAction::Bootstrap
             }
             _ => {
-                progress.refused(error, &self.settings, now);
+                progress.handle_error(error, &self.settings, now);
                 return None;
             }
         };
 
-        if matches!(action, Action::Truncate { .. } | Action::Bootstrap) {
+        if matches!(action, LogAction::Truncate { .. } | LogAction::Bootstrap) {
             // The leader must resend its high watermark and log start offset once the logs match.
-            self.session.unheard(key);
+            self.session.mark_discarded(key);
         }
 
         progress.state = FetchState::Busy;
-        let Followed { name, leader_epoch } = progress.followed.clone();
-        Some(Command {
+        let FollowerAssignment { name, leader_epoch } = progress.assignment.clone();
+        Some(LogCommand {
             key,
             name,
             leader_epoch,
@@ -323,12 +330,12 @@ impl Fetcher {
     }
 
     /// Turns the ListOffsets responses into commands for the partitions that are out of range.
-    pub fn bounded(
+    pub fn on_bounds_responses(
         &mut self,
         latest: &ListOffsetsResponse,
         earliest: &ListOffsetsResponse,
         now: Millis,
-    ) -> Vec<Command> {
+    ) -> Vec<LogCommand> {
         let find = |response: &ListOffsetsResponse, name: &TopicPartition| {
             let topic = response.topics.iter().find(|topic| topic.name == name.topic)?;
             let found =
@@ -339,14 +346,14 @@ impl Fetcher {
         let until = now.plus(self.settings.backoff_ms);
         let mut commands = Vec::new();
         for (key, progress) in
-            self.partitions.iter_mut().filter(|(_, progress)| progress.state == FetchState::Lost)
+            self.partitions.iter_mut().filter(|(_, progress)| progress.state == FetchState::OutOfRange)
         {
-            let Followed { name, leader_epoch } = progress.followed.clone();
+            let FollowerAssignment { name, leader_epoch } = progress.assignment.clone();
             match (find(earliest, &name), find(latest, &name)) {
                 (Some(start), Some(end)) => {
                     progress.state = FetchState::Busy;
-                    let action = Action::Fit { start, end };
-                    commands.push(Command {
+                    let action = LogAction::ResetToRange { start, end };
+                    commands.push(LogCommand {
                         key: *key,
                         name,
                         leader_epoch,
@@ -355,41 +362,46 @@ impl Fetcher {
                         action,
                     });
                 }
-                _ => progress.state = FetchState::Resting(until),
+                _ => progress.state = FetchState::Backoff(until),
             }
         }
         commands
     }
 
     /// Records a command's result: the new fetch position, or `None` if it failed.
-    pub fn done(&mut self, command: &Command, position: Option<FollowerPosition>, now: Millis) {
+    pub fn complete_command(
+        &mut self,
+        command: &LogCommand,
+        position: Option<FollowerPosition>,
+        now: Millis,
+    ) {
         if position.is_none() {
-            self.session.unheard(command.key);
+            self.session.mark_discarded(command.key);
         }
 
         let Some(progress) = self.partitions.get_mut(&command.key) else { return };
-        if progress.followed.leader_epoch != command.leader_epoch || progress.state != FetchState::Busy {
+        if progress.assignment.leader_epoch != command.leader_epoch || progress.state != FetchState::Busy {
             return;
         }
 
         let mut until = now.plus(self.settings.backoff_ms);
-        if matches!(command.action, Action::Bootstrap) {
-            until = now.plus(self.settings.rest_ms(progress.refusals / BOOTSTRAP_CHECKS));
-            progress.refusals = progress.refusals.saturating_add(1);
+        if matches!(command.action, LogAction::Bootstrap) {
+            until = now.plus(self.settings.backoff_after(progress.retries / BOOTSTRAP_CHECKS));
+            progress.retries = progress.retries.saturating_add(1);
         }
 
         let moved = position.is_some_and(|position| position != progress.position);
         let backs_off = match command.action {
-            Action::Append { .. } => position.is_none(),
+            LogAction::Append { .. } => position.is_none(),
             // Without progress, an immediate retry would get the same response.
-            Action::Truncate { .. } | Action::Fit { .. } | Action::Bootstrap => !moved,
+            LogAction::Truncate { .. } | LogAction::ResetToRange { .. } | LogAction::Bootstrap => !moved,
         };
-        progress.state = if backs_off { FetchState::Resting(until) } else { FetchState::Fetching };
+        progress.state = if backs_off { FetchState::Backoff(until) } else { FetchState::Fetching };
 
         if let Some(position) = position {
             progress.position = position;
         } else {
-            progress.told = None;
+            progress.leader_bounds = None;
         }
     }
 }

@@ -4,7 +4,7 @@ use ottla_wire::messages::fetch_response::{EpochEndOffset, FetchableTopicRespons
 use ottla_wire::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use ottla_wire::{Records, Uuid};
 
-use super::super::requests::fit;
+use super::super::requests::adapt_to_version;
 use super::*;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
@@ -13,8 +13,8 @@ fn key(partition: i32) -> FollowedKey {
     FollowedKey { topic_id: TOPIC, partition }
 }
 
-fn followed(partition: i32, leader_epoch: i32) -> Followed {
-    Followed { name: TopicPartition::new("t", partition), leader_epoch }
+fn followed(partition: i32, leader_epoch: i32) -> FollowerAssignment {
+    FollowerAssignment { name: TopicPartition::new("t", partition), leader_epoch }
 }
 
 fn at(offset: i64) -> FollowerPosition {
@@ -35,9 +35,9 @@ fn fetcher(partitions: i32) -> Fetcher {
     fetcher
 }
 
-fn asked(step: Step) -> FetchRequest {
+fn expect_fetch(step: FetcherStep) -> FetchRequest {
     match step {
-        Step::Fetch(request) => request,
+        FetcherStep::Fetch(request) => request,
         other => panic!("{other:?}"),
     }
 }
@@ -67,7 +67,7 @@ fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
     PartitionData { error_code: error.code(), ..data(partition_index, b"") }
 }
 
-fn told(offset: i64) -> ListOffsetsResponse {
+fn offset_response(offset: i64) -> ListOffsetsResponse {
     ListOffsetsResponse {
         topics: vec![ListOffsetsTopicResponse {
             name: "t".into(),
@@ -80,143 +80,143 @@ fn told(offset: i64) -> ListOffsetsResponse {
 
 #[test]
 fn a_fetch_has_the_replica_state_and_position() {
-    let request = asked(fetcher(1).step(Millis(0)));
+    let request = expect_fetch(fetcher(1).step(Millis(0)));
     assert_eq!((request.replica_state.replica_id, request.replica_state.replica_epoch), (9, 77));
     let partition = &request.topics[0].partitions[0];
     assert_eq!((partition.current_leader_epoch, partition.fetch_offset), (3, 10));
     assert_eq!((partition.last_fetched_epoch, partition.log_start_offset), (2, 1));
 
-    let old = fit(request, 14);
+    let old = adapt_to_version(request, 14);
     assert_eq!((old.replica_id, old.replica_state.replica_id), (9, -1));
 }
 
 #[test]
 fn appends_fetched_records_and_advances_the_offset() {
     let mut fetcher = fetcher(2);
-    asked(fetcher.step(Millis(0)));
-    let commands = fetcher.fetched(response(5, vec![data(0, b"batch"), data(1, b"")]), Millis(1));
+    expect_fetch(fetcher.step(Millis(0)));
+    let commands = fetcher.on_fetch_response(response(5, vec![data(0, b"batch"), data(1, b"")]), Millis(1));
     let leader = LeaderBounds { high_watermark: Offset(8), log_start: Offset(0) };
-    let append = |records| Action::Append { from: Offset(10), records, leader };
+    let append = |records| LogAction::Append { from: Offset(10), records, leader };
     assert_eq!(commands[0].action, append(Bytes::from_static(b"batch")));
     assert_eq!(commands[1].action, append(Bytes::new()), "it carries the high watermark");
 
-    fetcher.done(&commands[0], Some(at(15)), Millis(2));
-    fetcher.done(&commands[1], Some(at(10)), Millis(2));
-    let next = asked(fetcher.step(Millis(2)));
+    fetcher.complete_command(&commands[0], Some(at(15)), Millis(2));
+    fetcher.complete_command(&commands[1], Some(at(10)), Millis(2));
+    let next = expect_fetch(fetcher.step(Millis(2)));
     assert_eq!((next.session_id, next.session_epoch, offsets(&next)), (5, 1, vec![(0, 15)]));
-    assert_eq!(fetcher.fetched(response(5, vec![data(1, b"")]), Millis(3)), [], "nothing new");
+    assert_eq!(fetcher.on_fetch_response(response(5, vec![data(1, b"")]), Millis(3)), [], "nothing new");
 }
 
 #[test]
 fn a_failed_append_is_retried_after_a_backoff() {
     let mut fetcher = fetcher(2);
-    asked(fetcher.step(Millis(0)));
-    let commands = fetcher.fetched(response(5, vec![data(0, b"batch")]), Millis(1));
-    fetcher.done(&commands[0], None, Millis(100));
+    expect_fetch(fetcher.step(Millis(0)));
+    let commands = fetcher.on_fetch_response(response(5, vec![data(0, b"batch")]), Millis(1));
+    fetcher.complete_command(&commands[0], None, Millis(100));
 
-    let next = asked(fetcher.step(Millis(101)));
+    let next = expect_fetch(fetcher.step(Millis(101)));
     assert_eq!((offsets(&next).len(), next.forgotten_topics_data[0].partitions.as_slice()), (0, &[0][..]));
     assert_eq!(next.max_wait_ms, 500);
 
-    fetcher.fetched(response(5, vec![]), Millis(601));
-    assert_eq!(asked(fetcher.step(Millis(700))).max_wait_ms, 400, "ends with the backoff");
+    fetcher.on_fetch_response(response(5, vec![]), Millis(601));
+    assert_eq!(expect_fetch(fetcher.step(Millis(700))).max_wait_ms, 400, "ends with the backoff");
 
-    fetcher.fetched(response(5, vec![]), Millis(1100));
-    assert_eq!(offsets(&asked(fetcher.step(Millis(1100)))), [(0, 10)]);
+    fetcher.on_fetch_response(response(5, vec![]), Millis(1100));
+    assert_eq!(offsets(&expect_fetch(fetcher.step(Millis(1100)))), [(0, 10)]);
 }
 
 #[test]
 fn a_diverging_epoch_causes_a_truncation() {
     let mut fetcher = fetcher(1);
-    asked(fetcher.step(Millis(0)));
+    expect_fetch(fetcher.step(Millis(0)));
     let diverging_epoch = EpochEndOffset { epoch: 1, end_offset: 6, ..Default::default() };
     let diverged = PartitionData { diverging_epoch, ..data(0, b"") };
-    let commands = fetcher.fetched(response(5, vec![diverged]), Millis(1));
-    assert_eq!(commands[0].action, Action::Truncate { epoch: LeaderEpoch(1), end: Offset(6) });
+    let commands = fetcher.on_fetch_response(response(5, vec![diverged]), Millis(1));
+    assert_eq!(commands[0].action, LogAction::Truncate { epoch: LeaderEpoch(1), end: Offset(6) });
 
-    fetcher.done(&commands[0], Some(at(6)), Millis(2));
-    assert_eq!(offsets(&asked(fetcher.step(Millis(2)))), [(0, 6)]);
+    fetcher.complete_command(&commands[0], Some(at(6)), Millis(2));
+    assert_eq!(offsets(&expect_fetch(fetcher.step(Millis(2)))), [(0, 6)]);
 }
 
 #[test]
 fn an_out_of_range_error_causes_list_offsets_requests() {
     let mut fetcher = fetcher(2);
-    asked(fetcher.step(Millis(0)));
-    fetcher.fetched(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
+    expect_fetch(fetcher.step(Millis(0)));
+    fetcher.on_fetch_response(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
 
-    let Step::Bounds { latest, earliest } = fetcher.step(Millis(2)) else { panic!("bounds first") };
+    let FetcherStep::Bounds { latest, earliest } = fetcher.step(Millis(2)) else { panic!("bounds first") };
     assert_eq!((latest.replica_id, latest.topics[0].partitions.len()), (9, 1));
     assert_eq!(latest.topics[0].partitions[0].current_leader_epoch, 3);
     assert_eq!(earliest.topics[0].partitions[0].timestamp, -2);
 
-    let commands = fetcher.bounded(&told(30), &told(20), Millis(3));
-    assert_eq!(commands[0].action, Action::Fit { start: Offset(20), end: Offset(30) });
+    let commands = fetcher.on_bounds_responses(&offset_response(30), &offset_response(20), Millis(3));
+    assert_eq!(commands[0].action, LogAction::ResetToRange { start: Offset(20), end: Offset(30) });
 
-    fetcher.done(&commands[0], Some(at(20)), Millis(4));
-    assert_eq!(offsets(&asked(fetcher.step(Millis(4)))), [(0, 20)]);
+    fetcher.complete_command(&commands[0], Some(at(20)), Millis(4));
+    assert_eq!(offsets(&expect_fetch(fetcher.step(Millis(4)))), [(0, 20)]);
 }
 
 #[test]
 fn an_offset_reset_without_progress_backs_off() {
     let mut fetcher = fetcher(1);
-    asked(fetcher.step(Millis(0)));
-    fetcher.fetched(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
+    expect_fetch(fetcher.step(Millis(0)));
+    fetcher.on_fetch_response(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
 
-    let commands = fetcher.bounded(&told(30), &told(0), Millis(3));
-    fetcher.done(&commands[0], Some(at(10)), Millis(4));
-    assert_eq!(fetcher.step(Millis(5)), Step::Wait(Some(Millis(1004))));
+    let commands = fetcher.on_bounds_responses(&offset_response(30), &offset_response(0), Millis(3));
+    fetcher.complete_command(&commands[0], Some(at(10)), Millis(4));
+    assert_eq!(fetcher.step(Millis(5)), FetcherStep::Wait(Some(Millis(1004))));
 }
 
 #[test]
 fn a_fenced_partition_waits_for_another_epoch() {
     let mut fetcher = fetcher(1);
-    asked(fetcher.step(Millis(0)));
-    fetcher.fetched(response(5, vec![failed(0, ErrorCode::FencedLeaderEpoch)]), Millis(1));
-    assert_eq!(fetcher.step(Millis(100_000)), Step::Wait(None));
+    expect_fetch(fetcher.step(Millis(0)));
+    fetcher.on_fetch_response(response(5, vec![failed(0, ErrorCode::FencedLeaderEpoch)]), Millis(1));
+    assert_eq!(fetcher.step(Millis(100_000)), FetcherStep::Wait(None));
 
     fetcher.follow(key(0), followed(0, 4), at(10));
-    let next = asked(fetcher.step(Millis(100_001)));
+    let next = expect_fetch(fetcher.step(Millis(100_001)));
     assert_eq!(next.topics[0].partitions[0].current_leader_epoch, 4);
 }
 
 #[test]
 fn ignores_a_response_for_an_older_leader_epoch() {
     let mut fetcher = fetcher(1);
-    asked(fetcher.step(Millis(0)));
+    expect_fetch(fetcher.step(Millis(0)));
     fetcher.follow(key(0), followed(0, 4), at(10));
-    assert_eq!(fetcher.fetched(response(5, vec![data(0, b"batch")]), Millis(1)), []);
+    assert_eq!(fetcher.on_fetch_response(response(5, vec![data(0, b"batch")]), Millis(1)), []);
 
     fetcher.forget(&key(0));
-    assert_eq!(fetcher.fetched(response(5, vec![data(0, b"batch")]), Millis(1)), []);
+    assert_eq!(fetcher.on_fetch_response(response(5, vec![data(0, b"batch")]), Millis(1)), []);
 }
 
 #[test]
 fn a_response_discarded_while_leaderless_causes_a_full_fetch() {
     let mut fetcher = fetcher(2);
-    asked(fetcher.step(Millis(0)));
+    expect_fetch(fetcher.step(Millis(0)));
     fetcher.forget(&key(0));
-    assert_eq!(fetcher.fetched(response(5, vec![data(0, b"")]), Millis(1)), []);
+    assert_eq!(fetcher.on_fetch_response(response(5, vec![data(0, b"")]), Millis(1)), []);
 
     fetcher.follow(key(0), followed(0, 4), at(10));
-    let next = asked(fetcher.step(Millis(2)));
+    let next = expect_fetch(fetcher.step(Millis(2)));
     assert_eq!((next.session_epoch, offsets(&next)), (0, vec![(0, 10), (1, 10)]), "the high watermark, too");
 }
 
 #[test]
 fn a_failed_request_resets_the_session_after_a_backoff() {
     let mut fetcher = fetcher(1);
-    asked(fetcher.step(Millis(0)));
-    fetcher.fetched(response(5, vec![]), Millis(1));
-    asked(fetcher.step(Millis(1)));
+    expect_fetch(fetcher.step(Millis(0)));
+    fetcher.on_fetch_response(response(5, vec![]), Millis(1));
+    expect_fetch(fetcher.step(Millis(1)));
 
-    fetcher.failed(Millis(2));
-    assert_eq!(fetcher.step(Millis(3)), Step::Wait(Some(Millis(12))));
-    let again = asked(fetcher.step(Millis(12)));
+    fetcher.on_request_failed(Millis(2));
+    assert_eq!(fetcher.step(Millis(3)), FetcherStep::Wait(Some(Millis(12))));
+    let again = expect_fetch(fetcher.step(Millis(12)));
     assert_eq!((again.session_id, again.session_epoch, offsets(&again)), (5, 0, vec![(0, 10)]));
 
     let lost = FetchResponse { error_code: ErrorCode::FetchSessionIdNotFound.code(), ..Default::default() };
-    fetcher.fetched(lost, Millis(1003));
-    assert_eq!(asked(fetcher.step(Millis(1003))).session_id, 0, "at once");
+    fetcher.on_fetch_response(lost, Millis(1003));
+    assert_eq!(expect_fetch(fetcher.step(Millis(1003))).session_id, 0, "at once");
 }
 
 #[test]
@@ -225,20 +225,20 @@ fn an_unknown_leader_epoch_causes_exponential_backoff() {
     let mut now = Millis(0);
     let mut backoffs = Vec::new();
     for _ in 0..9 {
-        asked(fetcher.step(now));
-        fetcher.fetched(response(5, vec![failed(0, ErrorCode::UnknownLeaderEpoch)]), now);
-        let Step::Wait(Some(until)) = fetcher.step(now) else { panic!("expected a backoff") };
+        expect_fetch(fetcher.step(now));
+        fetcher.on_fetch_response(response(5, vec![failed(0, ErrorCode::UnknownLeaderEpoch)]), now);
+        let FetcherStep::Wait(Some(until)) = fetcher.step(now) else { panic!("expected a backoff") };
         backoffs.push(until.since(now));
         now = until;
     }
     assert_eq!(backoffs, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
 
-    asked(fetcher.step(now));
-    let commands = fetcher.fetched(response(5, vec![data(0, b"batch")]), now);
-    fetcher.done(&commands[0], Some(at(15)), now);
-    asked(fetcher.step(now));
-    fetcher.fetched(response(5, vec![failed(0, ErrorCode::UnknownLeaderEpoch)]), now);
-    assert_eq!(fetcher.step(now), Step::Wait(Some(now.plus(10))));
+    expect_fetch(fetcher.step(now));
+    let commands = fetcher.on_fetch_response(response(5, vec![data(0, b"batch")]), now);
+    fetcher.complete_command(&commands[0], Some(at(15)), now);
+    expect_fetch(fetcher.step(now));
+    fetcher.on_fetch_response(response(5, vec![failed(0, ErrorCode::UnknownLeaderEpoch)]), now);
+    assert_eq!(fetcher.step(now), FetcherStep::Wait(Some(now.plus(10))));
 }
 
 #[test]
@@ -246,15 +246,15 @@ fn an_unreachable_leader_causes_exponential_backoff() {
     let mut fetcher = fetcher(1);
     let mut backoffs = Vec::new();
     for _ in 0..9 {
-        fetcher.failed(Millis(0));
-        let Step::Wait(Some(until)) = fetcher.step(Millis(0)) else { panic!("expected a backoff") };
+        fetcher.on_request_failed(Millis(0));
+        let FetcherStep::Wait(Some(until)) = fetcher.step(Millis(0)) else { panic!("expected a backoff") };
         backoffs.push(until.0);
     }
     assert_eq!(backoffs, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
 
-    fetcher.fetched(response(5, vec![]), Millis(2000));
-    fetcher.failed(Millis(2000));
-    assert_eq!(fetcher.step(Millis(2000)), Step::Wait(Some(Millis(2010))));
+    fetcher.on_fetch_response(response(5, vec![]), Millis(2000));
+    fetcher.on_request_failed(Millis(2000));
+    assert_eq!(fetcher.step(Millis(2000)), FetcherStep::Wait(Some(Millis(2010))));
 }
 
 #[test]
@@ -263,11 +263,13 @@ fn a_bootstrap_is_checked_often_at_first_and_then_at_the_backoff() {
     let mut now = Millis(0);
     let mut pauses = Vec::new();
     for _ in 0..100 {
-        asked(fetcher.step(now));
-        let commands =
-            fetcher.fetched(response(5, vec![failed(0, ErrorCode::OffsetMovedToTieredStorage)]), now);
-        fetcher.done(&commands[0], Some(at(10)), now);
-        let Step::Wait(Some(until)) = fetcher.step(now) else { panic!("the partition does not pause") };
+        expect_fetch(fetcher.step(now));
+        let commands = fetcher
+            .on_fetch_response(response(5, vec![failed(0, ErrorCode::OffsetMovedToTieredStorage)]), now);
+        fetcher.complete_command(&commands[0], Some(at(10)), now);
+        let FetcherStep::Wait(Some(until)) = fetcher.step(now) else {
+            panic!("the partition does not pause")
+        };
         pauses.push(until.since(now));
         now = until;
     }

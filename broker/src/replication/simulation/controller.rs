@@ -13,15 +13,15 @@ use ottla_wire::records::metadata::{
 use super::{NODES, TOPIC, World};
 
 impl World {
-    pub(super) fn decide(&mut self, record: impl Into<MetadataRecord>) {
-        self.truth.apply(&record.into()).unwrap();
+    pub(super) fn commit_record(&mut self, record: impl Into<MetadataRecord>) {
+        self.controller_image.apply(&record.into()).unwrap();
     }
 
     pub(super) fn register(&mut self, id: i32, fenced: bool) {
         self.next_epoch += 1;
         let broker_epoch = self.next_epoch;
         let incarnation_id = Uuid::from_bytes([1; 16]);
-        self.decide(RegisterBrokerRecord {
+        self.commit_record(RegisterBrokerRecord {
             broker_id: id,
             broker_epoch,
             incarnation_id,
@@ -31,20 +31,20 @@ impl World {
     }
 
     pub(super) fn states(&self) -> Vec<(i32, PartitionImage)> {
-        let topic = self.truth.topics.by_name("t").unwrap();
+        let topic = self.controller_image.topics.by_name("t").unwrap();
         topic.partitions.iter().map(|(index, state)| (*index, (**state).clone())).collect()
     }
 
     pub(super) fn active(&self, id: i32) -> bool {
-        self.truth.cluster.brokers[&id].is_active()
+        self.controller_image.cluster.brokers[&id].is_active()
     }
 
     /// Fences the broker, moves its leaderships, and removes it from every ISR that has other members.
     pub(super) fn fence(&mut self, id: i32) {
-        let broker_epoch = self.truth.cluster.brokers[&id].epoch;
+        let broker_epoch = self.controller_image.cluster.brokers[&id].epoch;
         let fenced =
             BrokerRegistrationChangeRecord { broker_id: id, broker_epoch, fenced: 1, ..Default::default() };
-        self.decide(fenced);
+        self.commit_record(fenced);
 
         for (partition_id, state) in self.states() {
             let others: Vec<i32> = state.isr.iter().copied().filter(|member| *member != id).collect();
@@ -58,22 +58,28 @@ impl World {
             let isr = Some(isr);
             let topic_id = TOPIC;
             self.counters.elections += usize::from(leader >= 0);
-            self.decide(PartitionChangeRecord { partition_id, topic_id, isr, leader, ..Default::default() });
+            self.commit_record(PartitionChangeRecord {
+                partition_id,
+                topic_id,
+                isr,
+                leader,
+                ..Default::default()
+            });
         }
     }
 
     pub(super) fn unfence(&mut self, id: i32) {
-        let broker_epoch = self.truth.cluster.brokers[&id].epoch;
+        let broker_epoch = self.controller_image.cluster.brokers[&id].epoch;
         let record =
             BrokerRegistrationChangeRecord { broker_id: id, broker_epoch, fenced: -1, ..Default::default() };
-        self.decide(record);
+        self.commit_record(record);
 
         for (partition_id, state) in self.states() {
             if state.leader == -1 && state.isr.contains(&id) {
                 self.counters.elections += 1;
                 let record =
                     PartitionChangeRecord { partition_id, topic_id: TOPIC, leader: id, ..Default::default() };
-                self.decide(record);
+                self.commit_record(record);
             }
         }
     }
@@ -85,15 +91,20 @@ impl World {
         let Some(leader) = candidates.get(self.rng.below(candidates.len())).copied() else { return };
 
         self.counters.elections += 1;
-        self.decide(PartitionChangeRecord { partition_id, topic_id: TOPIC, leader, ..Default::default() });
+        self.commit_record(PartitionChangeRecord {
+            partition_id,
+            topic_id: TOPIC,
+            leader,
+            ..Default::default()
+        });
     }
 
-    pub(super) fn alter(&mut self, request: &AlterPartitionRequest) -> AlterPartitionResponse {
+    pub(super) fn alter_partition(&mut self, request: &AlterPartitionRequest) -> AlterPartitionResponse {
         let mut rows = Vec::new();
         for data in request.topics.iter().flat_map(|topic| &topic.partitions) {
-            let state = (*self.truth.partition("t", data.partition_index).unwrap()).clone();
+            let state = (*self.controller_image.partition("t", data.partition_index).unwrap()).clone();
             let is_eligible = |member: &BrokerState| {
-                let broker = &self.truth.cluster.brokers[&member.broker_id];
+                let broker = &self.controller_image.cluster.brokers[&member.broker_id];
                 broker.is_active() && (member.broker_epoch == -1 || member.broker_epoch == broker.epoch)
             };
             let error = if data.leader_epoch != state.leader_epoch || request.broker_id != state.leader {
@@ -109,15 +120,20 @@ impl World {
             if error == ErrorCode::None {
                 let isr: Vec<i32> = data.new_isr_with_epochs.iter().map(|member| member.broker_id).collect();
                 let grows = isr.len() > state.isr.len();
-                self.counters.growths += usize::from(grows);
+                self.counters.expansions += usize::from(grows);
                 self.counters.shrinks += usize::from(!grows);
                 let partition_id = data.partition_index;
                 let topic_id = TOPIC;
                 let isr = Some(isr);
-                self.decide(PartitionChangeRecord { partition_id, topic_id, isr, ..Default::default() });
+                self.commit_record(PartitionChangeRecord {
+                    partition_id,
+                    topic_id,
+                    isr,
+                    ..Default::default()
+                });
             }
 
-            let state = self.truth.partition("t", data.partition_index).unwrap();
+            let state = self.controller_image.partition("t", data.partition_index).unwrap();
             rows.push(alter_partition_response::PartitionData {
                 partition_index: data.partition_index,
                 error_code: error.code(),
@@ -135,7 +151,7 @@ impl World {
     }
 
     /// Fences the brokers that are down.
-    pub(super) fn notice(&mut self) {
+    pub(super) fn fence_dead_brokers(&mut self) {
         for id in NODES {
             if self.up(id).is_none() && self.active(id) {
                 self.fence(id);

@@ -17,9 +17,9 @@ use futures::FutureExt as _;
 use ottla_common::clock::Millis;
 use ottla_common::peer::PeerError;
 use ottla_log::disk::Disk;
-use ottla_log::{LeaderEpoch, Offset, Origin, TimestampMs};
+use ottla_log::{AppendOrigin, LeaderEpoch, Offset, TimestampMs};
 use ottla_quorum::image::{MetadataImage, PartitionImage};
-use ottla_testkit::seeds::{Told, from_environment};
+use ottla_testkit::seeds::{SeedGuard, from_environment};
 use ottla_testkit::{FaultyDisk, Rng};
 use ottla_wire::Uuid;
 use ottla_wire::batch::{BatchBuilder, Record};
@@ -29,11 +29,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::test_support::{content, outline, values};
-use super::{Action, FetchLoop, LogWork, Output, Proposer, Supervisor, test_support};
+use super::{FetchAction, FetchLoop, FetcherSupervisor, IsrProposer, LogAction, LogWork, test_support};
 use crate::config::Config;
-use crate::fetch_session::Sessions;
-use crate::partition::{BrokerContext, LogDirectory, Partition, ReplicaManager, RequiredAcks, Work};
-use crate::simulation::Broken;
+use crate::fetch_session::FetchSessionCache;
+use crate::partition::{BlockingWork, BrokerContext, LogDirectory, Partition, ReplicaManager, RequiredAcks};
+use crate::simulation::Scenario;
 use crate::storage::FileSystem;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
@@ -52,42 +52,42 @@ struct Counters {
     elections: usize,
     truncations: usize,
     shrinks: usize,
-    growths: usize,
+    expansions: usize,
     kills: usize,
     lost_messages: usize,
-    fits: usize,
+    offset_resets: usize,
     deletions: usize,
 }
 
-struct Up {
+struct RunningBroker {
     partitions: Arc<ReplicaManager>,
     image: Arc<MetadataImage>,
     broker_epoch: i64,
-    supervisor: Supervisor,
-    fetchers: Vec<(FetchLoop, Flight)>,
-    proposer: Proposer,
-    sessions: Sessions,
-    work: Arc<Mutex<Vec<Work>>>,
+    supervisor: FetcherSupervisor,
+    fetchers: Vec<(FetchLoop, InFlight)>,
+    proposer: IsrProposer,
+    sessions: FetchSessionCache,
+    work: Arc<Mutex<Vec<BlockingWork>>>,
     /// An AlterPartition response that has not been delivered yet.
-    altered: Option<Result<AlterPartitionResponse, PeerError>>,
+    alter_response: Option<Result<AlterPartitionResponse, PeerError>>,
 }
 
 /// A fetcher's pending action or undelivered response.
-enum Flight {
+enum InFlight {
     Nothing,
-    Sent(Output),
-    Answered(FetchResponse),
+    Sent(FetchAction),
+    Response(FetchResponse),
 }
 
 struct Node {
     id: i32,
     dir: PathBuf,
     disk: FaultyDisk,
-    up: Option<Up>,
+    up: Option<RunningBroker>,
 }
 
 /// An append that waits for its acknowledgement.
-struct Pending {
+struct PendingAck {
     node: i32,
     partition: i32,
     epoch: LeaderEpoch,
@@ -97,14 +97,14 @@ struct Pending {
 
 struct World {
     rng: Rng,
-    broken: Broken,
+    broken: Scenario,
     durable: bool,
     now: Arc<AtomicI64>,
-    truth: MetadataImage,
+    controller_image: MetadataImage,
     nodes: Vec<Node>,
     next_epoch: i64,
     next_value: u64,
-    pending: Vec<Pending>,
+    pending: Vec<PendingAck>,
     acked: BTreeMap<(i32, i64), Bytes>,
     counters: Counters,
 }
@@ -112,9 +112,9 @@ struct World {
 type Failure = String;
 
 impl World {
-    fn new(seed: u64, broken: Broken) -> Self {
+    fn new(seed: u64, broken: Scenario) -> Self {
         let mut rng = Rng::new(seed);
-        let durable = broken == Broken::CountUnsynced || rng.one_in(2);
+        let durable = broken == Scenario::CountUnsynced || rng.one_in(2);
 
         let mut controller_image = MetadataImage::empty("cluster".into());
         let topic = TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() };
@@ -146,7 +146,7 @@ impl World {
             broken,
             durable,
             now: Arc::new(AtomicI64::new(1000)),
-            truth: controller_image,
+            controller_image,
             nodes: NODES.map(node).into(),
             next_epoch: 100,
             next_value: 0,
@@ -174,11 +174,11 @@ impl World {
         self.nodes.iter_mut().find(|node| node.id == id).unwrap()
     }
 
-    fn up(&self, id: i32) -> Option<&Up> {
+    fn up(&self, id: i32) -> Option<&RunningBroker> {
         self.nodes.iter().find(|node| node.id == id)?.up.as_ref()
     }
 
-    fn one_up(&mut self) -> Option<i32> {
+    fn random_running_broker(&mut self) -> Option<i32> {
         let up: Vec<i32> = self.nodes.iter().filter(|node| node.up.is_some()).map(|node| node.id).collect();
         let at = self.rng.below(up.len());
         up.get(at).copied()
@@ -187,11 +187,11 @@ impl World {
     /// Starts a broker from its disk, with the current metadata.
     fn load(&mut self, id: i32) {
         // The injected bug acknowledges unflushed records, which the disks can lose.
-        let durable = self.durable && self.broken != Broken::CountUnsynced;
+        let durable = self.durable && self.broken != Scenario::CountUnsynced;
         let clock = Arc::clone(&self.now);
-        let image = Arc::new(self.truth.clone());
+        let image = Arc::new(self.controller_image.clone());
         let broker_epoch = image.cluster.brokers[&id].epoch;
-        let work: Arc<Mutex<Vec<Work>>> = Arc::default();
+        let work: Arc<Mutex<Vec<BlockingWork>>> = Arc::default();
         let queue = Arc::clone(&work);
         let context = BrokerContext::new(id, 10_000, Arc::clone(&image.cluster))
             .with_clock(move || Millis(clock.load(Ordering::Relaxed)))
@@ -222,18 +222,18 @@ impl World {
             ReplicaManager::load_in(shared_context, Arc::clone(&config), vec![directory], &image, NOW)
                 .unwrap();
 
-        let mut supervisor = Supervisor::new(&config, Arc::clone(&partitions));
+        let mut supervisor = FetcherSupervisor::new(&config, Arc::clone(&partitions));
         let started = supervisor.apply(&MetadataImage::default(), &image);
-        node.up = Some(Up {
-            proposer: Proposer::new(Arc::clone(partitions.context())),
+        node.up = Some(RunningBroker {
+            proposer: IsrProposer::new(Arc::clone(partitions.context())),
             partitions,
             image,
             broker_epoch,
             supervisor,
-            fetchers: started.into_iter().map(|fetch_loop| (fetch_loop, Flight::Nothing)).collect(),
-            sessions: Sessions::new(10, u64::try_from(id).unwrap()),
+            fetchers: started.into_iter().map(|fetch_loop| (fetch_loop, InFlight::Nothing)).collect(),
+            sessions: FetchSessionCache::new(10, u64::try_from(id).unwrap()),
             work,
-            altered: None,
+            alter_response: None,
         });
     }
 
@@ -256,13 +256,13 @@ impl World {
 
     /// Puts the newest metadata into effect.
     fn apply(&mut self, id: i32) {
-        let new = Arc::new(self.truth.clone());
+        let new = Arc::new(self.controller_image.clone());
         let Some(up) = self.node(id).up.as_mut() else { return };
         up.partitions.apply(&up.image, &new, NOW);
 
         let started = up.supervisor.apply(&up.image, &new);
-        up.fetchers.extend(started.into_iter().map(|fetch_loop| (fetch_loop, Flight::Nothing)));
-        up.fetchers.retain(|(fetch_loop, _)| !fetch_loop.orders.stop.is_cancelled());
+        up.fetchers.extend(started.into_iter().map(|fetch_loop| (fetch_loop, InFlight::Nothing)));
+        up.fetchers.retain(|(fetch_loop, _)| !fetch_loop.inbox.stop.is_cancelled());
         up.image = new;
     }
 
@@ -278,12 +278,12 @@ impl World {
         for _ in 0..records {
             batch.push(Record { timestamp: now.0, value: Some(value.clone()), ..Record::default() });
         }
-        let appended = partition.append(batch.build(), Origin::Client, RequiredAcks::All, now);
+        let appended = partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::All, now);
         let Ok(appended) = appended else { return };
 
         let end = Offset(appended.last_offset.0 + 1);
-        let pending = Pending { node: id, partition: index, epoch: appended.leader_epoch, end, value };
-        if self.broken == Broken::AckAtOwnEnd {
+        let pending = PendingAck { node: id, partition: index, epoch: appended.leader_epoch, end, value };
+        if self.broken == Scenario::AckUnreplicated {
             self.acked.insert((index, end.0 - 1), pending.value);
         } else {
             self.pending.push(pending);
@@ -315,39 +315,42 @@ impl World {
         let broker_epoch = up.broker_epoch;
         let (mut fetch_loop, flight) = up.fetchers.remove(at);
 
-        let is_on_the_wire = !matches!(flight, Flight::Nothing | Flight::Sent(Output::Work(_)));
+        let is_on_the_wire = !matches!(flight, InFlight::Nothing | InFlight::Sent(FetchAction::Work(_)));
         self.counters.lost_messages += usize::from(lost && is_on_the_wire);
-        let leader = self.up(fetch_loop.leader).filter(|_| !lost).ok_or_else(gone);
+        let leader = self.up(fetch_loop.leader).filter(|_| !lost).ok_or_else(no_response);
 
-        let mut next = Flight::Nothing;
+        let mut next = InFlight::Nothing;
         match flight {
-            Flight::Sent(Output::Fetch(_)) | Flight::Answered(_) if fetch_loop.gives_up(now) => {}
-            Flight::Sent(Output::Fetch(request)) => match leader {
-                Ok(up) => next = Flight::Answered(test_support::fetch(&up.partitions, &up.sessions, request)),
-                Err(error) => fetch_loop.fetched(Err(error), now),
+            InFlight::Sent(FetchAction::Fetch(_)) | InFlight::Response(_)
+                if fetch_loop.should_abandon_fetch(now) => {}
+            InFlight::Sent(FetchAction::Fetch(request)) => match leader {
+                Ok(up) => {
+                    next = InFlight::Response(test_support::fetch(&up.partitions, &up.sessions, request))
+                }
+                Err(error) => fetch_loop.on_fetch_response(Err(error), now),
             },
-            Flight::Answered(response) => {
-                fetch_loop.fetched(if lost { Err(gone()) } else { Ok(response) }, now)
+            InFlight::Response(response) => {
+                fetch_loop.on_fetch_response(if lost { Err(no_response()) } else { Ok(response) }, now)
             }
-            Flight::Sent(Output::Bounds(both)) => {
-                fetch_loop.bounded(
+            InFlight::Sent(FetchAction::Bounds(both)) => {
+                fetch_loop.on_bounds_responses(
                     leader.map(|up| both.map(|request| test_support::list_offsets(&up.partitions, &request))),
                     now,
                 );
             }
-            Flight::Sent(Output::Work(work) | Output::Background(work)) => {
+            InFlight::Sent(FetchAction::Work(work) | FetchAction::Background(work)) => {
                 self.change_logs(&mut fetch_loop, work)
             }
-            Flight::Sent(Output::Wait) | Flight::Nothing => {}
+            InFlight::Sent(FetchAction::Wait) | InFlight::Nothing => {}
         }
 
-        while matches!(next, Flight::Nothing) {
-            match fetch_loop.turn(broker_epoch, now) {
+        while matches!(next, InFlight::Nothing) {
+            match fetch_loop.next_action(broker_epoch, now) {
                 // Sometimes let other events run between a response and its log work.
-                Output::Work(work) if !self.rng.one_in(4) => self.change_logs(&mut fetch_loop, work),
-                Output::Background(work) => self.change_logs(&mut fetch_loop, work),
-                Output::Wait => break,
-                output => next = Flight::Sent(output),
+                FetchAction::Work(work) if !self.rng.one_in(4) => self.change_logs(&mut fetch_loop, work),
+                FetchAction::Background(work) => self.change_logs(&mut fetch_loop, work),
+                FetchAction::Wait => break,
+                output => next = InFlight::Sent(output),
             }
         }
 
@@ -356,29 +359,32 @@ impl World {
 
     fn change_logs(&mut self, fetch_loop: &mut FetchLoop, work: LogWork) {
         self.counters.truncations +=
-            test_support::count(&work, |action| matches!(action, Action::Truncate { .. }));
-        self.counters.fits += test_support::count(&work, |action| matches!(action, Action::Fit { .. }));
+            test_support::count(&work, |action| matches!(action, LogAction::Truncate { .. }));
+        self.counters.offset_resets +=
+            test_support::count(&work, |action| matches!(action, LogAction::ResetToRange { .. }));
 
         let positions = match self.broken {
-            Broken::NoTruncation => test_support::run_without_cuts(work, &fetch_loop.partitions, NOW),
+            Scenario::NoTruncation => {
+                test_support::run_without_truncations(work, &fetch_loop.partitions, NOW)
+            }
             _ => work.run(&fetch_loop.partitions, NOW),
         };
-        fetch_loop.worked(positions, self.now());
+        fetch_loop.on_work_done(positions, self.now());
     }
 
     /// Delivers a broker's AlterPartition request or its response. Either may be dropped.
     fn propose(&mut self, id: i32, losses: bool) {
         let now = self.now();
         let Some(up) = self.node(id).up.as_mut() else { return };
-        if let Some(result) = up.altered.take() {
-            return up.proposer.answered(result, now);
+        if let Some(result) = up.alter_response.take() {
+            return up.proposer.handle_response(result, now);
         }
 
-        let Some(request) = up.proposer.turn(up.broker_epoch, now) else { return };
+        let Some(request) = up.proposer.next_request(up.broker_epoch, now) else { return };
         let request_lost = losses && self.rng.one_in(6);
         let response_lost = losses && self.rng.one_in(6);
-        let response = (!request_lost).then(|| self.alter(&request(3))).filter(|_| !response_lost);
-        self.node(id).up.as_mut().unwrap().altered = Some(response.ok_or_else(gone));
+        let response = (!request_lost).then(|| self.alter_partition(&request(3))).filter(|_| !response_lost);
+        self.node(id).up.as_mut().unwrap().alter_response = Some(response.ok_or_else(no_response));
     }
 
     fn sync(&mut self, id: i32) {
@@ -411,7 +417,7 @@ impl World {
                 let end = partition.log_end_offset();
                 let high = partition.high_watermark();
                 let leads = partition.leadership();
-                let role = if leads.here { "L" } else { "f" };
+                let role = if leads.is_leader { "L" } else { "f" };
                 Some(format!("{}{role}{}:{start}-{high}-{end}", node.id, leads.epoch))
             };
             let logs: Vec<_> = self.nodes.iter().filter_map(log).collect();
@@ -423,7 +429,7 @@ impl World {
     }
 
     fn event(&mut self) {
-        let Some(id) = self.one_up() else { return self.bring_back() };
+        let Some(id) = self.random_running_broker() else { return self.restart_broker() };
         let kind = self.rng.below(100);
         self.trace(&format!("broker {id}, {kind}"));
 
@@ -442,8 +448,8 @@ impl World {
                     self.kill(id, cut_power);
                 }
             }
-            93..=94 => self.notice(),
-            95..=97 => self.bring_back(),
+            93..=94 => self.fence_dead_brokers(),
+            95..=97 => self.restart_broker(),
             98 => self.delete_records(id),
             _ => {
                 // Kill all brokers at once.
@@ -456,7 +462,7 @@ impl World {
     }
 
     /// Restarts a stopped broker, fenced and with a new epoch, and randomly unfences running brokers.
-    fn bring_back(&mut self) {
+    fn restart_broker(&mut self) {
         let down: Vec<i32> = NODES.into_iter().filter(|id| self.up(*id).is_none()).collect();
         let at = self.rng.below(down.len());
         if let Some(id) = down.get(at).copied() {
@@ -497,10 +503,10 @@ impl World {
                 }
             }
 
-            let state = self.truth.partition("t", index).unwrap();
+            let state = self.controller_image.partition("t", index).unwrap();
             let leads = |(_, partition): &&(i32, Arc<Partition>)| {
                 let leadership = partition.leadership();
-                leadership.here && leadership.epoch == state.leader_epoch
+                leadership.is_leader && leadership.epoch == state.leader_epoch
             };
             if let Some((id, leader)) = logs.iter().find(leads) {
                 self.check_acked(index, *id, leader)?;
@@ -523,10 +529,10 @@ impl World {
 
     /// Stops injecting faults, and runs until all replicas are in sync.
     fn heal(&mut self) -> Result<(), Failure> {
-        self.broken = if self.broken == Broken::NoTruncation { self.broken } else { Broken::Nothing };
+        self.broken = if self.broken == Scenario::NoTruncation { self.broken } else { Scenario::Baseline };
         for _ in 0..400 {
-            self.bring_back();
-            self.notice();
+            self.restart_broker();
+            self.fence_dead_brokers();
             for id in NODES {
                 self.apply(id);
                 (0..9).for_each(|_| self.fetch(id, false));
@@ -538,14 +544,14 @@ impl World {
             self.trace("heal");
             self.check()?;
             self.pass_time(500);
-            if self.is_whole() {
+            if self.is_fully_replicated() {
                 return self.check();
             }
         }
         Err(format!("not whole again: {:?}", self.states()))
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_fully_replicated(&self) -> bool {
         self.states().iter().all(|(index, state)| {
             let logs: Vec<_> = NODES
                 .into_iter()
@@ -567,7 +573,7 @@ impl World {
     }
 }
 
-fn gone() -> PeerError {
+fn no_response() -> PeerError {
     PeerError("no answer".into())
 }
 
@@ -575,8 +581,8 @@ fn gone() -> PeerError {
 fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark() {
     let mut all = Counters::default();
     for seed in from_environment("OTTLA_REPLICATION", 0, 100) {
-        let _seed_guard = Told("OTTLA_REPLICATION_SEED", seed);
-        let mut world = World::new(seed, Broken::Nothing);
+        let _seed_guard = SeedGuard("OTTLA_REPLICATION_SEED", seed);
+        let mut world = World::new(seed, Scenario::Baseline);
         if let Err(failure) = world.run() {
             panic!("OTTLA_REPLICATION_SEED={seed}: {failure}");
         }
@@ -586,23 +592,23 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
         all.elections += counters.elections;
         all.truncations += counters.truncations;
         all.shrinks += counters.shrinks;
-        all.growths += counters.growths;
+        all.expansions += counters.expansions;
         all.kills += counters.kills;
         all.lost_messages += counters.lost_messages;
-        all.fits += counters.fits;
+        all.offset_resets += counters.offset_resets;
         all.deletions += counters.deletions;
     }
 
     println!("{all:?}");
     if std::env::var("OTTLA_REPLICATION_SEED").is_err() {
-        let counts = [all.acked, all.elections, all.truncations, all.shrinks, all.growths, all.kills];
+        let counts = [all.acked, all.elections, all.truncations, all.shrinks, all.expansions, all.kills];
         assert!(counts.into_iter().all(|count| count > 0), "{all:?}");
         assert!(all.lost_messages > 0 && all.deletions > 0, "{all:?}");
     }
 }
 
 /// The number of schedules needed to detect an injected bug.
-fn found_after(broken: Broken) -> u64 {
+fn schedules_to_detect(broken: Scenario) -> u64 {
     for seed in 0..1000 {
         if let Err(failure) = World::new(seed, broken).run() {
             println!("{broken:?}: seed {seed}: {failure}");
@@ -614,7 +620,7 @@ fn found_after(broken: Broken) -> u64 {
 
 #[test]
 fn injected_bugs_are_detected() {
-    for broken in [Broken::AckAtOwnEnd, Broken::NoTruncation, Broken::CountUnsynced] {
-        println!("{broken:?}: {} schedules", found_after(broken));
+    for broken in [Scenario::AckUnreplicated, Scenario::NoTruncation, Scenario::CountUnsynced] {
+        println!("{broken:?}: {} schedules", schedules_to_detect(broken));
     }
 }

@@ -26,8 +26,8 @@ const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 #[derive(Debug, Clone, Default)]
 struct Leader {
     connections: Arc<Mutex<usize>>,
-    asked: Arc<Mutex<Vec<FetchRequest>>>,
-    is_gone: bool,
+    requests: Arc<Mutex<Vec<FetchRequest>>>,
+    is_down: bool,
 }
 
 impl Connect for Leader {
@@ -47,9 +47,9 @@ impl Peer for Leader {
         assert_eq!(R::KEY, ApiKey::Fetch);
         let version = *R::VERSIONS.end();
         let request = encode_to_bytes(&build(version), version).expect("encodable in this version");
-        self.asked.lock().push(decode_exact(request, version).expect("a fetch"));
+        self.requests.lock().push(decode_exact(request, version).expect("a fetch"));
 
-        if self.is_gone {
+        if self.is_down {
             return Err(PeerError("gone".into()));
         }
         std::future::pending().await
@@ -78,11 +78,11 @@ fn image(partitions: i32) -> MetadataImage {
 
 /// Follows the leader until shortly after its first request.
 async fn follow(leader: &Leader, overrides: &[(&str, &str)]) {
-    follow_more(&[4], leader, overrides).await;
+    follow_in_phases(&[4], leader, overrides).await;
 }
 
 /// Follows the leader in phases. `partitions` gives the number of partitions, up to four, in each phase.
-async fn follow_more(partitions: &[i32], leader: &Leader, overrides: &[(&str, &str)]) {
+async fn follow_in_phases(partitions: &[i32], leader: &Leader, overrides: &[(&str, &str)]) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().display().to_string();
     let own = [("log.dirs", path.as_str()), ("node.id", "2")];
@@ -100,7 +100,7 @@ async fn follow_more(partitions: &[i32], leader: &Leader, overrides: &[(&str, &s
     let mut old = MetadataImage::empty("cluster".into());
     for count in partitions {
         replication.apply(&old, &image(*count));
-        while leader.asked.lock().is_empty() {
+        while leader.requests.lock().is_empty() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -125,11 +125,11 @@ async fn fetches_use_the_configured_limits() {
     for (key, value, field) in cases {
         let leader = Leader::default();
         follow(&leader, &[]).await;
-        assert_ne!(field(&leader.asked.lock()[0]), value, "{key}");
+        assert_ne!(field(&leader.requests.lock()[0]), value, "{key}");
 
         let leader = Leader::default();
         follow(&leader, &[(key, &value.to_string())]).await;
-        assert_eq!(field(&leader.asked.lock()[0]), value, "{key}");
+        assert_eq!(field(&leader.requests.lock()[0]), value, "{key}");
     }
 }
 
@@ -145,10 +145,10 @@ async fn there_are_as_many_connections_to_a_leader_as_configured() {
 #[tokio::test]
 async fn the_error_backoff_is_capped_at_the_configured_value() {
     for (backoff, often) in [("1", true), ("60000", false)] {
-        let leader = Leader { is_gone: true, ..Leader::default() };
+        let leader = Leader { is_down: true, ..Leader::default() };
         follow(&leader, &[("replica.fetch.backoff.ms", backoff)]).await;
         // With backoffs of 10, 20, 40, … ms, at most four requests fit in 100 ms.
-        assert_eq!(leader.asked.lock().len() > 8, often, "{backoff} ms");
+        assert_eq!(leader.requests.lock().len() > 8, often, "{backoff} ms");
     }
 }
 
@@ -160,8 +160,8 @@ async fn adding_a_partition_abandons_the_in_flight_fetch() {
     // The leader never responds. The fetch that follows an abandoned one is not abandoned.
     for (partitions, expected) in [(&[4][..], vec![4]), (&[3, 4], vec![3, 4]), (&[2, 3, 4], vec![2, 3])] {
         let leader = Leader::default();
-        follow_more(partitions, &leader, &wait).await;
+        follow_in_phases(partitions, &leader, &wait).await;
         let partition_count = |request: &FetchRequest| request.topics[0].partitions.len();
-        assert_eq!(leader.asked.lock().iter().map(partition_count).collect::<Vec<_>>(), expected);
+        assert_eq!(leader.requests.lock().iter().map(partition_count).collect::<Vec<_>>(), expected);
     }
 }

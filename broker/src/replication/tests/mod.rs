@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ottla_common::clock;
 use ottla_common::peer::{Connect, Peer, PeerError};
 use ottla_log::disk::{Disk, StdDisk};
-use ottla_log::{Offset, Origin};
+use ottla_log::{AppendOrigin, Offset};
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::MetadataImage;
 use ottla_wire::batch::{BatchBuilder, Record};
@@ -28,13 +28,13 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::fetcher::{Action, Command};
-use super::follow::carry_out;
+use super::fetcher::{LogAction, LogCommand};
+use super::follow::execute_commands;
 use super::session::FollowedKey;
 use super::test_support::{self, content};
 use super::{Replication, propose};
 use crate::config::Config;
-use crate::fetch_session::Sessions;
+use crate::fetch_session::FetchSessionCache;
 use crate::partition::{LeaderBounds, LogDirectory, Partition, ReplicaManager, RequiredAcks, TopicPartition};
 use crate::storage::FileSystem;
 
@@ -106,13 +106,13 @@ impl Node {
 /// An in-memory connection to the leader that encodes and decodes each message.
 struct Wire {
     partitions: Arc<ReplicaManager>,
-    sessions: Arc<Sessions>,
+    sessions: Arc<FetchSessionCache>,
     version: i16,
     /// Number of upcoming requests that fail.
     failures: Arc<Mutex<usize>>,
 }
 
-fn through<M: Message>(message: &M, version: i16) -> Bytes {
+fn encode_message<M: Message>(message: &M, version: i16) -> Bytes {
     encode_to_bytes(message, version).expect("encodable in this version")
 }
 
@@ -122,7 +122,7 @@ impl Peer for Wire {
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
         let version = if R::KEY == ApiKey::Fetch { self.version } else { *R::VERSIONS.end() };
-        let request = through(&build(version), version);
+        let request = encode_message(&build(version), version);
         tokio::time::sleep(Duration::from_millis(1)).await;
 
         let left = self.failures.lock().checked_sub(1);
@@ -134,11 +134,11 @@ impl Peer for Wire {
         let response = match R::KEY {
             ApiKey::Fetch => {
                 let request: FetchRequest = decode_exact(request, version).unwrap();
-                through(&test_support::fetch(&self.partitions, &self.sessions, request), version)
+                encode_message(&test_support::fetch(&self.partitions, &self.sessions, request), version)
             }
             ApiKey::ListOffsets => {
                 let request: ListOffsetsRequest = decode_exact(request, version).unwrap();
-                through(&test_support::list_offsets(&self.partitions, &request), version)
+                encode_message(&test_support::list_offsets(&self.partitions, &request), version)
             }
             other => panic!("{other:?}"),
         };
@@ -146,20 +146,20 @@ impl Peer for Wire {
     }
 }
 
-struct Wires {
+struct WireConnector {
     leader: Arc<ReplicaManager>,
     version: i16,
     failures: Arc<Mutex<usize>>,
 }
 
-impl Connect for Wires {
+impl Connect for WireConnector {
     type Peer = Wire;
 
     fn peer(&self, node: i32) -> Wire {
         assert_eq!(node, 1, "only the leader is contacted");
         Wire {
             partitions: Arc::clone(&self.leader),
-            sessions: Arc::new(Sessions::new(10, 1)),
+            sessions: Arc::new(FetchSessionCache::new(10, 1)),
             version: self.version,
             failures: Arc::clone(&self.failures),
         }
@@ -169,7 +169,7 @@ impl Connect for Wires {
 /// A controller that accepts every ISR.
 struct Controller {
     partition_epoch: i32,
-    refuse: usize,
+    failures_left: usize,
 }
 
 impl Peer for Controller {
@@ -178,9 +178,9 @@ impl Peer for Controller {
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
         assert_eq!(R::KEY, ApiKey::AlterPartition);
-        let request: AlterPartitionRequest = decode_exact(through(&build(3), 3), 3).unwrap();
-        if let Some(left) = self.refuse.checked_sub(1) {
-            self.refuse = left;
+        let request: AlterPartitionRequest = decode_exact(encode_message(&build(3), 3), 3).unwrap();
+        if let Some(left) = self.failures_left.checked_sub(1) {
+            self.failures_left = left;
             return Err(PeerError("no controller".into()));
         }
 
@@ -203,7 +203,7 @@ impl Peer for Controller {
         };
         let topic = TopicData { topic_id: TOPIC, partitions: vec![partition], ..Default::default() };
         let response = AlterPartitionResponse { topics: vec![topic], ..Default::default() };
-        Ok(decode_exact(through(&response, 3), 3).unwrap())
+        Ok(decode_exact(encode_message(&response, 3), 3).unwrap())
     }
 }
 
@@ -211,11 +211,11 @@ fn append(partition: &Arc<Partition>, acks: RequiredAcks, value: &'static str) -
     let now = clock::now();
     let mut batch = BatchBuilder::new(0);
     batch.push(Record { timestamp: now.0, value: Some(Bytes::from(value)), ..Record::default() });
-    let appended = partition.append(batch.build(), Origin::Client, acks, now).unwrap();
+    let appended = partition.append(batch.build(), AppendOrigin::Client, acks, now).unwrap();
     Offset(appended.last_offset.0 + 1)
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
     for _ in 0..2000 {
         if condition() {
             return;
@@ -234,7 +234,7 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
     let old = append(&leader.partition(), RequiredAcks::Leader, "before");
 
     let failures = Arc::new(Mutex::new(failures));
-    let wires = Wires { leader: Arc::clone(&leader.partitions), version, failures };
+    let wires = WireConnector { leader: Arc::clone(&leader.partitions), version, failures };
     let replication = Replication::new(
         &follower.config,
         Arc::clone(&follower.partitions),
@@ -242,25 +242,25 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
         Handle::current(),
         tracker.clone(),
     )
-    .registered(Arc::new(AtomicI64::new(if version < 15 { -1 } else { 200 })));
+    .with_broker_epoch(Arc::new(AtomicI64::new(if version < 15 { -1 } else { 200 })));
 
     let empty = MetadataImage::empty("cluster".into());
     let mut current = image();
     replication.apply(&empty, &current);
-    until("the follower has caught up", || follower.partition().log_end_offset() == old).await;
+    wait_until("the follower has caught up", || follower.partition().log_end_offset() == old).await;
     assert_eq!(leader.partition().high_watermark(), Offset(0), "one of two is not enough");
 
     if version >= 15 {
-        let controller = Controller { partition_epoch: 0, refuse: 1 };
+        let controller = Controller { partition_epoch: 0, failures_left: 1 };
         let context = Arc::clone(leader.partitions.context());
         let epoch = Arc::new(AtomicI64::new(100));
         tracker.spawn(propose(context, epoch, controller, stopping.clone()));
-        until("both are in sync", || leader.partition().isr() == [1, 2]).await;
+        wait_until("both are in sync", || leader.partition().isr() == [1, 2]).await;
 
         let end = append(&leader.partition(), RequiredAcks::All, "acknowledged");
         leader.partition().wait_committed(end).await.unwrap();
         assert!(follower.partition().log_end_offset() >= end, "both have it");
-        until("the high watermark arrives", || follower.partition().high_watermark() == end).await;
+        wait_until("the high watermark arrives", || follower.partition().high_watermark() == end).await;
         let start = Offset(0);
         let ours = leader.partition();
         assert_eq!(content(&ours, start, end), content(&follower.partition(), start, end));
@@ -275,7 +275,7 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
             follower.partitions.apply(&before, &current, clock::now());
             replication.apply(&before, &current);
         }
-        assert!(follower.partition().leadership().here);
+        assert!(follower.partition().leadership().is_leader);
         assert_eq!(append(&follower.partition(), RequiredAcks::All, "next"), Offset(end.0 + 1));
     }
 
@@ -311,7 +311,7 @@ async fn below_min_isr_an_append_is_rejected_or_stays_uncommitted() {
     let now = clock::now();
     let mut batch = BatchBuilder::new(0);
     batch.push(Record { timestamp: now.0, value: Some(Bytes::from("x")), ..Record::default() });
-    let error = leader.append(batch.build(), Origin::Client, RequiredAcks::All, now).unwrap_err();
+    let error = leader.append(batch.build(), AppendOrigin::Client, RequiredAcks::All, now).unwrap_err();
     assert_eq!(error.code(), ottla_wire::ErrorCode::NotEnoughReplicas);
 
     let end = append(&leader, RequiredAcks::Leader, "y");
@@ -326,8 +326,9 @@ fn a_stale_command_resumes_fetching_at_the_log_end() {
     let run = |from: i64, last_epoch, action| {
         let key = FollowedKey { topic_id: TOPIC, partition: 0 };
         let name = TopicPartition::new("t", 0);
-        let command = Command { key, name, leader_epoch: 0, fetch_offset: Offset(from), last_epoch, action };
-        let (_, position) = carry_out(&follower.partitions, vec![command], clock::now()).remove(0);
+        let command =
+            LogCommand { key, name, leader_epoch: 0, fetch_offset: Offset(from), last_epoch, action };
+        let (_, position) = execute_commands(&follower.partitions, vec![command], clock::now()).remove(0);
         position.map(|position| position.offset)
     };
     let append = |from: i64, records: usize| {
@@ -337,7 +338,7 @@ fn a_stale_command_resumes_fetching_at_the_log_end() {
         run(
             from,
             ottla_log::LeaderEpoch::NONE,
-            Action::Append { from: Offset(from), records: batch.build(), leader },
+            LogAction::Append { from: Offset(from), records: batch.build(), leader },
         )
     };
 
@@ -347,7 +348,8 @@ fn a_stale_command_resumes_fetching_at_the_log_end() {
 
     let current =
         follower.partitions.find("t", 0).unwrap().follower_position(clock::now()).unwrap().last_epoch;
-    let truncate = |from, epoch| run(from, epoch, Action::Fit { start: Offset(0), end: Offset(0) });
+    let truncate =
+        |from, epoch| run(from, epoch, LogAction::ResetToRange { start: Offset(0), end: Offset(0) });
     assert_eq!(truncate(2, current), Some(Offset(3)), "a former fetcher's truncation");
     assert_eq!(
         truncate(3, ottla_log::LeaderEpoch(7)),

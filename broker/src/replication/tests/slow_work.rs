@@ -8,9 +8,9 @@ use ottla_wire::messages::FetchResponse;
 use ottla_wire::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
 
 use super::*;
-use crate::replication::fetcher::{FetchSettings, Followed};
+use crate::replication::fetcher::{FetchSettings, FollowerAssignment};
 use crate::replication::slow_work::MAX_RUNNING;
-use crate::replication::{FetchLoop, LogWork, Output};
+use crate::replication::{FetchAction, FetchLoop, LogWork};
 
 const PARTITIONS: i32 = 20;
 /// A batch with this timestamp rolls a segment that begins at time 1.
@@ -49,20 +49,20 @@ impl Follower {
     }
 
     fn follow(&self, partition: i32, leader_epoch: i32) {
-        let followed = Followed { name: TopicPartition::new("t", partition), leader_epoch };
-        self.steps.orders.give(FollowedKey { topic_id: TOPIC, partition }, Some(followed));
+        let followed = FollowerAssignment { name: TopicPartition::new("t", partition), leader_epoch };
+        self.steps.inbox.push(FollowedKey { topic_id: TOPIC, partition }, Some(followed));
     }
 
     /// Returns `None` if the loop waits.
     fn next_fetch(&mut self, after_ms: i64) -> Option<FetchRequest> {
         self.now = self.now.plus(after_ms);
         loop {
-            match self.steps.turn(200, self.now) {
-                Output::Work(work) => self.run(work),
-                Output::Background(work) => self.jobs.push(work),
-                Output::Fetch(request) => return Some(request),
-                Output::Wait => return None,
-                Output::Bounds(_) => panic!("no offset is out of range"),
+            match self.steps.next_action(200, self.now) {
+                FetchAction::Work(work) => self.run(work),
+                FetchAction::Background(work) => self.jobs.push(work),
+                FetchAction::Fetch(request) => return Some(request),
+                FetchAction::Wait => return None,
+                FetchAction::Bounds(_) => panic!("no offset is out of range"),
             }
         }
     }
@@ -71,12 +71,15 @@ impl Follower {
         let partitions =
             indexes.map(|partition_index| PartitionData { partition_index, ..data.clone() }).collect();
         let responses = vec![FetchableTopicResponse { topic_id: TOPIC, partitions, ..Default::default() }];
-        self.steps.fetched(Ok(FetchResponse { session_id: 5, responses, ..Default::default() }), self.now);
+        self.steps.on_fetch_response(
+            Ok(FetchResponse { session_id: 5, responses, ..Default::default() }),
+            self.now,
+        );
         self.next_fetch(0)
     }
 
     fn run(&mut self, work: LogWork) {
-        self.steps.worked(work.run(&self.node.partitions, clock::now()), self.now);
+        self.steps.on_work_done(work.run(&self.node.partitions, clock::now()), self.now);
     }
 
     fn finish_job(&mut self) {

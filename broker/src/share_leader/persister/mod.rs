@@ -12,9 +12,9 @@ use futures::future::join_all;
 use ottla_common::peer::Connect;
 use ottla_controller::ControllerChannel;
 use ottla_coordinators::group::modern::{Partitions, TopicPartition};
-use ottla_coordinators::group::share::Initialisation;
+use ottla_coordinators::group::share::ShareInitialization;
 use ottla_coordinators::placement::{SHARE_STATE_TOPIC, partition_of};
-use ottla_coordinators::share_state::{Key, ShareState, Update, state_batches};
+use ottla_coordinators::share_state::{SharePartitionKey, ShareState, ShareStateUpdate, state_batches};
 use ottla_quorum::MetadataImage;
 use ottla_wire::messages::{
     DeleteShareGroupStateRequest as Delete, InitializeShareGroupStateRequest as Initialize,
@@ -25,10 +25,10 @@ use ottla_wire::{ApiKey, ErrorCode, Request, Str, Uuid};
 use tokio::sync::OnceCell;
 
 use super::key_locks::{KeyGuard, KeyLocks};
-use super::patiently;
-use super::requests::{RequestRow, ResponseRow, StateRequest, decide};
+use super::requests::{RequestRow, ResponseRow, StateRequest, execute_locally};
+use super::retry_with_backoff;
 use crate::cluster_client::inter_broker_sender::{
-    BatchedRequest, Images, InterBrokerSender, leader, told, until,
+    BatchedRequest, Images, InterBrokerSender, leader, response_error, wait_for_image,
 };
 use crate::config::Config;
 use crate::coordinator::{Coordinator, create_internal_topic};
@@ -51,7 +51,7 @@ pub struct StateSender<R: StateRequest, C: Connect>(Arc<InterBrokerSender<Row<R>
 
 /// One sender per request type.
 pub struct Senders<C: Connect> {
-    pub(super) initialisations: StateSender<Initialize, C>,
+    pub(super) initializations: StateSender<Initialize, C>,
     pub(super) reads: StateSender<Read, C>,
     pub(super) writes: StateSender<Write, C>,
     pub(super) deletions: StateSender<Delete, C>,
@@ -71,7 +71,7 @@ impl<C: Connect + Clone> Persister<C> {
         }
 
         let senders = Senders {
-            initialisations: sender(connections),
+            initializations: sender(connections),
             reads: sender(connections),
             writes: sender(connections),
             deletions: sender(connections),
@@ -81,10 +81,10 @@ impl<C: Connect + Clone> Persister<C> {
     }
 
     /// Initializes or resets the state of a group's share partitions.
-    pub async fn initialise(
+    pub async fn initialize(
         &self,
         group: &Str,
-        request: &Initialisation,
+        request: &ShareInitialization,
     ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
         let state_epoch = request.state_epoch;
         let row = |((topic_id, partition), start_offset)| {
@@ -93,7 +93,7 @@ impl<C: Connect + Clone> Persister<C> {
                 RequestRow::<Initialize> { partition, state_epoch, start_offset, ..Default::default() },
             )
         };
-        self.ask_all::<Initialize, _>(group, request.starts.clone().into_iter().map(row), drop).await
+        self.send_all::<Initialize, _>(group, request.start_offsets.clone().into_iter().map(row), drop).await
     }
 
     /// Deletes a group's states.
@@ -104,7 +104,7 @@ impl<C: Connect + Clone> Persister<C> {
     ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
         let row =
             |&(topic_id, partition): &_| (topic_id, RequestRow::<Delete> { partition, ..Default::default() });
-        self.ask_all::<Delete, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), drop).await
+        self.send_all::<Delete, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), drop).await
     }
 
     /// Reads a group's progress in these partitions.
@@ -116,12 +116,16 @@ impl<C: Connect + Clone> Persister<C> {
         let row = |&(topic_id, partition): &_| {
             (topic_id, RequestRow::<Summary> { partition, ..Default::default() })
         };
-        self.ask_all::<Summary, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), |summary| summary)
+        self.send_all::<Summary, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), |summary| summary)
             .await
     }
 
-    pub(crate) async fn read(&self, key: &Key, leader_epoch: i32) -> Result<ResponseRow<Read>, ErrorCode> {
-        self.ask::<Read>(
+    pub(crate) async fn read(
+        &self,
+        key: &SharePartitionKey,
+        leader_epoch: i32,
+    ) -> Result<ResponseRow<Read>, ErrorCode> {
+        self.send::<Read>(
             key,
             RequestRow::<Read> { partition: key.partition, leader_epoch, ..Default::default() },
         )
@@ -130,40 +134,40 @@ impl<C: Connect + Clone> Persister<C> {
 
     pub(crate) async fn write(
         &self,
-        key: &Key,
+        key: &SharePartitionKey,
         (leader_epoch, state_epoch): (i32, i32),
-        update: &Update,
+        update: &ShareStateUpdate,
     ) -> Result<(), ErrorCode> {
         let row = RequestRow::<Write> {
             partition: key.partition,
             state_epoch,
             leader_epoch,
             start_offset: update.start,
-            delivery_complete_count: update.done,
+            delivery_complete_count: update.completed,
             state_batches: state_batches!(update.delivery_states => write_share_group_state_request::StateBatch),
             ..Default::default()
         };
-        self.ask::<Write>(key, row).await.map(drop)
+        self.send::<Write>(key, row).await.map(drop)
     }
 
-    async fn ask_all<R: StateRequest, T>(
+    async fn send_all<R: StateRequest, T>(
         &self,
         group: &Str,
         rows: impl IntoIterator<Item = (Uuid, R::RequestRow)>,
         convert: fn(R::ResponseRow) -> T,
     ) -> BTreeMap<TopicPartition, Result<T, ErrorCode>> {
         let send = |(topic_id, data): (Uuid, R::RequestRow)| async move {
-            let key = Key { group: group.clone(), topic_id, partition: R::partition(&data) };
-            ((topic_id, key.partition), self.ask::<R>(&key, data).await.map(convert))
+            let key = SharePartitionKey { group: group.clone(), topic_id, partition: R::partition(&data) };
+            ((topic_id, key.partition), self.send::<R>(&key, data).await.map(convert))
         };
         let pending: Vec<_> = rows.into_iter().map(send).collect();
         join_all(pending).await.into_iter().collect()
     }
 
     /// Sends one row, with retries. Fails with COORDINATOR_NOT_AVAILABLE if the retries time out.
-    async fn ask<R: StateRequest>(
+    async fn send<R: StateRequest>(
         &self,
-        key: &Key,
+        key: &SharePartitionKey,
         data: R::RequestRow,
     ) -> Result<R::ResponseRow, ErrorCode> {
         let is_retriable = |error| match error {
@@ -182,34 +186,34 @@ impl<C: Connect + Clone> Persister<C> {
         let data = &data;
         let attempt = move || async move {
             let guard = guard.get_or_init(|| self.lock::<R>(key)).await.clone();
-            self.ask_once(Row::<R> { key: key.clone(), asked: data.clone(), _guard: guard }).await
+            self.send_once(Row::<R> { key: key.clone(), data: data.clone(), _guard: guard }).await
         };
 
-        let outcome = patiently(attempt, is_retriable).await;
+        let outcome = retry_with_backoff(attempt, is_retriable).await;
         outcome.map_err(|error| if is_retriable(error) { ErrorCode::CoordinatorNotAvailable } else { error })
     }
 
     /// Locks the key if the request replaces or deletes its state.
-    async fn lock<R: StateRequest>(&self, key: &Key) -> Option<Arc<KeyGuard>> {
+    async fn lock<R: StateRequest>(&self, key: &SharePartitionKey) -> Option<Arc<KeyGuard>> {
         if !matches!(R::KEY, ApiKey::InitializeShareGroupState | ApiKey::DeleteShareGroupState) {
             return None;
         }
         Some(Arc::new(Box::pin(self.locks.lock(key)).await))
     }
 
-    async fn ask_once<R: StateRequest>(&self, row: Row<R>) -> Result<R::ResponseRow, ErrorCode> {
+    async fn send_once<R: StateRequest>(&self, row: Row<R>) -> Result<R::ResponseRow, ErrorCode> {
         let text = row.key.to_string();
         let found = coordinator(&self.images.borrow(), &text);
         match found {
             Some(node) if node == self.config.node_id => {
-                decide::<R>(&self.coordinator, row.key, row.asked).await
+                execute_locally::<R>(&self.coordinator, row.key, row.data).await
             }
-            Some(node) => Box::pin(self.ask_broker::<R>(node, &text, row)).await,
+            Some(node) => Box::pin(self.send_remote::<R>(node, &text, row)).await,
             None => Box::pin(self.create_topic()).await.and(Err(ErrorCode::CoordinatorNotAvailable)),
         }
     }
 
-    async fn ask_broker<R: StateRequest>(
+    async fn send_remote<R: StateRequest>(
         &self,
         node: i32,
         text: &str,
@@ -217,8 +221,8 @@ impl<C: Connect + Clone> Persister<C> {
     ) -> Result<R::ResponseRow, ErrorCode> {
         tokio::select! {
             biased;
-            result = R::sender(&self.senders).0.ask(node, row) => result.unwrap_or(Err(ErrorCode::NetworkException)),
-            () = until(&self.images, |image| coordinator(image, text) != Some(node)) => Err(ErrorCode::NotCoordinator),
+            result = R::sender(&self.senders).0.send(node, row) => result.unwrap_or(Err(ErrorCode::NetworkException)),
+            () = wait_for_image(&self.images, |image| coordinator(image, text) != Some(node)) => Err(ErrorCode::NotCoordinator),
         }
     }
 
@@ -238,8 +242,8 @@ fn coordinator(image: &MetadataImage, key: &str) -> Option<i32> {
 
 /// A queued or in-flight request row.
 struct Row<R: StateRequest> {
-    key: Key,
-    asked: R::RequestRow,
+    key: SharePartitionKey,
+    data: R::RequestRow,
     /// The sender keeps a row until its request has ended, even if the caller has stopped waiting.
     _guard: Option<Arc<KeyGuard>>,
 }
@@ -254,25 +258,25 @@ impl<R: StateRequest> BatchedRequest for Row<R> {
         (self.key.topic_id, self.key.partition)
     }
 
-    fn goes_with(&self, other: &Self) -> bool {
+    fn can_batch_with(&self, other: &Self) -> bool {
         self.key.group == other.key.group
     }
 
     fn request(rows: &[Self]) -> R {
         let mut topics = BTreeMap::<Uuid, Vec<_>>::new();
-        rows.iter().for_each(|row| topics.entry(row.key.topic_id).or_default().push(row.asked.clone()));
+        rows.iter().for_each(|row| topics.entry(row.key.topic_id).or_default().push(row.data.clone()));
         R::new(
             rows.first().map(|row| row.key.group.clone()).unwrap_or_default(),
             topics.into_iter().collect(),
         )
     }
 
-    fn answers(rows: &[Self], response: &<R as Request>::Response) -> Vec<Self::Output> {
+    fn results(rows: &[Self], response: &<R as Request>::Response) -> Vec<Self::Output> {
         let found: HashMap<_, _> =
             R::rows_of(response).into_iter().map(|(partition, code, row)| (partition, (code, row))).collect();
         let result_for = |row: &Self| match found.get(&row.key()) {
             Some((0, row)) => Ok((*row).clone()),
-            other => Err(told(other.map(|(code, _)| code))),
+            other => Err(response_error(other.map(|(code, _)| code))),
         };
         rows.iter().map(result_for).collect()
     }

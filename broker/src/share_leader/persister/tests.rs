@@ -76,8 +76,8 @@ impl Cluster {
             let outcomes = if api == Delete::KEY {
                 persister.delete(&group.into(), &[partition].into()).await
             } else {
-                let request = Initialisation { state_epoch: 1, starts: [(partition, 0)].into() };
-                persister.initialise(&group.into(), &request).await
+                let request = ShareInitialization { state_epoch: 1, start_offsets: [(partition, 0)].into() };
+                persister.initialize(&group.into(), &request).await
             };
             outcomes[&partition].is_ok()
         })

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ottla_coordinators::group::classic::{Identity, Join, Joined, JoinedMember, Leaving, Protocol, Sync};
+use ottla_coordinators::group::classic::{
+    JoinRequest, JoinResponse, JoinedMember, LeavingMember, MemberRef, Protocol, SyncRequest,
+};
 use ottla_coordinators::group::modern::Partitions;
 use ottla_wire::messages::consumer_protocol_assignment::TopicPartition;
 use ottla_wire::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
@@ -12,22 +14,25 @@ use ottla_wire::records::{decode_value, encode_value};
 use ottla_wire::{ErrorCode, Str};
 
 use super::Wire;
-use super::consumers::{REBALANCE_TIMEOUT_MS, ask, some_topics};
+use super::consumers::{REBALANCE_TIMEOUT_MS, call_coordinator, random_topics};
 use super::ownership::GROUP;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
 /// Runs one member until it leaves or crashes.
-pub(super) async fn live(wire: &Wire, slot: usize, name: Str) {
-    let topics = some_topics(wire);
+pub(super) async fn run_member(wire: &Wire, slot: usize, name: Str) {
+    let topics = random_topics(wire);
     let subscribed = topics.iter().flat_map(|topic| partitions_of(topic)).collect();
-    wire.0.holdings.borrow_mut().seats.get_mut(&slot).unwrap().wanted = subscribed;
+    wire.0.ownership.borrow_mut().slots.get_mut(&slot).unwrap().subscribed = subscribed;
 
     let mut id = Str::default();
     let mut generation = None;
     for attempt in 0.. {
         let outcome = match generation {
             Some(generation) => heartbeat(wire, id.clone(), generation).await.map(|()| generation),
-            None => rebalance(wire, slot, &mut id, join(format!("{name}-{attempt}").into(), &topics)).await,
+            None => {
+                rebalance(wire, slot, &mut id, join_request(format!("{name}-{attempt}").into(), &topics))
+                    .await
+            }
         };
         match outcome {
             Ok(known) => generation = Some(known),
@@ -35,7 +40,7 @@ pub(super) async fn live(wire: &Wire, slot: usize, name: Str) {
             Err(error) => {
                 id = if error == ErrorCode::UnknownMemberId { Str::default() } else { id };
                 generation = None;
-                wire.0.holdings.borrow_mut().give_up(slot, |_| false);
+                wire.0.ownership.borrow_mut().retain_owned(slot, |_| false);
             }
         }
 
@@ -45,10 +50,10 @@ pub(super) async fn live(wire: &Wire, slot: usize, name: Str) {
         }
     }
 
-    wire.0.holdings.borrow_mut().give_up(slot, |_| false);
+    wire.0.ownership.borrow_mut().retain_owned(slot, |_| false);
     if wire.below(3) > 0 {
-        let leaving = [Leaving { member_id: id, instance_id: None }];
-        let _ = ask(wire, move |shard, context, reply| {
+        let leaving = [LeavingMember { member_id: id, instance_id: None }];
+        let _ = call_coordinator(wire, move |shard, context, reply| {
             reply.send(Ok(shard.leave(&GROUP.into(), &leaving, context)))
         })
         .await;
@@ -56,10 +61,10 @@ pub(super) async fn live(wire: &Wire, slot: usize, name: Str) {
 }
 
 async fn heartbeat(wire: &Wire, id: Str, generation: i32) -> Result<(), ErrorCode> {
-    let response = ask(wire, move |shard, context, reply| {
+    let response = call_coordinator(wire, move |shard, context, reply| {
         reply.send(shard.heartbeat(
             &GROUP.into(),
-            Identity { member_id: &id, instance_id: None },
+            MemberRef { member_id: &id, instance_id: None },
             generation,
             context,
         ));
@@ -68,21 +73,22 @@ async fn heartbeat(wire: &Wire, id: Str, generation: i32) -> Result<(), ErrorCod
 }
 
 /// Sends JoinGroup and SyncGroup, and acquires the assigned partitions. Returns the generation.
-async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: Join) -> Result<i32, ErrorCode> {
-    let join = Join { member_id: id.clone(), ..join };
+async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: JoinRequest) -> Result<i32, ErrorCode> {
+    let join = JoinRequest { member_id: id.clone(), ..join };
     let (joined, _) =
-        ask(wire, |shard, context, reply| shard.join(&GROUP.into(), join, reply, context)).await?;
-    let Joined { generation, members, .. } = joined.map_err(|rejection| {
+        call_coordinator(wire, |shard, context, reply| shard.join(&GROUP.into(), join, reply, context))
+            .await?;
+    let JoinResponse { generation, members, .. } = joined.map_err(|rejection| {
         if rejection.error == ErrorCode::MemberIdRequired {
             *id = rejection.member_id;
         }
         rejection.error
     })?;
-    wire.0.holdings.borrow_mut().seats.get_mut(&slot).unwrap().member_id = id.clone();
+    wire.0.ownership.borrow_mut().slots.get_mut(&slot).unwrap().member_id = id.clone();
 
     let member_id = id.clone();
     let assignments = assign(&members);
-    let sync = Sync {
+    let sync = SyncRequest {
         member_id,
         instance_id: None,
         generation,
@@ -91,14 +97,15 @@ async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: Join) -> Result
         assignments,
     };
     let (synced, snapshot) =
-        ask(wire, |shard, context, reply| shard.sync(&GROUP.into(), sync, reply, context)).await?;
+        call_coordinator(wire, |shard, context, reply| shard.sync(&GROUP.into(), sync, reply, context))
+            .await?;
 
     let assigned =
         decode_value::<ConsumerProtocolAssignment>(synced.assignment).unwrap_or_default().assigned_partitions;
     let to_partitions = |topic: &TopicPartition| {
         partitions_of(&topic.topic).filter(|(_, index)| topic.partitions.contains(index)).collect::<Vec<_>>()
     };
-    wire.0.holdings.borrow_mut().take_up(
+    wire.0.ownership.borrow_mut().acquire(
         slot,
         &assigned.iter().flat_map(to_partitions).collect::<Partitions>(),
         &snapshot,
@@ -106,10 +113,10 @@ async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: Join) -> Result
     Ok(generation)
 }
 
-fn join(fresh_member_id: Str, topics: &BTreeSet<Str>) -> Join {
+fn join_request(fresh_member_id: Str, topics: &BTreeSet<Str>) -> JoinRequest {
     let subscription =
         ConsumerProtocolSubscription { topics: topics.iter().cloned().collect(), ..Default::default() };
-    Join {
+    JoinRequest {
         member_id: Str::default(),
         fresh_member_id,
         instance_id: None,

@@ -4,54 +4,61 @@
 use std::collections::BTreeSet;
 
 use futures::FutureExt as _;
-use ottla_coordinators::group::consumer::{Heartbeat, Work};
+use ottla_coordinators::group::consumer::{BackgroundWork, ConsumerHeartbeat};
 use ottla_coordinators::group::modern::{
-    AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition,
+    HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH, TopicPartition,
 };
-use ottla_coordinators::group::shard::{Commit, CommitPartition, Shard};
+use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition, Shard};
 use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_coordinators::runtime::{Reply, WriteContext};
 use ottla_wire::{ErrorCode, Str};
 use tokio_util::sync::CancellationToken;
 
-use super::ownership::{GROUP, Seat, Sight};
+use super::ownership::{ConsumerSlot, GROUP, GroupSnapshot};
 use super::{To, Wire, classic_consumers};
 use crate::simulation::broker::Broker;
-use crate::simulation::coordinator::only;
+use crate::simulation::coordinator::single_result;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
-const SEATS: usize = 4;
+const SLOTS: usize = 4;
 /// The time that a member has to revoke partitions.
 pub(super) const REBALANCE_TIMEOUT_MS: i32 = 5_000;
 
 pub(super) fn start(wire: &Wire) {
-    for slot in 0..SEATS {
+    for slot in 0..SLOTS {
         let wire = wire.clone();
         wire.clone().spawn(async move {
             for incarnation in 0.. {
                 wire.sleep(wire.below(4_000)).await;
                 let name = Str::from(format!("member-{slot}-{incarnation}"));
-                wire.0.holdings.borrow_mut().seats.insert(slot, Seat::default());
+                wire.0.ownership.borrow_mut().slots.insert(slot, ConsumerSlot::default());
 
                 if wire.below(5) < 3 {
-                    classic_consumers::live(&wire, slot, name).await;
+                    classic_consumers::run_member(&wire, slot, name).await;
                 } else {
-                    Consumer::new(&wire, slot, name).live().await;
+                    Consumer::new(&wire, slot, name).run().await;
                 }
-                wire.0.holdings.borrow_mut().seats.remove(&slot);
+                wire.0.ownership.borrow_mut().slots.remove(&slot);
             }
         });
     }
 }
 
 /// Runs a group's background work outside the coordinator, which may be unloaded before the work finishes.
-pub(super) async fn work(wire: Wire, coordinator: To, stop: CancellationToken, (id, work): (Str, Work)) {
+pub(super) async fn run_group_work(
+    wire: Wire,
+    coordinator: To,
+    stop: CancellationToken,
+    (id, work): (Str, BackgroundWork),
+) {
     wire.sleep(wire.below(300)).await;
     let outcome = work.run();
 
     let report = move |broker: &mut Broker, _| {
         if !stop.is_cancelled() {
-            broker.groups.ask::<()>(GROUP, move |shard, context, _| shard.on_outcome(&id, outcome, context));
+            broker
+                .groups
+                .submit::<()>(GROUP, move |shard, context, _| shard.on_work_finished(&id, outcome, context));
         }
         std::future::ready(Ok(()))
     };
@@ -59,29 +66,29 @@ pub(super) async fn work(wire: Wire, coordinator: To, stop: CancellationToken, (
 }
 
 /// Sends one request to the coordinator. Returns the response and the group's state right after the request.
-pub(super) async fn ask<T: Send + 'static>(
+pub(super) async fn call_coordinator<T: Send + 'static>(
     wire: &Wire,
     request: impl FnOnce(&mut Shard, &mut WriteContext<Shard>, Reply<T>) + Send + 'static,
-) -> Result<(T, Sight), ErrorCode> {
+) -> Result<(T, GroupSnapshot), ErrorCode> {
     let shared = wire.clone();
     let handle = move |broker: &mut Broker, _| {
-        shared.0.holdings.borrow_mut().decisions += 1;
-        let number = shared.0.holdings.borrow().decisions;
+        shared.0.ownership.borrow_mut().request_count += 1;
+        let number = shared.0.ownership.borrow().request_count;
         let (snapshot_reply, snapshot) = Reply::new();
-        let response = broker.groups.ask(GROUP, move |shard, context, reply| {
+        let response = broker.groups.submit(GROUP, move |shard, context, reply| {
             request(shard, context, reply);
-            snapshot_reply.send(Ok(Sight::of(shard, number, context.epoch)));
+            snapshot_reply.send(Ok(GroupSnapshot::of(shard, number, context.epoch)));
         });
         futures::future::join(response, snapshot).map(|(response, snapshot)| Ok((response?, snapshot?)))
     };
 
     let (response, snapshot) = wire.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await?;
-    let is_current = wire.0.holdings.borrow_mut().hears(&snapshot);
+    let is_current = wire.0.ownership.borrow_mut().record_response(&snapshot);
     if is_current { Ok((response, snapshot)) } else { Err(ErrorCode::NetworkException) }
 }
 
 /// Picks one of the two topics, or both.
-pub(super) fn some_topics(wire: &Wire) -> BTreeSet<Str> {
+pub(super) fn random_topics(wire: &Wire) -> BTreeSet<Str> {
     let chosen: &[&str] = [&[TOPIC][..], &[ATOMIC], &[TOPIC, ATOMIC], &[TOPIC, ATOMIC]]
         [usize::try_from(wire.below(4)).unwrap()];
     chosen.iter().map(|name| Str::from(*name)).collect()
@@ -90,19 +97,19 @@ pub(super) fn some_topics(wire: &Wire) -> BTreeSet<Str> {
 /// A member that uses the consumer protocol, from its first heartbeat until it leaves or crashes.
 struct Consumer<'a> {
     wire: &'a Wire,
-    seat: usize,
+    slot: usize,
     id: Str,
     instance_id: Option<Str>,
     epoch: i32,
     topics: BTreeSet<Str>,
-    is_by_expression: bool,
+    uses_regex: bool,
     /// After an error, the next heartbeat must include all fields.
-    is_unsure: bool,
+    needs_full_heartbeat: bool,
     /// The latest assignment, until the member has revoked the partitions that are not part of it.
-    told: Option<(Partitions, Sight)>,
+    pending_assignment: Option<(Partitions, GroupSnapshot)>,
     /// An offset commit to send later: the member epoch, the partition and the latest request number at the
     /// time it was prepared.
-    delayed: Option<(i32, TopicPartition, u64)>,
+    delayed_commit: Option<(i32, TopicPartition, u64)>,
 }
 
 impl<'a> Consumer<'a> {
@@ -112,19 +119,19 @@ impl<'a> Consumer<'a> {
             Default::default();
         Self {
             wire,
-            seat: slot,
+            slot,
             id,
             instance_id,
             epoch: JOIN_EPOCH,
             topics,
-            is_by_expression: uses_regex,
-            is_unsure: needs_full_heartbeat,
-            told: pending_assignment,
-            delayed: delayed_commit,
+            uses_regex,
+            needs_full_heartbeat,
+            pending_assignment,
+            delayed_commit,
         }
     }
 
-    async fn live(mut self) {
+    async fn run(mut self) {
         self.subscribe();
         while !self.wire.fails(25) {
             let delay_ms = self.heartbeat().await;
@@ -135,124 +142,133 @@ impl<'a> Consumer<'a> {
                 self.subscribe();
             }
             if !self.wire.fails(3) {
-                self.follow();
+                self.revoke_unassigned();
             }
         }
 
-        self.forget();
+        self.reset();
         if self.wire.below(3) > 0 {
-            self.epoch =
-                if self.instance_id.is_some() && self.wire.below(3) > 0 { AWAY_EPOCH } else { LEAVE_EPOCH };
+            self.epoch = if self.instance_id.is_some() && self.wire.below(3) > 0 {
+                STATIC_LEAVE_EPOCH
+            } else {
+                LEAVE_EPOCH
+            };
             self.heartbeat().await;
         }
     }
 
     fn subscribe(&mut self) {
-        (self.topics, self.is_by_expression, self.is_unsure) =
-            (some_topics(self.wire), self.wire.below(3) == 0, true);
+        (self.topics, self.uses_regex, self.needs_full_heartbeat) =
+            (random_topics(self.wire), self.wire.below(3) == 0, true);
 
-        let mut holdings = self.wire.0.holdings.borrow_mut();
-        let slot = holdings.seats.get_mut(&self.seat).unwrap();
-        (slot.member_id, slot.wanted) =
+        let mut holdings = self.wire.0.ownership.borrow_mut();
+        let slot = holdings.slots.get_mut(&self.slot).unwrap();
+        (slot.member_id, slot.subscribed) =
             (self.id.clone(), self.topics.iter().flat_map(|topic| partitions_of(topic)).collect());
     }
 
     /// Returns the delay until the next heartbeat, in ms.
     async fn heartbeat(&mut self) -> i64 {
         let request = self.request();
-        let response = ask(self.wire, |shard, context, reply| {
+        let response = call_coordinator(self.wire, |shard, context, reply| {
             let response = shard.consumer_heartbeat(&GROUP.into(), request, context);
-            context.answer(reply, Ok(response));
+            context.respond(reply, Ok(response));
         });
         let response = response.await;
 
-        self.is_unsure = !matches!(response, Ok((Ok(_), _)));
+        self.needs_full_heartbeat = !matches!(response, Ok((Ok(_), _)));
         match response {
-            Ok((Ok(Beat { epoch, interval_ms, assignment, .. }), snapshot)) => {
+            Ok((Ok(HeartbeatResult { epoch, interval_ms, assignment, .. }), snapshot)) => {
                 self.epoch = epoch;
-                self.told = assignment.map(|partitions| (partitions, snapshot)).or(self.told.take());
+                self.pending_assignment =
+                    assignment.map(|partitions| (partitions, snapshot)).or(self.pending_assignment.take());
                 // Acquire new partitions immediately, so that the next heartbeat reports them as owned.
-                if let Some((assigned, snapshot)) = &self.told {
-                    self.wire.0.holdings.borrow_mut().take_up(self.seat, assigned, snapshot);
+                if let Some((assigned, snapshot)) = &self.pending_assignment {
+                    self.wire.0.ownership.borrow_mut().acquire(self.slot, assigned, snapshot);
                 }
                 return interval_ms.into();
             }
-            Ok((Err(_), _)) => self.forget(),
+            Ok((Err(_), _)) => self.reset(),
             Err(_) => {}
         }
         300
     }
 
-    fn request(&self) -> Heartbeat {
+    fn request(&self) -> ConsumerHeartbeat {
         let names: Vec<&str> = self.topics.iter().map(|name| &**name).collect();
-        let (topics, expression) = if self.is_by_expression {
+        let (topics, expression) = if self.uses_regex {
             (BTreeSet::new(), names.join("|"))
         } else {
             (self.topics.clone(), String::new())
         };
 
-        let is_full = self.is_unsure || self.epoch == JOIN_EPOCH;
-        Heartbeat {
+        let is_full = self.needs_full_heartbeat || self.epoch == JOIN_EPOCH;
+        ConsumerHeartbeat {
             member_id: self.id.clone(),
             epoch: self.epoch,
             instance_id: self.instance_id.clone(),
             rebalance_timeout_ms: is_full.then_some(REBALANCE_TIMEOUT_MS),
             topics: is_full.then_some(topics),
-            expression: is_full.then(|| expression.into()),
-            owned: (is_full || !self.wire.fails(4)).then(|| self.wire.0.holdings.borrow().held(self.seat)),
-            ..Heartbeat::default()
+            regex: is_full.then(|| expression.into()),
+            owned: (is_full || !self.wire.fails(4)).then(|| self.wire.0.ownership.borrow().owned(self.slot)),
+            ..ConsumerHeartbeat::default()
         }
     }
 
     /// Revokes the partitions that are not in the latest assignment.
-    fn follow(&mut self) {
-        if let Some((assigned, _)) = self.told.take() {
-            self.wire.0.holdings.borrow_mut().give_up(self.seat, |partition| assigned.contains(partition));
+    fn revoke_unassigned(&mut self) {
+        if let Some((assigned, _)) = self.pending_assignment.take() {
+            self.wire
+                .0
+                .ownership
+                .borrow_mut()
+                .retain_owned(self.slot, |partition| assigned.contains(partition));
         }
     }
 
-    fn forget(&mut self) {
-        (self.epoch, self.told, self.delayed) = (JOIN_EPOCH, None, None);
-        self.wire.0.holdings.borrow_mut().give_up(self.seat, |_| false);
+    fn reset(&mut self) {
+        (self.epoch, self.pending_assignment, self.delayed_commit) = (JOIN_EPOCH, None, None);
+        self.wire.0.ownership.borrow_mut().retain_owned(self.slot, |_| false);
     }
 
     /// Prepares an offset commit, or sends the one prepared a few heartbeats ago.
     async fn commit(&mut self) {
-        let Some((epoch, partition, request_number)) = self.delayed.take_if(|_| self.wire.below(5) == 0)
+        let Some((epoch, partition, request_number)) =
+            self.delayed_commit.take_if(|_| self.wire.below(5) == 0)
         else {
-            let holdings = self.wire.0.holdings.borrow();
+            let holdings = self.wire.0.ownership.borrow();
             let last = holdings
-                .held(self.seat)
+                .owned(self.slot)
                 .pop_last()
-                .map(|partition| (self.epoch, partition, holdings.decisions));
-            self.delayed = self.delayed.or(last);
+                .map(|partition| (self.epoch, partition, holdings.request_count));
+            self.delayed_commit = self.delayed_commit.or(last);
             return;
         };
 
-        let has_moved = self.wire.0.holdings.borrow().has_moved(self.seat, &partition, request_number);
-        let commit = commit_of(self.id.clone(), epoch, partition);
-        let results = ask(self.wire, |shard, context, reply| {
+        let has_moved = self.wire.0.ownership.borrow().has_moved(self.slot, &partition, request_number);
+        let commit = commit_request(self.id.clone(), epoch, partition);
+        let results = call_coordinator(self.wire, |shard, context, reply| {
             let results = shard.commit(commit, context);
-            context.answer(reply, only(results));
+            context.respond(reply, single_result(results));
         });
 
         if let Ok(((), snapshot)) = results.await {
-            self.wire.0.holdings.borrow_mut().committed(&self.id, epoch, has_moved, &snapshot);
+            self.wire.0.ownership.borrow_mut().check_commit(&self.id, epoch, has_moved, &snapshot);
         }
     }
 }
 
-fn commit_of(member_id: Str, epoch: i32, (topic_id, partition): TopicPartition) -> Commit {
+fn commit_request(member_id: Str, epoch: i32, (topic_id, partition): TopicPartition) -> CommitOffsets {
     let topic = if partitions_of(TOPIC).any(|(id, _)| id == topic_id) { TOPIC } else { ATOMIC };
     let topic = topic.into();
     let metadata = Str::default();
-    Commit {
+    CommitOffsets {
         group: GROUP.into(),
         member_id,
         instance_id: None,
         generation: epoch,
         retention_ms: None,
-        knows_consumer_groups: true,
+        supports_member_epochs: true,
         partitions: vec![CommitPartition {
             topic,
             topic_id,

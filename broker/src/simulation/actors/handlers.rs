@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
-use ottla_coordinators::share_state::Key;
-use ottla_coordinators::transaction::{Producer, Version};
+use ottla_coordinators::share_state::SharePartitionKey;
+use ottla_coordinators::transaction::{Producer, TransactionProtocol};
 use ottla_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use ottla_wire::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -21,9 +21,9 @@ use ottla_wire::{ApiKey, ErrorCode, Message, decode_exact, encode_to_bytes};
 
 use crate::api::offset_for_leader_epoch;
 use crate::api::write_txn_markers::{self, MarkerLogs};
-use crate::share_leader::{StateRequest, decide};
+use crate::share_leader::{StateRequest, execute_locally};
 use crate::simulation::broker::Broker;
-use crate::simulation::coordinator::heard;
+use crate::simulation::coordinator::poll_once;
 use crate::simulation::senders::EncodedRequest;
 
 type Response = LocalBoxFuture<'static, Result<Bytes, ErrorCode>>;
@@ -36,7 +36,7 @@ pub(super) fn handle(broker: &mut Broker, request: &EncodedRequest) -> Response 
             let find = |topic: &str, index| {
                 broker.partitions.find(topic, index).ok_or(ErrorCode::NotLeaderOrFollower)
             };
-            ready(offset_for_leader_epoch::answer(request, |_| true, find))
+            ready(offset_for_leader_epoch::build_response(request, |_| true, find))
         }),
         ApiKey::InitializeShareGroupState => {
             respond(request, |request: InitializeShareGroupStateRequest| share_state(broker, request))
@@ -60,7 +60,7 @@ fn respond<R: Message, F: Future<Output: Message> + 'static>(
     let mut response =
         response.map(move |message| Ok(encode_to_bytes(&message, version).unwrap())).boxed_local();
     // The first poll appends, so it must happen while the thread's clocks are this node's.
-    heard(&mut response).map_or(response, |done| ready(done).boxed_local())
+    poll_once(&mut response).map_or(response, |done| ready(done).boxed_local())
 }
 
 fn write_markers(broker: &Broker, request: WriteTxnMarkersRequest) -> impl Future<Output: Message> + use<> {
@@ -69,7 +69,7 @@ fn write_markers(broker: &Broker, request: WriteTxnMarkersRequest) -> impl Futur
     let fence = Arc::clone(&broker.senders.marker_fence);
     async move {
         let logs = MarkerLogs { partitions: &partitions, groups: &groups, fence: &fence };
-        write_txn_markers::answer(logs, &request, true).await
+        write_txn_markers::write_markers(logs, &request, true).await
     }
 }
 
@@ -97,15 +97,15 @@ fn add_partition(
     let partitions = [(name.clone(), partition_index)];
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
 
-    let decided = broker.transactions.ask("", move |transactions, context, reply| {
+    let decided = broker.transactions.submit("", move |transactions, context, reply| {
         transactions.when_complete(&id.clone(), context, move |transactions, context| {
             let outcome = if verify_only {
                 let is_added = transactions.verify(&id, producer, &partitions).map(|added| added == [true]);
                 is_added.and_then(|added| added.then_some(()).ok_or(ErrorCode::TransactionAbortable))
             } else {
-                transactions.add(&id, producer, &partitions, Version::Two, context)
+                transactions.add(&id, producer, &partitions, TransactionProtocol::Two, context)
             };
-            context.answer(reply, outcome);
+            context.respond(reply, outcome);
         });
     });
 
@@ -122,11 +122,11 @@ fn add_partition(
 
 fn share_state<R: StateRequest>(broker: &Broker, request: R) -> impl Future<Output = R::Response> + use<R> {
     let (group, topics) = request.into_rows();
-    let topic = |(topic_id, rows): (_, Vec<R::Asked>)| {
+    let topic = |(topic_id, rows): (_, Vec<R::RequestRow>)| {
         let row = |requested| {
             let partition = R::partition(&requested);
-            let key = Key { group: group.clone(), topic_id, partition };
-            decide::<R>(&broker.share_states.coordinator, key, requested)
+            let key = SharePartitionKey { group: group.clone(), topic_id, partition };
+            execute_locally::<R>(&broker.share_states.coordinator, key, requested)
                 .map(move |result| R::row(partition, result))
         };
         join_all(rows.into_iter().map(row).collect::<Vec<_>>()).map(move |rows| (topic_id, rows))

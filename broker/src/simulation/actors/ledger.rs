@@ -9,13 +9,13 @@ use ottla_wire::batch::{BatchHeader, batches};
 
 use crate::partition::{Isolation, Partition};
 use crate::replication::test_support::content;
-use crate::simulation::checker::{Books, Violation, ensure};
+use crate::simulation::checker::{Checker, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS};
 use crate::simulation::world::World;
 
 /// The outcome of a transaction, as its producer knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum TransactionOutcome {
     /// The producer has not requested a commit.
     Open,
     /// The producer requested a commit, but got no confirmation.
@@ -28,7 +28,7 @@ pub(super) enum Fate {
 #[derive(Debug)]
 pub(super) struct Entry {
     id: Str,
-    pub(super) fate: Fate,
+    pub(super) outcome: TransactionOutcome,
     pub(super) partitions: BTreeSet<i32>,
     pub(super) has_offset: bool,
 }
@@ -39,8 +39,8 @@ pub(super) struct Ledger {
     pub(super) producers: usize,
     entries: Vec<Entry>,
     producer_ids: i64,
-    given: BTreeSet<Producer>,
-    given_twice: Option<Producer>,
+    issued: BTreeSet<Producer>,
+    issued_twice: Option<Producer>,
 }
 
 impl Ledger {
@@ -49,9 +49,9 @@ impl Ledger {
         self.producer_ids
     }
 
-    pub(super) fn given(&mut self, producer: Producer) -> Producer {
-        if !self.given.insert(producer) {
-            self.given_twice = Some(producer);
+    pub(super) fn record_issued(&mut self, producer: Producer) -> Producer {
+        if !self.issued.insert(producer) {
+            self.issued_twice = Some(producer);
         }
         producer
     }
@@ -59,25 +59,26 @@ impl Ledger {
     pub(super) fn begin(&mut self, id: &Str) -> i64 {
         self.entries.push(Entry {
             id: id.clone(),
-            fate: Fate::Open,
+            outcome: TransactionOutcome::Open,
             partitions: BTreeSet::new(),
             has_offset: false,
         });
         i64::try_from(self.entries.len()).unwrap() - 1
     }
 
-    pub(super) fn of(&mut self, number: i64) -> &mut Entry {
+    pub(super) fn entry_mut(&mut self, number: i64) -> &mut Entry {
         &mut self.entries[usize::try_from(number).unwrap()]
     }
 
-    pub(super) fn report(&self, checker: &mut Books) -> Result<(), Violation> {
-        let count = |outcome| self.entries.iter().filter(|entry| entry.fate == outcome).count() as u64;
+    pub(super) fn report(&self, checker: &mut Checker) -> Result<(), Violation> {
+        let count = |outcome| self.entries.iter().filter(|entry| entry.outcome == outcome).count() as u64;
         let counters = &mut checker.counters;
         (counters.committed_transactions, counters.aborted_transactions) =
-            (count(Fate::Committed), count(Fate::Aborted));
-        counters.abandoned_transactions = count(Fate::Open) + count(Fate::Unknown);
+            (count(TransactionOutcome::Committed), count(TransactionOutcome::Aborted));
+        counters.abandoned_transactions =
+            count(TransactionOutcome::Open) + count(TransactionOutcome::Unknown);
 
-        let twice = self.given_twice.filter(|_| !is_void(checker));
+        let twice = self.issued_twice.filter(|_| !are_transactions_exempt(checker));
         ensure(twice.is_none(), || format!("{twice:?} is given to two producers"))
     }
 
@@ -85,7 +86,7 @@ impl Ledger {
     pub(super) fn committed(&self) -> Vec<i64> {
         (0..)
             .zip(&self.entries)
-            .filter(|(_, entry)| entry.fate == Fate::Committed)
+            .filter(|(_, entry)| entry.outcome == TransactionOutcome::Committed)
             .map(|(number, _)| number)
             .collect()
     }
@@ -110,10 +111,12 @@ impl Ledger {
                 .flat_map(|(index, all)| all.iter().filter(|value| **value == number).map(|_| *index));
             let found_in: Vec<i32> = found_in.collect();
             let is_complete = found_in.iter().eq(&entry.partitions);
-            let is_consistent = match entry.fate {
-                Fate::Committed if required.contains(&number) => is_complete,
-                Fate::Committed | Fate::Unknown => is_complete || found_in.is_empty(),
-                Fate::Open | Fate::Aborted => found_in.is_empty(),
+            let is_consistent = match entry.outcome {
+                TransactionOutcome::Committed if required.contains(&number) => is_complete,
+                TransactionOutcome::Committed | TransactionOutcome::Unknown => {
+                    is_complete || found_in.is_empty()
+                }
+                TransactionOutcome::Open | TransactionOutcome::Aborted => found_in.is_empty(),
             };
             ensure(is_consistent, || format!("transaction {number} shows in {found_in:?}: {entry:?}"))?;
 
@@ -126,15 +129,15 @@ impl Ledger {
 
 /// Whether a partition that transactions depend on may have lost acknowledged records. In that case the
 /// transaction guarantees are not checked.
-pub(super) fn is_void(checker: &Books) -> bool {
-    let has_lost_records = (0..ATOMIC_PARTITIONS).any(|index| checker.is_part_void(ATOMIC, index));
-    has_lost_records || checker.is_void(OFFSETS_TOPIC) || checker.is_void(TRANSACTIONS_TOPIC)
+pub(super) fn are_transactions_exempt(checker: &Checker) -> bool {
+    let has_lost_records = (0..ATOMIC_PARTITIONS).any(|index| checker.is_partition_exempt(ATOMIC, index));
+    has_lost_records || checker.is_exempt(OFFSETS_TOPIC) || checker.is_exempt(TRANSACTIONS_TOPIC)
 }
 
 impl World {
     /// Returns the reason if transactions have not all completed after the faults have ended.
-    pub(in crate::simulation) fn transactions_lack(&self) -> Option<String> {
-        let wire = self.client.actors.wire.as_ref().filter(|_| !is_void(&self.books))?;
+    pub(in crate::simulation) fn transactions_unconverged(&self) -> Option<String> {
+        let wire = self.client.actors.wire.as_ref().filter(|_| !are_transactions_exempt(&self.checker))?;
         if wire.0.ledger.borrow().producers > 0 || !wire.0.requests.borrow().is_empty() {
             return Some("producers still run".to_owned());
         }
@@ -171,11 +174,12 @@ impl World {
 
     /// Compares every replica and the committed offsets with the outcomes that the producers saw.
     pub(in crate::simulation) fn check_transactions(&mut self) -> Result<(), Violation> {
-        let Some(wire) = self.client.actors.wire.as_ref().filter(|_| !is_void(&self.books)) else {
+        let Some(wire) = self.client.actors.wire.as_ref().filter(|_| !are_transactions_exempt(&self.checker))
+        else {
             return Ok(());
         };
 
-        self.books.counters.compared_ledgers += 1;
+        self.checker.counters.compared_ledgers += 1;
         let mut visible = BTreeMap::new();
         for index in 0..ATOMIC_PARTITIONS {
             for replica in self.brokers().filter_map(|broker| broker.partitions.find(ATOMIC, index)) {

@@ -18,12 +18,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{To, Wire, handlers};
-use crate::simulation::Broken;
+use crate::simulation::Scenario;
 use crate::simulation::broker::Broker;
 use crate::simulation::checker::{Violation, ensure};
 use crate::simulation::senders::{EncodedRequest, Mailbox, Outgoing};
 use crate::simulation::world::World;
-use crate::transaction_rpc::Markers;
+use crate::transaction_rpc::MarkerSender;
 
 /// After so many ms the followers know that a transaction's outcome is committed, so that a new coordinator
 /// can send its markers at once.
@@ -54,14 +54,13 @@ impl SenderRuntime {
 /// Carries out a coordinator's command, until its task ends with `stop`.
 pub(super) async fn write_markers(
     wire: Wire,
-    (coordinator, markers): (To, Markers<Mailbox>),
+    (coordinator, markers): (To, MarkerSender<Mailbox>),
     stop: CancellationToken,
     WriteMarkers { id, marker, partitions }: WriteMarkers,
 ) {
     tracing::info!(at = wire.0.now.get(), %id, ?marker, ?partitions, "a coordinator sends markers");
     // Only in version 2 can a successor send markers while this coordinator is paused and still in the ISR.
-    let may_be_slow =
-        wire.0.broken == Broken::NothingWhileCoordinatorMoves && marker.transaction_version >= 2;
+    let may_be_slow = wire.0.scenario == Scenario::MovingCoordinator && marker.transaction_version >= 2;
     let writing = async {
         if may_be_slow && wire.fails(2) {
             wire.sleep(3 * SLOW_MARKERS_MS).await;
@@ -112,12 +111,12 @@ impl World {
             for outgoing in broker.senders.mailbox.take() {
                 match outgoing {
                     Outgoing::Request(request, reply) => {
-                        self.books.counters.broker_requests += 1;
-                        wire.spawn(carry(wire.clone(), from, request, reply));
+                        self.checker.counters.broker_requests += 1;
+                        wire.spawn(transmit(wire.clone(), from, request, reply));
                     }
                     // `FreshMetadata` needs real connections. This stands for its result.
                     Outgoing::ReadMetadata(reply) if self.reaches_controller(from) => {
-                        drop(reply.send(self.books.truth.clone().into()));
+                        drop(reply.send(self.checker.latest_image.clone().into()));
                     }
                     Outgoing::ReadMetadata(_) => {}
                 }
@@ -128,15 +127,18 @@ impl World {
     /// Partitions refuse only the markers of a coordinator that has been replaced.
     pub(super) fn check_coordinator_not_fenced(&self, wire: &Wire) -> Result<(), Violation> {
         let Some(epoch) = wire.0.fenced_in_epoch.take() else { return Ok(()) };
-        let is_replaced =
-            self.books.truth.partition(TRANSACTIONS_TOPIC, 0).is_none_or(|state| state.leader_epoch != epoch);
-        ensure(is_replaced || self.books.is_void(TRANSACTIONS_TOPIC), || {
+        let is_replaced = self
+            .checker
+            .latest_image
+            .partition(TRANSACTIONS_TOPIC, 0)
+            .is_none_or(|state| state.leader_epoch != epoch);
+        ensure(is_replaced || self.checker.is_exempt(TRANSACTIONS_TOPIC), || {
             format!("a marker of the current transaction coordinator is refused in leader epoch {epoch}")
         })
     }
 
     fn reaches_controller(&self, from: i32) -> bool {
-        self.active().is_some_and(|at| !self.is_cut_either_way(from, self.nodes[at].id))
+        self.active_controller().is_some_and(|at| !self.is_cut_either_way(from, self.nodes[at].id))
     }
 
     pub(super) fn is_cut_either_way(&self, one: i32, other: i32) -> bool {
@@ -144,7 +146,7 @@ impl World {
     }
 }
 
-async fn carry(wire: Wire, from: i32, request: EncodedRequest, reply: oneshot::Sender<Bytes>) {
+async fn transmit(wire: Wire, from: i32, request: EncodedRequest, reply: oneshot::Sender<Bytes>) {
     let is_remote = from != request.to;
     if is_remote && !is_idempotent(&request) && wire.fails(4) {
         return wire.0.held_markers.borrow_mut().push((from, request));

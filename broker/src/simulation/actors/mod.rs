@@ -29,7 +29,7 @@ use futures::FutureExt as _;
 use futures::future::{Either, LocalBoxFuture, poll_fn, select};
 use ottla_coordinators::group::consumer::Consumer;
 use ottla_coordinators::group::modern::Group;
-use ottla_coordinators::group::shard::{Hosted, Shard};
+use ottla_coordinators::group::shard::{Shard, ShardGroupKind};
 use ottla_coordinators::group::share::Share;
 use ottla_coordinators::group::streams::Streams;
 use ottla_coordinators::placement::OFFSETS_TOPIC;
@@ -41,10 +41,10 @@ use super::broker::Broker;
 use super::checker::{Violation, ensure};
 use super::senders::EncodedRequest;
 use super::world::{World, below};
-use super::{Broken, coordinator::heard};
+use super::{Scenario, coordinator::poll_once};
 use ledger::Ledger;
 use links::SenderRuntime;
-use ownership::{GROUP, Holdings};
+use ownership::{GROUP, Ownership};
 
 const RESPONSE_TIMEOUT_MS: i64 = 2_000;
 
@@ -72,14 +72,14 @@ enum To {
 type Handler = Box<dyn FnOnce(&mut Broker, To) -> LocalBoxFuture<'static, ()>>;
 
 struct Shared {
-    broken: Broken,
+    scenario: Scenario,
     now: Cell<i64>,
     is_faulty: Cell<bool>,
     rng: RefCell<Rng>,
     requests: RefCell<Vec<(i64, To, Handler)>>,
     spawned: RefCell<Vec<LocalBoxFuture<'static, ()>>>,
     ledger: RefCell<Ledger>,
-    holdings: RefCell<Holdings>,
+    ownership: RefCell<Ownership>,
     threads: RefCell<threads::Threads>,
     queue: RefCell<queue::Queue>,
     stale_read: RefCell<Option<String>>,
@@ -115,14 +115,14 @@ impl Wire {
     }
 
     /// Runs an operation on the group coordinator, without retries.
-    async fn decide<T: Send + 'static>(
+    async fn run_on_coordinator<T: Send + 'static>(
         &self,
         operation: impl FnOnce(&mut Shard, &mut WriteContext<Shard>) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let handle = |broker: &mut Broker, _| {
-            broker.groups.ask(GROUP, |shard, context, reply| {
+            broker.groups.submit(GROUP, |shard, context, reply| {
                 let result = operation(shard, context);
-                context.answer(reply, Ok(result));
+                context.respond(reply, Ok(result));
             })
         };
         self.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await
@@ -137,7 +137,8 @@ impl Wire {
     ) -> Result<T, ErrorCode> {
         let (reply, response) = Reply::new();
         // Only late requests expose missing verification, so that scenario gets more of them.
-        let is_late = may_be_late && self.fails(if self.0.broken == Broken::NoVerification { 4 } else { 30 });
+        let is_late =
+            may_be_late && self.fails(if self.0.scenario == Scenario::NoVerification { 4 } else { 30 });
         let delay = if is_late { RESPONSE_TIMEOUT_MS + self.below(1_500) } else { 0 };
         let drops_response = self.fails(40);
 
@@ -159,7 +160,7 @@ impl Wire {
 }
 
 impl Actors {
-    pub(super) fn have_begun(&self) -> bool {
+    pub(super) fn have_started(&self) -> bool {
         self.wire.is_some()
     }
 }
@@ -175,7 +176,7 @@ impl Drop for Actors {
 
 impl World {
     /// Runs all actors until none can make progress.
-    pub(super) fn let_actors_go_on(&mut self) -> Result<(), Violation> {
+    pub(super) fn run_actors(&mut self) -> Result<(), Violation> {
         let wire = self.wire();
         wire.0.now.set(self.now);
         wire.0.is_faulty.set(self.faulty);
@@ -186,10 +187,10 @@ impl World {
         senders.run_until(self.now);
 
         loop {
-            self.carry_out_commands(&wire)?;
+            self.spawn_coordinator_commands(&wire)?;
             let actors = &mut self.client.actors.running;
             actors.append(&mut wire.0.spawned.borrow_mut());
-            actors.retain_mut(|actor| heard(actor).is_none());
+            actors.retain_mut(|actor| poll_once(actor).is_none());
 
             senders.run_until(self.now);
             self.collect_requests(&wire);
@@ -198,43 +199,47 @@ impl World {
             let due: Vec<_> =
                 wire.0.requests.borrow_mut().extract_if(.., |(due_at, ..)| *due_at <= self.now).collect();
             if due.is_empty() && wire.0.spawned.borrow().is_empty() {
-                let is_exempt = self.books.is_void(OFFSETS_TOPIC);
-                wire.0.holdings.borrow().report(&mut self.books, is_exempt)?;
-                wire.0.threads.borrow().report(&mut self.books, is_exempt)?;
-                wire.0.queue.borrow().report(&mut self.books, is_exempt)?;
+                let is_exempt = self.checker.is_exempt(OFFSETS_TOPIC);
+                wire.0.ownership.borrow().report(&mut self.checker, is_exempt)?;
+                wire.0.threads.borrow().report(&mut self.checker, is_exempt)?;
+                wire.0.queue.borrow().report(&mut self.checker, is_exempt)?;
 
                 self.check_coordinator_not_fenced(&wire)?;
                 let stale_read = wire.0.stale_read.take();
                 ensure(is_exempt || stale_read.is_none(), || stale_read.unwrap_or_default())?;
-                return wire.0.ledger.borrow_mut().report(&mut self.books);
+                return wire.0.ledger.borrow_mut().report(&mut self.checker);
             }
 
             for (_, to, handler) in due {
-                self.handle(&wire, to, handler)?;
+                self.dispatch_actor_request(&wire, to, handler)?;
             }
         }
     }
 
     /// Returns the reason if the consumer group has not converged, or differs from a replay of its log.
-    pub(super) fn consumers_lack(&self) -> Option<String> {
-        let wire = self.client.actors.wire.as_ref().filter(|_| !self.books.is_void(OFFSETS_TOPIC))?;
-        let reason = wire.0.holdings.borrow().lack();
+    pub(super) fn consumers_unconverged(&self) -> Option<String> {
+        let wire = self.client.actors.wire.as_ref().filter(|_| !self.checker.is_exempt(OFFSETS_TOPIC))?;
+        let reason = wire.0.ownership.borrow().unconverged();
         reason.or_else(|| self.differs_from_replay::<Consumer>())
     }
 
     /// Like `consumers_unconverged`, for the share group and the streams group.
-    pub(super) fn sharing_lack(&self) -> Option<String> {
-        let wire =
-            self.client.actors.wire.as_ref().filter(|wire| {
-                wire.0.broken == Broken::NoSharingRule && !self.books.is_void(OFFSETS_TOPIC)
-            })?;
-        let reason = wire.0.threads.borrow().lack().or_else(|| wire.0.queue.borrow().lack(&self.books));
+    pub(super) fn share_and_streams_unconverged(&self) -> Option<String> {
+        let wire = self.client.actors.wire.as_ref().filter(|wire| {
+            wire.0.scenario == Scenario::ShareAndStreams && !self.checker.is_exempt(OFFSETS_TOPIC)
+        })?;
+        let reason = wire
+            .0
+            .threads
+            .borrow()
+            .unconverged()
+            .or_else(|| wire.0.queue.borrow().unconverged(&self.checker));
         reason
             .or_else(|| self.differs_from_replay::<Streams>())
             .or_else(|| self.differs_from_replay::<Share>())
     }
 
-    fn differs_from_replay<K: Hosted>(&self) -> Option<String> {
+    fn differs_from_replay<K: ShardGroupKind>(&self) -> Option<String> {
         let entries = |shard: &Shard| Vec::from_iter(shard.groups_of::<K>().map(Group::entries));
         let both = |broker: &Broker| {
             Some((entries(broker.groups.machine(GROUP)?), entries(&broker.groups.replay(GROUP)?)))
@@ -255,14 +260,14 @@ impl World {
         let (now, is_faulty, requests, spawned, ledger, ownership, threads, queue) = Default::default();
         let rng = RefCell::new(Rng::new(self.rng.below(1 << 30) as u64));
         let wire = Wire(Rc::new(Shared {
-            broken: self.settings.broken,
+            scenario: self.settings.scenario,
             now,
             is_faulty,
             rng,
             requests,
             spawned,
             ledger,
-            holdings: ownership,
+            ownership,
             threads,
             queue,
             stale_read: RefCell::default(),
@@ -271,7 +276,7 @@ impl World {
             held_markers: RefCell::default(),
         }));
 
-        if self.settings.broken == Broken::NoSharingRule {
+        if self.settings.scenario == Scenario::ShareAndStreams {
             threads::start(&wire);
             queue::start(&wire);
         } else {
@@ -281,18 +286,23 @@ impl World {
         }
 
         self.client.actors.backups =
-            (self.settings.broken == Broken::NothingWithBackup).then(|| backup::start(&wire));
+            (self.settings.scenario == Scenario::Backup).then(|| backup::start(&wire));
         self.client.actors.wire.insert(wire).clone()
     }
 
-    fn carry_out_commands(&mut self, wire: &Wire) -> Result<(), Violation> {
+    fn spawn_coordinator_commands(&mut self, wire: &Wire) -> Result<(), Violation> {
         for (node_index, node) in self.nodes.iter_mut().enumerate() {
             let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { continue };
             for (stop, command) in broker.groups.commands.drain(..) {
-                wire.spawn(consumers::work(wire.clone(), To::Node(node_index, node.life), stop, command));
+                wire.spawn(consumers::run_group_work(
+                    wire.clone(),
+                    To::Node(node_index, node.incarnation),
+                    stop,
+                    command,
+                ));
             }
             for (stop, command) in broker.transactions.commands.drain(..) {
-                let coordinator = (To::Node(node_index, node.life), broker.senders.markers.clone());
+                let coordinator = (To::Node(node_index, node.incarnation), broker.senders.markers.clone());
                 let sender = links::write_markers(wire.clone(), coordinator, stop.clone(), command);
                 wire.spawn(stop.run_until_cancelled_owned(sender).map(drop));
             }
@@ -302,16 +312,16 @@ impl World {
         waiting.filter(|_| wire.fails(2)).map_or(Ok(()), |node_index| self.hand_over_and_back(node_index))
     }
 
-    fn handle(&mut self, wire: &Wire, to: To, handler: Handler) -> Result<(), Violation> {
+    fn dispatch_actor_request(&mut self, wire: &Wire, to: To, handler: Handler) -> Result<(), Violation> {
         let found = match to.clone() {
             To::Node(node_index, incarnation) => {
-                Some(node_index).filter(|node_index| self.nodes[*node_index].life == incarnation)
+                Some(node_index).filter(|node_index| self.nodes[*node_index].incarnation == incarnation)
             }
             To::Link(from, id) if self.is_cut_either_way(from, id) => None,
             To::Broker(id) | To::Link(_, id) => self.nodes.iter().position(|node| node.id == id),
-            To::Leader(..) if wire.fails(15) => self.up_and_running(),
+            To::Leader(..) if wire.fails(15) => self.random_running_node(),
             To::Leader(topic, index) => {
-                let leader = self.books.truth.partition(&topic, index).map(|state| state.leader);
+                let leader = self.checker.latest_image.partition(&topic, index).map(|state| state.leader);
                 self.nodes.iter().position(|node| Some(node.id) == leader)
             }
         };
@@ -333,11 +343,11 @@ impl World {
         node.set_clock(self.now);
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
 
-        let handled = handler(broker, To::Node(node_index, node.life));
+        let handled = handler(broker, To::Node(node_index, node.incarnation));
         let wire = wire.clone();
         // A handler keeps its partition alive, and a partition must not outlive its node for long.
         wire.clone()
             .spawn(async move { drop(select(handled, Box::pin(wire.sleep(RESPONSE_TIMEOUT_MS))).await) });
-        self.touch(node_index)
+        self.run_node(node_index)
     }
 }

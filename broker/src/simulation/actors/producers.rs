@@ -7,20 +7,20 @@ use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use ottla_common::clock;
 use ottla_common::transaction::Guard;
-use ottla_coordinators::group::shard::{Commit, CommitPartition};
+use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_coordinators::placement::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use ottla_coordinators::runtime::{Reply, WriteContext, Writer};
-use ottla_coordinators::transaction::{Producer, Refusal, Transactions, Version};
-use ottla_log::{Appended, Origin};
+use ottla_coordinators::runtime::{Reply, TransactionalWriter, WriteContext};
+use ottla_coordinators::transaction::{Producer, TransactionProtocol, TransactionRejection, Transactions};
+use ottla_log::{AppendOrigin, LogAppendInfo};
 use ottla_wire::batch::{BatchBuilder, NO_SEQUENCE, Record};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::ledger::Fate;
+use super::ledger::TransactionOutcome;
 use super::{To, Wire, links};
 use crate::partition::{Partition, ProduceError, RequiredAcks};
-use crate::simulation::Broken;
+use crate::simulation::Scenario;
 use crate::simulation::broker::Broker;
-use crate::simulation::coordinator::only;
+use crate::simulation::coordinator::single_result;
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, DELETED};
 
 const TIMEOUT_MS: i32 = 6_000;
@@ -28,9 +28,11 @@ const TIMEOUT_MS: i32 = 6_000;
 /// Starts two producers with distinct transactional IDs, and a third that occasionally fences one of them by
 /// reusing its ID.
 pub(super) fn start(wire: &Wire) {
-    for (id, version, max_pause_ms) in
-        [("one", Version::One, 300), ("two", Version::Two, 300), ("two", Version::Two, 9_000)]
-    {
+    for (id, version, max_pause_ms) in [
+        ("one", TransactionProtocol::One, 300),
+        ("two", TransactionProtocol::Two, 300),
+        ("two", TransactionProtocol::Two, 9_000),
+    ] {
         let wire = wire.clone();
         let id = Str::from(id);
         wire.0.ledger.borrow_mut().producers += 1;
@@ -38,7 +40,7 @@ pub(super) fn start(wire: &Wire) {
         wire.clone().spawn(async move {
             while wire.0.is_faulty.get() {
                 wire.sleep(50 + wire.below(max_pause_ms)).await;
-                let _ = Instance::live(&wire, &id, version).await;
+                let _ = ProducerSession::run(&wire, &id, version).await;
             }
             wire.0.ledger.borrow_mut().producers -= 1;
         });
@@ -47,25 +49,25 @@ pub(super) fn start(wire: &Wire) {
 
 /// A producer session, which starts with InitProducerId.
 #[derive(Clone)]
-struct Instance {
+struct ProducerSession {
     wire: Wire,
     id: Str,
-    version: Version,
+    version: TransactionProtocol,
     producer: Producer,
 }
 
-impl Instance {
+impl ProducerSession {
     /// Writes transactions until the producer is fenced, cannot determine an outcome, or crashes.
-    async fn live(wire: &Wire, id: &Str, version: Version) -> Result<(), ErrorCode> {
+    async fn run(wire: &Wire, id: &Str, version: TransactionProtocol) -> Result<(), ErrorCode> {
         let fresh = wire.0.ledger.borrow_mut().fresh_producer_id();
         let init = move |state: &mut Transactions, id: &Str, context: &mut _| {
             state.init(id, TIMEOUT_MS, None, Some(fresh), context)
         };
-        let producer = coordinate(wire, id, false, init).await?;
+        let producer = call_coordinator(wire, id, false, init).await?;
 
         let mut this = Self { wire: wire.clone(), id: id.clone(), version, producer };
         let mut sequences = [0; 2];
-        wire.0.ledger.borrow_mut().given(producer);
+        wire.0.ledger.borrow_mut().record_issued(producer);
 
         while wire.0.is_faulty.get() {
             wire.sleep(wire.below(200)).await;
@@ -73,7 +75,7 @@ impl Instance {
             let written = this.write(number, &mut sequences).await;
             tracing::info!(at = wire.0.now.get(), %id, number, ?written, "a transaction is written");
 
-            if version == Version::One {
+            if version == TransactionProtocol::One {
                 links::deliver_held_markers(wire).await;
             }
             if wire.fails(15) || !wire.0.is_faulty.get() {
@@ -83,8 +85,10 @@ impl Instance {
             let next = this.end(number, written.is_ok() && !wire.fails(4)).await?;
             match version {
                 // Only an epoch bump keeps a delayed batch out of the next transaction.
-                Version::One => written?,
-                Version::Two => (this.producer, sequences) = (wire.0.ledger.borrow_mut().given(next), [0; 2]),
+                TransactionProtocol::One => written?,
+                TransactionProtocol::Two => {
+                    (this.producer, sequences) = (wire.0.ledger.borrow_mut().record_issued(next), [0; 2])
+                }
             }
         }
         Ok(())
@@ -105,7 +109,7 @@ impl Instance {
             batch.push(Record { timestamp: clock::now().0, key: value.clone(), value, ..Record::default() });
 
             self.send((ATOMIC.into(), index), *sequence, Payload::Batch(batch.build())).await?;
-            self.wire.0.ledger.borrow_mut().of(number).partitions.insert(index);
+            self.wire.0.ledger.borrow_mut().entry_mut(number).partitions.insert(index);
             *sequence += 1;
         }
 
@@ -115,38 +119,39 @@ impl Instance {
 
         if self.wire.below(2) == 0 {
             self.send((OFFSETS_TOPIC.into(), 0), NO_SEQUENCE, Payload::Offset(number)).await?;
-            self.wire.0.ledger.borrow_mut().of(number).has_offset = true;
+            self.wire.0.ledger.borrow_mut().entry_mut(number).has_offset = true;
         }
         Ok(())
     }
 
     async fn end(&self, number: i64, commit: bool) -> Result<Producer, ErrorCode> {
-        let set_outcome = |outcome| self.wire.0.ledger.borrow_mut().of(number).fate = outcome;
-        set_outcome(if commit { Fate::Unknown } else { Fate::Open });
+        let set_outcome = |outcome| self.wire.0.ledger.borrow_mut().entry_mut(number).outcome = outcome;
+        set_outcome(if commit { TransactionOutcome::Unknown } else { TransactionOutcome::Open });
 
         let producer = self.producer;
         let end_kind = (commit, self.version);
         // In version 1, a delayed EndTxn is indistinguishable from the next transaction's EndTxn.
-        let may_be_late = self.version == Version::Two || self.wire.0.broken == Broken::LateEnd;
+        let may_be_late =
+            self.version == TransactionProtocol::Two || self.wire.0.scenario == Scenario::LateEndTxn;
         let end = move |state: &mut Transactions, id: &Str, context: &mut _| {
             state.end(id, producer, end_kind, None, context)
         };
-        let next = coordinate(&self.wire, &self.id, may_be_late, end).await?;
+        let next = call_coordinator(&self.wire, &self.id, may_be_late, end).await?;
 
-        set_outcome(if commit { Fate::Committed } else { Fate::Aborted });
+        set_outcome(if commit { TransactionOutcome::Committed } else { TransactionOutcome::Aborted });
         Ok(next)
     }
 
     /// Sends Produce or TxnOffsetCommit. In version 1, the client first adds the partition to the
     /// transaction.
     async fn send(&self, partition: (Str, i32), sequence: i32, payload: Payload) -> Result<(), ErrorCode> {
-        if self.version == Version::One {
+        if self.version == TransactionProtocol::One {
             self.add(partition.clone()).await?;
         }
 
         // Offset commits have no sequence number. In version 1, a delayed first attempt would become part of
         // a later transaction.
-        let may_retry = self.version == Version::Two || matches!(payload, Payload::Batch(_));
+        let may_retry = self.version == TransactionProtocol::Two || matches!(payload, Payload::Batch(_));
         for _ in 0..if may_retry { 8 } else { 1 } {
             match self.attempt(partition.clone(), sequence, payload.clone()).await {
                 Err(error) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => {
@@ -163,7 +168,7 @@ impl Instance {
         let to = To::Leader(partition.0.clone(), partition.1);
         let serve = move |broker: &mut Broker, here: To| {
             let Producer { id, epoch } = this.producer;
-            let adds = this.version == Version::Two;
+            let adds = this.version == TransactionProtocol::Two;
             let found =
                 broker.partitions.find(&partition.0, partition.1).ok_or(ErrorCode::NotLeaderOrFollower);
             let guard = found.and_then(|replica| {
@@ -175,8 +180,10 @@ impl Instance {
             let verifier = std::sync::Arc::clone(&broker.senders.verifier);
             async move {
                 let guard = guard?;
-                if guard.is_some() && (adds || this.wire.0.broken != Broken::NoVerification) {
-                    only(Ok(verifier.verify(&this.id, id, epoch, !adds, vec![partition.clone()]).await))?;
+                if guard.is_some() && (adds || this.wire.0.scenario != Scenario::NoVerification) {
+                    single_result(Ok(verifier
+                        .verify(&this.id, id, epoch, !adds, vec![partition.clone()])
+                        .await))?;
                 }
                 let wire = this.wire.clone();
                 wire.call(here, true, move |broker, _| this.append(broker, partition.1, guard, payload)).await
@@ -192,16 +199,22 @@ impl Instance {
         let add = move |state: &mut Transactions, id: &Str, context: &mut WriteContext<Transactions>| {
             Ok(state.add(id, producer, std::slice::from_ref(&partition), version, context)?)
         };
-        coordinate(&self.wire, &self.id, true, add).await
+        call_coordinator(&self.wire, &self.id, true, add).await
     }
 
     fn append(&self, broker: &mut Broker, index: i32, guard: Option<Guard>, payload: Payload) -> Replicated {
         let offset = match payload {
             Payload::Batch(batch) => {
                 let append = |replica: &std::sync::Arc<Partition>| {
-                    replica.append_verified(batch, Origin::Client, RequiredAcks::All, guard, clock::now())
+                    replica.append_verified(
+                        batch,
+                        AppendOrigin::Client,
+                        RequiredAcks::All,
+                        guard,
+                        clock::now(),
+                    )
                 };
-                return replicated(broker, ATOMIC, index, append);
+                return append_and_replicate(broker, ATOMIC, index, append);
             }
             Payload::Offset(offset) => offset,
         };
@@ -214,23 +227,24 @@ impl Instance {
             leader_epoch: -1,
             metadata: Str::default(),
         };
-        let commit = Commit {
+        let commit = CommitOffsets {
             group: self.id.clone(),
             member_id: Str::default(),
             instance_id: None,
             generation: -1,
             retention_ms: None,
-            knows_consumer_groups: false,
+            supports_member_epochs: false,
             partitions: vec![partition],
         };
 
-        let writer = Writer { producer_id: self.producer.id, producer_epoch: self.producer.epoch, guard };
-        let results = broker.groups.ask(&self.id, move |shard, context, reply| {
+        let writer =
+            TransactionalWriter { producer_id: self.producer.id, producer_epoch: self.producer.epoch, guard };
+        let results = broker.groups.submit(&self.id, move |shard, context, reply| {
             context.in_transaction(writer);
             let results = shard.commit(commit, context);
-            context.answer(reply, results);
+            context.respond(reply, results);
         });
-        results.map(only).boxed_local()
+        results.map(single_result).boxed_local()
     }
 }
 
@@ -243,11 +257,15 @@ enum Payload {
 type Replicated = LocalBoxFuture<'static, Result<(), ErrorCode>>;
 
 /// Runs an operation on the transaction coordinator, and retries on the same errors as real clients.
-async fn coordinate<T: Send + 'static>(
+async fn call_coordinator<T: Send + 'static>(
     wire: &Wire,
     id: &Str,
     may_be_late: bool,
-    operation: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, Refusal>
+    operation: impl FnOnce(
+        &mut Transactions,
+        &Str,
+        &mut WriteContext<Transactions>,
+    ) -> Result<T, TransactionRejection>
     + Clone
     + Send
     + 'static,
@@ -255,20 +273,23 @@ async fn coordinate<T: Send + 'static>(
     for _ in 0..8 {
         let id = id.clone();
         let operation = operation.clone();
-        let decide = move |state: &mut Transactions,
-                           context: &mut WriteContext<Transactions>,
-                           reply: Reply<T>| {
-            state.when_complete(&id.clone(), context, move |state, context| {
-                let error_code = |refusal| {
-                    if let Refusal::Error(error) = refusal { error } else { ErrorCode::UnknownServerError }
-                };
-                let result = operation(state, &id, context).map_err(error_code);
-                context.answer(reply, result);
-            });
-        };
+        let decide =
+            move |state: &mut Transactions, context: &mut WriteContext<Transactions>, reply: Reply<T>| {
+                state.when_complete(&id.clone(), context, move |state, context| {
+                    let error_code = |refusal| {
+                        if let TransactionRejection::Error(error) = refusal {
+                            error
+                        } else {
+                            ErrorCode::UnknownServerError
+                        }
+                    };
+                    let result = operation(state, &id, context).map_err(error_code);
+                    context.respond(reply, result);
+                });
+            };
 
         let to = To::Leader(TRANSACTIONS_TOPIC.into(), 0);
-        match wire.call(to, may_be_late, |broker, _| broker.transactions.ask("", decide)).await {
+        match wire.call(to, may_be_late, |broker, _| broker.transactions.submit("", decide)).await {
             Err(error) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => {
                 wire.sleep(100).await;
             }
@@ -278,11 +299,11 @@ async fn coordinate<T: Send + 'static>(
     Err(ErrorCode::RequestTimedOut)
 }
 
-fn replicated(
+fn append_and_replicate(
     broker: &Broker,
     topic: &str,
     index: i32,
-    append: impl FnOnce(&std::sync::Arc<Partition>) -> Result<Appended, ProduceError>,
+    append: impl FnOnce(&std::sync::Arc<Partition>) -> Result<LogAppendInfo, ProduceError>,
 ) -> Replicated {
     let Some(partition) = broker.partitions.find(topic, index) else {
         return ready(Err(ErrorCode::NotLeaderOrFollower)).boxed_local();

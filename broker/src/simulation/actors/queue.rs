@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use futures::future::{Either, select};
 use ottla_coordinators::group::modern::{JOIN_EPOCH, Partitions, TopicPartition};
-use ottla_coordinators::group::share::{Heartbeat, Initialisation};
+use ottla_coordinators::group::share::{ShareHeartbeat, ShareInitialization};
 use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_coordinators::share_state::{
-    Acknowledgement, AcquireRequest, Key, Limits, SharePartition, Span, state_batches,
+    Acknowledgement, AcquireRequest, DeliverySettings, SharePartition, SharePartitionKey, Span, state_batches,
 };
 use ottla_wire::{ErrorCode, Str};
 
@@ -24,7 +24,7 @@ use super::{RESPONSE_TIMEOUT_MS, To, Wire};
 use crate::config::OffsetReset;
 use crate::share_leader::Persister;
 use crate::simulation::broker::Broker;
-use crate::simulation::checker::{Books, Violation, ensure};
+use crate::simulation::checker::{Checker, Violation, ensure};
 use crate::simulation::senders::Mailbox;
 use crate::simulation::topics::{ATOMIC, partitions_of};
 
@@ -32,15 +32,15 @@ const GROUP: &str = "queue";
 const MEMBERS: usize = 5;
 /// The number of records per partition, in batches of five.
 const RECORDS: i64 = 300;
-const LIMITS: Limits = Limits {
+const LIMITS: DeliverySettings = DeliverySettings {
     deliveries: 3,
     lock_ms: 3_000,
     max_locks: 40,
     renews: true,
     reads_committed: false,
     reset: OffsetReset::Earliest,
-    dead_letters: None,
-    copies_dead_letters: false,
+    dlq_topic: None,
+    copies_records_to_dlq: false,
 };
 
 /// The share partition state that one leader has loaded.
@@ -53,7 +53,7 @@ struct Leader {
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct PartitionState {
     /// The newest is last.
     leaders: Vec<Rc<RefCell<Leader>>>,
     epoch: i32,
@@ -66,34 +66,36 @@ struct Line {
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    lines: BTreeMap<TopicPartition, Line>,
-    fault: Option<String>,
+    partitions: BTreeMap<TopicPartition, PartitionState>,
+    violation: Option<String>,
 }
 
 impl Queue {
     fn check(&mut self, condition: bool, describe: impl FnOnce() -> String) {
-        self.fault = self.fault.take().or_else(|| (!condition).then(describe));
+        self.violation = self.violation.take().or_else(|| (!condition).then(describe));
     }
 
-    pub(super) fn report(&self, checker: &mut Books, is_exempt: bool) -> Result<(), Violation> {
+    pub(super) fn report(&self, checker: &mut Checker, is_exempt: bool) -> Result<(), Violation> {
         checker.counters.finished_records =
-            self.lines.values().map(|state| state.stored_start.unsigned_abs()).sum();
-        let counts = self.lines.values().flat_map(|state| state.delivered.values());
+            self.partitions.values().map(|state| state.stored_start.unsigned_abs()).sum();
+        let counts = self.partitions.values().flat_map(|state| state.delivered.values());
         checker.counters.redeliveries = counts.map(|count| count - 1).sum();
 
-        let is_exempt = is_exempt || checker.is_void(SHARE_STATE_TOPIC);
-        ensure(is_exempt || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
+        let is_exempt = is_exempt || checker.is_exempt(SHARE_STATE_TOPIC);
+        ensure(is_exempt || self.violation.is_none(), || self.violation.clone().unwrap_or_default())
     }
 
     /// Returns the reason if the group has not converged. Every record must be finished, and must have been
     /// delivered at least once.
-    pub(super) fn lack(&self, checker: &Books) -> Option<String> {
-        let is_done =
-            |state: &Line| state.stored_start == RECORDS && (0..RECORDS).eq(state.delivered.keys().copied());
-        let starts: Vec<_> = self.lines.values().map(|state| state.stored_start).collect();
+    pub(super) fn unconverged(&self, checker: &Checker) -> Option<String> {
+        let is_done = |state: &PartitionState| {
+            state.stored_start == RECORDS && (0..RECORDS).eq(state.delivered.keys().copied())
+        };
+        let starts: Vec<_> = self.partitions.values().map(|state| state.stored_start).collect();
         let is_all_done =
-            partitions_of(ATOMIC).all(|partition| self.lines.get(&partition).is_some_and(is_done));
-        (!is_all_done && !checker.is_void(SHARE_STATE_TOPIC)).then(|| format!("{GROUP} stands at {starts:?}"))
+            partitions_of(ATOMIC).all(|partition| self.partitions.get(&partition).is_some_and(is_done));
+        (!is_all_done && !checker.is_exempt(SHARE_STATE_TOPIC))
+            .then(|| format!("{GROUP} stands at {starts:?}"))
     }
 }
 
@@ -102,55 +104,58 @@ pub(super) fn start(wire: &Wire) {
         let wire = wire.clone();
         wire.clone().spawn(async move {
             for incarnation in 0.. {
-                live(&wire, format!("worker-{slot}-{incarnation}").into()).await;
+                run_member(&wire, format!("worker-{slot}-{incarnation}").into()).await;
             }
         });
     }
 }
 
-async fn live(wire: &Wire, id: Str) {
+async fn run_member(wire: &Wire, id: Str) {
     let mut epoch = JOIN_EPOCH;
     let mut assigned = Partitions::new();
     while !wire.fails(40) {
-        let request = Heartbeat {
+        let request = ShareHeartbeat {
             member_id: id.clone(),
             epoch,
             topics: Some([ATOMIC.into()].into()),
-            ..Heartbeat::default()
+            ..ShareHeartbeat::default()
         };
-        match wire.decide(|shard, context| shard.share_heartbeat(&GROUP.into(), request, context)).await {
+        match wire
+            .run_on_coordinator(|shard, context| shard.share_heartbeat(&GROUP.into(), request, context))
+            .await
+        {
             Ok(Ok((response, initializations))) => {
                 (epoch, assigned) = (response.epoch, response.assignment.unwrap_or(assigned));
                 initializations
                     .into_iter()
-                    .for_each(|initialization| wire.spawn(initialise(wire.clone(), initialization)));
+                    .for_each(|initialization| wire.spawn(initialize_state(wire.clone(), initialization)));
             }
             Ok(Err(_)) => epoch = JOIN_EPOCH,
             Err(_) => {}
         }
 
         for partition in &assigned {
-            work(wire, &id, *partition).await;
+            consume(wire, &id, *partition).await;
         }
         wire.sleep(if wire.0.is_faulty.get() { 400 } else { 100 }).await;
     }
 }
 
-async fn initialise(wire: Wire, initialization: Initialisation) {
+async fn initialize_state(wire: Wire, initialization: ShareInitialization) {
     let request =
-        async |persister: &Persister<_>| Ok(persister.initialise(&GROUP.into(), &initialization).await);
-    let outcomes = ask(&wire, To::Leader(OFFSETS_TOPIC.into(), 0), request).await;
+        async |persister: &Persister<_>| Ok(persister.initialize(&GROUP.into(), &initialization).await);
+    let outcomes = call_persister(&wire, To::Leader(OFFSETS_TOPIC.into(), 0), request).await;
     let succeeded = outcomes.is_ok_and(|all| all.values().all(Result::is_ok));
     let _ = wire
-        .decide(move |shard, context| {
-            shard.on_initialised(&GROUP.into(), &initialization, succeeded, context)
+        .run_on_coordinator(move |shard, context| {
+            shard.on_initialized(&GROUP.into(), &initialization, succeeded, context)
         })
         .await;
 }
 
 /// Fetches records from a leader and acknowledges them.
-async fn work(wire: &Wire, id: &Str, partition: TopicPartition) -> Option<()> {
-    let leader = leader(wire, partition).await?;
+async fn consume(wire: &Wire, id: &Str, partition: TopicPartition) -> Option<()> {
+    let leader = pick_leader(wire, partition).await?;
     let acquired = acquire(wire, id, partition, &mut leader.borrow_mut());
     wire.sleep(if wire.fails(15) { 4_000 } else { wire.below(50) }).await;
 
@@ -181,13 +186,13 @@ async fn work(wire: &Wire, id: &Str, partition: TopicPartition) -> Option<()> {
 
     let version = update.version;
     let start = update.start;
-    let written = ask(wire, broker_of(epochs.0), async |persister| {
+    let written = call_persister(wire, broker_of(epochs.0), async |persister| {
         persister.write(&key(partition), epochs, &update).await
     })
     .await;
 
     let mut queue = wire.0.queue.borrow_mut();
-    let state = queue.lines.get_mut(&partition)?;
+    let state = queue.partitions.get_mut(&partition)?;
     match written {
         Ok(()) => {
             leader.borrow_mut().records.on_stored(version);
@@ -227,9 +232,9 @@ fn acquire(wire: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader
         queue.check(count <= LIMITS.deliveries, || format!("{offset} is delivered {count} times"));
         // A stale leader cannot know which records were accepted through its successor.
         let is_open =
-            queue.lines[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
+            queue.partitions[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
         queue.check(is_open, || format!("{offset} comes back after it was accepted"));
-        *queue.lines.get_mut(&partition).unwrap().delivered.entry(offset).or_default() += 1;
+        *queue.partitions.get_mut(&partition).unwrap().delivered.entry(offset).or_default() += 1;
     }
 
     acquired
@@ -237,10 +242,10 @@ fn acquire(wire: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader
 
 /// Picks the leader for a member's request. Occasionally that is a stale leader, or a new one that must first
 /// load the state.
-async fn leader(wire: &Wire, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
+async fn pick_leader(wire: &Wire, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
     let (epoch, known_start) = {
         let mut queue = wire.0.queue.borrow_mut();
-        let state = queue.lines.entry(partition).or_default();
+        let state = queue.partitions.entry(partition).or_default();
         let found = state.leaders.iter().rev().nth(usize::from(state.leaders.len() > 1 && wire.fails(3)));
         if found.is_some() && !wire.fails(20) {
             return found.cloned();
@@ -250,9 +255,11 @@ async fn leader(wire: &Wire, partition: TopicPartition) -> Option<Rc<RefCell<Lea
         (state.epoch, state.stored_start)
     };
 
-    let stored = ask(wire, broker_of(epoch), async |persister| persister.read(&key(partition), epoch).await)
-        .await
-        .ok()?;
+    let stored = call_persister(wire, broker_of(epoch), async |persister| {
+        persister.read(&key(partition), epoch).await
+    })
+    .await
+    .ok()?;
     let start = stored.start_offset.max(0);
     let mut queue = wire.0.queue.borrow_mut();
     queue.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
@@ -263,12 +270,12 @@ async fn leader(wire: &Wire, partition: TopicPartition) -> Option<Rc<RefCell<Lea
         records,
         holders: BTreeMap::new(),
     }));
-    queue.lines.get_mut(&partition)?.leaders.push(Rc::clone(&leader));
+    queue.partitions.get_mut(&partition)?.leaders.push(Rc::clone(&leader));
     Some(leader)
 }
 
 /// Calls the share coordinator through the persister of broker `to`.
-async fn ask<T>(
+async fn call_persister<T>(
     wire: &Wire,
     to: To,
     request: impl AsyncFnOnce(&Persister<Mailbox>) -> Result<T, ErrorCode>,
@@ -282,8 +289,8 @@ async fn ask<T>(
     }
 }
 
-fn key((topic_id, partition): TopicPartition) -> Key {
-    Key { group: GROUP.into(), topic_id, partition }
+fn key((topic_id, partition): TopicPartition) -> SharePartitionKey {
+    SharePartitionKey { group: GROUP.into(), topic_id, partition }
 }
 
 /// The modeled leaders run on the first three brokers in turn.

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ottla_coordinators::group::shard::{Commit, CommitPartition};
+use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_wire::{ErrorCode, Str};
 
 use super::{To, Wire};
-use crate::simulation::Broken;
+use crate::simulation::Scenario;
 use crate::simulation::broker::Broker;
-use crate::simulation::coordinator::only;
+use crate::simulation::coordinator::single_result;
 use crate::simulation::topics::{TOPIC, partitions_of};
 
 const GROUP: &str = "stable";
@@ -20,8 +20,9 @@ pub(super) fn start(wire: &Wire, brokers: i32) {
     wire.clone().spawn(async move {
         for offset in (0..).take_while(|_| wire.0.is_faulty.get()) {
             wire.sleep(200 + wire.below(600)).await;
-            let committed = wire.decide(move |shard, context| shard.commit(commit(offset), context)).await;
-            if only(committed.flatten()).is_err() {
+            let committed =
+                wire.run_on_coordinator(move |shard, context| shard.commit(commit(offset), context)).await;
+            if single_result(committed.flatten()).is_err() {
                 continue;
             }
 
@@ -34,28 +35,28 @@ pub(super) fn start(wire: &Wire, brokers: i32) {
     });
 }
 
-fn commit(offset: i64) -> Commit {
+fn commit(offset: i64) -> CommitOffsets {
     let (topic_id, partition) = partitions_of(TOPIC).next().unwrap();
     let topic = TOPIC.into();
     let metadata = Str::default();
-    Commit {
+    CommitOffsets {
         group: GROUP.into(),
         member_id: Str::default(),
         instance_id: None,
         generation: -1,
         retention_ms: None,
-        knows_consumer_groups: true,
+        supports_member_epochs: true,
         partitions: vec![CommitPartition { topic, topic_id, partition, offset, leader_epoch: -1, metadata }],
     }
 }
 
 async fn fetch(wire: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
-    let confirms = wire.0.broken != Broken::NoLeadershipCheck;
+    let confirms = wire.0.scenario != Scenario::NoLeadershipCheck;
     let handle = move |broker: &mut Broker, _| {
         let log = broker.groups.coordinator.log_of(GROUP);
         let leadership_check = Arc::clone(&broker.senders.leadership_check);
-        let read = broker.groups.ask(GROUP, |shard, context, reply| {
-            context.answer(
+        let read = broker.groups.submit(GROUP, |shard, context, reply| {
+            context.respond(
                 reply,
                 Ok(shard.committed(&GROUP.into(), &TOPIC.into(), 0).map(|commit| commit.offset)),
             );

@@ -13,45 +13,45 @@ use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
 use ottla_coordinators::share_state::ShareState;
 use ottla_coordinators::transaction::{Transactions, TransactionsConfig};
 use ottla_log::checkpoint::CleanShutdown;
-use ottla_log::cleaner::Buffers;
+use ottla_log::cleaner::CleanerBuffers;
 use ottla_log::{LogError, Offset};
 use ottla_quorum::image::MetadataImage;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{FetchRequest, FetchResponse};
 use parking_lot::Mutex;
 
-pub(super) use self::engine::Moved;
-use self::engine::{Asked, Engine};
-use super::Broken;
-use super::packet::{Caller, Reply};
+pub(super) use self::engine::CompletedMove;
+use self::engine::{Engine, OutgoingRequest};
+use super::Scenario;
+use super::packet::{Caller, RpcResponse};
 use super::senders::Senders;
 use super::topics::KEYED;
 use crate::cleaner::LogCleaner;
 use crate::config::Config;
 use crate::config::ShareCoordinator;
-use crate::fetch_session::{PartitionKey, Sessions};
+use crate::fetch_session::{FetchSessionCache, PartitionKey};
 use crate::partition::{
-    BrokerContext, FutureReplica, LogDirectory, MoveError, Partition, ReplicaManager, TopicPartition, Waiter,
-    Work,
+    BlockingWork, BrokerContext, FutureReplica, LogDirectory, MoveError, Partition, ReplicaManager,
+    TopicPartition, Waiter,
 };
 use crate::replication::test_support::ServedFetch;
 use crate::simulation::coordinator::SimulatedCoordinator;
 
 /// The number of bytes that a move between directories copies at a time.
-const PIECE: usize = 1_500;
+const MOVE_CHUNK_BYTES: usize = 1_500;
 
 pub(super) struct Broker {
     pub(super) partitions: Arc<ReplicaManager>,
     pub(super) image: Arc<MetadataImage>,
     pub(super) epoch: i64,
     pub(super) engine: Engine,
-    sessions: Sessions,
-    pub(super) work: Arc<Mutex<Vec<Work>>>,
+    sessions: FetchSessionCache,
+    pub(super) work: Arc<Mutex<Vec<BlockingWork>>>,
     pub(super) groups: SimulatedCoordinator<Shard>,
     pub(super) transactions: SimulatedCoordinator<Transactions>,
     pub(super) share_states: SimulatedCoordinator<ShareState>,
     pub(super) senders: Senders,
-    parked: Vec<Parked>,
+    parked: Vec<ParkedFetch>,
     /// A change or a wakeup that a fetch has missed.
     pub(super) fetch_violation: Option<String>,
     /// When to apply new metadata. All `_at` fields are in the node's monotonic ms.
@@ -66,17 +66,17 @@ pub(super) struct Broker {
     pub(super) loaded: Vec<i32>,
 }
 
-struct Parked {
+struct ParkedFetch {
     caller: Caller,
-    asked: ServedFetch,
+    fetch: ServedFetch,
     until: i64,
     waiter: Arc<Waiter>,
 }
 
 /// The messages that a broker has to send.
-pub(super) struct Out {
-    pub(super) questions: Vec<Asked>,
-    pub(super) replies: Vec<(Caller, Reply)>,
+pub(super) struct BrokerOutput {
+    pub(super) requests: Vec<OutgoingRequest>,
+    pub(super) replies: Vec<(Caller, RpcResponse)>,
 }
 
 impl Broker {
@@ -86,15 +86,15 @@ impl Broker {
         directories: Vec<Arc<LogDirectory>>,
         image: Arc<MetadataImage>,
         epoch: i64,
-        scenario: Broken,
+        scenario: Scenario,
     ) -> Result<Self, LogError> {
         let id = config.node_id;
-        let work: Arc<Mutex<Vec<Work>>> = Arc::default();
+        let work: Arc<Mutex<Vec<BlockingWork>>> = Arc::default();
         let queue = Arc::clone(&work);
         let max_lag_ms = i64::try_from(config.replication.max_lag.as_millis()).unwrap();
         let context = BrokerContext::new(id, max_lag_ms, Arc::clone(&image.cluster))
             .with_background(move |work| queue.lock().push(work))
-            .in_one_thread(PIECE);
+            .single_threaded(MOVE_CHUNK_BYTES);
 
         let known_offline = directories.iter().filter(|directory| directory.is_offline()).count();
         let now = clock::now();
@@ -120,7 +120,7 @@ impl Broker {
             partitions,
             image: Arc::clone(&image),
             epoch,
-            sessions: Sessions::new(100, epoch.cast_unsigned()),
+            sessions: FetchSessionCache::new(100, epoch.cast_unsigned()),
             work,
             share_states,
             groups: SimulatedCoordinator::new(id, groups.clone(), groups.runtime),
@@ -169,12 +169,12 @@ impl Broker {
         }
 
         self.clean_at = mono + 2_000;
-        let buffers = Buffers { dedupe_bytes: 4_000, io_bytes: 1_000, ..Buffers::default() };
+        let buffers = CleanerBuffers { dedupe_bytes: 4_000, io_bytes: 1_000, ..CleanerBuffers::default() };
         self.cleaner.clean_filthiest(0, &buffers)
     }
 
     /// Whether the compacted log was truncated below the cleaner checkpoint since the last call.
-    pub(super) fn was_cut_below_clean(&mut self) -> bool {
+    pub(super) fn was_truncated_below_clean(&mut self) -> bool {
         let Some(partition) = self.partitions.find(KEYED, 0) else { return false };
         let end = partition.log_end_offset();
         let clean = partition.cleaned_up_to();
@@ -186,7 +186,7 @@ impl Broker {
     /// then.
     fn apply(&mut self, new: Arc<MetadataImage>, coordinator_delay_ms: i64) {
         self.partitions.apply(&self.image, &new, clock::now());
-        self.engine.follow(&self.image, &new);
+        self.engine.apply_image(&self.image, &new);
         self.senders.images.send_replace(Arc::clone(&new));
         self.image = new;
         if self.groups_at == i64::MAX {
@@ -202,7 +202,7 @@ impl Broker {
 
     /// Runs all work that is due. `delays` are for applying metadata, disk work and notifying the
     /// coordinators.
-    pub(super) fn turn(&mut self, newest: &Arc<MetadataImage>, delays: (i64, i64, i64)) -> Out {
+    pub(super) fn run_due(&mut self, newest: &Arc<MetadataImage>, delays: (i64, i64, i64)) -> BrokerOutput {
         let mono = clock::monotonic_ms();
         if newest.offset() > self.image.offset() && self.apply_at.is_none() {
             self.apply_at = Some((mono + delays.0).max(self.engine.disks.thaws_at().0));
@@ -214,11 +214,11 @@ impl Broker {
 
         if self.partitions.space_returned().now_or_never().is_some() {
             self.partitions.create_missing(&self.image, clock::now());
-            self.engine.follow(&MetadataImage::default(), &self.image);
+            self.engine.apply_image(&MetadataImage::default(), &self.image);
             self.groups_at = mono;
         }
 
-        let requests = self.engine.turn(&self.image, self.epoch, delays.1);
+        let requests = self.engine.run_loops(&self.image, self.epoch, delays.1);
         if self.work_at.is_some_and(|at| at <= mono) {
             self.work_at = None;
             let work = std::mem::take(&mut *self.work.lock());
@@ -231,19 +231,19 @@ impl Broker {
         if self.groups_at <= mono {
             self.groups_at = i64::MAX;
             // A coordinator task may still run after its partition has changed, but before it is notified.
-            self.loaded.extend(self.groups.turn());
+            self.loaded.extend(self.groups.run_tasks());
             self.groups.apply(&self.image, &self.partitions);
             self.transactions.apply(&self.image, &self.partitions);
             self.share_states.apply(&self.image, &self.partitions);
         }
         if self.groups_at == i64::MAX {
-            self.loaded.extend(self.groups.turn());
-            self.transactions.turn();
-            self.share_states.turn();
+            self.loaded.extend(self.groups.run_tasks());
+            self.transactions.run_tasks();
+            self.share_states.run_tasks();
         }
 
-        self.engine.hear_calls();
-        Out { questions: requests, replies: self.answer_parked(mono) }
+        self.engine.poll_wakeups();
+        BrokerOutput { requests, replies: self.complete_parked(mono) }
     }
 
     /// The time at which `run_due` next has work.
@@ -258,31 +258,31 @@ impl Broker {
     }
 
     /// Handles a follower's fetch. Returns `None` if the fetch is parked to wait for records.
-    pub(super) fn serve(&mut self, caller: Caller, request: FetchRequest) -> Option<Reply> {
+    pub(super) fn handle_fetch(&mut self, caller: Caller, request: FetchRequest) -> Option<RpcResponse> {
         let until = clock::monotonic_ms() + i64::from(request.max_wait_ms);
         match ServedFetch::begin(|key| self.find(key), &self.sessions, request, self.partitions.context()) {
-            Ok(fetch) => self.answer_or_park(caller, fetch, until),
-            Err(rejection) => Some(fetched(rejection)),
+            Ok(fetch) => self.respond_or_park(caller, fetch, until),
+            Err(rejection) => Some(fetch_reply(rejection)),
         }
     }
 
-    fn answer_or_park(&mut self, caller: Caller, fetch: ServedFetch, until: i64) -> Option<Reply> {
+    fn respond_or_park(&mut self, caller: Caller, fetch: ServedFetch, until: i64) -> Option<RpcResponse> {
         if let Some(missed) = fetch.missed_change(|key| self.find(key)) {
             self.fetch_violation = Some(missed);
         }
 
         let reading = fetch.read();
         if fetch.pending.is_complete(&reading) || until <= clock::monotonic_ms() {
-            return Some(fetched(fetch.finish(&self.sessions, reading)));
+            return Some(fetch_reply(fetch.finish(&self.sessions, reading)));
         }
 
         let (waiter, _) = fetch.pending.watch(&reading);
-        self.parked.push(Parked { caller, asked: fetch, until, waiter });
+        self.parked.push(ParkedFetch { caller, fetch, until, waiter });
         None
     }
 
     /// Retries the parked fetches that were woken or have timed out.
-    fn answer_parked(&mut self, mono: i64) -> Vec<(Caller, Reply)> {
+    fn complete_parked(&mut self, mono: i64) -> Vec<(Caller, RpcResponse)> {
         let mut replies = Vec::new();
         for mut parked in std::mem::take(&mut self.parked) {
             let is_woken = parked.waiter.woken().now_or_never().is_some();
@@ -291,12 +291,12 @@ impl Broker {
                 continue;
             }
 
-            parked.asked.pending.refresh(|key| self.find(key));
-            if !is_woken && parked.asked.read().bytes > 0 && !parked.asked.is_abandoned() {
+            parked.fetch.pending.refresh(|key| self.find(key));
+            if !is_woken && parked.fetch.read().bytes > 0 && !parked.fetch.is_abandoned() {
                 self.fetch_violation = Some("a fetch with records to read was not woken".to_owned());
             }
             replies.extend(
-                self.answer_or_park(parked.caller, parked.asked, parked.until)
+                self.respond_or_park(parked.caller, parked.fetch, parked.until)
                     .map(|reply| (parked.caller, reply)),
             );
         }
@@ -309,6 +309,6 @@ impl Broker {
     }
 }
 
-fn fetched(response: FetchResponse) -> Reply {
-    Reply::Fetched(Box::new(response))
+fn fetch_reply(response: FetchResponse) -> RpcResponse {
+    RpcResponse::Fetch(Box::new(response))
 }

@@ -130,7 +130,7 @@ pub struct Loggers {
 #[derive(Debug, Clone)]
 struct Levels {
     root: LevelFilter,
-    own: BTreeMap<String, LevelFilter>,
+    explicit: BTreeMap<String, LevelFilter>,
 }
 
 impl fmt::Debug for Loggers {
@@ -152,7 +152,7 @@ impl Loggers {
     pub fn new(levels: &Targets, apply: Apply) -> Self {
         let root = levels.default_level().unwrap_or(LevelFilter::INFO);
         let explicit = levels.iter().map(|(target, level)| (target.to_owned(), level)).collect();
-        Self { levels: Mutex::new(Levels { root, own: explicit }), apply }
+        Self { levels: Mutex::new(Levels { root, explicit }), apply }
     }
 
     /// All levels in effect.
@@ -161,9 +161,9 @@ impl Loggers {
     }
 
     /// Every logger with its Kafka level name, sorted by logger name.
-    pub fn described(&self) -> Vec<(&'static str, &'static str)> {
+    pub fn describe(&self) -> Vec<(&'static str, &'static str)> {
         let levels = self.levels.lock();
-        LOGGERS.iter().copied().chain([ROOT]).map(|name| (name, levels.name_of(name))).collect()
+        LOGGERS.iter().copied().chain([ROOT]).map(|name| (name, levels.level_name(name))).collect()
     }
 
     /// Sets the levels of existing loggers. `None` makes a logger inherit its parent's level.
@@ -173,10 +173,10 @@ impl Loggers {
             match level {
                 Some(level) if name == ROOT => levels.root = level,
                 Some(level) => {
-                    levels.own.insert(target(&name), level);
+                    levels.explicit.insert(target(&name), level);
                 }
                 None => {
-                    levels.own.remove(&target(&name));
+                    levels.explicit.remove(&target(&name));
                 }
             }
         }
@@ -192,15 +192,16 @@ impl Levels {
 
     /// The levels by current module path. A level set under the current name wins over a former name.
     fn all(&self) -> BTreeMap<String, LevelFilter> {
-        let inherited = |(module, from): &(&str, &str)| Some(((*module).to_owned(), *self.own.get(*from)?));
+        let inherited =
+            |(module, from): &(&str, &str)| Some(((*module).to_owned(), *self.explicit.get(*from)?));
         let mut all = BTreeMap::new();
         all.extend(INHERITED.iter().filter_map(inherited));
 
         for (former, _) in RENAMED {
-            let levels = self.own.iter().filter(|(name, _)| below(name, former).is_some());
+            let levels = self.explicit.iter().filter(|(name, _)| strip_ancestor(name, former).is_some());
             all.extend(levels.filter_map(|(name, level)| Some((renamed(name)?, *level))));
         }
-        all.extend(self.own.clone().into_iter().filter(|(name, _)| renamed(name).is_none()));
+        all.extend(self.explicit.clone().into_iter().filter(|(name, _)| renamed(name).is_none()));
 
         if all.contains_key(LOOKALIKES.0) {
             all.insert(LOOKALIKES.1.to_owned(), self.nearest(&all, LOOKALIKES.1));
@@ -210,15 +211,15 @@ impl Levels {
 
     /// The level in `all` of a module or of its nearest ancestor.
     fn nearest(&self, all: &BTreeMap<String, LevelFilter>, module: &str) -> LevelFilter {
-        let ancestors = all.iter().filter(|(name, _)| below(module, name).is_some());
+        let ancestors = all.iter().filter(|(name, _)| strip_ancestor(module, name).is_some());
         ancestors.max_by_key(|(name, _)| name.len()).map_or(self.root, |(_, level)| *level)
     }
 
     /// A logger reports the level that was set for its name, even if another name overrides it. Otherwise the
     /// operator would keep setting it.
-    fn name_of(&self, logger: &str) -> &'static str {
+    fn level_name(&self, logger: &str) -> &'static str {
         let target = target(logger);
-        let level = match self.own.get(&target) {
+        let level = match self.explicit.get(&target) {
             _ if logger == ROOT => self.root,
             Some(level) => *level,
             None => self.nearest(&self.all(), &renamed(&target).unwrap_or(target)),
@@ -228,13 +229,14 @@ impl Levels {
 }
 
 /// The rest of the path of `module`, if it is `ancestor` or a module below it.
-fn below<'a>(module: &'a str, ancestor: &str) -> Option<&'a str> {
+fn strip_ancestor<'a>(module: &'a str, ancestor: &str) -> Option<&'a str> {
     module.strip_prefix(ancestor).filter(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
 /// The current path of a module, if it has moved.
 fn renamed(module: &str) -> Option<String> {
-    let moves = RENAMED.iter().filter_map(|(former, current)| Some((current, below(module, former)?)));
+    let moves =
+        RENAMED.iter().filter_map(|(former, current)| Some((current, strip_ancestor(module, former)?)));
     moves.min_by_key(|(_, rest)| rest.len()).map(|(current, rest)| format!("{current}{rest}"))
 }
 

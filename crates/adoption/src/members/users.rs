@@ -23,7 +23,7 @@ type SecretsByName = BTreeMap<String, Value>;
 
 pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut Findings) -> Result<Members> {
     let cluster = plan.name();
-    let is_ours = |user: &KafkaUser| user.spec.cluster == cluster && !user.is_of_tenant();
+    let is_ours = |user: &KafkaUser| user.spec.cluster == cluster && !user.belongs_to_tenant();
     let present: Vec<KafkaUser> = resources::list(platform, USERS)?;
     let by_name: BTreeMap<_, _> = present.iter().map(|user| (user.name_any(), is_ours(user))).collect();
 

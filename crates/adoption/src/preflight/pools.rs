@@ -191,7 +191,7 @@ pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
             "ownerReferences": null,
             "labels": merged(&operator_labels(&survey.name), &labels),
             "annotations": {
-                (names::ADOPTED_AS): names::claim(&node.new_name(&survey.name), volume.id),
+                (names::ADOPTED_AS): names::pvc(&node.new_name(&survey.name), volume.id),
                 (names::CLUSTER_ID): volume.meta.get("cluster.id"),
                 (names::DIRECTORY_ID): volume.meta.get("directory.id"),
                 (names::FIRST_VOTER): "false",

@@ -200,8 +200,8 @@ fn import_authorities(
     let name = plan.name().to_owned();
     let labels = operator_labels(plan.name());
     for (field, old, new) in [
-        ("clusterCa", "cluster-ca", names::authority_secret(&name)),
-        ("clientsCa", "clients-ca", names::clients_authority_secret(&name)),
+        ("clusterCa", "cluster-ca", names::cluster_ca_secret(&name)),
+        ("clientsCa", "clients-ca", names::clients_ca_secret(&name)),
     ] {
         if kafka.at(&format!("/spec/{field}/generateCertificateAuthority")) == false {
             findings

@@ -29,11 +29,11 @@ impl Procedure<'_> {
         }
         if self.progress()?.is_in(AdoptionPhase::Committing) {
             for (feature, level) in REQUIRED_FEATURES {
-                self.until(&format!("{feature} is raised"), || self.raise_feature(feature, level))?;
+                self.wait_until(&format!("{feature} is raised"), || self.raise_feature(feature, level))?;
             }
             // From here on the properties are in the metadata, so they can leave the nodes' files.
-            self.until("the operator has applied the configuration", || self.unsettled())?;
-            self.until("topics and users are created", || self.create_members().map(|()| None))?;
+            self.wait_until("the operator has applied the configuration", || self.unsettled())?;
+            self.wait_until("topics and users are created", || self.create_members().map(|()| None))?;
             self.remove_dynamic_overrides()?;
             self.retire_source()?;
             self.update(|progress| {
@@ -47,7 +47,7 @@ impl Procedure<'_> {
         let timeout =
             self.timing.timeout.saturating_mul(self.plan.nodes.len().try_into().unwrap_or(u32::MAX));
         Procedure { timing: Timing { timeout, ..self.timing }, ..*self }
-            .until("the rolling restart is done", || self.unsettled())?;
+            .wait_until("the rolling restart is done", || self.unsettled())?;
         if let Some(secret) =
             self.plan.cluster.spec.adoption.as_ref().and_then(|adoption| adoption.sasl_secret.as_ref())
         {
@@ -71,10 +71,12 @@ impl Procedure<'_> {
             None => Ok(()),
         };
         require_adopted(&self.progress()?)?;
-        self.until("the operator accepts the KafkaCluster", || Ok(self.progress()?.operator_obstacle()))?;
-        self.until("the cluster is healthy", || self.health_problem(None))?;
+        self.wait_until("the operator accepts the KafkaCluster", || {
+            Ok(self.progress()?.operator_obstacle())
+        })?;
+        self.wait_until("the cluster is healthy", || self.health_problem(None))?;
         if self.plan.source.kind == SourceKind::Strimzi {
-            self.until("Strimzi's entity operator has stopped", || {
+            self.wait_until("Strimzi's entity operator has stopped", || {
                 let pods = self
                     .platform
                     .list(PODS, &format!("strimzi.io/name={}-entity-operator", self.plan.source.name))?;
@@ -120,7 +122,7 @@ impl Procedure<'_> {
         for (kind, name) in self.plan.guarded.iter().filter(|(kind, _)| kind == SERVICES || kind == SECRETS) {
             let object = self.platform.get(kind, name)?.unwrap_or_default();
             if object.annotation(HELM_RELEASE) == Some(self.plan.source.name.as_str()) {
-                self.amend(kind, name, &patch)?;
+                self.patch_if_changed(kind, name, &patch)?;
             }
         }
         Ok(())

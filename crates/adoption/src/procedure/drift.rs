@@ -33,7 +33,7 @@ impl Procedure<'_> {
         let mut brokers = self.plan.nodes.iter().filter(|node| node.is_broker);
         let result = brokers.try_for_each(|node| {
             let goal = format!("the dynamic settings of broker {} are deleted", node.id);
-            self.until(&goal, || self.remove_overrides_of(node).map(|()| None))
+            self.wait_until(&goal, || self.remove_overrides_of(node).map(|()| None))
         });
         match result {
             // There is no rollback any more, and the values equal the spec's.

@@ -44,7 +44,8 @@ impl Procedure<'_> {
         self.create_if_missing(ADMISSION_BINDINGS, &object("ValidatingAdmissionPolicyBinding", binding))
     }
 
-    /// Gives the PVCs of the first `adopted_count` nodes to Ottla, and waits until that is in effect for `node`.
+    /// Gives the PVCs of the first `adopted_count` nodes to Ottla, and waits until that is in effect for
+    /// `node`.
     pub(super) fn fence(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
         let name = name(self.plan);
         self.platform.patch(
@@ -58,7 +59,7 @@ impl Procedure<'_> {
             false => (CLUSTER_LABEL, self.plan.name().to_owned()),
         };
         let intruder = probe_pod(node, &json!({key: value}));
-        self.until("the admission policy protects the PVCs", || match self.platform.dry_run(&intruder) {
+        self.wait_until("the admission policy protects the PVCs", || match self.platform.dry_run(&intruder) {
             Err(error) if error.to_string().contains(&name) => Ok(None),
             result => result.map(|()| Some("a second pod could still mount them".to_owned())),
         })
@@ -80,10 +81,10 @@ impl Procedure<'_> {
 
     /// Retries, because a change of the policy takes a moment.
     pub(super) fn delete_released(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()> {
-        self.until(&format!("{kind}/{name} is deleted"), || {
+        self.wait_until(&format!("{kind}/{name} is deleted"), || {
             self.platform.delete(kind, name, dependents).map(|()| None)
         })?;
-        self.until_gone(kind, name)
+        self.wait_for_deletion(kind, name)
     }
 }
 

@@ -48,7 +48,7 @@ impl Procedure<'_> {
                 self.platform.create(kind, &manifest)?;
             }
         }
-        self.until("all KafkaUsers are Ready", || self.unready_user(&members.adopted_users))
+        self.wait_until("all KafkaUsers are Ready", || self.unready_user(&members.adopted_users))
     }
 
     fn withdraw_access(&self, members: &Members, broker: &NodeEndpoint) -> Result<()> {
@@ -113,11 +113,11 @@ impl Procedure<'_> {
                 continue;
             }
 
-            let message = conditions::of(ConditionType::Ready, &found)
+            let message = conditions::find(ConditionType::Ready, &found)
                 .map_or("", |condition| condition.message.as_str());
             let problem = format!("{USERS}/{name}: {message}");
             if self.plan.source.kind == SourceKind::Bitnami
-                || !conditions::holds(ConditionType::Degraded, &found)
+                || !conditions::is_true(ConditionType::Degraded, &found)
             {
                 return Ok(Some(problem));
             }

@@ -58,9 +58,9 @@ impl Procedure<'_> {
             self.plan.nodes.iter().filter(|node| progress.state(node) != AdoptedNodeState::Adopted).collect();
         for node in remaining.iter().take(limit) {
             if progress.state(node) == AdoptedNodeState::Returning {
-                self.give_back(node)?;
+                self.roll_back_node(node)?;
             }
-            self.take(node)?;
+            self.adopt_node(node)?;
         }
 
         Ok(remaining.len().saturating_sub(limit))
@@ -75,13 +75,13 @@ impl Procedure<'_> {
             progress.require_migrating()?;
             let taken =
                 self.plan.nodes.iter().rev().filter(|node| progress.state(node) != AdoptedNodeState::Source);
-            taken.into_iter().try_for_each(|node| self.give_back(node))?;
+            taken.into_iter().try_for_each(|node| self.roll_back_node(node))?;
         }
         self.restore()
     }
 
     /// Polls until there is no obstacle. A failed request is an obstacle too.
-    fn until(&self, goal: &str, check: impl Fn() -> Obstacle) -> Result<()> {
+    fn wait_until(&self, goal: &str, check: impl Fn() -> Obstacle) -> Result<()> {
         let start = self.platform.now();
         let mut reported = start;
         loop {
@@ -104,9 +104,9 @@ impl Procedure<'_> {
         }
     }
 
-    fn until_gone(&self, kind: &str, name: &str) -> Result<()> {
+    fn wait_for_deletion(&self, kind: &str, name: &str) -> Result<()> {
         let check = || Ok(self.platform.get(kind, name)?.map(|_| "it still exists".to_owned()));
-        self.until(&format!("{kind}/{name} is deleted"), check)
+        self.wait_until(&format!("{kind}/{name} is deleted"), check)
     }
 
     fn create_if_missing(&self, kind: &str, object: &Value) -> Result<()> {
@@ -117,7 +117,7 @@ impl Procedure<'_> {
     }
 
     /// Patches an old object past the guard, unless that changes nothing. Returns whether it exists.
-    fn amend(&self, kind: &str, name: &str, patch: &Value) -> Result<bool> {
+    fn patch_if_changed(&self, kind: &str, name: &str, patch: &Value) -> Result<bool> {
         let Some(object) = self.platform.get(kind, name)? else { return Ok(false) };
         if merged(&object, patch) != object {
             let mut fields = patch.entries("");
@@ -136,9 +136,13 @@ impl Procedure<'_> {
     }
 
     fn apply(&self, changes: &[ReversibleChange]) -> Result<()> {
-        changes.iter().try_for_each(|change| match self.amend(&change.kind, &change.name, &change.apply)? {
-            true => Ok(()),
-            false => refuse(format!("{}/{} was deleted: restore it, or roll back", change.kind, change.name)),
+        changes.iter().try_for_each(|change| {
+            match self.patch_if_changed(&change.kind, &change.name, &change.apply)? {
+                true => Ok(()),
+                false => {
+                    refuse(format!("{}/{} was deleted: restore it, or roll back", change.kind, change.name))
+                }
+            }
         })
     }
 
@@ -146,6 +150,6 @@ impl Procedure<'_> {
         changes
             .iter()
             .rev()
-            .try_for_each(|change| self.amend(&change.kind, &change.name, &change.undo).map(drop))
+            .try_for_each(|change| self.patch_if_changed(&change.kind, &change.name, &change.undo).map(drop))
     }
 }

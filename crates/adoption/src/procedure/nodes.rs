@@ -13,7 +13,7 @@ use crate::plan::{CLUSTER_LABEL, PlannedNode, SourceKind, pod_selector};
 const MAX_CRASHES: u64 = 4;
 
 impl Procedure<'_> {
-    pub(super) fn take(&self, node: &PlannedNode) -> Result<()> {
+    pub(super) fn adopt_node(&self, node: &PlannedNode) -> Result<()> {
         let adopted_count = self.position(node) + 1;
         let count = self.plan.nodes.len();
         self.platform.say(&format!(
@@ -24,12 +24,14 @@ impl Procedure<'_> {
         ));
 
         if self.progress()?.state(node) != Adopting {
-            self.until("the operator accepts the KafkaCluster", || Ok(self.progress()?.operator_obstacle()))?;
+            self.wait_until("the operator accepts the KafkaCluster", || {
+                Ok(self.progress()?.operator_obstacle())
+            })?;
             self.advance(node, Source, Preparing)?;
             // An interrupted run may have left the old pod unable to restart.
             if !self.is_ready(&node.old_pod)? {
                 self.fence(node, adopted_count - 1)?;
-                self.until_old_pod_exists(node)?;
+                self.wait_for_old_pod(node)?;
             }
         }
 
@@ -37,7 +39,7 @@ impl Procedure<'_> {
             Ok(()) => self.advance(node, Adopting, Adopted),
             Err(error @ AdoptionError::Timeout { .. }) => {
                 self.platform.say(&format!("node {}: {error}", node.id));
-                self.give_back(node)?;
+                self.roll_back_node(node)?;
                 refuse(format!(
                     "node {} was given back: {error}. Fix that and run the command again, or use --rollback",
                     node.id
@@ -50,11 +52,11 @@ impl Procedure<'_> {
     fn replace(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
         if self.progress()?.state(node) == Preparing {
             // With these labels, a Service can select the node whichever pod runs it.
-            self.until("the old DNS name leads to the new Service", || {
-                self.amend(PODS, &node.old_pod, &self.bridge_labels(node))?;
+            self.wait_until("the old DNS name leads to the new Service", || {
+                self.patch_if_changed(PODS, &node.old_pod, &self.bridge_labels(node))?;
                 self.dns_obstacle(node)
             })?;
-            self.until("the cluster is healthy", || self.health_problem(None))?;
+            self.wait_until("the cluster is healthy", || self.health_problem(None))?;
 
             self.apply(&node.services)?;
             self.route_bootstrap(adopted_count)?;
@@ -62,22 +64,22 @@ impl Procedure<'_> {
             self.advance(node, Preparing, Adopting)?;
         }
 
-        self.until("the other nodes are healthy", || match self.is_ready(&node.old_pod)? {
+        self.wait_until("the other nodes are healthy", || match self.is_ready(&node.old_pod)? {
             true => self.health_problem_with_old_pod(node),
             false => Ok(None),
         })?;
 
         self.resize_workload(node, adopted_count)?;
-        self.until_new_pod_is_ready(node)?;
-        self.until_recovered(node)
+        self.wait_for_new_pod(node)?;
+        self.wait_for_recovery(node)
     }
 
-    pub(super) fn give_back(&self, node: &PlannedNode) -> Result<()> {
+    pub(super) fn roll_back_node(&self, node: &PlannedNode) -> Result<()> {
         let kept = self.position(node);
         let state = self.progress()?.state(node);
         self.platform.say(&format!("node {}: giving it back to pod {}", node.id, node.old_pod));
 
-        self.until("the other nodes are healthy", || match state {
+        self.wait_until("the other nodes are healthy", || match state {
             _ if !self.is_ready(&node.new_pod())? => Ok(None),
             Adopted => self.health_problem(Some(node.id)),
             // This node may be why the others are not in sync.
@@ -85,11 +87,11 @@ impl Procedure<'_> {
         })?;
 
         self.advance(node, state, Returning)?;
-        self.until("the operator has stopped the node", || {
+        self.wait_until("the operator has stopped the node", || {
             Ok((!self.progress()?.is_observed()).then(|| "check that the operator runs".to_owned()))
         })?;
-        self.until_gone(STATEFUL_SETS, &node.name)?;
-        self.until_gone(PODS, &node.new_pod())?;
+        self.wait_for_deletion(STATEFUL_SETS, &node.name)?;
+        self.wait_for_deletion(PODS, &node.new_pod())?;
 
         self.undo(&node.services)?;
         self.fence(node, kept)?;
@@ -97,10 +99,10 @@ impl Procedure<'_> {
         if self.plan.nodes.iter().take(kept).all(|other| !other.is_broker) {
             self.route_bootstrap(kept)?;
         }
-        self.amend(PODS, &node.old_pod, &inverse(&Value::Null, &self.bridge_labels(node)))?;
+        self.patch_if_changed(PODS, &node.old_pod, &inverse(&Value::Null, &self.bridge_labels(node)))?;
 
-        self.until_old_pod_exists(node)?;
-        self.until_recovered(node)?;
+        self.wait_for_old_pod(node)?;
+        self.wait_for_recovery(node)?;
         self.route_bootstrap(kept)?;
         self.advance(node, Returning, Source)
     }
@@ -108,8 +110,8 @@ impl Procedure<'_> {
     /// Gives back the nodes of a KafkaCluster that was deleted, as when its CRD is uninstalled.
     pub(super) fn restart_old_pods(&self) -> Result<()> {
         for node in &self.plan.nodes {
-            self.until_gone(STATEFUL_SETS, &node.name)?;
-            self.until_gone(PODS, &node.new_pod())?;
+            self.wait_for_deletion(STATEFUL_SETS, &node.name)?;
+            self.wait_for_deletion(PODS, &node.new_pod())?;
         }
 
         self.delete_guard()?;
@@ -119,7 +121,7 @@ impl Procedure<'_> {
             let claim = self.platform.get(PVCS, node.claims.first().map_or("", String::as_str))?;
             if claim.is_some_and(|pvc| pvc.label(CLUSTER_LABEL).is_some()) {
                 self.resize_workload(node, 0)?;
-                self.until_old_pod_exists(node)?;
+                self.wait_for_old_pod(node)?;
             }
         }
 
@@ -166,13 +168,13 @@ impl Procedure<'_> {
             ),
             SourceKind::Bitnami => (STATEFUL_SETS, json!({"replicas": remaining.count()})),
         };
-        self.amend(kind, &node.workload, &json!({"spec": spec})).map(drop)
+        self.patch_if_changed(kind, &node.workload, &json!({"spec": spec})).map(drop)
     }
 
     /// A crash loop ends the wait early, because the cluster has no spare node meanwhile.
-    fn until_new_pod_is_ready(&self, node: &PlannedNode) -> Result<()> {
+    fn wait_for_new_pod(&self, node: &PlannedNode) -> Result<()> {
         let goal = format!("node {} has started", node.id);
-        self.until(&goal, || {
+        self.wait_until(&goal, || {
             let pod = self.platform.get(PODS, &node.new_pod())?.unwrap_or_default();
             if pod.is("Ready") {
                 return Ok(None);
@@ -189,23 +191,27 @@ impl Procedure<'_> {
     }
 
     /// After a rejected pod, Strimzi tries again only when its pod set changes, or five minutes later.
-    fn until_old_pod_exists(&self, node: &PlannedNode) -> Result<()> {
+    fn wait_for_old_pod(&self, node: &PlannedNode) -> Result<()> {
         let kind =
             if self.plan.source.kind == SourceKind::Strimzi { STRIMZI_POD_SETS } else { STATEFUL_SETS };
-        self.until(&format!("pod {} is created", node.old_pod), || {
+        self.wait_until(&format!("pod {} is created", node.old_pod), || {
             if self.platform.get(PODS, &node.old_pod)?.is_some() {
                 return Ok(None);
             }
-            self.amend(kind, &node.workload, &json!({"metadata": {"annotations": {WRITE_MARK: ""}}}))?;
+            self.patch_if_changed(
+                kind,
+                &node.workload,
+                &json!({"metadata": {"annotations": {WRITE_MARK: ""}}}),
+            )?;
             Ok(Some(format!("check the events of {kind}/{}", node.workload)))
         })
     }
 
-    fn until_recovered(&self, node: &PlannedNode) -> Result<()> {
-        self.until(&format!("node {} is in sync", node.id), || self.health_problem(None))?;
+    fn wait_for_recovery(&self, node: &PlannedNode) -> Result<()> {
+        self.wait_until(&format!("node {} is in sync", node.id), || self.health_problem(None))?;
         self.platform
             .say(&format!("node {}: in sync; waiting {} s for DNS caches", node.id, self.timing.settle));
         self.platform.sleep(self.timing.settle);
-        self.until(&format!("node {} is in sync", node.id), || self.health_problem(None))
+        self.wait_until(&format!("node {} is in sync", node.id), || self.health_problem(None))
     }
 }

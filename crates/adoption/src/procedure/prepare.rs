@@ -30,7 +30,7 @@ impl Procedure<'_> {
         self.create_if_missing(SECRETS, &plan.to_secret())?;
         self.apply(&plan.pauses)?;
         if plan.source.kind == SourceKind::Strimzi {
-            self.until("Strimzi has paused the cluster", || {
+            self.wait_until("Strimzi has paused the cluster", || {
                 let kafka = self.platform.get(STRIMZI_KAFKAS, &plan.source.name)?.unwrap_or_default();
                 Ok((!kafka.is("ReconciliationPaused")).then(|| "check that its operator runs".to_owned()))
             })?;
@@ -109,7 +109,7 @@ impl Procedure<'_> {
         }
 
         self.platform.say(&format!("deleting KafkaCluster {} and resuming {}", plan.name(), plan.source));
-        self.amend(
+        self.patch_if_changed(
             SECRETS,
             &plan.secret_name(),
             &json!({"metadata": {"annotations": {ROLLING_BACK: "true"}}}),

@@ -67,8 +67,8 @@ impl Progress {
     /// The message of a condition, unless it has the `wanted` status.
     pub fn unmet(&self, type_: ConditionType, wanted: bool) -> Option<String> {
         let all = self.0.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
-        let message = conditions::of(type_, all).map_or("", |condition| condition.message.as_str());
-        (conditions::holds(type_, all) != wanted).then(|| message.to_owned())
+        let message = conditions::find(type_, all).map_or("", |condition| condition.message.as_str());
+        (conditions::is_true(type_, all) != wanted).then(|| message.to_owned())
     }
 
     /// Whether the operator has yet to accept the current spec.
@@ -102,7 +102,7 @@ impl Procedure<'_> {
 
     /// Changes the spec by compare-and-swap, so that two runs cannot both stop a node.
     pub(super) fn update(&self, change: impl Fn(&mut Progress) -> Result<()>) -> Result<()> {
-        self.until("the KafkaCluster is updated", || -> Obstacle {
+        self.wait_until("the KafkaCluster is updated", || -> Obstacle {
             let mut progress = self.progress()?;
             let before = json!(progress.spec());
             change(&mut progress)?;

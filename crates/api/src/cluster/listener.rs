@@ -257,7 +257,7 @@ impl Listener {
     }
 
     /// Whether clients must present a certificate (mutual TLS).
-    pub fn asks_for_certificates(&self) -> bool {
+    pub fn requires_client_certificates(&self) -> bool {
         self.authentication.as_ref().is_some_and(|auth| auth.type_ == AuthenticationType::Tls)
     }
 }

@@ -21,8 +21,8 @@ pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, Lis
 pub use pool::{AutoGrow, NodePool, Role, Storage, StorageType, Volume};
 pub use rack::{ClientRacksSpec, Rack, TopologyKey};
 pub use security::{
-    AuthoritySpec, AuthorityStatus, Authorization, AuthorizationType, ProposedAcl, ProposedResource,
-    Security, SecurityStatus, Stage, Target,
+    Authorization, AuthorizationType, CaSpec, CaStatus, ProposedAcl, ProposedResource, Security,
+    SecurityStatus, Stage, Target,
 };
 pub use status::{KafkaClusterStatus, ListenerStatus, LiveStatus, NodeStatus, ReplicationDefaults};
 pub use tiered_storage::{StoreUsage, TieredStorage, TieredStorageStatus};
@@ -194,7 +194,7 @@ impl KafkaCluster {
     /// Whether the nodes are stopped, or stopping. The mode of a rejected spec is not in effect.
     pub fn is_hibernated(&self) -> bool {
         let is_rejected =
-            |status: &KafkaClusterStatus| conditions::holds(ConditionType::Degraded, &status.conditions);
+            |status: &KafkaClusterStatus| conditions::is_true(ConditionType::Degraded, &status.conditions);
         self.spec.mode == Mode::Paused && !self.status.as_ref().is_some_and(is_rejected)
     }
 }

@@ -49,11 +49,11 @@ pub struct Security {
 
     /// The cluster CA, which signs the certificates of the Kafka nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster_ca: Option<AuthoritySpec>,
+    pub cluster_ca: Option<CaSpec>,
 
     /// The clients CA, which signs the certificates of KafkaUsers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub clients_ca: Option<AuthoritySpec>,
+    pub clients_ca: Option<CaSpec>,
 }
 
 /// How `tls`, `authentication` and `authorization` take effect when added to a running cluster. `trial` keeps
@@ -75,7 +75,7 @@ pub enum Target {
 /// Settings of a certificate authority (CA).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct AuthoritySpec {
+pub struct CaSpec {
     /// Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only
     /// for this cluster. Default: the operator generates a CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -147,7 +147,7 @@ pub struct SecurityStatus {
 
     /// State of the cluster CA and the clients CA.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub authorities: Vec<AuthorityStatus>,
+    pub authorities: Vec<CaStatus>,
 }
 
 /// An ACL that would allow operations seen in permissive mode.
@@ -173,7 +173,7 @@ pub struct ProposedResource {
 /// State of a CA.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct AuthorityStatus {
+pub struct CaStatus {
     /// `clusterCa` or `clientsCa`.
     pub name: String,
     /// Expiry time of the CA that currently signs certificates.

@@ -72,7 +72,7 @@ impl Chain {
             && chain.jumps.last().is_none_or(|jump| jump.to < to)
             && let Some(from) = repository.time_of(to.sequence - 1).await?
         {
-            chain.note_jump(TimeStep { from, to }, settings);
+            chain.record_jump(TimeStep { from, to }, settings);
         }
         Ok(chain)
     }
@@ -103,7 +103,7 @@ impl Chain {
     pub(super) fn append(&mut self, point: &Point, settings: &BackupSettings) -> u64 {
         let to = point.header.id;
         if to.sequence > 1 {
-            self.note_jump(TimeStep { from: self.catalog.id().time, to }, settings);
+            self.record_jump(TimeStep { from: self.catalog.id().time, to }, settings);
         }
         if let Some(gap) = self.catalog.last_complete.map(|last| TimeStep { from: last.time, to })
             && point.header.problem.is_none()
@@ -116,7 +116,7 @@ impl Chain {
         self.unpublished.insert(encode(point)).len() as u64
     }
 
-    fn note_jump(&mut self, step: TimeStep, settings: &BackupSettings) {
+    fn record_jump(&mut self, step: TimeStep, settings: &BackupSettings) {
         if step.is_jump(settings.interval_ms, settings.retention_ms) {
             self.jumps.push(step);
             self.unrecorded.push((StepKind::Jump, step));

@@ -47,8 +47,11 @@ impl PointDraft<'_> {
             if self.knows_leader(sample) {
                 self.advance_start(sample)?;
                 self.use_base(sample)?;
-                let own =
-                    self.plan(sample).into_iter().map(|work| UploadTask { key, epoch: sample.epoch, work });
+                let own = self.plan_uploads(sample).into_iter().map(|work| UploadTask {
+                    key,
+                    epoch: sample.epoch,
+                    work,
+                });
                 tasks.entry(*broker).or_default().extend(own);
             }
         }
@@ -57,10 +60,10 @@ impl PointDraft<'_> {
 
         for (key, (_, sample)) in &self.sample.partitions {
             if let Some(damage) = self.bases.get(key).and_then(|base| base.repairs.clone()) {
-                self.note_problem(*key, &damage);
+                self.record_problem(*key, &damage);
             }
             if self.catalog.partitions.get(key).map(|stored| stored.offsets().end) != Some(sample.end) {
-                self.note_problem(*key, &"its upload has not finished");
+                self.record_problem(*key, &"its upload has not finished");
             }
         }
         Ok(())
@@ -85,7 +88,7 @@ impl PointDraft<'_> {
         self.sample.image.topics.by_id(&key.topic_id()).map_or("", |topic| &topic.name)
     }
 
-    fn note_problem(&mut self, key: PartitionKey, cause: &dyn Display) {
+    fn record_problem(&mut self, key: PartitionKey, cause: &dyn Display) {
         if self.point.header.problem.is_none() {
             self.point.header.problem =
                 Some(format!("{}-{} is behind, because {cause}", self.topic_name(key), key.index));
@@ -131,7 +134,7 @@ impl PointDraft<'_> {
             let mut histories = result.unwrap_or_default().into_iter();
             for &PartitionSample { key, epoch, end, .. } in samples {
                 let Some(epochs) = histories.next().flatten() else {
-                    self.note_problem(key, &"its leader has changed");
+                    self.record_problem(key, &"its leader has changed");
                     continue;
                 };
 
@@ -165,7 +168,7 @@ impl PointDraft<'_> {
         Ok(())
     }
 
-    fn plan(&mut self, sample: &PartitionSample) -> Vec<UploadWork> {
+    fn plan_uploads(&mut self, sample: &PartitionSample) -> Vec<UploadWork> {
         let Some(stored) = self.catalog.partitions.get(&sample.key) else { return Vec::new() };
         let end = stored.offsets().end;
         if has_outgrown(stored, sample, self.point.header.oldest, self.settings) {
@@ -201,7 +204,7 @@ impl PointDraft<'_> {
             let failed = TaskOutcome { error: result.as_ref().err().cloned(), ..TaskOutcome::default() };
             let outcomes = result.unwrap_or_default().into_iter().chain(std::iter::repeat(failed));
             for (task, outcome) in tasks.iter().zip(outcomes) {
-                self.take_outcome(broker, task, outcome)?;
+                self.apply_outcome(broker, task, outcome)?;
             }
         }
         Ok(())
@@ -271,7 +274,7 @@ impl PointDraft<'_> {
         self.change(task.key, PartitionChange::Extents(outcome.extents))
     }
 
-    fn take_outcome(
+    fn apply_outcome(
         &mut self,
         broker: i32,
         task: &UploadTask,
@@ -308,7 +311,7 @@ impl PointDraft<'_> {
                 && matches!(&task.work, UploadWork::Tail(range) if range.from.offsets.end < range.end);
             self.has_backlog |= has_progress || is_deferred;
             if let Some(error) = error {
-                self.note_problem(key, &format_args!("broker {broker} failed to upload it: {error}"));
+                self.record_problem(key, &format_args!("broker {broker} failed to upload it: {error}"));
             }
         }
         Ok(())

@@ -118,7 +118,7 @@ impl Repository {
     ///
     /// # Errors
     /// The store failed.
-    pub async fn note_descendant(&self, descendant: &Self) -> Result<(), BackupError> {
+    pub async fn record_descendant(&self, descendant: &Self) -> Result<(), BackupError> {
         let clusters = self.location.clusters().await?;
         if !clusters.contains(&self.cluster_id) || clusters.contains(&descendant.cluster_id) {
             return Ok(());

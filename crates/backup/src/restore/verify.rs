@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
 use ottla_log::disk::Disk;
-use ottla_log::{Log, LogConfig, Offset, Opening, RestoredPrefix, TimestampMs};
+use ottla_log::{Log, LogConfig, LogOpenOptions, Offset, RestoredPrefix, TimestampMs};
 use ottla_wire::batch::batches;
 
 use super::damage::report_losses;
@@ -181,7 +181,10 @@ pub async fn restore_log(
     (disk, directory): (Arc<dyn Disk>, &Path),
     now: TimestampMs,
 ) -> Result<Log, BackupError> {
-    let opening = Opening { restored: Some((plan.offsets.start, plan.offsets.end)), ..Opening::default() };
+    let opening = LogOpenOptions {
+        restored: Some((plan.offsets.start, plan.offsets.end)),
+        ..LogOpenOptions::default()
+    };
     let mut log = Log::open(directory.to_owned(), LogConfig::default(), disk, opening, now)
         .map_err(BackupError::unavailable)?;
 

@@ -1,6 +1,6 @@
 //! Each complete point is a state that the cluster has had.
 
-use ottla_common::fault_injection::{Invariant, breaking};
+use ottla_common::fault_injection::{Invariant, with_disabled};
 use ottla_quorum::image::NO_LEADER;
 
 use super::cluster::{BROKER, Hook};
@@ -40,7 +40,7 @@ fn a_cleaning_between_the_sample_and_the_upload_loses_no_key() {
     };
 
     assert_eq!(first_complete_point(), "1:k=v2");
-    assert_eq!(breaking(Invariant::BackUpUncleaned, first_complete_point), "");
+    assert_eq!(with_disabled(Invariant::BackUpUncleaned, first_complete_point), "");
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn an_unclean_election_replaces_the_records_at_reused_offsets() {
     };
 
     assert_eq!(after_election(), "0:a 1:b 2:x 3:y");
-    assert_eq!(breaking(Invariant::CompareBackupEpochs, after_election), "0:a 1:b 2:lost 3:y");
+    assert_eq!(with_disabled(Invariant::CompareBackupEpochs, after_election), "0:a 1:b 2:lost 3:y");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use futures::future::{BoxFuture, ready};
-use ottla_log::{Log, LogConfig, Opening};
+use ottla_log::{Log, LogConfig, LogOpenOptions};
 use ottla_quorum::MetadataRecord;
 use ottla_wire::Uuid;
 use ottla_wire::records::metadata::RemoveTopicRecord;
@@ -84,7 +84,7 @@ fn transactions_around_a_lost_pack_keep_their_outcome() {
         Path::new("/logs/t-0").to_owned(),
         LogConfig::default(),
         disk,
-        Opening::default(),
+        LogOpenOptions::default(),
         TERMS.now,
     )
     .unwrap();
@@ -380,7 +380,7 @@ fn the_replacement_of_a_half_tiered_extent_ends_with_the_chunk() {
 
     let disk = Arc::new(FaultyDisk::in_memory());
     let path = Path::new("/logs/t-0").to_owned();
-    let log = Log::open(path, LogConfig::default(), disk, Opening::default(), TERMS.now).unwrap();
+    let log = Log::open(path, LogConfig::default(), disk, LogOpenOptions::default(), TERMS.now).unwrap();
     let mut target = ConsentingLog { log, lost: Vec::new() };
     let wanted = [(&plan.partitions[&key(0)], Offset(0)..Offset(2))];
     assert_eq!(block_on(download(&backup.repository, &wanted, &mut target)), Ok(vec![Ok(())]));

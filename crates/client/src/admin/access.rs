@@ -18,15 +18,15 @@ pub struct AccessReport {
     /// How long the node has been recording violations.
     pub watched_ms: u64,
     /// Recent clients that a secured listener would have rejected.
-    pub open_clients: Vec<Seen<OpenClient>>,
+    pub open_clients: Vec<LastSeen<InsecureClient>>,
     /// Recent requests that the authorizer would have denied.
-    pub denials: Vec<Seen<Denial>>,
+    pub denials: Vec<LastSeen<Denial>>,
 }
 
 /// A violation recorded in permissive mode, with the time of its last occurrence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Seen<T> {
+pub struct LastSeen<T> {
     /// The violation.
     pub what: T,
     /// How long ago it was last seen.
@@ -36,7 +36,7 @@ pub struct Seen<T> {
 /// The security requirement that a connection does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Lack {
+pub enum MissingSecurity {
     /// The connection is not encrypted.
     Tls,
     /// The client has not authenticated.
@@ -46,11 +46,11 @@ pub enum Lack {
 /// A client that a secured listener would have rejected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct OpenClient {
+pub struct InsecureClient {
     /// The listener name, in upper case.
     pub listener: String,
     /// The requirement that the client does not meet.
-    pub lacks: Lack,
+    pub lacks: MissingSecurity,
     /// The client's address.
     pub address: String,
     /// The client's `client.id`.

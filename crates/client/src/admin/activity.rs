@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// A broker's traffic since startup, and the transactions that may be hanging.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Activity {
+pub struct ActivityReport {
     /// Records appended for producers.
     pub records_in: u64,
     /// Bytes appended for producers.
@@ -39,7 +39,7 @@ pub type Offsets = BTreeMap<String, Vec<(i32, i64)>>;
 /// One broker's end offsets and committed offsets. Consumer lag is computed from the reports of all brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Progress {
+pub struct OffsetsReport {
     /// The high watermarks of the partitions that the broker leads.
     pub ends: Offsets,
     /// The groups that the broker coordinates.

@@ -17,13 +17,13 @@ use serde::de::DeserializeOwned;
 use tokio_rustls::TlsConnector;
 
 use super::{
-    ACCESS, ACTIVITY, ADDRESSES, AccessReport, Activity, Addresses, CAUGHT_UP, CaughtUp, Identity,
-    IdentityError, LOAD, LoadReport, NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest, Progress,
-    STATE, TIERING, TieringReport,
+    ACCESS, ACTIVITY, ADDRESSES, AccessReport, ActivityReport, Addresses, CAUGHT_UP, CaughtUp, Identity,
+    IdentityError, LOAD, LoadReport, NodeState, NotActive, OffsetsReport, PERMIT, PROGRESS, Permit,
+    PermitRequest, STATE, TIERING, TieringReport,
 };
 use crate::environment::{self, Stream};
 
-const LONGEST_ANSWER: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// An error from an admin request.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +70,7 @@ pub struct AdminClient {
     #[cfg(feature = "testing")]
     identity: Identity,
     deadline: Duration,
-    shown: Arc<OnceLock<CertificateDer<'static>>>,
+    peer_certificate: Arc<OnceLock<CertificateDer<'static>>>,
 }
 
 impl AdminClient {
@@ -94,13 +94,13 @@ impl AdminClient {
             #[cfg(feature = "testing")]
             identity: identity.clone(),
             deadline,
-            shown: Arc::default(),
+            peer_certificate: Arc::default(),
         })
     }
 
     /// The certificate that the node presented on the first connection, or `None` before that.
-    pub fn shown(&self) -> Option<&[u8]> {
-        self.shown.get().map(AsRef::as_ref)
+    pub fn peer_certificate(&self) -> Option<&[u8]> {
+        self.peer_certificate.get().map(AsRef::as_ref)
     }
 
     /// Requests permission from the active controller to stop `node` now. At most `at_a_time` nodes may be
@@ -108,17 +108,19 @@ impl AdminClient {
     ///
     /// # Errors
     /// The request fails. A node that is not the active controller returns [`AdminError::NotActive`].
-    pub async fn ask_permit(&self, node: i32, at_a_time: usize) -> Result<Permit, AdminError> {
+    pub async fn request_permit(&self, node: i32, at_a_time: usize) -> Result<Permit, AdminError> {
         let body = serde_json::to_vec(&PermitRequest { node, at_a_time }).unwrap_or_default();
-        self.ask(Method::POST, PERMIT, body).await
+        self.request_json(Method::POST, PERMIT, body).await
     }
 
     /// Releases the permit of a node that will not be stopped after all.
     ///
     /// # Errors
     /// The request fails, or the node is not the active controller.
-    pub async fn return_permit(&self, node: i32) -> Result<(), AdminError> {
-        self.in_time(self.exchange(Method::DELETE, &format!("{PERMIT}/{node}"), Vec::new())).await.map(drop)
+    pub async fn release_permit(&self, node: i32) -> Result<(), AdminError> {
+        self.with_timeout(self.exchange(Method::DELETE, &format!("{PERMIT}/{node}"), Vec::new()))
+            .await
+            .map(drop)
     }
 
     /// Fetches the node's progress in log recovery and replication.
@@ -126,7 +128,7 @@ impl AdminClient {
     /// # Errors
     /// The request fails.
     pub async fn caught_up(&self) -> Result<CaughtUp, AdminError> {
-        self.ask(Method::GET, CAUGHT_UP, Vec::new()).await
+        self.request_json(Method::GET, CAUGHT_UP, Vec::new()).await
     }
 
     /// Fetches the node's identity and current state.
@@ -134,7 +136,7 @@ impl AdminClient {
     /// # Errors
     /// The request fails.
     pub async fn state(&self) -> Result<NodeState, AdminError> {
-        self.ask(Method::GET, STATE, Vec::new()).await
+        self.request_json(Method::GET, STATE, Vec::new()).await
     }
 
     /// Fetches the security settings in effect, and the violations seen in permissive mode.
@@ -142,23 +144,23 @@ impl AdminClient {
     /// # Errors
     /// The request fails. Older releases respond with 404.
     pub async fn access(&self) -> Result<AccessReport, AdminError> {
-        self.ask(Method::GET, ACCESS, Vec::new()).await
+        self.request_json(Method::GET, ACCESS, Vec::new()).await
     }
 
     /// Fetches a broker's traffic counters and late transactions.
     ///
     /// # Errors
     /// The request fails. Older releases and controller-only nodes respond with 404.
-    pub async fn activity(&self) -> Result<Activity, AdminError> {
-        self.ask(Method::GET, ACTIVITY, Vec::new()).await
+    pub async fn activity(&self) -> Result<ActivityReport, AdminError> {
+        self.request_json(Method::GET, ACTIVITY, Vec::new()).await
     }
 
     /// Fetches a broker's high watermarks and the committed offsets of its groups.
     ///
     /// # Errors
     /// See [`AdminClient::activity`].
-    pub async fn progress(&self) -> Result<Progress, AdminError> {
-        self.ask(Method::GET, PROGRESS, Vec::new()).await
+    pub async fn progress(&self) -> Result<OffsetsReport, AdminError> {
+        self.request_json(Method::GET, PROGRESS, Vec::new()).await
     }
 
     /// Fetches the size and traffic of a broker's replicas.
@@ -166,7 +168,7 @@ impl AdminClient {
     /// # Errors
     /// See [`AdminClient::activity`].
     pub async fn load(&self) -> Result<LoadReport, AdminError> {
-        self.ask(Method::GET, LOAD, Vec::new()).await
+        self.request_json(Method::GET, LOAD, Vec::new()).await
     }
 
     /// Fetches the state of tiered storage.
@@ -174,7 +176,7 @@ impl AdminClient {
     /// # Errors
     /// See [`AdminClient::activity`].
     pub async fn tiering(&self) -> Result<TieringReport, AdminError> {
-        self.ask(Method::GET, TIERING, Vec::new()).await
+        self.request_json(Method::GET, TIERING, Vec::new()).await
     }
 
     /// Fetches the broker's advertised addresses.
@@ -182,7 +184,7 @@ impl AdminClient {
     /// # Errors
     /// The request fails, or the node is not a broker.
     pub async fn addresses(&self) -> Result<Addresses, AdminError> {
-        self.ask(Method::GET, ADDRESSES, Vec::new()).await
+        self.request_json(Method::GET, ADDRESSES, Vec::new()).await
     }
 
     /// Sets the broker's advertised addresses. The broker responds immediately, and registers them with the
@@ -193,20 +195,20 @@ impl AdminClient {
     /// with status 400.
     pub async fn set_addresses(&self, addresses: &Addresses) -> Result<(), AdminError> {
         let body = serde_json::to_vec(addresses).unwrap_or_default();
-        self.in_time(self.exchange(Method::PUT, ADDRESSES, body)).await.map(drop)
+        self.with_timeout(self.exchange(Method::PUT, ADDRESSES, body)).await.map(drop)
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn request_json<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, AdminError> {
-        let response = self.in_time(self.exchange(method, path, body)).await?;
+        let response = self.with_timeout(self.exchange(method, path, body)).await?;
         serde_json::from_slice(&response).map_err(|error| AdminError::Protocol(error.to_string()))
     }
 
-    async fn in_time<T>(
+    async fn with_timeout<T>(
         &self,
         exchange: impl Future<Output = Result<T, AdminError>>,
     ) -> Result<T, AdminError> {
@@ -221,7 +223,7 @@ impl AdminClient {
                 simulation.connect_admin(&self.address, self.name.clone(), self.identity.clone());
             let (stream, certificate) = connecting.await?;
             let Some(certificate) = certificate else { return self.start_tls(stream).await };
-            self.shown.get_or_init(|| certificate);
+            self.peer_certificate.get_or_init(|| certificate);
             return Ok(stream);
         }
 
@@ -231,14 +233,14 @@ impl AdminClient {
     async fn start_tls(&self, stream: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
         let stream = TlsConnector::from(Arc::clone(&self.config)).connect(self.name.clone(), stream).await?;
         if let Some([certificate, ..]) = stream.get_ref().1.peer_certificates() {
-            self.shown.get_or_init(|| certificate.clone().into_owned());
+            self.peer_certificate.get_or_init(|| certificate.clone().into_owned());
         }
         Ok(Box::new(stream))
     }
 
     async fn exchange(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Bytes, AdminError> {
-        let http_error = |error: hyper::Error| self.io(io::Error::other(error));
-        let stream = self.connect().await.map_err(|error| self.io(error))?;
+        let http_error = |error: hyper::Error| self.io_error(io::Error::other(error));
+        let stream = self.connect().await.map_err(|error| self.io_error(error))?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(http_error)?;
 
         let request = Request::builder()
@@ -252,11 +254,11 @@ impl AdminClient {
         let reply = async {
             let response = sender.send_request(request).await.map_err(http_error)?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), LONGEST_ANSWER).collect().await;
+            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
             let body = body.map_err(|error| AdminError::Protocol(error.to_string()))?.to_bytes();
             // Dropping the sender lets the connection future complete.
             drop(sender);
-            judge(status, body)
+            check_status(status, body)
         };
 
         let (reply, closed) = tokio::join!(reply, connection);
@@ -268,7 +270,7 @@ impl AdminClient {
         }
     }
 
-    fn io(&self, source: io::Error) -> AdminError {
+    fn io_error(&self, source: io::Error) -> AdminError {
         // hyper's message says only that the connection failed. The cause is further down in the chain.
         let mut cause: &dyn std::error::Error = &source;
         while let Some(inner) = cause.source() {
@@ -280,7 +282,7 @@ impl AdminClient {
     }
 }
 
-fn judge(status: StatusCode, body: Bytes) -> Result<Bytes, AdminError> {
+fn check_status(status: StatusCode, body: Bytes) -> Result<Bytes, AdminError> {
     if status.is_success() {
         return Ok(body);
     }

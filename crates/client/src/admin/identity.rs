@@ -50,12 +50,12 @@ pub enum IdentityError {
     Invalid(webpki::Error),
     /// TLS cannot be set up with the CA certificates.
     #[error("failed to set up TLS with the CA certificates: {0}")]
-    Authorities(String),
+    CaCertificates(String),
 }
 
 /// The extended key usage that a certificate must allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum CertificatePurpose {
     /// Server authentication.
     Server,
     /// Client authentication, as in the operator's certificate.
@@ -71,36 +71,36 @@ impl Identity {
     /// # Errors
     /// An input is empty or malformed, or the key does not match the certificate.
     pub fn read(certificate: &[u8], key: &[u8], ca_certificates: &[u8]) -> Result<Self, IdentityError> {
-        let chain = certificates("certificate", certificate)?;
+        let chain = parse_certificates("certificate", certificate)?;
         let key = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| IdentityError::Unreadable { what: "key", reason: error.to_string() })?;
-        let ca_certificates = certificates("CA certificates", ca_certificates)?;
+        let ca_certificates = parse_certificates("CA certificates", ca_certificates)?;
 
         let mut roots = RootCertStore::empty();
         for ca in &ca_certificates {
-            roots.add(ca.clone()).map_err(|error| IdentityError::Authorities(error.to_string()))?;
+            roots.add(ca.clone()).map_err(|error| IdentityError::CaCertificates(error.to_string()))?;
         }
 
         let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(IdentityError::Key)?;
-        Ok(Self { certified: Arc::new(certified), roots: Arc::new(roots), authorities: ca_certificates })
+        Ok(Self { certified: Arc::new(certified), roots: Arc::new(roots), ca_certificates })
     }
 
     /// Verifies that the certificate is signed by a trusted CA, and valid for `purpose` at `now`.
     ///
     /// # Errors
     /// Verification fails, for example because the certificate has expired or its issuer is not trusted.
-    pub fn check(&self, purpose: Purpose, now: UnixTime) -> Result<(), IdentityError> {
+    pub fn check(&self, purpose: CertificatePurpose, now: UnixTime) -> Result<(), IdentityError> {
         let usages = match purpose {
-            Purpose::Server => &[KeyUsage::server_auth()][..],
-            Purpose::Client => &[KeyUsage::client_auth()],
-            Purpose::Both => &[KeyUsage::server_auth(), KeyUsage::client_auth()],
+            CertificatePurpose::Server => &[KeyUsage::server_auth()][..],
+            CertificatePurpose::Client => &[KeyUsage::client_auth()],
+            CertificatePurpose::Both => &[KeyUsage::server_auth(), KeyUsage::client_auth()],
         };
         usages.iter().try_for_each(|usage| self.verify(*usage, now)).map_err(IdentityError::Invalid)
     }
 
     fn verify(&self, usage: KeyUsage, now: UnixTime) -> Result<(), webpki::Error> {
         let anchors: Vec<TrustAnchor<'_>> =
-            self.authorities.iter().filter_map(|ca| anchor_from_trusted_cert(ca).ok()).collect();
+            self.ca_certificates.iter().filter_map(|ca| anchor_from_trusted_cert(ca).ok()).collect();
         let (leaf, intermediates) = self.certified.cert.split_first().ok_or(webpki::Error::BadDer)?;
         let certificate = EndEntityCert::try_from(leaf)?;
 
@@ -116,23 +116,26 @@ impl Identity {
     /// # Errors
     /// TLS cannot be set up with the CA certificates.
     pub fn server(&self, now: UnixTime) -> Result<ServerConfig, IdentityError> {
-        let verifier = self.believed()?;
-        self.serving(match self.verify(KeyUsage::required(&CLIENT_AUTH), now) {
-            Ok(()) => Arc::new(OperatorAlone(verifier)),
+        let verifier = self.client_verifier()?;
+        self.server_config_with(match self.verify(KeyUsage::required(&CLIENT_AUTH), now) {
+            Ok(()) => Arc::new(OperatorOnlyVerifier(verifier)),
             Err(_) => verifier,
         })
     }
 
     /// Accepts any client certificate signed by a trusted CA.
-    fn believed(&self) -> Result<Arc<dyn ClientCertVerifier>, IdentityError> {
+    fn client_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, IdentityError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider());
-        verifier.build().map_err(|error| IdentityError::Authorities(error.to_string()))
+        verifier.build().map_err(|error| IdentityError::CaCertificates(error.to_string()))
     }
 
-    fn serving(&self, verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, IdentityError> {
+    fn server_config_with(
+        &self,
+        verifier: Arc<dyn ClientCertVerifier>,
+    ) -> Result<ServerConfig, IdentityError> {
         let config = ServerConfig::builder_with_details(provider(), Arc::new(WallClock))
             .with_protocol_versions(&[&TLS13]);
-        let config = config.map_err(|error| IdentityError::Authorities(error.to_string()))?;
+        let config = config.map_err(|error| IdentityError::CaCertificates(error.to_string()))?;
         let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&self.certified)));
         Ok(config.with_client_cert_verifier(verifier).with_cert_resolver(resolver))
     }
@@ -142,7 +145,7 @@ impl Identity {
     /// # Errors
     /// TLS cannot be set up with the CA certificates.
     pub fn listener(&self) -> Result<ServerConfig, IdentityError> {
-        self.serving(self.believed()?)
+        self.server_config_with(self.client_verifier()?)
     }
 
     /// The TLS config of a client, which requires a server certificate from a trusted CA.
@@ -152,7 +155,7 @@ impl Identity {
     pub fn client(&self) -> Result<ClientConfig, IdentityError> {
         let config = ClientConfig::builder_with_details(provider(), Arc::new(WallClock))
             .with_protocol_versions(&[&TLS13]);
-        let config = config.map_err(|error| IdentityError::Authorities(error.to_string()))?;
+        let config = config.map_err(|error| IdentityError::CaCertificates(error.to_string()))?;
         let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&self.certified)));
         Ok(config.with_root_certificates(Arc::clone(&self.roots)).with_client_cert_resolver(resolver))
     }
@@ -160,9 +163,9 @@ impl Identity {
 
 /// Accepts a certificate only if the inner verifier does and it is issued for [`OPERATOR`].
 #[derive(Debug)]
-struct OperatorAlone(Arc<dyn ClientCertVerifier>);
+struct OperatorOnlyVerifier(Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for OperatorAlone {
+impl ClientCertVerifier for OperatorOnlyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.0.root_hint_subjects()
     }
@@ -217,7 +220,10 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::clone(&PROVIDER)
 }
 
-fn certificates(what: &'static str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
+fn parse_certificates(
+    what: &'static str,
+    text: &[u8],
+) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
     let unreadable = |reason: String| IdentityError::Unreadable { what, reason };
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
     let parsed = parsed.map_err(|error| unreadable(error.to_string()))?;

@@ -18,12 +18,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use crate::identity::Identity;
-pub use access::{AccessReport, Denial, Lack, OpenClient, Seen, fingerprint};
+pub use access::{AccessReport, Denial, InsecureClient, LastSeen, MissingSecurity, fingerprint};
 pub use activity::{
-    Activity, CommittedOffsets, FileSystemSpace, LateTransaction, LoadReport, Offsets, Progress, ReplicaLoad,
+    ActivityReport, CommittedOffsets, FileSystemSpace, LateTransaction, LoadReport, Offsets, OffsetsReport,
+    ReplicaLoad,
 };
 pub use call::{AdminClient, AdminError};
-pub use identity::{IdentityError, OPERATOR, Purpose};
+pub use identity::{CertificatePurpose, IdentityError, OPERATOR};
 pub use revocation::{InvalidLine, REVOCATION_FILE, Revocation, RevocationList};
 pub use rustls::pki_types::UnixTime;
 pub use tiering::{StoreState, TieringReport};
@@ -38,16 +39,16 @@ pub const STATE: &str = "/v1/state";
 pub const ADDRESSES: &str = "/v1/addresses";
 /// `GET`: an [`AccessReport`].
 pub const ACCESS: &str = "/v1/access";
-/// `GET`: an [`Activity`].
+/// `GET`: an [`ActivityReport`].
 pub const ACTIVITY: &str = "/v1/activity";
 /// `GET`: a [`LoadReport`].
 pub const LOAD: &str = "/v1/load";
-/// `GET`: a [`Progress`].
+/// `GET`: a [`OffsetsReport`].
 pub const PROGRESS: &str = "/v1/progress";
 /// `GET`: a [`TieringReport`].
 pub const TIERING: &str = "/v1/tiering";
 /// Lists in responses are truncated to this length.
-pub const AT_MOST: usize = 100;
+pub const MAX_LIST_LEN: usize = 100;
 
 /// A request to the active controller for permission to stop a node now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,13 +75,13 @@ pub enum Permit {
         /// The time until the permit expires, in milliseconds.
         for_ms: u64,
         /// The impact on availability. The stop is still permitted, because waiting would not reduce it.
-        cost: Cost,
+        cost: StopImpact,
     },
     /// The node is not serving, so it may stop at any time.
     NotNeeded,
     /// The node may not stop now.
     Refused {
-        /// The reasons, truncated to [`AT_MOST`].
+        /// The reasons, truncated to [`MAX_LIST_LEN`].
         blockers: Vec<Blocker>,
         /// The total number of blockers.
         count: usize,
@@ -90,9 +91,9 @@ pub enum Permit {
 /// The unavoidable impact of a permitted stop on availability.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Cost {
+pub struct StopImpact {
     /// The partitions that will have too few in-sync replicas while the node is down, truncated to
-    /// [`AT_MOST`].
+    /// [`MAX_LIST_LEN`].
     pub partitions: Vec<String>,
     /// The quorum will have no majority while the node is down.
     pub majority: bool,
@@ -168,13 +169,13 @@ pub struct CaughtUp {
     /// active controller.
     pub caught_up: bool,
     /// The progress of log recovery. Absent if the node is not a broker.
-    pub logs: Option<Logs>,
+    pub logs: Option<LogRecoveryCounts>,
     /// The milliseconds since all logs were opened. Absent before that, or if the node is not a broker.
     #[serde(default)]
     pub open_for_ms: Option<u64>,
     /// Whether the coordinators on this node have loaded their state.
     pub coordinators_loaded: bool,
-    /// The partitions whose ISR should include this node but does not, truncated to [`AT_MOST`].
+    /// The partitions whose ISR should include this node but does not, truncated to [`MAX_LIST_LEN`].
     pub lagging: Vec<String>,
     /// The total number of lagging partitions.
     pub lagging_count: usize,
@@ -183,7 +184,7 @@ pub struct CaughtUp {
 /// A broker's progress in opening its logs at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Logs {
+pub struct LogRecoveryCounts {
     /// The number of logs assigned to this broker, or 0 until the metadata is known.
     pub found: usize,
     /// The number of those logs that were opened or failed to open.

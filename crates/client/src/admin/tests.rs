@@ -9,11 +9,11 @@ use rcgen::{
 use rustls::pki_types::UnixTime;
 use serde_json::json;
 
-use super::{Blocker, Cost, Identity, IdentityError, Permit, Purpose};
+use super::{Blocker, CertificatePurpose, Identity, IdentityError, Permit, StopImpact};
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type TestCa = CertifiedIssuer<'static, KeyPair>;
 
-fn authority() -> Authority {
+fn new_ca() -> TestCa {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -21,11 +21,11 @@ fn authority() -> Authority {
 }
 
 /// Issues a certificate and key for the host `node`.
-fn issue(ca: &Authority, usage: ExtendedKeyUsagePurpose) -> (String, String) {
+fn issue(ca: &TestCa, usage: ExtendedKeyUsagePurpose) -> (String, String) {
     issue_for(ca, vec![usage])
 }
 
-fn issue_for(ca: &Authority, usages: Vec<ExtendedKeyUsagePurpose>) -> (String, String) {
+fn issue_for(ca: &TestCa, usages: Vec<ExtendedKeyUsagePurpose>) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["node".to_owned()]).unwrap();
     params.extended_key_usages = usages;
@@ -45,30 +45,34 @@ fn read((certificate, key): &(String, String), ca_bundle: &str) -> Result<Identi
 
 #[test]
 fn a_certificate_is_valid_only_for_its_period_purpose_and_ca() {
-    let ca = authority();
-    let other_ca = authority();
+    let ca = new_ca();
+    let other_ca = new_ca();
     let issued = issue(&ca, ExtendedKeyUsagePurpose::ServerAuth);
     let identity = read(&issued, &ca.pem()).unwrap();
 
-    assert!(identity.check(Purpose::Server, day(40)).is_ok());
-    for (purpose, at) in [(Purpose::Client, day(40)), (Purpose::Both, day(40)), (Purpose::Server, day(100))] {
+    assert!(identity.check(CertificatePurpose::Server, day(40)).is_ok());
+    for (purpose, at) in [
+        (CertificatePurpose::Client, day(40)),
+        (CertificatePurpose::Both, day(40)),
+        (CertificatePurpose::Server, day(100)),
+    ] {
         assert!(identity.check(purpose, at).is_err(), "{purpose:?} {at:?}");
     }
 
-    assert!(read(&issued, &other_ca.pem()).unwrap().check(Purpose::Server, day(40)).is_err());
+    assert!(read(&issued, &other_ca.pem()).unwrap().check(CertificatePurpose::Server, day(40)).is_err());
     let both = other_ca.pem() + &ca.pem();
-    assert!(read(&issued, &both).unwrap().check(Purpose::Server, day(40)).is_ok());
+    assert!(read(&issued, &both).unwrap().check(CertificatePurpose::Server, day(40)).is_ok());
 
     let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let peer = read(&issue_for(&ca, usages), &ca.pem()).unwrap();
-    for purpose in [Purpose::Server, Purpose::Client, Purpose::Both] {
+    for purpose in [CertificatePurpose::Server, CertificatePurpose::Client, CertificatePurpose::Both] {
         assert!(peer.check(purpose, day(40)).is_ok(), "{purpose:?}");
     }
 }
 
 #[test]
 fn missing_malformed_or_mismatched_pem_is_rejected() {
-    let ca = authority();
+    let ca = new_ca();
     let issued = issue(&ca, ExtendedKeyUsagePurpose::ServerAuth);
     let other = issue(&ca, ExtendedKeyUsagePurpose::ServerAuth);
 
@@ -87,7 +91,7 @@ fn missing_malformed_or_mismatched_pem_is_rejected() {
 fn permits_have_a_stable_json_format() {
     let granted = Permit::Granted {
         for_ms: 30_000,
-        cost: Cost { partitions: vec!["t-0".to_owned()], majority: false },
+        cost: StopImpact { partitions: vec!["t-0".to_owned()], majority: false },
     };
     let blockers = vec![
         Blocker::BelowMinIsr { partition: "t-1".to_owned(), in_sync: vec![3], min_isr: 2 },

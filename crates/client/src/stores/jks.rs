@@ -9,7 +9,7 @@ use super::{KeyEntry, StoreError};
 use crate::der;
 
 /// The length of a SHA-1 digest.
-const DIGEST: usize = 20;
+const DIGEST_LEN: usize = 20;
 /// A fixed string that Java includes in the file's integrity digest.
 const SALT: &[u8] = b"Mighty Aphrodite";
 const KEY: u32 = 1;
@@ -34,7 +34,7 @@ pub(super) fn keystore(
     let has_keys = entries.iter().any(|entry| entry.encrypted_key.is_some());
 
     let decrypt = |JksEntry { alias, encrypted_key, chain }| {
-        let key = PrivatePkcs8KeyDer::from(decrypted(encrypted_key?, key_password.unwrap_or_default())?);
+        let key = PrivatePkcs8KeyDer::from(decrypt_key(encrypted_key?, key_password.unwrap_or_default())?);
         Some(KeyEntry { alias: String::from_utf8_lossy(alias).into_owned(), key: key.into(), chain })
     };
     let keys: Vec<_> = entries.into_iter().filter_map(decrypt).collect();
@@ -56,25 +56,25 @@ pub(super) fn certificates(
 /// Without a password the digest is not checked.
 fn read<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<JksEntry<'a>>, StoreError> {
     let damaged = || StoreError::damaged("the file is truncated");
-    let (body, checksum) = bytes.split_last_chunk::<DIGEST>().ok_or_else(damaged)?;
-    if password.is_some_and(|password| sha1(&[&wide(password), SALT, body]) != *checksum) {
+    let (body, checksum) = bytes.split_last_chunk::<DIGEST_LEN>().ok_or_else(damaged)?;
+    if password.is_some_and(|password| sha1(&[&utf16_bytes(password), SALT, body]) != *checksum) {
         return Err(StoreError::Unreadable("the keystore's integrity check failed".to_owned()));
     }
 
-    entries(Bytes(body)).ok_or_else(damaged)
+    entries(JksReader(body)).ok_or_else(damaged)
 }
 
-fn entries(mut rest: Bytes<'_>) -> Option<Vec<JksEntry<'_>>> {
+fn entries(mut rest: JksReader<'_>) -> Option<Vec<JksEntry<'_>>> {
     let _magic = rest.u32()?;
     let version = rest.u32()?;
     let count = rest.u32()?;
 
     let entry = |_| {
         let kind = rest.u32()?;
-        let alias = rest.short()?;
+        let alias = rest.read_string()?;
         let _created = rest.take(8)?;
         let (encrypted_key, certificates) = match kind {
-            KEY => (Some(rest.long()?), rest.u32()?),
+            KEY => (Some(rest.read_bytes()?), rest.u32()?),
             CERTIFICATE => (None, 1),
             _ => return None,
         };
@@ -86,16 +86,16 @@ fn entries(mut rest: Bytes<'_>) -> Option<Vec<JksEntry<'_>>> {
 
 /// Decrypts a key with Java's proprietary cipher. The key is XORed with a keystream in which each block is
 /// the SHA-1 digest of the password and the previous block.
-fn decrypted(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
+fn decrypt_key(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
     // SEQUENCE { SEQUENCE { algorithm }, OCTET STRING }
     let [_algorithm, octets] = der::split(der::first(encrypted)?.content)?[..] else { return None };
-    let (salt, data) = octets.content.split_first_chunk::<DIGEST>()?;
-    let (data, checksum) = data.split_last_chunk::<DIGEST>()?;
+    let (salt, data) = octets.content.split_first_chunk::<DIGEST_LEN>()?;
+    let (data, checksum) = data.split_last_chunk::<DIGEST_LEN>()?;
 
-    let password = wide(password);
+    let password = utf16_bytes(password);
     let mut keystream = *salt;
     let mut plain = Vec::with_capacity(data.len());
-    for block in data.chunks(DIGEST) {
+    for block in data.chunks(DIGEST_LEN) {
         keystream = sha1(&[&password, &keystream]);
         plain.extend(block.iter().zip(keystream).map(|(byte, mask)| byte ^ mask));
     }
@@ -104,19 +104,19 @@ fn decrypted(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
 }
 
 /// JKS hashes passwords as UTF-16BE.
-fn wide(password: &str) -> Vec<u8> {
+fn utf16_bytes(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-fn sha1(parts: &[&[u8]]) -> [u8; DIGEST] {
+fn sha1(parts: &[&[u8]]) -> [u8; DIGEST_LEN] {
     let sum = digest(&SHA1_FOR_LEGACY_USE_ONLY, &parts.concat());
     sum.as_ref().try_into().unwrap_or_default()
 }
 
 /// A cursor over the unread bytes of the keystore.
-struct Bytes<'a>(&'a [u8]);
+struct JksReader<'a>(&'a [u8]);
 
-impl<'a> Bytes<'a> {
+impl<'a> JksReader<'a> {
     fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
@@ -128,21 +128,21 @@ impl<'a> Bytes<'a> {
     }
 
     /// Reads bytes with a 32-bit length prefix.
-    fn long(&mut self) -> Option<&'a [u8]> {
+    fn read_bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.take(usize::try_from(length).ok()?)
     }
 
     /// Reads a string with a 16-bit length prefix.
-    fn short(&mut self) -> Option<&'a [u8]> {
+    fn read_string(&mut self) -> Option<&'a [u8]> {
         let length = u16::from_be_bytes(self.take(2)?.try_into().ok()?);
         self.take(length.into())
     }
 
     fn certificate(&mut self, version: u32) -> Option<CertificateDer<'static>> {
         if version >= VERSION {
-            self.short()?;
+            self.read_string()?;
         }
-        self.long().map(|der| CertificateDer::from(der.to_vec()))
+        self.read_bytes().map(|der| CertificateDer::from(der.to_vec()))
     }
 }

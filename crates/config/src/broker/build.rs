@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::node::Node;
+use super::node::NodeConfig;
 use super::{conflicts, node};
 use crate::listener::host_and_port;
 use crate::reader::Reader;
 use crate::security::{authorizer, inter_node, sasl, ssl};
 use crate::{
-    AdminPort, Calls, Cleaner, Config, ConfigError, ConfigErrors, DefaultPorts, Elections, Fetch, Group,
-    LogTasks, Network, Offsets, Producers, Quorum, Quotas, RemoteStorageConfig, Replication, Sasl, Settings,
-    Topics,
+    AdminPort, Cleaner, Config, ConfigError, ConfigErrors, DefaultPorts, Elections, Fetch,
+    GroupCoordinatorConfig, InterNodeSecurity, LogTasks, Network, Offsets, Producers, Quorum, Quotas,
+    RemoteStorageConfig, Replication, Sasl, Settings, Topics,
 };
 
 /// Directories that get no new partitions.
@@ -30,7 +30,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
         errors.push(error);
         Network::unlimited()
     });
-    let http = own_listener(&read, "ottla.http.listener").unwrap_or_else(|error| {
+    let http = listener_address(&read, "ottla.http.listener").unwrap_or_else(|error| {
         errors.push(error);
         None
     });
@@ -43,7 +43,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
         None
     });
 
-    errors.extend(conflicts::refused(&read));
+    errors.extend(conflicts::fatal(&read));
     let node = match node::resolve(&read, host_name) {
         Ok(node) if errors.is_empty() => node,
         Ok(_) => return Err(ConfigErrors(errors)),
@@ -57,7 +57,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
     let tls = ssl::tls(&read, &node.listeners)?;
     let to_brokers = match node.roles.broker {
         true => inter_node::to_brokers(&read, &node.protocols, &node.inter_broker)?,
-        false => Calls::default(),
+        false => InterNodeSecurity::default(),
     };
     let controllers = node.controller_names.first();
     let to_controllers = controllers.map(|name| inter_node::to_controllers(&read, &node.protocols, name));
@@ -78,7 +78,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
     })
 }
 
-fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
+fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
     let log_dirs = log_dirs(read);
     let first = log_dirs.first().cloned().unwrap_or_default();
     let cordoned = read.list(CORDONED);
@@ -105,8 +105,8 @@ fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
             .optional_text("ottla.security.config.path")
             .filter(|path| !path.is_empty())
             .map(PathBuf::from),
-        to_brokers: Calls::default(),
-        to_controllers: Calls::default(),
+        to_brokers: InterNodeSecurity::default(),
+        to_controllers: InterNodeSecurity::default(),
         quorum: Quorum { voters: node.voters, bootstrap_servers: node.bootstrap_servers, ..quorum(read) },
         metadata_log_dir: read.optional_text("metadata.log.dir").map_or(first, PathBuf::from),
         log_dirs,
@@ -114,7 +114,7 @@ fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
         topics: topics(read),
         offsets: offsets(read),
         transaction_coordinator: transaction_coordinator(read),
-        group: Group::read(read),
+        group: GroupCoordinatorConfig::read(read),
         network,
         fetch: fetch(read),
         replication: replication(read),
@@ -128,9 +128,9 @@ fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
         http: None,
         default_ports: DefaultPorts::default(),
         admin: AdminPort::default(),
-        takes_plain_text_from_nodes: read.flag("ottla.nodes.plaintext.enable"),
+        allows_plaintext_from_nodes: read.flag("ottla.nodes.plaintext.enable"),
         node_tls_skips_sasl: read.flag("ottla.nodes.tls.skip.sasl"),
-        stop_patience: read.millis("ottla.stop.patience.ms"),
+        max_shutdown_delay: read.millis("ottla.stop.patience.ms"),
         cluster_id: None,
         format_if_empty: false,
         host_name: String::new(),
@@ -156,7 +156,7 @@ impl Network {
 }
 
 /// Whether `cordoned` is a subset of `log_dirs`, or just [`ALL`].
-pub(crate) fn may_be_cordoned(cordoned: &[String], log_dirs: &[PathBuf]) -> bool {
+pub(crate) fn is_valid_cordon_list(cordoned: &[String], log_dirs: &[PathBuf]) -> bool {
     let is_log_dir = |dir: &String| log_dirs.iter().any(|log_dir| log_dir.as_os_str() == dir.as_str());
     matches!(cordoned, [all] if all == ALL) || cordoned.iter().all(is_log_dir)
 }
@@ -330,7 +330,7 @@ fn producers(read: &Reader<'_>) -> Producers {
         expiration_check_interval: read.millis("producer.id.expiration.check.interval.ms"),
         verifies_transactions: read.flag("transaction.partition.verification.enable"),
         add_partitions_backoff: read.millis("add.partitions.to.txn.retry.backoff.ms"),
-        add_partitions_patience: read.millis("add.partitions.to.txn.retry.backoff.max.ms"),
+        add_partitions_timeout: read.millis("add.partitions.to.txn.retry.backoff.max.ms"),
     }
 }
 
@@ -344,7 +344,7 @@ fn quotas(read: &Reader<'_>) -> Quotas {
 }
 
 /// The host and port of a non-Kafka listener, or `None` if it is disabled.
-fn own_listener(read: &Reader<'_>, key: &str) -> Result<Option<(String, u16)>, ConfigError> {
+fn listener_address(read: &Reader<'_>, key: &str) -> Result<Option<(String, u16)>, ConfigError> {
     let text = read.text(key);
     if text.is_empty() {
         return Ok(None);
@@ -360,14 +360,14 @@ fn admin(read: &Reader<'_>) -> Result<AdminPort, ConfigError> {
     const KEY: &str = "ottla.admin.listener";
     let path = |key: &str| PathBuf::from(read.text(key));
     let port = AdminPort {
-        listener: own_listener(read, KEY)?,
+        listener: listener_address(read, KEY)?,
         certificate: path("ottla.admin.tls.certificate.path"),
         key: path("ottla.admin.tls.key.path"),
-        authorities: path("ottla.admin.tls.ca.path"),
+        ca: path("ottla.admin.tls.ca.path"),
     };
 
     let is_missing_tls_file =
-        [&port.certificate, &port.key, &port.authorities].iter().any(|path| path.as_os_str().is_empty());
+        [&port.certificate, &port.key, &port.ca].iter().any(|path| path.as_os_str().is_empty());
     match port.listener.is_some() && is_missing_tls_file {
         true => Err(read.invalid(
             KEY,

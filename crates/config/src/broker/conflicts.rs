@@ -1,7 +1,7 @@
 //! Checks for values that are valid by themselves but not together. The checks on a node's identity and its
 //! listeners are in `node`.
 
-use super::build::{CORDONED, RACK_AWARE, log_dirs, may_be_cordoned};
+use super::build::{CORDONED, RACK_AWARE, is_valid_cordon_list, log_dirs};
 use crate::dynamic::{BrokerLayers, ConfigSource};
 use crate::keys::{self, Scope};
 use crate::reader::Reader;
@@ -10,9 +10,9 @@ use crate::topic::in_topic_unit;
 use crate::{ConfigError, Origin, Settings};
 
 /// Conflicts that prevent the node from starting.
-pub(crate) fn refused(read: &Reader<'_>) -> Vec<ConfigError> {
+pub(crate) fn fatal(read: &Reader<'_>) -> Vec<ConfigError> {
     let long = |key: &str| read.number::<i64>(key);
-    told([
+    failed_checks([
         (
             ["log.retention.ms", "log.retention.minutes", "log.retention.hours"]
                 .iter()
@@ -41,7 +41,7 @@ pub(crate) fn refused(read: &Reader<'_>) -> Vec<ConfigError> {
              client could connect",
         ),
         (
-            may_be_cordoned(&read.list(CORDONED), &log_dirs(read)),
+            is_valid_cordon_list(&read.list(CORDONED), &log_dirs(read)),
             "cordoned.log.dirs must be either * or a list of directories spelled exactly as in log.dirs",
         ),
     ])
@@ -52,7 +52,7 @@ pub(crate) fn refused(read: &Reader<'_>) -> Vec<ConfigError> {
 pub(crate) fn tolerated(settings: &Settings) -> Vec<ConfigError> {
     let read = Reader(settings);
     let long = |key: &str| read.number::<i64>(key);
-    let mut errors = told([
+    let mut errors = failed_checks([
         (
             long("broker.heartbeat.interval.ms").saturating_mul(2) <= long("broker.session.timeout.ms"),
             "broker.heartbeat.interval.ms must be at most half of broker.session.timeout.ms",
@@ -63,20 +63,20 @@ pub(crate) fn tolerated(settings: &Settings) -> Vec<ConfigError> {
         ),
     ]);
 
-    errors.extend(unfit_for_topics(settings));
+    errors.extend(invalid_topic_defaults(settings));
     errors.extend(remote_storage::invalid_metadata_settings(&read));
     errors
 }
 
-fn told<const N: usize>(checks: [(bool, &str); N]) -> Vec<ConfigError> {
+fn failed_checks<const N: usize>(checks: [(bool, &str); N]) -> Vec<ConfigError> {
     let failed = checks.into_iter().filter(|(passed, _)| !passed);
     failed.map(|(_, text)| ConfigError::Conflict(text.into())).collect()
 }
 
 /// Broker values that are invalid as topic defaults. Topics ignore them and use the next value in precedence
 /// order.
-fn unfit_for_topics(settings: &Settings) -> Vec<ConfigError> {
-    let layers = BrokerLayers::fixed(settings);
+fn invalid_topic_defaults(settings: &Settings) -> Vec<ConfigError> {
+    let layers = BrokerLayers::static_only(settings);
     let check_default = |key: &'static keys::Key| {
         let synonym = layers.synonyms(&key.synonyms).into_iter().next()?;
         let reason =

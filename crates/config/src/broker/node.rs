@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The node's identity, listeners and quorum membership.
-pub(crate) struct Node {
+pub(crate) struct NodeConfig {
     pub(crate) id: i32,
     pub(crate) roles: Roles,
     pub(crate) listeners: Vec<Listener>,
@@ -26,7 +26,7 @@ const CONTROLLER_PORT: u16 = 9093;
 
 /// The defaults that `apply_single_node_defaults` filled in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Assumed {
+pub(crate) enum AppliedDefaults {
     /// `process.roles` is set, so no defaults were applied.
     Nothing,
     /// The node runs as a single-node cluster.
@@ -37,28 +37,28 @@ pub(crate) enum Assumed {
 
 /// Without `process.roles`, configures a single-node cluster: a combined broker and controller with its data
 /// in `./data`. Explicit settings are kept.
-pub(crate) fn assume_single_node(settings: &mut Settings) -> Assumed {
+pub(crate) fn apply_single_node_defaults(settings: &mut Settings) -> AppliedDefaults {
     if settings.is_set("process.roles") {
-        return Assumed::Nothing;
+        return AppliedDefaults::Nothing;
     }
 
     if !settings.is_set("listeners") && !settings.is_set("advertised.listeners") {
-        settings.assume("advertised.listeners", "PLAINTEXT://localhost:9092");
+        settings.set_default("advertised.listeners", "PLAINTEXT://localhost:9092");
     }
-    settings.assume("process.roles", "broker,controller");
-    settings.assume("node.id", "1");
-    settings.assume("broker.id", "1");
+    settings.set_default("process.roles", "broker,controller");
+    settings.set_default("node.id", "1");
+    settings.set_default("broker.id", "1");
     if !settings.is_set("log.dir") {
-        settings.assume("log.dirs", "data");
+        settings.set_default("log.dirs", "data");
     }
     // With Kafka's default of 3, consumer groups would not work on a single node.
-    settings.assume("offsets.topic.replication.factor", "1");
+    settings.set_default("offsets.topic.replication.factor", "1");
 
-    assume_controller_listener(settings)
+    apply_default_controller_listener(settings)
 }
 
-fn assume_controller_listener(settings: &mut Settings) -> Assumed {
-    settings.assume("controller.listener.names", CONTROLLER);
+fn apply_default_controller_listener(settings: &mut Settings) -> AppliedDefaults {
+    settings.set_default("controller.listener.names", CONTROLLER);
     let name = settings.text("controller.listener.names").unwrap_or(CONTROLLER);
     let name = name.split(',').next().unwrap_or(CONTROLLER).trim().to_uppercase();
 
@@ -80,15 +80,15 @@ fn assume_controller_listener(settings: &mut Settings) -> Assumed {
         extend(settings, "listeners", &listeners, &format!("{name}://{servers}"));
     }
     if !settings.is_set("controller.quorum.voters") {
-        settings.assume("controller.quorum.bootstrap.servers", &servers);
+        settings.set_default("controller.quorum.bootstrap.servers", &servers);
     }
 
     const MAP: &str = "listener.security.protocol.map";
-    if let Some(protocols) = settings.text(MAP).map(str::to_owned).filter(|map| !names(map, &name)) {
+    if let Some(protocols) = settings.text(MAP).map(str::to_owned).filter(|map| !maps_listener(map, &name)) {
         extend(settings, MAP, &protocols, &format!("{name}:PLAINTEXT"));
     }
 
-    if has_listener { Assumed::Node } else { Assumed::NodeWithController }
+    if has_listener { AppliedDefaults::Node } else { AppliedDefaults::NodeWithController }
 }
 
 /// The lowest port, starting at [`CONTROLLER_PORT`], that none of these listeners uses.
@@ -103,13 +103,13 @@ fn extend(settings: &mut Settings, key: &str, list: &str, element: &str) {
     settings.set(key, &format!("{list},{element}"), origin);
 }
 
-fn names(map: &str, name: &str) -> bool {
+fn maps_listener(map: &str, name: &str) -> bool {
     map.split(',')
         .any(|pair| pair.trim().rsplit_once(':').is_some_and(|(key, _)| key.eq_ignore_ascii_case(name)))
 }
 
 /// Reads and cross-checks the node's properties.
-pub(crate) fn resolve(read: &Reader<'_>, host_name: &str) -> Result<Node, ConfigErrors> {
+pub(crate) fn resolve(read: &Reader<'_>, host_name: &str) -> Result<NodeConfig, ConfigErrors> {
     let id = node_id(read)?;
     let roles = roles(read)?;
 
@@ -133,7 +133,7 @@ pub(crate) fn resolve(read: &Reader<'_>, host_name: &str) -> Result<Node, Config
             .into_iter()
             .partition(|listener| !controller_names.contains(&listener.name));
 
-    let node = Node {
+    let node = NodeConfig {
         id,
         roles,
         inter_broker: inter_broker(read)?,
@@ -244,7 +244,7 @@ fn advertised(
     let mut all = explicit;
     for bound in listeners.iter().filter(|bound| derive_all || is_controller(bound)) {
         if !all.iter().any(|listener| listener.name == bound.name) {
-            all.push(derived(read, bound, is_controller(bound))?);
+            all.push(derive_advertised(read, bound, is_controller(bound))?);
         }
     }
 
@@ -264,7 +264,11 @@ fn advertised(
     Ok(all)
 }
 
-fn derived(read: &Reader<'_>, bound: &Listener, is_controller: bool) -> Result<Listener, ConfigError> {
+fn derive_advertised(
+    read: &Reader<'_>,
+    bound: &Listener,
+    is_controller: bool,
+) -> Result<Listener, ConfigError> {
     let mut listener = bound.clone();
     if listener.is_wildcard() && !listener.host.is_empty() {
         if !is_controller {
@@ -320,7 +324,7 @@ fn bootstrap_servers(read: &Reader<'_>) -> Result<Vec<(String, u16)>, ConfigErro
     servers.ok_or_else(|| read.invalid(KEY, "must be a list of HOST:PORT".into()))
 }
 
-fn check_controllers(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> {
+fn check_controllers(read: &Reader<'_>, node: &NodeConfig) -> Result<(), ConfigError> {
     const KEY: &str = "controller.listener.names";
     let bound = |name: &ListenerName| node.listeners.iter().any(|listener| listener.name == *name);
     if node.roles.controller {
@@ -349,7 +353,7 @@ fn check_controllers(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> 
     Ok(())
 }
 
-fn check_broker(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> {
+fn check_broker(read: &Reader<'_>, node: &NodeConfig) -> Result<(), ConfigError> {
     let bound =
         node.listeners.iter().filter(|listener| !node.controller_names.contains(&listener.name)).count();
     if !node.roles.broker {
@@ -377,7 +381,7 @@ fn check_broker(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn check_quorum(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> {
+fn check_quorum(read: &Reader<'_>, node: &NodeConfig) -> Result<(), ConfigError> {
     if node.voters.is_empty() {
         if node.bootstrap_servers.is_empty() {
             return Err(conflict(

@@ -1,8 +1,8 @@
 //! Validates and applies changes to the configuration of a running broker (KIP-226).
 
-use super::security_reload::is_security_by_request;
+use super::security_reload::is_dynamic_security_key;
 use super::{build, conflicts};
-use crate::dynamic::{BrokerScope, Lookup, changed, check, is_dynamic, only_new, unknown};
+use crate::dynamic::{BrokerScope, Lookup, changed, check, is_dynamic, reject_new_errors, unknown};
 use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::keys::{self, Scope, UpdateMode, passes_through};
 use crate::security::key_checks;
@@ -19,7 +19,7 @@ impl Config {
     pub fn with_dynamic(&self, cluster: &dyn Lookup, broker: &dyn Lookup) -> Result<Config, ConfigErrors> {
         let mut settings = self.settings.clone();
         for layer in [cluster, broker] {
-            lay_over(&mut settings, layer, |key, value| key != build::CORDONED || self.may_cordon(value));
+            overlay(&mut settings, layer, |key, value| key != build::CORDONED || self.may_cordon(value));
         }
 
         Ok(Config {
@@ -34,15 +34,15 @@ impl Config {
     /// Whether `value` is a valid `cordoned.log.dirs` for this node. Other nodes' directories are not known
     /// here.
     pub fn may_cordon(&self, value: &str) -> bool {
-        build::may_be_cordoned(&list(value), &self.log_dirs)
+        build::is_valid_cordon_list(&list(value), &self.log_dirs)
     }
 }
 
 /// Applies the valid, dynamically updatable values in `configs` that pass `should_apply`.
-fn lay_over(settings: &mut Settings, configs: &dyn Lookup, should_apply: impl Fn(&str, &str) -> bool) {
+fn overlay(settings: &mut Settings, configs: &dyn Lookup, should_apply: impl Fn(&str, &str) -> bool) {
     for name in configs.keys() {
         let Some(key) = keys::broker(name).filter(|key| is_dynamic(key)) else { continue };
-        let value = configs.lookup(name).and_then(|value| key.understood(value).ok());
+        let value = configs.lookup(name).and_then(|value| key.normalize(value).ok());
         if let Some(value) = value.filter(|value| should_apply(name, value)) {
             settings.set(name, &value, Origin::Request);
         }
@@ -54,9 +54,9 @@ fn lay_over(settings: &mut Settings, configs: &dyn Lookup, should_apply: impl Fn
 /// # Errors
 /// The property is unknown or not dynamic in this scope, or the value is invalid.
 pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Result<(), ConfigError> {
-    key_checks::refusal(key, value, &Origin::Request).map_or(Ok(()), Err)?;
+    key_checks::unsupported_setting_error(key, value, &Origin::Request).map_or(Ok(()), Err)?;
     let Some(known) = keys::broker(key) else {
-        if scope == BrokerScope::Cluster && is_security_by_request(key) {
+        if scope == BrokerScope::Cluster && is_dynamic_security_key(key) {
             return Err(ConfigError::NotDynamic {
                 key: key.into(),
                 how: "as a cluster-wide default: set it per broker",
@@ -102,17 +102,17 @@ pub fn validate_broker_configs(
     let errors_with = |configs: &dyn Lookup| {
         let mut settings = config.settings.clone();
         // Skip `cordoned.log.dirs`, which may refer to another broker's directories.
-        lay_over(&mut settings, configs, |key, _| key != build::CORDONED);
+        overlay(&mut settings, configs, |key, _| key != build::CORDONED);
 
         let build_errors = build::config(&settings, &config.host_name).err();
         let mut errors = build_errors.map(|errors| errors.0).unwrap_or_default();
         errors.extend(conflicts::tolerated(&settings));
         if scope == BrokerScope::PerBroker {
-            lay_over(&mut settings, cluster, |key, _| configs.lookup(key).is_none());
+            overlay(&mut settings, cluster, |key, _| configs.lookup(key).is_none());
         }
         errors.extend(topic::tiering::conflicting_defaults(&settings));
         errors
     };
 
-    only_new(errors_with(before), errors_with(after))
+    reject_new_errors(errors_with(before), errors_with(after))
 }

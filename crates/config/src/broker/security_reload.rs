@@ -2,7 +2,7 @@
 //! and dynamic per-broker configs override them.
 
 use super::{build, validation};
-use crate::listener::{OVERRIDES, without_prefixes};
+use crate::listener::{LISTENER_PREFIX, without_prefixes};
 use crate::security::{authorizer, oauth, sasl, ssl};
 use crate::{Config, ConfigError, ConfigErrors, Lookup, Origin, Settings, is_dynamic, keys};
 
@@ -15,7 +15,7 @@ impl Config {
     pub fn with_security(&self, text: &[u8], broker: &dyn Lookup) -> Result<Config, ConfigErrors> {
         let static_settings = self.with_file(text)?;
         let mut settings = static_settings.clone();
-        for key in broker.keys().into_iter().filter(|key| is_security_by_request(key)) {
+        for key in broker.keys().into_iter().filter(|key| is_dynamic_security_key(key)) {
             settings.set(key, broker.lookup(key).unwrap_or_default(), Origin::Request);
         }
         let config = build::config(&settings, &self.host_name)?;
@@ -38,9 +38,9 @@ impl Config {
 
     /// Whether `key` is an override for a listener that this node does not have. Kafka stores such a dynamic
     /// config without applying it.
-    pub fn lacks_listener_of(&self, key: &str) -> bool {
+    pub fn is_for_unknown_listener(&self, key: &str) -> bool {
         let is_known = self.listeners.iter().any(|listener| key.starts_with(&listener.name.key("")));
-        key.starts_with(OVERRIDES) && !is_known
+        key.starts_with(LISTENER_PREFIX) && !is_known
     }
 
     fn with_file(&self, text: &[u8]) -> Result<Settings, ConfigErrors> {
@@ -61,16 +61,16 @@ impl Config {
             settings.set(key, &setting.value, setting.origin.clone());
         }
 
-        let mut errors = validation::judge(&mut settings, false, &mut Vec::new());
+        let mut errors = validation::validate_settings(&mut settings, false, &mut Vec::new());
         // Check only the file's properties: `server.properties` may still have overrides for a listener that
         // the file has removed from the protocol map.
-        let unknown = crate::security::key_checks::of_unknown_listeners(&settings, &file);
+        let unknown = crate::security::key_checks::unknown_listener_errors(&settings, &file);
         errors.extend(unknown);
         if errors.is_empty() { Ok(settings) } else { Err(ConfigErrors(errors)) }
     }
 }
 
-fn is_of_listeners(key: &str) -> bool {
+fn is_listener_security_key(key: &str) -> bool {
     let is_common = key.starts_with("ssl.") || key == "sasl.enabled.mechanisms" || oauth::reads(key);
     ssl::reads(key) || sasl::reads(key) || (is_common && keys::broker(key).is_some())
 }
@@ -78,19 +78,19 @@ fn is_of_listeners(key: &str) -> bool {
 fn belongs_in_file(key: &str) -> bool {
     const OTHERS: [&str; 6] = [
         authorizer::CLASS,
-        authorizer::TRIAL,
+        authorizer::PERMISSIVE,
         "connections.max.reauth.ms",
         "listener.security.protocol.map",
         "ottla.nodes.plaintext.enable",
         "ottla.sasl.plain.scram.credentials",
     ];
-    is_of_listeners(key) || keys::is_authorizer_key(key) || OTHERS.contains(&key)
+    is_listener_security_key(key) || keys::is_authorizer_key(key) || OTHERS.contains(&key)
 }
 
 /// Whether `key` is a listener security property that can be set as a dynamic broker config. As in Kafka, the
 /// authorizer and the identity provider cannot be changed this way.
-pub fn is_security_by_request(key: &str) -> bool {
-    is_of_listeners(key) && keys::broker(without_prefixes(key)).is_some_and(is_dynamic)
+pub fn is_dynamic_security_key(key: &str) -> bool {
+    is_listener_security_key(key) && keys::broker(without_prefixes(key)).is_some_and(is_dynamic)
 }
 
 #[cfg(test)]
@@ -99,12 +99,12 @@ mod tests {
 
     use super::*;
     use crate::tests::{TUTORIAL, from_file};
-    use crate::{ListenerName, Nothing};
+    use crate::{ListenerName, NoConfigs};
 
-    const CLOSED: &str = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:SASL_PLAINTEXT\n\
+    const SECURED: &str = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:SASL_PLAINTEXT\n\
         sasl.enabled.mechanisms=SCRAM-SHA-512\n";
 
-    fn open() -> Config {
+    fn unsecured_config() -> Config {
         let listeners = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,OUT://:9094\n\
             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:PLAINTEXT\n";
         from_file(&format!("{TUTORIAL}{listeners}"), &[]).unwrap().config
@@ -112,15 +112,19 @@ mod tests {
 
     #[test]
     fn overrides_for_a_missing_listener_are_recognized() {
-        let is_unknown = |prefix: &str| open().lacks_listener_of(&format!("{prefix}ssl.client.auth"));
+        let is_unknown =
+            |prefix: &str| unsecured_config().is_for_unknown_listener(&format!("{prefix}ssl.client.auth"));
         assert!(!is_unknown("") && !is_unknown("listener.name.out."));
         assert!(is_unknown("listener.name.outside.") && is_unknown("listener.name.OUT."));
     }
 
     #[test]
     fn accepts_a_bom_crlf_and_trailing_spaces() {
-        for text in [CLOSED.to_owned(), format!("\u{feff}{}", CLOSED.replace('\n', " \r\n"))] {
-            assert_eq!(open().with_security(text.as_bytes(), &Nothing).unwrap().sasl.listeners.len(), 1);
+        for text in [SECURED.to_owned(), format!("\u{feff}{}", SECURED.replace('\n', " \r\n"))] {
+            assert_eq!(
+                unsecured_config().with_security(text.as_bytes(), &NoConfigs).unwrap().sasl.listeners.len(),
+                1
+            );
         }
     }
 
@@ -131,12 +135,14 @@ mod tests {
             ("listener.name.out.ottla.anonymous.enable", "true"),
         ]);
 
-        let config = open().with_security(CLOSED.as_bytes(), &dynamic).unwrap();
+        let config = unsecured_config().with_security(SECURED.as_bytes(), &dynamic).unwrap();
         let listener = &config.sasl.listeners[&ListenerName::new("out")];
-        assert!(listener.mechanisms.keys().eq([&crate::Mechanism::ScramSha256]) && !listener.takes_anonymous);
+        assert!(
+            listener.mechanisms.keys().eq([&crate::Mechanism::ScramSha256]) && !listener.allows_anonymous
+        );
 
         for key in ["super.users", "listener.name.out.oauthbearer.sasl.oauthbearer.jwks.endpoint.url"] {
-            assert!(!is_security_by_request(key), "{key}");
+            assert!(!is_dynamic_security_key(key), "{key}");
         }
     }
 
@@ -157,7 +163,9 @@ mod tests {
                 "handler a.B is not supported",
             ),
         ] {
-            let error = open().with_security(format!("{CLOSED}{lines}").as_bytes(), &Nothing).unwrap_err();
+            let error = unsecured_config()
+                .with_security(format!("{SECURED}{lines}").as_bytes(), &NoConfigs)
+                .unwrap_err();
             assert!(error.to_string().contains(expected), "{lines}: {error}");
         }
     }

@@ -9,19 +9,23 @@ use crate::keys::{self, Key, Scope, Status, Visibility};
 use crate::security::{authorizer, key_checks, sasl, ssl};
 use crate::settings::{Setting, Settings};
 use crate::storage::{backup, remote_storage};
-use crate::value::{self, Type, Valid};
+use crate::value::{self, Type, ValueConstraint};
 
-enum Verdict {
+enum Validation {
     /// The normalized value, and any warnings.
-    Kept(String, Vec<String>),
+    Accepted(String, Vec<String>),
     /// The property is dropped with this warning.
-    PassedOver(String),
-    Refused(ConfigError),
+    Ignored(String),
+    Rejected(ConfigError),
 }
 
 /// Validates and normalizes all settings. In `strict` mode, properties that a node would ignore are errors,
 /// except for a few that were removed from Kafka.
-pub(crate) fn judge(settings: &mut Settings, strict: bool, warnings: &mut Vec<String>) -> Vec<ConfigError> {
+pub(crate) fn validate_settings(
+    settings: &mut Settings,
+    strict: bool,
+    warnings: &mut Vec<String>,
+) -> Vec<ConfigError> {
     // A file without `process.roles` may have been written for a ZooKeeper cluster.
     let reject_removed = strict || !settings.is_set("process.roles");
     let has_authorizer = settings.text(authorizer::CLASS).is_some_and(|class| !class.is_empty());
@@ -30,49 +34,51 @@ pub(crate) fn judge(settings: &mut Settings, strict: bool, warnings: &mut Vec<St
 
     let mut errors = Vec::new();
     let original = settings.clone();
-    settings.amend(|name, setting| {
-        if let Some(error) = key_checks::refusal(name, &setting.value, &setting.origin) {
+    settings.retain_map(|name, setting| {
+        if let Some(error) = key_checks::unsupported_setting_error(name, &setting.value, &setting.origin) {
             errors.push(error);
             return None;
         }
 
         let validation = match keys::broker(name).filter(|key| key.visibility != Visibility::DynamicOnly) {
-            Some(key) => known(key, setting),
-            None if keys::is_authorizer_key(name) && !has_authorizer => unknown(name, setting, strict),
+            Some(key) => validate_known(key, setting),
+            None if keys::is_authorizer_key(name) && !has_authorizer => {
+                validate_unknown(name, setting, strict)
+            }
             None if keys::is_authorizer_key(name) || sasl::reads(name) || ssl::reads(name) => {
-                Verdict::Kept(setting.value.clone(), Vec::new())
+                Validation::Accepted(setting.value.clone(), Vec::new())
             }
             None if remote_storage::reads(&original, name) || backup::is_store_key(name) => {
-                Verdict::Kept(setting.value.clone(), Vec::new())
+                Validation::Accepted(setting.value.clone(), Vec::new())
             }
             None if keys::passes_through(name) || remote_storage::is_plugin_key(&original, name) => {
                 let warning = format!("{}{name} has no effect", setting.origin);
-                Verdict::Kept(setting.value.clone(), vec![warning])
+                Validation::Accepted(setting.value.clone(), vec![warning])
             }
             None => match keys::removed(name) {
                 Some(removed) if removed.ignored || !reject_removed => {
-                    Verdict::PassedOver(format!("{}{name} is ignored: {}", setting.origin, removed.advice))
+                    Validation::Ignored(format!("{}{name} is ignored: {}", setting.origin, removed.advice))
                 }
-                Some(removed) => Verdict::Refused(ConfigError::Removed {
+                Some(removed) => Validation::Rejected(ConfigError::Removed {
                     key: name.to_owned(),
                     origin: setting.origin.clone(),
                     advice: removed.remedy,
                 }),
                 // A mistyped time would restore the wrong point.
-                None => unknown(name, setting, strict || name.starts_with("ottla.restore.")),
+                None => validate_unknown(name, setting, strict || name.starts_with("ottla.restore.")),
             },
         };
 
         match validation {
-            Verdict::Kept(value, more) => {
+            Validation::Accepted(value, more) => {
                 warnings.extend(more);
                 Some(value)
             }
-            Verdict::PassedOver(warning) => {
+            Validation::Ignored(warning) => {
                 warnings.push(warning);
                 None
             }
-            Verdict::Refused(error) => {
+            Validation::Rejected(error) => {
                 errors.push(error);
                 None
             }
@@ -81,9 +87,9 @@ pub(crate) fn judge(settings: &mut Settings, strict: bool, warnings: &mut Vec<St
     errors
 }
 
-fn known(key: &Key, setting: &Setting) -> Verdict {
+fn validate_known(key: &Key, setting: &Setting) -> Validation {
     let reject = |reason: String| {
-        Verdict::Refused(ConfigError::Invalid {
+        Validation::Rejected(ConfigError::Invalid {
             key: key.name.to_owned(),
             value: if key.is_sensitive() { "[hidden]".into() } else { setting.value.clone() },
             reason,
@@ -91,23 +97,23 @@ fn known(key: &Key, setting: &Setting) -> Verdict {
         })
     };
 
-    let value = match key.understood(&setting.value) {
+    let value = match key.normalize(&setting.value) {
         Ok(value) => value,
         Err(reason) => return reject(reason),
     };
-    if let Some(reason) = authorizer::refusal(&value).filter(|_| key.name == authorizer::CLASS) {
+    if let Some(reason) = authorizer::unsupported_reason(&value).filter(|_| key.name == authorizer::CLASS) {
         return reject(reason);
     }
 
     let mut warnings = Vec::new();
-    if has_repeats(key, &setting.value) {
+    if has_duplicates(key, &setting.value) {
         warnings.push(format!("{}{}: ignoring duplicate entries in {value}", setting.origin, key.name));
     }
     if key.status == Status::NoEffect {
         let risk = risk_of_ignoring(key.name).map(|risk| format!(": {risk}")).unwrap_or_default();
         warnings.push(format!("{}{} has no effect{risk}", setting.origin, key.name));
     }
-    Verdict::Kept(value, warnings)
+    Validation::Accepted(value, warnings)
 }
 
 /// The extra warning for an ignored property that is a safeguard in Kafka. These cannot be errors, because
@@ -124,26 +130,26 @@ fn risk_of_ignoring(key: &str) -> Option<&'static str> {
 }
 
 /// Whether `value` is a list with duplicates that normalization removes.
-pub fn has_repeats(key: &Key, value: &str) -> bool {
+pub fn has_duplicates(key: &Key, value: &str) -> bool {
     let elements = || value::list(value);
     key.value_type == Type::List
-        && matches!(key.valid, Valid::List { .. })
+        && matches!(key.valid, ValueConstraint::List { .. })
         && value::distinct(elements()).len() < elements().len()
 }
 
-fn unknown(name: &str, setting: &Setting, strict: bool) -> Verdict {
+fn validate_unknown(name: &str, setting: &Setting, strict: bool) -> Validation {
     let suggestion = keys::nearest(Scope::Broker, name);
     if strict || suggestion == Some(authorizer::CLASS) {
         let key = name.to_owned();
         let origin = setting.origin.clone();
-        return Verdict::Refused(ConfigError::Unknown { key, origin, suggestion });
+        return Validation::Rejected(ConfigError::Unknown { key, origin, suggestion });
     }
 
     if keys::is_authorizer_key(name) {
         let reason = format!("{} is not set, so every client has full access", authorizer::CLASS);
-        return Verdict::PassedOver(format!("{}{name} is ignored: {reason}", setting.origin));
+        return Validation::Ignored(format!("{}{name} is ignored: {reason}", setting.origin));
     }
 
     let hint = suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"));
-    Verdict::PassedOver(format!("{}{name} is ignored: unknown property{hint}", setting.origin))
+    Validation::Ignored(format!("{}{name} is ignored: unknown property{hint}", setting.origin))
 }

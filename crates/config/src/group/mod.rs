@@ -5,14 +5,16 @@ pub(crate) mod share;
 use std::time::Duration;
 
 use self::share::{OffsetReset, ShareGroups};
-use crate::dynamic::{BrokerLayers, ConfigSource, Lookup, Synonym, changed, check, only_new, unknown};
+use crate::dynamic::{
+    BrokerLayers, ConfigSource, Lookup, Synonym, changed, check, reject_new_errors, unknown,
+};
 use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::keys::{self, Key, Scope};
 use crate::reader::Reader;
 
 /// The group coordinator's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Group {
+pub struct GroupCoordinatorConfig {
     /// `group.min.session.timeout.ms`.
     pub min_session_timeout: Duration,
     /// `group.max.session.timeout.ms`.
@@ -100,12 +102,12 @@ impl Bounds {
     }
 
     /// Clamps `value` to the bounds.
-    pub fn nearest(self, value: i32) -> i32 {
+    pub fn clamp_value(self, value: i32) -> i32 {
         value.min(self.1).max(self.0)
     }
 }
 
-impl Group {
+impl GroupCoordinatorConfig {
     pub(super) fn read(read: &Reader<'_>) -> Self {
         Self {
             min_session_timeout: read.millis("group.min.session.timeout.ms"),
@@ -204,7 +206,7 @@ pub fn validate_group_configs(
         return Err(ConfigErrors(errors));
     }
 
-    only_new(conflicts(layers, before), conflicts(layers, after))
+    reject_new_errors(conflicts(layers, before), conflicts(layers, after))
 }
 
 /// Checks the constraints on string values that the property's type does not express.

@@ -6,7 +6,7 @@ use crate::reader::Reader;
 
 pub(crate) const CLASS: &str = "authorizer.class.name";
 /// Enables permissive mode, in which the authorizer reports denials without enforcing them.
-pub(crate) const TRIAL: &str = "ottla.authorizer.trial.enable";
+pub(crate) const PERMISSIVE: &str = "ottla.authorizer.trial.enable";
 /// Kafka's KRaft authorizer, the only one supported.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -18,11 +18,11 @@ pub struct AuthorizerConfig {
     /// `allow.everyone.if.no.acl.found`.
     pub allows_without_acls: bool,
     /// `ottla.authorizer.trial.enable`: permissive mode, which allows requests that the ACLs deny.
-    pub is_trial: bool,
+    pub is_permissive: bool,
 }
 
 /// Returns an error message if `class` is not a supported authorizer.
-pub(crate) fn refusal(class: &str) -> Option<String> {
+pub(crate) fn unsupported_reason(class: &str) -> Option<String> {
     let is_supported = class.is_empty() || class == STANDARD;
     (!is_supported)
         .then(|| format!("this authorizer is not supported and would enforce no ACLs: use {STANDARD}"))
@@ -49,5 +49,5 @@ pub(crate) fn authorizer(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, 
 
     // As in Java, anything other than "true" is false.
     let allows_without_acls = text(ALLOW_WITHOUT_ACLS).trim().eq_ignore_ascii_case("true");
-    Ok(Some(AuthorizerConfig { super_users, allows_without_acls, is_trial: read.flag(TRIAL) }))
+    Ok(Some(AuthorizerConfig { super_users, allows_without_acls, is_permissive: read.flag(PERMISSIVE) }))
 }

@@ -7,12 +7,12 @@ use crate::listener::ProtocolMap;
 use crate::reader::Reader;
 use crate::{ConfigError, ListenerName, Mechanism, SecurityProtocol};
 
-const TO_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
-const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
+const BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 
 /// The client-side security settings for connecting to one listener of other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Calls {
+pub struct InterNodeSecurity {
     /// The keystore and truststore, if the listener uses TLS.
     pub tls: Option<ListenerTls>,
     /// The credentials, if the listener uses SASL.
@@ -38,8 +38,8 @@ pub(crate) fn to_brokers(
     read: &Reader<'_>,
     protocols: &ProtocolMap,
     listener: &ListenerName,
-) -> Result<Calls, ConfigError> {
-    calls(read, protocols, listener, TO_BROKERS)
+) -> Result<InterNodeSecurity, ConfigError> {
+    read_security(read, protocols, listener, BROKER_MECHANISM)
 }
 
 /// The settings for connecting to controllers on the first of `controller.listener.names`.
@@ -51,25 +51,25 @@ pub(crate) fn to_controllers(
     read: &Reader<'_>,
     protocols: &ProtocolMap,
     listener: &ListenerName,
-) -> Result<Calls, ConfigError> {
-    let security = calls(read, protocols, listener, TO_CONTROLLERS)?;
+) -> Result<InterNodeSecurity, ConfigError> {
+    let security = read_security(read, protocols, listener, CONTROLLER_MECHANISM)?;
     if security.login.as_ref().is_some_and(|login| login.mechanism != Mechanism::Plain) {
         let reason = "SCRAM credentials are not available until the controller quorum has formed: use PLAIN, or a \
          listener with SSL and ssl.client.auth=required";
-        return Err(read.invalid(TO_CONTROLLERS, reason.to_owned()));
+        return Err(read.invalid(CONTROLLER_MECHANISM, reason.to_owned()));
     }
 
     Ok(security)
 }
 
-fn calls(
+fn read_security(
     read: &Reader<'_>,
     protocols: &ProtocolMap,
     listener: &ListenerName,
     mechanism_key: &str,
-) -> Result<Calls, ConfigError> {
+) -> Result<InterNodeSecurity, ConfigError> {
     let protocol = protocols.get(listener).copied().unwrap_or(SecurityProtocol::Plaintext);
-    let tls = protocol.has_tls().then(|| ssl::of_listener(read, listener, protocol)).transpose()?;
+    let tls = protocol.has_tls().then(|| ssl::for_listener(read, listener, protocol)).transpose()?;
     if tls.as_ref().is_some_and(|tls| tls.truststore.is_none()) {
         return Err(ConfigError::Conflict(format!(
             "listener {listener} uses TLS between nodes, but no CA is trusted: set ssl.truststore.location"
@@ -77,7 +77,7 @@ fn calls(
     }
 
     let login = protocol.has_sasl().then(|| login(read, listener, mechanism_key)).transpose()?;
-    Ok(Calls { tls, login })
+    Ok(InterNodeSecurity { tls, login })
 }
 
 fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLogin, ConfigError> {
@@ -92,10 +92,10 @@ fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLo
     let option = |name: &str| module.options.get(name).cloned();
     match (option("username"), option("password")) {
         (Some(user), Some(password)) => Ok(NodeLogin { mechanism, user, password: Secret(password) }),
-        _ => {
-            Err(read
-                .secret(&key, "username and password are required to authenticate to other nodes".to_owned()))
-        }
+        _ => Err(read.invalid_secret(
+            &key,
+            "username and password are required to authenticate to other nodes".to_owned(),
+        )),
     }
 }
 
@@ -113,7 +113,7 @@ mod tests {
     const LOGIN: &str = "listener.name.internal.scram-sha-512.sasl.jaas.config=\
         org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"secret\";\n";
 
-    fn load(lines: &str) -> Result<(Calls, Calls), String> {
+    fn load(lines: &str) -> Result<(InterNodeSecurity, InterNodeSecurity), String> {
         let loaded = from_file(&format!("{TUTORIAL}{LISTENERS}{lines}"), &[]);
         loaded
             .map(|node| (node.config.to_brokers, node.config.to_controllers))

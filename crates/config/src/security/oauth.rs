@@ -19,7 +19,7 @@ pub struct OAuth {
     /// How tokens are verified.
     pub check: TokenCheck,
     /// The identity provider's CA certificates in PEM, or `None` to trust the public CAs.
-    pub authorities: Option<String>,
+    pub ca_certificates: Option<String>,
     /// The expected issuer. `None` accepts any.
     pub issuer: Option<String>,
     /// A token's audience must include one of these. An empty list accepts any.
@@ -61,14 +61,14 @@ pub(crate) fn reads(key: &str) -> bool {
 ///
 /// # Errors
 /// No verification method is configured, or tokens issued for other services would be accepted.
-pub(crate) fn of_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<OAuth, ConfigError> {
-    let settings = most_special(all, listener)?;
+pub(crate) fn for_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<OAuth, ConfigError> {
+    let settings = effective_settings(all, listener)?;
     let read = Reader(&settings);
     if settings.text(HANDLER).is_some_and(|class| class.replace(".secured.", ".") != VALIDATOR) {
         return Err(read.invalid(HANDLER, format!("this callback handler is not supported: use {VALIDATOR}")));
     }
 
-    let check = check(&read, listener)?;
+    let check = read_token_check(&read, listener)?;
     for claim in ["issuer", "audience"] {
         let expected = format!("sasl.oauthbearer.expected.{claim}");
         if !read.is_set(&expected) && !read.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}")) {
@@ -80,7 +80,7 @@ pub(crate) fn of_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<O
 
     Ok(OAuth {
         check,
-        authorities: read.optional_text("ottla.oauthbearer.truststore.certificates"),
+        ca_certificates: read.optional_text("ottla.oauthbearer.truststore.certificates"),
         issuer: read.optional_text("sasl.oauthbearer.expected.issuer"),
         audiences: read.list("sasl.oauthbearer.expected.audience"),
         user_claim: read.text("sasl.oauthbearer.sub.claim.name"),
@@ -89,7 +89,7 @@ pub(crate) fn of_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<O
 }
 
 /// Resolves each property to its most specific value: per mechanism, then per listener, then global.
-fn most_special(read: &Reader<'_>, listener: &ListenerName) -> Result<Settings, ConfigError> {
+fn effective_settings(read: &Reader<'_>, listener: &ListenerName) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for key in keys::all(Scope::Broker).filter(|key| reads(key.name)) {
         let names =
@@ -103,7 +103,7 @@ fn most_special(read: &Reader<'_>, listener: &ListenerName) -> Result<Settings, 
     Ok(settings)
 }
 
-fn check(read: &Reader<'_>, listener: &ListenerName) -> Result<TokenCheck, ConfigError> {
+fn read_token_check(read: &Reader<'_>, listener: &ListenerName) -> Result<TokenCheck, ConfigError> {
     let url = |key: &str, schemes: &[&str]| {
         let url = Some(read.text(key)).filter(|url| schemes.iter().any(|scheme| url.starts_with(scheme)));
         url.ok_or_else(|| read.invalid(key, format!("must begin with {}", schemes.join(" or "))))

@@ -5,8 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::oauth::{self, OAuth};
-use crate::listener::{Mechanism, TAKES_ANONYMOUS, overridden, without_prefixes};
-use crate::reader::{Reader, nearest};
+use crate::listener::{ANONYMOUS_ENABLE, Mechanism, strip_listener_prefix, without_prefixes};
+use crate::reader::{Reader, saturating_from};
 use crate::syntax::jaas;
 use crate::{ConfigError, JaasFile, JaasFileError, Listener, ListenerName, Secret};
 
@@ -16,7 +16,7 @@ const MAX_REAUTH: &str = "connections.max.reauth.ms";
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 /// The prefix of the PLAIN login module's options that define users.
-const USER: &str = "user_";
+const USER_PREFIX: &str = "user_";
 
 /// One listener's SASL settings.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -30,13 +30,13 @@ pub struct ListenerSasl {
     /// The token validation settings, for OAUTHBEARER.
     pub oauth: Option<OAuth>,
     /// `ottla.anonymous.enable`: clients that skip SASL are accepted as anonymous.
-    pub takes_anonymous: bool,
+    pub allows_anonymous: bool,
 }
 
 /// Omits the passwords.
 impl fmt::Debug for ListenerSasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { mechanisms, users, plain_uses_scram, oauth, takes_anonymous: allows_anonymous } = self;
+        let Self { mechanisms, users, plain_uses_scram, oauth, allows_anonymous } = self;
         f.debug_struct("ListenerSasl")
             .field("mechanisms", mechanisms)
             .field("users", &users.keys())
@@ -79,7 +79,7 @@ pub struct DelegationTokens {
 /// A listener has no mechanism or an unsupported one, or enables PLAIN without users.
 pub(crate) fn sasl(read: &Reader<'_>, listeners: &[Listener]) -> Result<Sasl, ConfigError> {
     let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
-    let entry = |listener: &Listener| Ok((listener.name.clone(), of_listener(read, &listener.name)?));
+    let entry = |listener: &Listener| Ok((listener.name.clone(), for_listener(read, &listener.name)?));
     Ok(Sasl {
         listeners: with_sasl.map(entry).collect::<Result<_, ConfigError>>()?,
         max_receive_bytes: read.number("sasl.server.max.receive.size"),
@@ -99,14 +99,14 @@ fn tokens(read: &Reader<'_>) -> Option<DelegationTokens> {
 
 /// Whether `key` is a per-listener or per-mechanism override that this module reads.
 pub(crate) fn reads(key: &str) -> bool {
-    let Some(suffix) = overridden(key) else { return false };
+    let Some(suffix) = strip_listener_prefix(key) else { return false };
     let bare = without_prefixes(key);
     [MECHANISMS, MAX_REAUTH].contains(&suffix)
         || (bare != suffix && [MAX_REAUTH, JAAS].contains(&bare))
         || oauth::reads(bare)
 }
 
-fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, ConfigError> {
+fn for_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, ConfigError> {
     let listener_key = name.key(MECHANISMS);
     let key = if read.is_set(&listener_key) { &listener_key } else { MECHANISMS };
     let configured = match read.0.text(key) {
@@ -114,11 +114,11 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
         None => read.list(MECHANISMS),
     };
 
-    let allows_anonymous = read.unchecked_flag(&name.key(TAKES_ANONYMOUS))?;
-    let mut sasl = ListenerSasl { takes_anonymous: allows_anonymous, ..ListenerSasl::default() };
+    let allows_anonymous = read.unchecked_flag(&name.key(ANONYMOUS_ENABLE))?;
+    let mut sasl = ListenerSasl { allows_anonymous, ..ListenerSasl::default() };
     for configured in configured {
         let Some(mechanism) = Mechanism::from_name(&configured) else {
-            let known = Mechanism::EACH.map(Mechanism::name).join(", ");
+            let known = Mechanism::ALL.map(Mechanism::name).join(", ");
             let reason = format!("{configured} is not supported: listener {name} can use {known}");
             return Err(read.invalid(key, reason));
         };
@@ -128,7 +128,7 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
         match mechanism {
             Mechanism::Plain if plain_uses_scram(read, name) => sasl.plain_uses_scram = true,
             Mechanism::Plain => sasl.users = users(read, name)?,
-            Mechanism::OAuthBearer => sasl.oauth = Some(oauth::of_listener(read, name)?),
+            Mechanism::OAuthBearer => sasl.oauth = Some(oauth::for_listener(read, name)?),
             Mechanism::ScramSha256 | Mechanism::ScramSha512 => {}
         }
     }
@@ -156,7 +156,7 @@ fn max_session(
     let millis = match read.0.text(&key) {
         None => read.number(MAX_REAUTH),
         Some(text) => match text.parse() {
-            Ok(millis) => nearest::<u64>(millis),
+            Ok(millis) => saturating_from::<u64>(millis),
             Err(_) => return Err(read.invalid(&key, "must be a number of milliseconds".to_owned())),
         },
     };
@@ -182,7 +182,8 @@ fn users(read: &Reader<'_>, listener: &ListenerName) -> Result<BTreeMap<String, 
         None => vec![login_module(read, listener, Mechanism::Plain)?.1],
     };
 
-    let user = |(name, password): (String, String)| Some((name.strip_prefix(USER)?.to_owned(), password));
+    let user =
+        |(name, password): (String, String)| Some((name.strip_prefix(USER_PREFIX)?.to_owned(), password));
     // If several modules define a user, the first one wins.
     let plain = modules.into_iter().rev().filter(|module| module.class == PLAIN_MODULE);
     Ok(plain.flat_map(|module| module.options).filter_map(user).collect())
@@ -229,9 +230,9 @@ pub(crate) fn login_module(
         ConfigError::Conflict(format!("{mechanism} is enabled but has no users: set {example}"))
     })?;
 
-    let module = jaas::parse(text).map_err(|reason| read.secret(&key, reason))?;
+    let module = jaas::parse(text).map_err(|reason| read.invalid_secret(&key, reason))?;
     if module.class != class {
-        return Err(read.secret(&key, format!("the login module for {mechanism} must be {class}")));
+        return Err(read.invalid_secret(&key, format!("the login module for {mechanism} must be {class}")));
     }
     Ok((key, module))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::listener::{TAKES_ANONYMOUS, TAKES_PLAIN_TEXT, overridden};
+use crate::listener::{ANONYMOUS_ENABLE, PLAINTEXT_ENABLE, strip_listener_prefix};
 use crate::reader::Reader;
 use crate::{ConfigError, Listener, ListenerName, SecurityProtocol, value};
 
@@ -79,9 +79,9 @@ pub struct ListenerTls {
     /// `ssl.principal.mapping.rules`.
     pub mapping_rules: String,
     /// Whether to verify other nodes' host names (`ssl.endpoint.identification.algorithm`).
-    pub checks_names: bool,
+    pub verifies_hostname: bool,
     /// `ottla.plaintext.enable`: the listener also accepts plaintext connections.
-    pub takes_plain_text: bool,
+    pub allows_plaintext: bool,
     /// `ssl.allow.dn.changes`.
     pub subject_may_change: bool,
     /// `ssl.allow.san.changes`.
@@ -98,26 +98,26 @@ pub(crate) fn tls(
 ) -> Result<BTreeMap<ListenerName, ListenerTls>, ConfigError> {
     let with_tls = listeners.iter().filter(|listener| listener.protocol.has_tls());
     with_tls
-        .map(|listener| Ok((listener.name.clone(), of_listener(read, &listener.name, listener.protocol)?)))
+        .map(|listener| Ok((listener.name.clone(), for_listener(read, &listener.name, listener.protocol)?)))
         .collect()
 }
 
 /// Looks up a listener's overrides, falling back to the global properties.
-struct Keys<'a> {
+struct ListenerProperties<'a> {
     read: &'a Reader<'a>,
     listener: &'a ListenerName,
 }
 
-impl Keys<'_> {
+impl ListenerProperties<'_> {
     /// The full name and the value of the effective property, unless it is unset or empty.
-    fn set(&self, key: &str) -> Option<(String, &str)> {
+    fn get(&self, key: &str) -> Option<(String, &str)> {
         let listener_key = self.listener.key(key);
         let found = self.read.0.text(&listener_key).map(|text| (listener_key, text));
         found.or_else(|| Some((key.to_owned(), self.read.0.text(key)?))).filter(|(_, text)| !text.is_empty())
     }
 
     fn text(&self, key: &str) -> Option<&str> {
-        self.set(key).map(|(_, text)| text)
+        self.get(key).map(|(_, text)| text)
     }
 
     fn secret(&self, key: &str) -> Option<Secret> {
@@ -126,8 +126,8 @@ impl Keys<'_> {
 
     /// Reads a store from its file, or from the PEM in the `inline` properties. Per-listener overrides win.
     fn store(&self, prefix: &str, inline: &[&str]) -> Result<Option<Store>, ConfigError> {
-        let get = |name: &str| self.set(&format!("{prefix}.{name}"));
-        let is_override = |(key, _): &(String, &str)| overridden(key).is_some();
+        let get = |name: &str| self.get(&format!("{prefix}.{name}"));
+        let is_override = |(key, _): &(String, &str)| strip_listener_prefix(key).is_some();
         let parts: Vec<_> = inline.iter().filter_map(|name| get(name)).collect();
 
         match (get("location"), parts.iter().max_by_key(|part| is_override(part))) {
@@ -147,8 +147,8 @@ impl Keys<'_> {
     }
 
     /// The supported elements of a list property. Fails if the list has none of them.
-    fn known(&self, key: &str, all: &[&'static str]) -> Result<Vec<&'static str>, ConfigError> {
-        let Some((name, text)) = self.set(key) else { return Ok(Vec::new()) };
+    fn supported(&self, key: &str, all: &[&'static str]) -> Result<Vec<&'static str>, ConfigError> {
+        let Some((name, text)) = self.get(key) else { return Ok(Vec::new()) };
 
         let configured = value::list(text);
         let known: Vec<_> =
@@ -167,12 +167,12 @@ impl Keys<'_> {
 ///
 /// # Errors
 /// As [`tls`].
-pub(crate) fn of_listener(
+pub(crate) fn for_listener(
     read: &Reader<'_>,
     name: &ListenerName,
     protocol: SecurityProtocol,
 ) -> Result<ListenerTls, ConfigError> {
-    let keys = Keys { read, listener: name };
+    let keys = ListenerProperties { read, listener: name };
     let keystore = keys.store("ssl.keystore", &["key", "certificate.chain"])?.ok_or_else(|| {
         ConfigError::Conflict(format!(
             "listener {name} uses TLS but has no certificate: set ssl.keystore.location to a file with the key and certificate"
@@ -187,16 +187,16 @@ pub(crate) fn of_listener(
         )));
     }
 
-    let versions = keys.known("ssl.enabled.protocols", &VERSIONS)?;
+    let versions = keys.supported("ssl.enabled.protocols", &VERSIONS)?;
     Ok(ListenerTls {
         keystore,
         key_password: keys.secret("ssl.key.password"),
         truststore,
         client_auth,
         versions: if versions.is_empty() { VERSIONS.to_vec() } else { versions },
-        cipher_suites: keys.known("ssl.cipher.suites", &SUITES)?,
-        checks_names: checks_names(&keys)?,
-        takes_plain_text: read.unchecked_flag(&name.key(TAKES_PLAIN_TEXT))?,
+        cipher_suites: keys.supported("ssl.cipher.suites", &SUITES)?,
+        verifies_hostname: verifies_hostname(&keys)?,
+        allows_plaintext: read.unchecked_flag(&name.key(PLAINTEXT_ENABLE))?,
         subject_may_change: read.flag("ssl.allow.dn.changes"),
         names_may_change: read.flag("ssl.allow.san.changes"),
         mapping_rules: keys.text("ssl.principal.mapping.rules").unwrap_or("DEFAULT").to_owned(),
@@ -204,7 +204,7 @@ pub(crate) fn of_listener(
 }
 
 /// Parses `ssl.endpoint.identification.algorithm`, which is `https` or empty.
-fn checks_names(keys: &Keys<'_>) -> Result<bool, ConfigError> {
+fn verifies_hostname(keys: &ListenerProperties<'_>) -> Result<bool, ConfigError> {
     const KEY: &str = "ssl.endpoint.identification.algorithm";
     let settings = keys.read.0;
     let listener_key = keys.listener.key(KEY);
@@ -218,15 +218,15 @@ fn checks_names(keys: &Keys<'_>) -> Result<bool, ConfigError> {
 }
 
 /// Parses `ssl.client.auth`. On a SASL listener, only a per-listener override applies (KIP-684).
-fn client_auth(keys: &Keys<'_>, protocol: SecurityProtocol) -> Result<ClientAuth, ConfigError> {
+fn client_auth(keys: &ListenerProperties<'_>, protocol: SecurityProtocol) -> Result<ClientAuth, ConfigError> {
     let setting =
-        keys.set("ssl.client.auth").filter(|(name, _)| !protocol.has_sasl() || name.starts_with("listener."));
+        keys.get("ssl.client.auth").filter(|(name, _)| !protocol.has_sasl() || name.starts_with("listener."));
     let Some((name, text)) = setting else { return Ok(ClientAuth::None) };
 
     match text.to_ascii_lowercase().as_str() {
         "none" => Ok(ClientAuth::None),
         "requested" => Ok(ClientAuth::Requested),
-        "required" if keys.read.unchecked_flag(&keys.listener.key(TAKES_ANONYMOUS))? => {
+        "required" if keys.read.unchecked_flag(&keys.listener.key(ANONYMOUS_ENABLE))? => {
             Ok(ClientAuth::Expected)
         }
         "required" => Ok(ClientAuth::Required),
@@ -237,8 +237,8 @@ fn client_auth(keys: &Keys<'_>, protocol: SecurityProtocol) -> Result<ClientAuth
 /// Whether `key` is a per-listener override that this module reads.
 pub(crate) fn reads(key: &str) -> bool {
     const READ: [&str; 17] = [
-        TAKES_ANONYMOUS,
-        TAKES_PLAIN_TEXT,
+        ANONYMOUS_ENABLE,
+        PLAINTEXT_ENABLE,
         "ssl.cipher.suites",
         "ssl.client.auth",
         "ssl.enabled.protocols",
@@ -255,7 +255,7 @@ pub(crate) fn reads(key: &str) -> bool {
         "ssl.truststore.password",
         "ssl.truststore.type",
     ];
-    overridden(key).is_some_and(|key| READ.contains(&key))
+    strip_listener_prefix(key).is_some_and(|key| READ.contains(&key))
 }
 
 #[cfg(test)]

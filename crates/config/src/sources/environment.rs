@@ -12,11 +12,11 @@ pub(crate) enum EnvironmentSetting {
     /// Looks like a setting, but this property does not exist.
     Unknown(String),
     /// Not a setting.
-    Foreign,
+    Unrelated,
 }
 
 /// Variables that images, start scripts and tools read themselves.
-const FOREIGN: [&str; 15] = [
+const UNRELATED: [&str; 15] = [
     "KAFKA_CLUSTER_ID",
     "KAFKA_DEBUG",
     "KAFKA_GC_LOG_OPTS",
@@ -33,7 +33,7 @@ const FOREIGN: [&str; 15] = [
     "KAFKA_TOOLS_LOG4J_LOGLEVEL",
     "KAFKA_ENABLE_KRAFT",
 ];
-const FOREIGN_PREFIXES: [&str; 3] = ["KAFKA_LOG4J_", "KAFKA_JMX_", "KAFKA_DEBUG_"];
+const UNRELATED_PREFIXES: [&str; 3] = ["KAFKA_LOG4J_", "KAFKA_JMX_", "KAFKA_DEBUG_"];
 
 /// The cluster ID to format empty directories with, from the variables that Kafka's images use.
 pub(crate) fn cluster_id(environment: &[(String, String)]) -> Option<&str> {
@@ -53,9 +53,9 @@ pub(crate) fn variable<'a>(environment: &'a [(String, String)], wanted: &str) ->
 
 /// Classifies a variable. `prefixes` has the settings that define plugin prefixes.
 pub(crate) fn setting(variable: &str, value: &str, prefixes: &Settings) -> EnvironmentSetting {
-    let Some(rest) = variable.strip_prefix("KAFKA_") else { return EnvironmentSetting::Foreign };
-    if is_foreign(variable, value) || rest.is_empty() {
-        return EnvironmentSetting::Foreign;
+    let Some(rest) = variable.strip_prefix("KAFKA_") else { return EnvironmentSetting::Unrelated };
+    if is_unrelated(variable, value) || rest.is_empty() {
+        return EnvironmentSetting::Unrelated;
     }
 
     let key = key_of(rest);
@@ -67,7 +67,7 @@ pub(crate) fn setting(variable: &str, value: &str, prefixes: &Settings) -> Envir
     // Some images put CFG_ before every key.
     match key.strip_prefix("cfg.") {
         Some(inner) if is_known(inner) => EnvironmentSetting::Key(inner.to_owned()),
-        _ if is_of_a_kubernetes_service(rest) => EnvironmentSetting::Foreign,
+        _ if is_service_link(rest) => EnvironmentSetting::Unrelated,
         _ => EnvironmentSetting::Unknown(key),
     }
 }
@@ -84,16 +84,16 @@ fn key_of(rest: &str) -> String {
     rest.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
 
-fn is_foreign(variable: &str, value: &str) -> bool {
-    FOREIGN.contains(&variable)
-        || FOREIGN_PREFIXES.iter().any(|prefix| variable.starts_with(prefix))
+fn is_unrelated(variable: &str, value: &str) -> bool {
+    UNRELATED.contains(&variable)
+        || UNRELATED_PREFIXES.iter().any(|prefix| variable.starts_with(prefix))
         // A Kubernetes Service named kafka injects KAFKA_PORT=tcp://10.0.0.1:9092 into every pod.
         || (variable.ends_with("_PORT") && (value.starts_with("tcp://") || value.starts_with("udp://")))
 }
 
 /// For a Service `kafka-x`, Kubernetes injects KAFKA_X_SERVICE_HOST, KAFKA_X_SERVICE_PORT(_NAME) and
 /// KAFKA_X_PORT….
-fn is_of_a_kubernetes_service(rest: &str) -> bool {
+fn is_service_link(rest: &str) -> bool {
     let rest = format!("_{rest}");
     rest.ends_with("_SERVICE_HOST")
         || rest.contains("_SERVICE_PORT")
@@ -145,11 +145,11 @@ mod tests {
             "KAFKA_PORT_9092_TCP_ADDR",
             "KAFKA_0_INTERNAL_PORT_9092_TCP_PROTO",
         ] {
-            assert_eq!(key(variable), EnvironmentSetting::Foreign, "{variable}");
+            assert_eq!(key(variable), EnvironmentSetting::Unrelated, "{variable}");
         }
 
-        assert_eq!(setting("KAFKA_PORT", "tcp://10.96.0.1:9092"), EnvironmentSetting::Foreign);
-        assert_eq!(setting("KAFKA_CONTROLLER_PORT", "tcp://10.96.0.1:9092"), EnvironmentSetting::Foreign);
+        assert_eq!(setting("KAFKA_PORT", "tcp://10.96.0.1:9092"), EnvironmentSetting::Unrelated);
+        assert_eq!(setting("KAFKA_CONTROLLER_PORT", "tcp://10.96.0.1:9092"), EnvironmentSetting::Unrelated);
         assert_eq!(key("KAFKA_NO_SUCH_KEY"), EnvironmentSetting::Unknown("no.such.key".into()));
     }
 }

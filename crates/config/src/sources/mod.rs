@@ -35,7 +35,7 @@ pub struct Sources {
 impl Sources {
     /// Whether a file is only being validated for another node. Warnings then become errors, and config
     /// providers do not read local files.
-    pub(super) fn is_judged(&self) -> bool {
+    pub(super) fn is_validate_only(&self) -> bool {
         self.text.is_some()
     }
 }
@@ -101,7 +101,7 @@ impl Settings {
                 }
                 EnvironmentSetting::Unknown(key) => warnings
                     .push(format!("environment variable {variable} is ignored: unknown property {key}")),
-                EnvironmentSetting::Foreign => {}
+                EnvironmentSetting::Unrelated => {}
             }
         }
 
@@ -112,7 +112,7 @@ impl Settings {
 
     /// Resolves `${…}` placeholders with the providers in `config.providers`.
     fn resolve(&mut self, sources: &Sources, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
-        let providers = Providers::take(self, warnings, sources.is_judged())?;
+        let providers = Providers::take(self, warnings, sources.is_validate_only())?;
         if providers.is_empty() {
             return Ok(());
         }
@@ -144,7 +144,7 @@ impl Settings {
         }
 
         // Values that only the node can resolve cannot be checked before it runs.
-        if sources.is_judged() {
+        if sources.is_validate_only() {
             unresolved.iter().for_each(|key| drop(self.remove(key)));
         }
         Ok(())

@@ -14,7 +14,7 @@ use ottla_log::properties;
 use crate::error::ConfigError;
 use crate::settings::Settings;
 
-const CLASSES: &str = "org.apache.kafka.common.config.provider.";
+const CLASS_PREFIX: &str = "org.apache.kafka.common.config.provider.";
 const ALLOWED_PATHS: &str = "allowed.paths";
 
 /// One of `config.providers`.
@@ -27,7 +27,7 @@ enum Provider {
     /// `DirectoryConfigProvider`: the content of a file in a directory.
     Directory(AllowedPaths),
     /// A file or directory provider whose files are on another host. It resolves nothing.
-    Elsewhere,
+    Unavailable,
 }
 
 /// The canonical paths under which files may be read. `None` allows any path.
@@ -62,10 +62,10 @@ impl Providers {
         let mut named = Vec::new();
         for name in value::list(settings.text("config.providers").unwrap_or_default()) {
             let class = format!("config.providers.{name}.class");
-            let Some(kind) = settings.text(&class).and_then(|text| text.strip_prefix(CLASSES)) else {
+            let Some(kind) = settings.text(&class).and_then(|text| text.strip_prefix(CLASS_PREFIX)) else {
                 warnings.push(format!(
                     "config.providers: {name} has no effect, because {class} is not one of \
-                     {CLASSES}{{EnvVar,File,Directory}}ConfigProvider"
+                     {CLASS_PREFIX}{{EnvVar,File,Directory}}ConfigProvider"
                 ));
                 continue;
             };
@@ -74,7 +74,7 @@ impl Providers {
                 "EnvVarConfigProvider" => allowed_names(settings, &name).map(Provider::Environment),
                 "FileConfigProvider" | "DirectoryConfigProvider" if validate_only => {
                     settings.remove(&format!("config.providers.{name}.param.{ALLOWED_PATHS}"));
-                    Ok(Provider::Elsewhere)
+                    Ok(Provider::Unavailable)
                 }
                 "FileConfigProvider" => allowed_paths(settings, &name).map(Provider::File),
                 "DirectoryConfigProvider" => allowed_paths(settings, &name).map(Provider::Directory),
@@ -159,7 +159,7 @@ impl Provider {
         environment: &[(String, String)],
     ) -> Result<Option<String>, String> {
         match self {
-            Self::Elsewhere => Ok(None),
+            Self::Unavailable => Ok(None),
             Self::Environment(_) if !variable.path.is_empty() => Err(format!(
                 "{variable} contains a path, which EnvVarConfigProvider does not accept: write it in the \
                  form ${{env:NAME}}"

@@ -20,9 +20,9 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 /// # Errors
 /// The text is not exactly one valid entry. The message never includes a value, which could be a password.
 pub fn parse(text: &str) -> Result<LoginModule, String> {
-    let mut tokens = Words { rest: text.chars().peekable() };
+    let mut tokens = Tokenizer { rest: text.chars().peekable() };
     let module = module(&mut tokens)?;
-    if tokens.next().is_some() {
+    if tokens.peek().is_some() {
         return Err("names more than one login module: keep only one".to_owned());
     }
     Ok(module)
@@ -33,19 +33,19 @@ pub fn parse(text: &str) -> Result<LoginModule, String> {
 /// # Errors
 /// As [`parse`].
 pub fn parse_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
-    let mut tokens = Words { rest: text.chars().peekable() };
+    let mut tokens = Tokenizer { rest: text.chars().peekable() };
     let mut sections = BTreeMap::new();
-    while tokens.next().is_some() {
+    while tokens.peek().is_some() {
         let name =
-            tokens.word()?.filter(|_| tokens.takes('{')).ok_or("a section must look like Name { ... };")?;
+            tokens.word()?.filter(|_| tokens.consume('{')).ok_or("a section must look like Name { ... };")?;
         let mut modules = Vec::new();
-        while !tokens.takes('}') {
-            tokens.next().ok_or_else(|| format!("section {name} is missing its closing }};"))?;
+        while !tokens.consume('}') {
+            tokens.peek().ok_or_else(|| format!("section {name} is missing its closing }};"))?;
             modules.push(
                 module(&mut tokens).map_err(|reason| format!("invalid entry in section {name}: {reason}"))?,
             );
         }
-        tokens.takes(';');
+        tokens.consume(';');
 
         if sections.insert(name.clone(), modules).is_some() {
             return Err(format!("section {name} is defined twice"));
@@ -54,7 +54,7 @@ pub fn parse_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, 
     Ok(sections)
 }
 
-fn module(tokens: &mut Words<'_>) -> Result<LoginModule, String> {
+fn module(tokens: &mut Tokenizer<'_>) -> Result<LoginModule, String> {
     let class = tokens.word()?.ok_or("is empty: it must name a login module")?;
     let flag = tokens.word()?.unwrap_or_default();
     if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) {
@@ -63,26 +63,26 @@ fn module(tokens: &mut Words<'_>) -> Result<LoginModule, String> {
 
     let mut options = BTreeMap::new();
     while let Some(name) = tokens.word()? {
-        if !tokens.takes('=') {
+        if !tokens.consume('=') {
             return Err(format!("option {name} has no value: use {name}=\"...\""));
         }
         let value = tokens.word()?.ok_or_else(|| format!("option {name} has no value"))?;
         options.insert(name, value);
     }
 
-    if !tokens.takes(';') {
+    if !tokens.consume(';') {
         return Err("must end with a semicolon".to_owned());
     }
     Ok(LoginModule { class, options })
 }
 
-struct Words<'a> {
+struct Tokenizer<'a> {
     rest: Peekable<Chars<'a>>,
 }
 
-impl Words<'_> {
+impl Tokenizer<'_> {
     /// Skips whitespace and comments, and returns the next character without consuming it.
-    fn next(&mut self) -> Option<char> {
+    fn peek(&mut self) -> Option<char> {
         loop {
             let next = *self.rest.peek()?;
             if next.is_whitespace() {
@@ -106,13 +106,13 @@ impl Words<'_> {
         }
     }
 
-    fn takes(&mut self, expected: char) -> bool {
-        self.next() == Some(expected) && self.rest.next().is_some()
+    fn consume(&mut self, expected: char) -> bool {
+        self.peek() == Some(expected) && self.rest.next().is_some()
     }
 
     /// Consumes a quoted or unquoted word. Returns `None` at `;`, `}` or the end of the input.
     fn word(&mut self) -> Result<Option<String>, String> {
-        match self.next() {
+        match self.peek() {
             None | Some(';' | '}') => Ok(None),
             Some(quote @ ('"' | '\'')) => {
                 self.rest.next();

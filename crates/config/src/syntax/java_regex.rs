@@ -153,12 +153,12 @@ impl Translator<'_> {
             has_ascii_back_reference: false,
         };
         while let Some(next) = this.rest.next() {
-            this.take(next);
+            this.translate_char(next);
         }
         this
     }
 
-    fn take(&mut self, next: char) {
+    fn translate_char(&mut self, next: char) {
         match (next, self.open_classes) {
             ('\\', _) => self.escape(),
             ('[', _) => {

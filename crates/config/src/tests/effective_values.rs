@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::{load, needed_by, shown};
+use super::{load, prerequisites, render};
 use crate::keys::{self, Key, Scope, Status, Visibility};
 use crate::value::{Type, Value};
 use crate::*;
@@ -30,7 +30,7 @@ fn accepted(key: &Key) -> Vec<(&'static str, Value)> {
 }
 
 fn layers<'a>(config: &'a Config, broker: &'a dyn Lookup, cluster: &'a dyn Lookup) -> BrokerLayers<'a> {
-    BrokerLayers { broker, cluster, fixed: &config.settings }
+    BrokerLayers { broker, cluster, static_settings: &config.settings }
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn topics_inherit_every_accepted_broker_default() {
                 let expected = Ok(for_topics(key.name, &value));
                 let dynamic = BTreeMap::from([(key.name, text)]);
                 let effective = |layers: &BrokerLayers<'_>| {
-                    topic_key.parse(&topic_value(topic_key.name, layers, &Nothing).expect("it is set"))
+                    topic_key.parse(&topic_value(topic_key.name, layers, &NoConfigs).expect("it is set"))
                 };
                 let context = format!("{} of {} = {text:?}", topic_key.name, key.name);
 
@@ -83,16 +83,16 @@ fn topics_inherit_every_accepted_broker_default() {
                     assert!(found == expected || has_warning(), "{context} is {found:?}");
                 }
 
-                if validate_broker_configs(&defaults, &Nothing, &Nothing, &dynamic, BrokerScope::Cluster)
+                if validate_broker_configs(&defaults, &NoConfigs, &NoConfigs, &dynamic, BrokerScope::Cluster)
                     .is_ok()
                 {
                     assert_eq!(
-                        effective(&layers(&defaults, &Nothing, &dynamic)),
+                        effective(&layers(&defaults, &NoConfigs, &dynamic)),
                         expected,
                         "{context}, all brokers"
                     );
                     assert_eq!(
-                        effective(&layers(&defaults, &dynamic, &Nothing)),
+                        effective(&layers(&defaults, &dynamic, &NoConfigs)),
                         expected,
                         "{context}, one broker"
                     );
@@ -104,7 +104,7 @@ fn topics_inherit_every_accepted_broker_default() {
 
 /// Maps equivalent values to one canonical value. Many numbers mean unlimited or zero, listener names are
 /// case-insensitive, and most lists ignore order and duplicates.
-fn in_effect(key: &Key, value: &Value) -> Value {
+fn canonical(key: &Key, value: &Value) -> Value {
     match value {
         // Defaults to the number of log directories.
         Value::Number(..=0) if key.name == "num.replica.alter.log.dirs.threads" => Value::Number(1),
@@ -142,10 +142,10 @@ fn different_broker_values_have_different_effects() {
 
         let mut seen: BTreeMap<String, Value> = BTreeMap::new();
         for (text, value) in accepted(key) {
-            let settings = [needed_by(key.name), vec![(key.name, text)]].concat();
+            let settings = [prerequisites(key.name), vec![(key.name, text)]].concat();
             let Ok(config) = load(&settings) else { continue };
-            if let Some(other) = seen.insert(shown(Ok(config)), value.clone())
-                && in_effect(key, &value) != in_effect(key, &other)
+            if let Some(other) = seen.insert(render(Ok(config)), value.clone())
+                && canonical(key, &value) != canonical(key, &other)
             {
                 collisions.push(format!("{}: {value:?} and {other:?}", key.name));
             }
@@ -156,7 +156,7 @@ fn different_broker_values_have_different_effects() {
 }
 
 /// The `Debug` output without the raw settings, and so without the topic defaults.
-fn itself(config: Config) -> String {
+fn debug_without_settings(config: Config) -> String {
     format!("{:?}", Config { settings: Settings::default(), ..config })
 }
 
@@ -166,27 +166,33 @@ fn every_accepted_dynamic_value_takes_effect() {
     for key in keys::all(Scope::Broker).filter(|key| key.status == Status::InUse && is_dynamic(key)) {
         for (text, _) in accepted(key) {
             let dynamic = BTreeMap::from([(key.name, text)]);
-            if validate_broker_configs(&config, &Nothing, &Nothing, &dynamic, BrokerScope::PerBroker).is_err()
+            if validate_broker_configs(&config, &NoConfigs, &NoConfigs, &dynamic, BrokerScope::PerBroker)
+                .is_err()
             {
                 continue;
             }
 
-            let changed = config.with_dynamic(&Nothing, &dynamic).unwrap();
+            let changed = config.with_dynamic(&NoConfigs, &dynamic).unwrap();
             // Dynamic-only properties cannot be set in a file.
             if key.visibility != Visibility::DynamicOnly && key.name != "cordoned.log.dirs" {
                 let configured = load(&[(key.name, text)]).unwrap();
-                assert_eq!(itself(changed), itself(configured), "{} = {text:?}", key.name);
+                assert_eq!(
+                    debug_without_settings(changed),
+                    debug_without_settings(configured),
+                    "{} = {text:?}",
+                    key.name
+                );
             }
         }
     }
 }
 
 /// An equivalent spelling of `text`, with extra whitespace, duplicate elements or different case.
-fn spelled(key: &Key, text: &str, padding: (&str, &str), times: usize) -> String {
+fn respell(key: &Key, text: &str, padding: (&str, &str), times: usize) -> String {
     let (before, after) = padding;
     match key.value_type {
         Type::Boolean => format!("{before}{}{after}", text.to_uppercase()),
-        Type::List if matches!(key.valid, value::Valid::List { .. }) && !text.trim().is_empty() => {
+        Type::List if matches!(key.valid, value::ValueConstraint::List { .. }) && !text.trim().is_empty() => {
             let elements = value::list(text).into_iter().map(|element| format!("{before}{element}{after}"));
             vec![elements.collect::<Vec<_>>().join(","); times].join(",")
         }
@@ -203,12 +209,12 @@ proptest! {
         let key = *index.get(&all);
         let defaults = Config::default_single_node();
         for (text, value) in accepted(key) {
-            let odd = spelled(key, text, (&before, &after), times);
+            let odd = respell(key, text, (&before, &after), times);
             prop_assert_eq!(key.parse(&odd), Ok(value.clone()), "{} = {:?}", key.name, odd);
 
-            let kept = stored(key.scope, key.name, &odd);
+            let kept = normalize_value(key.scope, key.name, &odd);
             prop_assert_eq!(kept.trim(), &kept, "{}", key.name);
-            prop_assert!(!has_repeats(key, &kept), "{} = {:?}", key.name, kept);
+            prop_assert!(!has_duplicates(key, &kept), "{} = {:?}", key.name, kept);
             prop_assert_eq!(key.parse(&kept), Ok(value), "{} = {:?}", key.name, kept);
 
             if key.scope == Scope::Topic {
@@ -229,7 +235,7 @@ fn an_invalid_stored_policy_deletes_nothing() {
         ("unclean.leader.election.enable", "perhaps"),
     ] {
         let overrides = BTreeMap::from([(key, value)]);
-        assert_eq!(unreadable(Scope::Topic, &overrides).len(), 1);
+        assert_eq!(invalid_stored_values(Scope::Topic, &overrides).len(), 1);
         let resolved = TopicConfig::resolve(&config.layers(), &overrides);
         let deletes =
             resolved.log.delete && (resolved.log.retention_ms >= 0 || resolved.log.retention_bytes >= 0);
@@ -241,15 +247,15 @@ fn an_invalid_stored_policy_deletes_nothing() {
 
     // Invalid cluster-wide defaults, as another release might have written them.
     let cluster = BTreeMap::from([("log.cleanup.policy", "archive"), ("log.retention.ms", "soon")]);
-    assert_eq!(unreadable(Scope::Broker, &cluster).len(), 2);
-    let resolved = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &Nothing).log;
+    assert_eq!(invalid_stored_values(Scope::Broker, &cluster).len(), 2);
+    let resolved = TopicConfig::resolve(&layers(&config, &NoConfigs, &cluster), &NoConfigs).log;
     assert_eq!((resolved.delete, resolved.compact, resolved.retention_ms), (false, false, -1));
 
     // A valid value with higher precedence still applies.
     let overrides = BTreeMap::from([("cleanup.policy", "compact"), ("retention.ms", "5")]);
-    let resolved = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &overrides).log;
+    let resolved = TopicConfig::resolve(&layers(&config, &NoConfigs, &cluster), &overrides).log;
     assert_eq!((resolved.delete, resolved.compact, resolved.retention_ms), (false, true, 5));
-    assert!(unreadable(Scope::Topic, &overrides).is_empty());
+    assert!(invalid_stored_values(Scope::Topic, &overrides).is_empty());
 }
 
 /// At the topic, cluster and static level.
@@ -257,7 +263,7 @@ fn an_invalid_stored_policy_deletes_nothing() {
 fn a_duplicated_compact_policy_means_compact() {
     let set = |key| BTreeMap::from([(key, "compact,compact")]);
     let config = Config::default_single_node();
-    assert!(validate_topic_configs(&config.layers(), &Nothing, &set("cleanup.policy")).is_ok());
+    assert!(validate_topic_configs(&config.layers(), &NoConfigs, &set("cleanup.policy")).is_ok());
 
     for (topic, cluster, file) in [(1, 0, 0), (0, 1, 0), (0, 0, 1)] {
         let pick = |yes: i32, key| if yes == 1 { set(key) } else { BTreeMap::new() };
@@ -266,10 +272,10 @@ fn a_duplicated_compact_policy_means_compact() {
         let topic = pick(topic, "cleanup.policy");
         let cluster = pick(cluster, "log.cleanup.policy");
 
-        let log = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &topic).log;
+        let log = TopicConfig::resolve(&layers(&config, &NoConfigs, &cluster), &topic).log;
         assert_eq!((log.compact, log.delete), (true, false));
     }
 
-    assert_eq!(stored(Scope::Topic, "cleanup.policy", " compact , compact "), "compact");
-    assert_eq!(stored(Scope::Topic, "min.insync.replicas", " 1"), "1");
+    assert_eq!(normalize_value(Scope::Topic, "cleanup.policy", " compact , compact "), "compact");
+    assert_eq!(normalize_value(Scope::Topic, "min.insync.replicas", " 1"), "1");
 }

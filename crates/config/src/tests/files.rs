@@ -12,7 +12,7 @@ fn warns_about_each_property_that_kafka_ignores() {
     let ignored = "retention.ms=1000\nsuper.users=User:admin\nallow.everyone.if.no.acl.found=true\n\
         confluent.license.topic.replication.factor=1\nzookeeper.connect=localhost:2181\nport=9095\n\
         log4j.logger.kafka=DEBUG\nnum.partition=5\n";
-    let Loaded { config, warnings } = from_file(&format!("{TUTORIAL}{ignored}"), &[]).unwrap();
+    let LoadedConfig { config, warnings } = from_file(&format!("{TUTORIAL}{ignored}"), &[]).unwrap();
 
     assert_eq!((config.topics.num_partitions, config.listeners[0].port), (3, 9092));
     for line in ignored.lines() {
@@ -78,8 +78,8 @@ fn likely_mistakes_are_warnings_at_startup_and_errors_otherwise() {
     let dynamic = BTreeMap::from([("log.roll.ms", "0")]);
     let result = validate_broker_configs(
         &Config::default_single_node(),
-        &Nothing,
-        &Nothing,
+        &NoConfigs,
+        &NoConfigs,
         &dynamic,
         BrokerScope::Cluster,
     );
@@ -91,7 +91,7 @@ fn drops_duplicate_list_elements_with_a_warning() {
     let repeats = "process.roles=broker,controller,broker\nlog.dirs=/a, /b ,/a\nlog.cleanup.policy=compact,compact\n\
         listeners=PLAINTEXT://:9092,CONTROLLER://:9093,PLAINTEXT://:9092\ncontroller.quorum.bootstrap.servers=a:1,a:1\n\
         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n";
-    let Loaded { config, warnings } = from_file(&format!("{TUTORIAL}{repeats}"), &[]).unwrap();
+    let LoadedConfig { config, warnings } = from_file(&format!("{TUTORIAL}{repeats}"), &[]).unwrap();
 
     assert_eq!(config.log_dirs, [PathBuf::from("/a"), PathBuf::from("/b")]);
     assert_eq!(config.settings.text("log.dirs"), Some("/a,/b"));
@@ -116,7 +116,7 @@ fn resolves_file_placeholders_except_in_validate_only_mode() {
         num.replica.fetchers=${{env:FETCHERS}}\n"
     );
 
-    let Loaded { config, warnings } = from_file(&text, &[("FETCHERS", "2")]).unwrap();
+    let LoadedConfig { config, warnings } = from_file(&text, &[("FETCHERS", "2")]).unwrap();
     assert_eq!((config.topics.num_partitions, config.rack.as_deref()), (7, Some("south")));
     assert_eq!(config.replication.fetchers, 2);
     assert!(!warnings.iter().any(|warning| warning.contains("config.providers")), "{warnings:#?}");
@@ -172,7 +172,7 @@ fn does_not_validate_unchanged_values() {
     let mut after = before.clone();
     after.insert("max.connections", "7");
     let check = |after: &BTreeMap<&str, &str>| {
-        validate_broker_configs(&config, &Nothing, &before, after, BrokerScope::Cluster)
+        validate_broker_configs(&config, &NoConfigs, &before, after, BrokerScope::Cluster)
     };
     assert!(check(&after).is_ok());
     after.insert("log.retention.ms", "0");
@@ -192,7 +192,7 @@ fn only_unconfigured_ports_count_as_default_ports() {
     assert!(!from_file(TUTORIAL, &[]).unwrap().config.default_ports.controller);
 
     let mut config = Config::default_single_node();
-    config.let_controller_choose_port();
+    config.use_ephemeral_controller_port();
     assert_eq!(text(&config.listeners), ["PLAINTEXT://:9092", "CONTROLLER://localhost:0"]);
     assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://localhost:0"]);
 }

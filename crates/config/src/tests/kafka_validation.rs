@@ -16,14 +16,14 @@ fn rows() -> (Vec<&'static str>, impl Iterator<Item = (Scope, &'static str, &'st
 }
 
 /// Java class names cannot be checked here, and the quorum addresses are validated in `node.rs`.
-fn is_judged_elsewhere(key: &keys::Key) -> bool {
+fn is_excluded(key: &keys::Key) -> bool {
     key.value_type == Type::Class
         || matches!(key.name, "controller.quorum.voters" | "controller.quorum.bootstrap.servers")
 }
 
 /// Values that only Java accepts: non-ASCII digits, `NaN`, type suffixes, hexadecimal floats, and a list of
 /// empty elements.
-const JAVAS: [&str; 5] = ["\u{ff19}", "NaN", "5f", "0x1p3", ","];
+const JAVA_ONLY: [&str; 5] = ["\u{ff19}", "NaN", "5f", "0x1p3", ","];
 
 #[test]
 fn accepts_the_same_values_as_kafka() {
@@ -33,14 +33,14 @@ fn accepts_the_same_values_as_kafka() {
     for (scope, name, verdicts) in rows {
         let key = keys::find(scope, name).unwrap_or_else(|| panic!("{name} is not a known property"));
         assert_eq!(verdicts.len(), values.len());
-        if is_judged_elsewhere(key) {
+        if is_excluded(key) {
             continue;
         }
 
         for (value, verdict) in values.iter().zip(verdicts.chars()) {
             count += 1;
             let is_accepted = key.parse(value).is_ok();
-            if is_accepted != (verdict == '+') && (is_accepted || !JAVAS.contains(value)) {
+            if is_accepted != (verdict == '+') && (is_accepted || !JAVA_ONLY.contains(value)) {
                 mismatches.push(format!("{name} ({:?}) = {value:?}: Kafka says {verdict}", key.value_type));
             }
         }
@@ -57,7 +57,7 @@ fn errors_name_the_property_and_the_reason() {
         let bad = values.iter().zip(verdicts.chars()).find(|(_, verdict)| *verdict == '-');
         let Some((value, _)) = bad else { continue };
         let key = keys::find(scope, name).unwrap();
-        if is_judged_elsewhere(key) {
+        if is_excluded(key) {
             continue;
         }
 

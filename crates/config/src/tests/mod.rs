@@ -26,7 +26,7 @@ fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-pub(super) fn from_file(content: &str, environment: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
+pub(super) fn from_file(content: &str, environment: &[(&str, &str)]) -> Result<LoadedConfig, ConfigErrors> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     std::fs::write(&file, content).unwrap();
@@ -34,7 +34,7 @@ pub(super) fn from_file(content: &str, environment: &[(&str, &str)]) -> Result<L
     Config::load(&Sources { file: Some(file), environment, host_name: "host".into(), ..Sources::default() })
 }
 
-fn from_environment(environment: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
+fn from_environment(environment: &[(&str, &str)]) -> Result<LoadedConfig, ConfigErrors> {
     let environment = pairs(environment);
     Config::load(&Sources { environment, host_name: "host".into(), ..Sources::default() })
 }
@@ -86,7 +86,7 @@ log.segment.bytes=1073741824
 
 #[test]
 fn reads_the_properties_file_of_kafkas_distribution() {
-    let Loaded { config, warnings } = from_file(TUTORIAL, &[]).unwrap();
+    let LoadedConfig { config, warnings } = from_file(TUTORIAL, &[]).unwrap();
     assert_eq!((config.node_id, config.topics.num_partitions), (7, 3));
     assert_eq!(config.log_dirs, [PathBuf::from("/tmp/kraft-combined-logs"), PathBuf::from("/tmp/more")]);
     assert_eq!(config.metadata_log_dir, PathBuf::from("/tmp/kraft-combined-logs"));
@@ -124,7 +124,7 @@ fn a_zookeeper_property_fails_with_migration_advice() {
 
 #[test]
 fn reads_docker_compose_variables() {
-    let Loaded { config, warnings } = from_environment(&[
+    let LoadedConfig { config, warnings } = from_environment(&[
         ("KAFKA_BROKER_ID", "5"),
         ("KAFKA_LISTENERS", "INTERNAL://0.0.0.0:29092,EXTERNAL://0.0.0.0:9092"),
         ("KAFKA_ADVERTISED_LISTENERS", "INTERNAL://kafka:29092,EXTERNAL://localhost:9092"),
@@ -326,7 +326,7 @@ fn the_warning_about_an_ignored_policy_names_the_risk() {
 
 #[test]
 fn keeps_plugin_settings_with_a_warning() {
-    let Loaded { config, warnings } =
+    let LoadedConfig { config, warnings } =
         from_file(&format!("{TUTORIAL}listener.name.plaintext.sasl.x=y\n"), &[]).unwrap();
     assert_eq!(config.settings.text("listener.name.plaintext.sasl.x"), Some("y"));
     assert!(warnings.iter().any(|warning| warning.contains("listener.name.plaintext.sasl.x")));
@@ -357,7 +357,7 @@ fn dynamic_configs_override_static_ones() {
     assert_eq!((changed.network.max_connections, changed.network.max_connections_per_ip), (Some(30), 5));
     assert_eq!(changed.topics.num_partitions, 3, "read-only keys stay");
 
-    let reset = changed.with_dynamic(&Nothing, &Nothing).unwrap();
+    let reset = changed.with_dynamic(&NoConfigs, &NoConfigs).unwrap();
     assert_eq!(reset.network.max_connections, Some(10), "the static value applies again");
 }
 
@@ -367,9 +367,9 @@ fn the_largest_connection_limit_differs_from_an_unset_one() {
     assert_eq!(config.network.max_connections, None);
 
     let cluster = BTreeMap::from([("max.connections", "2147483647")]);
-    let changed = config.with_dynamic(&cluster, &Nothing).unwrap();
+    let changed = config.with_dynamic(&cluster, &NoConfigs).unwrap();
     assert_eq!(changed.network.max_connections, Some(i32::MAX));
-    assert_eq!(changed.with_dynamic(&Nothing, &Nothing).unwrap().network.max_connections, None);
+    assert_eq!(changed.with_dynamic(&NoConfigs, &NoConfigs).unwrap().network.max_connections, None);
 }
 
 #[test]
@@ -385,7 +385,7 @@ fn only_local_log_directories_can_be_cordoned() {
     let config = load(&[dirs, ("cordoned.log.dirs", "/a")]).unwrap();
     let updated = |value| {
         let broker = BTreeMap::from([("cordoned.log.dirs", value), ("max.connections", "7")]);
-        let updated = config.with_dynamic(&Nothing, &broker).unwrap();
+        let updated = config.with_dynamic(&NoConfigs, &broker).unwrap();
         assert_eq!(updated.network.max_connections, Some(7));
         updated.cordoned_log_dirs
     };
@@ -394,7 +394,7 @@ fn only_local_log_directories_can_be_cordoned() {
 
     let others = BTreeMap::from([("cordoned.log.dirs", "/elsewhere")]);
     assert!(
-        validate_broker_configs(&config, &Nothing, &Nothing, &others, BrokerScope::PerBroker).is_ok(),
+        validate_broker_configs(&config, &NoConfigs, &NoConfigs, &others, BrokerScope::PerBroker).is_ok(),
         "another node may have it"
     );
 }
@@ -478,7 +478,7 @@ fn a_topics_configs_are_checked_together() {
     let config = Config::default_single_node();
     let check = |configs: &[(&str, &str)]| {
         let configs: BTreeMap<_, _> = configs.iter().copied().collect();
-        validate_topic_configs(&config.layers(), &Nothing, &configs).map_err(|errors| errors.to_string())
+        validate_topic_configs(&config.layers(), &NoConfigs, &configs).map_err(|errors| errors.to_string())
     };
 
     assert_eq!(
@@ -541,7 +541,7 @@ fn other_value(key: &keys::Key) -> String {
 const LOGIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"a\" password=\"x\" user_a=\"x\";";
 
 /// The other settings that `key` needs in order to have an effect.
-pub(super) fn needed_by(key: &str) -> Vec<(&'static str, &'static str)> {
+pub(super) fn prerequisites(key: &str) -> Vec<(&'static str, &'static str)> {
     let listeners = |with: &'static str| ("listeners", with);
     match key {
         "sasl.enabled.mechanisms" | "connections.max.reauth.ms" => vec![
@@ -573,7 +573,7 @@ pub(super) fn needed_by(key: &str) -> Vec<(&'static str, &'static str)> {
             vec![("rsm.config.a", "1"), ("rlmm.config.remote.log.metadata.topic.min.isr", "1")]
         }
         _ if key.starts_with("delegation.") => vec![("delegation.token.secret.key", "x")],
-        _ if key.contains(".oauthbearer.") => needed_by_oauth(key),
+        _ if key.contains(".oauthbearer.") => oauth_prerequisites(key),
         _ if key.starts_with("ssl.") => vec![
             listeners("PLAINTEXT://:9092,SSL://:9095"),
             ("ssl.keystore.location", "/keys"),
@@ -583,7 +583,7 @@ pub(super) fn needed_by(key: &str) -> Vec<(&'static str, &'static str)> {
     }
 }
 
-fn needed_by_oauth(key: &str) -> Vec<(&'static str, &'static str)> {
+fn oauth_prerequisites(key: &str) -> Vec<(&'static str, &'static str)> {
     let url = match key.contains(".introspection.") {
         true => "ottla.oauthbearer.introspection.endpoint.url",
         false => "sasl.oauthbearer.jwks.endpoint.url",
@@ -624,10 +624,10 @@ fn other_values(key: &keys::Key) -> impl Iterator<Item = &'static str> {
 const TIERED: (&str, &str) = ("remote.storage.enable", "true");
 
 /// Renders the effective configuration, or the error, for comparison. Omits the raw settings.
-pub(super) fn shown(config: Result<Config, String>) -> String {
+pub(super) fn render(config: Result<Config, String>) -> String {
     match config {
         Ok(config) => {
-            let topic = TopicConfig::resolve(&config.layers(), &Nothing);
+            let topic = TopicConfig::resolve(&config.layers(), &NoConfigs);
             let tiered = TopicConfig::resolve(&config.layers(), &BTreeMap::from([TIERED])).log.tiering;
             // The controller looks this up for each request.
             let limits = config
@@ -655,14 +655,14 @@ fn every_broker_key_in_use_changes_the_configuration() {
         }
 
         let value = other_value(key);
-        let mut settings = needed_by(key.name);
-        let baseline = shown(load(&settings));
+        let mut settings = prerequisites(key.name);
+        let baseline = render(load(&settings));
         settings.push((key.name, &value));
         if key.name == "broker.id" {
             settings.push(("node.id", "7"));
         }
 
-        assert_ne!(shown(load(&settings)), baseline, "{} is listed as in use", key.name);
+        assert_ne!(render(load(&settings)), baseline, "{} is listed as in use", key.name);
     }
 }
 
@@ -682,14 +682,14 @@ fn every_topic_key_in_use_changes_the_topics_configuration() {
 /// A failure means that either the code reads a property needlessly, or `in_use.tsv` is missing it.
 #[test]
 fn no_key_without_effect_changes_the_configuration() {
-    let baseline = shown(load(&[]));
+    let baseline = render(load(&[]));
     let without_effect = |key: &&keys::Key| key.status == Status::NoEffect;
     for key in keys::all(Scope::Broker).filter(without_effect) {
         for value in other_values(key) {
             let config = load(&[(key.name, value)]);
             // Values that request an unsupported feature are rejected.
             if config.is_ok() {
-                assert_eq!(shown(config), baseline, "{} = {value} is not listed as in use", key.name);
+                assert_eq!(render(config), baseline, "{} = {value} is not listed as in use", key.name);
             }
         }
     }
@@ -698,7 +698,7 @@ fn no_key_without_effect_changes_the_configuration() {
     for key in keys::all(Scope::Topic).filter(without_effect) {
         for value in other_values(key) {
             let overrides = BTreeMap::from([(key.name, value)]);
-            if validate_topic_configs(&config.layers(), &Nothing, &overrides).is_ok() {
+            if validate_topic_configs(&config.layers(), &NoConfigs, &overrides).is_ok() {
                 let changed = TopicConfig::resolve(&config.layers(), &overrides);
                 assert_eq!(changed, TopicConfig::default(), "{} = {value} is not listed as in use", key.name);
             }

@@ -9,11 +9,11 @@ use ottla_log::{CompressionLevels, CompressionType, LogConfig};
 use ottla_wire::batch::{Compression, TimestampType};
 
 use crate::dynamic::{
-    BrokerLayers, ConfigSource, Lookup, Nothing, Synonym, changed, only_new, validate_topic_config,
+    BrokerLayers, ConfigSource, Lookup, NoConfigs, Synonym, changed, reject_new_errors, validate_topic_config,
 };
 use crate::error::{ConfigError, ConfigErrors};
 use crate::keys;
-use crate::reader::{Bounded, nearest};
+use crate::reader::{Bounded, saturating_from};
 use crate::value::{Value, list};
 
 /// A topic's typed configuration. Times are in ms and sizes in bytes, and -1 means unlimited wherever it does
@@ -31,20 +31,20 @@ pub struct TopicConfig {
     /// `follower.replication.throttled.replicas`.
     pub follower_throttled_replicas: Vec<String>,
     /// `errors.deadletterqueue.group.enable`.
-    pub takes_dead_letters: bool,
+    pub is_dlq_enabled: bool,
 }
 
 impl TopicConfig {
     /// Resolves the effective configuration. For invalid values, see [`crate::invalid_stored_values`].
     pub fn resolve(layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> TopicConfig {
-        let read = Effective { layers, overrides };
+        let read = TopicReader { layers, overrides };
         TopicConfig {
             log: log_config(&read),
             min_insync_replicas: read.number("min.insync.replicas"),
             unclean_leader_election: read.flag("unclean.leader.election.enable"),
             leader_throttled_replicas: read.list("leader.replication.throttled.replicas"),
             follower_throttled_replicas: read.list("follower.replication.throttled.replicas"),
-            takes_dead_letters: read.flag("errors.deadletterqueue.group.enable"),
+            is_dlq_enabled: read.flag("errors.deadletterqueue.group.enable"),
         }
     }
 }
@@ -63,7 +63,7 @@ pub fn topic_synonyms(name: &str, layers: &BrokerLayers<'_>, overrides: &dyn Loo
 
 /// The replacements for invalid stored values, chosen so that no data is lost. Other properties fall back to
 /// the next value in precedence order.
-const CAREFUL: [(&str, &str); 11] = [
+const SAFE_FALLBACKS: [(&str, &str); 11] = [
     ("cleanup.policy", ""),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
@@ -81,11 +81,11 @@ const CAREFUL: [(&str, &str); 11] = [
 pub fn topic_value(name: &str, layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> Option<String> {
     let key = keys::topic(name)?;
     let fallback =
-        CAREFUL.iter().find(|(property, _)| *property == name).map(|(_, value)| (*value).to_owned());
+        SAFE_FALLBACKS.iter().find(|(property, _)| *property == name).map(|(_, value)| (*value).to_owned());
 
     topic_synonyms(name, layers, overrides)
         .iter()
-        .find_map(|synonym| key.understood(&in_topic_unit(synonym)).ok().or_else(|| fallback.clone()))
+        .find_map(|synonym| key.normalize(&in_topic_unit(synonym)).ok().or_else(|| fallback.clone()))
         .or_else(|| key.default_text().map(str::to_owned))
 }
 
@@ -129,13 +129,13 @@ pub fn validate_topic_configs(
         return Err(ConfigErrors(errors));
     }
 
-    let before = Effective { layers, overrides: before };
-    let after = Effective { layers, overrides: after };
+    let before = TopicReader { layers, overrides: before };
+    let after = TopicReader { layers, overrides: after };
     tiering::check_disabling(&before, &after)?;
-    only_new(conflicts(&before), conflicts(&after))
+    reject_new_errors(conflicts(&before), conflicts(&after))
 }
 
-fn conflicts(read: &Effective<'_>) -> Vec<ConfigError> {
+fn conflicts(read: &TopicReader<'_>) -> Vec<ConfigError> {
     let mut errors = tiering::conflicts(read);
     if read.number::<i64>("min.compaction.lag.ms") > read.number("max.compaction.lag.ms") {
         let message = "min.compaction.lag.ms must not be more than max.compaction.lag.ms";
@@ -144,7 +144,7 @@ fn conflicts(read: &Effective<'_>) -> Vec<ConfigError> {
     errors
 }
 
-fn log_config(read: &Effective<'_>) -> LogConfig {
+fn log_config(read: &TopicReader<'_>) -> LogConfig {
     let cleanup = read.list("cleanup.policy");
     let tiering = tiering::resolve(read);
     LogConfig {
@@ -184,7 +184,7 @@ fn log_config(read: &Effective<'_>) -> LogConfig {
     }
 }
 
-fn segment_bytes(read: &Effective<'_>) -> u32 {
+fn segment_bytes(read: &TopicReader<'_>) -> u32 {
     match read.number("internal.segment.bytes") {
         0 => read.number("segment.bytes"),
         internal => internal,
@@ -210,19 +210,19 @@ fn compression_type(name: &str) -> CompressionType {
 }
 
 /// Reads a topic's effective values as typed values.
-struct Effective<'a> {
+struct TopicReader<'a> {
     layers: &'a BrokerLayers<'a>,
     overrides: &'a dyn Lookup,
 }
 
-impl Effective<'_> {
+impl TopicReader<'_> {
     fn value(&self, name: &str) -> Option<Value> {
         keys::topic(name)?.parse(&topic_value(name, self.layers, self.overrides)?).ok()
     }
 
     fn number<T: Bounded>(&self, name: &str) -> T {
         match self.value(name) {
-            Some(Value::Number(number)) => nearest(number),
+            Some(Value::Number(number)) => saturating_from(number),
             _ => T::default(),
         }
     }
@@ -258,6 +258,6 @@ impl Effective<'_> {
 /// A topic's configuration with all defaults.
 impl Default for TopicConfig {
     fn default() -> TopicConfig {
-        TopicConfig::resolve(&BrokerLayers::fixed(&crate::Settings::default()), &Nothing)
+        TopicConfig::resolve(&BrokerLayers::static_only(&crate::Settings::default()), &NoConfigs)
     }
 }

@@ -15,10 +15,10 @@ use ottla_quorum::image::BrokerImage;
 use ottla_wire::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_wire::{ErrorCode, Uuid};
 
-use super::sessions::Brokers;
+use super::sessions::BrokerSessions;
 use super::{registration, stalled_directories};
-use crate::metadata::draft::Draft;
-use crate::metadata::view::View;
+use crate::metadata::draft::MetadataDraft;
+use crate::metadata::view::MetadataView;
 use crate::partitions::leadership;
 use crate::{ControllerError, Decision};
 use BrokerControlState::{ControlledShutdown, Fenced, ShutdownNow, Unfenced};
@@ -39,37 +39,37 @@ enum BrokerControlState {
 /// # Errors
 /// `STALE_BROKER_EPOCH`: the broker is not registered with this epoch.
 pub(crate) fn heartbeat(
-    view: &View<'_>,
-    brokers: &mut Brokers,
+    view: &MetadataView<'_>,
+    brokers: &mut BrokerSessions,
     request: &BrokerHeartbeatRequest,
     next_offset: i64,
     now: i64,
 ) -> Result<Decision<BrokerHeartbeatResponse>, ControllerError> {
     let id = request.broker_id;
     let epoch = request.broker_epoch;
-    let broker = view.broker_at(id, epoch)?;
+    let broker = view.broker_with_epoch(id, epoch)?;
     let registered_at = brokers.registered_at(id, epoch);
 
-    let before = current(brokers, broker);
+    let before = current_state(brokers, broker);
     // A broker that has entered controlled shutdown is never unfenced again in the same incarnation.
     let ready = request.current_metadata_offset >= registered_at && !broker.in_controlled_shutdown;
-    let next = next(view, brokers, before, request, ready);
+    let next = next_state(view, brokers, before, request, ready);
 
-    let mut draft = Draft::new(view.image);
+    let mut draft = MetadataDraft::new(view.image);
     if next != before {
-        draft.push(transition(view, next, id, epoch)?);
+        draft.push(transition_records(view, next, id, epoch)?);
     }
     brokers.heartbeat(id, epoch, request.current_metadata_offset, now);
-    offline_directories(view, &mut draft, request);
-    leave_stalled_directories(view, &mut draft, request);
-    cordoned_directories(view, &mut draft, request);
+    handle_offline_directories(view, &mut draft, request);
+    handle_stalled_directories(view, &mut draft, request);
+    update_cordoned_directories(view, &mut draft, request);
 
     let records = draft.into_records();
     let end = next_offset.saturating_add(i64::try_from(records.len()).unwrap_or(i64::MAX));
     let last_offset = end.saturating_sub(1);
     match next {
         ControlledShutdown if before != next => brokers.begin_shutdown(id, epoch, last_offset, now),
-        Fenced => brokers.fenced(id),
+        Fenced => brokers.mark_fenced(id),
         ShutdownNow => brokers.end(id),
         ControlledShutdown | Unfenced => {}
     }
@@ -84,11 +84,11 @@ pub(crate) fn heartbeat(
     Ok(Decision { records, response })
 }
 
-pub(crate) fn refuse(code: ErrorCode) -> BrokerHeartbeatResponse {
+pub(crate) fn error_response(code: ErrorCode) -> BrokerHeartbeatResponse {
     BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() }
 }
 
-fn current(brokers: &Brokers, broker: &BrokerImage) -> BrokerControlState {
+fn current_state(brokers: &BrokerSessions, broker: &BrokerImage) -> BrokerControlState {
     if broker.fenced {
         Fenced
     } else if broker.in_controlled_shutdown && brokers.shutdown_offset(broker.id, broker.epoch).is_some() {
@@ -99,14 +99,14 @@ fn current(brokers: &Brokers, broker: &BrokerImage) -> BrokerControlState {
     }
 }
 
-fn next(
-    view: &View<'_>,
-    brokers: &Brokers,
+fn next_state(
+    view: &MetadataView<'_>,
+    brokers: &BrokerSessions,
     before: BrokerControlState,
     request: &BrokerHeartbeatRequest,
     ready: bool,
 ) -> BrokerControlState {
-    let leads = || leadership::leads(view, request.broker_id);
+    let leads = || leadership::leads_any_partition(view, request.broker_id);
     match before {
         Fenced if request.want_shut_down => ShutdownNow,
         Fenced if request.want_fence || !ready => Fenced,
@@ -115,13 +115,19 @@ fn next(
         Unfenced if !request.want_shut_down => Unfenced,
         Unfenced if leads() => ControlledShutdown,
         Unfenced => ShutdownNow,
-        ControlledShutdown if leads() || !everybody_knows(view, brokers, request) => ControlledShutdown,
+        ControlledShutdown if leads() || !leader_changes_propagated(view, brokers, request) => {
+            ControlledShutdown
+        }
         ControlledShutdown | ShutdownNow => ShutdownNow,
     }
 }
 
 /// Whether all active brokers have caught up to the records that moved leadership off this broker.
-fn everybody_knows(view: &View<'_>, brokers: &Brokers, request: &BrokerHeartbeatRequest) -> bool {
+fn leader_changes_propagated(
+    view: &MetadataView<'_>,
+    brokers: &BrokerSessions,
+    request: &BrokerHeartbeatRequest,
+) -> bool {
     let needed = brokers.shutdown_offset(request.broker_id, request.broker_epoch);
     match (needed, brokers.lowest_active_offset(view.image)) {
         (Some(needed), Some(lowest)) => needed <= lowest,
@@ -129,8 +135,8 @@ fn everybody_knows(view: &View<'_>, brokers: &Brokers, request: &BrokerHeartbeat
     }
 }
 
-fn transition(
-    view: &View<'_>,
+fn transition_records(
+    view: &MetadataView<'_>,
     next: BrokerControlState,
     id: i32,
     epoch: i64,
@@ -144,33 +150,45 @@ fn transition(
 }
 
 /// Moves leadership off the broker for partitions in failed log directories (KIP-858).
-fn offline_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
+fn handle_offline_directories(
+    view: &MetadataView<'_>,
+    draft: &mut MetadataDraft,
+    request: &BrokerHeartbeatRequest,
+) {
     let Some(broker) = view.image.broker(request.broker_id) else { return };
     let failed = |directory: &Uuid| request.offline_log_dirs.contains(directory);
     let (offline, online): (Vec<Uuid>, Vec<Uuid>) =
         broker.log_dirs.iter().partition(|directory| failed(directory));
-    if offline.is_empty() || online.is_empty() || !view.level().has_directory_assignment() {
+    if offline.is_empty() || online.is_empty() || !view.metadata_version().has_directory_assignment() {
         return;
     }
 
-    let changes = leadership::leave_directories(&view.over(draft.image()), broker.id, &offline);
+    let changes = leadership::remove_offline_replicas(&view.with_image(draft.image()), broker.id, &offline);
     draft.push(changes);
-    draft.push([registration::change(broker.id, broker.epoch, |record| record.log_dirs = online)]);
+    draft.push([registration::change_record(broker.id, broker.epoch, |record| record.log_dirs = online)]);
 }
 
 /// Moves leadership of partitions in stalled log directories to other in-sync replicas.
-fn leave_stalled_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
+fn handle_stalled_directories(
+    view: &MetadataView<'_>,
+    draft: &mut MetadataDraft,
+    request: &BrokerHeartbeatRequest,
+) {
     let Some(broker) = view.image.broker(request.broker_id) else { return };
     let stalled: Vec<Uuid> =
         broker.log_dirs.iter().copied().filter(|id| stalled_directories::contains(request, id)).collect();
     if !stalled.is_empty() {
-        let changes = leadership::leave_stalled(&view.over(draft.image()), broker, &stalled);
+        let changes = leadership::remove_stalled_replicas(&view.with_image(draft.image()), broker, &stalled);
         draft.push(changes);
     }
 }
 
 /// Records the cordoned log directories, which get no new partitions, if `metadata.version` supports it.
-fn cordoned_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
+fn update_cordoned_directories(
+    view: &MetadataView<'_>,
+    draft: &mut MetadataDraft,
+    request: &BrokerHeartbeatRequest,
+) {
     let (Some(broker), Some(cordoned)) = (view.image.broker(request.broker_id), &request.cordoned_log_dirs)
     else {
         return;
@@ -180,11 +198,11 @@ fn cordoned_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHear
     let mut requested = cordoned.clone();
     registered.sort_unstable();
     requested.sort_unstable();
-    if registered == requested || !view.level().has_cordoned_log_dirs() {
+    if registered == requested || !view.metadata_version().has_cordoned_log_dirs() {
         return;
     }
 
-    let change = registration::change(broker.id, broker.epoch, |record| {
+    let change = registration::change_record(broker.id, broker.epoch, |record| {
         record.cordoned_log_dirs = Some(cordoned.clone());
     });
     draft.push([change]);

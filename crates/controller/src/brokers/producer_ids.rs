@@ -5,7 +5,7 @@ use ottla_wire::ErrorCode;
 use ottla_wire::messages::AllocateProducerIdsResponse;
 use ottla_wire::records::metadata::ProducerIdsRecord;
 
-use crate::metadata::view::View;
+use crate::metadata::view::MetadataView;
 use crate::{ControllerError, Decision};
 
 const BLOCK_SIZE: i64 = 1000;
@@ -24,15 +24,15 @@ pub struct ProducerIdBlock {
 /// # Errors
 /// `STALE_BROKER_EPOCH`: the broker is not registered with the epoch.
 pub(crate) fn allocate(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     broker_id: i32,
     broker_epoch: i64,
 ) -> Result<Decision<ProducerIdBlock>, ControllerError> {
     let image = view.image;
-    let broker = view.broker_at(broker_id, broker_epoch)?;
+    let broker = view.broker_with_epoch(broker_id, broker_epoch)?;
     let first = image.producer_ids.next;
     let next =
-        first.checked_add(BLOCK_SIZE).ok_or(ControllerError::Refused(ErrorCode::UnknownServerError))?;
+        first.checked_add(BLOCK_SIZE).ok_or(ControllerError::Rejected(ErrorCode::UnknownServerError))?;
 
     let record = ProducerIdsRecord {
         broker_id,

@@ -11,9 +11,9 @@ use ottla_wire::records::metadata::{
 };
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::sessions::Brokers;
-use crate::metadata::draft::Draft;
-use crate::metadata::view::View;
+use super::sessions::BrokerSessions;
+use crate::metadata::draft::MetadataDraft;
+use crate::metadata::view::MetadataView;
 use crate::partitions::leadership;
 use crate::{ControllerError, Decision};
 
@@ -87,8 +87,8 @@ impl BrokerRegistration {
 /// # Errors
 /// The same error codes as Kafka for an invalid, duplicate or unsupported registration.
 pub(crate) fn register_broker(
-    view: &View<'_>,
-    brokers: &mut Brokers,
+    view: &MetadataView<'_>,
+    brokers: &mut BrokerSessions,
     request: &BrokerRegistrationRequest,
     version: i16,
     next_offset: i64,
@@ -98,7 +98,7 @@ pub(crate) fn register_broker(
     let id = request.broker_id;
     let existing = image.broker(id).map(|broker| &**broker);
     check_identity(image, brokers, request, existing, now)?;
-    let level = image.metadata_version().ok_or(refused(ErrorCode::UnsupportedVersion))?;
+    let level = image.metadata_version().ok_or(rejected(ErrorCode::UnsupportedVersion))?;
     check_directories(image, request, level)?;
     check_features(image, request)?;
 
@@ -107,16 +107,16 @@ pub(crate) fn register_broker(
     if amended.is_none() {
         let epoch_matches = existing.map_or(-2, |broker| broker.epoch) == request.previous_broker_epoch;
         let clean = version < FIRST_WITH_PREVIOUS_EPOCH || epoch_matches;
-        records = if view.keeps_elr() && !clean {
-            leadership::leave_uncleanly(view, id)
+        records = if view.is_elr_enabled() && !clean {
+            leadership::handle_unclean_shutdown(view, id)
         } else {
-            leadership::leave(view, id)
+            leadership::remove_from_isrs(view, id)
         };
         brokers.end(id);
     }
 
     let epoch = amended.map_or(next_offset, |broker| broker.epoch);
-    records.push(MetadataRecord::RegisterBroker(record(request, level, epoch, amended)));
+    records.push(MetadataRecord::RegisterBroker(registration_record(request, level, epoch, amended)));
     let offset = next_offset.saturating_add(i64::try_from(records.len()).unwrap_or(i64::MAX)) - 1;
     brokers.register(id, epoch, offset, now);
     Ok(Decision { records, response: epoch })
@@ -124,22 +124,22 @@ pub(crate) fn register_broker(
 
 fn check_identity(
     image: &MetadataImage,
-    brokers: &Brokers,
+    brokers: &BrokerSessions,
     request: &BrokerRegistrationRequest,
     existing: Option<&BrokerImage>,
     now: i64,
 ) -> Result<(), ControllerError> {
     if image.cluster_id != request.cluster_id {
-        return Err(refused(ErrorCode::InconsistentClusterId));
+        return Err(rejected(ErrorCode::InconsistentClusterId));
     }
     if request.is_migrating_zk_broker {
-        return Err(refused(ErrorCode::BrokerIdNotRegistered));
+        return Err(rejected(ErrorCode::BrokerIdNotRegistered));
     }
 
     let is_duplicate = existing.is_some_and(|broker| {
         broker.incarnation_id != request.incarnation_id && brokers.is_live(broker.id, broker.epoch, now)
     });
-    if is_duplicate { Err(refused(ErrorCode::DuplicateBrokerRegistration)) } else { Ok(()) }
+    if is_duplicate { Err(rejected(ErrorCode::DuplicateBrokerRegistration)) } else { Ok(()) }
 }
 
 /// Validates the log directory IDs, if `metadata.version` supports them (KIP-858).
@@ -163,7 +163,7 @@ fn check_directories(
         || distinct.len() != request.log_dirs.len()
         || request.log_dirs.iter().any(is_invalid)
     {
-        return Err(refused(ErrorCode::InvalidRegistration));
+        return Err(rejected(ErrorCode::InvalidRegistration));
     }
     Ok(())
 }
@@ -177,7 +177,7 @@ fn is_reserved(directory: &Uuid) -> bool {
 fn check_features(image: &MetadataImage, request: &BrokerRegistrationRequest) -> Result<(), ControllerError> {
     let supported = |name: &str| request.features.iter().find(|feature| &*feature.name == name);
     if supported(MetadataVersion::FEATURE).is_none() {
-        return Err(refused(ErrorCode::InvalidRegistration));
+        return Err(rejected(ErrorCode::InvalidRegistration));
     }
 
     let level = |name: &str| image.features.level(name);
@@ -187,10 +187,10 @@ fn check_features(image: &MetadataImage, request: &BrokerRegistrationRequest) ->
     let kraft = features::KRaftVersion::FEATURE;
     let finalized = image.features.levels.keys().map(|name| &**name).chain([kraft]);
     let missing = finalized.into_iter().any(|name| level(name) > 0 && supported(name).is_none());
-    if out_of_range || missing { Err(refused(ErrorCode::UnsupportedVersion)) } else { Ok(()) }
+    if out_of_range || missing { Err(rejected(ErrorCode::UnsupportedVersion)) } else { Ok(()) }
 }
 
-fn record(
+fn registration_record(
     request: &BrokerRegistrationRequest,
     level: MetadataVersion,
     epoch: i64,
@@ -228,37 +228,45 @@ fn record(
 }
 
 /// Unfences a broker, and elects it for leaderless partitions where it is eligible.
-pub(crate) fn unfence_broker(view: &View<'_>, id: i32, epoch: i64) -> Result<Decision<()>, ControllerError> {
+pub(crate) fn unfence_broker(
+    view: &MetadataView<'_>,
+    id: i32,
+    epoch: i64,
+) -> Result<Decision<()>, ControllerError> {
     if !check_epoch(view.image, id, epoch)?.fenced {
-        return Ok(Decision::answer(()));
+        return Ok(Decision::without_records(()));
     }
 
-    let mut records = vec![change(id, epoch, |record| record.fenced = -1)];
-    records.extend(leadership::join(view, id));
+    let mut records = vec![change_record(id, epoch, |record| record.fenced = -1)];
+    records.extend(leadership::handle_unfenced(view, id));
     Ok(Decision { records, response: () })
 }
 
 /// Starts a broker's controlled shutdown by moving all leadership off it.
 pub(crate) fn controlled_shutdown(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     id: i32,
     epoch: i64,
 ) -> Result<Decision<()>, ControllerError> {
     let already_shutting_down = check_epoch(view.image, id, epoch)?.in_controlled_shutdown;
-    let state_change =
-        (!already_shutting_down).then(|| change(id, epoch, |record| record.in_controlled_shutdown = 1));
-    let records = state_change.into_iter().chain(leadership::leave(view, id)).collect();
+    let state_change = (!already_shutting_down)
+        .then(|| change_record(id, epoch, |record| record.in_controlled_shutdown = 1));
+    let records = state_change.into_iter().chain(leadership::remove_from_isrs(view, id)).collect();
     Ok(Decision { records, response: () })
 }
 
 /// Fences a broker that has shut down or stopped sending heartbeats.
-pub(crate) fn fence_broker(view: &View<'_>, id: i32, epoch: i64) -> Result<Decision<()>, ControllerError> {
+pub(crate) fn fence_broker(
+    view: &MetadataView<'_>,
+    id: i32,
+    epoch: i64,
+) -> Result<Decision<()>, ControllerError> {
     if check_epoch(view.image, id, epoch)?.fenced {
-        return Ok(Decision::answer(()));
+        return Ok(Decision::without_records(()));
     }
 
-    let mut records = leadership::leave(view, id);
-    records.push(change(id, epoch, |record| record.fenced = 1));
+    let mut records = leadership::remove_from_isrs(view, id);
+    records.push(change_record(id, epoch, |record| record.fenced = 1));
     Ok(Decision { records, response: () })
 }
 
@@ -267,14 +275,14 @@ pub(crate) fn fence_broker(view: &View<'_>, id: i32, epoch: i64) -> Result<Decis
 /// # Errors
 /// `BROKER_ID_NOT_REGISTERED`.
 pub(crate) fn unregister_broker(
-    view: &View<'_>,
-    brokers: &mut Brokers,
+    view: &MetadataView<'_>,
+    brokers: &mut BrokerSessions,
     id: i32,
 ) -> Result<Decision<()>, ControllerError> {
-    let broker = view.image.broker(id).ok_or(refused(ErrorCode::BrokerIdNotRegistered))?;
+    let broker = view.image.broker(id).ok_or(rejected(ErrorCode::BrokerIdNotRegistered))?;
 
-    let mut draft = Draft::new(view.image);
-    draft.push(leadership::leave_for_good(view, id));
+    let mut draft = MetadataDraft::new(view.image);
+    draft.push(leadership::handle_unregistered(view, id));
     let record = UnregisterBrokerRecord { broker_id: id, broker_epoch: broker.epoch, ..Default::default() };
     draft.push([MetadataRecord::UnregisterBroker(record)]);
 
@@ -283,15 +291,15 @@ pub(crate) fn unregister_broker(
 }
 
 fn check_epoch(image: &MetadataImage, id: i32, epoch: i64) -> Result<&BrokerImage, ControllerError> {
-    let broker = image.broker(id).ok_or(refused(ErrorCode::BrokerIdNotRegistered))?;
+    let broker = image.broker(id).ok_or(rejected(ErrorCode::BrokerIdNotRegistered))?;
     if broker.epoch != epoch {
-        return Err(refused(ErrorCode::StaleBrokerEpoch));
+        return Err(rejected(ErrorCode::StaleBrokerEpoch));
     }
     Ok(broker)
 }
 
 /// Builds a `BrokerRegistrationChangeRecord` whose fields are filled in by `set`.
-pub(crate) fn change(
+pub(crate) fn change_record(
     broker_id: i32,
     broker_epoch: i64,
     set: impl FnOnce(&mut BrokerRegistrationChangeRecord),
@@ -301,8 +309,8 @@ pub(crate) fn change(
     MetadataRecord::BrokerRegistrationChange(record)
 }
 
-fn refused(code: ErrorCode) -> ControllerError {
-    ControllerError::Refused(code)
+fn rejected(code: ErrorCode) -> ControllerError {
+    ControllerError::Rejected(code)
 }
 
 /// Converts a listener to a registration endpoint.

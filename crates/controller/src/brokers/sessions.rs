@@ -14,37 +14,37 @@ use std::collections::{BTreeMap, VecDeque};
 use ottla_quorum::MetadataImage;
 
 /// The number of heartbeat intervals needed to estimate a broker's usual interval.
-const HABIT: usize = 4;
+const INTERVAL_SAMPLES: usize = 4;
 /// Shorter intervals are left out of the estimate.
-const SHORTEST_HABIT_MS: i64 = 200;
+const MIN_SAMPLED_INTERVAL_MS: i64 = 200;
 /// A heartbeat is overdue after this multiple of the longest recent interval.
-const STRANGE: i64 = 4;
+const OVERDUE_FACTOR: i64 = 4;
 /// The lower bound of the early fencing timeout.
-const SHORTEST_SILENCE_MS: i64 = 2500;
+const MIN_EARLY_TIMEOUT_MS: i64 = 2500;
 /// The longest time between expiry checks. A much later check means that the controller stalled.
-const LOOK_MS: i64 = 250;
+const CHECK_INTERVAL_MS: i64 = 250;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Brokers {
+pub(crate) struct BrokerSessions {
     session_timeout_ms: i64,
     sessions: BTreeMap<i32, Session>,
-    looked_ms: Option<i64>,
+    last_check_ms: Option<i64>,
 }
 
 #[derive(Clone, Debug)]
 struct Session {
     epoch: i64,
-    contact_ms: i64,
+    last_contact_ms: i64,
     /// The log end offset that must be committed before the last heartbeat gets its response.
     awaits_commit: Option<i64>,
     /// The last time at which a heartbeat response was waiting for a commit.
-    waited_ms: i64,
+    last_commit_wait_ms: i64,
     /// Whether the broker has contacted this controller. False for a session created on failover.
-    heard: bool,
+    has_contact: bool,
     /// Whether the broker fetches metadata from this controller, even if it has sent no heartbeat.
-    fetches: bool,
+    is_fetching: bool,
     /// The most recent intervals between contacts.
-    gaps: VecDeque<i64>,
+    intervals: VecDeque<i64>,
     /// The broker's latest metadata offset, or -1 if it has not reported one.
     metadata_offset: i64,
     /// The offset of the registration record, if this controller wrote it.
@@ -52,113 +52,113 @@ struct Session {
     /// During a controlled shutdown, the offset of the last record that moved leadership off the broker.
     shutdown_offset: Option<i64>,
     /// When the broker first requested a shutdown.
-    told_to_stop_ms: Option<i64>,
+    shutdown_requested_ms: Option<i64>,
 }
 
 impl Session {
     fn new(epoch: i64, now: i64) -> Self {
         Self {
             epoch,
-            contact_ms: now,
+            last_contact_ms: now,
             awaits_commit: None,
-            waited_ms: now,
-            heard: false,
-            fetches: false,
-            gaps: VecDeque::new(),
+            last_commit_wait_ms: now,
+            has_contact: false,
+            is_fetching: false,
+            intervals: VecDeque::new(),
             metadata_offset: -1,
             registered_at: None,
             shutdown_offset: None,
-            told_to_stop_ms: None,
+            shutdown_requested_ms: None,
         }
     }
 
     /// Ignores short intervals: a broker that is waiting for something sends heartbeats faster than usual.
-    fn note_gap(&mut self, interval: i64) {
-        if interval < SHORTEST_HABIT_MS {
+    fn record_interval(&mut self, interval: i64) {
+        if interval < MIN_SAMPLED_INTERVAL_MS {
             return;
         }
 
-        self.gaps.push_back(interval);
-        if self.gaps.len() > HABIT {
-            self.gaps.pop_front();
+        self.intervals.push_back(interval);
+        if self.intervals.len() > INTERVAL_SAMPLES {
+            self.intervals.pop_front();
         }
     }
 
     /// Whether the early fencing timeout has passed.
-    fn is_strange(&self, now: i64) -> bool {
-        self.patience().is_some_and(|timeout| self.silence(now) > timeout)
+    fn is_overdue(&self, now: i64) -> bool {
+        self.early_timeout_ms().is_some_and(|timeout| self.silence_ms(now) > timeout)
     }
 
     /// Uses half the timeout, so that when several brokers fall silent together, none of them still counts as
     /// responsive by the time the first is overdue.
-    fn is_heard_lately(&self, now: i64) -> bool {
-        self.patience().is_none_or(|timeout| self.silence(now) <= timeout / 2)
+    fn has_recent_contact(&self, now: i64) -> bool {
+        self.early_timeout_ms().is_none_or(|timeout| self.silence_ms(now) <= timeout / 2)
     }
 
-    fn silence(&self, now: i64) -> i64 {
-        now.saturating_sub(self.contact_ms.max(self.waited_ms))
+    fn silence_ms(&self, now: i64) -> i64 {
+        now.saturating_sub(self.last_contact_ms.max(self.last_commit_wait_ms))
     }
 
     /// The early fencing timeout, or `None` until there are enough samples. A broker that has not even
     /// fetched from a new active controller counts as silent since the failover.
-    fn patience(&self) -> Option<i64> {
-        if !self.heard && !self.fetches {
-            return Some(SHORTEST_SILENCE_MS);
+    fn early_timeout_ms(&self) -> Option<i64> {
+        if !self.has_contact && !self.is_fetching {
+            return Some(MIN_EARLY_TIMEOUT_MS);
         }
 
-        let has_enough_samples = self.gaps.len() == HABIT;
-        let longest = self.gaps.iter().max().copied().filter(|_| has_enough_samples)?;
-        Some(longest.saturating_mul(STRANGE).max(SHORTEST_SILENCE_MS))
+        let has_enough_samples = self.intervals.len() == INTERVAL_SAMPLES;
+        let longest = self.intervals.iter().max().copied().filter(|_| has_enough_samples)?;
+        Some(longest.saturating_mul(OVERDUE_FACTOR).max(MIN_EARLY_TIMEOUT_MS))
     }
 }
 
-impl Brokers {
+impl BrokerSessions {
     pub(crate) fn new(session_timeout_ms: i64) -> Self {
-        Self { session_timeout_ms, sessions: BTreeMap::new(), looked_ms: None }
+        Self { session_timeout_ms, sessions: BTreeMap::new(), last_check_ms: None }
     }
 
     /// Starts a fresh session for every unfenced broker when this controller becomes active.
     pub(crate) fn activate(&mut self, image: &MetadataImage, now: i64) {
         let unfenced = image.cluster.brokers.values().filter(|broker| !broker.fenced);
         self.sessions = unfenced.map(|broker| (broker.id, Session::new(broker.epoch, now))).collect();
-        self.looked_ms = Some(now);
+        self.last_check_ms = Some(now);
     }
 
     /// Records the arrival of a request with this broker ID and epoch. The sender has not been verified yet.
-    pub(crate) fn contact(&mut self, id: i32, epoch: i64, now: i64) {
+    pub(crate) fn record_contact(&mut self, id: i32, epoch: i64, now: i64) {
         if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.epoch == epoch) {
-            if session.heard {
-                session.note_gap(now.saturating_sub(session.contact_ms));
+            if session.has_contact {
+                session.record_interval(now.saturating_sub(session.last_contact_ms));
             }
-            session.heard = true;
-            session.contact_ms = session.contact_ms.max(now);
+            session.has_contact = true;
+            session.last_contact_ms = session.last_contact_ms.max(now);
         }
     }
 
     /// Whether the broker contacted this controller at or after `since`.
-    pub(crate) fn was_heard(&self, id: i32, epoch: i64, since: i64) -> bool {
-        self.sessions
-            .get(&id)
-            .is_some_and(|session| session.epoch == epoch && session.heard && session.contact_ms >= since)
+    pub(crate) fn had_contact_since(&self, id: i32, epoch: i64, since: i64) -> bool {
+        self.sessions.get(&id).is_some_and(|session| {
+            session.epoch == epoch && session.has_contact && session.last_contact_ms >= since
+        })
     }
 
     /// Records that the node fetches metadata from this controller, which proves that its process is running.
-    pub(crate) fn fetches(&mut self, id: i32) {
+    pub(crate) fn record_fetch(&mut self, id: i32) {
         if let Some(session) = self.sessions.get_mut(&id) {
-            session.fetches = true;
+            session.is_fetching = true;
         }
     }
 
     /// Records the broker's registration, which is at `offset` in the metadata log.
     pub(crate) fn register(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
         self.session(id, epoch, now).registered_at = Some(offset);
-        self.contact(id, epoch, now);
+        self.record_contact(id, epoch, now);
     }
 
     /// Records a heartbeat. `offset` is the broker's current metadata offset.
     pub(crate) fn heartbeat(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
         self.session(id, epoch, now).metadata_offset = offset;
-        self.contact(id, epoch, now);
+        self.record_contact(id, epoch, now);
     }
 
     /// Pauses the broker's timeout until `end` is committed. Until then it gets no response, and so sends no
@@ -168,18 +168,18 @@ impl Brokers {
     }
 
     /// Resumes the timeouts whose awaited offset is now committed. Call this before [`Self::expired`].
-    pub(crate) fn committed(&mut self, high_watermark: i64, now: i64) {
+    pub(crate) fn update_high_watermark(&mut self, high_watermark: i64, now: i64) {
         for session in self.sessions.values_mut().filter(|session| session.awaits_commit.is_some()) {
-            session.waited_ms = now;
+            session.last_commit_wait_ms = now;
             session.awaits_commit.take_if(|end| *end <= high_watermark);
         }
     }
 
     /// Whether the broker has contacted this controller within the session timeout.
     pub(crate) fn is_live(&self, id: i32, epoch: i64, now: i64) -> bool {
-        self.sessions
-            .get(&id)
-            .is_some_and(|session| session.epoch == epoch && session.heard && !self.is_expired(session, now))
+        self.sessions.get(&id).is_some_and(|session| {
+            session.epoch == epoch && session.has_contact && !self.is_expired(session, now)
+        })
     }
 
     /// Ends the session of a broker that is down or may shut down. A new incarnation can then register
@@ -196,15 +196,15 @@ impl Brokers {
     }
 
     /// Returns the time of the broker's first shutdown request.
-    pub(crate) fn told_to_stop(&mut self, id: i32, epoch: i64, now: i64) -> i64 {
-        *self.session(id, epoch, now).told_to_stop_ms.get_or_insert(now)
+    pub(crate) fn record_shutdown_request(&mut self, id: i32, epoch: i64, now: i64) -> i64 {
+        *self.session(id, epoch, now).shutdown_requested_ms.get_or_insert(now)
     }
 
     /// Whether all active brokers have requested a shutdown, in which case there is no availability to
     /// protect.
-    pub(crate) fn all_stop(&self, image: &MetadataImage) -> bool {
+    pub(crate) fn all_shutting_down(&self, image: &MetadataImage) -> bool {
         let requested_shutdown =
-            |id: &i32| self.sessions.get(id).is_some_and(|session| session.told_to_stop_ms.is_some());
+            |id: &i32| self.sessions.get(id).is_some_and(|session| session.shutdown_requested_ms.is_some());
         image
             .cluster
             .brokers
@@ -220,7 +220,7 @@ impl Brokers {
     }
 
     /// Fencing ends any controlled shutdown.
-    pub(crate) fn fenced(&mut self, id: i32) {
+    pub(crate) fn mark_fenced(&mut self, id: i32) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.shutdown_offset = None;
         }
@@ -246,61 +246,62 @@ impl Brokers {
     /// The IDs and epochs of brokers whose sessions have expired, oldest contact first. They are returned
     /// again until [`Self::end`] is called.
     pub(crate) fn expired(&mut self, now: i64) -> Vec<(i32, i64)> {
-        self.forgive_stall(now);
+        self.discount_stall(now);
 
         let timed_out = |session: &Session| self.is_expired(session, now);
         let responsive = self
             .sessions
             .values()
-            .filter(|session| !timed_out(session) && session.is_heard_lately(now))
+            .filter(|session| !timed_out(session) && session.has_recent_contact(now))
             .count();
         let majority_responsive = responsive.saturating_mul(2) > self.sessions.len();
 
         let ended = self
             .sessions
             .iter()
-            .filter(|(_, session)| timed_out(session) || (majority_responsive && session.is_strange(now)));
+            .filter(|(_, session)| timed_out(session) || (majority_responsive && session.is_overdue(now)));
         let mut expired: Vec<_> =
-            ended.map(|(id, session)| (session.contact_ms, *id, session.epoch)).collect();
+            ended.map(|(id, session)| (session.last_contact_ms, *id, session.epoch)).collect();
         expired.sort_unstable();
         expired.into_iter().map(|(_, id, epoch)| (id, epoch)).collect()
     }
 
     /// Restores the state `before` after a failed write, but keeps the contacts recorded since.
-    pub(crate) fn take_back(&mut self, before: Self) {
+    pub(crate) fn roll_back(&mut self, before: Self) {
         for (id, later) in std::mem::replace(&mut self.sessions, before.sessions) {
             if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.epoch == later.epoch) {
-                session.contact_ms = session.contact_ms.max(later.contact_ms);
-                session.heard |= later.heard;
+                session.last_contact_ms = session.last_contact_ms.max(later.last_contact_ms);
+                session.has_contact |= later.has_contact;
             }
         }
     }
 
     /// When to check for expired sessions again; `None` if there are no sessions.
-    pub(crate) fn next_look(&self) -> Option<i64> {
-        let last_check = self.looked_ms.unwrap_or_default();
+    pub(crate) fn next_check_ms(&self) -> Option<i64> {
+        let last_check = self.last_check_ms.unwrap_or_default();
         (!self.sessions.is_empty())
-            .then(|| last_check.saturating_add(LOOK_MS.min((self.session_timeout_ms / 8).max(1))))
+            .then(|| last_check.saturating_add(CHECK_INTERVAL_MS.min((self.session_timeout_ms / 8).max(1))))
     }
 
     fn is_expired(&self, session: &Session, now: i64) -> bool {
-        session.silence(now) > self.session_timeout_ms
+        session.silence_ms(now) > self.session_timeout_ms
     }
 
     /// Excludes a controller stall from the session timeouts. A stall is a gap of more than twice the usual
     /// interval between checks. One interval still counts, so that even a consistently slow controller
     /// eventually fences silent brokers.
-    fn forgive_stall(&mut self, now: i64) {
-        let elapsed = now.saturating_sub(self.looked_ms.unwrap_or(now));
-        self.looked_ms = Some(now);
-        let usual = LOOK_MS.min((self.session_timeout_ms / 8).max(1));
+    fn discount_stall(&mut self, now: i64) {
+        let elapsed = now.saturating_sub(self.last_check_ms.unwrap_or(now));
+        self.last_check_ms = Some(now);
+        let usual = CHECK_INTERVAL_MS.min((self.session_timeout_ms / 8).max(1));
         if elapsed <= usual * 2 {
             return;
         }
 
         for session in self.sessions.values_mut() {
-            session.contact_ms = session.contact_ms.saturating_add(elapsed - usual).min(now);
-            session.waited_ms = session.waited_ms.saturating_add(elapsed - usual).min(now);
+            session.last_contact_ms = session.last_contact_ms.saturating_add(elapsed - usual).min(now);
+            session.last_commit_wait_ms =
+                session.last_commit_wait_ms.saturating_add(elapsed - usual).min(now);
         }
     }
 
@@ -322,8 +323,8 @@ mod tests {
 
     /// Simulates 30 brokers with staggered heartbeats. Those with IDs below `silent` stop after 5 s.
     /// `commit_at` delays the responses to their last heartbeats. Returns how many are fenced by `end`.
-    fn fenced(silent: i32, commit_at: Option<i64>, end: i64) -> usize {
-        let mut brokers = Brokers::new(9_000);
+    fn count_fenced(silent: i32, commit_at: Option<i64>, end: i64) -> usize {
+        let mut brokers = BrokerSessions::new(9_000);
         let mut fenced = BTreeSet::new();
         for now in 0..end {
             for id in (0..30).filter(|id| now % 500 == i64::from(*id) * 16 && (*id >= silent || now < 5_000))
@@ -335,7 +336,7 @@ mod tests {
             }
 
             if now % 100 == 0 {
-                brokers.committed(commit_at.is_some_and(|at| at <= now).into(), now);
+                brokers.update_high_watermark(commit_at.is_some_and(|at| at <= now).into(), now);
                 fenced.extend(brokers.expired(now));
             }
         }
@@ -344,12 +345,12 @@ mod tests {
 
     #[test]
     fn fences_a_minority_early_and_a_majority_at_the_session_timeout() {
-        assert_eq!([1, 14, 20, 30].map(|silent| fenced(silent, None, 8_000)), [1, 14, 0, 0]);
-        assert_eq!(fenced(30, None, 14_200), 30);
+        assert_eq!([1, 14, 20, 30].map(|silent| count_fenced(silent, None, 8_000)), [1, 14, 0, 0]);
+        assert_eq!(count_fenced(30, None, 14_200), 30);
     }
 
     #[test]
     fn timeout_starts_at_the_last_heartbeat_response() {
-        assert_eq!([10_000, 10_700].map(|end| fenced(5, Some(7_900), end)), [0, 5]);
+        assert_eq!([10_000, 10_700].map(|end| count_fenced(5, Some(7_900), end)), [0, 5]);
     }
 }

@@ -5,9 +5,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_client::{CallError, Connection, Options, Versions, address};
+use ottla_client::{CallError, Connection, ConnectionOptions, Versions, address};
 use ottla_common::clock;
-use ottla_common::peer::{AsksForIsrs, PeerError};
+use ottla_common::peer::{AlterPartitionClient, PeerError};
 use ottla_quorum::MetadataImage;
 use ottla_security::connect_to_node;
 use ottla_wire::messages::{
@@ -21,12 +21,12 @@ use crate::handle::ControllerHandle;
 use crate::mutation_quota::Unlimited;
 use crate::task::Leadership;
 
-const LONGEST_ANSWER: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// A request that a broker sends to the active controller.
 pub trait ControllerRequest: Request + Send + Sync {
     /// Handles the request without a connection, when this node is the active controller.
-    fn decide(
+    fn handle_locally(
         self,
         controller: &ControllerHandle,
         version: i16,
@@ -40,20 +40,20 @@ pub trait ControllerRequest: Request + Send + Sync {
 #[derive(Debug)]
 pub struct ControllerChannel {
     controller: ControllerHandle,
-    options: Options,
+    options: ConnectionOptions,
     connection: Option<(Leadership, Connection)>,
     /// The API versions of the controller that any clone of this channel last connected to.
-    served: Arc<Mutex<Option<Served>>>,
+    api_versions: Arc<Mutex<Option<ControllerVersions>>>,
 }
 
 /// A quorum leader and the API versions that it supports.
-type Served = (Leadership, Arc<Versions>);
+type ControllerVersions = (Leadership, Arc<Versions>);
 
 impl Clone for ControllerChannel {
     fn clone(&self) -> Self {
         let controller = self.controller.clone();
         let options = self.options.clone();
-        Self { controller, options, connection: None, served: Arc::clone(&self.served) }
+        Self { controller, options, connection: None, api_versions: Arc::clone(&self.api_versions) }
     }
 }
 
@@ -61,8 +61,9 @@ impl ControllerChannel {
     /// Creates a channel that identifies itself as `client_id`. Remote requests time out after `deadline`.
     pub fn new(controller: ControllerHandle, client_id: Str, deadline: Duration) -> Self {
         let security = controller.links().to_controllers();
-        let options = Options { client_id, deadline, longest_answer: LONGEST_ANSWER, security };
-        Self { controller, options, connection: None, served: Arc::default() }
+        let options =
+            ConnectionOptions { client_id, deadline, max_response_bytes: MAX_RESPONSE_BYTES, security };
+        Self { controller, options, connection: None, api_versions: Arc::default() }
     }
 
     /// The latest committed metadata on this node.
@@ -72,10 +73,10 @@ impl ControllerChannel {
 
     /// The API versions that the active controller supports. `None` if it runs on this node, or if there has
     /// been no connection to it yet.
-    pub fn served(&self) -> Option<Arc<Versions>> {
+    pub fn api_versions(&self) -> Option<Arc<Versions>> {
         let leader = self.controller.leader();
         let current = leader.borrow();
-        let cached = self.served.lock();
+        let cached = self.api_versions.lock();
         let (_, versions) =
             cached.as_ref().filter(|(leadership, _)| *leadership == *current && !current.is_active_here)?;
         Some(Arc::clone(versions))
@@ -92,9 +93,9 @@ impl ControllerChannel {
     ) -> Result<R::Response, PeerError> {
         let response = if self.controller.is_active() {
             let version = *R::VERSIONS.end();
-            build(version).decide(&self.controller, version).await
+            build(version).handle_locally(&self.controller, version).await
         } else {
-            self.remote(build).await?
+            self.call_remote(build).await?
         };
 
         if R::error_code(&response) == ErrorCode::NotController.code() {
@@ -108,7 +109,7 @@ impl ControllerChannel {
     ///
     /// # Errors
     /// As for [`ControllerChannel::call`], except that `NOT_CONTROLLER` is returned in the response.
-    pub async fn remote<R: Request + Send>(
+    pub async fn call_remote<R: Request + Send>(
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
@@ -122,10 +123,10 @@ impl ControllerChannel {
             let mut connection = match known {
                 Some((_, connection)) => connection,
                 None => {
-                    let (host, port) = leader.address.as_ref().ok_or_else(nobody)?;
+                    let (host, port) = leader.address.as_ref().ok_or_else(no_active_controller)?;
                     let opened = connect_to_node(&address(host, *port), self.options.clone()).await;
                     let opened = opened.map_err(peer_error)?;
-                    *self.served.lock() = Some((leader.clone(), Arc::clone(opened.versions())));
+                    *self.api_versions.lock() = Some((leader.clone(), Arc::clone(opened.versions())));
                     opened
                 }
             };
@@ -135,7 +136,7 @@ impl ControllerChannel {
 
         let (connection, result) = tokio::select! {
             exchanged = exchange => exchanged?,
-            () = self.overtaken(&leader) => return Err(PeerError("the active controller changed during the request".to_owned())),
+            () = self.wait_for_new_leader(&leader) => return Err(PeerError("the active controller changed during the request".to_owned())),
         };
 
         if result.as_ref().err().is_none_or(CallError::is_harmless) {
@@ -145,7 +146,7 @@ impl ControllerChannel {
     }
 
     /// Waits until another node leads the quorum. The contacted node may then never respond.
-    async fn overtaken(&self, contacted: &Leadership) {
+    async fn wait_for_new_leader(&self, contacted: &Leadership) {
         let mut leader = self.controller.leader();
         // This fails only if the local controller has stopped. The response may still arrive.
         if leader.wait_for(|current| current.id != contacted.id && current.id.is_some()).await.is_err() {
@@ -154,7 +155,7 @@ impl ControllerChannel {
     }
 
     /// Waits for `time`, or until the quorum's leadership changes.
-    pub async fn pause(&self, time: Duration) {
+    pub async fn back_off(&self, time: Duration) {
         let mut leader = self.controller.leader();
         leader.mark_unchanged();
 
@@ -169,11 +170,11 @@ impl ControllerChannel {
     }
 }
 
-fn nobody() -> PeerError {
+fn no_active_controller() -> PeerError {
     PeerError("no active controller is known".to_owned())
 }
 
-impl AsksForIsrs for ControllerChannel {
+impl AlterPartitionClient for ControllerChannel {
     async fn alter_partition(
         &mut self,
         build: impl FnOnce(i16) -> AlterPartitionRequest + Send,
@@ -185,7 +186,7 @@ impl AsksForIsrs for ControllerChannel {
 macro_rules! impl_controller_request {
     ($($request:ident => |$controller:ident, $it:ident, $version:ident| $decide:expr;)+) => {
         $(impl ControllerRequest for $request {
-            async fn decide(self, $controller: &ControllerHandle, $version: i16) -> Self::Response {
+            async fn handle_locally(self, $controller: &ControllerHandle, $version: i16) -> Self::Response {
                 let $it = self;
                 $decide.await
             }
@@ -202,12 +203,12 @@ impl_controller_request! {
     BrokerHeartbeatRequest => |controller, it, _version| controller.broker_heartbeat(it, clock::monotonic_ms());
     ControllerRegistrationRequest => |controller, it, _version| controller.controller_registration(it);
     AlterPartitionRequest => |controller, it, version| controller.alter_partition(it, version);
-    AllocateProducerIdsRequest => |controller, it, _version| controller.allocate_producer_ids_for(it);
+    AllocateProducerIdsRequest => |controller, it, _version| controller.allocate_producer_ids(it);
     AssignReplicasToDirsRequest => |controller, it, _version| controller.assign_replicas_to_dirs(it);
 }
 
 impl ControllerRequest for CreateTopicsRequest {
-    async fn decide(self, controller: &ControllerHandle, _: i16) -> Self::Response {
+    async fn handle_locally(self, controller: &ControllerHandle, _: i16) -> Self::Response {
         controller.create_topics(self, Unlimited).await
     }
 

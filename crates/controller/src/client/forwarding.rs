@@ -42,7 +42,7 @@ impl RemoteController for ControllerConnections {
         Box::pin(async move {
             let idle = pool.idle.lock().pop();
             let mut channel = idle.unwrap_or_else(|| pool.channel.clone());
-            let result = channel.remote(move |_| request).await;
+            let result = channel.call_remote(move |_| request).await;
 
             let mut idle = pool.idle.lock();
             if idle.len() < MAX_IDLE {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_config::keys::Scope;
-use ottla_config::{Config, stored};
+use ottla_config::{Config, normalize_value};
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{ConfigResource, MetadataImage};
 use ottla_wire::messages::alter_configs_request::AlterConfigsResource;
@@ -13,7 +13,7 @@ use ottla_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use ottla_wire::records::metadata::ConfigRecord;
 use ottla_wire::{ErrorCode, Str};
 
-use super::{check_result, target, twice};
+use super::{check_result, duplicate_resources, resolve_target};
 use crate::partitions::elr;
 use crate::{Decision, TopicError};
 
@@ -23,8 +23,9 @@ pub(crate) fn alter_configs(
     request: &AlterConfigsRequest,
     config: &Config,
 ) -> Decision<AlterConfigsResponse> {
-    let duplicates =
-        twice(request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)));
+    let duplicates = duplicate_resources(
+        request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
+    );
     let mut records = Vec::new();
     let mut responses = Vec::new();
     for resource in &request.resources {
@@ -37,7 +38,7 @@ pub(crate) fn alter_configs(
         responses.push(response(resource, error.as_ref()));
     }
 
-    records.extend(elr::cleared(image, &records, config));
+    records.extend(elr::clear_records(image, &records, config));
     if request.validate_only {
         records.clear();
     }
@@ -45,7 +46,7 @@ pub(crate) fn alter_configs(
 }
 
 /// Builds a response that fails every resource with `error`.
-pub fn refuse_all(request: &AlterConfigsRequest, error: &TopicError) -> AlterConfigsResponse {
+pub fn error_response(request: &AlterConfigsRequest, error: &TopicError) -> AlterConfigsResponse {
     let responses = request.resources.iter().map(|resource| response(resource, Some(error))).collect();
     AlterConfigsResponse { responses, ..Default::default() }
 }
@@ -66,8 +67,8 @@ fn replace(
     resource: &AlterConfigsResource,
     config: &Config,
 ) -> Result<Vec<MetadataRecord>, TopicError> {
-    let target = target(image, resource.resource_type, &resource.resource_name)?;
-    let wanted = wanted(resource, target.scope())?;
+    let target = resolve_target(image, resource.resource_type, &resource.resource_name)?;
+    let wanted = requested_configs(resource, target.scope())?;
     let id = ConfigResource { resource_type: resource.resource_type, name: resource.resource_name.clone() };
     let current = image.configs.get(&id).map(|configs| (**configs).clone()).unwrap_or_default();
     check_result(image, &target, &current, &wanted, config)?;
@@ -88,11 +89,14 @@ fn replace(
         .chain(removed.map(|name| record(name, None)))
         .collect();
 
-    elr::check(image, &records)?;
+    elr::check_config_changes(image, &records)?;
     Ok(records)
 }
 
-fn wanted(resource: &AlterConfigsResource, scope: Scope) -> Result<BTreeMap<Str, Str>, TopicError> {
+fn requested_configs(
+    resource: &AlterConfigsResource,
+    scope: Scope,
+) -> Result<BTreeMap<Str, Str>, TopicError> {
     let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
     let mut requested = BTreeMap::new();
     let mut without_value = Vec::new();
@@ -100,7 +104,7 @@ fn wanted(resource: &AlterConfigsResource, scope: Scope) -> Result<BTreeMap<Str,
     for config in &resource.configs {
         match &config.value {
             Some(value) => {
-                let value = Str::from(stored(scope, &config.name, value));
+                let value = Str::from(normalize_value(scope, &config.name, value));
                 has_duplicates |= requested.insert(config.name.clone(), value).is_some();
             }
             None => without_value.push(&*config.name),

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::keys::{self, Scope};
 use ottla_config::{
-    BrokerScope, Config, ConfigError, Subscription, SubscriptionError, list_append, list_subtract, stored,
-    topic_value, validate_broker_configs, validate_group_configs, validate_topic_configs,
+    BrokerScope, Config, ConfigError, Subscription, SubscriptionError, list_append, list_subtract,
+    normalize_value, topic_value, validate_broker_configs, validate_group_configs, validate_topic_configs,
 };
 use ottla_quorum::image::{ConfigResource, MetadataImage, resource_type};
 use ottla_quorum::{MetadataRecord, MetadataVersion};
@@ -22,7 +22,7 @@ use crate::partitions::elr;
 use crate::topics::{name, with_layers};
 use crate::{Decision, TopicError};
 
-const CORDONED: &str = "cordoned.log.dirs";
+const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
@@ -30,17 +30,17 @@ const SUBTRACT: i8 = 3;
 
 /// Applies APPEND or SUBTRACT. The arguments are the scope, the property name, its current value and the
 /// operand.
-type Edit = fn(Scope, &str, Option<&str>, &str) -> Result<String, ConfigError>;
+type ListOperation = fn(Scope, &str, Option<&str>, &str) -> Result<String, ConfigError>;
 
 /// The type of resource being altered, which determines how its configs are validated.
-pub(super) enum Target {
+pub(super) enum ConfigTarget {
     Topic,
     Broker(BrokerScope),
     Group,
     ClientMetrics,
 }
 
-impl Target {
+impl ConfigTarget {
     pub(super) fn scope(&self) -> Scope {
         match self {
             Self::Topic => Scope::Topic,
@@ -57,8 +57,9 @@ pub(crate) fn incremental_alter_configs(
     request: &IncrementalAlterConfigsRequest,
     config: &Config,
 ) -> Decision<IncrementalAlterConfigsResponse> {
-    let duplicates =
-        twice(request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)));
+    let duplicates = duplicate_resources(
+        request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
+    );
     let mut records = Vec::new();
     let mut responses = Vec::new();
     for resource in &request.resources {
@@ -76,7 +77,7 @@ pub(crate) fn incremental_alter_configs(
         }
     }
 
-    records.extend(elr::cleared(image, &records, config));
+    records.extend(elr::clear_records(image, &records, config));
     if request.validate_only {
         records.clear();
     }
@@ -84,7 +85,7 @@ pub(crate) fn incremental_alter_configs(
 }
 
 /// Builds a response that fails every resource with `error`.
-pub fn refuse_all(
+pub fn error_response(
     request: &IncrementalAlterConfigsRequest,
     error: &TopicError,
 ) -> IncrementalAlterConfigsResponse {
@@ -93,7 +94,7 @@ pub fn refuse_all(
 }
 
 /// Returns the type and name of each resource that appears more than once in a request.
-pub fn twice<'a>(resources: impl Iterator<Item = (i8, &'a Str)>) -> BTreeSet<(i8, &'a Str)> {
+pub fn duplicate_resources<'a>(resources: impl Iterator<Item = (i8, &'a Str)>) -> BTreeSet<(i8, &'a Str)> {
     let mut seen = BTreeSet::new();
     resources.filter(|id| !seen.insert(*id)).collect()
 }
@@ -103,7 +104,7 @@ fn alter_resource(
     resource: &AlterConfigsResource,
     config: &Config,
 ) -> Result<Vec<MetadataRecord>, TopicError> {
-    let target = target(image, resource.resource_type, &resource.resource_name)?;
+    let target = resolve_target(image, resource.resource_type, &resource.resource_name)?;
     check_operations(&resource.configs)?;
 
     let id = ConfigResource { resource_type: resource.resource_type, name: resource.resource_name.clone() };
@@ -126,27 +127,31 @@ fn alter_resource(
         }));
     }
 
-    elr::check(image, &records)?;
+    elr::check_config_changes(image, &records)?;
     check_result(image, &target, &current, &changed, config)?;
     Ok(records)
 }
 
-pub(super) fn target(image: &MetadataImage, kind: i8, name: &Str) -> Result<Target, TopicError> {
+pub(super) fn resolve_target(
+    image: &MetadataImage,
+    kind: i8,
+    name: &Str,
+) -> Result<ConfigTarget, TopicError> {
     let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
     match kind {
         resource_type::TOPIC if name.is_empty() => {
             invalid("Default topic resources are not allowed.".to_owned())
         }
-        resource_type::TOPIC if name::check(name).is_err() => name::check(name).map(|()| Target::Topic),
+        resource_type::TOPIC if name::check(name).is_err() => name::check(name).map(|()| ConfigTarget::Topic),
         resource_type::TOPIC if image.topics.by_name(name).is_none() => Err(TopicError::new(
             ErrorCode::UnknownTopicOrPartition,
             format!("The topic '{name}' does not exist."),
         )),
-        resource_type::TOPIC => Ok(Target::Topic),
-        resource_type::BROKER if name.is_empty() => Ok(Target::Broker(BrokerScope::Cluster)),
+        resource_type::TOPIC => Ok(ConfigTarget::Topic),
+        resource_type::BROKER if name.is_empty() => Ok(ConfigTarget::Broker(BrokerScope::Cluster)),
         resource_type::BROKER => match name.parse() {
             Ok(id) if image.broker(id).is_some() || image.cluster.controllers.contains_key(&id) => {
-                Ok(Target::Broker(BrokerScope::PerBroker))
+                Ok(ConfigTarget::Broker(BrokerScope::PerBroker))
             }
             Ok(id) => invalid(format!("No broker with id {id} is registered.")),
             Err(_) => invalid(format!("Node id must be an integer, but it is: {name}")),
@@ -154,11 +159,11 @@ pub(super) fn target(image: &MetadataImage, kind: i8, name: &Str) -> Result<Targ
         resource_type::GROUP if name.is_empty() => {
             invalid("Default group resources are not allowed.".to_owned())
         }
-        resource_type::GROUP => Ok(Target::Group),
+        resource_type::GROUP => Ok(ConfigTarget::Group),
         resource_type::CLIENT_METRICS if name.is_empty() => {
             invalid("A client metrics subscription requires a name.".to_owned())
         }
-        resource_type::CLIENT_METRICS => Ok(Target::ClientMetrics),
+        resource_type::CLIENT_METRICS => Ok(ConfigTarget::ClientMetrics),
         other => invalid(format!("Configs of resource type {other} cannot be altered.")),
     }
 }
@@ -192,23 +197,27 @@ pub fn check_operations(changes: &[AlterableConfig]) -> Result<(), TopicError> {
 /// The value after the change, or `None` if the property is deleted.
 fn new_value(
     image: &MetadataImage,
-    target: &Target,
+    target: &ConfigTarget,
     current: &BTreeMap<Str, Str>,
     change: &AlterableConfig,
     config: &Config,
 ) -> Result<Option<Str>, TopicError> {
     let operand = change.value.as_deref().unwrap_or_default();
-    let (edit, verb): (Edit, _) = match change.config_operation {
+    let (edit, verb): (ListOperation, _) = match change.config_operation {
         APPEND => (list_append, "APPEND"),
         SUBTRACT => (list_subtract, "SUBTRACT"),
-        SET => return Ok(Some(stored(target.scope(), &change.name, operand).into())),
+        SET => return Ok(Some(normalize_value(target.scope(), &change.name, operand).into())),
         _ => return Ok(None),
     };
 
     let base = match target {
-        Target::Topic => with_layers(config, image, |layers| topic_value(&change.name, layers, current)),
-        Target::Group | Target::ClientMetrics => current.get(&change.name).map(ToString::to_string),
-        Target::Broker(_) => {
+        ConfigTarget::Topic => {
+            with_layers(config, image, |layers| topic_value(&change.name, layers, current))
+        }
+        ConfigTarget::Group | ConfigTarget::ClientMetrics => {
+            current.get(&change.name).map(ToString::to_string)
+        }
+        ConfigTarget::Broker(_) => {
             let dynamic_value = current.get(&change.name).map(ToString::to_string);
             let static_value = || {
                 let names = &keys::broker(&change.name)?.synonyms;
@@ -232,26 +241,28 @@ fn new_value(
 /// Validates the configs that the resource would have after the change.
 pub(super) fn check_result(
     image: &MetadataImage,
-    target: &Target,
+    target: &ConfigTarget,
     current: &BTreeMap<Str, Str>,
     changed: &BTreeMap<Str, Str>,
     config: &Config,
 ) -> Result<(), TopicError> {
     let (code, result) = match target {
-        Target::Topic => (
+        ConfigTarget::Topic => (
             ErrorCode::InvalidConfig,
             with_layers(config, image, |layers| validate_topic_configs(layers, current, changed)),
         ),
-        Target::Group => (
+        ConfigTarget::Group => (
             ErrorCode::InvalidConfig,
             with_layers(config, image, |layers| validate_group_configs(layers, current, changed)),
         ),
-        Target::ClientMetrics => return check_subscription(changed),
-        Target::Broker(_) if changed.contains_key(CORDONED) && !knows_cordons(image) => {
+        ConfigTarget::ClientMetrics => return check_subscription(changed),
+        ConfigTarget::Broker(_)
+            if changed.contains_key(CORDONED_LOG_DIRS) && !supports_cordoned_log_dirs(image) =>
+        {
             let message = "cordoned.log.dirs requires metadata.version 4.3-IV0 or later";
             return Err(TopicError::new(ErrorCode::InvalidConfig, message));
         }
-        Target::Broker(scope) => {
+        ConfigTarget::Broker(scope) => {
             let cluster = image.configs.default_broker();
             (ErrorCode::InvalidRequest, validate_broker_configs(config, &*cluster, current, changed, *scope))
         }
@@ -269,7 +280,7 @@ fn check_subscription(configs: &BTreeMap<Str, Str>) -> Result<(), TopicError> {
     })
 }
 
-fn knows_cordons(image: &MetadataImage) -> bool {
+fn supports_cordoned_log_dirs(image: &MetadataImage) -> bool {
     image.metadata_version().is_some_and(MetadataVersion::has_cordoned_log_dirs)
 }
 

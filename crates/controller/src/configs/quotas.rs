@@ -15,7 +15,7 @@ use crate::{Decision, TopicError};
 /// The user and client ID quotas that are measured in bytes per second.
 const BYTE_RATES: [&str; 2] = ["producer_byte_rate", "consumer_byte_rate"];
 /// The user and client ID quotas that allow fractional values.
-const OTHERS: [&str; 2] = ["request_percentage", "controller_mutation_rate"];
+const FRACTIONAL_QUOTAS: [&str; 2] = ["request_percentage", "controller_mutation_rate"];
 /// The only quota for IP addresses.
 const CONNECTION_RATE: &str = "connection_creation_rate";
 /// The tolerance when checking that a value is an integer.
@@ -40,14 +40,14 @@ pub(crate) fn alter_client_quotas(
                 ErrorCode::InvalidRequest,
                 "a quota entity must not appear more than once in a request",
             );
-            *first = entry(requested, Some(&duplicate));
+            *first = response_entry(requested, Some(&duplicate));
             continue;
         }
 
         let outcome =
             check_entity(&entity, unknown_hosts).and_then(|is_ip| alter(image, requested, &entity, is_ip));
         let error = outcome.map(|changes| records.extend(changes)).err();
-        entries.push(entry(requested, error.as_ref()));
+        entries.push(response_entry(requested, error.as_ref()));
     }
 
     if request.validate_only {
@@ -57,12 +57,12 @@ pub(crate) fn alter_client_quotas(
 }
 
 /// Builds a response that fails every entity with `error`.
-pub fn refuse_all(request: &AlterClientQuotasRequest, error: &TopicError) -> AlterClientQuotasResponse {
-    let entries = request.entries.iter().map(|requested| entry(requested, Some(error))).collect();
+pub fn error_response(request: &AlterClientQuotasRequest, error: &TopicError) -> AlterClientQuotasResponse {
+    let entries = request.entries.iter().map(|requested| response_entry(requested, Some(error))).collect();
     AlterClientQuotasResponse { entries, ..Default::default() }
 }
 
-fn entry(requested: &RequestEntry, error: Option<&TopicError>) -> EntryData {
+fn response_entry(requested: &RequestEntry, error: Option<&TopicError>) -> EntryData {
     let part = |(entity_type, entity_name): (Str, Option<Str>)| EntityData {
         entity_type,
         entity_name,
@@ -71,7 +71,7 @@ fn entry(requested: &RequestEntry, error: Option<&TopicError>) -> EntryData {
     EntryData {
         error_code: error.map_or(ErrorCode::None, |error| error.code).code(),
         error_message: error.map(|error| error.message.clone()),
-        entity: echoed(requested).into_iter().map(part).collect(),
+        entity: response_entity(requested).into_iter().map(part).collect(),
         ..Default::default()
     }
 }
@@ -83,7 +83,7 @@ fn entity(requested: &RequestEntry) -> QuotaEntity {
 }
 
 /// The entity in Kafka's response order, with `ip` last.
-fn echoed(requested: &RequestEntry) -> QuotaEntity {
+fn response_entity(requested: &RequestEntry) -> QuotaEntity {
     let mut parts = entity(requested);
     parts.sort_by_key(|(kind, _)| &**kind == "ip");
     parts
@@ -162,8 +162,11 @@ fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<b
 fn check_value(op: &OpData, is_ip: bool) -> Result<(), TopicError> {
     let key = &*op.key;
     let value = op.value;
-    let known =
-        if is_ip { key == CONNECTION_RATE } else { BYTE_RATES.contains(&key) || OTHERS.contains(&key) };
+    let known = if is_ip {
+        key == CONNECTION_RATE
+    } else {
+        BYTE_RATES.contains(&key) || FRACTIONAL_QUOTAS.contains(&key)
+    };
     if !known {
         return invalid(format!("Invalid configuration key {key}"));
     }
@@ -174,7 +177,7 @@ fn check_value(op: &OpData, is_ip: bool) -> Result<(), TopicError> {
     if value <= 0.0 {
         return invalid(format!("Quota {key} must be greater than 0"));
     }
-    if OTHERS.contains(&key) {
+    if FRACTIONAL_QUOTAS.contains(&key) {
         return Ok(());
     }
 

@@ -17,7 +17,7 @@ use ottla_wire::messages::{
 use super::ControllerHandle;
 use crate::brokers::{heartbeat, producer_ids, registration};
 use crate::partitions::{alter_partition, directories, elections, reassignment};
-use crate::permits::Verdict;
+use crate::permits::PermitDecision;
 use crate::quorum::controller_registration;
 use crate::state::Controller;
 use crate::{ControllerError, ProducerIdBlock};
@@ -29,7 +29,7 @@ impl ControllerHandle {
         request: BrokerRegistrationRequest,
         version: i16,
     ) -> BrokerRegistrationResponse {
-        let result = self.ask(move |task| task.register(&request, version)).await;
+        let result = self.submit(move |task| task.register(&request, version)).await;
         match result {
             Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
             Err(error) => BrokerRegistrationResponse {
@@ -47,12 +47,12 @@ impl ControllerHandle {
         mut request: BrokerHeartbeatRequest,
         arrived_ms: i64,
     ) -> BrokerHeartbeatResponse {
-        let result = self.ask(move |task| {
+        let result = self.submit(move |task| {
             let can_wait = request.want_shut_down && !request.want_fence;
             request.want_shut_down &=
-                !(can_wait && task.is_held_back(request.broker_id, request.broker_epoch));
+                !(can_wait && task.must_delay_shutdown(request.broker_id, request.broker_epoch));
 
-            let response = task.carry_out(|view, brokers, next_offset| {
+            let response = task.decide_and_write(|view, brokers, next_offset| {
                 heartbeat::heartbeat(view, brokers, &request, next_offset, arrived_ms)
             })?;
 
@@ -61,7 +61,7 @@ impl ControllerHandle {
             }
             Ok(response)
         });
-        result.await.unwrap_or_else(|error| heartbeat::refuse(error.code()))
+        result.await.unwrap_or_else(|error| heartbeat::error_response(error.code()))
     }
 
     /// Handles ControllerRegistration.
@@ -69,7 +69,7 @@ impl ControllerHandle {
         &self,
         request: ControllerRegistrationRequest,
     ) -> ControllerRegistrationResponse {
-        let result = self.ask(move |task| {
+        let result = self.submit(move |task| {
             let decision = controller_registration::register(task.image(), &request)?;
             Ok(task.write(decision)?)
         });
@@ -86,8 +86,8 @@ impl ControllerHandle {
 
     /// Handles UnregisterBroker.
     pub async fn unregister_broker(&self, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
-        let result = self.ask(move |task| {
-            task.carry_out(|view, brokers, _| {
+        let result = self.submit(move |task| {
+            task.decide_and_write(|view, brokers, _| {
                 registration::unregister_broker(view, brokers, request.broker_id)
             })
         });
@@ -107,16 +107,18 @@ impl ControllerHandle {
     pub async fn elect_leaders(&self, request: ElectLeadersRequest) -> ElectLeadersResponse {
         let request = Arc::new(request);
         let job_request = Arc::clone(&request);
-        let delay = self.ask(move |task| task.look(|view| elections::patience(view, &job_request))).await;
+        let delay =
+            self.submit(move |task| task.query(|view| elections::request_delay_ms(view, &job_request))).await;
         match delay.map(|ms| Duration::from_millis(ms.unsigned_abs())) {
             Ok(Duration::ZERO) => {}
             Ok(delay) => tokio::time::sleep(delay).await,
-            Err(error) => return elections::refuse(error.code()),
+            Err(error) => return elections::error_response(error.code()),
         }
 
-        let result =
-            self.ask(move |task| task.carry_out(|view, _, _| Ok(elections::elect_leaders(view, &request))));
-        result.await.unwrap_or_else(|error| elections::refuse(error.code()))
+        let result = self.submit(move |task| {
+            task.decide_and_write(|view, _, _| Ok(elections::elect_leaders(view, &request)))
+        });
+        result.await.unwrap_or_else(|error| elections::error_response(error.code()))
     }
 
     /// Requests permission to restart `node` now, with at most `max_concurrent` nodes down at once. See
@@ -124,21 +126,21 @@ impl ControllerHandle {
     ///
     /// # Errors
     /// The controller has stopped, or is not the active one.
-    pub async fn ask_restart_permit(
+    pub async fn request_restart_permit(
         &self,
         node: i32,
         max_concurrent: usize,
-    ) -> Result<Verdict, ControllerError> {
-        self.ask(move |task| Ok(task.ask_permit(node, max_concurrent))).await
+    ) -> Result<PermitDecision, ControllerError> {
+        self.submit(move |task| Ok(task.request_permit(node, max_concurrent))).await
     }
 
     /// Releases the permit of a node whose restart was canceled.
     ///
     /// # Errors
     /// As for [`ControllerHandle::request_restart_permit`].
-    pub async fn return_restart_permit(&self, node: i32) -> Result<(), ControllerError> {
-        self.ask(move |task| {
-            task.permits.give_back(node);
+    pub async fn release_restart_permit(&self, node: i32) -> Result<(), ControllerError> {
+        self.submit(move |task| {
+            task.permits.release(node);
             Ok(())
         })
         .await
@@ -150,13 +152,18 @@ impl ControllerHandle {
     ///
     /// # Errors
     /// The broker is not registered with this epoch, or the controller cannot write.
-    pub async fn broker_gone(&self, id: i32, epoch: i64, since_ms: i64) -> Result<bool, ControllerError> {
-        self.ask(move |task| {
-            if task.brokers.was_heard(id, epoch, since_ms) {
+    pub async fn fence_dead_broker(
+        &self,
+        id: i32,
+        epoch: i64,
+        since_ms: i64,
+    ) -> Result<bool, ControllerError> {
+        self.submit(move |task| {
+            if task.brokers.had_contact_since(id, epoch, since_ms) {
                 return Ok(false);
             }
 
-            task.carry_out(|view, brokers, _| {
+            task.decide_and_write(|view, brokers, _| {
                 let decision = registration::fence_broker(view, id, epoch)?;
                 brokers.end(id);
                 Ok(decision)
@@ -168,22 +175,22 @@ impl ControllerHandle {
 
     /// Whether the node has fetched metadata since this controller became active.
     pub async fn is_followed_by(&self, node: i32) -> bool {
-        self.ask(move |task| Ok(task.is_followed_by(node))).await.unwrap_or(false)
+        self.submit(move |task| Ok(task.is_followed_by(node))).await.unwrap_or(false)
     }
 
     /// The previous quorum leader, if this node's connection to it closed before the election.
     pub(crate) async fn take_disconnected_leader(&self) -> Option<i32> {
-        self.ask(|task| Ok(task.leader_connection.take_closed())).await.ok().flatten()
+        self.submit(|task| Ok(task.leader_connection.take_closed())).await.ok().flatten()
     }
 
     /// Handles AllocateProducerIds.
-    pub async fn allocate_producer_ids_for(
+    pub async fn allocate_producer_ids(
         &self,
         request: AllocateProducerIdsRequest,
     ) -> AllocateProducerIdsResponse {
         let id = request.broker_id;
         let epoch = request.broker_epoch;
-        producer_ids::response(self.ask(move |task| task.allocate_producer_ids(id, epoch)).await)
+        producer_ids::response(self.submit(move |task| task.allocate_producer_ids(id, epoch)).await)
     }
 
     /// Handles an AlterPartition request with the API version `version`.
@@ -192,10 +199,10 @@ impl ControllerHandle {
         request: AlterPartitionRequest,
         version: i16,
     ) -> AlterPartitionResponse {
-        let result = self.ask(move |task| {
-            task.carry_out(|view, _, _| alter_partition::alter_partition(view, &request, version))
+        let result = self.submit(move |task| {
+            task.decide_and_write(|view, _, _| alter_partition::alter_partition(view, &request, version))
         });
-        result.await.unwrap_or_else(|error| alter_partition::refuse(error.code()))
+        result.await.unwrap_or_else(|error| alter_partition::error_response(error.code()))
     }
 
     /// Handles AlterPartitionReassignments.
@@ -208,7 +215,7 @@ impl ControllerHandle {
                 controller.decide(|view, _, _| Ok(reassignment::alter_reassignments(view, request)))?;
             Ok(controller.write(decision)?)
         };
-        self.decide(request, reassignment::refuse_alter, job).await
+        self.decide(request, reassignment::error_response, job).await
     }
 
     /// Handles ListPartitionReassignments, using the latest committed image.
@@ -224,9 +231,10 @@ impl ControllerHandle {
         &self,
         request: AssignReplicasToDirsRequest,
     ) -> AssignReplicasToDirsResponse {
-        let result =
-            self.ask(move |task| task.carry_out(|view, _, _| directories::assign_replicas(view, &request)));
-        result.await.unwrap_or_else(|error| directories::refuse(error.code()))
+        let result = self.submit(move |task| {
+            task.decide_and_write(|view, _, _| directories::assign_replicas(view, &request))
+        });
+        result.await.unwrap_or_else(|error| directories::error_response(error.code()))
     }
 }
 
@@ -242,7 +250,7 @@ impl Controller {
         version: i16,
     ) -> Result<i64, ControllerError> {
         let now = self.now.monotonic;
-        self.carry_out(|view, brokers, next_offset| {
+        self.decide_and_write(|view, brokers, next_offset| {
             registration::register_broker(view, brokers, request, version, next_offset, now)
         })
     }

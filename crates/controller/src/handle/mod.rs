@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Instant;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use ottla_client::Options;
+use ottla_client::ConnectionOptions;
 use ottla_common::random_uuid;
 use ottla_log::disk::Disk;
 use ottla_quorum::image::SecurityImage;
@@ -34,9 +34,9 @@ use crate::mutation_quota::{MutationLimit, QuotaExceeded};
 use crate::network::Network;
 use crate::quorum::describe;
 use crate::settings::ControllerSettings;
-use crate::state::{Answer, Controller};
-use crate::task::{Leadership, Message, Publisher, Task, now};
-use crate::topics::{self, Context};
+use crate::state::{CommitCallback, Controller};
+use crate::task::{ControllerTask, Leadership, Message, Publisher, now};
+use crate::topics::{self, CreateTopicsContext};
 use crate::{ControllerError, TopicError, configs, features};
 
 /// A handle to this node's controller. Cheap to clone.
@@ -51,7 +51,7 @@ pub struct ControllerHandle {
 }
 
 /// The size limit for quorum responses. It must fit a chunk of the log or of a snapshot.
-const LONGEST_ANSWER: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 impl ControllerHandle {
     /// Opens the metadata log, joins the quorum, and starts the controller's thread. If this node is the only
@@ -66,22 +66,22 @@ impl ControllerHandle {
         disk_reserve: DiskReserve,
         runtime: Handle,
     ) -> Result<Self, QuorumError> {
-        let options = Options {
+        let options = ConnectionOptions {
             client_id: Str::from(format!("raft-client-{}", settings.config.node_id)),
             deadline: settings.config.quorum.request_timeout,
-            longest_answer: LONGEST_ANSWER,
+            max_response_bytes: MAX_RESPONSE_BYTES,
             security: settings.links.to_controllers(),
         };
         let config = QuorumConfig { disk_reserve, ..settings.quorum() };
         let quorum = Quorum::open(config, disk, now())?;
 
-        let (mut handle, publisher, messages) = Self::wired(settings.identity.cluster_id.clone());
+        let (mut handle, publisher, messages) = Self::with_channels(settings.identity.cluster_id.clone());
         handle.stale_security.store(Some(Arc::clone(&quorum.local_image().security)));
         handle.links = settings.links.clone();
 
         let controller = Controller::new(quorum, settings, now())?;
         let network = Network::new(runtime, options, handle.jobs.clone());
-        let task = Task::begin(controller, publisher, network);
+        let task = ControllerTask::start(controller, publisher, network);
         thread::Builder::new()
             .name("controller".to_owned())
             .spawn(move || task.run(&messages))
@@ -92,11 +92,11 @@ impl ControllerHandle {
     /// A handle without a controller behind it.
     #[cfg(feature = "testing")]
     pub fn detached() -> Self {
-        Self::wired("cluster".into()).0
+        Self::with_channels("cluster".into()).0
     }
 
     /// Creates a handle, along with the controller thread's ends of its channels.
-    pub(super) fn wired(cluster_id: Str) -> (Self, Publisher, Receiver<Message>) {
+    pub(super) fn with_channels(cluster_id: Str) -> (Self, Publisher, Receiver<Message>) {
         let empty = Arc::new(MetadataImage::empty(cluster_id));
         let current = Arc::new(ArcSwap::new(Arc::clone(&empty)));
         let (sender, changes) = watch::channel(empty);
@@ -119,7 +119,7 @@ impl ControllerHandle {
 
     /// Sends a message to the controller.
     #[cfg(feature = "testing")]
-    pub(super) fn tell(&self, message: Message) {
+    pub(super) fn send(&self, message: Message) {
         drop(self.jobs.send(message));
     }
 
@@ -167,7 +167,7 @@ impl ControllerHandle {
     /// The controller has stopped.
     pub async fn quorum_request(&self, request: QuorumRequest) -> Result<QuorumResponse, ControllerError> {
         let (sender, receiver) = oneshot::channel();
-        self.jobs.send(Message::Asked(request, sender)).map_err(|_| ControllerError::Stopped)?;
+        self.jobs.send(Message::Request(request, sender)).map_err(|_| ControllerError::Stopped)?;
         receiver.await.map_err(|_| ControllerError::Stopped)
     }
 
@@ -185,11 +185,11 @@ impl ControllerHandle {
         quota: impl MutationLimit,
     ) -> CreateTopicsResponse {
         if request.timeout_ms <= 0 {
-            return topics::create_topics_error(&request, &TopicError::out_of_time());
+            return topics::create_topics_error(&request, &TopicError::timed_out());
         }
 
         let job = move |controller: &mut Controller, request: &CreateTopicsRequest| {
-            let mut context = Context {
+            let mut context = CreateTopicsContext {
                 config: &controller.settings.config,
                 fresh_id: &mut fresh_id,
                 charge: &mut |partitions| charge(&quota, partitions),
@@ -207,7 +207,7 @@ impl ControllerHandle {
         quota: impl MutationLimit,
     ) -> DeleteTopicsResponse {
         if request.timeout_ms <= 0 {
-            return topics::delete_topics_error(&request, &TopicError::out_of_time());
+            return topics::delete_topics_error(&request, &TopicError::timed_out());
         }
 
         let job = move |controller: &mut Controller, request: &DeleteTopicsRequest| {
@@ -244,7 +244,7 @@ impl ControllerHandle {
                 configs::incremental_alter_configs(controller.image(), request, &controller.settings.config);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, configs::refuse_all, job).await
+        self.decide(request, configs::error_response, job).await
     }
 
     /// Handles AlterConfigs.
@@ -254,7 +254,7 @@ impl ControllerHandle {
                 legacy_alter::alter_configs(controller.image(), request, &controller.settings.config);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, legacy_alter::refuse_all, job).await
+        self.decide(request, legacy_alter::error_response, job).await
     }
 
     /// Handles AlterClientQuotas. `unknown_hosts` are the request's host names that did not resolve.
@@ -267,7 +267,7 @@ impl ControllerHandle {
             let decision = quotas::alter_client_quotas(controller.image(), request, &unknown_hosts);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, quotas::refuse_all, job).await
+        self.decide(request, quotas::error_response, job).await
     }
 
     /// Handles an UpdateFeatures request with the API version `version`.
@@ -276,15 +276,15 @@ impl ControllerHandle {
         request: UpdateFeaturesRequest,
         version: i16,
     ) -> UpdateFeaturesResponse {
-        let result = self.ask(move |task| task.update_features(&request, version)).await;
-        result.unwrap_or_else(|error| features::refuse(&refusal(&error)))
+        let result = self.submit(move |task| task.update_features(&request, version)).await;
+        result.unwrap_or_else(|error| features::error_response(&to_topic_error(&error)))
     }
 
     /// Handles DescribeQuorum.
     pub async fn describe_quorum(&self, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
         match self.quorum_status().await {
             Ok(status) => describe::describe_quorum(&request, &status),
-            Err(error) => describe::refuse(error.code()),
+            Err(error) => describe::error_response(error.code()),
         }
     }
 
@@ -334,8 +334,8 @@ impl ControllerHandle {
     ) -> R {
         let request = Arc::new(request);
         let job_request = Arc::clone(&request);
-        let result = self.ask(move |controller| job(controller, &job_request)).await;
-        result.unwrap_or_else(|error| error_response(&request, &refusal(&error)))
+        let result = self.submit(move |controller| job(controller, &job_request)).await;
+        result.unwrap_or_else(|error| error_response(&request, &to_topic_error(&error)))
     }
 
     /// Runs a job on the active controller, and returns its result once all records written so far are
@@ -344,7 +344,7 @@ impl ControllerHandle {
     /// # Errors
     /// The job's own error is returned immediately. Also fails if this node is not the active controller, or
     /// loses that role before the commit.
-    pub(super) async fn ask<T: Send + 'static>(
+    pub(super) async fn submit<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Controller) -> Result<T, ControllerError> + Send + 'static,
     ) -> Result<T, ControllerError> {
@@ -355,7 +355,7 @@ impl ControllerHandle {
             {
                 Ok(result) => Some(Box::new(move |committed: Result<(), ControllerError>| {
                     let _ = sender.send(committed.map(|()| result));
-                }) as Answer),
+                }) as CommitCallback),
                 Err(error) => {
                     let _ = sender.send(Err(error));
                     None
@@ -393,6 +393,6 @@ fn charge(quota: &impl MutationLimit, partitions: usize) -> Result<(), TopicErro
     quota.charge(partitions, Instant::now()).map_err(throttled)
 }
 
-fn refusal(error: &ControllerError) -> TopicError {
+fn to_topic_error(error: &ControllerError) -> TopicError {
     TopicError::new(error.code(), error.to_string())
 }

@@ -3,12 +3,12 @@
 use ottla_quorum::{MetadataImage, MetadataRecord};
 
 /// Pending records, and the image with those records applied.
-pub(crate) struct Draft {
+pub(crate) struct MetadataDraft {
     image: MetadataImage,
     records: Vec<MetadataRecord>,
 }
 
-impl Draft {
+impl MetadataDraft {
     pub(crate) fn new(image: &MetadataImage) -> Self {
         Self { image: image.clone(), records: Vec::new() }
     }

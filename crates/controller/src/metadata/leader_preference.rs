@@ -12,45 +12,46 @@ use ottla_quorum::failed_leaders::ReturnedBrokers;
 
 /// The time within which all clients reconnect to a recovered broker: the maximum backoff plus connection
 /// setup.
-const FOUND_MS: i64 = 11_000;
+const RECONNECT_WINDOW_MS: i64 = 11_000;
 /// Uptimes that differ by no more than this count as equal, for example after a whole cluster starts.
-const ALIKE_MS: i64 = 1_000;
+const UPTIME_TOLERANCE_MS: i64 = 1_000;
 
 /// A snapshot of how long each broker has been up since it last recovered from a failure.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ServingTimes {
-    returned: ReturnedBrokers,
+pub(crate) struct BrokerUptimes {
+    recovered: ReturnedBrokers,
     /// The current time in ms since the Unix epoch, comparable with the metadata log's timestamps.
     now: i64,
 }
 
-impl ServingTimes {
+impl BrokerUptimes {
     /// `recovered` has the brokers' recovery times, taken from the metadata log.
     pub(crate) fn new(recovered: &ReturnedBrokers, now: i64) -> Self {
-        Self { returned: recovered.clone(), now }
+        Self { recovered: recovered.clone(), now }
     }
 
     /// The first of `brokers` whose uptime is within the tolerance of the longest one.
-    pub(crate) fn first_found(&self, brokers: impl Iterator<Item = i32> + Clone) -> Option<i32> {
-        let longest = brokers.clone().map(|id| self.served(id)).max()?;
-        brokers.into_iter().find(|id| self.served(*id) + ALIKE_MS >= longest)
+    pub(crate) fn longest_running(&self, brokers: impl Iterator<Item = i32> + Clone) -> Option<i32> {
+        let longest = brokers.clone().map(|id| self.uptime_ms(id)).max()?;
+        brokers.into_iter().find(|id| self.uptime_ms(*id) + UPTIME_TOLERANCE_MS >= longest)
     }
 
     /// How long to wait before moving leadership from `leader` to `id`, so that clients can reconnect to
     /// `id`.
-    pub(crate) fn still_sought(&self, id: i32, leader: i32) -> i64 {
-        let uptime = self.served(id);
-        if uptime + ALIKE_MS >= self.served(leader) { 0 } else { FOUND_MS - uptime }
+    pub(crate) fn transfer_delay_ms(&self, id: i32, leader: i32) -> i64 {
+        let uptime = self.uptime_ms(id);
+        if uptime + UPTIME_TOLERANCE_MS >= self.uptime_ms(leader) { 0 } else { RECONNECT_WINDOW_MS - uptime }
     }
 
     /// The time left until all clients should have reconnected to the broker.
-    pub(crate) fn until_found(&self, id: i32) -> i64 {
-        FOUND_MS - self.served(id)
+    pub(crate) fn reconnect_remaining_ms(&self, id: i32) -> i64 {
+        RECONNECT_WINDOW_MS - self.uptime_ms(id)
     }
 
     /// The broker's uptime, capped at `RECONNECT_WINDOW_MS`.
-    fn served(&self, id: i32) -> i64 {
-        let since = self.returned.since(id);
-        since.map_or(FOUND_MS, |since| self.now.saturating_sub(since).clamp(0, FOUND_MS))
+    fn uptime_ms(&self, id: i32) -> i64 {
+        let since = self.recovered.since(id);
+        since
+            .map_or(RECONNECT_WINDOW_MS, |since| self.now.saturating_sub(since).clamp(0, RECONNECT_WINDOW_MS))
     }
 }

@@ -12,7 +12,7 @@ use ottla_wire::records::metadata::PartitionChangeRecord;
 use ottla_wire::{ErrorCode, Uuid};
 
 use super::change::{Election, PartitionChange};
-use crate::metadata::view::View;
+use crate::metadata::view::MetadataView;
 use crate::{ControllerError, Decision};
 
 /// The first version that has the broker epochs of the ISR's members.
@@ -25,11 +25,11 @@ const UNKNOWN_EPOCH: i64 = -1;
 /// # Errors
 /// `STALE_BROKER_EPOCH`: the leader is not registered with this epoch.
 pub(crate) fn alter_partition(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     request: &AlterPartitionRequest,
     version: i16,
 ) -> Result<Decision<AlterPartitionResponse>, ControllerError> {
-    view.broker_at(request.broker_id, request.broker_epoch)?;
+    view.broker_with_epoch(request.broker_id, request.broker_epoch)?;
 
     let mut records = Vec::new();
     let mut changed: BTreeSet<(Uuid, i32)> = BTreeSet::new();
@@ -55,7 +55,7 @@ pub(crate) fn alter_partition(
                     records.extend(decision.records);
                     decision.response
                 }
-                Err(code) => refused(partition.partition_index, code),
+                Err(code) => partition_error(partition.partition_index, code),
             });
         }
         topics.push(TopicData { topic_id: requested.topic_id, partitions, ..Default::default() });
@@ -64,12 +64,12 @@ pub(crate) fn alter_partition(
     Ok(Decision { records, response: AlterPartitionResponse { topics, ..Default::default() } })
 }
 
-pub(crate) fn refuse(code: ErrorCode) -> AlterPartitionResponse {
+pub(crate) fn error_response(code: ErrorCode) -> AlterPartitionResponse {
     AlterPartitionResponse { error_code: code.code(), ..Default::default() }
 }
 
 fn alter(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     topic: &TopicImage,
     sender_id: i32,
     requested: &RequestPartition,
@@ -78,28 +78,28 @@ fn alter(
     let index = requested.partition_index;
     let partition = topic.partitions.get(&index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     check_epochs(partition, sender_id, requested)?;
-    let isr = wanted_isr(requested, version);
+    let isr = requested_isr(requested, version);
     let recovery_state = check_isr(partition, &isr, requested)?;
     if !isr.iter().all(|member| is_eligible(view, member)) {
-        return Ok(refuse_ineligible(topic, index, partition, &isr));
+        return Ok(reject_ineligible(topic, index, partition, &isr));
     }
 
-    let config = view.rules(topic);
-    let record = PartitionChange::of(view, topic, index, partition, config)
-        .election(Election::allowed(config))
+    let config = view.election_config(topic);
+    let record = PartitionChange::new(view, topic, index, partition, config)
+        .election(Election::for_config(config))
         .isr(isr.iter().map(|member| member.broker_id).collect())
         .recovery_state(recovery_state)
-        .record();
-    let Some(record) = record else { return Ok(Decision::answer(response(index, partition))) };
+        .build();
+    let Some(record) = record else { return Ok(Decision::without_records(response(index, partition))) };
 
     let leader = record.leader;
-    let after = partition.changed(&topic.name, &record).map_err(|_| ErrorCode::UnknownServerError)?;
+    let after = partition.with_change(&topic.name, &record).map_err(|_| ErrorCode::UnknownServerError)?;
     // The change may complete a reassignment and elect a new leader. The old leader must not continue with
     // the new epoch.
     let response = if leader == sender_id || leader == LEADER_UNCHANGED {
         response(index, &after)
     } else {
-        refused(index, ErrorCode::NewLeaderElected)
+        partition_error(index, ErrorCode::NewLeaderElected)
     };
     Ok(Decision { records: vec![MetadataRecord::PartitionChange(record)], response })
 }
@@ -107,7 +107,7 @@ fn alter(
 /// After this rejection, the leader commits records without the replica that it tried to add. A delayed
 /// duplicate of its request could still arrive once that replica is eligible again, so an empty change bumps
 /// the partition epoch to fence the duplicate.
-fn refuse_ineligible(
+fn reject_ineligible(
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
@@ -116,7 +116,7 @@ fn refuse_ineligible(
     let expands_isr = isr.iter().any(|member| !partition.isr.contains(&member.broker_id));
     let empty = PartitionChangeRecord { topic_id: topic.id, partition_id: index, ..Default::default() };
     let records = expands_isr.then_some(MetadataRecord::PartitionChange(empty)).into_iter().collect();
-    Decision { records, response: refused(index, ErrorCode::IneligibleReplica) }
+    Decision { records, response: partition_error(index, ErrorCode::IneligibleReplica) }
 }
 
 /// An epoch higher than ours was issued by a newer controller, so this one is no longer active.
@@ -140,7 +140,7 @@ fn check_epochs(
     }
 }
 
-fn wanted_isr(requested: &RequestPartition, version: i16) -> Vec<BrokerState> {
+fn requested_isr(requested: &RequestPartition, version: i16) -> Vec<BrokerState> {
     if version >= FIRST_WITH_EPOCHS {
         return requested.new_isr_with_epochs.clone();
     }
@@ -176,7 +176,7 @@ fn check_isr(
 }
 
 /// Whether the broker is active and its epoch matches the one that the leader sent, if any.
-fn is_eligible(view: &View<'_>, member: &BrokerState) -> bool {
+fn is_eligible(view: &MetadataView<'_>, member: &BrokerState) -> bool {
     view.image
         .active_broker(member.broker_id)
         .is_some_and(|broker| [UNKNOWN_EPOCH, broker.epoch].contains(&member.broker_epoch))
@@ -194,6 +194,6 @@ fn response(index: i32, partition: &PartitionImage) -> PartitionData {
     }
 }
 
-fn refused(index: i32, code: ErrorCode) -> PartitionData {
+fn partition_error(index: i32, code: ErrorCode) -> PartitionData {
     PartitionData { partition_index: index, error_code: code.code(), ..Default::default() }
 }

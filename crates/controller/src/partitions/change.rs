@@ -14,7 +14,7 @@ use ottla_quorum::image::{
 use ottla_wire::Uuid;
 use ottla_wire::records::metadata::PartitionChangeRecord;
 
-use crate::metadata::view::{Rules, View};
+use crate::metadata::view::{ElectionConfig, MetadataView};
 
 /// Which replicas may be elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,14 +29,14 @@ pub(crate) enum Election {
 
 impl Election {
     /// The election type that the topic's config allows when a partition loses its leader.
-    pub(crate) fn allowed(config: Rules) -> Self {
+    pub(crate) fn for_config(config: ElectionConfig) -> Self {
         if config.unclean { Self::Unclean } else { Self::Online }
     }
 }
 
 /// A builder for a `PartitionChangeRecord`.
 pub(crate) struct PartitionChange<'a> {
-    view: &'a View<'a>,
+    view: &'a MetadataView<'a>,
     topic_id: Uuid,
     index: i32,
     partition: &'a PartitionImage,
@@ -51,18 +51,18 @@ pub(crate) struct PartitionChange<'a> {
     adding: Vec<i32>,
     elr: Vec<i32>,
     recovery_state: LeaderRecoveryState,
-    moved: Option<(i32, Uuid)>,
-    found: Option<i32>,
+    directory_change: Option<(i32, Uuid)>,
+    online_replica: Option<i32>,
 }
 
 impl<'a> PartitionChange<'a> {
     /// Starts from the partition's current state. That state alone may produce a change, such as an election.
-    pub(crate) fn of(
-        view: &'a View<'a>,
+    pub(crate) fn new(
+        view: &'a MetadataView<'a>,
         topic: &TopicImage,
         index: i32,
         partition: &'a PartitionImage,
-        config: Rules,
+        config: ElectionConfig,
     ) -> Self {
         Self {
             view,
@@ -80,8 +80,8 @@ impl<'a> PartitionChange<'a> {
             adding: partition.adding_replicas.clone(),
             elr: partition.elr.clone(),
             recovery_state: partition.leader_recovery_state,
-            moved: None,
-            found: None,
+            directory_change: None,
+            online_replica: None,
         }
     }
 
@@ -129,32 +129,32 @@ impl<'a> PartitionChange<'a> {
 
     /// Assigns the broker's replica to a log directory.
     pub(crate) fn directory(mut self, broker: i32, directory: Uuid) -> Self {
-        self.moved = Some((broker, directory));
+        self.directory_change = Some((broker, directory));
         self
     }
 
     /// Like [`Self::directory`], for a directory that is online. The replica can be elected immediately,
     /// whereas Kafka would leave the partition leaderless until the next event.
-    pub(crate) fn found_in(mut self, broker: i32, directory: Uuid) -> Self {
-        self.found = Some(broker);
+    pub(crate) fn online_directory(mut self, broker: i32, directory: Uuid) -> Self {
+        self.online_replica = Some(broker);
         self.directory(broker, directory)
     }
 
     /// Builds the record, or returns `None` if nothing changes.
-    pub(crate) fn record(mut self) -> Option<PartitionChangeRecord> {
+    pub(crate) fn build(mut self) -> Option<PartitionChangeRecord> {
         let unchanged =
             PartitionChangeRecord { topic_id: self.topic_id, partition_id: self.index, ..Default::default() };
         let mut record = unchanged.clone();
 
         self.complete_reassignment();
-        self.keep_eligible();
+        self.update_elr();
         self.elect(&mut record);
-        self.new_epoch_for_fewer_replicas(&mut record);
+        self.bump_epoch_if_replicas_removed(&mut record);
 
-        self.note_elr(&mut record);
-        self.note_isr(&mut record);
-        self.note_last_known_leader(&mut record);
-        self.note_assignment(&mut record);
+        self.write_elr(&mut record);
+        self.write_isr(&mut record);
+        self.write_last_known_leader(&mut record);
+        self.write_assignment(&mut record);
         if self.recovery_state != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery_state.value();
         }
@@ -190,8 +190,8 @@ impl<'a> PartitionChange<'a> {
     /// A replica that leaves an ISR below `min.insync.replicas` still has all acknowledged records, so it
     /// joins the ELR. Unlike in Kafka, a replica that is removed from the assignment does not, because it may
     /// be added again later with an empty log.
-    fn keep_eligible(&mut self) {
-        if !self.view.keeps_elr() {
+    fn update_elr(&mut self) {
+        if !self.view.is_elr_enabled() {
             return;
         }
         if self.isr.len() >= effective_min_isr(self.min_isr, &self.replicas) {
@@ -209,7 +209,7 @@ impl<'a> PartitionChange<'a> {
     }
 
     fn elect(&mut self, record: &mut PartitionChangeRecord) {
-        let (leader, unclean) = self.elected();
+        let (leader, unclean) = self.choose_leader();
         if leader == self.partition.leader {
             return;
         }
@@ -228,10 +228,10 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// The leader to elect, and whether it may lack acknowledged records.
-    fn elected(&self) -> (i32, bool) {
+    fn choose_leader(&self) -> (i32, bool) {
         let may_lead = |id: &i32| self.is_eligible(*id) && self.is_acceptable(*id);
         let current = Some(self.partition.leader).filter(may_lead);
-        let any = || self.view.service.first_found(self.replicas.iter().copied().filter(may_lead));
+        let any = || self.view.uptimes.longest_running(self.replicas.iter().copied().filter(may_lead));
         let preferred = || self.replicas.first().copied().filter(may_lead);
         let clean = match self.election {
             Election::Preferred => preferred().or(current).or_else(any),
@@ -242,7 +242,8 @@ impl<'a> PartitionChange<'a> {
         }
 
         let is_available = |id: &i32| self.is_acceptable(*id);
-        let any_live = || self.view.service.first_found(self.replicas.iter().copied().filter(is_available));
+        let any_live =
+            || self.view.uptimes.longest_running(self.replicas.iter().copied().filter(is_available));
         let unclean = || if self.election == Election::Unclean { any_live() } else { None };
         match self.last_known_leader().or_else(unclean) {
             Some(leader) => (leader, true),
@@ -258,11 +259,13 @@ impl<'a> PartitionChange<'a> {
     fn is_acceptable(&self, id: i32) -> bool {
         let is_active = self.joining == Some(id) || self.view.image.active_broker(id).is_some();
         let excluded = self.leaving == Some(id) || self.unclean_shutdown == Some(id);
-        is_active && !excluded && (self.found == Some(id) || self.view.has_log(id, self.partition))
+        is_active
+            && !excluded
+            && (self.online_replica == Some(id) || self.view.is_replica_online(id, self.partition))
     }
 
     fn last_known_leader(&self) -> Option<i32> {
-        let no_clean_candidate = self.view.keeps_elr() && self.isr.is_empty() && self.elr.is_empty();
+        let no_clean_candidate = self.view.is_elr_enabled() && self.isr.is_empty() && self.elr.is_empty();
         match self.partition.last_known_elr.as_slice() {
             [leader]
                 if no_clean_candidate && self.replicas.contains(leader) && self.is_acceptable(*leader) =>
@@ -274,16 +277,16 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Bumps the leader epoch when replicas are removed, so that they notice the removal.
-    fn new_epoch_for_fewer_replicas(&self, record: &mut PartitionChangeRecord) {
+    fn bump_epoch_if_replicas_removed(&self, record: &mut PartitionChangeRecord) {
         let removes_replicas = self.partition.replicas.iter().any(|id| !self.replicas.contains(id));
         if record.leader == LEADER_UNCHANGED && removes_replicas {
             record.leader = self.partition.leader;
         }
     }
 
-    fn note_elr(&mut self, record: &mut PartitionChangeRecord) {
+    fn write_elr(&mut self, record: &mut PartitionChangeRecord) {
         let clean = record.isr.is_none();
-        if !clean || !self.view.keeps_elr() {
+        if !clean || !self.view.is_elr_enabled() {
             self.elr.clear();
         }
         if self.elr != self.partition.elr {
@@ -291,21 +294,24 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    fn note_isr(&self, record: &mut PartitionChangeRecord) {
-        let may_be_empty = self.view.keeps_elr();
+    fn write_isr(&self, record: &mut PartitionChangeRecord) {
+        let may_be_empty = self.view.is_elr_enabled();
         if record.isr.is_none() && (may_be_empty || !self.isr.is_empty()) && self.isr != self.partition.isr {
             record.isr = Some(self.isr.clone());
         }
 
         let shrinks =
             record.isr.as_ref().is_some_and(|isr| self.partition.isr.iter().any(|id| !isr.contains(id)));
-        if shrinks && record.leader == LEADER_UNCHANGED && !self.view.level().keeps_epoch_on_isr_shrink() {
+        if shrinks
+            && record.leader == LEADER_UNCHANGED
+            && !self.view.metadata_version().keeps_epoch_on_isr_shrink()
+        {
             record.leader = self.partition.leader;
         }
     }
 
-    fn note_last_known_leader(&self, record: &mut PartitionChangeRecord) {
-        if !self.view.keeps_elr() {
+    fn write_last_known_leader(&self, record: &mut PartitionChangeRecord) {
+        if !self.view.is_elr_enabled() {
             return;
         }
 
@@ -318,9 +324,9 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    fn note_assignment(&self, record: &mut PartitionChangeRecord) {
+    fn write_assignment(&self, record: &mut PartitionChangeRecord) {
         if !self.replicas.is_empty() {
-            if self.view.level().has_directory_assignment() {
+            if self.view.metadata_version().has_directory_assignment() {
                 let directories: Vec<Uuid> = self.replicas.iter().map(|id| self.directory_of(*id)).collect();
                 if directories != self.partition.directories {
                     record.directories = Some(directories);
@@ -340,7 +346,7 @@ impl<'a> PartitionChange<'a> {
     }
 
     fn directory_of(&self, broker: i32) -> Uuid {
-        match self.moved {
+        match self.directory_change {
             Some((moved, directory)) if moved == broker => directory,
             _ => self.partition.directory_of(broker).unwrap_or_else(|| self.view.default_directory(broker)),
         }

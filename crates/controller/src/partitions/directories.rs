@@ -9,8 +9,8 @@ use ottla_wire::messages::{
 use ottla_wire::{ErrorCode, Uuid};
 
 use super::change::{Election, PartitionChange};
-use crate::metadata::draft::Draft;
-use crate::metadata::view::View;
+use crate::metadata::draft::MetadataDraft;
+use crate::metadata::view::MetadataView;
 use crate::{ControllerError, Decision};
 
 /// Handles AssignReplicasToDirs, in which a broker reports the directories of its replicas. A replica in a
@@ -19,15 +19,15 @@ use crate::{ControllerError, Decision};
 /// # Errors
 /// `UNSUPPORTED_VERSION` if `metadata.version` is older than KIP-858. `STALE_BROKER_EPOCH`.
 pub(crate) fn assign_replicas(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     request: &AssignReplicasToDirsRequest,
 ) -> Result<Decision<AssignReplicasToDirsResponse>, ControllerError> {
-    if !view.level().has_directory_assignment() {
-        return Err(ControllerError::Refused(ErrorCode::UnsupportedVersion));
+    if !view.metadata_version().has_directory_assignment() {
+        return Err(ControllerError::Rejected(ErrorCode::UnsupportedVersion));
     }
-    let broker = view.broker_at(request.broker_id, request.broker_epoch)?;
+    let broker = view.broker_with_epoch(request.broker_id, request.broker_epoch)?;
 
-    let mut draft = Draft::new(view.image);
+    let mut draft = MetadataDraft::new(view.image);
     let mut directories = Vec::new();
     for directory in &request.directories {
         let topic = |topic: &assign_replicas_to_dirs_request::TopicData| {
@@ -49,31 +49,31 @@ pub(crate) fn assign_replicas(
     Ok(Decision { records: draft.into_records(), response })
 }
 
-pub(crate) fn refuse(code: ErrorCode) -> AssignReplicasToDirsResponse {
+pub(crate) fn error_response(code: ErrorCode) -> AssignReplicasToDirsResponse {
     AssignReplicasToDirsResponse { error_code: code.code(), ..Default::default() }
 }
 
 fn assign_replica(
-    view: &View<'_>,
-    draft: &mut Draft,
+    view: &MetadataView<'_>,
+    draft: &mut MetadataDraft,
     broker: &BrokerImage,
     (topic_id, index, directory): (Uuid, i32, Uuid),
 ) -> Result<(), ErrorCode> {
     let record = {
-        let view = view.over(draft.image());
+        let view = view.with_image(draft.image());
         let topic = view.image.topics.by_id(&topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         let partition = topic.partitions.get(&index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         if !partition.replicas.contains(&broker.id) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
 
-        let config = view.rules(topic);
-        let change = PartitionChange::of(&view, topic, index, partition, config);
-        if broker.has_online(directory) {
-            change.found_in(broker.id, directory).record()
+        let config = view.election_config(topic);
+        let change = PartitionChange::new(&view, topic, index, partition, config);
+        if broker.has_online_dir(directory) {
+            change.online_directory(broker.id, directory).build()
         } else {
             let moved = change.directory(broker.id, directory);
-            moved.election(Election::allowed(config)).leaving(broker.id).record()
+            moved.election(Election::for_config(config)).leaving(broker.id).build()
         }
     };
 

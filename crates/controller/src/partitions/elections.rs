@@ -11,26 +11,26 @@ use ottla_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::change::{Election, PartitionChange};
-use crate::metadata::view::View;
+use crate::metadata::view::MetadataView;
 use crate::{Decision, TopicError};
 
 /// The maximum number of elections in one request, as in Kafka.
 const MAX_ELECTIONS: usize = 10_000;
 /// The maximum number of elections in one run of a periodic task.
-pub(crate) const MAX_AT_ONCE: usize = 1000;
+pub(crate) const MAX_PERIODIC_ELECTIONS: usize = 1000;
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 /// Elects leaders for the partitions in the request, or for all that need it.
 pub(crate) fn elect_leaders(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     request: &ElectLeadersRequest,
 ) -> Decision<ElectLeadersResponse> {
     let election = match request.election_type {
         PREFERRED => Election::Preferred,
         UNCLEAN => Election::Unclean,
-        _ => return Decision::answer(refuse(ErrorCode::InvalidRequest)),
+        _ => return Decision::without_records(error_response(ErrorCode::InvalidRequest)),
     };
 
     let mut records = Vec::new();
@@ -53,7 +53,7 @@ pub(crate) fn elect_leaders(
             .collect(),
     };
     if records.len() > MAX_ELECTIONS {
-        return Decision::answer(refuse(ErrorCode::PolicyViolation));
+        return Decision::without_records(error_response(ErrorCode::PolicyViolation));
     }
 
     // A partition that is listed twice gets only one election.
@@ -67,31 +67,35 @@ pub(crate) fn elect_leaders(
     Decision { records, response }
 }
 
-pub(crate) fn refuse(code: ErrorCode) -> ElectLeadersResponse {
+pub(crate) fn error_response(code: ErrorCode) -> ElectLeadersResponse {
     ElectLeadersResponse { error_code: code.code(), ..Default::default() }
 }
 
 /// Moves leadership back to eligible preferred replicas that clients have had time to reconnect to. Changes
 /// at most `MAX_PERIODIC_ELECTIONS` partitions.
-pub(crate) fn rebalance(view: &View<'_>) -> Vec<MetadataRecord> {
-    let due = |_: &TopicImage, partition: &PartitionImage| still_sought(view, partition) == Some(0);
-    hold(view, Election::Preferred, due)
+pub(crate) fn rebalance(view: &MetadataView<'_>) -> Vec<MetadataRecord> {
+    let due =
+        |_: &TopicImage, partition: &PartitionImage| preferred_leader_delay_ms(view, partition) == Some(0);
+    elect_matching(view, Election::Preferred, due)
 }
 
 /// The time until the next preferred election that is waiting for clients to reconnect, if there is one.
-pub(crate) fn until_balanced(view: &View<'_>) -> Option<i64> {
+pub(crate) fn next_rebalance_delay_ms(view: &MetadataView<'_>) -> Option<i64> {
     let partitions = view.image.topics.iter().flat_map(|topic| topic.partitions.values());
-    partitions.filter_map(|partition| still_sought(view, partition)).filter(|wait| *wait > 0).min()
+    partitions
+        .filter_map(|partition| preferred_leader_delay_ms(view, partition))
+        .filter(|wait| *wait > 0)
+        .min()
 }
 
 /// How long to delay the request so that clients can reconnect to all the new leaders. Returns 0 if that
 /// would take more than half of the request's timeout.
-pub(crate) fn patience(view: &View<'_>, request: &ElectLeadersRequest) -> i64 {
+pub(crate) fn request_delay_ms(view: &MetadataView<'_>, request: &ElectLeadersRequest) -> i64 {
     if request.election_type != PREFERRED {
         return 0;
     }
 
-    let wait = |partition: &Arc<PartitionImage>| still_sought(view, partition).unwrap_or(0);
+    let wait = |partition: &Arc<PartitionImage>| preferred_leader_delay_ms(view, partition).unwrap_or(0);
     let longest = match &request.topic_partitions {
         None => view.image.topics.iter().flat_map(|topic| topic.partitions.values()).map(wait).max(),
         Some(topics) => topics
@@ -108,24 +112,24 @@ pub(crate) fn patience(view: &View<'_>, request: &ElectLeadersRequest) -> i64 {
 
 /// How long a preferred election must wait for clients to reconnect. `None` if the preferred replica already
 /// leads or is not active.
-fn still_sought(view: &View<'_>, partition: &PartitionImage) -> Option<i64> {
+fn preferred_leader_delay_ms(view: &MetadataView<'_>, partition: &PartitionImage) -> Option<i64> {
     let preferred = partition.preferred_leader().filter(|preferred| *preferred != partition.leader)?;
     view.image.active_broker(preferred)?;
     let has_leader = partition.leader != NO_LEADER;
-    Some(if has_leader { view.service.still_sought(preferred, partition.leader) } else { 0 })
+    Some(if has_leader { view.uptimes.transfer_delay_ms(preferred, partition.leader) } else { 0 })
 }
 
 /// Elects any live replica for leaderless partitions that have unclean elections enabled. Changes at most
 /// `MAX_PERIODIC_ELECTIONS` partitions.
-pub(crate) fn elect_uncleanly(view: &View<'_>) -> Vec<MetadataRecord> {
+pub(crate) fn elect_unclean_leaders(view: &MetadataView<'_>) -> Vec<MetadataRecord> {
     let leaderless = |topic: &TopicImage, partition: &PartitionImage| {
-        partition.leader == NO_LEADER && view.rules(topic).unclean
+        partition.leader == NO_LEADER && view.election_config(topic).unclean
     };
-    hold(view, Election::Unclean, leaderless)
+    elect_matching(view, Election::Unclean, leaderless)
 }
 
-fn hold(
-    view: &View<'_>,
+fn elect_matching(
+    view: &MetadataView<'_>,
     election: Election,
     needs_election: impl Fn(&TopicImage, &PartitionImage) -> bool,
 ) -> Vec<MetadataRecord> {
@@ -135,16 +139,16 @@ fn hold(
         });
     all.filter(|(topic, _, partition)| needs_election(topic, partition))
         .filter_map(|(topic, index, partition)| {
-            let change = PartitionChange::of(view, topic, index, partition, view.rules(topic));
-            change.election(election).record()
+            let change = PartitionChange::new(view, topic, index, partition, view.election_config(topic));
+            change.election(election).build()
         })
         .map(MetadataRecord::PartitionChange)
-        .take(MAX_AT_ONCE)
+        .take(MAX_PERIODIC_ELECTIONS)
         .collect()
 }
 
 fn elect_all(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     election: Election,
     records: &mut Vec<MetadataRecord>,
 ) -> Vec<ReplicaElectionResult> {
@@ -170,7 +174,12 @@ fn elect_all(
     results
 }
 
-fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result<MetadataRecord, TopicError> {
+fn elect(
+    view: &MetadataView<'_>,
+    topic: &str,
+    index: i32,
+    election: Election,
+) -> Result<MetadataRecord, TopicError> {
     let error = |code: ErrorCode| TopicError::from(code);
     let unknown = |message: String| TopicError::new(ErrorCode::UnknownTopicOrPartition, message);
     let topic_image =
@@ -189,7 +198,7 @@ fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result
     }
 
     if let Some(wait) =
-        still_sought(view, partition).filter(|wait| *wait > 0 && election == Election::Preferred)
+        preferred_leader_delay_ms(view, partition).filter(|wait| *wait > 0 && election == Election::Preferred)
     {
         let reason = format!(
             "The preferred leader has just restarted and clients may not have reconnected yet. Retry in {wait} ms."
@@ -197,12 +206,12 @@ fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result
         return Err(TopicError::new(ErrorCode::PreferredLeaderNotAvailable, reason));
     }
 
-    let change = PartitionChange::of(view, topic_image, index, partition, view.rules(topic_image));
+    let change = PartitionChange::new(view, topic_image, index, partition, view.election_config(topic_image));
     let unavailable = match election {
         Election::Preferred => ErrorCode::PreferredLeaderNotAvailable,
         _ => ErrorCode::EligibleLeadersNotAvailable,
     };
-    let record = change.election(election).record().ok_or_else(|| error(unavailable))?;
+    let record = change.election(election).build().ok_or_else(|| error(unavailable))?;
     Ok(MetadataRecord::PartitionChange(record))
 }
 

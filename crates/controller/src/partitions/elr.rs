@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{Config, Nothing, topic_value};
+use ottla_config::{Config, NoConfigs, topic_value};
 use ottla_quorum::image::{
     ConfigResource, MetadataImage, PartitionImage, TopicImage, effective_min_isr, resource_type,
 };
@@ -13,17 +13,20 @@ use ottla_wire::records::metadata::{ClearElrRecord, ConfigRecord, PartitionChang
 use ottla_wire::{ErrorCode, Str};
 
 use crate::TopicError;
-use crate::metadata::view::View;
+use crate::metadata::view::MetadataView;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-fn is_kept(image: &MetadataImage) -> bool {
+fn is_enabled(image: &MetadataImage) -> bool {
     image.features.level(features::ELIGIBLE_LEADER_REPLICAS) > 0
 }
 
 /// While ELR is enabled, rejects changing a per-broker value or deleting the cluster-wide default.
-pub(crate) fn check(image: &MetadataImage, changes: &[MetadataRecord]) -> Result<(), TopicError> {
-    if !is_kept(image) {
+pub(crate) fn check_config_changes(
+    image: &MetadataImage,
+    changes: &[MetadataRecord],
+) -> Result<(), TopicError> {
+    if !is_enabled(image) {
         return Ok(());
     }
 
@@ -41,12 +44,12 @@ pub(crate) fn check(image: &MetadataImage, changes: &[MetadataRecord]) -> Result
 
 /// The records that clear the ELRs affected by `changes`, followed by records that restore the replicas that
 /// are still eligible under the new value.
-pub(crate) fn cleared(
+pub(crate) fn clear_records(
     image: &MetadataImage,
     changes: &[MetadataRecord],
     config: &Config,
 ) -> Vec<MetadataRecord> {
-    let changed: Vec<_> = min_isr_changes(changes).filter(|_| is_kept(image)).collect();
+    let changed: Vec<_> = min_isr_changes(changes).filter(|_| is_enabled(image)).collect();
     if changed.is_empty() {
         return Vec::new();
     }
@@ -60,11 +63,11 @@ pub(crate) fn cleared(
     let mut after = image.clone();
     // Ignore invalid records here. They are rejected when they are written.
     changes.iter().for_each(|change| drop(after.apply(change)));
-    let view = View::new(&after, config);
+    let view = MetadataView::new(&after, config);
 
     let is_cleared =
         |topic: &&Arc<TopicImage>| names.iter().any(|name| name.is_empty() || *name == topic.name);
-    let restored = image.topics.iter().filter(is_cleared).flat_map(|topic| still_eligible(&view, topic));
+    let restored = image.topics.iter().filter(is_cleared).flat_map(|topic| restore_records(&view, topic));
     let restored: Vec<_> = restored.collect();
     let clear = |topic_name| MetadataRecord::ClearElr(ClearElrRecord { topic_name, ..Default::default() });
     names.into_iter().map(clear).chain(restored).collect()
@@ -73,8 +76,8 @@ pub(crate) fn cleared(
 /// Restores the ELR of partitions with an empty ISR, which could otherwise never have a clean election again.
 /// The members still have all acknowledged records. The ELR is truncated to the new minimum ISR size, so that
 /// whichever member is elected acknowledges nothing without the others.
-fn still_eligible(view: &View<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
-    let min_isr = view.rules(topic).min_isr;
+fn restore_records(view: &MetadataView<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
+    let min_isr = view.election_config(topic).min_isr;
     let depends_on_elr = |partition: &PartitionImage| {
         partition.isr.is_empty() && !(partition.elr.is_empty() && partition.last_known_elr.is_empty())
     };
@@ -98,7 +101,7 @@ fn still_eligible(view: &View<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
 
 /// The records to write before enabling ELR. They set a cluster-wide `min.insync.replicas` and delete the
 /// per-broker overrides.
-pub(crate) fn prepared(image: &MetadataImage, config: &Config) -> Vec<MetadataRecord> {
+pub(crate) fn enable_records(image: &MetadataImage, config: &Config) -> Vec<MetadataRecord> {
     let record = |name: Str, value: Option<Str>| {
         MetadataRecord::Config(ConfigRecord {
             resource_type: resource_type::BROKER,
@@ -111,7 +114,8 @@ pub(crate) fn prepared(image: &MetadataImage, config: &Config) -> Vec<MetadataRe
 
     let mut records = Vec::new();
     if !image.configs.default_broker().contains_key(MIN_ISR) {
-        let static_value = topic_value(MIN_ISR, &config.layers(), &Nothing).unwrap_or_else(|| "1".to_owned());
+        let static_value =
+            topic_value(MIN_ISR, &config.layers(), &NoConfigs).unwrap_or_else(|| "1".to_owned());
         records.push(record(Str::default(), Some(Str::from(static_value))));
     }
 

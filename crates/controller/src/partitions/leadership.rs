@@ -8,30 +8,38 @@ use ottla_wire::Uuid;
 use ottla_wire::records::metadata::PartitionChangeRecord;
 
 use super::change::{Election, PartitionChange};
-use crate::metadata::view::View;
+use crate::metadata::view::MetadataView;
 
 /// Removes the broker from all ISRs and moves its leadership, when it is fenced, shuts down or restarts.
-pub(crate) fn leave(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
-    changes(view, |partition| partition.isr.contains(&broker), |change| change.leaving(broker))
+pub(crate) fn remove_from_isrs(view: &MetadataView<'_>, broker: i32) -> Vec<MetadataRecord> {
+    build_changes(view, |partition| partition.isr.contains(&broker), |change| change.leaving(broker))
 }
 
 /// Like `remove_from_isrs`, but only for the replicas in the `offline` log directories.
-pub(crate) fn leave_directories(view: &View<'_>, broker: i32, offline: &[Uuid]) -> Vec<MetadataRecord> {
+pub(crate) fn remove_offline_replicas(
+    view: &MetadataView<'_>,
+    broker: i32,
+    offline: &[Uuid],
+) -> Vec<MetadataRecord> {
     let is_affected = |partition: &PartitionImage| {
         partition.directory_of(broker).is_some_and(|directory| offline.contains(&directory))
     };
-    changes(view, is_affected, |change| change.leaving(broker))
+    build_changes(view, is_affected, |change| change.leaving(broker))
 }
 
 /// Like `remove_offline_replicas`, but only where another in-sync replica can lead. The disk may recover, so
 /// a stall must not cause an offline partition or an unclean election.
-pub(crate) fn leave_stalled(view: &View<'_>, broker: &BrokerImage, stalled: &[Uuid]) -> Vec<MetadataRecord> {
+pub(crate) fn remove_stalled_replicas(
+    view: &MetadataView<'_>,
+    broker: &BrokerImage,
+    stalled: &[Uuid],
+) -> Vec<MetadataRecord> {
     // This also covers replicas whose directory is not assigned yet.
     let are_all_stalled = broker.log_dirs.iter().all(|directory| stalled.contains(directory));
     let is_affected = |partition: &PartitionImage| {
         let can_lead = |id: &i32| {
             let is_online =
-                |other: &BrokerImage| partition.directory_of(*id).is_none_or(|dir| other.has_online(dir));
+                |other: &BrokerImage| partition.directory_of(*id).is_none_or(|dir| other.has_online_dir(dir));
             *id != broker.id && view.image.active_broker(*id).is_some_and(|other| is_online(other))
         };
         partition.isr.contains(&broker.id)
@@ -40,36 +48,36 @@ pub(crate) fn leave_stalled(view: &View<'_>, broker: &BrokerImage, stalled: &[Uu
             && partition.isr.iter().any(can_lead)
     };
 
-    changes(view, is_affected, |change| change.leaving(broker.id))
+    build_changes(view, is_affected, |change| change.leaving(broker.id))
 }
 
 /// Like `remove_from_isrs`, but also removes the broker from all ELRs (KIP-966).
-pub(crate) fn leave_uncleanly(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
+pub(crate) fn handle_unclean_shutdown(view: &MetadataView<'_>, broker: i32) -> Vec<MetadataRecord> {
     let is_affected =
         |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
-    changes(view, is_affected, |change| change.unclean_shutdown(broker))
+    build_changes(view, is_affected, |change| change.unclean_shutdown(broker))
 }
 
 /// Builds the changes for a broker that is permanently removed from the cluster.
-pub(crate) fn leave_for_good(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
+pub(crate) fn handle_unregistered(view: &MetadataView<'_>, broker: i32) -> Vec<MetadataRecord> {
     let is_affected =
         |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
-    changes(view, is_affected, |change| change.leaving(broker))
+    build_changes(view, is_affected, |change| change.leaving(broker))
 }
 
 /// Runs elections for leaderless partitions, now that the broker can lead again.
-pub(crate) fn join(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
-    changes(view, |partition| partition.leader == NO_LEADER, |change| change.joining(broker))
+pub(crate) fn handle_unfenced(view: &MetadataView<'_>, broker: i32) -> Vec<MetadataRecord> {
+    build_changes(view, |partition| partition.leader == NO_LEADER, |change| change.joining(broker))
 }
 
-pub(crate) fn leads(view: &View<'_>, broker: i32) -> bool {
+pub(crate) fn leads_any_partition(view: &MetadataView<'_>, broker: i32) -> bool {
     let partitions = view.image.topics.iter().flat_map(|topic| topic.partitions.values());
     partitions.into_iter().any(|partition| partition.leader == broker)
 }
 
 /// Applies `change` to each affected partition, falling back to an unclean election where that is enabled.
-fn changes(
-    view: &View<'_>,
+fn build_changes(
+    view: &MetadataView<'_>,
     is_affected: impl Fn(&PartitionImage) -> bool,
     change: impl for<'c> Fn(PartitionChange<'c>) -> PartitionChange<'c>,
 ) -> Vec<MetadataRecord> {
@@ -81,10 +89,10 @@ fn changes(
                 continue;
             }
 
-            let config = *config.get_or_insert_with(|| view.rules(topic));
-            let builder = PartitionChange::of(view, topic, *index, partition, config);
+            let config = *config.get_or_insert_with(|| view.election_config(topic));
+            let builder = PartitionChange::new(view, topic, *index, partition, config);
             let record: Option<PartitionChangeRecord> =
-                change(builder.election(Election::allowed(config))).record();
+                change(builder.election(Election::for_config(config))).build();
             records.extend(record.map(MetadataRecord::PartitionChange));
         }
     }

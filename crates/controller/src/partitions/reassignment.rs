@@ -21,22 +21,22 @@ use ottla_wire::records::metadata::PartitionChangeRecord;
 use ottla_wire::{ErrorCode, Str};
 
 use super::change::{Election, PartitionChange};
-use crate::metadata::draft::Draft;
-use crate::metadata::view::View;
+use crate::metadata::draft::MetadataDraft;
+use crate::metadata::view::MetadataView;
 use crate::topics::check_assignment;
 use crate::{Decision, MAX_CHANGES, TopicError};
 
 /// Starts, changes and cancels reassignments. Each partition succeeds or fails independently.
 pub(crate) fn alter_reassignments(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Decision<AlterPartitionReassignmentsResponse> {
-    let mut draft = Draft::new(view.image);
+    let mut draft = MetadataDraft::new(view.image);
     let mut responses = Vec::new();
     for topic in &request.topics {
         let partitions = topic.partitions.iter().map(|requested| {
             let outcome = reassign(
-                &view.over(draft.image()),
+                &view.with_image(draft.image()),
                 &topic.name,
                 requested,
                 request.allow_replication_factor_change,
@@ -63,7 +63,7 @@ pub(crate) fn alter_reassignments(
             "the reassignment needs more than 10000 changes in one request: split it into smaller \
              requests",
         );
-        return Decision::answer(refuse_alter(request, &error));
+        return Decision::without_records(error_response(request, &error));
     }
 
     let response = AlterPartitionReassignmentsResponse {
@@ -77,7 +77,7 @@ pub(crate) fn alter_reassignments(
 }
 
 /// Builds a response with a top-level error.
-pub fn refuse_alter(
+pub fn error_response(
     request: &AlterPartitionReassignmentsRequest,
     error: &TopicError,
 ) -> AlterPartitionReassignmentsResponse {
@@ -126,7 +126,7 @@ fn ongoing(topic: &TopicImage, requested: Option<&[i32]>) -> Option<OngoingTopic
 }
 
 fn reassign(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     name: &str,
     requested: &ReassignablePartition,
     allow_replication_factor_change: bool,
@@ -150,7 +150,7 @@ fn reassign(
             if !allow_replication_factor_change {
                 check_replication_factor(partition, target)?;
             }
-            change(view, topic, index, partition, target)
+            start_reassignment(view, topic, index, partition, target)
         }
     }
 }
@@ -158,7 +158,7 @@ fn reassign(
 /// Cancels a reassignment by restoring the original replicas. If only adding replicas are in sync, that may
 /// lose acknowledged records.
 fn cancel(
-    view: &View<'_>,
+    view: &MetadataView<'_>,
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
@@ -177,23 +177,23 @@ fn cancel(
     };
 
     let mut isr = without(&partition.isr, &partition.adding_replicas);
-    let config = view.rules(topic);
-    if !is_safe_with(partition, &replicas) && !config.unclean {
-        return Err(unclean(topic, index));
+    let config = view.election_config(topic);
+    if !retains_acknowledged_records(partition, &replicas) && !config.unclean {
+        return Err(unclean_election_error(topic, index));
     }
     if isr.is_empty() && !partition.isr.is_empty() {
         isr.push(*first);
     }
 
-    Ok(PartitionChange::of(view, topic, index, partition, config)
-        .election(Election::allowed(config))
+    Ok(PartitionChange::new(view, topic, index, partition, config)
+        .election(Election::for_config(config))
         .isr(isr)
         .replicas(replicas, Vec::new(), Vec::new())
-        .record())
+        .build())
 }
 
-fn change(
-    view: &View<'_>,
+fn start_reassignment(
+    view: &MetadataView<'_>,
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
@@ -207,19 +207,19 @@ fn change(
 
     let replicas: Vec<i32> = target.iter().chain(&removing).copied().collect();
     let isr: Vec<i32> = partition.isr.iter().copied().filter(|id| replicas.contains(id)).collect();
-    if !is_safe_with(partition, &replicas) {
-        return Err(unclean(topic, index));
+    if !retains_acknowledged_records(partition, &replicas) {
+        return Err(unclean_election_error(topic, index));
     }
 
-    Ok(PartitionChange::of(view, topic, index, partition, view.rules(topic))
+    Ok(PartitionChange::new(view, topic, index, partition, view.election_config(topic))
         .isr(isr)
         .replicas(replicas, adding, removing)
-        .record())
+        .build())
 }
 
 /// Whether `replicas` includes one with all acknowledged records: a member of the ISR or, if that is empty,
 /// of the ELR or else the last known ELR.
-fn is_safe_with(partition: &PartitionImage, replicas: &[i32]) -> bool {
+fn retains_acknowledged_records(partition: &PartitionImage, replicas: &[i32]) -> bool {
     let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
     let up_to_date = candidates.into_iter().find(|ids| !ids.is_empty());
     up_to_date.is_none_or(|ids| ids.iter().any(|id| replicas.contains(id)))
@@ -250,7 +250,7 @@ fn check_replication_factor(partition: &PartitionImage, target: &[i32]) -> Resul
     ))
 }
 
-fn unclean(topic: &TopicImage, index: i32) -> TopicError {
+fn unclean_election_error(topic: &TopicImage, index: i32) -> TopicError {
     TopicError::new(
         ErrorCode::InvalidReplicaAssignment,
         format!(

@@ -52,7 +52,7 @@ pub(crate) fn register(
     request: &ControllerRegistrationRequest,
 ) -> Result<Decision<()>, ControllerError> {
     if !image.metadata_version().is_some_and(|level| level.has_controller_registration()) {
-        return Err(ControllerError::Refused(ErrorCode::UnsupportedVersion));
+        return Err(ControllerError::Rejected(ErrorCode::UnsupportedVersion));
     }
 
     let endpoint = |listener: &controller_registration_request::Listener| {

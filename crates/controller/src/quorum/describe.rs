@@ -13,12 +13,12 @@ pub(crate) fn describe_quorum(
     request: &DescribeQuorumRequest,
     status: &QuorumStatus,
 ) -> DescribeQuorumResponse {
-    if !asks_for_metadata(request) {
-        return refuse_all(request, ErrorCode::UnknownTopicOrPartition);
+    if !targets_metadata_partition(request) {
+        return partition_error_response(request, ErrorCode::UnknownTopicOrPartition);
     }
     // Only the leader tracks the replicas' progress.
     if status.replicas.is_empty() {
-        return refuse_all(request, ErrorCode::NotLeaderOrFollower);
+        return partition_error_response(request, ErrorCode::NotLeaderOrFollower);
     }
 
     let partition = PartitionData {
@@ -52,7 +52,7 @@ pub(crate) fn describe_quorum(
 }
 
 /// Builds a response with a top-level error, for when the quorum's status is unavailable.
-pub(crate) fn refuse(code: ErrorCode) -> DescribeQuorumResponse {
+pub(crate) fn error_response(code: ErrorCode) -> DescribeQuorumResponse {
     DescribeQuorumResponse {
         error_code: code.code(),
         error_message: Some(Str::from(code.to_string())),
@@ -60,7 +60,7 @@ pub(crate) fn refuse(code: ErrorCode) -> DescribeQuorumResponse {
     }
 }
 
-fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {
+fn targets_metadata_partition(request: &DescribeQuorumRequest) -> bool {
     matches!(request.topics.as_slice(), [RequestTopic { topic_name, partitions, .. }]
         if **topic_name == *METADATA_TOPIC
             && matches!(partitions.as_slice(), [partition] if partition.partition_index == 0))
@@ -82,7 +82,7 @@ fn replica(status: &QuorumStatus, key: ReplicaKey) -> ReplicaState {
     }
 }
 
-fn refuse_all(request: &DescribeQuorumRequest, code: ErrorCode) -> DescribeQuorumResponse {
+fn partition_error_response(request: &DescribeQuorumRequest, code: ErrorCode) -> DescribeQuorumResponse {
     let partition = |index: i32| PartitionData {
         partition_index: index,
         error_code: code.code(),

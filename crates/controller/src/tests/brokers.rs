@@ -11,47 +11,47 @@ use ottla_wire::{ErrorCode, Uuid};
 
 use super::{cluster, directory, registration, topic, uuid};
 use crate::ControllerError;
-use crate::brokers::sessions::Brokers;
+use crate::brokers::sessions::BrokerSessions;
 use crate::brokers::{heartbeat, registration as decisions, stalled_directories};
-use crate::metadata::leader_preference::ServingTimes;
-use crate::metadata::view::View;
-use crate::upkeep::Upkeep;
+use crate::metadata::leader_preference::BrokerUptimes;
+use crate::metadata::view::MetadataView;
+use crate::upkeep::PeriodicTaskSchedule;
 
 /// A controller without a log: only an image, the broker sessions and a manual clock.
-pub(super) struct Controller {
+pub(super) struct TestController {
     pub(super) image: MetadataImage,
-    pub(super) brokers: Brokers,
-    pub(super) upkeep: Upkeep,
+    pub(super) brokers: BrokerSessions,
+    pub(super) schedule: PeriodicTaskSchedule,
     pub(super) config: Config,
     pub(super) now: i64,
     pub(super) next_offset: i64,
     /// The brokers' recovery times. Decisions ignore them unless `uses_uptimes` is set.
-    pub(super) returned: ReturnedBrokers,
-    pub(super) minds_returned: bool,
+    pub(super) recovered: ReturnedBrokers,
+    pub(super) uses_uptimes: bool,
     /// Fault injection: given a record and all records of its decision, returns whether to apply it.
-    pub(super) keeps: fn(&MetadataRecord, &[MetadataRecord]) -> bool,
+    pub(super) record_filter: fn(&MetadataRecord, &[MetadataRecord]) -> bool,
 }
 
-impl Controller {
+impl TestController {
     /// Starts with active brokers whose epoch is their ID plus 10. None has sent a heartbeat yet.
     pub(super) fn new(ids: &[i32], overrides: &[(&str, &str)]) -> Self {
         let config = Config::from_overrides(overrides).expect("valid");
         let image = cluster(ids);
         let session = i64::try_from(config.quorum.session_timeout.as_millis()).expect("short");
-        let mut brokers = Brokers::new(session);
+        let mut brokers = BrokerSessions::new(session);
         brokers.activate(&image, 0);
-        let schedule = Upkeep::new(&config.elections, 0);
+        let schedule = PeriodicTaskSchedule::new(&config.elections, 0);
 
         Self {
             image,
             brokers,
-            upkeep: schedule,
+            schedule,
             config,
             now: 0,
             next_offset: 1000,
-            returned: ReturnedBrokers::default(),
-            minds_returned: true,
-            keeps: |_, _| true,
+            recovered: ReturnedBrokers::default(),
+            uses_uptimes: true,
+            record_filter: |_, _| true,
         }
     }
 
@@ -63,11 +63,11 @@ impl Controller {
     }
 
     pub(super) fn write(&mut self, records: &[MetadataRecord]) {
-        for record in records.iter().filter(|it| (self.keeps)(it, records)) {
-            let applied = self.returned.apply(record, &mut self.image);
+        for record in records.iter().filter(|it| (self.record_filter)(it, records)) {
+            let applied = self.recovered.apply(record, &mut self.image);
             applied.expect("the record is valid for the image");
         }
-        self.returned.batch_ends(self.now);
+        self.recovered.end_batch(self.now);
         self.next_offset += i64::try_from(records.len()).expect("few");
     }
 
@@ -78,9 +78,13 @@ impl Controller {
 
     pub(super) fn decide<R>(
         &mut self,
-        decide: impl FnOnce(&View<'_>, &mut Brokers, i64) -> Result<crate::Decision<R>, ControllerError>,
+        decide: impl FnOnce(
+            &MetadataView<'_>,
+            &mut BrokerSessions,
+            i64,
+        ) -> Result<crate::Decision<R>, ControllerError>,
     ) -> Result<R, ErrorCode> {
-        let view = View::new(&self.image, &self.config).served(self.service());
+        let view = MetadataView::new(&self.image, &self.config).with_uptimes(self.uptimes());
         match decide(&view, &mut self.brokers, self.next_offset) {
             Ok(decision) => {
                 self.write(&decision.records);
@@ -90,11 +94,11 @@ impl Controller {
         }
     }
 
-    pub(super) fn service(&self) -> ServingTimes {
-        if self.minds_returned {
-            ServingTimes::new(&self.returned, self.now)
+    pub(super) fn uptimes(&self) -> BrokerUptimes {
+        if self.uses_uptimes {
+            BrokerUptimes::new(&self.recovered, self.now)
         } else {
-            ServingTimes::default()
+            BrokerUptimes::default()
         }
     }
 
@@ -125,12 +129,12 @@ impl Controller {
     }
 
     /// Sends a normal heartbeat from a broker that is caught up.
-    pub(super) fn beat(&mut self, id: i32) -> BrokerHeartbeatResponse {
-        let request = self.beat_of(id);
+    pub(super) fn send_heartbeat(&mut self, id: i32) -> BrokerHeartbeatResponse {
+        let request = self.heartbeat_request(id);
         self.heartbeat(&request).expect("registered")
     }
 
-    pub(super) fn beat_of(&self, id: i32) -> BrokerHeartbeatRequest {
+    pub(super) fn heartbeat_request(&self, id: i32) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: id,
             broker_epoch: self.epoch(id),
@@ -153,38 +157,39 @@ impl Controller {
         self.decide(|view, _, _| decisions::unfence_broker(view, id, epoch)).expect("registered");
     }
 
-    pub(super) fn run_upkeep(&mut self) {
-        self.upkeep.limit_skew(&self.image, &self.service(), self.now);
-        for task in self.upkeep.due(&mut self.brokers, self.now) {
-            let records = task.records(&View::new(&self.image, &self.config).served(self.service()));
+    pub(super) fn run_periodic_tasks(&mut self) {
+        self.schedule.limit_skew(&self.image, &self.uptimes(), self.now);
+        for task in self.schedule.due_tasks(&mut self.brokers, self.now) {
+            let records =
+                task.records(&MetadataView::new(&self.image, &self.config).with_uptimes(self.uptimes()));
             self.write(&records);
-            let view = View::new(&self.image, &self.config).served(self.service());
-            self.upkeep.done(task, records.len(), &view, &mut self.brokers, self.now);
+            let view = MetadataView::new(&self.image, &self.config).with_uptimes(self.uptimes());
+            self.schedule.complete(task, records.len(), &view, &mut self.brokers, self.now);
         }
     }
 
     /// Advances the clock in steps, running the periodic tasks as the controller thread would.
-    pub(super) fn pass(&mut self, millis: i64) {
+    pub(super) fn advance(&mut self, millis: i64) {
         let until = self.now + millis;
         while self.now < until {
             self.now = (self.now + 250).min(until);
-            self.run_upkeep();
+            self.run_periodic_tasks();
         }
     }
 
     /// Advances the clock while these brokers send heartbeats. Fenced brokers stay fenced.
-    pub(super) fn live(&mut self, millis: i64, ids: &[i32]) {
-        self.beat_every(1000, millis, ids);
+    pub(super) fn advance_with_heartbeats(&mut self, millis: i64, ids: &[i32]) {
+        self.heartbeat_every(1000, millis, ids);
     }
 
-    pub(super) fn beat_every(&mut self, interval: i64, millis: i64, ids: &[i32]) {
+    pub(super) fn heartbeat_every(&mut self, interval: i64, millis: i64, ids: &[i32]) {
         for _ in 0..millis / interval {
             for id in ids {
                 let want_fence = !self.is_active(*id);
-                let request = BrokerHeartbeatRequest { want_fence, ..self.beat_of(*id) };
+                let request = BrokerHeartbeatRequest { want_fence, ..self.heartbeat_request(*id) };
                 self.heartbeat(&request).expect("registered");
             }
-            self.pass(interval);
+            self.advance(interval);
         }
     }
 
@@ -201,66 +206,66 @@ impl Controller {
 
 #[test]
 fn fences_a_broker_when_its_session_expires() {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
-    controller.brokers.fetches(1);
+    controller.brokers.record_fetch(1);
 
     for _ in 0..9 {
-        controller.pass(1000);
-        controller.beat(2);
-        controller.beat(3);
+        controller.advance(1000);
+        controller.send_heartbeat(2);
+        controller.send_heartbeat(3);
     }
     assert!(controller.is_active(1), "the timeout is reached but not exceeded");
 
-    controller.pass(1);
+    controller.advance(1);
     assert!(!controller.is_active(1));
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
     assert!(controller.is_active(2) && controller.is_active(3));
 
-    controller.pass(20_000);
+    controller.advance(20_000);
     assert_eq!(controller.state(1).0, NO_LEADER, "all brokers are eventually fenced");
 }
 
 #[test]
 fn sessions_do_not_expire_during_a_controller_stall() {
-    let mut controller = Controller::new(&[1, 2], &[]);
-    controller.pass(5000);
+    let mut controller = TestController::new(&[1, 2], &[]);
+    controller.advance(5000);
 
     controller.now += 60_000;
-    controller.run_upkeep();
+    controller.run_periodic_tasks();
     assert!(controller.is_active(1) && controller.is_active(2));
 
-    controller.pass(5000);
+    controller.advance(5000);
     assert!(!controller.is_active(1), "time before the stall still counts");
 }
 
 #[test]
 fn uses_the_configured_session_timeout() {
     for (configured, ms) in [("5000", 5000), ("20000", 20_000)] {
-        let mut controller = Controller::new(&[1], &[("broker.session.timeout.ms", configured)]);
-        controller.beat(1);
-        controller.pass(ms);
+        let mut controller = TestController::new(&[1], &[("broker.session.timeout.ms", configured)]);
+        controller.send_heartbeat(1);
+        controller.advance(ms);
         assert!(controller.is_active(1));
-        controller.pass(250);
+        controller.advance(250);
         assert!(!controller.is_active(1));
     }
 }
 
 /// Three brokers that have been sending a heartbeat every `interval` ms.
-fn with_habits(interval: i64) -> Controller {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
-    controller.beat_every(interval, 10_000, &[1, 2, 3]);
+fn with_heartbeat_history(interval: i64) -> TestController {
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
+    controller.heartbeat_every(interval, 10_000, &[1, 2, 3]);
     controller
 }
 
 #[test]
 fn early_fencing_timeout_scales_with_the_heartbeat_interval() {
     for (every, timeout) in [(500, 2500), (1000, 4000), (2000, 8000)] {
-        let mut controller = with_habits(every);
+        let mut controller = with_heartbeat_history(every);
         let last_contact = controller.now;
 
         while controller.is_active(3) {
-            controller.beat_every(every, every, &[1, 2]);
+            controller.heartbeat_every(every, every, &[1, 2]);
         }
 
         let silent = controller.now - last_contact;
@@ -274,29 +279,29 @@ fn early_fencing_timeout_scales_with_the_heartbeat_interval() {
 
 #[test]
 fn rapid_heartbeats_do_not_shorten_the_early_fencing_timeout() {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
-    controller.beat_every(2000, 10_000, &[1, 2, 3]);
-    controller.beat_every(20, 2000, &[3]);
-    controller.beat_every(2000, 6000, &[1, 2]);
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
+    controller.heartbeat_every(2000, 10_000, &[1, 2, 3]);
+    controller.heartbeat_every(20, 2000, &[3]);
+    controller.heartbeat_every(2000, 6000, &[1, 2]);
     assert!(controller.is_active(3));
 }
 
 #[test]
 fn does_not_fence_early_when_most_brokers_miss_heartbeats() {
-    let mut controller = with_habits(500);
-    controller.beat_every(500, 8500, &[1]);
+    let mut controller = with_heartbeat_history(500);
+    controller.heartbeat_every(500, 8500, &[1]);
     assert!(controller.is_active(2) && controller.is_active(3));
-    controller.beat_every(500, 1000, &[1]);
+    controller.heartbeat_every(500, 1000, &[1]);
     assert!(!controller.is_active(2) && !controller.is_active(3), "sessions still expire");
 }
 
 #[test]
 fn short_controller_stalls_do_not_cause_early_fencing() {
-    let mut controller = with_habits(500);
+    let mut controller = with_heartbeat_history(500);
     for _ in 0..10 {
         controller.now += 2400;
-        controller.run_upkeep();
-        controller.beat_every(500, 500, &[1, 2, 3]);
+        controller.run_periodic_tasks();
+        controller.heartbeat_every(500, 500, &[1, 2, 3]);
     }
     assert!((1..=3).all(|id| controller.is_active(id)));
 }
@@ -304,37 +309,37 @@ fn short_controller_stalls_do_not_cause_early_fencing() {
 #[test]
 fn fences_a_broker_early_if_it_does_not_fetch_after_failover() {
     for (fetches, silent) in [(false, 3000), (true, 9500)] {
-        let mut controller = with_habits(500);
+        let mut controller = with_heartbeat_history(500);
         controller.brokers.activate(&controller.image, controller.now);
         if fetches {
-            controller.brokers.fetches(3);
+            controller.brokers.record_fetch(3);
         }
 
-        controller.beat_every(500, silent - 1000, &[1, 2]);
+        controller.heartbeat_every(500, silent - 1000, &[1, 2]);
         assert!(controller.is_active(3));
-        controller.beat_every(500, 1000, &[1, 2]);
+        controller.heartbeat_every(500, 1000, &[1, 2]);
         assert!(!controller.is_active(3), "fetches: {fetches}");
     }
 }
 
 #[test]
 fn failover_restarts_the_session_timeout() {
-    let mut controller = Controller::new(&[1], &[]);
-    controller.pass(8000);
+    let mut controller = TestController::new(&[1], &[]);
+    controller.advance(8000);
     controller.brokers.activate(&controller.image, controller.now);
-    controller.pass(8000);
+    controller.advance(8000);
     assert!(controller.is_active(1));
-    controller.pass(2000);
+    controller.advance(2000);
     assert!(!controller.is_active(1));
 }
 
 #[test]
 fn unfences_a_broker_once_it_has_caught_up_to_its_registration() {
-    let mut controller = Controller::new(&[1], &[]);
+    let mut controller = TestController::new(&[1], &[]);
     let epoch = controller.restart(4, 1, -1).expect("new");
     assert_eq!(epoch, 1000, "the epoch is the offset at which its records begin");
 
-    let mut request = controller.beat_of(4);
+    let mut request = controller.heartbeat_request(4);
     request.current_metadata_offset = epoch - 1;
     let behind = controller.heartbeat(&request).expect("registered");
     assert_eq!((behind.is_caught_up, behind.is_fenced), (false, true));
@@ -352,8 +357,8 @@ fn unfences_a_broker_once_it_has_caught_up_to_its_registration() {
 
 #[test]
 fn rejects_a_heartbeat_with_a_stale_epoch() {
-    let mut controller = Controller::new(&[1], &[]);
-    let mut request = controller.beat_of(1);
+    let mut controller = TestController::new(&[1], &[]);
+    let mut request = controller.heartbeat_request(1);
     request.broker_epoch -= 1;
     assert_eq!(controller.heartbeat(&request), Err(ErrorCode::StaleBrokerEpoch));
     request.broker_id = 9;
@@ -362,20 +367,20 @@ fn rejects_a_heartbeat_with_a_stale_epoch() {
 
 #[test]
 fn rejects_a_duplicate_registration_until_the_session_expires() {
-    let mut controller = Controller::new(&[1, 2], &[]);
-    controller.beat(1);
-    controller.pass(2000);
+    let mut controller = TestController::new(&[1, 2], &[]);
+    controller.send_heartbeat(1);
+    controller.advance(2000);
     assert_eq!(controller.restart(1, 2, -1), Err(ErrorCode::DuplicateBrokerRegistration));
-    controller.pass(8000);
+    controller.advance(8000);
     assert!(controller.restart(1, 2, -1).is_ok());
     assert!(controller.restart(2, 2, -1).is_ok(), "the old incarnation never sent a heartbeat");
 }
 
 #[test]
 fn a_broker_can_register_immediately_after_its_session_ends() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
-    controller.beat(1);
+    controller.send_heartbeat(1);
     controller.brokers.end(1);
 
     let epoch = controller.restart(1, 2, -1).expect("the ID is free");
@@ -386,9 +391,9 @@ fn a_broker_can_register_immediately_after_its_session_ends() {
 
 #[test]
 fn registering_the_same_incarnation_amends_the_registration() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
-    controller.beat(1);
+    controller.send_heartbeat(1);
 
     let mut broker = registration(1, 1);
     broker.endpoints[0].port = 19092;
@@ -403,7 +408,7 @@ fn registering_the_same_incarnation_amends_the_registration() {
 #[test]
 fn rejects_invalid_registrations_with_kafkas_error_codes() {
     use ErrorCode as E;
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     let good = || registration(5, 1).request("cluster".into());
     let changed = |change: fn(&mut BrokerRegistrationRequest)| {
         let mut request = good();
@@ -430,7 +435,7 @@ fn rejects_invalid_registrations_with_kafkas_error_codes() {
     }
     assert!(controller.register(&good()).is_ok());
 
-    let mut controller = Controller::new(&[1], &[]).with_elr();
+    let mut controller = TestController::new(&[1], &[]).with_elr();
     let older = changed(|it| it.features.retain(|feature| &*feature.name != ELIGIBLE_LEADER_REPLICAS));
     assert_eq!(
         controller.register(&older),
@@ -442,13 +447,13 @@ fn rejects_invalid_registrations_with_kafkas_error_codes() {
 
 #[test]
 fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
     for id in [1, 2, 3] {
-        controller.beat(id);
+        controller.send_heartbeat(id);
     }
 
-    let mut shutdown = controller.beat_of(1);
+    let mut shutdown = controller.heartbeat_request(1);
     shutdown.want_shut_down = true;
     let first = controller.heartbeat(&shutdown).expect("registered");
     assert_eq!((first.should_shut_down, first.is_fenced), (false, false));
@@ -456,13 +461,13 @@ fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
     let moved = controller.next_offset - 1;
     assert!(!controller.heartbeat(&shutdown).expect("registered").should_shut_down, "2 and 3 lag");
 
-    controller.beat(2);
-    let mut behind = controller.beat_of(3);
+    controller.send_heartbeat(2);
+    let mut behind = controller.heartbeat_request(3);
     behind.current_metadata_offset = moved - 1;
     controller.heartbeat(&behind).expect("registered");
     assert!(!controller.heartbeat(&shutdown).expect("registered").should_shut_down, "3 still lags");
 
-    controller.beat(3);
+    controller.send_heartbeat(3);
     let last = controller.heartbeat(&shutdown).expect("registered");
     assert_eq!((last.should_shut_down, last.is_fenced), (true, true));
     assert!(!controller.is_active(1));
@@ -471,9 +476,9 @@ fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
 
 #[test]
 fn a_broker_without_leaderships_shuts_down_immediately() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[2, 1]);
-    let mut shutdown = controller.beat_of(1);
+    let mut shutdown = controller.heartbeat_request(1);
     shutdown.want_shut_down = true;
     assert!(controller.heartbeat(&shutdown).expect("registered").should_shut_down);
     assert_eq!(controller.state(1), (2, vec![2], vec![]));
@@ -481,12 +486,12 @@ fn a_broker_without_leaderships_shuts_down_immediately() {
 
 #[test]
 fn controlled_shutdown_continues_after_failover() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
-    controller.beat(1);
-    controller.beat(2);
+    controller.send_heartbeat(1);
+    controller.send_heartbeat(2);
 
-    let mut shutdown = controller.beat_of(1);
+    let mut shutdown = controller.heartbeat_request(1);
     shutdown.want_shut_down = true;
     controller.heartbeat(&shutdown).expect("registered");
 
@@ -496,16 +501,16 @@ fn controlled_shutdown_continues_after_failover() {
 
 #[test]
 fn an_offline_directory_does_not_affect_replicas_in_other_directories() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     let mut broker = registration(4, 1);
     broker.log_dirs.push(uuid(77));
     let request = broker.request(controller.image.cluster_id.clone());
     controller.register(&request).expect("new");
-    controller.beat(4);
+    controller.send_heartbeat(4);
     controller.topic(1, &[4, 1]);
     controller.topic(2, &[4, 2]);
 
-    let mut report = controller.beat_of(4);
+    let mut report = controller.heartbeat_request(4);
     report.offline_log_dirs = vec![uuid(77)];
     controller.heartbeat(&report).expect("registered");
     assert_eq!(controller.state(1).0, 4, "the replica is in another directory");
@@ -519,15 +524,15 @@ fn an_offline_directory_does_not_affect_replicas_in_other_directories() {
 
 #[test]
 fn a_stalled_directory_leaves_only_the_isrs_that_have_another_replica() {
-    let mut controller = Controller::new(&[1, 2, 3], &[("unclean.leader.election.enable", "true")]);
+    let mut controller = TestController::new(&[1, 2, 3], &[("unclean.leader.election.enable", "true")]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[2, 1]);
     controller.topic(3, &[1, 3]);
     controller.fence(3);
     controller.unfence(3);
 
-    let report = |controller: &mut Controller, id, stalled| {
-        let mut request = controller.beat_of(id);
+    let report = |controller: &mut TestController, id, stalled| {
+        let mut request = controller.heartbeat_request(id);
         request.unknown_tagged_fields = stalled_directories::encode(&[uuid(77), stalled]);
         assert!(!controller.heartbeat(&request).expect("registered").is_fenced);
         [1, 2, 3].map(|topic| controller.state(topic)).map(|(leader, isr, _)| (leader, isr))
@@ -547,13 +552,13 @@ fn a_stalled_directory_leaves_only_the_isrs_that_have_another_replica() {
 
 #[test]
 fn a_stall_report_and_its_withdrawal_are_confirmed_with_the_offset_of_the_handover() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
-    assert!(controller.beat(1).unknown_tagged_fields.is_empty());
+    assert!(controller.send_heartbeat(1).unknown_tagged_fields.is_empty());
 
     let handover = controller.next_offset;
     for stalled in [vec![directory(1)], Vec::new()] {
-        let mut request = controller.beat_of(1);
+        let mut request = controller.heartbeat_request(1);
         request.unknown_tagged_fields = stalled_directories::encode(&stalled);
         let response = controller.heartbeat(&request).expect("registered");
         assert_eq!(stalled_directories::confirmed_offset(&response), Some(handover));
@@ -562,12 +567,12 @@ fn a_stall_report_and_its_withdrawal_are_confirmed_with_the_offset_of_the_handov
 
 #[test]
 fn records_cordoned_directories_once() {
-    let mut controller = Controller::new(&[1], &[]);
-    let mut report = controller.beat_of(1);
+    let mut controller = TestController::new(&[1], &[]);
+    let mut report = controller.heartbeat_request(1);
     report.cordoned_log_dirs = Some(vec![directory(1)]);
     controller.heartbeat(&report).expect("registered");
     let broker = controller.image.broker(1).expect("registered").clone();
-    assert!(!broker.takes_partitions());
+    assert!(!broker.accepts_partitions());
 
     let offset = controller.next_offset;
     controller.heartbeat(&report).expect("registered");
@@ -576,9 +581,9 @@ fn records_cordoned_directories_once() {
 
 #[test]
 fn unregistering_removes_the_broker_from_the_image_and_all_isrs() {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
-    let unregister = |controller: &mut Controller, id| {
+    let unregister = |controller: &mut TestController, id| {
         controller.decide(|view, brokers, _| decisions::unregister_broker(view, brokers, id))
     };
 
@@ -590,7 +595,7 @@ fn unregistering_removes_the_broker_from_the_image_and_all_isrs() {
 
 #[test]
 fn replicas_below_min_isr_stay_eligible_until_they_stop_uncleanly() {
-    let mut controller = Controller::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
+    let mut controller = TestController::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2, 3]);
 
     controller.fence(3);
@@ -615,7 +620,7 @@ fn replicas_below_min_isr_stay_eligible_until_they_stop_uncleanly() {
 
 #[test]
 fn elects_the_last_known_leader_when_the_isr_and_elr_are_empty() {
-    let mut controller = Controller::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
+    let mut controller = TestController::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2]);
     controller.fence(2);
     controller.fence(1);
@@ -637,7 +642,7 @@ fn elects_the_last_known_leader_when_the_isr_and_elr_are_empty() {
 
 #[test]
 fn an_elr_member_stays_eligible_after_a_clean_shutdown() {
-    let mut controller = Controller::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
+    let mut controller = TestController::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2]);
     controller.fence(2);
 
@@ -652,7 +657,7 @@ fn periodically_elects_the_preferred_leader_if_enabled() {
     for (enabled, leader) in [("true", 1), ("false", 2)] {
         let settings =
             [("auto.leader.rebalance.enable", enabled), ("leader.imbalance.check.interval.seconds", "60")];
-        let mut controller = Controller::new(&[1, 2], &settings);
+        let mut controller = TestController::new(&[1, 2], &settings);
         controller.topic(1, &[1, 2]);
         controller.fence(1);
         controller.unfence(1);
@@ -664,9 +669,9 @@ fn periodically_elects_the_preferred_leader_if_enabled() {
         };
         controller.write(&[isr_expansion.into()]);
 
-        controller.live(59_000, &[1, 2]);
+        controller.advance_with_heartbeats(59_000, &[1, 2]);
         assert_eq!(controller.state(1).0, 2);
-        controller.live(2000, &[1, 2]);
+        controller.advance_with_heartbeats(2000, &[1, 2]);
         assert_eq!(controller.state(1).0, leader, "{enabled}");
     }
 }
@@ -674,7 +679,8 @@ fn periodically_elects_the_preferred_leader_if_enabled() {
 #[test]
 fn periodically_elects_an_unclean_leader_if_enabled() {
     for (enabled, leader) in [("true", 2), ("false", NO_LEADER)] {
-        let mut controller = Controller::new(&[1, 2], &[("unclean.leader.election.interval.ms", "60000")]);
+        let mut controller =
+            TestController::new(&[1, 2], &[("unclean.leader.election.interval.ms", "60000")]);
         controller.topic(1, &[1, 2]);
         controller.fence(2);
         controller.fence(1);
@@ -688,9 +694,9 @@ fn periodically_elects_an_unclean_leader_if_enabled() {
         };
         controller.write(&[config.into()]);
 
-        controller.live(59_000, &[1, 2]);
+        controller.advance_with_heartbeats(59_000, &[1, 2]);
         assert_eq!(controller.state(1).0, NO_LEADER);
-        controller.live(2000, &[1, 2]);
+        controller.advance_with_heartbeats(2000, &[1, 2]);
         assert_eq!(controller.state(1).0, leader, "{enabled}");
     }
 }
@@ -698,7 +704,7 @@ fn periodically_elects_an_unclean_leader_if_enabled() {
 #[test]
 fn fencing_the_last_isr_member_triggers_an_unclean_election_if_enabled() {
     for (enabled, leader) in [("true", 2), ("false", NO_LEADER)] {
-        let mut controller = Controller::new(&[1, 2], &[("unclean.leader.election.enable", enabled)]);
+        let mut controller = TestController::new(&[1, 2], &[("unclean.leader.election.enable", enabled)]);
         controller.topic(1, &[1, 2]);
         controller.fence(2);
         controller.unfence(2);

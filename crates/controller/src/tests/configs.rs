@@ -18,7 +18,7 @@ const BROKER: i8 = 4;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-fn of_topic(image: &MetadataImage) -> BTreeMap<String, String> {
+fn topic_configs(image: &MetadataImage) -> BTreeMap<String, String> {
     let configs = image.configs.topic("t");
     configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
@@ -67,11 +67,11 @@ fn stores_normalized_values() {
     let mut image = with_topic(&[1], &[1]);
     let changes = requested.map(|(key, value)| (key, SET, Some(value)));
     assert_eq!(alter(&mut image, TOPIC, "t", &changes).0, ErrorCode::None);
-    assert_eq!(of_topic(&image), normalized);
+    assert_eq!(topic_configs(&image), normalized);
 
     let mut image = with_topic(&[1], &[1]);
     assert_eq!(replace(&mut image, &requested), ErrorCode::None);
-    assert_eq!(of_topic(&image), normalized);
+    assert_eq!(topic_configs(&image), normalized);
 
     let changed = alter(&mut image, BROKER, "", &[("log.cleanup.policy", SET, Some("compact,compact"))]);
     assert_eq!(changed.0, ErrorCode::None);
@@ -100,14 +100,14 @@ fn alters_a_topic_with_configs_from_an_older_kafka() {
     let set = |value| [("retention.ms", SET, Some(value))];
     assert_eq!(alter(&mut image, TOPIC, "t", &set("5")), (ErrorCode::None, None));
     assert_eq!(replace(&mut image, &[old[0], old[1], ("retention.ms", "6")]), ErrorCode::None);
-    assert_eq!(of_topic(&image), pairs(&[old[0], old[1], ("retention.ms", "6")]));
+    assert_eq!(topic_configs(&image), pairs(&[old[0], old[1], ("retention.ms", "6")]));
 
     let set_removed = [("message.format.version", SET, Some("2.8"))];
     assert_eq!(alter(&mut image, TOPIC, "t", &set_removed).0, ErrorCode::InvalidConfig);
 
     let cleanup = [("message.format.version", DELETE, None), ("segment.bytes", SET, Some("1048576"))];
     assert_eq!(alter(&mut image, TOPIC, "t", &cleanup), (ErrorCode::None, None));
-    assert_eq!(of_topic(&image), pairs(&[("segment.bytes", "1048576"), ("retention.ms", "6")]));
+    assert_eq!(topic_configs(&image), pairs(&[("segment.bytes", "1048576"), ("retention.ms", "6")]));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn removing_remote_storage_enable_requires_delete_on_disable() {
     let remove = ("remote.storage.enable", DELETE, None);
     assert_eq!(alter(&mut image, TOPIC, "t", &[remove]).0, ErrorCode::InvalidConfig);
     assert_eq!(replace(&mut image, &[("retention.ms", "5")]), ErrorCode::InvalidConfig);
-    assert_eq!(of_topic(&image), pairs(&[("remote.storage.enable", "true")]));
+    assert_eq!(topic_configs(&image), pairs(&[("remote.storage.enable", "true")]));
 
     let delete_on_disable = ("remote.log.delete.on.disable", SET, Some("true"));
     assert_eq!(alter(&mut image, TOPIC, "t", &[remove, delete_on_disable]), (ErrorCode::None, None));

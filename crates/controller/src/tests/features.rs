@@ -7,9 +7,9 @@ use ottla_wire::messages::UpdateFeaturesRequest;
 use ottla_wire::messages::update_features_request::FeatureUpdateKey;
 use ottla_wire::records::metadata::FeatureLevelRecord;
 
-use super::brokers::Controller;
+use super::brokers::TestController;
 use super::registration;
-use crate::features::{Voting, update_features};
+use crate::features::{QuorumInfo, update_features};
 
 const METADATA: &str = "metadata.version";
 const UPGRADE: i8 = 1;
@@ -21,25 +21,25 @@ struct Outcome {
     records: Vec<MetadataRecord>,
 }
 
-fn controller_at(level: i16) -> Controller {
-    let mut controller = Controller::new(&[1], &[]);
-    controller.write(&[finalised(METADATA, level)]);
+fn controller_at(level: i16) -> TestController {
+    let mut controller = TestController::new(&[1], &[]);
+    controller.write(&[feature_record(METADATA, level)]);
     controller
 }
 
-fn finalised(name: &str, level: i16) -> MetadataRecord {
+fn feature_record(name: &str, level: i16) -> MetadataRecord {
     FeatureLevelRecord { name: name.into(), feature_level: level, ..Default::default() }.into()
 }
 
-fn voting() -> Voting {
-    Voting { voters: Vec::new(), upgrade: Ok(()) }
+fn quorum_info() -> QuorumInfo {
+    QuorumInfo { voters: Vec::new(), upgrade: Ok(()) }
 }
 
-fn ask(
-    controller: &Controller,
+fn request_update(
+    controller: &TestController,
     updates: &[(&str, i16, i8)],
     validate_only: bool,
-    quorum: &Voting,
+    quorum: &QuorumInfo,
 ) -> Outcome {
     let update = |(feature, level, upgrade_type): &(&str, i16, i8)| FeatureUpdateKey {
         feature: (*feature).into(),
@@ -65,8 +65,11 @@ fn upgrades_a_feature_only_if_all_nodes_support_the_level() {
     old.features.iter_mut().for_each(|feature| feature.max_supported_version = 28);
     controller.register(&old).expect("supports the finalized levels");
 
-    assert_eq!(ask(&controller, &[(METADATA, 28, UPGRADE)], false, &voting()).code, ErrorCode::None);
-    let outcome = ask(&controller, &[(METADATA, 29, UPGRADE)], false, &voting());
+    assert_eq!(
+        request_update(&controller, &[(METADATA, 28, UPGRADE)], false, &quorum_info()).code,
+        ErrorCode::None
+    );
+    let outcome = request_update(&controller, &[(METADATA, 29, UPGRADE)], false, &quorum_info());
     assert_eq!(outcome.code, ErrorCode::InvalidUpdateVersion);
     assert!(outcome.message.contains("Broker 2 only supports levels 7 to 28."), "{}", outcome.message);
 }
@@ -74,8 +77,8 @@ fn upgrades_a_feature_only_if_all_nodes_support_the_level() {
 #[test]
 fn an_unregistered_voter_blocks_upgrades() {
     let controller = controller_at(25);
-    let quorum = Voting { voters: vec![7], ..voting() };
-    let outcome = ask(&controller, &[(METADATA, 26, UPGRADE)], false, &quorum);
+    let quorum = QuorumInfo { voters: vec![7], ..quorum_info() };
+    let outcome = request_update(&controller, &[(METADATA, 26, UPGRADE)], false, &quorum);
     assert_eq!(outcome.code, ErrorCode::InvalidUpdateVersion);
     assert!(outcome.message.contains("Controller 7 has not registered"), "{}", outcome.message);
 }
@@ -85,18 +88,23 @@ fn an_unregistered_voter_blocks_upgrades() {
 fn rejects_an_upgrade_with_an_unmet_dependency() {
     let elr = (ELIGIBLE_LEADER_REPLICAS, 1, UPGRADE);
     for validate_only in [true, false] {
-        let outcome = ask(&controller_at(22), &[elr], validate_only, &voting());
+        let outcome = request_update(&controller_at(22), &[elr], validate_only, &quorum_info());
         assert_eq!(outcome.code, ErrorCode::InvalidUpdateVersion);
         assert!(outcome.records.is_empty());
         let reason = "Invalid update version 1 for feature eligible.leader.replicas.version. \
              eligible.leader.replicas.version=1 needs metadata.version=23 (4.0-IV1) or higher, not metadata.version=22 (4.0-IV0).";
         assert!(outcome.message.ends_with(reason), "{}", outcome.message);
 
-        let outcome = ask(&controller_at(22), &[elr, (METADATA, 23, UPGRADE)], validate_only, &voting());
+        let outcome = request_update(
+            &controller_at(22),
+            &[elr, (METADATA, 23, UPGRADE)],
+            validate_only,
+            &quorum_info(),
+        );
         assert_eq!(outcome.code, ErrorCode::None, "both at once: {}", outcome.message);
         assert_eq!(outcome.records.is_empty(), validate_only);
     }
-    assert_eq!(ask(&controller_at(23), &[elr], false, &voting()).code, ErrorCode::None);
+    assert_eq!(request_update(&controller_at(23), &[elr], false, &quorum_info()).code, ErrorCode::None);
 }
 
 /// Kafka also rejects this, regardless of other features, because earlier versions cannot represent the
@@ -104,11 +112,14 @@ fn rejects_an_upgrade_with_an_unmet_dependency() {
 #[test]
 fn rejects_a_downgrade_that_breaks_a_dependency() {
     let mut controller = controller_at(25);
-    controller.write(&[finalised(ELIGIBLE_LEADER_REPLICAS, 1)]);
+    controller.write(&[feature_record(ELIGIBLE_LEADER_REPLICAS, 1)]);
 
-    let outcome = ask(&controller, &[(METADATA, 22, SAFE_DOWNGRADE)], false, &voting());
+    let outcome = request_update(&controller, &[(METADATA, 22, SAFE_DOWNGRADE)], false, &quorum_info());
     assert_eq!(outcome.code, ErrorCode::InvalidUpdateVersion);
-    assert_eq!(ask(&controller, &[(METADATA, 24, SAFE_DOWNGRADE)], false, &voting()).code, ErrorCode::None);
+    assert_eq!(
+        request_update(&controller, &[(METADATA, 24, SAFE_DOWNGRADE)], false, &quorum_info()).code,
+        ErrorCode::None
+    );
 }
 
 /// An earlier Ottla release allowed this state. The cluster keeps running with ELR disabled, and must be able
@@ -116,13 +127,17 @@ fn rejects_a_downgrade_that_breaks_a_dependency() {
 #[test]
 fn an_existing_unmet_dependency_can_be_fixed_through_either_feature() {
     let mut controller = controller_at(20);
-    controller.write(&[finalised(ELIGIBLE_LEADER_REPLICAS, 1)]);
-    assert!(!controller.image.features.keeps_eligible_leader_replicas());
+    controller.write(&[feature_record(ELIGIBLE_LEADER_REPLICAS, 1)]);
+    assert!(!controller.image.features.is_elr_enabled());
 
     for update in
         [(METADATA, 21, UPGRADE), (METADATA, 25, UPGRADE), (ELIGIBLE_LEADER_REPLICAS, 0, SAFE_DOWNGRADE)]
     {
-        assert_eq!(ask(&controller, &[update], false, &voting()).code, ErrorCode::None, "{update:?}");
+        assert_eq!(
+            request_update(&controller, &[update], false, &quorum_info()).code,
+            ErrorCode::None,
+            "{update:?}"
+        );
     }
 }
 
@@ -130,8 +145,12 @@ fn an_existing_unmet_dependency_can_be_fixed_through_either_feature() {
 fn upgrades_kraft_version_only_if_the_voter_set_can_be_written() {
     let controller = controller_at(25);
     let raise = |upgrade, level, kind| {
-        let outcome =
-            ask(&controller, &[("kraft.version", level, kind)], false, &Voting { upgrade, ..voting() });
+        let outcome = request_update(
+            &controller,
+            &[("kraft.version", level, kind)],
+            false,
+            &QuorumInfo { upgrade, ..quorum_info() },
+        );
         assert!(outcome.records.is_empty(), "kraft.version is not a metadata record");
         (outcome.code, outcome.message)
     };

@@ -26,7 +26,7 @@ fn uuid(n: u8) -> Uuid {
 /// Formats the directory for a dynamic quorum with this node as the only voter.
 fn format(dir: &Path) {
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 9093 };
-    let voters = VoterSet::of_one(Voter::standalone(1, uuid(5), vec![endpoint]));
+    let voters = VoterSet::single(Voter::standalone(1, uuid(5), vec![endpoint]));
     bootstrap::write(&StdDisk, dir, &Bootstrap::default(), 0).expect("written");
     bootstrap::write_first_voters(&StdDisk, dir, &voters, 0).expect("written");
 }
@@ -48,7 +48,7 @@ fn start(dir: &Path, incarnation: u8, overrides: &[(&str, &str)]) -> ControllerH
         .expect("started")
 }
 
-async fn join(handle: &ControllerHandle, incarnation: u8) -> i64 {
+async fn register_and_unfence(handle: &ControllerHandle, incarnation: u8) -> i64 {
     let broker = BrokerRegistration {
         id: 1,
         incarnation_id: uuid(incarnation),
@@ -60,13 +60,13 @@ async fn join(handle: &ControllerHandle, incarnation: u8) -> i64 {
     let request = broker.request("4L6g3nShT-eMCtK--X86sw".into());
     let epoch = handle.broker_registration(request, 4).await.broker_epoch;
 
-    let response = beat(handle, 1, epoch, false).await;
+    let response = heartbeat(handle, 1, epoch, false).await;
     assert!(!response.is_fenced, "{response:?}");
     epoch
 }
 
 /// Sends a heartbeat from a broker that is caught up.
-async fn beat(handle: &ControllerHandle, id: i32, epoch: i64, stop: bool) -> BrokerHeartbeatResponse {
+async fn heartbeat(handle: &ControllerHandle, id: i32, epoch: i64, stop: bool) -> BrokerHeartbeatResponse {
     let request = BrokerHeartbeatRequest {
         broker_id: id,
         broker_epoch: epoch,
@@ -79,7 +79,7 @@ async fn beat(handle: &ControllerHandle, id: i32, epoch: i64, stop: bool) -> Bro
 
 async fn producer_ids(handle: &ControllerHandle, epoch: i64) -> AllocateProducerIdsResponse {
     let request = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: epoch, ..Default::default() };
-    handle.allocate_producer_ids_for(request).await
+    handle.allocate_producer_ids(request).await
 }
 
 fn topics(names: &[&str]) -> CreateTopicsRequest {
@@ -97,7 +97,7 @@ async fn acknowledged_changes_are_in_the_image_and_survive_a_restart() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
-    let epoch = join(&handle, 1).await;
+    let epoch = register_and_unfence(&handle, 1).await;
     assert_eq!(handle.image().broker(1).map(|broker| broker.epoch), Some(epoch));
 
     let response = handle.create_topics(topics(&["a", "b"]), Unlimited).await;
@@ -109,8 +109,8 @@ async fn acknowledged_changes_are_in_the_image_and_survive_a_restart() {
     assert_eq!(handle.delete_topics(delete, Unlimited).await.responses[0].error_code, 0);
 
     let first = producer_ids(&handle, epoch).await;
-    assert!(!beat(&handle, 1, epoch, true).await.should_shut_down, "it had leaderships");
-    assert!(beat(&handle, 1, epoch, true).await.should_shut_down);
+    assert!(!heartbeat(&handle, 1, epoch, true).await.should_shut_down, "it had leaderships");
+    assert!(heartbeat(&handle, 1, epoch, true).await.should_shut_down);
 
     handle.stop().await.expect("closed");
     assert_ne!(producer_ids(&handle, epoch).await.error_code, 0, "it has stopped");
@@ -118,7 +118,7 @@ async fn acknowledged_changes_are_in_the_image_and_survive_a_restart() {
 
     let handle = start(dir.path(), 2, &[]);
     assert_eq!(handle.image().topics.len(), 1);
-    let epoch = join(&handle, 2).await;
+    let epoch = register_and_unfence(&handle, 2).await;
     let partition = handle.image().partition("a", 1).cloned().expect("the partition exists");
     assert_eq!((partition.leader, partition.leader_epoch), (1, 2));
     let second = producer_ids(&handle, epoch).await;
@@ -130,7 +130,7 @@ async fn concurrent_clients_read_their_own_writes() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
-    join(&handle, 1).await;
+    register_and_unfence(&handle, 1).await;
 
     let clients = (0..200).map(|n| {
         let handle = handle.clone();
@@ -157,7 +157,7 @@ async fn describes_the_quorum() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
-    join(&handle, 1).await;
+    register_and_unfence(&handle, 1).await;
 
     let request = |topic: &str| DescribeQuorumRequest {
         topics: vec![TopicData {
@@ -185,7 +185,7 @@ async fn topic_deletion_can_be_disabled() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[("delete.topic.enable", "false")]);
-    join(&handle, 1).await;
+    register_and_unfence(&handle, 1).await;
     handle.create_topics(topics(&["a"]), Unlimited).await;
 
     let delete =
@@ -200,7 +200,7 @@ async fn handles_all_requests_from_another_broker() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
-    let local_epoch = join(&handle, 1).await;
+    let local_epoch = register_and_unfence(&handle, 1).await;
 
     let other = BrokerRegistration {
         id: 2,
@@ -219,14 +219,14 @@ async fn handles_all_requests_from_another_broker() {
     let rejected = handle.broker_registration(wrong_cluster, 4).await;
     assert_eq!(rejected.error_code, ErrorCode::InconsistentClusterId.code());
 
-    let response = beat(&handle, 2, epoch, false).await;
+    let response = heartbeat(&handle, 2, epoch, false).await;
     assert_eq!((response.error_code, response.is_fenced, response.is_caught_up), (0, false, true));
     assert!(handle.image().active_broker(2).is_some());
-    let response = beat(&handle, 2, epoch - 1, false).await;
+    let response = heartbeat(&handle, 2, epoch - 1, false).await;
     assert_eq!(response.error_code, ErrorCode::StaleBrokerEpoch.code());
 
     let ids = AllocateProducerIdsRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
-    let block = handle.allocate_producer_ids_for(ids).await;
+    let block = handle.allocate_producer_ids(ids).await;
     assert_eq!((block.error_code, block.producer_id_start, block.producer_id_len), (0, 0, 1000));
     assert_eq!(producer_ids(&handle, local_epoch).await.producer_id_start, 1000);
 
@@ -243,8 +243,11 @@ async fn handles_all_requests_from_another_broker() {
     assert_eq!(handle.controller_registration(controller).await.error_code, 0);
     assert!(handle.image().cluster.controllers.contains_key(&2));
 
-    assert!(!handle.broker_gone(2, epoch, 0).await.expect("registered"), "it has been in contact since");
-    assert!(handle.broker_gone(2, epoch, i64::MAX).await.expect("registered"));
+    assert!(
+        !handle.fence_dead_broker(2, epoch, 0).await.expect("registered"),
+        "it has been in contact since"
+    );
+    assert!(handle.fence_dead_broker(2, epoch, i64::MAX).await.expect("registered"));
     assert!(handle.image().active_broker(2).is_none());
 
     let unregister = UnregisterBrokerRequest { broker_id: 2, ..Default::default() };
@@ -259,10 +262,10 @@ async fn the_only_node_may_always_stop() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
-    join(&handle, 1).await;
+    register_and_unfence(&handle, 1).await;
 
-    let decision = handle.ask_restart_permit(1, 1).await.expect("running");
-    assert!(matches!(decision, permits::Verdict::Granted { .. }), "{decision:?}");
-    handle.return_restart_permit(1).await.expect("running");
+    let decision = handle.request_restart_permit(1, 1).await.expect("running");
+    assert!(matches!(decision, permits::PermitDecision::Granted { .. }), "{decision:?}");
+    handle.release_restart_permit(1).await.expect("running");
     handle.stop().await.expect("stopped");
 }

@@ -5,46 +5,46 @@ use ottla_quorum::image::PartitionImage;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{BrokerHeartbeatRequest, ElectLeadersRequest};
 
-use super::brokers::Controller;
+use super::brokers::TestController;
 use super::partitions::set_isr;
-use crate::metadata::leader_preference::ServingTimes;
-use crate::metadata::view::View;
+use crate::metadata::leader_preference::BrokerUptimes;
+use crate::metadata::view::MetadataView;
 use crate::partitions::elections;
 
 /// Longer than any client's reconnect backoff, in ms.
-const LONG: i64 = 12_000;
+const AFTER_RECONNECT_MS: i64 = 12_000;
 
-impl Controller {
+impl TestController {
     /// Returns whether the election skipped an in-sync replica that had just recovered. Panics if it chose
     /// such a replica although clients were connected to another candidate.
-    pub(super) fn passes_over(&self, before: &PartitionImage, after: &PartitionImage) -> bool {
-        let uptimes = ServingTimes::new(&self.returned, self.now);
+    pub(super) fn skipped_recovered_replica(&self, before: &PartitionImage, after: &PartitionImage) -> bool {
+        let uptimes = BrokerUptimes::new(&self.recovered, self.now);
         let is_preferred_election =
             after.preferred_leader() == Some(after.leader) && self.is_active(before.leader);
         if before.leader == after.leader || after.leader < 0 || is_preferred_election {
             return false;
         }
 
-        let view = View::new(&self.image, &self.config);
-        let may_lead = |id: &i32| self.is_active(*id) && view.has_log(*id, after);
+        let view = MetadataView::new(&self.image, &self.config);
+        let may_lead = |id: &i32| self.is_active(*id) && view.is_replica_online(*id, after);
         let others: Vec<i32> = after.isr.iter().copied().filter(may_lead).collect();
         for other in &others {
-            let wait = uptimes.still_sought(after.leader, *other);
+            let wait = uptimes.transfer_delay_ms(after.leader, *other);
             assert!(wait == 0, "{wait} ms too early, as {other} could lead: {before:?} became {after:?}");
         }
 
-        others.iter().any(|other| uptimes.still_sought(*other, after.leader) > 0)
+        others.iter().any(|other| uptimes.transfer_delay_ms(*other, after.leader) > 0)
     }
 
     /// Crashes the broker, and brings it back into the ISR after `millis`.
-    fn fails_for(&mut self, id: i32, millis: i64) {
+    fn crash_for(&mut self, id: i32, millis: i64) {
         self.fence(id);
         self.brokers.end(id);
         self.now += millis;
 
         let incarnation = u8::try_from(self.now % 250 + 2).expect("small");
         self.restart(id, incarnation, -1).expect("registered");
-        self.beat(id);
+        self.send_heartbeat(id);
         assert_eq!(set_isr(self, 1, &[1, 2, 3]), ErrorCode::None);
     }
 
@@ -53,8 +53,9 @@ impl Controller {
     }
 }
 
-fn cluster() -> Controller {
-    let mut controller = Controller::new(&[1, 2, 3], &[("leader.imbalance.check.interval.seconds", "300")]);
+fn cluster() -> TestController {
+    let mut controller =
+        TestController::new(&[1, 2, 3], &[("leader.imbalance.check.interval.seconds", "300")]);
     controller.topic(1, &[1, 2, 3]);
     controller
 }
@@ -62,7 +63,7 @@ fn cluster() -> Controller {
 #[test]
 fn skips_a_just_recovered_broker_if_another_can_lead() {
     let mut controller = cluster();
-    controller.fails_for(1, 2_000);
+    controller.crash_for(1, 2_000);
     assert_eq!(controller.leader(), 2);
 
     controller.now += 300;
@@ -74,7 +75,7 @@ fn skips_a_just_recovered_broker_if_another_can_lead() {
 fn a_broker_that_was_only_paused_leads_again_at_once() {
     let mut controller = cluster();
     controller.fence(1);
-    controller.beat(1);
+    controller.send_heartbeat(1);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
 
     controller.fence(2);
@@ -84,21 +85,21 @@ fn a_broker_that_was_only_paused_leads_again_at_once() {
 #[test]
 fn a_skipped_broker_regains_leadership_after_the_reconnect_window() {
     let mut controller = cluster();
-    controller.fails_for(1, 500);
-    controller.live(1_000, &[1, 2, 3]);
+    controller.crash_for(1, 500);
+    controller.advance_with_heartbeats(1_000, &[1, 2, 3]);
 
     controller.fence(2);
-    controller.live(5_000, &[1, 3]);
+    controller.advance_with_heartbeats(5_000, &[1, 3]);
     assert_eq!(controller.leader(), 3);
-    controller.live(6_000, &[1, 3]);
+    controller.advance_with_heartbeats(6_000, &[1, 3]);
     assert_eq!(controller.leader(), 1);
 }
 
 #[test]
 fn elects_in_replica_order_after_the_reconnect_window() {
     let mut controller = cluster();
-    controller.fails_for(1, 2_000);
-    controller.now += LONG;
+    controller.crash_for(1, 2_000);
+    controller.now += AFTER_RECONNECT_MS;
     controller.fence(2);
     assert_eq!(controller.leader(), 1);
 }
@@ -106,9 +107,9 @@ fn elects_in_replica_order_after_the_reconnect_window() {
 #[test]
 fn prefers_the_longest_uptime_but_elects_any_recovered_broker_if_necessary() {
     let mut controller = cluster();
-    controller.fails_for(1, 500);
+    controller.crash_for(1, 500);
     controller.now += 3_000;
-    controller.fails_for(2, 500);
+    controller.crash_for(2, 500);
     assert_eq!(controller.leader(), 3);
 
     controller.now += 300;
@@ -121,11 +122,11 @@ fn prefers_the_longest_uptime_but_elects_any_recovered_broker_if_necessary() {
 #[test]
 fn a_broker_can_lead_immediately_after_a_graceful_restart() {
     let mut controller = cluster();
-    let request = BrokerHeartbeatRequest { want_shut_down: true, ..controller.beat_of(1) };
+    let request = BrokerHeartbeatRequest { want_shut_down: true, ..controller.heartbeat_request(1) };
     for _ in 0..2 {
         controller.heartbeat(&request).expect("registered");
-        controller.beat(2);
-        controller.beat(3);
+        controller.send_heartbeat(2);
+        controller.send_heartbeat(3);
     }
     let stopped = controller.heartbeat(&request).expect("registered");
     assert!(stopped.should_shut_down && !controller.is_active(1));
@@ -134,7 +135,7 @@ fn a_broker_can_lead_immediately_after_a_graceful_restart() {
     controller.now += 2_000;
     let epoch = controller.epoch(1);
     controller.restart(1, 9, epoch).expect("registered");
-    controller.beat(1);
+    controller.send_heartbeat(1);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
 
     assert_eq!(elect(&mut controller, 30_000), (0, ErrorCode::None));
@@ -142,10 +143,10 @@ fn a_broker_can_lead_immediately_after_a_graceful_restart() {
 }
 
 /// Requests a preferred leader election. Returns its delay in ms and its result.
-fn elect(controller: &mut Controller, timeout_ms: i32) -> (i64, ErrorCode) {
+fn elect(controller: &mut TestController, timeout_ms: i32) -> (i64, ErrorCode) {
     let request = ElectLeadersRequest { topic_partitions: None, timeout_ms, ..Default::default() };
-    let view = View::new(&controller.image, &controller.config).served(controller.service());
-    let delay = elections::patience(&view, &request);
+    let view = MetadataView::new(&controller.image, &controller.config).with_uptimes(controller.uptimes());
+    let delay = elections::request_delay_ms(&view, &request);
     controller.now += delay;
 
     let response =
@@ -157,32 +158,32 @@ fn elect(controller: &mut Controller, timeout_ms: i32) -> (i64, ErrorCode) {
 #[test]
 fn preferred_election_waits_for_the_reconnect_window() {
     let mut controller = cluster();
-    controller.fails_for(1, 2_000);
+    controller.crash_for(1, 2_000);
     assert_eq!(elect(&mut controller, 3_000), (0, ErrorCode::PreferredLeaderNotAvailable), "no time to wait");
     assert_eq!(controller.leader(), 2);
 
     let (waited, error) = elect(&mut controller, 30_000);
-    assert!((5_000..LONG).contains(&waited), "{waited} ms");
+    assert!((5_000..AFTER_RECONNECT_MS).contains(&waited), "{waited} ms");
     assert_eq!((error, controller.leader()), (ErrorCode::None, 1));
 }
 
 #[test]
 fn auto_rebalance_retries_after_the_reconnect_window() {
     let mut controller = cluster();
-    controller.live(298_000, &[1, 2, 3]);
-    controller.fails_for(1, 500);
-    let leader_after = |controller: &mut Controller, millis| {
-        controller.live(millis, &[1, 2, 3]);
+    controller.advance_with_heartbeats(298_000, &[1, 2, 3]);
+    controller.crash_for(1, 500);
+    let leader_after = |controller: &mut TestController, millis| {
+        controller.advance_with_heartbeats(millis, &[1, 2, 3]);
         controller.leader()
     };
 
     assert_eq!(leader_after(&mut controller, 5_000), 2, "the rebalance was deferred");
-    assert_eq!(leader_after(&mut controller, LONG), 1, "long before the next interval is over");
+    assert_eq!(leader_after(&mut controller, AFTER_RECONNECT_MS), 1, "long before the next interval is over");
 }
 
 #[test]
 fn equal_uptimes_select_the_first_candidate() {
-    let uptimes = ServingTimes::new(&ReturnedBrokers::default(), 0);
-    assert_eq!(uptimes.first_found([3, 1, 2].into_iter()), Some(3));
-    assert_eq!(uptimes.first_found(std::iter::empty()), None);
+    let uptimes = BrokerUptimes::new(&ReturnedBrokers::default(), 0);
+    assert_eq!(uptimes.longest_running([3, 1, 2].into_iter()), Some(3));
+    assert_eq!(uptimes.longest_running(std::iter::empty()), None);
 }

@@ -23,9 +23,9 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use crate::brokers::producer_ids;
 use crate::brokers::registration::{self as decisions, BrokerRegistration};
-use crate::brokers::sessions::Brokers;
+use crate::brokers::sessions::BrokerSessions;
 use crate::configs::incremental_alter_configs;
-use crate::metadata::view::View;
+use crate::metadata::view::MetadataView;
 use crate::{ControllerError, Decision};
 
 pub(super) fn uuid(n: u8) -> Uuid {
@@ -46,12 +46,12 @@ pub(super) fn register_broker(
 ) -> Decision<i64> {
     let config = Config::default_single_node();
     let request = broker.request(image.cluster_id.clone());
-    let mut brokers = Brokers::new(9000);
-    decisions::register_broker(&View::new(image, &config), &mut brokers, &request, 4, next_offset, 0)
+    let mut brokers = BrokerSessions::new(9000);
+    decisions::register_broker(&MetadataView::new(image, &config), &mut brokers, &request, 4, next_offset, 0)
         .expect("registered")
 }
 
-type Change = fn(&View<'_>, i32, i64) -> Result<Decision<()>, ControllerError>;
+type Change = fn(&MetadataView<'_>, i32, i64) -> Result<Decision<()>, ControllerError>;
 
 fn change(
     change: Change,
@@ -59,7 +59,7 @@ fn change(
     id: i32,
     epoch: i64,
 ) -> Result<Decision<()>, ControllerError> {
-    change(&View::new(image, &Config::default_single_node()), id, epoch)
+    change(&MetadataView::new(image, &Config::default_single_node()), id, epoch)
 }
 
 pub(super) fn unfence_broker(
@@ -157,7 +157,7 @@ fn a_broker_is_fenced_until_it_is_ready() {
     assert!(image.active_broker(1).is_none());
 
     let stale = unfence_broker(&image, 1, 41).expect_err("an older incarnation");
-    assert!(matches!(stale, ControllerError::Refused(ErrorCode::StaleBrokerEpoch)));
+    assert!(matches!(stale, ControllerError::Rejected(ErrorCode::StaleBrokerEpoch)));
 
     let unfenced = unfence_broker(&image, 1, 42).expect("its epoch");
     apply(&mut image, &unfenced.records);
@@ -212,13 +212,13 @@ fn fencing_the_leader_elects_another_replica() {
 fn producer_id_blocks_do_not_overlap() {
     let mut image = cluster(&[1]);
     let config = Config::default_single_node();
-    let first = producer_ids::allocate(&View::new(&image, &config), 1, 11).expect("registered");
+    let first = producer_ids::allocate(&MetadataView::new(&image, &config), 1, 11).expect("registered");
     apply(&mut image, &first.records);
-    let second = producer_ids::allocate(&View::new(&image, &config), 1, 11).expect("registered");
+    let second = producer_ids::allocate(&MetadataView::new(&image, &config), 1, 11).expect("registered");
     assert_eq!((first.response.first, first.response.len), (0, 1000));
     assert_eq!((second.response.first, second.response.len), (1000, 1000));
 
-    let view = View::new(&image, &config);
+    let view = MetadataView::new(&image, &config);
     assert!(producer_ids::allocate(&view, 2, 12).is_err(), "not registered");
     assert!(producer_ids::allocate(&view, 1, 10).is_err(), "another epoch");
 }

@@ -9,11 +9,11 @@ use ottla_wire::records::metadata::{
 use ottla_wire::{Str, Uuid};
 
 use super::apply;
-use crate::metadata::view::{Rules, View};
+use crate::metadata::view::{ElectionConfig, MetadataView};
 use crate::partitions::change::{Election, PartitionChange};
 
 /// One case per line. See `kafka/README.md`.
-const ANSWERS: &str = include_str!("kafka/partition_changes.txt");
+const KAFKA_RESULTS: &str = include_str!("kafka/partition_changes.txt");
 
 fn directory(id: i32) -> Uuid {
     let mut bytes = [0; 16];
@@ -36,7 +36,7 @@ struct Case<'a> {
     image: MetadataImage,
     topic: TopicImage,
     partition: PartitionImage,
-    rules: Rules,
+    election_config: ElectionConfig,
     election: Election,
     change: Vec<&'a str>,
     record: Option<PartitionChangeRecord>,
@@ -108,15 +108,15 @@ fn case(line: &str) -> Case<'_> {
         _ => Election::Unclean,
     };
     let topic = TopicImage { id: topic_id, name: "t".into(), partitions: Default::default() };
-    let election_config = Rules { min_isr, unclean: false };
-    Case { image, topic, partition, rules: election_config, election, change: change.clone(), record }
+    let election_config = ElectionConfig { min_isr, unclean: false };
+    Case { image, topic, partition, election_config, election, change: change.clone(), record }
 }
 
 impl Case<'_> {
-    fn decided(&self) -> Option<PartitionChangeRecord> {
+    fn actual_record(&self) -> Option<PartitionChangeRecord> {
         let config = Config::default_single_node();
-        let view = View::new(&self.image, &config);
-        let change = PartitionChange::of(&view, &self.topic, 3, &self.partition, self.rules);
+        let view = MetadataView::new(&self.image, &config);
+        let change = PartitionChange::new(&view, &self.topic, 3, &self.partition, self.election_config);
         let change = change.election(self.election);
 
         let broker_id = || self.change[1].parse().expect("an id");
@@ -131,26 +131,26 @@ impl Case<'_> {
             "move" => change.directory(broker_id(), directory(self.change[2].parse().expect("a number"))),
             _ => change,
         };
-        change.record()
+        change.build()
     }
 }
 
 #[test]
 fn builds_the_same_records_as_kafka() {
     let mut no_ops = 0;
-    for line in ANSWERS.lines() {
+    for line in KAFKA_RESULTS.lines() {
         let case = case(line);
-        assert_eq!(case.decided(), case.record, "{line}");
+        assert_eq!(case.actual_record(), case.record, "{line}");
         no_ops += usize::from(case.record.is_none());
     }
 
-    let all = ANSWERS.lines().count();
+    let all = KAFKA_RESULTS.lines().count();
     assert!(all >= 1000 && no_ops < all / 2, "{no_ops} of {all} changes are no-ops");
 }
 
 #[test]
 fn change_records_round_trip_and_apply_to_their_partition() {
-    for line in ANSWERS.lines() {
+    for line in KAFKA_RESULTS.lines() {
         let Case { mut image, topic, partition, record, .. } = case(line);
         let Some(record) = record else { continue };
         let level = image.metadata_version().expect("a level");

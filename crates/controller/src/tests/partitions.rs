@@ -12,7 +12,7 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Uuid};
 
-use super::brokers::Controller;
+use super::brokers::TestController;
 use super::{directory, uuid};
 use crate::configs;
 use crate::configs::legacy_alter;
@@ -23,7 +23,7 @@ fn code(code: i16) -> ErrorCode {
 }
 
 /// The leader's AlterPartition request for this ISR, with the current epochs.
-fn wish(controller: &Controller, n: u8, isr: &[i32]) -> AlterPartitionRequest {
+fn isr_request(controller: &TestController, n: u8, isr: &[i32]) -> AlterPartitionRequest {
     let partition = controller.image.partition(&format!("t{n}"), 0).expect("exists");
     let member =
         |id: &i32| BrokerState { broker_id: *id, broker_epoch: controller.epoch(*id), ..Default::default() };
@@ -45,7 +45,7 @@ fn wish(controller: &Controller, n: u8, isr: &[i32]) -> AlterPartitionRequest {
 }
 
 /// Handles the request and returns the first partition's error code.
-pub(super) fn alter(controller: &mut Controller, request: &AlterPartitionRequest) -> ErrorCode {
+pub(super) fn alter(controller: &mut TestController, request: &AlterPartitionRequest) -> ErrorCode {
     let result = controller.decide(|view, _, _| alter_partition::alter_partition(view, request, 3));
     match result {
         Ok(response) => code(response.topics[0].partitions[0].error_code),
@@ -53,17 +53,17 @@ pub(super) fn alter(controller: &mut Controller, request: &AlterPartitionRequest
     }
 }
 
-pub(super) fn set_isr(controller: &mut Controller, n: u8, isr: &[i32]) -> ErrorCode {
-    let request = wish(controller, n, isr);
+pub(super) fn set_isr(controller: &mut TestController, n: u8, isr: &[i32]) -> ErrorCode {
+    let request = isr_request(controller, n, isr);
     alter(controller, &request)
 }
 
 #[test]
 fn a_leader_shrinks_and_expands_its_isr() {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
 
-    let request = wish(&controller, 1, &[1, 3]);
+    let request = isr_request(&controller, 1, &[1, 3]);
     let response = controller
         .decide(|view, _, _| alter_partition::alter_partition(view, &request, 3))
         .expect("registered");
@@ -81,9 +81,9 @@ fn a_leader_shrinks_and_expands_its_isr() {
 
 #[test]
 fn accepts_an_isr_without_broker_epochs_in_version_2() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
-    let mut request = wish(&controller, 1, &[]);
+    let mut request = isr_request(&controller, 1, &[]);
     request.topics[0].partitions[0].new_isr = vec![1];
 
     let response = controller.decide(|view, _, _| alter_partition::alter_partition(view, &request, 2));
@@ -93,8 +93,8 @@ fn accepts_an_isr_without_broker_epochs_in_version_2() {
 #[test]
 fn rejects_invalid_isr_changes_with_kafkas_error_codes() {
     use ErrorCode as E;
-    type Spoil = fn(&mut AlterPartitionRequest);
-    let cases: Vec<(Spoil, E)> = vec![
+    type Mutation = fn(&mut AlterPartitionRequest);
+    let cases: Vec<(Mutation, E)> = vec![
         (|it| it.broker_epoch -= 1, E::StaleBrokerEpoch),
         (|it| it.broker_id = 77, E::StaleBrokerEpoch),
         (|it| it.topics[0].topic_id = uuid(99), E::UnknownTopicId),
@@ -114,13 +114,13 @@ fn rejects_invalid_isr_changes_with_kafkas_error_codes() {
         (|it| it.topics[0].partitions[0].new_isr_with_epochs[1].broker_epoch -= 1, E::IneligibleReplica),
     ];
 
-    let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
+    let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2, 3]);
     controller.fence(1);
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
 
     for (mutate, expected) in cases {
-        let mut request = wish(&controller, 1, &[2, 3]);
+        let mut request = isr_request(&controller, 1, &[2, 3]);
         mutate(&mut request);
         let before = controller.image.clone();
         assert_eq!(alter(&mut controller, &request), expected, "{request:?}");
@@ -132,14 +132,14 @@ fn rejects_invalid_isr_changes_with_kafkas_error_codes() {
 
 #[test]
 fn a_delayed_duplicate_of_a_rejected_request_does_not_expand_the_isr() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.fence(2);
 
-    let request = wish(&controller, 1, &[1, 2]);
+    let request = isr_request(&controller, 1, &[1, 2]);
     assert_eq!(alter(&mut controller, &request), ErrorCode::IneligibleReplica);
 
-    controller.heartbeat(&controller.beat_of(2)).expect("registered");
+    controller.heartbeat(&controller.heartbeat_request(2)).expect("registered");
     assert_eq!(alter(&mut controller, &request), ErrorCode::InvalidUpdateVersion);
     assert_eq!(controller.state(1), (1, vec![1], vec![]));
     assert_eq!(set_isr(&mut controller, 1, &[1, 2]), ErrorCode::None, "a new request is accepted");
@@ -147,11 +147,11 @@ fn a_delayed_duplicate_of_a_rejected_request_does_not_expand_the_isr() {
 
 #[test]
 fn a_broker_in_controlled_shutdown_cannot_join_an_isr() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[2]);
 
-    let mut stop = controller.beat_of(2);
+    let mut stop = controller.heartbeat_request(2);
     stop.want_shut_down = true;
     controller.heartbeat(&stop).expect("registered");
     assert_eq!(controller.state(1), (1, vec![1], vec![]));
@@ -160,9 +160,9 @@ fn a_broker_in_controlled_shutdown_cannot_join_an_isr() {
 
 #[test]
 fn one_request_changes_a_partition_once() {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
-    let mut request = wish(&controller, 1, &[1, 2]);
+    let mut request = isr_request(&controller, 1, &[1, 2]);
     let again = request.topics[0].clone();
     request.topics.push(again);
 
@@ -175,14 +175,14 @@ fn one_request_changes_a_partition_once() {
 
 #[test]
 fn an_unclean_leader_must_recover_before_expanding_the_isr() {
-    let mut controller = Controller::new(&[1, 2], &[("unclean.leader.election.enable", "true")]);
+    let mut controller = TestController::new(&[1, 2], &[("unclean.leader.election.enable", "true")]);
     controller.topic(1, &[1, 2]);
     assert_eq!(set_isr(&mut controller, 1, &[1]), ErrorCode::None);
     controller.fence(1);
     assert_eq!(controller.state(1), (2, vec![2], vec![]));
 
     controller.unfence(1);
-    let mut request = wish(&controller, 1, &[2, 1]);
+    let mut request = isr_request(&controller, 1, &[2, 1]);
     request.topics[0].partitions[0].leader_recovery_state = 1;
     assert_eq!(alter(&mut controller, &request), ErrorCode::InvalidRequest);
     assert_eq!(set_isr(&mut controller, 1, &[2, 1]), ErrorCode::None, "it has recovered");
@@ -191,7 +191,7 @@ fn an_unclean_leader_must_recover_before_expanding_the_isr() {
 
 #[test]
 fn clears_the_elr_when_the_isr_reaches_min_isr() {
-    let mut controller = Controller::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
+    let mut controller = TestController::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2, 3]);
     assert_eq!(set_isr(&mut controller, 1, &[1]), ErrorCode::None);
     assert_eq!(controller.state(1), (1, vec![1], vec![2, 3]));
@@ -200,7 +200,7 @@ fn clears_the_elr_when_the_isr_reaches_min_isr() {
 }
 
 fn reassign(
-    controller: &mut Controller,
+    controller: &mut TestController,
     n: u8,
     target: Option<&[i32]>,
     allow_factor_change: bool,
@@ -223,14 +223,14 @@ fn reassign(
 }
 
 /// The partition's replicas, adding replicas and removing replicas.
-fn assignment(controller: &Controller, n: u8) -> (Vec<i32>, Vec<i32>, Vec<i32>) {
+fn assignment(controller: &TestController, n: u8) -> (Vec<i32>, Vec<i32>, Vec<i32>) {
     let partition = controller.image.partition(&format!("t{n}"), 0).expect("exists");
     (partition.replicas.clone(), partition.adding_replicas.clone(), partition.removing_replicas.clone())
 }
 
 #[test]
 fn a_reassignment_completes_when_the_adding_replicas_are_in_sync() {
-    let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
+    let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2]);
 
     assert_eq!(reassign(&mut controller, 1, Some(&[3, 4]), false), ErrorCode::None);
@@ -251,7 +251,7 @@ fn a_reassignment_completes_when_the_adding_replicas_are_in_sync() {
 
 #[test]
 fn completing_a_reassignment_bumps_the_epoch_of_an_unchanged_leader() {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2]);
 
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 3]), false), ErrorCode::None);
@@ -262,7 +262,7 @@ fn completing_a_reassignment_bumps_the_epoch_of_an_unchanged_leader() {
 
 #[test]
 fn cancels_a_reassignment_only_if_no_records_are_lost() {
-    let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
+    let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2]);
     assert_eq!(reassign(&mut controller, 1, None, false), ErrorCode::NoReassignmentInProgress);
 
@@ -282,7 +282,7 @@ fn cancels_a_reassignment_only_if_no_records_are_lost() {
 
 #[test]
 fn a_reassignment_cannot_remove_the_last_elr_member_of_an_offline_partition() {
-    let mut controller = Controller::new(&[1, 2, 3, 4], &[]).with_elr();
+    let mut controller = TestController::new(&[1, 2, 3, 4], &[]).with_elr();
     controller.topic(1, &[1, 2]);
     reassign(&mut controller, 1, Some(&[3, 4]), false);
     set_isr(&mut controller, 1, &[1, 3]);
@@ -301,7 +301,7 @@ fn a_reassignment_cannot_remove_the_last_elr_member_of_an_offline_partition() {
 
 #[test]
 fn a_new_target_is_computed_against_the_original_replicas() {
-    let mut controller = Controller::new(&[1, 2, 3, 4, 5], &[]);
+    let mut controller = TestController::new(&[1, 2, 3, 4, 5], &[]);
     controller.topic(1, &[1, 2]);
     reassign(&mut controller, 1, Some(&[3, 4]), false);
 
@@ -313,7 +313,7 @@ fn a_new_target_is_computed_against_the_original_replicas() {
 
 #[test]
 fn the_replication_factor_changes_only_where_that_is_allowed() {
-    let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
+    let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2]);
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2, 3]), false), ErrorCode::InvalidReplicationFactor);
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2, 3]), true), ErrorCode::None);
@@ -337,7 +337,7 @@ fn the_replication_factor_changes_only_where_that_is_allowed() {
 
 #[test]
 fn rejects_invalid_target_replicas() {
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1]);
     for target in [&[][..], &[9], &[1, 1], &[2, 2]] {
         assert_eq!(
@@ -351,12 +351,12 @@ fn rejects_invalid_target_replicas() {
 
 #[test]
 fn lists_ongoing_reassignments() {
-    let mut controller = Controller::new(&[1, 2, 3], &[]);
+    let mut controller = TestController::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[1, 2]);
     reassign(&mut controller, 2, Some(&[1, 3]), false);
 
-    let list = |controller: &Controller, topics: Option<&[&str]>| {
+    let list = |controller: &TestController, topics: Option<&[&str]>| {
         let topic = |name: &&str| list_partition_reassignments_request::ListPartitionReassignmentsTopics {
             name: (*name).into(),
             partition_indexes: vec![0, 5],
@@ -376,7 +376,7 @@ fn lists_ongoing_reassignments() {
 }
 
 fn elect(
-    controller: &mut Controller,
+    controller: &mut TestController,
     election_type: i8,
     topics: Option<&[&str]>,
 ) -> Vec<(String, i32, ErrorCode)> {
@@ -398,14 +398,14 @@ fn elect(
 #[test]
 fn leaders_are_elected_on_demand() {
     use ErrorCode as E;
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[1, 2]);
     controller.fence(1);
     assert_eq!(elect(&mut controller, 0, Some(&["t1"])), [("t1".into(), 0, E::PreferredLeaderNotAvailable)]);
 
     controller.restart(1, 9, -1).expect("registered");
-    controller.beat(1);
+    controller.send_heartbeat(1);
     set_isr(&mut controller, 1, &[2, 1]);
     let early = elect(&mut controller, 0, Some(&["t1"]));
     assert_eq!(early, [("t1".into(), 0, E::PreferredLeaderNotAvailable)], "inside the reconnect window");
@@ -431,7 +431,7 @@ fn leaders_are_elected_on_demand() {
 #[test]
 fn a_requested_unclean_election_elects_any_live_replica() {
     use ErrorCode as E;
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.fence(2);
     controller.fence(1);
@@ -447,11 +447,11 @@ fn a_requested_unclean_election_elects_any_live_replica() {
 #[test]
 fn assigns_replicas_to_directories() {
     use ErrorCode as E;
-    let mut controller = Controller::new(&[1, 2], &[]);
+    let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[2]);
 
-    let assign = |controller: &mut Controller, n: u8, index: i32, to: Uuid| {
+    let assign = |controller: &mut TestController, n: u8, index: i32, to: Uuid| {
         let partition =
             assign_replicas_to_dirs_request::PartitionData { partition_index: index, ..Default::default() };
         let topic = assign_replicas_to_dirs_request::TopicData {
@@ -493,7 +493,7 @@ fn assigns_replicas_to_directories() {
     assert_eq!(controller.state(3).0, 1, "the only replica is online again");
 }
 
-fn set_min_isr(controller: &mut Controller, kind: i8, name: &str, value: Option<&str>) -> ErrorCode {
+fn set_min_isr(controller: &mut TestController, kind: i8, name: &str, value: Option<&str>) -> ErrorCode {
     let config = incremental_alter_configs_request::AlterableConfig {
         name: "min.insync.replicas".into(),
         config_operation: i8::from(value.is_none()),
@@ -517,7 +517,7 @@ fn set_min_isr(controller: &mut Controller, kind: i8, name: &str, value: Option<
 #[test]
 fn changing_min_isr_clears_the_elr() {
     for elr_enabled in [false, true] {
-        let mut controller = Controller::new(&[1, 2], &[("min.insync.replicas", "2")]);
+        let mut controller = TestController::new(&[1, 2], &[("min.insync.replicas", "2")]);
         if elr_enabled {
             controller = controller.with_elr();
         }
@@ -538,7 +538,7 @@ fn changing_min_isr_clears_the_elr() {
 #[test]
 fn changing_min_isr_keeps_a_clean_candidate_for_an_offline_partition() {
     for (min_isr, eligible) in [("1", vec![1]), ("2", vec![1, 2])] {
-        let mut controller = Controller::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
+        let mut controller = TestController::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
         controller.topic(1, &[1, 2]);
         controller.topic(2, &[3, 2]);
         controller.fence(2);
@@ -556,7 +556,7 @@ fn changing_min_isr_keeps_a_clean_candidate_for_an_offline_partition() {
 
 #[test]
 fn min_isr_must_be_cluster_wide_while_elr_is_enabled() {
-    let mut controller = Controller::new(&[1], &[]);
+    let mut controller = TestController::new(&[1], &[]);
     assert_eq!(set_min_isr(&mut controller, 4, "1", Some("1")), ErrorCode::None);
 
     let mut controller = controller.with_elr();
@@ -577,7 +577,7 @@ fn min_isr_must_be_cluster_wide_while_elr_is_enabled() {
 
 #[test]
 fn enabling_elr_makes_min_isr_cluster_wide() {
-    let mut controller = Controller::new(&[1], &[("min.insync.replicas", "2")]);
+    let mut controller = TestController::new(&[1], &[("min.insync.replicas", "2")]);
     let broker_override = ottla_wire::records::metadata::ConfigRecord {
         resource_type: 4,
         resource_name: "1".into(),
@@ -587,7 +587,7 @@ fn enabling_elr_makes_min_isr_cluster_wide() {
     };
     controller.write(&[broker_override.into()]);
 
-    let records = elr::prepared(&controller.image, &controller.config);
+    let records = elr::enable_records(&controller.image, &controller.config);
     controller.write(&records);
 
     let value = |configs: &std::collections::BTreeMap<ottla_wire::Str, ottla_wire::Str>| {
@@ -595,5 +595,5 @@ fn enabling_elr_makes_min_isr_cluster_wide() {
     };
     assert_eq!(value(&controller.image.configs.default_broker()).as_deref(), Some("2"));
     assert_eq!(value(&controller.image.configs.broker(1)), None);
-    assert!(elr::prepared(&controller.image, &controller.config).is_empty());
+    assert!(elr::enable_records(&controller.image, &controller.config).is_empty());
 }

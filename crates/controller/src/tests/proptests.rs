@@ -21,14 +21,14 @@ use ottla_wire::messages::{
     incremental_alter_configs_request,
 };
 
-use super::brokers::Controller;
+use super::brokers::TestController;
 use super::{apply, registration, uuid};
 use crate::brokers::registration as decisions;
 use crate::configs;
-use crate::metadata::view::View;
+use crate::metadata::view::MetadataView;
 use crate::partitions::{alter_partition, elections, reassignment};
-use crate::permits::{Permits, Verdict};
-use crate::topics::{self, Context};
+use crate::permits::{PermitDecision, Permits};
+use crate::topics::{self, CreateTopicsContext};
 
 const STEPS: usize = 400;
 const BROKERS: i32 = 6;
@@ -58,7 +58,7 @@ impl SplitMix64 {
     }
 
     /// A random subset of the items, in random order.
-    fn some(&mut self, items: &[i32]) -> Vec<i32> {
+    fn subset(&mut self, items: &[i32]) -> Vec<i32> {
         let mut chosen: Vec<i32> = items.iter().copied().filter(|_| !self.one_in(3)).collect();
         for last in (1..chosen.len()).rev() {
             chosen.swap(last, self.below(last + 1));
@@ -69,26 +69,26 @@ impl SplitMix64 {
 
 /// The test's model of a partition's data, independent of the controller's metadata.
 #[derive(Default)]
-struct Truth {
+struct PartitionModel {
     /// Replicas that have every acknowledged record.
     complete: BTreeSet<i32>,
     /// Every replica has lost acknowledged records, or unclean elections are enabled.
-    excused: bool,
+    loss_allowed: bool,
 }
 
 type Id = (Uuid, i32);
 
 /// A deliberate bug that the invariant checks must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Break {
+enum InjectedBug {
     /// An unclean shutdown is reported as clean.
-    UncleanStops,
+    IgnoreUncleanShutdown,
     /// Changing `min.insync.replicas` does not clear the ELR.
-    ClearedElr,
+    SkipClearElr,
     /// A fenced broker keeps its leadership.
-    Fencing,
+    KeepFencedLeader,
     /// Elections ignore that a broker has only just recovered.
-    Returns,
+    IgnoreUptimes,
 }
 
 #[derive(Default)]
@@ -97,27 +97,27 @@ struct Counts {
     from_elr: usize,
     unclean: usize,
     leaderless: usize,
-    moved: usize,
+    reassignments: usize,
     shrinks: usize,
-    sessions: usize,
+    expired_sessions: usize,
     shutdowns: usize,
     /// Elections that skipped an in-sync replica that had just recovered.
-    passed_over: usize,
+    skipped_recovered: usize,
 }
 
-struct World {
+struct Simulation {
     random: SplitMix64,
-    controller: Controller,
-    keeps_elr: bool,
-    broken: Option<Break>,
+    controller: TestController,
+    elr_enabled: bool,
+    bug: Option<InjectedBug>,
     incarnation: u8,
     topics: u8,
-    truth: BTreeMap<Id, Truth>,
+    models: BTreeMap<Id, PartitionModel>,
     counts: Counts,
 }
 
-impl World {
-    fn new(seed: u64, bug: Option<Break>) -> Self {
+impl Simulation {
+    fn new(seed: u64, bug: Option<InjectedBug>) -> Self {
         let mut random = SplitMix64(seed);
         let elr_enabled = !random.one_in(3);
         let min_isr = ["1", "2", "2", "3"][random.below(4)];
@@ -129,36 +129,27 @@ impl World {
             ("unclean.leader.election.interval.ms", "30000"),
         ];
 
-        let mut controller = Controller::new(&[1, 2, 3], &settings);
+        let mut controller = TestController::new(&[1, 2, 3], &settings);
         if elr_enabled {
             controller = controller.with_elr();
         }
 
         match bug {
-            Some(Break::ClearedElr) => {
-                controller.keeps = |record, _| !matches!(record, MetadataRecord::ClearElr(_));
+            Some(InjectedBug::SkipClearElr) => {
+                controller.record_filter = |record, _| !matches!(record, MetadataRecord::ClearElr(_));
             }
-            Some(Break::Fencing) => {
-                controller.keeps = |record, all| {
+            Some(InjectedBug::KeepFencedLeader) => {
+                controller.record_filter = |record, all| {
                     let change = matches!(record, MetadataRecord::PartitionChange(_));
                     !change || !all.iter().any(is_fence_record)
                 };
             }
-            Some(Break::Returns) => controller.minds_returned = false,
-            Some(Break::UncleanStops) | None => {}
+            Some(InjectedBug::IgnoreUptimes) => controller.uses_uptimes = false,
+            Some(InjectedBug::IgnoreUncleanShutdown) | None => {}
         }
 
         let (models, counts) = Default::default();
-        Self {
-            random,
-            controller,
-            keeps_elr: elr_enabled,
-            broken: bug,
-            incarnation: 1,
-            topics: 0,
-            truth: models,
-            counts,
-        }
+        Self { random, controller, elr_enabled, bug, incarnation: 1, topics: 0, models, counts }
     }
 
     fn step(&mut self) {
@@ -166,19 +157,19 @@ impl World {
         let kind = self.random.below(20);
         match kind {
             0..=5 => self.heartbeats(),
-            6 => self.time(),
+            6 => self.advance_time(),
             7..=8 => self.restart(),
             9..=12 => self.alter_isr(),
             13 => self.reassign(),
             14 => self.elect(),
-            15 => self.make_topic(),
+            15 => self.create_topic(),
             16 => self.change_config(),
             17 => self.failover_or_removal(),
-            18 => self.grow_or_delete(),
+            18 => self.add_partitions_or_delete(),
             _ => self.fail_directory(),
         }
 
-        self.look(&before, (9..=12).contains(&kind));
+        self.check_invariants(&before, (9..=12).contains(&kind));
         if self.random.one_in(2) {
             self.write_records();
         }
@@ -187,8 +178,8 @@ impl World {
     /// Sends heartbeats from most brokers. A few request fencing or a shutdown.
     fn heartbeats(&mut self) {
         let ids: Vec<i32> = self.controller.image.cluster.brokers.keys().copied().collect();
-        for id in self.random.some(&ids) {
-            let mut request = self.controller.beat_of(id);
+        for id in self.random.subset(&ids) {
+            let mut request = self.controller.heartbeat_request(id);
             request.want_fence = self.random.one_in(40);
             request.want_shut_down = self.random.one_in(25);
             if self.random.one_in(6) {
@@ -200,12 +191,12 @@ impl World {
         }
     }
 
-    fn time(&mut self) {
+    fn advance_time(&mut self) {
         let active = |sim: &Self| (1..=BROKERS).filter(|id| sim.controller.is_active(*id)).count();
         let before = active(self);
         let millis = i64::try_from(self.random.below(6000)).expect("small");
-        self.controller.pass(millis);
-        self.counts.sessions += before.saturating_sub(active(self));
+        self.controller.advance(millis);
+        self.counts.expired_sessions += before.saturating_sub(active(self));
     }
 
     /// Starts or restarts a broker. After an unclean shutdown, it has lost its latest records.
@@ -214,7 +205,7 @@ impl World {
         let clean = self.random.one_in(2);
         self.incarnation = self.incarnation.wrapping_add(1);
         let mut broker = registration(id, self.incarnation);
-        let reported_clean = clean || self.broken == Some(Break::UncleanStops);
+        let reported_clean = clean || self.bug == Some(InjectedBug::IgnoreUncleanShutdown);
         broker.previous_epoch = if reported_clean { self.controller.epoch(id) } else { -1 };
         broker.log_dirs.push(second_directory(id));
         let request = broker.request(self.controller.image.cluster_id.clone());
@@ -222,15 +213,15 @@ impl World {
         if self.random.one_in(2) {
             self.controller.brokers.end(id);
         }
-        if self.controller.register(&request).is_ok() && !clean && self.keeps_elr {
-            for model in self.truth.values_mut() {
+        if self.controller.register(&request).is_ok() && !clean && self.elr_enabled {
+            for model in self.models.values_mut() {
                 model.complete.remove(&id);
             }
         }
     }
 
-    fn partition(&mut self) -> Option<(Id, PartitionImage)> {
-        let all: Vec<Id> = self.truth.keys().copied().collect();
+    fn random_partition(&mut self) -> Option<(Id, PartitionImage)> {
+        let all: Vec<Id> = self.models.keys().copied().collect();
         let id = self.random.pick(&all)?;
         let topic = self.controller.image.topics.by_id(&id.0)?;
         Some((id, (**topic.partitions.get(&id.1)?).clone()))
@@ -238,8 +229,8 @@ impl World {
 
     /// Sends an AlterPartition request, occasionally with invalid epochs or members.
     fn alter_isr(&mut self) {
-        let Some(((topic_id, index), partition)) = self.partition() else { return };
-        let mut isr = self.random.some(&partition.replicas);
+        let Some(((topic_id, index), partition)) = self.random_partition() else { return };
+        let mut isr = self.random.subset(&partition.replicas);
         if !isr.contains(&partition.leader) && !self.random.one_in(10) {
             isr.push(partition.leader);
         }
@@ -270,9 +261,9 @@ impl World {
     }
 
     fn reassign(&mut self) {
-        let Some(((topic_id, index), _)) = self.partition() else { return };
+        let Some(((topic_id, index), _)) = self.random_partition() else { return };
         let ids: Vec<i32> = self.controller.image.cluster.brokers.keys().copied().collect();
-        let target = self.random.some(&ids);
+        let target = self.random.subset(&ids);
         let replicas = (!self.random.one_in(3)).then_some(target);
         let partition = ReassignablePartition { partition_index: index, replicas, ..Default::default() };
         let name = self.controller.image.topics.by_id(&topic_id).expect("exists").name.clone();
@@ -293,7 +284,7 @@ impl World {
         self.controller.decide(|view, _, _| Ok(elections::elect_leaders(view, &request))).expect("decided");
     }
 
-    fn make_topic(&mut self) {
+    fn create_topic(&mut self) {
         if self.topics >= 8 {
             return;
         }
@@ -313,13 +304,14 @@ impl World {
             Uuid::from_bytes(self.random.next().to_be_bytes().repeat(2).try_into().expect("16")),
         ];
         let mut fresh_id = || Ok(ids.pop().expect("two are enough"));
-        let mut context = Context { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+        let mut context =
+            CreateTopicsContext { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
         self.controller
             .decide(|view, _, _| Ok(topics::create_topics(view.image, &request, &mut context)))
             .expect("decided");
     }
 
-    fn grow_or_delete(&mut self) {
+    fn add_partitions_or_delete(&mut self) {
         let names: Vec<_> = self.controller.image.topics.iter().map(|topic| topic.name.clone()).collect();
         let Some(name) = names.get(self.random.below(names.len())).cloned() else { return };
 
@@ -381,7 +373,7 @@ impl World {
         let ids: Vec<i32> = self.controller.image.cluster.brokers.keys().copied().collect();
         if let Some(id) = self.random.pick(&ids).filter(|_| ids.len() > 3) {
             let unregister =
-                |view: &View<'_>, brokers: &mut _, _| decisions::unregister_broker(view, brokers, id);
+                |view: &MetadataView<'_>, brokers: &mut _, _| decisions::unregister_broker(view, brokers, id);
             self.controller.decide(unregister).expect("registered");
         }
     }
@@ -389,7 +381,7 @@ impl World {
     fn fail_directory(&mut self) {
         let id = 1 + i32::try_from(self.random.below(6)).expect("small");
         let Some(broker) = self.controller.image.broker(id).cloned() else { return };
-        let mut report = self.controller.beat_of(id);
+        let mut report = self.controller.heartbeat_request(id);
         report.offline_log_dirs = vec![second_directory(id)];
         self.controller.heartbeat(&report).expect("registered");
 
@@ -397,7 +389,7 @@ impl World {
         for topic in self.controller.image.topics.iter().filter(|_| lost) {
             for (index, partition) in &topic.partitions {
                 let is_affected = partition.directory_of(id) == Some(second_directory(id));
-                if let Some(model) = self.truth.get_mut(&(topic.id, *index)).filter(|_| is_affected) {
+                if let Some(model) = self.models.get_mut(&(topic.id, *index)).filter(|_| is_affected) {
                     model.complete.remove(&id);
                 }
             }
@@ -407,23 +399,23 @@ impl World {
     /// Simulates an acknowledged write to every partition that meets `min.insync.replicas`. Only the ISR gets
     /// the records.
     fn write_records(&mut self) {
-        let view = View::new(&self.controller.image, &self.controller.config);
+        let view = MetadataView::new(&self.controller.image, &self.controller.config);
         for topic in self.controller.image.topics.iter() {
             for (index, partition) in &topic.partitions {
                 let required = min_isr(&view, topic, partition);
-                let Some(model) = self.truth.get_mut(&(topic.id, *index)) else { continue };
+                let Some(model) = self.models.get_mut(&(topic.id, *index)) else { continue };
                 if partition.leader != NO_LEADER && partition.isr.len() >= required {
                     model.complete = partition.isr.iter().copied().collect();
-                    model.excused = false;
+                    model.loss_allowed = false;
                 }
             }
         }
     }
 
-    fn look(&mut self, before: &MetadataImage, altered: bool) {
+    fn check_invariants(&mut self, before: &MetadataImage, altered: bool) {
         let image = self.controller.image.clone();
-        let view = View::new(&image, &self.controller.config);
-        self.truth.retain(|(topic, index), _| {
+        let view = MetadataView::new(&image, &self.controller.config);
+        self.models.retain(|(topic, index), _| {
             image.topics.by_id(topic).is_some_and(|topic| topic.partitions.contains_key(index))
         });
 
@@ -432,18 +424,19 @@ impl World {
                 self.check_partition(&view, &format!("{}-{index}", topic.name), partition);
                 let earlier =
                     before.topics.by_id(&topic.id).and_then(|previous| previous.partitions.get(index));
-                let model = self.truth.entry((topic.id, *index)).or_insert_with(|| Truth {
+                let model = self.models.entry((topic.id, *index)).or_insert_with(|| PartitionModel {
                     complete: partition.isr.iter().copied().collect(),
-                    excused: false,
+                    loss_allowed: false,
                 });
-                let unclean = view.rules(topic).unclean;
+                let unclean = view.election_config(topic).unclean;
                 if let Some(earlier) = earlier.filter(|earlier| earlier != &partition) {
                     // A replica that joins the ISR has caught up to the leader.
                     if altered && model.complete.contains(&earlier.leader) {
                         model.complete.extend(&partition.isr);
                     }
                     check_change(earlier, partition, model, unclean, &mut self.counts);
-                    self.counts.passed_over += usize::from(self.controller.passes_over(earlier, partition));
+                    self.counts.skipped_recovered +=
+                        usize::from(self.controller.skipped_recovered_replica(earlier, partition));
                 }
             }
         }
@@ -454,7 +447,7 @@ impl World {
         if self.random.one_in(10) {
             let node = 1 + i32::try_from(self.random.below(6)).expect("small");
             self.check_permit(node);
-            self.check_permits();
+            self.check_concurrent_permits();
         }
     }
 
@@ -462,9 +455,9 @@ impl World {
     /// permit lists as its impact.
     fn check_permit(&self, node: i32) {
         let image = &self.controller.image;
-        let view = View::new(image, &self.controller.config);
-        let decision = Permits::new(1000, 0).ask(&view, &[], node, 9, 5000);
-        let Verdict::Granted { cost, .. } = decision else { return };
+        let view = MetadataView::new(image, &self.controller.config);
+        let decision = Permits::new(1000, 0).request(&view, &[], node, 9, 5000);
+        let PermitDecision::Granted { cost, .. } = decision else { return };
 
         let fenced = decisions::fence_broker(&view, node, self.controller.epoch(node)).expect("registered");
         let mut after = image.clone();
@@ -486,12 +479,12 @@ impl World {
     }
 
     /// Nodes that hold permits at the same time share no partition.
-    fn check_permits(&self) {
-        let view = View::new(&self.controller.image, &self.controller.config);
+    fn check_concurrent_permits(&self) {
+        let view = MetadataView::new(&self.controller.image, &self.controller.config);
         let mut permits = Permits::new(1000, 0);
-        let mut request = |node| permits.ask(&view, &[], node, 3, 5000);
+        let mut request = |node| permits.request(&view, &[], node, 3, 5000);
         let granted: Vec<i32> =
-            (1..=6).filter(|node| matches!(request(*node), Verdict::Granted { .. })).collect();
+            (1..=6).filter(|node| matches!(request(*node), PermitDecision::Granted { .. })).collect();
         assert!(granted.len() <= 3, "{granted:?}");
 
         for partition in self.controller.image.topics.iter().flat_map(|topic| topic.partitions.values()) {
@@ -500,7 +493,7 @@ impl World {
         }
     }
 
-    fn check_partition(&self, view: &View<'_>, name: &str, partition: &PartitionImage) {
+    fn check_partition(&self, view: &MetadataView<'_>, name: &str, partition: &PartitionImage) {
         let distinct = |ids: &[i32]| ids.iter().collect::<BTreeSet<_>>().len() == ids.len();
         let within = |ids: &[i32], all: &[i32]| ids.iter().all(|id| all.contains(id));
         let PartitionImage { leader, replicas, isr, elr, .. } = partition;
@@ -509,14 +502,17 @@ impl World {
         if *leader != NO_LEADER {
             assert!(isr.contains(leader), "the leader is not in sync: {context}");
             assert!(view.image.active_broker(*leader).is_some(), "a fenced broker leads: {context}");
-            assert!(view.has_log(*leader, partition), "the leader has lost the log: {context}");
+            assert!(view.is_replica_online(*leader, partition), "the leader has lost the log: {context}");
         }
 
         assert!(distinct(isr) && distinct(elr) && distinct(replicas), "duplicate IDs: {context}");
         assert!(within(isr, replicas) && within(elr, replicas), "a member is not a replica: {context}");
         assert!(!elr.iter().any(|id| isr.contains(id)), "in sync and eligible: {context}");
-        assert!(!isr.is_empty() || (self.keeps_elr && *leader == NO_LEADER), "empty ISR: {context}");
-        assert!(self.keeps_elr || (elr.is_empty() && partition.last_known_elr.is_empty()), "ELR: {context}");
+        assert!(!isr.is_empty() || (self.elr_enabled && *leader == NO_LEADER), "empty ISR: {context}");
+        assert!(
+            self.elr_enabled || (elr.is_empty() && partition.last_known_elr.is_empty()),
+            "ELR: {context}"
+        );
 
         let adding = &partition.adding_replicas;
         let removing = &partition.removing_replicas;
@@ -541,8 +537,8 @@ impl World {
 }
 
 /// The effective `min.insync.replicas`, as the leader computes it.
-fn min_isr(view: &View<'_>, topic: &TopicImage, partition: &PartitionImage) -> usize {
-    effective_min_isr(view.rules(topic).min_isr, &partition.replicas)
+fn min_isr(view: &MetadataView<'_>, topic: &TopicImage, partition: &PartitionImage) -> usize {
+    effective_min_isr(view.election_config(topic).min_isr, &partition.replicas)
 }
 
 fn is_fence_record(record: &MetadataRecord) -> bool {
@@ -556,7 +552,7 @@ fn second_directory(id: i32) -> Uuid {
 fn check_change(
     earlier: &PartitionImage,
     partition: &PartitionImage,
-    model: &mut Truth,
+    model: &mut PartitionModel,
     unclean: bool,
     counts: &mut Counts,
 ) {
@@ -577,23 +573,23 @@ fn check_change(
         counts.unclean += usize::from(recovering);
     }
 
-    model.excused |= model.complete.is_empty() || unclean;
-    if partition.leader != NO_LEADER && (recovering || model.excused) {
+    model.loss_allowed |= model.complete.is_empty() || unclean;
+    if partition.leader != NO_LEADER && (recovering || model.loss_allowed) {
         model.complete = BTreeSet::from([partition.leader]);
-        model.excused = true;
+        model.loss_allowed = true;
     }
 
     if partition.leader == NO_LEADER {
         return;
     }
     assert!(model.complete.contains(&partition.leader), "the leader lacks acked records: {context}");
-    counts.moved += usize::from(earlier.is_reassigning() && !partition.is_reassigning());
+    counts.reassignments += usize::from(earlier.is_reassigning() && !partition.is_reassigning());
     counts.shrinks += usize::from(partition.isr.len() < earlier.isr.len());
 }
 
 /// Runs one random history. Panics if an invariant is violated.
-fn live(seed: u64, bug: Option<Break>) -> Counts {
-    let mut simulation = World::new(seed, bug);
+fn run_history(seed: u64, bug: Option<InjectedBug>) -> Counts {
+    let mut simulation = Simulation::new(seed, bug);
     for _ in 0..STEPS {
         simulation.step();
     }
@@ -602,8 +598,13 @@ fn live(seed: u64, bug: Option<Break>) -> Counts {
 
 #[test]
 fn invariants_detect_injected_bugs() {
-    for bug in [Break::UncleanStops, Break::ClearedElr, Break::Fencing, Break::Returns] {
-        let fails = |seed: &u64| std::panic::catch_unwind(|| live(*seed, Some(bug))).is_err();
+    for bug in [
+        InjectedBug::IgnoreUncleanShutdown,
+        InjectedBug::SkipClearElr,
+        InjectedBug::KeepFencedLeader,
+        InjectedBug::IgnoreUptimes,
+    ] {
+        let fails = |seed: &u64| std::panic::catch_unwind(|| run_history(*seed, Some(bug))).is_err();
         let found = (0..1000).find(fails);
         println!("{bug:?}: found by seed {found:?}");
         assert!(found.is_some(), "not detected: {bug:?}");
@@ -620,18 +621,18 @@ fn never_elects_a_replica_that_may_lack_acked_records() {
 
     let mut sum = [0; 9];
     for seed in seeds.clone() {
-        let result = std::panic::catch_unwind(|| live(seed, None));
+        let result = std::panic::catch_unwind(|| run_history(seed, None));
         let Ok(run) = result else { panic!("failed; replay with OTTLA_CONTROLLER_SEED={seed}") };
         let counts = [
             run.elections,
             run.from_elr,
             run.unclean,
             run.leaderless,
-            run.moved,
+            run.reassignments,
             run.shrinks,
-            run.sessions,
+            run.expired_sessions,
             run.shutdowns,
-            run.passed_over,
+            run.skipped_recovered,
         ];
         sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
     }

@@ -40,7 +40,7 @@ fn settings(overrides: &[(&str, &str)]) -> ControllerSettings {
 /// Opens a new quorum with this node as the only voter.
 fn open(overrides: &[(&str, &str)]) -> (TempDir, Quorum) {
     let dir = tempfile::tempdir().expect("a directory");
-    let voters = VoterSet::of_one(Voter::standalone(1, DIRECTORY, Vec::new()));
+    let voters = VoterSet::single(Voter::standalone(1, DIRECTORY, Vec::new()));
     bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), 0).expect("written");
     bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
 
@@ -129,13 +129,13 @@ fn configured_voters_form_a_static_quorum() {
 }
 
 /// One of three voters, with a manual clock. The other two never respond.
-struct Lonely {
+struct IsolatedVoter {
     _dir: TempDir,
     quorum: Quorum,
     now: i64,
 }
 
-impl Lonely {
+impl IsolatedVoter {
     fn new(overrides: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let endpoint =
@@ -154,7 +154,7 @@ impl Lonely {
 
     /// Advances the clock until the node sends a request that satisfies `predicate`, and returns the elapsed
     /// time. All other requests fail immediately.
-    fn until(&mut self, mut predicate: impl FnMut(&QuorumRequest) -> bool) -> i64 {
+    fn advance_until(&mut self, mut predicate: impl FnMut(&QuorumRequest) -> bool) -> i64 {
         let start = self.now;
         loop {
             for outbound in self.quorum.take_outbound() {
@@ -173,7 +173,7 @@ impl Lonely {
     }
 
     /// Delivers a BeginQuorumEpoch request that makes node 2 the leader.
-    fn hears_of_a_leader(&mut self) {
+    fn follow_node_2(&mut self) {
         let request = BeginQuorumEpochRequest {
             cluster_id: Some("c".into()),
             voter_id: 1,
@@ -202,8 +202,8 @@ impl Lonely {
 #[test]
 fn starts_an_election_after_the_election_timeout() {
     for (configured, ms) in [("1000", 1000), ("7000", 7000)] {
-        let mut node = Lonely::new(&[("controller.quorum.election.timeout.ms", configured)]);
-        let waited = node.until(|request| matches!(request, QuorumRequest::Vote(_)));
+        let mut node = IsolatedVoter::new(&[("controller.quorum.election.timeout.ms", configured)]);
+        let waited = node.advance_until(|request| matches!(request, QuorumRequest::Vote(_)));
         assert!((ms..=2 * ms).contains(&waited), "{waited} ms for {ms}");
     }
 }
@@ -211,9 +211,9 @@ fn starts_an_election_after_the_election_timeout() {
 #[test]
 fn starts_an_election_after_the_fetch_timeout() {
     for (configured, ms) in [("2000", 2000), ("9000", 9000)] {
-        let mut node = Lonely::new(&[("controller.quorum.fetch.timeout.ms", configured)]);
-        node.hears_of_a_leader();
-        assert_eq!(node.until(|request| matches!(request, QuorumRequest::Vote(_))), ms);
+        let mut node = IsolatedVoter::new(&[("controller.quorum.fetch.timeout.ms", configured)]);
+        node.follow_node_2();
+        assert_eq!(node.advance_until(|request| matches!(request, QuorumRequest::Vote(_))), ms);
     }
 }
 
@@ -224,12 +224,12 @@ fn retries_a_request_after_the_request_timeout() {
             ("controller.quorum.request.timeout.ms", configured),
             ("controller.quorum.fetch.timeout.ms", "60000"),
         ];
-        let mut node = Lonely::new(&timeouts);
-        node.hears_of_a_leader();
+        let mut node = IsolatedVoter::new(&timeouts);
+        node.follow_node_2();
 
         let fetch = |request: &QuorumRequest| matches!(request, QuorumRequest::Fetch(_));
-        node.until(fetch);
-        let retry_after = node.until(fetch);
+        node.advance_until(fetch);
+        let retry_after = node.advance_until(fetch);
         assert!((ms..ms + 100).contains(&retry_after), "{retry_after} ms for {ms}");
     }
 }
@@ -237,14 +237,14 @@ fn retries_a_request_after_the_request_timeout() {
 #[test]
 fn retries_a_failed_request_after_the_retry_backoff() {
     for (configured, ms) in [("20", 20), ("500", 500)] {
-        let mut node = Lonely::new(&[
+        let mut node = IsolatedVoter::new(&[
             ("controller.quorum.retry.backoff.ms", configured),
             ("controller.quorum.fetch.timeout.ms", "60000"),
         ]);
-        node.hears_of_a_leader();
+        node.follow_node_2();
 
         let mut fetches = 0;
-        let waited = node.until(|request| {
+        let waited = node.advance_until(|request| {
             fetches += usize::from(matches!(request, QuorumRequest::Fetch(_)));
             fetches == 2
         });
@@ -255,8 +255,8 @@ fn retries_a_failed_request_after_the_retry_backoff() {
 #[test]
 fn election_backoff_max_limits_the_delay_of_a_later_candidate() {
     for (configured, waits) in [("0", false), ("1000", true)] {
-        let mut node = Lonely::new(&[("controller.quorum.election.backoff.max.ms", configured)]);
-        node.hears_of_a_leader();
+        let mut node = IsolatedVoter::new(&[("controller.quorum.election.backoff.max.ms", configured)]);
+        node.follow_node_2();
 
         let request = EndQuorumEpochRequest {
             cluster_id: Some("c".into()),
@@ -284,7 +284,7 @@ fn election_backoff_max_limits_the_delay_of_a_later_candidate() {
             .receive(Inbound::Request { token: Token(1), request }, Now::at(node.now))
             .expect("received");
 
-        let waited = node.until(|request| matches!(request, QuorumRequest::Vote(_)));
+        let waited = node.advance_until(|request| matches!(request, QuorumRequest::Vote(_)));
         assert_eq!(waited > 0, waits, "{waited} ms");
     }
 }

@@ -21,10 +21,10 @@ use crate::{ControllerError, ControllerIdentity, ControllerSettings, Decision};
 const DIRECTORY: Uuid = Uuid::from_bytes([5; 16]);
 
 fn controller(root: &Path) -> (FaultyDisk, Controller) {
-    controller_among(root, &VoterSet::of_one(Voter::standalone(1, DIRECTORY, Vec::new())))
+    controller_with_voters(root, &VoterSet::single(Voter::standalone(1, DIRECTORY, Vec::new())))
 }
 
-fn controller_among(root: &Path, voters: &VoterSet) -> (FaultyDisk, Controller) {
+fn controller_with_voters(root: &Path, voters: &VoterSet) -> (FaultyDisk, Controller) {
     let disk = FaultyDisk::new(root).expect("a disk");
     bootstrap::write(&disk, root, &Bootstrap::default(), 0).expect("written");
     bootstrap::write_first_voters(&disk, root, voters, 0).expect("written");
@@ -45,7 +45,7 @@ fn run(controller: &mut Controller, now: i64, job: impl FnOnce(&mut Controller) 
         None
     });
     controller.run(job, Now::at(now));
-    controller.turn(Now::at(now)).expect("no fatal error");
+    controller.tick(Now::at(now)).expect("no fatal error");
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn retries_fencing_once_a_full_disk_has_space() {
     let root = tempfile::tempdir().expect("a directory");
     let (disk, mut controller) = controller(root.path());
     run(&mut controller, 1, |controller| {
-        serving(controller, 2, 1);
+        start_broker(controller, 2, 1);
     });
     let is_active = |controller: &Controller| controller.image().active_broker(2).is_some();
     assert!(is_active(&controller));
@@ -76,14 +76,14 @@ fn retries_fencing_once_a_full_disk_has_space() {
 fn a_stall_does_not_trigger_an_election() {
     let endpoints = || vec![VoterEndpoint { name: "CONTROLLER".into(), host: "h".into(), port: 9093 }];
     let other = Voter::standalone(2, Uuid::from_bytes([6; 16]), endpoints());
-    let voters = VoterSet::of_one(Voter::standalone(1, DIRECTORY, endpoints())).with(other);
+    let voters = VoterSet::single(Voter::standalone(1, DIRECTORY, endpoints())).with(other);
 
     let starts_election = |stall_ms: i64, ticks: &[i64]| {
         let root = tempfile::tempdir().expect("a directory");
-        let (_disk, mut controller) = controller_among(root.path(), &voters);
-        controller.stood_still(stall_ms);
+        let (_disk, mut controller) = controller_with_voters(root.path(), &voters);
+        controller.record_stall(stall_ms);
         for now in ticks {
-            controller.turn(Now::at(*now)).expect("no fatal error");
+            controller.tick(Now::at(*now)).expect("no fatal error");
         }
 
         assert!(controller.next_deadline() > ticks.last().copied().unwrap_or_default());
@@ -100,7 +100,7 @@ fn a_stall_does_not_trigger_an_election() {
 
 /// A partition with an ELR, which 4.0-IV0 cannot represent but an earlier release could still write. Later
 /// changes to this partition fail to encode.
-fn partition_out_of_time(leader: i32, n: u8) -> [VersionedRecord; 2] {
+fn partition_with_unsupported_elr(leader: i32, n: u8) -> [VersionedRecord; 2] {
     let topic_id = Uuid::from_bytes([n; 16]);
     let topic = TopicRecord { name: format!("t{n}").into(), topic_id, ..Default::default() };
     let partition = PartitionRecord {
@@ -118,15 +118,15 @@ fn partition_out_of_time(leader: i32, n: u8) -> [VersionedRecord; 2] {
     ]
 }
 
-fn serving(controller: &mut Controller, id: i32, now: i64) -> i64 {
+fn start_broker(controller: &mut Controller, id: i32, now: i64) -> i64 {
     let incarnation = u8::try_from(id).expect("small");
     let epoch =
         controller.register(&registration(id, incarnation).request("c".into()), 4).expect("registered");
-    heartbeat_of(controller, id, epoch, now).expect("unfenced");
+    send_heartbeat(controller, id, epoch, now).expect("unfenced");
     epoch
 }
 
-fn heartbeat_of(controller: &mut Controller, id: i32, epoch: i64, now: i64) -> Result<(), ControllerError> {
+fn send_heartbeat(controller: &mut Controller, id: i32, epoch: i64, now: i64) -> Result<(), ControllerError> {
     let request = BrokerHeartbeatRequest {
         broker_id: id,
         broker_epoch: epoch,
@@ -134,7 +134,7 @@ fn heartbeat_of(controller: &mut Controller, id: i32, epoch: i64, now: i64) -> R
         ..Default::default()
     };
     controller
-        .carry_out(|view, brokers, next| heartbeat::heartbeat(view, brokers, &request, next, now))
+        .decide_and_write(|view, brokers, next| heartbeat::heartbeat(view, brokers, &request, next, now))
         .map(drop)
 }
 
@@ -143,19 +143,19 @@ fn an_unwritable_record_fails_its_request_without_stopping_the_controller() {
     let root = tempfile::tempdir().expect("a directory");
     let (_disk, mut controller) = controller(root.path());
     run(&mut controller, 1, |controller| {
-        let epochs = [2, 3].map(|id| serving(controller, id, 1));
+        let epochs = [2, 3].map(|id| start_broker(controller, id, 1));
         let level =
             FeatureLevelRecord { name: "metadata.version".into(), feature_level: 22, ..Default::default() };
         controller.write(Decision { records: vec![level.into()], response: () }).expect("written");
-        controller.quorum.append(&partition_out_of_time(2, 1), 1).expect("written");
+        controller.quorum.append(&partition_with_unsupported_elr(2, 1), 1).expect("written");
 
         // Fencing through a request.
-        let fenced = controller.carry_out(|view, brokers, _| {
+        let fenced = controller.decide_and_write(|view, brokers, _| {
             brokers.end(2);
             registration::fence_broker(view, 2, epochs[0])
         });
         assert!(matches!(fenced, Err(ControllerError::Quorum(QuorumError::Record(_)))), "{fenced:?}");
-        assert!(controller.brokers.was_heard(2, epochs[0], 1), "the session is restored");
+        assert!(controller.brokers.had_contact_since(2, epochs[0], 1), "the session is restored");
     });
 
     // Fencing through session expiry: neither broker sends heartbeats.
@@ -167,7 +167,7 @@ fn an_unwritable_record_fails_its_request_without_stopping_the_controller() {
     assert!(!is_active(&controller, 3), "3 is still fenced");
 
     run(&mut controller, 20_000, |controller| {
-        serving(controller, 4, 20_000);
+        start_broker(controller, 4, 20_000);
     });
     assert!(is_active(&controller, 4), "other requests still succeed");
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ottla_config::keys::{self, Scope};
-use ottla_config::{Nothing, stored, topic_synonyms, topic_value, validate_topic_configs};
+use ottla_config::{NoConfigs, normalize_value, topic_synonyms, topic_value, validate_topic_configs};
 use ottla_quorum::image::MetadataImage;
 use ottla_quorum::{METADATA_TOPIC, MetadataRecord};
 use ottla_wire::messages::create_topics_request::CreatableTopic;
@@ -15,21 +15,21 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use super::limits::PartitionLimits;
 use super::placement::{PlacementError, place};
 use super::replicas::{check_assignment, new_partition};
-use super::{Context, MAX_PARTITIONS, MAX_RECORDS, name, with_layers};
+use super::{CreateTopicsContext, MAX_PARTITIONS, MAX_RECORDS, name, with_layers};
 use crate::{Decision, TopicError};
 
 /// Handles CreateTopics. Invalid topics fail individually, and all others are created atomically.
 pub(crate) fn create_topics(
     image: &MetadataImage,
     request: &CreateTopicsRequest,
-    context: &mut Context<'_>,
+    context: &mut CreateTopicsContext<'_>,
 ) -> Decision<CreateTopicsResponse> {
     if partitions_in(request, context) > MAX_PARTITIONS {
-        let response = refuse_all(request, &too_many());
+        let response = error_response(request, &too_many_partitions());
         return Decision { records: Vec::new(), response };
     }
 
-    let names = Names::of(image, request);
+    let names = NameValidator::new(image, request);
     let mut limits = PartitionLimits::new(image, context.config);
     let mut records = Vec::new();
     let mut results = Vec::new();
@@ -39,18 +39,19 @@ pub(crate) fn create_topics(
             continue;
         }
 
-        let outcome =
-            names.admit(image, &topic.name).and_then(|()| create_topic(image, topic, &mut limits, context));
+        let outcome = names
+            .validate(image, &topic.name)
+            .and_then(|()| create_topic(image, topic, &mut limits, context));
         match outcome {
             Ok(created) if records.len() + created.records.len() > MAX_RECORDS => {
-                results.push(refused(&topic.name, &too_many()));
+                results.push(error_result(&topic.name, &too_many_partitions()));
             }
             Ok(created) => {
                 limits.add(&topic.name, usize::try_from(created.response.num_partitions).unwrap_or_default());
                 records.extend(created.records);
                 results.push(created.response);
             }
-            Err(error) => results.push(refused(&topic.name, &error)),
+            Err(error) => results.push(error_result(&topic.name, &error)),
         }
     }
 
@@ -61,7 +62,7 @@ pub(crate) fn create_topics(
 }
 
 /// The total number of partitions in the request.
-fn partitions_in(request: &CreateTopicsRequest, context: &Context<'_>) -> usize {
+fn partitions_in(request: &CreateTopicsRequest, context: &CreateTopicsContext<'_>) -> usize {
     let count = |topic: &CreatableTopic| match topic.num_partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len(),
         -1 => usize::try_from(context.config.topics.num_partitions).unwrap_or_default(),
@@ -71,19 +72,19 @@ fn partitions_in(request: &CreateTopicsRequest, context: &Context<'_>) -> usize 
 }
 
 /// Builds a response that fails every topic with `error`.
-pub fn refuse_all(request: &CreateTopicsRequest, error: &TopicError) -> CreateTopicsResponse {
-    let topics = request.topics.iter().map(|topic| refused(&topic.name, error)).collect();
+pub fn error_response(request: &CreateTopicsRequest, error: &TopicError) -> CreateTopicsResponse {
+    let topics = request.topics.iter().map(|topic| error_result(&topic.name, error)).collect();
     CreateTopicsResponse { topics, ..Default::default() }
 }
 
 /// Detects names that are duplicated in the request or collide with existing topics.
-struct Names {
-    twice: BTreeSet<Str>,
+struct NameValidator {
+    duplicates: BTreeSet<Str>,
     colliding: HashMap<String, Str>,
 }
 
-impl Names {
-    fn of(image: &MetadataImage, request: &CreateTopicsRequest) -> Self {
+impl NameValidator {
+    fn new(image: &MetadataImage, request: &CreateTopicsRequest) -> Self {
         let mut seen = BTreeSet::new();
         let duplicates = request
             .topics
@@ -99,11 +100,11 @@ impl Names {
         } else {
             HashMap::new()
         };
-        Self { twice: duplicates, colliding }
+        Self { duplicates, colliding }
     }
 
-    fn admit(&self, image: &MetadataImage, topic: &Str) -> Result<(), TopicError> {
-        if self.twice.contains(topic) {
+    fn validate(&self, image: &MetadataImage, topic: &Str) -> Result<(), TopicError> {
+        if self.duplicates.contains(topic) {
             return Err(TopicError::new(ErrorCode::InvalidRequest, "Duplicate topic name."));
         }
         if **topic == *METADATA_TOPIC {
@@ -138,7 +139,7 @@ fn create_topic(
     image: &MetadataImage,
     topic: &CreatableTopic,
     limits: &mut PartitionLimits<'_>,
-    context: &mut Context<'_>,
+    context: &mut CreateTopicsContext<'_>,
 ) -> Result<Decision<CreatableTopicResult>, TopicError> {
     let configs = checked_configs(image, topic, context)?;
     let replicas = replicas_of(image, topic, context)?;
@@ -179,7 +180,7 @@ fn create_topic(
 fn checked_configs(
     image: &MetadataImage,
     topic: &CreatableTopic,
-    context: &Context<'_>,
+    context: &CreateTopicsContext<'_>,
 ) -> Result<BTreeMap<Str, Str>, TopicError> {
     let invalid = |message: String| TopicError::new(ErrorCode::InvalidConfig, message);
     let mut configs = BTreeMap::new();
@@ -188,10 +189,10 @@ fn checked_configs(
             .value
             .clone()
             .ok_or_else(|| invalid(format!("Null value not supported for topic configs: {}", config.name)))?;
-        configs.insert(config.name.clone(), Str::from(stored(Scope::Topic, &config.name, &value)));
+        configs.insert(config.name.clone(), Str::from(normalize_value(Scope::Topic, &config.name, &value)));
     }
 
-    with_layers(context.config, image, |layers| validate_topic_configs(layers, &Nothing, &configs))
+    with_layers(context.config, image, |layers| validate_topic_configs(layers, &NoConfigs, &configs))
         .map_err(|errors| invalid(errors.to_string()))?;
     Ok(configs)
 }
@@ -200,15 +201,19 @@ fn checked_configs(
 fn replicas_of(
     image: &MetadataImage,
     topic: &CreatableTopic,
-    context: &mut Context<'_>,
+    context: &mut CreateTopicsContext<'_>,
 ) -> Result<Vec<Vec<i32>>, TopicError> {
-    if topic.assignments.is_empty() { placed(image, topic, context) } else { assigned(image, topic) }
+    if topic.assignments.is_empty() {
+        automatic_assignment(image, topic, context)
+    } else {
+        manual_assignment(image, topic)
+    }
 }
 
-fn placed(
+fn automatic_assignment(
     image: &MetadataImage,
     topic: &CreatableTopic,
-    context: &mut Context<'_>,
+    context: &mut CreateTopicsContext<'_>,
 ) -> Result<Vec<Vec<i32>>, TopicError> {
     let defaults = &context.config.topics;
     let replication_factor = match topic.replication_factor {
@@ -234,26 +239,26 @@ fn placed(
         )
     })?;
     if count > MAX_PARTITIONS {
-        return Err(too_many());
+        return Err(too_many_partitions());
     }
 
-    let seed = start_of(&(context.fresh_id)()?);
+    let seed = placement_seed(&(context.fresh_id)()?);
     place(image, count, replication_factor, seed)
-        .map_err(|error| cannot_place(count, replication_factor, &error))
+        .map_err(|error| placement_error(count, replication_factor, &error))
 }
 
-pub(super) fn cannot_place(count: usize, replication_factor: usize, error: &PlacementError) -> TopicError {
+pub(super) fn placement_error(count: usize, replication_factor: usize, error: &PlacementError) -> TopicError {
     let message = format!("Unable to replicate the partition {replication_factor} time(s): {error}");
     debug_assert!(count > 0);
     TopicError::new(ErrorCode::InvalidReplicationFactor, message)
 }
 
 /// Derives the placement seed from a random ID, so that topics start at different brokers.
-pub(super) fn start_of(id: &Uuid) -> usize {
+pub(super) fn placement_seed(id: &Uuid) -> usize {
     id.as_bytes().iter().take(4).fold(0, |start, byte| start << 8 | usize::from(*byte))
 }
 
-fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, TopicError> {
+fn manual_assignment(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, TopicError> {
     let invalid = |message: &str| Err(TopicError::new(ErrorCode::InvalidRequest, message));
     if topic.replication_factor != -1 {
         return invalid(
@@ -285,7 +290,7 @@ fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32
         ));
     }
     if by_index.len() > MAX_PARTITIONS {
-        return Err(too_many());
+        return Err(too_many_partitions());
     }
 
     Ok(by_index.into_values().collect())
@@ -297,7 +302,7 @@ fn effective_configs(
     image: &MetadataImage,
     overrides: &BTreeMap<Str, Str>,
     topic: &CreatableTopic,
-    context: &Context<'_>,
+    context: &CreateTopicsContext<'_>,
 ) -> Vec<CreatableTopicConfigs> {
     let requested_value = |name: &str| {
         let entry = topic.configs.iter().rev().find(|config| &*config.name == name);
@@ -322,14 +327,14 @@ fn effective_configs(
     })
 }
 
-pub(super) fn too_many() -> TopicError {
+pub(super) fn too_many_partitions() -> TopicError {
     TopicError::new(
         ErrorCode::PolicyViolation,
         "cannot create more than 10000 partitions in one request: split it into smaller requests",
     )
 }
 
-fn refused(name: &Str, error: &TopicError) -> CreatableTopicResult {
+fn error_result(name: &Str, error: &TopicError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.clone(),
         topic_id: Uuid::ZERO,

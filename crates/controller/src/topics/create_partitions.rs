@@ -10,7 +10,7 @@ use ottla_wire::messages::create_partitions_response::CreatePartitionsTopicResul
 use ottla_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ottla_wire::{ErrorCode, Str};
 
-use super::create::{cannot_place, start_of, too_many};
+use super::create::{placement_error, placement_seed, too_many_partitions};
 use super::limits::PartitionLimits;
 use super::placement::place;
 use super::replicas::{check_assignment, new_partition};
@@ -30,7 +30,7 @@ pub(crate) fn create_partitions(
     }
 
     if partitions_in(image, request) > MAX_PARTITIONS {
-        return Decision { records: Vec::new(), response: refuse_all(request, &too_many()) };
+        return Decision { records: Vec::new(), response: error_response(request, &too_many_partitions()) };
     }
 
     let mut limits = PartitionLimits::new(image, config);
@@ -45,9 +45,9 @@ pub(crate) fn create_partitions(
         let outcome = if counts.get(&*topic.name).is_some_and(|count| *count > 1) {
             Err(TopicError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
         } else if request.timeout_ms <= 0 {
-            Err(TopicError::out_of_time())
+            Err(TopicError::timed_out())
         } else {
-            grow(image, topic, &mut limits, &mut *charge)
+            add_partitions(image, topic, &mut limits, &mut *charge)
         };
         match outcome {
             Ok(added) => {
@@ -73,12 +73,12 @@ fn partitions_in(image: &MetadataImage, request: &CreatePartitionsRequest) -> us
 }
 
 /// Builds a response that fails every topic with `error`.
-pub fn refuse_all(request: &CreatePartitionsRequest, error: &TopicError) -> CreatePartitionsResponse {
+pub fn error_response(request: &CreatePartitionsRequest, error: &TopicError) -> CreatePartitionsResponse {
     let results = request.topics.iter().map(|topic| result(&topic.name, Some(error))).collect();
     CreatePartitionsResponse { results, ..Default::default() }
 }
 
-fn grow(
+fn add_partitions(
     image: &MetadataImage,
     requested: &CreatePartitionsTopic,
     limits: &mut PartitionLimits<'_>,
@@ -91,8 +91,10 @@ fn grow(
 
     let replication_factor = topic.partitions.values().next().map_or(1, |partition| partition.replicas.len());
     let replicas = match &requested.assignments {
-        None => place(image, additional, replication_factor, start_of(&topic.id) + topic.partitions.len())
-            .map_err(|error| cannot_place(additional, replication_factor, &error))?,
+        None => {
+            place(image, additional, replication_factor, placement_seed(&topic.id) + topic.partitions.len())
+                .map_err(|error| placement_error(additional, replication_factor, &error))?
+        }
         Some(assignments) => {
             if assignments.len() != additional {
                 return Err(TopicError::new(

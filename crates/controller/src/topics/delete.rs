@@ -22,11 +22,11 @@ pub(crate) fn delete_topics(
 ) -> Decision<DeleteTopicsResponse> {
     if !enabled {
         let error = TopicError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
-        return Decision::answer(refuse_all(request, &error));
+        return Decision::without_records(error_response(request, &error));
     }
 
-    let entries = wanted(request);
-    let requested = RequestedTopics::of(image, &entries);
+    let entries = request_entries(request);
+    let requested = RequestedTopics::new(image, &entries);
     let mut records = Vec::new();
     let mut responses = Vec::new();
     let mut seen = BTreeSet::new();
@@ -54,14 +54,14 @@ pub(crate) fn delete_topics(
 }
 
 /// Builds a response that fails every topic with `error`.
-pub fn refuse_all(request: &DeleteTopicsRequest, error: &TopicError) -> DeleteTopicsResponse {
+pub fn error_response(request: &DeleteTopicsRequest, error: &TopicError) -> DeleteTopicsResponse {
     let error_result = |state: DeleteTopicState| result((state.name, state.topic_id), Some(error.clone()));
-    let responses = wanted(request).into_iter().map(error_result).collect();
+    let responses = request_entries(request).into_iter().map(error_result).collect();
     DeleteTopicsResponse { responses, ..Default::default() }
 }
 
 /// The topics in the request. Older versions have only names.
-fn wanted(request: &DeleteTopicsRequest) -> Vec<DeleteTopicState> {
+fn request_entries(request: &DeleteTopicsRequest) -> Vec<DeleteTopicState> {
     let by_name = request
         .topic_names
         .iter()
@@ -76,10 +76,10 @@ struct RequestedTopics {
 }
 
 /// An error, with the resolved topic if the response must include both its name and its ID.
-type Refused<'a> = (Option<&'a TopicImage>, TopicError);
+type ResolveError<'a> = (Option<&'a TopicImage>, TopicError);
 
 impl RequestedTopics {
-    fn of(image: &MetadataImage, entries: &[DeleteTopicState]) -> Self {
+    fn new(image: &MetadataImage, entries: &[DeleteTopicState]) -> Self {
         let mut requested = Self { by_state: BTreeMap::new(), by_topic: BTreeMap::new() };
         for state in entries {
             let key = (state.name.clone(), state.topic_id);
@@ -99,7 +99,7 @@ impl RequestedTopics {
         &self,
         image: &'a MetadataImage,
         state: &DeleteTopicState,
-    ) -> Result<&'a TopicImage, Refused<'a>> {
+    ) -> Result<&'a TopicImage, ResolveError<'a>> {
         let invalid = |message: &str| Err((None, TopicError::new(ErrorCode::InvalidRequest, message)));
         let key = (state.name.clone(), state.topic_id);
         let is_duplicate = self.by_state.get(&key).is_some_and(|count| *count > 1);
@@ -115,7 +115,7 @@ impl RequestedTopics {
             (None, id) => image.topics.by_id(&id),
         };
 
-        let topic = topic.ok_or_else(|| (None, unknown(state)))?;
+        let topic = topic.ok_or_else(|| (None, unknown_topic_error(state)))?;
         if self.by_topic.get(&topic.id).is_some_and(|entries| entries.len() > 1) {
             let message = "The provided topic name maps to an ID that was already supplied.";
             return Err((Some(topic), TopicError::new(ErrorCode::InvalidRequest, message)));
@@ -124,7 +124,7 @@ impl RequestedTopics {
     }
 }
 
-fn unknown(state: &DeleteTopicState) -> TopicError {
+fn unknown_topic_error(state: &DeleteTopicState) -> TopicError {
     let (code, message) = if state.name.is_some() {
         (ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
     } else {

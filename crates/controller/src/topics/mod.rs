@@ -12,11 +12,11 @@ mod replicas;
 mod tests;
 
 pub(crate) use create::create_topics;
-pub use create::refuse_all as create_topics_error;
+pub use create::error_response as create_topics_error;
 pub(crate) use create_partitions::create_partitions;
-pub use create_partitions::refuse_all as create_partitions_error;
+pub use create_partitions::error_response as create_partitions_error;
 pub(crate) use delete::delete_topics;
-pub use delete::refuse_all as delete_topics_error;
+pub use delete::error_response as delete_topics_error;
 pub(crate) use replicas::check_assignment;
 
 use ottla_config::{BrokerLayers, Config};
@@ -33,7 +33,7 @@ const MAX_PARTITIONS: usize = 10_000;
 const MAX_RECORDS: usize = ottla_quorum::MAX_RECORDS_PER_BATCH;
 
 /// The inputs to topic creation, besides the image and the request.
-pub(crate) struct Context<'a> {
+pub(crate) struct CreateTopicsContext<'a> {
     /// The node's configuration, with the defaults for topics.
     pub(crate) config: &'a Config,
     /// Generates a unique ID. Fails only if the system's random number generator does.
@@ -53,7 +53,7 @@ pub(crate) fn with_layers<R>(
 ) -> R {
     let broker = image.configs.broker(config.node_id);
     let cluster = image.configs.default_broker();
-    read(&BrokerLayers { broker: &*broker, cluster: &*cluster, fixed: &config.settings })
+    read(&BrokerLayers { broker: &*broker, cluster: &*cluster, static_settings: &config.settings })
 }
 
 pub(crate) fn topic_records(
@@ -69,7 +69,7 @@ pub(crate) fn topic_records(
 
     topic.num_partitions = i32::try_from(partitions.min(MAX_PARTITIONS)).unwrap_or(i32::MAX);
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let mut context = Context { config, fresh_id: &mut || Ok(id), charge: &mut |_| Ok(()) };
+    let mut context = CreateTopicsContext { config, fresh_id: &mut || Ok(id), charge: &mut |_| Ok(()) };
 
     let decision = create_topics(image, &request, &mut context);
     decision

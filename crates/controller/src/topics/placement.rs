@@ -37,7 +37,7 @@ pub(crate) fn place(
     replication_factor: usize,
     seed: usize,
 ) -> Result<Vec<Vec<i32>>, PlacementError> {
-    let mut racks = Racks::of(image, SplitMix64(seed as u64));
+    let mut racks = Racks::new(image, SplitMix64(seed as u64));
     if racks.unfenced == 0 {
         return Err(PlacementError::AllFenced);
     }
@@ -50,7 +50,7 @@ pub(crate) fn place(
 
 /// Whether the broker can host new partitions. A broker that is shutting down cannot.
 fn is_usable(broker: &BrokerImage) -> bool {
-    broker.takes_partitions() && (broker.fenced || !broker.in_controlled_shutdown)
+    broker.accepts_partitions() && (broker.fenced || !broker.in_controlled_shutdown)
 }
 
 /// All racks. Brokers without a rack share one.
@@ -66,7 +66,7 @@ struct Racks {
 }
 
 impl Racks {
-    fn of(image: &MetadataImage, mut random: SplitMix64) -> Self {
+    fn new(image: &MetadataImage, mut random: SplitMix64) -> Self {
         let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
         let mut brokers = 0;
         let mut unfenced = 0;

@@ -29,7 +29,7 @@ pub(crate) fn check_assignment(
                 "The manual partition assignment includes broker {id}, but no such broker is registered."
             ));
         };
-        if !broker.takes_partitions() && !current.contains(&id) {
+        if !broker.accepts_partitions() && !current.contains(&id) {
             return invalid(format!(
                 "The manual partition assignment includes broker {id}, but all its log directories are cordoned."
             ));

@@ -42,7 +42,8 @@ fn create_with(image: &mut MetadataImage, request: &CreateTopicsRequest) -> Vec<
         next += 1;
         Ok(uuid(next))
     };
-    let mut context = Context { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+    let mut context =
+        CreateTopicsContext { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
 
     let decision = create_topics(image, request, &mut context);
     apply(image, &decision.records);
@@ -129,7 +130,8 @@ fn one_request_creates_up_to_ten_thousand_partitions() {
             next += 1;
             Ok(Uuid::from_bytes((1 << 64 | next).to_be_bytes()))
         };
-        let mut context = Context { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+        let mut context =
+            CreateTopicsContext { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
 
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let decision = create_topics(&image, &request, &mut context);
@@ -266,7 +268,7 @@ fn replicas_are_spread_over_racks() {
     }
 }
 
-fn grow(
+fn add_partitions(
     image: &mut MetadataImage,
     name: &str,
     count: i32,
@@ -297,10 +299,10 @@ fn the_partition_count_can_only_increase() {
     let mut image = cluster(&[1]);
     create(&mut image, vec![topic("a", 2, 1)]);
 
-    assert_eq!(grow(&mut image, "a", 3, None, true), E::None);
+    assert_eq!(add_partitions(&mut image, "a", 3, None, true), E::None);
     assert_eq!(image.topics.by_name("a").map(|t| t.partitions.len()), Some(2));
-    assert_eq!(grow(&mut image, "a", 3, None, false), E::None);
-    assert_eq!(grow(&mut image, "a", 4, Some(&[&[1]]), false), E::None);
+    assert_eq!(add_partitions(&mut image, "a", 3, None, false), E::None);
+    assert_eq!(add_partitions(&mut image, "a", 4, Some(&[&[1]]), false), E::None);
     assert_eq!(image.topics.by_name("a").map(|t| t.partitions.len()), Some(4));
 
     for (name, count, assignments, expected) in [
@@ -313,7 +315,7 @@ fn the_partition_count_can_only_increase() {
         ("a", 5, Some(&[&[3][..]][..]), E::InvalidReplicaAssignment),
         ("a", i32::MAX, None, E::PolicyViolation),
     ] {
-        assert_eq!(grow(&mut image, name, count, assignments, false), expected, "{name} {count}");
+        assert_eq!(add_partitions(&mut image, name, count, assignments, false), expected, "{name} {count}");
     }
     assert_eq!(image.topics.by_name("a").map(|t| t.partitions.len()), Some(4));
 }
@@ -364,7 +366,8 @@ fn new_topics_use_the_broker_defaults() {
     let config = Config::from_overrides(&[("num.partitions", "4"), ("default.replication.factor", "2")])
         .expect("valid");
     let mut fresh_id = || Ok(uuid(1));
-    let mut context = Context { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+    let mut context =
+        CreateTopicsContext { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
     let request = CreateTopicsRequest { topics: vec![topic("d", -1, -1)], ..Default::default() };
 
     let decision = create_topics(&image, &request, &mut context);
@@ -394,7 +397,7 @@ proptest! {
     }
 }
 
-fn racked(racks: &[(i32, &'static str)]) -> MetadataImage {
+fn cluster_with_racks(racks: &[(i32, &'static str)]) -> MetadataImage {
     let mut image = cluster(&[]);
     for (id, rack) in racks {
         let broker = BrokerRegistration {
@@ -421,7 +424,7 @@ fn set_fenced(image: &mut MetadataImage, id: i32) {
 
 #[test]
 fn a_fenced_broker_never_leads_but_keeps_replicas_spread_over_racks() {
-    let mut image = racked(&[(1, "a"), (2, "b"), (3, "b"), (4, "b")]);
+    let mut image = cluster_with_racks(&[(1, "a"), (2, "b"), (3, "b"), (4, "b")]);
     set_fenced(&mut image, 1);
     for seed in 0..50 {
         for replicas in place(&image, 7, 2, seed).expect("enough brokers") {
@@ -439,7 +442,7 @@ fn a_fenced_broker_never_leads_but_keeps_replicas_spread_over_racks() {
 
 #[test]
 fn brokers_that_stop_or_have_all_directories_cordoned_get_no_partitions() {
-    let mut image = racked(&[(1, "a"), (2, "b"), (3, "c")]);
+    let mut image = cluster_with_racks(&[(1, "a"), (2, "b"), (3, "c")]);
     let change = |id: i32| ottla_wire::records::metadata::BrokerRegistrationChangeRecord {
         broker_id: id,
         broker_epoch: i64::from(id) + 100,
@@ -463,7 +466,7 @@ fn brokers_that_stop_or_have_all_directories_cordoned_get_no_partitions() {
 
 #[test]
 fn placement_varies_which_brokers_share_partitions() {
-    let image = racked(&[(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")]);
+    let image = cluster_with_racks(&[(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")]);
     let pairs: std::collections::BTreeSet<_> =
         place(&image, 600, 3, 7).expect("enough brokers").into_iter().map(|ids| (ids[0], ids[1])).collect();
     assert_eq!(pairs.len(), 24, "each leader is paired with every broker in the other racks");

@@ -38,7 +38,7 @@ impl CommittedOffset {
 
 /// A key of the store with its new or previous value. Used to apply and to undo changes.
 #[derive(Debug, Clone)]
-pub struct Replaced {
+pub struct OffsetSlot {
     /// The group.
     pub group: Str,
     /// Topic and partition.
@@ -110,32 +110,32 @@ impl OffsetStore {
         index: TopicIndex,
         offset: CommittedOffset,
         transaction: Option<i64>,
-    ) -> Replaced {
+    ) -> OffsetSlot {
         self.commits += 1;
         let offset = Some(CommittedOffset { sequence: self.commits, ..offset });
-        self.set(Replaced { group, index, transaction, offset })
+        self.set(OffsetSlot { group, index, transaction, offset })
     }
 
     /// Applies an offset tombstone, which also removes the offset from open transactions.
-    pub fn remove(&mut self, group: Str, index: TopicIndex) -> Vec<Replaced> {
+    pub fn remove(&mut self, group: Str, index: TopicIndex) -> Vec<OffsetSlot> {
         let transactions: Vec<_> = self.transactions_with(&group, &index).map(Some).chain([None]).collect();
-        let empty = Replaced { group, index, transaction: None, offset: None };
+        let empty = OffsetSlot { group, index, transaction: None, offset: None };
         transactions
             .into_iter()
-            .map(|transaction| self.set(Replaced { transaction, ..empty.clone() }))
+            .map(|transaction| self.set(OffsetSlot { transaction, ..empty.clone() }))
             .collect()
     }
 
     /// Applies a transaction marker. On commit, the transaction's offsets take effect unless newer offsets
     /// exist.
-    pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<Replaced> {
+    pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<OffsetSlot> {
         let mut replaced = Vec::new();
         for (group, offsets) in self.pending.remove(&producer_id).unwrap_or_default() {
             for (index, offset) in offsets {
                 let is_newest = self
                     .get(&group, &index.0, index.1)
                     .is_none_or(|current| current.sequence < offset.sequence);
-                let pending = Replaced {
+                let pending = OffsetSlot {
                     group: group.clone(),
                     index,
                     transaction: Some(producer_id),
@@ -143,7 +143,7 @@ impl OffsetStore {
                 };
                 replaced.extend(
                     (commit && is_newest)
-                        .then(|| self.set(Replaced { transaction: None, ..pending.clone() })),
+                        .then(|| self.set(OffsetSlot { transaction: None, ..pending.clone() })),
                 );
                 replaced.push(pending);
             }
@@ -152,7 +152,7 @@ impl OffsetStore {
     }
 
     /// Sets or removes one offset, and returns the previous value.
-    pub fn set(&mut self, new: Replaced) -> Replaced {
+    pub fn set(&mut self, new: OffsetSlot) -> OffsetSlot {
         let groups = match new.transaction {
             Some(producer_id) => self.pending.entry(producer_id).or_default(),
             None => &mut self.committed,
@@ -168,7 +168,7 @@ impl OffsetStore {
             groups.remove(&new.group);
             self.pending.retain(|_, groups| !groups.is_empty());
         }
-        Replaced { offset, ..new }
+        OffsetSlot { offset, ..new }
     }
 
     fn all(&self) -> impl Iterator<Item = &ByGroup> {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     /// Returns each partition's offset, and whether it is unstable.
-    fn seen(store: &OffsetStore) -> [(Option<i64>, bool); 3] {
+    fn read_offsets(store: &OffsetStore) -> [(Option<i64>, bool); 3] {
         let group = Str::from("g");
         let topic = Str::from("t");
         let offset = |partition| store.get(&group, &topic, partition).map(|committed| committed.offset);
@@ -214,14 +214,14 @@ mod tests {
         put(&mut store, 2, 5, Some(8));
         put(&mut store, 1, 9, None);
         let open = [(None, true), (Some(9), true), (None, true)];
-        assert_eq!(seen(&store), open);
+        assert_eq!(read_offsets(&store), open);
 
         let mut replaced = store.end_transaction(7, true);
         replaced.extend(store.end_transaction(8, false));
-        assert_eq!(seen(&store), [(Some(1), false), (Some(9), false), (None, false)]);
+        assert_eq!(read_offsets(&store), [(Some(1), false), (Some(9), false), (None, false)]);
 
         replaced.into_iter().rev().for_each(|replaced| drop(store.set(replaced)));
-        assert_eq!(seen(&store), open, "restoring the previous values undoes the markers");
+        assert_eq!(read_offsets(&store), open, "restoring the previous values undoes the markers");
     }
 
     #[test]

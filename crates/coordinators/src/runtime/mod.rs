@@ -29,8 +29,10 @@ use crate::record::KeyValue;
 pub use load::LoadError;
 use load::replay;
 pub use log::StateLog;
-pub use state_machine::{Answer, Job, Reply, Settings, StateMachine, WriteContext, Writer};
-use state_machine::{Author, Held};
+use state_machine::{BatchKind, DeferredResponse};
+pub use state_machine::{
+    CoordinatorSettings, Job, Reply, ReplyFuture, StateMachine, TransactionalWriter, WriteContext,
+};
 
 /// The batch size limit. It is exceeded only if a single operation's records are larger.
 const BATCH_BYTES: usize = 128 * 1024;
@@ -43,13 +45,13 @@ enum BatchBuildError {
 }
 
 /// The parameters for loading a runtime.
-pub struct Start<M: StateMachine> {
+pub struct RuntimeParams<M: StateMachine> {
     /// The partition's log.
     pub log: Arc<dyn StateLog>,
     /// The state machine's configuration.
     pub config: M::Config,
     /// The runtime's configuration.
-    pub settings: Settings,
+    pub settings: CoordinatorSettings,
     /// The broker's current metadata.
     pub image: Arc<ArcSwap<MetadataImage>>,
     /// The leader epoch in which this coordinator starts.
@@ -60,7 +62,7 @@ pub struct Start<M: StateMachine> {
 pub struct Runtime<M: StateMachine> {
     /// The state, including records that are not replicated yet.
     pub machine: M,
-    turn: WriteContext<M>,
+    context: WriteContext<M>,
     log: Arc<dyn StateLog>,
     commit_timeout_ms: i64,
     compression: Compression,
@@ -72,7 +74,7 @@ pub struct Runtime<M: StateMachine> {
     /// The end offset and end position of each unreplicated batch.
     batches: VecDeque<(i64, usize)>,
     /// Deferred responses, each with the position that it waits for and its deadline.
-    answers: VecDeque<(usize, i64, Held)>,
+    responses: VecDeque<(usize, i64, DeferredResponse)>,
     commands: VecDeque<(usize, M::Command)>,
     /// A position and an offset: once the position is replicated, the log can be deleted below the offset.
     superseded: Option<(usize, i64)>,
@@ -80,22 +82,22 @@ pub struct Runtime<M: StateMachine> {
 
 impl<M: StateMachine> Runtime<M> {
     /// Replays the log. Blocks on disk I/O.
-    pub fn load(start: Start<M>, now: Now) -> Result<Self, LoadError> {
-        let Start { log, config, settings, image, epoch } = start;
+    pub fn load(start: RuntimeParams<M>, now: Now) -> Result<Self, LoadError> {
+        let RuntimeParams { log, config, settings, image, epoch } = start;
         let mut machine = M::new(config, now);
         let end = replay(&mut machine, &*log, settings.load_buffer_bytes, now)?;
 
         let (author, atomic_groups, undos, responses, commands) = Default::default();
         Ok(Self {
             machine,
-            turn: WriteContext {
+            context: WriteContext {
                 now,
                 epoch,
                 image,
                 author,
-                runs: atomic_groups,
+                atomic_groups,
                 undos,
-                answers: responses,
+                responses,
                 commands,
                 supersedes: false,
                 hold: None,
@@ -108,43 +110,44 @@ impl<M: StateMachine> Runtime<M> {
             appended: 0,
             open: None,
             batches: VecDeque::new(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             commands: VecDeque::new(),
             superseded: None,
         })
     }
 
     /// Whether requests can be served, which requires that all records from previous leaders are replicated.
-    pub fn serves(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         self.loaded_end.is_none()
     }
 
     /// The high watermark at which [`Runtime::advance`] has something to do.
-    pub fn awaited(&self) -> Option<i64> {
-        self.loaded_end.or(self.batches.front().filter(|_| self.turn.hold.is_none()).map(|(end, _)| *end))
+    pub fn awaited_offset(&self) -> Option<i64> {
+        self.loaded_end.or(self.batches.front().filter(|_| self.context.hold.is_none()).map(|(end, _)| *end))
     }
 
     /// When [`Runtime::advance`] is due, on the monotonic clock.
     pub fn next_deadline(&self) -> i64 {
-        let earliest = self.answers.front().map_or(i64::MAX, |(_, deadline, _)| *deadline);
-        let earliest = self.turn.hold.map_or(earliest, |(_, until)| earliest.min(until));
-        if self.serves() { earliest.min(self.machine.next_deadline()) } else { earliest }
+        let earliest = self.responses.front().map_or(i64::MAX, |(_, deadline, _)| *deadline);
+        let earliest = self.context.hold.map_or(earliest, |(_, until)| earliest.min(until));
+        if self.is_ready() { earliest.min(self.machine.next_deadline()) } else { earliest }
     }
 
     /// Runs an operation on the state machine. Its records stay in the open batch until [`Runtime::advance`].
-    pub fn decide(&mut self, now: Now, operation: impl FnOnce(&mut M, &mut WriteContext<M>)) {
-        self.turn.now = now;
-        operation(&mut self.machine, &mut self.turn);
+    pub fn execute(&mut self, now: Now, operation: impl FnOnce(&mut M, &mut WriteContext<M>)) {
+        self.context.now = now;
+        operation(&mut self.machine, &mut self.context);
 
-        let position = self.replicated + self.turn.undos.len();
+        let position = self.replicated + self.context.undos.len();
         let deadline = now.monotonic_ms.saturating_add(self.commit_timeout_ms);
-        self.answers.extend(self.turn.answers.drain(..).map(|response| (position, deadline, response)));
-        self.commands.extend(self.turn.commands.drain(..).map(|command| (position, command)));
-        if std::mem::take(&mut self.turn.supersedes) {
+        self.responses
+            .extend(self.context.responses.drain(..).map(|response| (position, deadline, response)));
+        self.commands.extend(self.context.commands.drain(..).map(|command| (position, command)));
+        if std::mem::take(&mut self.context.supersedes) {
             self.superseded = Some((position, self.log.bounds().1));
         }
 
-        if let Err(error) = self.gather() {
+        if let Err(error) = self.batch_records() {
             self.undo(error);
         }
     }
@@ -154,10 +157,10 @@ impl<M: StateMachine> Runtime<M> {
     pub fn advance(&mut self, now: Now) -> Option<Vec<M::Command>> {
         let committed = self.log.committed()?;
         if self.loaded_end.take_if(|end| *end <= committed).is_some() {
-            self.decide(now, M::on_loaded);
+            self.execute(now, M::on_loaded);
         }
-        if self.serves() && self.machine.next_deadline() <= now.monotonic_ms {
-            self.decide(now, M::on_deadline);
+        if self.is_ready() && self.machine.next_deadline() <= now.monotonic_ms {
+            self.execute(now, M::on_deadline);
         }
 
         if let Err(error) = self.append() {
@@ -165,20 +168,20 @@ impl<M: StateMachine> Runtime<M> {
         }
 
         let committed =
-            if is_enforced(Invariant::AnswerReplicated) { self.log.committed()? } else { i64::MAX };
-        self.turn.hold.take_if(|(_, until)| *until <= now.monotonic_ms);
-        let is_held = self.turn.hold.is_some() && is_enforced(Invariant::HoldCoordinators);
-        Some(self.release(if is_held { i64::MIN } else { committed }, now))
+            if is_enforced(Invariant::AwaitReplication) { self.log.committed()? } else { i64::MAX };
+        self.context.hold.take_if(|(_, until)| *until <= now.monotonic_ms);
+        let is_held = self.context.hold.is_some() && is_enforced(Invariant::HoldCoordinators);
+        Some(self.complete_pending(if is_held { i64::MIN } else { committed }, now))
     }
 
     /// Adds the last operation's records to the open batch. Transactional records get their own batch, so
     /// that the partition can reject them without affecting other operations.
-    fn gather(&mut self) -> Result<(), ErrorCode> {
-        let author = std::mem::take(&mut self.turn.author);
-        let runs = std::mem::take(&mut self.turn.runs);
-        if let Author::Marker(marker) = author {
+    fn batch_records(&mut self) -> Result<(), ErrorCode> {
+        let author = std::mem::take(&mut self.context.author);
+        let runs = std::mem::take(&mut self.context.atomic_groups);
+        if let BatchKind::Marker(marker) = author {
             self.append()?;
-            return self.log.append_marker(marker).map(|end| self.note_appended(end, 1));
+            return self.log.append_marker(marker).map(|end| self.record_append(end, 1));
         }
 
         for run in runs {
@@ -188,7 +191,7 @@ impl<M: StateMachine> Runtime<M> {
             // Flush first, so that an oversized operation does not fail the others.
             let is_full =
                 self.open.as_ref().is_some_and(|open| open.size_in_bytes() + run_bytes > BATCH_BYTES);
-            if is_full || matches!(author, Author::Producer(_)) {
+            if is_full || matches!(author, BatchKind::Producer(_)) {
                 self.append()?;
             }
 
@@ -199,14 +202,14 @@ impl<M: StateMachine> Runtime<M> {
                 ErrorCode::UnknownServerError
             })?;
 
-            let timestamp = self.turn.now.wall_ms;
+            let timestamp = self.context.now.wall_ms;
             let records = records.into_iter().map(|(key, value)| Record {
                 timestamp,
                 key: Some(key),
                 value,
                 headers: Vec::new(),
             });
-            if let Author::Producer(writer) = author {
+            if let BatchKind::Producer(writer) = author {
                 let batch =
                     BatchBuilder::new(0).producer(writer.producer_id, writer.producer_epoch, NO_SEQUENCE);
                 let mut batch = batch.transactional(true);
@@ -237,10 +240,10 @@ impl<M: StateMachine> Runtime<M> {
             ErrorCode::UnknownServerError
         })?;
 
-        self.log.append(batch, guard).map(|end| self.note_appended(end, records))
+        self.log.append(batch, guard).map(|end| self.record_append(end, records))
     }
 
-    fn note_appended(&mut self, end: i64, records: usize) {
+    fn record_append(&mut self, end: i64, records: usize) {
         self.appended += records;
         self.batches.push_back((end, self.appended));
     }
@@ -248,27 +251,28 @@ impl<M: StateMachine> Runtime<M> {
     /// Rolls back all records that were not appended, newest first, and fails the operations that depend on
     /// them.
     fn undo(&mut self, error: ErrorCode) {
-        for undo in self.turn.undos.split_off(self.appended - self.replicated).into_iter().rev() {
-            if is_enforced(Invariant::UndoRefused) {
-                self.machine.undo(undo, self.turn.now);
+        for undo in self.context.undos.split_off(self.appended - self.replicated).into_iter().rev() {
+            if is_enforced(Invariant::RollBackFailedAppend) {
+                self.machine.undo(undo, self.context.now);
             }
         }
 
-        while let Some((_, _, respond)) = self.answers.pop_back_if(|(position, ..)| *position > self.appended)
+        while let Some((_, _, respond)) =
+            self.responses.pop_back_if(|(position, ..)| *position > self.appended)
         {
             respond(Err(error));
         }
         while let Some((_, command)) = self.commands.pop_back_if(|(position, _)| *position > self.appended) {
-            self.machine.on_command_dropped(command, self.turn.now);
+            self.machine.on_command_dropped(command, self.context.now);
         }
         self.superseded.take_if(|(position, _)| *position > self.appended);
     }
 
     /// Sends the responses that are replicated or timed out, and returns the commands that are ready. The
     /// records of a timed-out response are kept, since they may still be replicated.
-    fn release(&mut self, committed: i64, now: Now) -> Vec<M::Command> {
+    fn complete_pending(&mut self, committed: i64, now: Now) -> Vec<M::Command> {
         while let Some((_, position)) = self.batches.pop_front_if(|(end, _)| *end <= committed) {
-            self.turn.undos.drain(..position - self.replicated);
+            self.context.undos.drain(..position - self.replicated);
             self.replicated = position;
         }
 
@@ -277,10 +281,10 @@ impl<M: StateMachine> Runtime<M> {
             self.log.delete_before(offset);
         }
 
-        let is_complete = |(position, deadline, _): &mut (usize, i64, Held)| {
+        let is_complete = |(position, deadline, _): &mut (usize, i64, DeferredResponse)| {
             *position <= replicated || *deadline <= now.monotonic_ms
         };
-        while let Some((position, _, respond)) = self.answers.pop_front_if(is_complete) {
+        while let Some((position, _, respond)) = self.responses.pop_front_if(is_complete) {
             respond(if position <= replicated { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) });
         }
 

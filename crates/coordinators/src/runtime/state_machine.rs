@@ -77,7 +77,7 @@ pub trait StateMachine: Send + Sized + 'static {
 
 /// The settings of the runtime.
 #[derive(Debug, Clone, Copy)]
-pub struct Settings {
+pub struct CoordinatorSettings {
     /// How long a response waits for replication.
     pub commit_timeout_ms: i64,
     /// The read size when loading the log.
@@ -88,7 +88,7 @@ pub struct Settings {
 
 /// The producer whose transaction an operation writes to.
 #[derive(Debug, Clone, Copy)]
-pub struct Writer {
+pub struct TransactionalWriter {
     /// The producer ID.
     pub producer_id: i64,
     /// The producer epoch.
@@ -99,10 +99,10 @@ pub struct Writer {
 
 /// The type of batch that an operation's records are written to.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) enum Author {
+pub(super) enum BatchKind {
     #[default]
     Coordinator,
-    Producer(Writer),
+    Producer(TransactionalWriter),
     Marker(Marker),
 }
 
@@ -110,7 +110,7 @@ pub(super) enum Author {
 pub type Job<M> = Box<dyn FnOnce(&mut M, &mut WriteContext<M>) + Send>;
 
 /// Sends a deferred response, given the result of replicating its records.
-pub(super) type Held = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
+pub(super) type DeferredResponse = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
 /// The sending half of a response channel. If it is dropped, the client gets `NOT_COORDINATOR`.
 #[derive(Debug)]
@@ -118,13 +118,13 @@ pub struct Reply<T>(oneshot::Sender<Result<T, ErrorCode>>);
 
 /// The receiving half of a [`Reply`].
 #[derive(Debug)]
-pub struct Answer<T>(oneshot::Receiver<Result<T, ErrorCode>>);
+pub struct ReplyFuture<T>(oneshot::Receiver<Result<T, ErrorCode>>);
 
 impl<T> Reply<T> {
     /// Creates a response channel.
-    pub fn new() -> (Self, Answer<T>) {
+    pub fn new() -> (Self, ReplyFuture<T>) {
         let (sender, receiver) = oneshot::channel();
-        (Self(sender), Answer(receiver))
+        (Self(sender), ReplyFuture(receiver))
     }
 
     /// Responds immediately. The response must not depend on unreplicated records.
@@ -134,7 +134,7 @@ impl<T> Reply<T> {
     }
 }
 
-impl<T> Future for Answer<T> {
+impl<T> Future for ReplyFuture<T> {
     type Output = Result<T, ErrorCode>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -149,12 +149,12 @@ pub struct WriteContext<M: StateMachine> {
     /// The leader epoch in which this coordinator was loaded.
     pub epoch: i32,
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
-    pub(super) author: Author,
+    pub(super) author: BatchKind,
     /// Groups of records. A group is never split across batches.
-    pub(super) runs: Vec<Vec<Result<KeyValue, EncodeError>>>,
+    pub(super) atomic_groups: Vec<Vec<Result<KeyValue, EncodeError>>>,
     /// The undo information of each unreplicated record, oldest first.
     pub(super) undos: VecDeque<M::Undo>,
-    pub(super) answers: Vec<Held>,
+    pub(super) responses: Vec<DeferredResponse>,
     pub(super) commands: Vec<M::Command>,
     pub(super) supersedes: bool,
     /// The nonce of the current hold, and its expiry time on the monotonic clock.
@@ -175,19 +175,19 @@ impl<M: StateMachine> WriteContext<M> {
     }
 
     /// Makes this operation part of a producer's transaction. Must be called before its first write.
-    pub fn in_transaction(&mut self, writer: Writer) {
-        self.author = Author::Producer(writer);
+    pub fn in_transaction(&mut self, writer: TransactionalWriter) {
+        self.author = BatchKind::Producer(writer);
     }
 
     /// The producer ID, if this operation is transactional.
     pub fn transaction(&self) -> Option<i64> {
-        if let Author::Producer(writer) = self.author { Some(writer.producer_id) } else { None }
+        if let BatchKind::Producer(writer) = self.author { Some(writer.producer_id) } else { None }
     }
 
     /// Writes a transaction marker and applies it. The operation must not write anything else.
     pub fn end_transaction(&mut self, machine: &mut M, marker: Marker) {
         if let Some(record) = M::marker(marker.producer_id, marker.commit) {
-            self.author = Author::Marker(marker);
+            self.author = BatchKind::Marker(marker);
             self.undos.push_back(machine.apply(record, None, self.now));
         }
     }
@@ -199,12 +199,12 @@ impl<M: StateMachine> WriteContext<M> {
 
     /// Allows a batch boundary here, for operations that are too large for one batch.
     pub fn split(&mut self) {
-        self.runs.push(Vec::new());
+        self.atomic_groups.push(Vec::new());
     }
 
     /// Responds once all records up to this operation are replicated.
-    pub fn answer<T: Send + 'static>(&mut self, reply: Reply<T>, response: Result<T, ErrorCode>) {
-        self.answers.push(Box::new(move |replicated| reply.send(replicated.and(response))));
+    pub fn respond<T: Send + 'static>(&mut self, reply: Reply<T>, response: Result<T, ErrorCode>) {
+        self.responses.push(Box::new(move |replicated| reply.send(replicated.and(response))));
     }
 
     /// Schedules a command to run once all records up to this operation are replicated.
@@ -236,9 +236,9 @@ impl<M: StateMachine> WriteContext<M> {
 
     fn push(&mut self, encoded: Result<KeyValue, EncodeError>, undo: M::Undo) {
         self.undos.push_back(undo);
-        match self.runs.last_mut() {
+        match self.atomic_groups.last_mut() {
             Some(group) => group.push(encoded),
-            None => self.runs.push(vec![encoded]),
+            None => self.atomic_groups.push(vec![encoded]),
         }
     }
 }

@@ -3,8 +3,8 @@
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_wire::ErrorCode;
 
-use super::partition::{Delivery, rejected, released};
-use super::{DeliveryState, Limits, RecordState, SharePartition, Span};
+use super::partition::{Delivery, state_after_reject, state_after_release};
+use super::{DeliverySettings, DeliveryState, RecordState, SharePartition, Span};
 use crate::group::Str;
 
 /// The acknowledgment type of a record.
@@ -41,7 +41,7 @@ impl SharePartition {
         &mut self,
         member: &Str,
         acknowledgements: &[Span<Acknowledgement>],
-        limits: &Limits,
+        limits: &DeliverySettings,
         now: i64,
     ) -> Result<(), ErrorCode> {
         let mut validated = Vec::new();
@@ -71,18 +71,18 @@ impl SharePartition {
             let next = match acknowledgement {
                 Acknowledgement::Gap => DeliveryState { deliveries, state: RecordState::Archived },
                 Acknowledgement::Accept => DeliveryState { deliveries, state: RecordState::Acknowledged },
-                Acknowledgement::Release => released(deliveries, limits),
-                Acknowledgement::Reject => rejected(deliveries, limits),
+                Acknowledgement::Release => state_after_release(deliveries, limits),
+                Acknowledgement::Reject => state_after_reject(deliveries, limits),
                 Acknowledgement::Renew => {
                     let lock = Some((member.clone(), now + i64::from(limits.lock_ms)));
                     self.records.set(&span.with(Delivery { delivery_state, lock }));
                     continue;
                 }
             };
-            self.decide(span.with(next));
+            self.transition(span.with(next));
         }
 
-        self.pass_done();
+        self.advance_start();
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Acquires available records for a member.
 
 use super::partition::Delivery;
-use super::{DeliveryState, Limits, RecordState, SharePartition, Span};
+use super::{DeliverySettings, DeliveryState, RecordState, SharePartition, Span};
 use crate::group::Str;
 
 /// The offset range of a log batch. The value is `false` for markers and aborted batches, which have no
@@ -23,16 +23,20 @@ pub struct AcquireRequest {
 
 impl SharePartition {
     /// The first offset that can be acquired; `None` while too many records are in flight.
-    pub fn next_offset(&self, limits: &Limits) -> Option<i64> {
-        let free =
-            self.records.pieces(self.start, i64::MAX).find(|span| deliveries_of(span.value).is_some())?;
-        (free.first < self.end() || self.room(limits) > 0).then_some(free.first)
+    pub fn next_offset(&self, limits: &DeliverySettings) -> Option<i64> {
+        let free = self
+            .records
+            .pieces(self.start, i64::MAX)
+            .find(|span| available_delivery_count(span.value).is_some())?;
+        (free.first < self.end() || self.remaining_capacity(limits) > 0).then_some(free.first)
     }
 
     /// The number of offsets to read, starting at `from`, to find `records` available records.
-    pub fn reach(&self, from: i64, records: i64) -> i64 {
-        let unavailable =
-            self.records.pieces(from, self.end()).filter(|span| deliveries_of(span.value).is_none());
+    pub fn offsets_to_read(&self, from: i64, records: i64) -> i64 {
+        let unavailable = self
+            .records
+            .pieces(from, self.end())
+            .filter(|span| available_delivery_count(span.value).is_none());
         unavailable.fold(records, |count, span| {
             if span.first - from < count { count.saturating_add(span.size()) } else { count }
         })
@@ -45,19 +49,19 @@ impl SharePartition {
         request: &AcquireRequest,
         from: i64,
         batches: &[Batch],
-        limits: &Limits,
+        limits: &DeliverySettings,
         now: i64,
     ) -> Vec<Span<i16>> {
-        self.skip_what_has_no_records(from, batches);
+        self.archive_gaps(from, batches);
 
-        let chosen = self.choose(request, batches, limits);
+        let chosen = self.select_records(request, batches, limits);
         for span in &chosen {
             let delivery_state = DeliveryState { deliveries: span.value, state: RecordState::Acquired };
             let lock = Some((request.member.clone(), now + i64::from(limits.lock_ms)));
             self.records.set(&span.with(Delivery { delivery_state, lock }));
         }
 
-        self.skip_what_has_no_records(from, batches);
+        self.archive_gaps(from, batches);
         chosen
     }
 
@@ -67,36 +71,43 @@ impl SharePartition {
     }
 
     /// How many more offsets may be in flight.
-    fn room(&self, limits: &Limits) -> i64 {
+    fn remaining_capacity(&self, limits: &DeliverySettings) -> i64 {
         i64::from(limits.max_locks) - self.end().saturating_sub(self.start)
     }
 
     /// Archives markers, aborted batches and gaps left by compaction, so that members need not acknowledge
     /// them. Stops at the first record that was never delivered, since later offsets are not in flight yet.
-    fn skip_what_has_no_records(&mut self, from: i64, batches: &[Batch]) {
+    fn archive_gaps(&mut self, from: i64, batches: &[Batch]) {
         let mut next = from;
         for batch in batches {
-            self.skip(next, if batch.value { batch.first - 1 } else { batch.last });
+            self.archive_available(next, if batch.value { batch.first - 1 } else { batch.last });
             if batch.value && batch.last >= self.end() {
                 break;
             }
             next = next.max(batch.last.saturating_add(1));
         }
 
-        self.pass_done();
+        self.advance_start();
     }
 
-    fn skip(&mut self, first: i64, last: i64) {
+    fn archive_available(&mut self, first: i64, last: i64) {
         let free = self
             .records
             .pieces(first.max(self.start), last)
-            .filter_map(|piece| Some(piece.with(deliveries_of(piece.value)?)));
+            .filter_map(|piece| Some(piece.with(available_delivery_count(piece.value)?)));
         for span in free.collect::<Vec<_>>() {
-            self.decide(span.with(DeliveryState { deliveries: span.value, state: RecordState::Archived }));
+            self.transition(
+                span.with(DeliveryState { deliveries: span.value, state: RecordState::Archived }),
+            );
         }
     }
 
-    fn choose(&self, request: &AcquireRequest, batches: &[Batch], limits: &Limits) -> Vec<Span<i16>> {
+    fn select_records(
+        &self,
+        request: &AcquireRequest,
+        batches: &[Batch],
+        limits: &DeliverySettings,
+    ) -> Vec<Span<i16>> {
         let end = self.end();
         let window_end = self.start.saturating_add(limits.max_locks.into());
         let mut chosen = Vec::<Span<i16>>::new();
@@ -108,8 +119,8 @@ impl SharePartition {
             }
 
             for piece in self.records.pieces(batch.first.max(self.start), batch.last) {
-                let Some(deliveries) = deliveries_of(piece.value) else { continue };
-                let throttle = rationed(deliveries, batch.size(), limits);
+                let Some(deliveries) = available_delivery_count(piece.value) else { continue };
+                let throttle = throttled_size(deliveries, batch.size(), limits);
                 let exact = request.is_exact.then(|| remaining.min(end.max(window_end) - piece.first));
                 let size = throttle.into_iter().chain(exact).fold(piece.size(), i64::min);
                 if size <= 0 || (throttle.is_some() && !chosen.is_empty()) {
@@ -133,7 +144,7 @@ impl SharePartition {
 }
 
 /// The delivery count of an available record, or `None` if it is not available.
-fn deliveries_of(record: Option<&Delivery>) -> Option<i16> {
+fn available_delivery_count(record: Option<&Delivery>) -> Option<i16> {
     record.map_or(Some(0), |delivery| {
         (delivery.delivery_state.state == RecordState::Available)
             .then_some(delivery.delivery_state.deliveries)
@@ -142,7 +153,7 @@ fn deliveries_of(record: Option<&Delivery>) -> Option<i16> {
 
 /// Records that have failed repeatedly are delivered separately, in ever smaller groups, so that one poison
 /// record does not drive its whole batch to the delivery limit.
-fn rationed(deliveries: i16, batch_size: i64, limits: &Limits) -> Option<i64> {
+fn throttled_size(deliveries: i16, batch_size: i64, limits: &DeliverySettings) -> Option<i64> {
     let halvings =
         u32::try_from(deliveries.saturating_sub((limits.deliveries.saturating_add(1) / 2).max(2))).ok()? + 1;
     let is_last = deliveries >= limits.deliveries - 1;

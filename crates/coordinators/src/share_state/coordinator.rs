@@ -13,14 +13,14 @@ use ottla_wire::{EncodeError, ErrorCode};
 
 use super::record::{self, StateRecord};
 use super::spans::Spans;
-use super::{DeliveryState, Key, Span, UNCHOSEN, Update};
+use super::{DeliveryState, SharePartitionKey, ShareStateUpdate, Span, UNSET_START_OFFSET};
 use crate::placement::SHARE_STATE_TOPIC;
 use crate::record::{KeyValue, RecordError};
-use crate::runtime::{Settings, StateMachine, WriteContext};
+use crate::runtime::{CoordinatorSettings, StateMachine, WriteContext};
 
 /// The persisted state of one share partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredShareState {
     /// The group epoch at initialization. Writers that have read an earlier state are fenced.
     pub state_epoch: i32,
     /// The epoch of the last partition leader that read the state.
@@ -28,7 +28,7 @@ pub struct Stored {
     /// The start offset, below which delivery is complete. Unset (-1) until a leader has resolved it.
     pub start: i64,
     /// The number of records from the start offset on whose delivery is complete, or -1 if unknown.
-    pub done: i32,
+    pub completed: i32,
     /// The start offset of the initialization, by which a duplicate of that request is recognized.
     /// Unknown if Apache Kafka or an earlier release wrote the snapshot.
     pub(super) initial_start: Option<i64>,
@@ -40,7 +40,7 @@ pub struct Stored {
     pub(super) updates: i32,
 }
 
-impl Stored {
+impl StoredShareState {
     /// The delivery states of the records from the start offset on.
     pub fn delivery_states(&self) -> &[Span<DeliveryState>] {
         self.delivery_states.all()
@@ -48,7 +48,7 @@ impl Stored {
 
     /// The initial start offset to assume for a snapshot without our tagged field.
     pub(super) fn implied_initial_start(&self) -> Option<i64> {
-        (self.delivery_states().is_empty() && self.done <= 0).then_some(self.start)
+        (self.delivery_states().is_empty() && self.completed <= 0).then_some(self.start)
     }
 
     pub(super) fn merge(&mut self, delivery_states: &[Span<DeliveryState>]) {
@@ -63,7 +63,7 @@ impl Stored {
 #[derive(Debug)]
 pub struct ShareState {
     config: ShareCoordinator,
-    states: BTreeMap<Key, Stored>,
+    states: BTreeMap<SharePartitionKey, StoredShareState>,
     /// The number of records in the log.
     records: usize,
     next_prune: i64,
@@ -71,9 +71,9 @@ pub struct ShareState {
 
 impl ShareState {
     /// The runtime settings for the share coordinator.
-    pub fn settings(config: &ShareCoordinator) -> Settings {
+    pub fn settings(config: &ShareCoordinator) -> CoordinatorSettings {
         let load_buffer_bytes = usize::try_from(config.load_buffer_bytes).unwrap_or(0).max(1);
-        Settings {
+        CoordinatorSettings {
             commit_timeout_ms: config.write_timeout_ms.into(),
             load_buffer_bytes,
             compression: config.compression,
@@ -85,9 +85,9 @@ impl ShareState {
     ///
     /// # Errors
     /// The partition does not exist, or has a higher state epoch.
-    pub fn initialise(
+    pub fn initialize(
         &mut self,
-        key: &Key,
+        key: &SharePartitionKey,
         state_epoch: i32,
         start: i64,
         context: &mut WriteContext<Self>,
@@ -102,14 +102,14 @@ impl ShareState {
         }
 
         let snapshot_epoch = old.map_or(-1, |old| old.snapshot_epoch);
-        let completed = if start == UNCHOSEN { -1 } else { 0 };
-        let state = Stored {
+        let completed = if start == UNSET_START_OFFSET { -1 } else { 0 };
+        let state = StoredShareState {
             state_epoch,
             start,
             initial_start: Some(start),
-            done: completed,
+            completed,
             snapshot_epoch,
-            ..Stored::default()
+            ..StoredShareState::default()
         };
         self.snapshot(key, state, context);
         Ok(())
@@ -121,15 +121,19 @@ impl ShareState {
     /// There is no state, or a later leader has read it.
     pub fn read(
         &mut self,
-        key: &Key,
+        key: &SharePartitionKey,
         leader_epoch: i32,
         context: &mut WriteContext<Self>,
-    ) -> Result<Stored, ErrorCode> {
+    ) -> Result<StoredShareState, ErrorCode> {
         let state = self.for_leader(key, leader_epoch)?.clone();
         check_partition(key, context)?;
 
         if state.leader_epoch != leader_epoch {
-            self.change(key, Stored { leader_epoch, delivery_states: Spans::default(), ..state }, context);
+            self.write_change(
+                key,
+                StoredShareState { leader_epoch, delivery_states: Spans::default(), ..state },
+                context,
+            );
         }
         Ok(state)
     }
@@ -140,9 +144,9 @@ impl ShareState {
     /// There is no state, or the writer is fenced.
     pub fn write(
         &mut self,
-        key: &Key,
+        key: &SharePartitionKey,
         (leader_epoch, state_epoch): (i32, i32),
-        update: &Update,
+        update: &ShareStateUpdate,
         context: &mut WriteContext<Self>,
     ) -> Result<(), ErrorCode> {
         check(state_epoch >= 0, ErrorCode::InvalidRequest)?;
@@ -150,10 +154,10 @@ impl ShareState {
         check(state.state_epoch <= state_epoch, ErrorCode::FencedStateEpoch)?;
         check_partition(key, context)?;
 
-        let (start, completed) = (update.start, update.done).max((state.start, state.done));
-        let mut change = Stored { start, done: completed, delivery_states: Spans::default(), ..*state };
+        let (start, completed) = (update.start, update.completed).max((state.start, state.completed));
+        let mut change = StoredShareState { start, completed, delivery_states: Spans::default(), ..*state };
         change.merge(&update.delivery_states);
-        self.change(key, change, context);
+        self.write_change(key, change, context);
         Ok(())
     }
 
@@ -161,22 +165,33 @@ impl ShareState {
     ///
     /// # Errors
     /// The partition does not exist.
-    pub fn summary(&self, key: &Key, context: &WriteContext<Self>) -> Result<Option<&Stored>, ErrorCode> {
+    pub fn summary(
+        &self,
+        key: &SharePartitionKey,
+        context: &WriteContext<Self>,
+    ) -> Result<Option<&StoredShareState>, ErrorCode> {
         check_partition(key, context).map(|()| self.states.get(key))
     }
 
     /// For up to `limit` share partitions, the start offset plus the number of completed records above it.
-    pub fn progress(&self, limit: usize) -> Vec<(Key, i64)> {
-        let known =
-            self.states.iter().filter(|(_, state)| state.start != UNCHOSEN && state.done >= 0).take(limit);
-        known.map(|(key, state)| (key.clone(), state.start.saturating_add(state.done.into()))).collect()
+    pub fn progress(&self, limit: usize) -> Vec<(SharePartitionKey, i64)> {
+        let known = self
+            .states
+            .iter()
+            .filter(|(_, state)| state.start != UNSET_START_OFFSET && state.completed >= 0)
+            .take(limit);
+        known.map(|(key, state)| (key.clone(), state.start.saturating_add(state.completed.into()))).collect()
     }
 
     /// Handles DeleteShareGroupState.
     ///
     /// # Errors
     /// The partition does not exist.
-    pub fn delete(&mut self, key: &Key, context: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
+    pub fn delete(
+        &mut self,
+        key: &SharePartitionKey,
+        context: &mut WriteContext<Self>,
+    ) -> Result<(), ErrorCode> {
         if self.summary(key, context)?.is_some() {
             context.write(self, StateRecord::Deleted(key.clone()));
         }
@@ -193,7 +208,7 @@ impl ShareState {
         }
     }
 
-    fn for_leader(&self, key: &Key, leader_epoch: i32) -> Result<&Stored, ErrorCode> {
+    fn for_leader(&self, key: &SharePartitionKey, leader_epoch: i32) -> Result<&StoredShareState, ErrorCode> {
         let state = self.states.get(key).filter(|_| leader_epoch >= 0).ok_or(ErrorCode::InvalidRequest)?;
         check(
             state.latest_leader <= leader_epoch || !is_enforced(Invariant::FenceShareLeader),
@@ -203,7 +218,12 @@ impl ShareState {
     }
 
     /// Writes the changed delivery states as an update, or writes a snapshot after many updates.
-    fn change(&mut self, key: &Key, mut change: Stored, context: &mut WriteContext<Self>) {
+    fn write_change(
+        &mut self,
+        key: &SharePartitionKey,
+        mut change: StoredShareState,
+        context: &mut WriteContext<Self>,
+    ) {
         match self.states.get(key).filter(|state| state.updates >= self.config.updates_per_snapshot) {
             Some(state) => {
                 change.merge(state.delivery_states());
@@ -213,12 +233,22 @@ impl ShareState {
         }
     }
 
-    fn snapshot(&mut self, key: &Key, state: Stored, context: &mut WriteContext<Self>) {
-        let state = Stored { snapshot_epoch: state.snapshot_epoch.wrapping_add(1), updates: 0, ..state };
+    fn snapshot(
+        &mut self,
+        key: &SharePartitionKey,
+        state: StoredShareState,
+        context: &mut WriteContext<Self>,
+    ) {
+        let state =
+            StoredShareState { snapshot_epoch: state.snapshot_epoch.wrapping_add(1), updates: 0, ..state };
         context.write(self, StateRecord::Snapshot(key.clone(), state, context.now.wall_ms));
     }
 
-    fn put(&mut self, key: Key, state: Option<Stored>) -> <Self as StateMachine>::Undo {
+    fn put(
+        &mut self,
+        key: SharePartitionKey,
+        state: Option<StoredShareState>,
+    ) -> <Self as StateMachine>::Undo {
         let old = match state {
             Some(state) => self.states.insert(key.clone(), state),
             None => self.states.remove(&key),
@@ -231,7 +261,7 @@ fn check(condition: bool, error: ErrorCode) -> Result<(), ErrorCode> {
     if condition { Ok(()) } else { Err(error) }
 }
 
-fn check_partition(key: &Key, context: &WriteContext<ShareState>) -> Result<(), ErrorCode> {
+fn check_partition(key: &SharePartitionKey, context: &WriteContext<ShareState>) -> Result<(), ErrorCode> {
     check(key.partition >= 0, ErrorCode::InvalidRequest)?;
     let exists = context
         .image()
@@ -245,7 +275,7 @@ impl StateMachine for ShareState {
     const TOPIC: &str = SHARE_STATE_TOPIC;
     type Config = ShareCoordinator;
     type Record = StateRecord;
-    type Undo = (Key, Option<Stored>);
+    type Undo = (SharePartitionKey, Option<StoredShareState>);
     type Command = std::convert::Infallible;
 
     fn new(config: ShareCoordinator, now: Now) -> Self {
@@ -268,15 +298,15 @@ impl StateMachine for ShareState {
             StateRecord::Snapshot(key, state, _) => {
                 let latest_leader =
                     self.states.get(&key).map_or(0, |old| old.latest_leader).max(state.leader_epoch);
-                self.put(key, Some(Stored { latest_leader, ..state }))
+                self.put(key, Some(StoredShareState { latest_leader, ..state }))
             }
             StateRecord::Update(key, change) => {
                 // An update without a snapshot is ignored: its snapshot was pruned, and a newer one follows.
                 let state = self.states.get(&key).cloned().map(|mut state| {
-                    state.start = if change.start == UNCHOSEN { state.start } else { change.start };
+                    state.start = if change.start == UNSET_START_OFFSET { state.start } else { change.start };
                     state.leader_epoch = state.leader_epoch.max(change.leader_epoch);
                     state.latest_leader = state.latest_leader.max(change.leader_epoch);
-                    (state.done, state.updates) = (change.done, state.updates.saturating_add(1));
+                    (state.completed, state.updates) = (change.completed, state.updates.saturating_add(1));
                     state.merge(change.delivery_states());
                     state
                 });

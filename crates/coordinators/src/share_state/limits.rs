@@ -6,14 +6,14 @@ use ottla_quorum::features::SHARE_VERSION;
 use ottla_quorum::image::{ConfigResource, resource_type};
 
 use crate::group::Str;
-use crate::group::modern::Configs;
+use crate::group::modern::DynamicGroupConfigs;
 
 /// The first `share.version` with dead-letter queues (KIP-1191).
-const DEAD_LETTERS_FROM: i16 = 2;
+const MIN_DLQ_VERSION: i16 = 2;
 
 /// The effective delivery settings of one share group.
 #[derive(Debug, Clone)]
-pub struct Limits {
+pub struct DeliverySettings {
     /// `share.delivery.count.limit`.
     pub deliveries: i16,
     /// `share.record.lock.duration.ms`.
@@ -27,24 +27,24 @@ pub struct Limits {
     /// `share.auto.offset.reset`.
     pub reset: OffsetReset,
     /// `errors.deadletterqueue.topic.name`.
-    pub dead_letters: Option<Str>,
+    pub dlq_topic: Option<Str>,
     /// `errors.deadletterqueue.copy.record.enable`.
-    pub copies_dead_letters: bool,
+    pub copies_records_to_dlq: bool,
 }
 
-impl Limits {
+impl DeliverySettings {
     /// Resolves the settings. Group configs override broker configs, within the broker's bounds.
-    pub fn of(group: &Str, config: &Config, image: &MetadataImage) -> Self {
+    pub fn for_group(group: &Str, config: &Config, image: &MetadataImage) -> Self {
         let broker = &config.group.share;
-        let configs = Configs::of("share", group, config.node_id, image);
+        let configs = DynamicGroupConfigs::of("share", group, config.node_id, image);
         let bounded = |key, (mut value, bounds)| {
-            configs.within(key, bounds, &mut value);
+            configs.apply_clamped_override(key, bounds, &mut value);
             value
         };
 
         let resource = ConfigResource { resource_type: resource_type::GROUP, name: group.clone() };
         let text = |key: &str| image.configs.get(&resource)?.get(key).map(|value| value.trim());
-        let supports_dlq = image.features.level(SHARE_VERSION) >= DEAD_LETTERS_FROM;
+        let supports_dlq = image.features.level(SHARE_VERSION) >= MIN_DLQ_VERSION;
         let dlq_topic =
             text("errors.deadletterqueue.topic.name").filter(|name| supports_dlq && !name.is_empty());
         let is_set_to = |key, value| text(key).is_some_and(|actual| actual.eq_ignore_ascii_case(value));
@@ -57,8 +57,8 @@ impl Limits {
             renews: !is_set_to("share.renew.acknowledge.enable", "false"),
             reads_committed: is_set_to("share.isolation.level", "read_committed"),
             reset: text("share.auto.offset.reset").and_then(OffsetReset::parse).unwrap_or_default(),
-            dead_letters: dlq_topic.map(Str::from),
-            copies_dead_letters: is_set_to("errors.deadletterqueue.copy.record.enable", "true"),
+            dlq_topic: dlq_topic.map(Str::from),
+            copies_records_to_dlq: is_set_to("errors.deadletterqueue.copy.record.enable", "true"),
         }
     }
 }

@@ -24,19 +24,19 @@ use ottla_wire::Uuid;
 
 pub use acknowledge::Acknowledgement;
 pub use acquire::{AcquireRequest, Batch};
-pub use coordinator::{ShareState, Stored};
-pub use limits::Limits;
-pub use partition::{SharePartition, Update};
+pub use coordinator::{ShareState, StoredShareState};
+pub use limits::DeliverySettings;
+pub use partition::{SharePartition, ShareStateUpdate};
 pub use spans::Span;
 
 use crate::group::Str;
 
 /// An unset start offset, which the partition leader resolves with `share.auto.offset.reset`.
-pub const UNCHOSEN: i64 = -1;
+pub const UNSET_START_OFFSET: i64 = -1;
 
 /// A share group and a partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key {
+pub struct SharePartitionKey {
     /// The group's ID.
     pub group: Str,
     /// The topic's ID.
@@ -46,13 +46,13 @@ pub struct Key {
 }
 
 /// Formats the coordinator key, whose hash selects the `__share_group_state` partition.
-impl fmt::Display for Key {
+impl fmt::Display for SharePartitionKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.group, self.topic_id, self.partition)
     }
 }
 
-impl Key {
+impl SharePartitionKey {
     /// Parses a coordinator key of the form `group:topicId:partition`.
     pub fn parse(text: &str) -> Option<Self> {
         let (rest, partition) = text.rsplit_once(':')?;

@@ -8,12 +8,12 @@
 //!
 //! Delivery is complete for all records below the start offset, which never decreases. A record is acquired
 //! by at most one member at a time. Changes take effect immediately, but the response to an acknowledgment
-//! must wait until the [`Update`] that contains it is persisted.
+//! must wait until the [`ShareStateUpdate`] that contains it is persisted.
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
 use super::spans::Spans;
-use super::{DeliveryState, Limits, RecordState, Span};
+use super::{DeliverySettings, DeliveryState, RecordState, Span};
 use crate::group::Str;
 
 /// The state of a record that has been delivered or archived.
@@ -39,13 +39,13 @@ pub struct SharePartition {
 
 /// The changes to send to the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Update {
+pub struct ShareStateUpdate {
     /// The partition version that this update persists.
     pub version: u64,
     /// The start offset.
     pub start: i64,
     /// The number of records from the start offset on whose delivery is complete.
-    pub done: i32,
+    pub completed: i32,
     /// The delivery states that have changed.
     pub delivery_states: Vec<Span<DeliveryState>>,
 }
@@ -60,7 +60,7 @@ impl SharePartition {
             .for_each(|span| records.set(&span.with(Delivery { delivery_state: span.value, lock: None })));
 
         let mut partition = Self { start, records, unstored, version: 0, stored_version: 0 };
-        partition.pass_done();
+        partition.advance_start();
         partition
     }
 
@@ -80,12 +80,12 @@ impl SharePartition {
     }
 
     /// Releases the records whose locks have expired.
-    pub fn expire(&mut self, limits: &Limits, now: i64) {
+    pub fn expire(&mut self, limits: &DeliverySettings, now: i64) {
         self.release_where(limits, |(_, until)| *until <= now);
     }
 
     /// Releases all records of a member whose share session has ended.
-    pub fn release(&mut self, member: &Str, limits: &Limits) {
+    pub fn release(&mut self, member: &Str, limits: &DeliverySettings) {
         self.release_where(limits, |(holder, _)| holder == member);
     }
 
@@ -94,12 +94,12 @@ impl SharePartition {
     pub fn follow_log_start(&mut self, log_start: i64) {
         if log_start > self.start {
             (self.start, self.version) = (log_start, self.version + 1);
-            self.pass_done();
+            self.advance_start();
         }
     }
 
     /// The records waiting to be written to the dead-letter queue.
-    pub fn dead_letters(&self) -> Vec<Span<i16>> {
+    pub fn pending_dlq_records(&self) -> Vec<Span<i16>> {
         let waiting = self
             .records
             .all()
@@ -109,9 +109,9 @@ impl SharePartition {
     }
 
     /// Archives records that have been written to the dead-letter queue.
-    pub fn bury(&mut self, sent: Span<i16>) {
-        self.decide(sent.with(DeliveryState { deliveries: sent.value, state: RecordState::Archived }));
-        self.pass_done();
+    pub fn on_dlq_written(&mut self, sent: Span<i16>) {
+        self.transition(sent.with(DeliveryState { deliveries: sent.value, state: RecordState::Archived }));
+        self.advance_start();
     }
 
     /// Forces an update even without changes. The coordinator's response shows whether this state is still
@@ -126,7 +126,7 @@ impl SharePartition {
     }
 
     /// Returns all changes that are not persisted yet.
-    pub fn update(&self) -> Update {
+    pub fn update(&self) -> ShareStateUpdate {
         let completed: i64 = self
             .records
             .all()
@@ -134,10 +134,10 @@ impl SharePartition {
             .filter(|span| span.value.delivery_state.is_done())
             .map(Span::size)
             .sum();
-        Update {
+        ShareStateUpdate {
             version: self.version,
             start: self.start,
-            done: i32::try_from(completed).unwrap_or(i32::MAX),
+            completed: i32::try_from(completed).unwrap_or(i32::MAX),
             delivery_states: self.unstored.all().iter().map(|span| span.with(span.value.0)).collect(),
         }
     }
@@ -150,14 +150,14 @@ impl SharePartition {
     }
 
     /// Sets the delivery state of records, and marks it to be persisted.
-    pub(super) fn decide(&mut self, span: Span<DeliveryState>) {
+    pub(super) fn transition(&mut self, span: Span<DeliveryState>) {
         self.version += 1;
         self.records.set(&span.with(Delivery { delivery_state: span.value, lock: None }));
         self.unstored.set(&span.with((span.value, self.version)));
     }
 
     /// Advances the start offset past completed records.
-    pub(super) fn pass_done(&mut self) {
+    pub(super) fn advance_start(&mut self) {
         for span in self.records.all() {
             if span.first <= self.start && (span.last < self.start || span.value.delivery_state.is_done()) {
                 self.start = self.start.max(span.last.saturating_add(1));
@@ -174,28 +174,29 @@ impl SharePartition {
         self.records.all().iter().filter_map(|span| span.value.lock.as_ref())
     }
 
-    fn release_where(&mut self, limits: &Limits, should_release: impl Fn(&(Str, i64)) -> bool) {
+    fn release_where(&mut self, limits: &DeliverySettings, should_release: impl Fn(&(Str, i64)) -> bool) {
         let matching =
             self.records.all().iter().filter(|span| span.value.lock.as_ref().is_some_and(&should_release));
-        let delivery_states: Vec<_> =
-            matching.map(|span| span.with(released(span.value.delivery_state.deliveries, limits))).collect();
+        let delivery_states: Vec<_> = matching
+            .map(|span| span.with(state_after_release(span.value.delivery_state.deliveries, limits)))
+            .collect();
         if !delivery_states.is_empty() {
-            delivery_states.into_iter().for_each(|span| self.decide(span));
-            self.pass_done();
+            delivery_states.into_iter().for_each(|span| self.transition(span));
+            self.advance_start();
         }
     }
 }
 
 /// The delivery state of a record whose delivery has failed.
-pub(super) fn released(deliveries: i16, limits: &Limits) -> DeliveryState {
+pub(super) fn state_after_release(deliveries: i16, limits: &DeliverySettings) -> DeliveryState {
     if deliveries >= limits.deliveries && is_enforced(Invariant::LimitDeliveries) {
-        rejected(deliveries, limits)
+        state_after_reject(deliveries, limits)
     } else {
         DeliveryState { deliveries, state: RecordState::Available }
     }
 }
 
-pub(super) fn rejected(deliveries: i16, limits: &Limits) -> DeliveryState {
-    let state = if limits.dead_letters.is_some() { RecordState::Archiving } else { RecordState::Archived };
+pub(super) fn state_after_reject(deliveries: i16, limits: &DeliverySettings) -> DeliveryState {
+    let state = if limits.dlq_topic.is_some() { RecordState::Archiving } else { RecordState::Archived };
     DeliveryState { deliveries, state }
 }

@@ -9,7 +9,7 @@ use ottla_wire::records::share::{
 use ottla_wire::records::{encode_key, encode_value, split_prefix};
 use ottla_wire::{EncodeError, RawTaggedField, Record as _};
 
-use super::{Key, Stored, state_batches};
+use super::{SharePartitionKey, StoredShareState, state_batches};
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 
@@ -17,16 +17,16 @@ use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StateRecord {
     /// The full state, and its write timestamp.
-    Snapshot(Key, Stored, i64),
+    Snapshot(SharePartitionKey, StoredShareState, i64),
     /// A state with only the delivery states that have changed. It has no state epoch.
-    Update(Key, Stored),
+    Update(SharePartitionKey, StoredShareState),
     /// The tombstone of a snapshot.
-    Deleted(Key),
+    Deleted(SharePartitionKey),
 }
 
 pub(super) fn encode(record: &StateRecord) -> Result<KeyValue, EncodeError> {
     let (StateRecord::Snapshot(key, ..) | StateRecord::Update(key, _) | StateRecord::Deleted(key)) = record;
-    let Key { group: group_id, topic_id, partition } = key.clone();
+    let SharePartitionKey { group: group_id, topic_id, partition } = key.clone();
     let value = match record {
         StateRecord::Update(_, change) => {
             let key = encode_key(&ShareUpdateKey { group_id, topic_id, partition })?;
@@ -48,7 +48,7 @@ pub(super) fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<StateRec
 
     // Both keys have the same fields.
     let ShareSnapshotKey { group_id, topic_id, partition } = decode_key(key)?;
-    let key = Key { group: owned(&group_id), topic_id, partition };
+    let key = SharePartitionKey { group: owned(&group_id), topic_id, partition };
     Ok(match (kind, value) {
         (ShareSnapshotKey::API_KEY, None) => Some(StateRecord::Deleted(key)),
         (ShareSnapshotKey::API_KEY, Some(value)) => Some(snapshot(key, &decode_value(value)?)),
@@ -57,7 +57,7 @@ pub(super) fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<StateRec
     })
 }
 
-fn snapshot_value(state: &Stored, timestamp_ms: i64) -> ShareSnapshotValue {
+fn snapshot_value(state: &StoredShareState, timestamp_ms: i64) -> ShareSnapshotValue {
     let initial_start =
         state.initial_start.filter(|start| Some(*start) != state.implied_initial_start()).map(|start| {
             RawTaggedField { tag: SHARE_INITIAL_START, data: Bytes::copy_from_slice(&start.to_be_bytes()) }
@@ -68,7 +68,7 @@ fn snapshot_value(state: &Stored, timestamp_ms: i64) -> ShareSnapshotValue {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch,
         start_offset: state.start,
-        delivery_complete_count: state.done,
+        delivery_complete_count: state.completed,
         create_timestamp: timestamp_ms,
         write_timestamp: timestamp_ms,
         state_batches: state_batches!(state.delivery_states() => share_snapshot_value::StateBatch),
@@ -76,12 +76,18 @@ fn snapshot_value(state: &Stored, timestamp_ms: i64) -> ShareSnapshotValue {
     }
 }
 
-fn snapshot(key: Key, value: &ShareSnapshotValue) -> StateRecord {
+fn snapshot(key: SharePartitionKey, value: &ShareSnapshotValue) -> StateRecord {
     let ShareSnapshotValue { snapshot_epoch, state_epoch, leader_epoch, .. } = *value;
     let start = value.start_offset;
     let completed = value.delivery_complete_count;
-    let mut state =
-        Stored { state_epoch, leader_epoch, start, done: completed, snapshot_epoch, ..Stored::default() };
+    let mut state = StoredShareState {
+        state_epoch,
+        leader_epoch,
+        start,
+        completed,
+        snapshot_epoch,
+        ..StoredShareState::default()
+    };
     state.merge(&state_batches!(value.state_batches));
 
     let tagged = value.unknown_tagged_fields.iter().find(|field| field.tag == SHARE_INITIAL_START);
@@ -90,22 +96,23 @@ fn snapshot(key: Key, value: &ShareSnapshotValue) -> StateRecord {
     StateRecord::Snapshot(key, state, value.write_timestamp)
 }
 
-fn update_value(change: &Stored) -> ShareUpdateValue {
+fn update_value(change: &StoredShareState) -> ShareUpdateValue {
     ShareUpdateValue {
         snapshot_epoch: change.snapshot_epoch,
         leader_epoch: change.leader_epoch,
         start_offset: change.start,
-        delivery_complete_count: change.done,
+        delivery_complete_count: change.completed,
         state_batches: state_batches!(change.delivery_states() => share_update_value::StateBatch),
         ..Default::default()
     }
 }
 
-fn update(value: &ShareUpdateValue) -> Stored {
+fn update(value: &ShareUpdateValue) -> StoredShareState {
     let ShareUpdateValue { snapshot_epoch, leader_epoch, .. } = *value;
     let start = value.start_offset;
     let completed = value.delivery_complete_count;
-    let mut change = Stored { leader_epoch, start, done: completed, snapshot_epoch, ..Stored::default() };
+    let mut change =
+        StoredShareState { leader_epoch, start, completed, snapshot_epoch, ..StoredShareState::default() };
     change.merge(&state_batches!(value.state_batches));
     change
 }

@@ -12,7 +12,9 @@ use ottla_wire::ErrorCode;
 use ottla_wire::batch::{Batch, batches, patch_base_offset};
 use parking_lot::Mutex;
 
-use crate::runtime::{Answer, Reply, Runtime, Settings, Start, StateLog, StateMachine, WriteContext};
+use crate::runtime::{
+    CoordinatorSettings, Reply, ReplyFuture, Runtime, RuntimeParams, StateLog, StateMachine, WriteContext,
+};
 
 /// A log whose high watermark the test moves.
 #[derive(Debug, Clone, Default)]
@@ -20,19 +22,19 @@ pub(crate) struct MemoryLog {
     pub(crate) batches: Vec<Bytes>,
     pub(crate) high_watermark: i64,
     /// Set once another coordinator has taken over the log.
-    pub(crate) is_taken: bool,
-    pub(crate) refusal: Option<ErrorCode>,
+    pub(crate) is_fenced: bool,
+    pub(crate) append_error: Option<ErrorCode>,
     /// The `max_bytes` of each read.
     pub(crate) reads: Vec<usize>,
 }
 
-pub(crate) fn parsed(batch: &Bytes) -> Batch {
+pub(crate) fn parse_batch(batch: &Bytes) -> Batch {
     batches(batch).next().unwrap().unwrap()
 }
 
 impl MemoryLog {
     pub(crate) fn end(&self) -> i64 {
-        self.batches.last().map_or(0, |batch| parsed(batch).header.next_offset())
+        self.batches.last().map_or(0, |batch| parse_batch(batch).header.next_offset())
     }
 }
 
@@ -43,7 +45,7 @@ impl StateLog for Mutex<MemoryLog> {
 
     fn append(&self, batch: Bytes, _: Option<Guard>) -> Result<i64, ErrorCode> {
         let mut log = self.lock();
-        log.refusal.map_or(Ok(()), Err)?;
+        log.append_error.map_or(Ok(()), Err)?;
         if batch.len() > 1 << 20 {
             return Err(ErrorCode::UnknownServerError);
         }
@@ -56,22 +58,22 @@ impl StateLog for Mutex<MemoryLog> {
 
     fn committed(&self) -> Option<i64> {
         let log = self.lock();
-        (!log.is_taken).then_some(log.high_watermark)
+        (!log.is_fenced).then_some(log.high_watermark)
     }
 
     fn delete_before(&self, offset: i64) {
-        self.lock().batches.retain(|batch| parsed(batch).header.base_offset >= offset);
+        self.lock().batches.retain(|batch| parse_batch(batch).header.base_offset >= offset);
     }
 
     fn bounds(&self) -> (i64, i64) {
         let log = self.lock();
-        (log.batches.first().map_or(0, |batch| parsed(batch).header.base_offset), log.end())
+        (log.batches.first().map_or(0, |batch| parse_batch(batch).header.base_offset), log.end())
     }
 
     fn read(&self, offset: i64, max_bytes: usize) -> std::io::Result<Bytes> {
         let mut log = self.lock();
         log.reads.push(max_bytes);
-        let index = log.batches.partition_point(|batch| parsed(batch).header.last_offset() < offset);
+        let index = log.batches.partition_point(|batch| parse_batch(batch).header.last_offset() < offset);
         Ok(log.batches.get(index).cloned().unwrap_or_default())
     }
 
@@ -81,7 +83,7 @@ impl StateLog for Mutex<MemoryLog> {
 }
 
 /// A state machine under test.
-pub(crate) struct Rig<M: StateMachine> {
+pub(crate) struct Harness<M: StateMachine> {
     pub(crate) runtime: Runtime<M>,
     pub(crate) log: Arc<Mutex<MemoryLog>>,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
@@ -89,25 +91,25 @@ pub(crate) struct Rig<M: StateMachine> {
     /// The commands that the runtime has emitted.
     pub(crate) commands: Vec<M::Command>,
     config: M::Config,
-    settings: Settings,
+    settings: CoordinatorSettings,
     epoch: i32,
 }
 
-impl<M: StateMachine> Rig<M> {
-    pub(crate) fn new(config: M::Config, settings: Settings) -> Self {
-        Self::on(MemoryLog::default(), config, settings, Arc::default(), 0, 0)
+impl<M: StateMachine> Harness<M> {
+    pub(crate) fn new(config: M::Config, settings: CoordinatorSettings) -> Self {
+        Self::from_log(MemoryLog::default(), config, settings, Arc::default(), 0, 0)
     }
 
-    pub(crate) fn on(
+    pub(crate) fn from_log(
         log: MemoryLog,
         config: M::Config,
-        settings: Settings,
+        settings: CoordinatorSettings,
         image: Arc<ArcSwap<MetadataImage>>,
         epoch: i32,
         clock: i64,
     ) -> Self {
         let log = Arc::new(Mutex::new(log));
-        let start = Start {
+        let start = RuntimeParams {
             log: Arc::clone(&log) as _,
             config: config.clone(),
             settings,
@@ -117,21 +119,28 @@ impl<M: StateMachine> Rig<M> {
         let runtime = Runtime::load(start, Now { monotonic_ms: clock, wall_ms: clock }).unwrap();
 
         let mut harness = Self { runtime, log, image, clock, commands: Vec::new(), config, settings, epoch };
-        harness.turn();
+        harness.tick();
         harness
     }
 
     /// Simulates a failover: returns a new coordinator that has loaded only the replicated records.
-    pub(crate) fn successor(&self) -> Self {
-        self.successor_refused(None)
+    pub(crate) fn failover(&self) -> Self {
+        self.failover_with_append_error(None)
     }
 
     /// Simulates a failover to a coordinator whose appends fail with this error.
-    pub(crate) fn successor_refused(&self, error: Option<ErrorCode>) -> Self {
+    pub(crate) fn failover_with_append_error(&self, error: Option<ErrorCode>) -> Self {
         let mut log = self.log.lock().clone();
-        log.batches.retain(|batch| parsed(batch).header.last_offset() < log.high_watermark);
-        log.refusal = error;
-        Self::on(log, self.config.clone(), self.settings, Arc::clone(&self.image), self.epoch + 1, self.clock)
+        log.batches.retain(|batch| parse_batch(batch).header.last_offset() < log.high_watermark);
+        log.append_error = error;
+        Self::from_log(
+            log,
+            self.config.clone(),
+            self.settings,
+            Arc::clone(&self.image),
+            self.epoch + 1,
+            self.clock,
+        )
     }
 
     pub(crate) fn machine(&self) -> &M {
@@ -142,7 +151,7 @@ impl<M: StateMachine> Rig<M> {
         Now { monotonic_ms: self.clock, wall_ms: self.clock }
     }
 
-    pub(crate) fn turn(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.commands.extend(self.runtime.advance(self.now()).unwrap());
     }
 
@@ -150,80 +159,80 @@ impl<M: StateMachine> Rig<M> {
     pub(crate) fn queue<T>(
         &mut self,
         request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>),
-    ) -> Asked<T> {
+    ) -> PendingResponse<T> {
         let (reply, future) = Reply::new();
-        self.runtime.decide(self.now(), |machine, context| request(machine, context, reply));
-        Asked { answer: future, got: None }
+        self.runtime.execute(self.now(), |machine, context| request(machine, context, reply));
+        PendingResponse { future, result: None }
     }
 
-    pub(crate) fn ask<T>(
+    pub(crate) fn submit<T>(
         &mut self,
         request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>),
-    ) -> Asked<T> {
+    ) -> PendingResponse<T> {
         let pending = self.queue(request);
-        self.turn();
+        self.tick();
         pending
     }
 
-    pub(crate) fn decide<T: Send + 'static>(
+    pub(crate) fn execute<T: Send + 'static>(
         &mut self,
         operation: impl FnOnce(&mut M, &mut WriteContext<M>) -> Result<T, ErrorCode>,
-    ) -> Asked<T> {
-        self.ask(|machine, context, reply| {
+    ) -> PendingResponse<T> {
+        self.submit(|machine, context, reply| {
             let response = operation(machine, context);
-            context.answer(reply, response);
+            context.respond(reply, response);
         })
     }
 
     /// Runs an operation and returns its result without waiting for replication.
-    pub(crate) fn read<T>(&mut self, operation: impl FnOnce(&mut M, &mut WriteContext<M>) -> T) -> T {
-        let pending = self.ask(|machine, context, reply| reply.send(Ok(operation(machine, context))));
-        pending.answer.now_or_never().unwrap().unwrap()
+    pub(crate) fn run_now<T>(&mut self, operation: impl FnOnce(&mut M, &mut WriteContext<M>) -> T) -> T {
+        let pending = self.submit(|machine, context, reply| reply.send(Ok(operation(machine, context))));
+        pending.future.now_or_never().unwrap().unwrap()
     }
 
-    pub(crate) fn refuse(&self, error: Option<ErrorCode>) {
-        self.log.lock().refusal = error;
+    pub(crate) fn fail_appends(&self, error: Option<ErrorCode>) {
+        self.log.lock().append_error = error;
     }
 
     /// Replicates `count` more batches.
     pub(crate) fn replicate(&mut self, count: usize) {
         let mut log = self.log.lock();
-        let ends = log.batches.iter().map(|batch| parsed(batch).header.next_offset());
+        let ends = log.batches.iter().map(|batch| parse_batch(batch).header.next_offset());
         let reached = ends.filter(|end| *end > log.high_watermark).take(count).last();
         log.high_watermark = reached.unwrap_or(log.high_watermark);
         drop(log);
 
-        self.turn();
+        self.tick();
     }
 
     /// Replicates everything.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn replicate_all(&mut self) {
         self.replicate(usize::MAX);
     }
 
     /// Advances the clock, and runs each deadline on the way.
-    pub(crate) fn pass(&mut self, ms: i64) {
+    pub(crate) fn advance(&mut self, ms: i64) {
         let until = self.clock + ms;
         while self.runtime.next_deadline() <= until {
             self.clock = self.clock.max(self.runtime.next_deadline());
-            self.turn();
+            self.tick();
         }
         self.clock = until;
     }
 }
 
 /// A response that can be polled repeatedly.
-pub(crate) struct Asked<T> {
-    answer: Answer<T>,
-    got: Option<Result<T, ErrorCode>>,
+pub(crate) struct PendingResponse<T> {
+    future: ReplyFuture<T>,
+    result: Option<Result<T, ErrorCode>>,
 }
 
-impl<T: Clone> Asked<T> {
+impl<T: Clone> PendingResponse<T> {
     /// Returns the response, or `None` while it is pending.
-    pub(crate) fn answer(&mut self) -> Option<Result<T, ErrorCode>> {
-        if self.got.is_none() {
-            self.got = (&mut self.answer).now_or_never();
+    pub(crate) fn response(&mut self) -> Option<Result<T, ErrorCode>> {
+        if self.result.is_none() {
+            self.result = (&mut self.future).now_or_never();
         }
-        self.got.clone()
+        self.result.clone()
     }
 }

@@ -10,12 +10,12 @@ use ottla_common::clock::Now;
 use ottla_wire::{EncodeError, ErrorCode};
 
 use crate::record::{KeyValue, RecordError};
-use crate::runtime::{Settings, StateMachine, WriteContext};
+use crate::runtime::{CoordinatorSettings, StateMachine, WriteContext};
 #[cfg(test)]
-pub(crate) use harness::{Asked, MemoryLog, Rig, parsed};
+pub(crate) use harness::{Harness, MemoryLog, PendingResponse, parse_batch};
 
 /// Runtime settings with a small load buffer.
-pub const SETTINGS: Settings = Settings {
+pub const SETTINGS: CoordinatorSettings = CoordinatorSettings {
     commit_timeout_ms: 5_000,
     load_buffer_bytes: 1_000,
     compression: ottla_wire::batch::Compression::None,

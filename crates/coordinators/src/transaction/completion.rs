@@ -5,7 +5,7 @@ use ottla_common::clock::Now;
 use ottla_common::transaction::Marker;
 use ottla_wire::Str;
 
-use super::{Transaction, Transactions, Version};
+use super::{Transaction, TransactionProtocol, Transactions};
 use crate::runtime::{Job, WriteContext};
 
 /// How long after a commit or abort the next request for the same ID waits for the markers. A client that
@@ -13,9 +13,9 @@ use crate::runtime::{Job, WriteContext};
 /// short because a broker's requests for other producers queue behind it.
 const COMPLETION_TIMEOUT_MS: i64 = 100;
 /// The backoff before retrying a failed append.
-const WRITE_AGAIN_MS: i64 = 200;
+const APPEND_RETRY_BACKOFF_MS: i64 = 200;
 /// The backoff before resending markers that a partition has rejected.
-const SEND_AGAIN_MS: i64 = 5_000;
+const MARKER_RETRY_BACKOFF_MS: i64 = 5_000;
 
 /// A command to write markers. Its result is passed to [`Transactions::on_markers`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,16 +35,19 @@ pub(super) enum PendingCompletion {
     /// The markers are in flight. Requests in `waiting` are parked until `until` at the latest.
     Sending { waiting: Vec<Job<Transactions>>, until: i64 },
     /// A partition rejected its marker. All markers are resent at this time.
-    Refused(i64),
+    Rejected(i64),
     /// The markers are written, but appending the Complete record failed. It is retried at this time.
-    Marked(i64),
+    MarkersWritten(i64),
 }
 
 impl PendingCompletion {
     pub(super) fn deadline(&self) -> i64 {
         match self {
             Self::Sending { waiting, .. } if waiting.is_empty() => i64::MAX,
-            Self::Unsent(at) | Self::Sending { until: at, .. } | Self::Refused(at) | Self::Marked(at) => *at,
+            Self::Unsent(at)
+            | Self::Sending { until: at, .. }
+            | Self::Rejected(at)
+            | Self::MarkersWritten(at) => *at,
         }
     }
 }
@@ -57,7 +60,7 @@ impl Transactions {
         context: &mut WriteContext<Self>,
         request: impl FnOnce(&mut Self, &mut WriteContext<Self>) + Send + 'static,
     ) {
-        match self.endings.get_mut(id) {
+        match self.completions.get_mut(id) {
             Some(PendingCompletion::Sending { waiting, until }) if context.now.monotonic_ms < *until => {
                 waiting.push(Box::new(request));
             }
@@ -69,19 +72,21 @@ impl Transactions {
     /// because of a stale epoch. A rejection is retried. It is permanent only if a newer coordinator exists,
     /// and then this coordinator gets unloaded.
     pub fn on_markers(&mut self, id: &Str, are_written: bool, context: &mut WriteContext<Self>) {
-        let Some(completion) = self.endings.remove(id) else { return };
+        let Some(completion) = self.completions.remove(id) else { return };
 
         if !are_written {
             tracing::warn!(transactional_id = %id, "a partition rejected the transaction marker because it \
                 knows a newer coordinator or producer epoch; retrying until it is accepted or another \
                 coordinator takes over");
-            self.endings
-                .insert(id.clone(), PendingCompletion::Refused(context.now.monotonic_ms + SEND_AGAIN_MS));
+            self.completions.insert(
+                id.clone(),
+                PendingCompletion::Rejected(context.now.monotonic_ms + MARKER_RETRY_BACKOFF_MS),
+            );
         } else if let Some(prepared) = self.by_id.get(id) {
             self.write(id, prepared.completed(context.now.wall_ms), context);
         }
 
-        self.let_go(completion, context);
+        self.run_parked_requests(completion, context);
     }
 
     /// Continues a completion that an earlier coordinator began.
@@ -92,7 +97,9 @@ impl Transactions {
     /// again removes such a record from every replica that can lead.
     pub(super) fn resume_completion(&mut self, id: &Str, context: &mut WriteContext<Self>) {
         match self.by_id.get(id) {
-            Some(prepared) if prepared.version == Version::One => self.write(id, prepared.clone(), context),
+            Some(prepared) if prepared.version == TransactionProtocol::One => {
+                self.write(id, prepared.clone(), context)
+            }
             _ => self.send_markers(id, context),
         }
     }
@@ -117,20 +124,22 @@ impl Transactions {
         });
 
         let until = context.now.monotonic_ms + COMPLETION_TIMEOUT_MS;
-        self.endings.insert(id.clone(), PendingCompletion::Sending { waiting: Vec::new(), until });
+        self.completions.insert(id.clone(), PendingCompletion::Sending { waiting: Vec::new(), until });
     }
 
-    pub(super) fn resume_endings(&mut self, context: &mut WriteContext<Self>) {
-        let due =
-            self.endings.iter().filter(|(_, completion)| completion.deadline() <= context.now.monotonic_ms);
+    pub(super) fn resume_due_completions(&mut self, context: &mut WriteContext<Self>) {
+        let due = self
+            .completions
+            .iter()
+            .filter(|(_, completion)| completion.deadline() <= context.now.monotonic_ms);
         for id in due.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            match self.endings.get_mut(&id) {
+            match self.completions.get_mut(&id) {
                 Some(PendingCompletion::Sending { waiting, .. }) => {
                     std::mem::take(waiting).into_iter().for_each(|request| request(self, context));
                 }
                 Some(PendingCompletion::Unsent(_)) => self.resume_completion(&id, context),
-                Some(PendingCompletion::Refused(_)) => self.send_markers(&id, context),
-                Some(PendingCompletion::Marked(_)) => self.on_markers(&id, true, context),
+                Some(PendingCompletion::Rejected(_)) => self.send_markers(&id, context),
+                Some(PendingCompletion::MarkersWritten(_)) => self.on_markers(&id, true, context),
                 None => {}
             }
             context.split();
@@ -139,24 +148,24 @@ impl Transactions {
 
     /// Updates the pending completion for a rollback to `previous`. If that is a Prepare state, the failed
     /// record was either a repeated Prepare record or the Complete record.
-    pub(super) fn undo_ending(&mut self, id: &Str, previous: Option<&Transaction>, now: Now) {
+    pub(super) fn undo_completion(&mut self, id: &Str, previous: Option<&Transaction>, now: Now) {
         let is_decided = |txn: Option<&Transaction>| txn.is_some_and(|txn| txn.state.outcome().is_some());
-        let retry_at = now.monotonic_ms + WRITE_AGAIN_MS;
+        let retry_at = now.monotonic_ms + APPEND_RETRY_BACKOFF_MS;
         match (is_decided(previous), is_decided(self.by_id.get(id))) {
-            (true, true) => self.endings.insert(id.clone(), PendingCompletion::Unsent(retry_at)),
-            (true, false) => self.endings.insert(id.clone(), PendingCompletion::Marked(retry_at)),
-            (false, _) => self.endings.remove(id),
+            (true, true) => self.completions.insert(id.clone(), PendingCompletion::Unsent(retry_at)),
+            (true, false) => self.completions.insert(id.clone(), PendingCompletion::MarkersWritten(retry_at)),
+            (false, _) => self.completions.remove(id),
         };
     }
 
     /// Schedules a retry for markers that were dropped before they were sent.
     pub(super) fn retry_unsent(&mut self, id: &Str, now: Now) {
-        if let Some(completion @ PendingCompletion::Sending { .. }) = self.endings.get_mut(id) {
-            *completion = PendingCompletion::Unsent(now.monotonic_ms + WRITE_AGAIN_MS);
+        if let Some(completion @ PendingCompletion::Sending { .. }) = self.completions.get_mut(id) {
+            *completion = PendingCompletion::Unsent(now.monotonic_ms + APPEND_RETRY_BACKOFF_MS);
         }
     }
 
-    fn let_go(&mut self, completion: PendingCompletion, context: &mut WriteContext<Self>) {
+    fn run_parked_requests(&mut self, completion: PendingCompletion, context: &mut WriteContext<Self>) {
         if let PendingCompletion::Sending { waiting, .. } = completion {
             waiting.into_iter().for_each(|request| request(self, context));
         }

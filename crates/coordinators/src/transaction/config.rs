@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_config::Config;
 
-use crate::runtime::Settings;
+use crate::runtime::CoordinatorSettings;
 
 /// How long a response waits for replication. After that, the client retries.
 const COMMIT_TIMEOUT_MS: i64 = 5_000;
@@ -19,7 +19,7 @@ pub struct TransactionsConfig {
     /// `transactional.id.expiration.ms`.
     pub id_expiration_ms: i64,
     /// The runtime settings, including `transaction.state.log.load.buffer.size`.
-    pub runtime: Settings,
+    pub runtime: CoordinatorSettings,
 }
 
 impl TransactionsConfig {
@@ -32,7 +32,7 @@ impl TransactionsConfig {
             timeouts_interval_ms: millis(config.abort_interval / 2),
             expiry_interval_ms: millis(config.expiry_interval),
             id_expiration_ms: millis(config.id_expiration),
-            runtime: Settings {
+            runtime: CoordinatorSettings {
                 commit_timeout_ms: COMMIT_TIMEOUT_MS,
                 compression: ottla_wire::batch::Compression::None,
                 load_buffer_bytes: usize::try_from(config.load_buffer_bytes).unwrap_or(0).max(1),

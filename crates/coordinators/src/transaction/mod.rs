@@ -28,7 +28,7 @@ use ottla_wire::{EncodeError, ErrorCode, Str};
 pub use completion::WriteMarkers;
 pub use config::TransactionsConfig;
 pub use record::TransactionRecord;
-pub use state::{Producer, Refusal, Transaction, TransactionState, Version};
+pub use state::{Producer, Transaction, TransactionProtocol, TransactionRejection, TransactionState};
 
 use crate::placement::TRANSACTIONS_TOPIC;
 use crate::record::{KeyValue, RecordError};
@@ -42,7 +42,7 @@ pub struct Transactions {
     /// The IDs with an ongoing transaction, and the monotonic time at which this coordinator first saw it.
     ongoing: BTreeMap<Str, i64>,
     /// The IDs whose transaction is prepared but not complete.
-    endings: BTreeMap<Str, PendingCompletion>,
+    completions: BTreeMap<Str, PendingCompletion>,
     next_timeouts: i64,
     next_expiry: i64,
 }
@@ -60,15 +60,15 @@ impl Transactions {
         known: Option<Producer>,
         fresh: Option<i64>,
         context: &mut WriteContext<Self>,
-    ) -> Result<Producer, Refusal> {
+    ) -> Result<Producer, TransactionRejection> {
         let now = context.now.wall_ms;
         let next = match self.by_id.get(id) {
             // The producer's application has state from after the restore point, so it must restart.
             None if known.is_some_and(|producer| context.image().configs.predates_restore(producer.id)) => {
                 return Err(ErrorCode::ProducerFenced.into());
             }
-            None => Transaction::first(fresh.ok_or(Refusal::NeedsProducerId)?, timeout_ms, now),
-            Some(current) => current.initialised(timeout_ms, known, fresh, level(context), now)?,
+            None => Transaction::first(fresh.ok_or(TransactionRejection::NeedsProducerId)?, timeout_ms, now),
+            Some(current) => current.after_init(timeout_ms, known, fresh, feature_version(context), now)?,
         };
 
         let producer = next.producer;
@@ -86,7 +86,7 @@ impl Transactions {
         id: &Str,
         producer: Producer,
         partitions: &[(Str, i32)],
-        version: Version,
+        version: TransactionProtocol,
         context: &mut WriteContext<Self>,
     ) -> Result<(), ErrorCode> {
         if let Some(next) =
@@ -120,16 +120,16 @@ impl Transactions {
         &mut self,
         id: &Str,
         producer: Producer,
-        (commit, version): (bool, Version),
+        (commit, version): (bool, TransactionProtocol),
         fresh: Option<i64>,
         context: &mut WriteContext<Self>,
-    ) -> Result<Producer, Refusal> {
+    ) -> Result<Producer, TransactionRejection> {
         let current = self.find(id)?;
-        let Some(next) = current.ended(producer, commit, version, fresh, context.now.wall_ms)? else {
+        let Some(next) = current.after_end_txn(producer, commit, version, fresh, context.now.wall_ms)? else {
             return Ok(current.producer);
         };
 
-        let next_producer = next.following_producer();
+        let next_producer = next.next_producer();
         self.write(id, next, context);
         Ok(next_producer)
     }
@@ -139,7 +139,7 @@ impl Transactions {
         let ongoing = self.ongoing.keys().filter_map(|id| self.by_id.get_key_value(id));
         let fenced: Vec<_> = ongoing
             .filter(|(_, txn)| txn.is_abortable_with(topic))
-            .map(|(id, txn)| (id.clone(), txn.fenced(level(context), context.now.wall_ms)))
+            .map(|(id, txn)| (id.clone(), txn.fenced(feature_version(context), context.now.wall_ms)))
             .collect();
 
         let mut aborted = Vec::new();
@@ -178,7 +178,7 @@ impl Transactions {
 
     /// The number of ongoing and prepared transactions.
     pub fn open(&self) -> usize {
-        self.ongoing.len() + self.endings.len()
+        self.ongoing.len() + self.completions.len()
     }
 
     fn find(&self, id: &Str) -> Result<&Transaction, ErrorCode> {
@@ -189,7 +189,11 @@ impl Transactions {
         let is_prepared = next.state.outcome().is_some();
         context.write(
             self,
-            TransactionRecord { id: id.clone(), transaction: Some(next), has_tags: level(context) > 0 },
+            TransactionRecord {
+                id: id.clone(),
+                transaction: Some(next),
+                has_tags: feature_version(context) > 0,
+            },
         );
         if is_prepared {
             self.send_markers(id, context);
@@ -210,15 +214,15 @@ impl Transactions {
         (id, previous)
     }
 
-    fn abort_overdue(&mut self, context: &mut WriteContext<Self>) {
+    fn abort_timed_out(&mut self, context: &mut WriteContext<Self>) {
         let now = context.now.wall_ms;
         let fenced = |(id, since): (&Str, &i64)| {
             let known_for = context.now.monotonic_ms - since;
             let overdue = self
                 .by_id
                 .get(id)
-                .filter(|txn| txn.is_overdue(now, known_for) && is_enforced(Invariant::AbortOverdue))?;
-            Some((id.clone(), overdue.fenced(level(context), now)))
+                .filter(|txn| txn.has_timed_out(now, known_for) && is_enforced(Invariant::AbortOverdue))?;
+            Some((id.clone(), overdue.fenced(feature_version(context), now)))
         };
 
         for (id, next) in self.ongoing.iter().filter_map(fenced).collect::<Vec<_>>() {
@@ -228,7 +232,7 @@ impl Transactions {
         }
     }
 
-    fn forget_unused(&mut self, context: &mut WriteContext<Self>) {
+    fn expire_unused_ids(&mut self, context: &mut WriteContext<Self>) {
         let cutoff = context.now.wall_ms.saturating_sub(self.config.id_expiration_ms);
         let unused = self.by_id.iter().filter(|(_, txn)| !txn.state.is_open() && txn.updated_ms <= cutoff);
         for id in unused.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
@@ -239,7 +243,7 @@ impl Transactions {
 }
 
 /// The cluster's `transaction.version`.
-fn level(context: &WriteContext<Transactions>) -> i16 {
+fn feature_version(context: &WriteContext<Transactions>) -> i16 {
     context.image().features.level(TRANSACTION_VERSION)
 }
 
@@ -254,7 +258,7 @@ impl StateMachine for Transactions {
         let (by_id, ongoing, completions) = Default::default();
         let next_timeouts = now.monotonic_ms + config.timeouts_interval_ms;
         let next_expiry = now.monotonic_ms + config.expiry_interval_ms;
-        Self { config, by_id, ongoing, endings: completions, next_timeouts, next_expiry }
+        Self { config, by_id, ongoing, completions, next_timeouts, next_expiry }
     }
 
     fn encode(record: &TransactionRecord) -> Result<KeyValue, EncodeError> {
@@ -270,7 +274,7 @@ impl StateMachine for Transactions {
     }
 
     fn undo(&mut self, (id, previous): Self::Undo, now: Now) {
-        self.undo_ending(&id, previous.as_ref(), now);
+        self.undo_completion(&id, previous.as_ref(), now);
         self.put(id, previous, now);
     }
 
@@ -290,7 +294,7 @@ impl StateMachine for Transactions {
     }
 
     fn next_deadline(&self) -> i64 {
-        self.endings
+        self.completions
             .values()
             .map(PendingCompletion::deadline)
             .fold(self.next_timeouts.min(self.next_expiry), i64::min)
@@ -298,16 +302,16 @@ impl StateMachine for Transactions {
 
     fn on_deadline(&mut self, context: &mut WriteContext<Self>) {
         let now = context.now.monotonic_ms;
-        self.resume_endings(context);
+        self.resume_due_completions(context);
 
         if self.next_timeouts <= now {
             self.next_timeouts = now + self.config.timeouts_interval_ms;
-            self.abort_overdue(context);
+            self.abort_timed_out(context);
         }
 
         if self.next_expiry <= now {
             self.next_expiry = now + self.config.expiry_interval_ms;
-            self.forget_unused(context);
+            self.expire_unused_ids(context);
         }
     }
 }

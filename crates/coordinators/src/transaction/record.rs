@@ -6,7 +6,7 @@ use ottla_wire::records::transaction::{TransactionLogKey, TransactionLogValue};
 use ottla_wire::records::{encode_key, encode_value, split_prefix};
 use ottla_wire::{EncodeError, Message as _, Record as _, Str};
 
-use super::{Producer, Transaction, TransactionState, Version};
+use super::{Producer, Transaction, TransactionProtocol, TransactionState};
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 
@@ -109,6 +109,6 @@ fn transaction(value: TransactionLogValue) -> Option<Transaction> {
         partitions: topics.into_iter().flat_map(partitions).collect(),
         started_ms: value.transaction_start_timestamp_ms,
         updated_ms: value.transaction_last_update_timestamp_ms,
-        version: Version::of_level(value.client_transaction_version),
+        version: TransactionProtocol::of_level(value.client_transaction_version),
     })
 }

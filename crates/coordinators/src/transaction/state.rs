@@ -21,7 +21,7 @@ pub struct Producer {
 
 /// The transaction protocol version of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Version {
+pub enum TransactionProtocol {
     /// The epoch stays the same across transactions.
     One,
     /// Each commit or abort bumps the epoch, so that late requests cannot affect the next transaction
@@ -29,7 +29,7 @@ pub enum Version {
     Two,
 }
 
-impl Version {
+impl TransactionProtocol {
     /// The protocol for a `transaction.version` feature level.
     pub fn of_level(level: i16) -> Self {
         if level >= 2 { Self::Two } else { Self::One }
@@ -88,14 +88,14 @@ impl TransactionState {
 
 /// The reason why a request was not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum TransactionRejection {
     /// The client gets this error.
     Error(ErrorCode),
     /// The caller must get a new producer ID from the controller, and retry.
     NeedsProducerId,
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for TransactionRejection {
     fn from(error: ErrorCode) -> Self {
         Self::Error(error)
     }
@@ -123,7 +123,7 @@ pub struct Transaction {
     /// The time of the last update.
     pub updated_ms: i64,
     /// The protocol version of the latest transaction.
-    pub version: Version,
+    pub version: TransactionProtocol,
 }
 
 impl Transaction {
@@ -139,20 +139,20 @@ impl Transaction {
             partitions: BTreeSet::new(),
             started_ms: -1,
             updated_ms: now,
-            version: Version::One,
+            version: TransactionProtocol::One,
         }
     }
 
     /// Returns the state after InitProducerId. `known` is the producer ID and epoch in the request, if any.
     /// An ongoing transaction is aborted first.
-    pub(super) fn initialised(
+    pub(super) fn after_init(
         &self,
         timeout_ms: i32,
         known: Option<Producer>,
         fresh: Option<i64>,
         level: i16,
         now: i64,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, TransactionRejection> {
         self.check_complete()?;
         let has_matching_id =
             |candidate: Producer| candidate.id == self.producer.id || self.has_replaced(candidate);
@@ -165,7 +165,7 @@ impl Transaction {
         let is_retry = sent.is_some() && sent == self.last_epoch;
         let (producer, last_epoch) = match self.state {
             Ongoing => {
-                let next_id = self.next_id(Version::of_level(level), fresh)?;
+                let next_id = self.next_id(TransactionProtocol::of_level(level), fresh)?;
                 return Ok(Self { next_id, ..self.fenced(level, now) });
             }
             _ if is_retry && epoch <= LAST_EPOCH => (self.producer, self.last_epoch),
@@ -173,7 +173,7 @@ impl Transaction {
                 return Err(ErrorCode::ProducerFenced.into());
             }
             _ if epoch >= LAST_EPOCH => {
-                (Producer { id: fresh.ok_or(Refusal::NeedsProducerId)?, epoch: 0 }, sent)
+                (Producer { id: fresh.ok_or(TransactionRejection::NeedsProducerId)?, epoch: 0 }, sent)
             }
             _ => (Producer { epoch: epoch + 1, ..self.producer }, sent),
         };
@@ -186,7 +186,7 @@ impl Transaction {
         &self,
         producer: Producer,
         partitions: &[(Str, i32)],
-        version: Version,
+        version: TransactionProtocol,
         now: i64,
     ) -> Result<Option<Self>, ErrorCode> {
         self.check_complete()?;
@@ -213,17 +213,19 @@ impl Transaction {
     }
 
     /// Returns the state after EndTxn, or `None` for a retry of a request that has succeeded.
-    pub(super) fn ended(
+    pub(super) fn after_end_txn(
         &self,
         producer: Producer,
         commit: bool,
-        version: Version,
+        version: TransactionProtocol,
         fresh: Option<i64>,
         now: i64,
-    ) -> Result<Option<Self>, Refusal> {
+    ) -> Result<Option<Self>, TransactionRejection> {
         let is_retry = match version {
-            Version::One => self.check_writer(producer).map(|()| self.state != Ongoing)?,
-            Version::Two => self.check_complete().and_then(|()| self.repeats_end(producer))?,
+            TransactionProtocol::One => self.check_writer(producer).map(|()| self.state != Ongoing)?,
+            TransactionProtocol::Two => {
+                self.check_complete().and_then(|()| self.is_end_txn_retry(producer))?
+            }
         };
 
         match (self.state, commit, is_retry) {
@@ -232,7 +234,7 @@ impl Transaction {
             // epoch.
             (Ongoing, _, _) | (Empty | CompleteCommit | CompleteAbort, false, false) => {
                 let next_id = self.next_id(version, fresh)?;
-                Ok(Some(Self { next_id, ..self.decided(commit, version, now) }))
+                Ok(Some(Self { next_id, ..self.prepare(commit, version, now) }))
             }
             _ => Err(ErrorCode::InvalidTxnState.into()),
         }
@@ -240,25 +242,25 @@ impl Transaction {
 
     /// Prepares an abort with a bumped epoch, which fences the producer.
     pub(super) fn fenced(&self, level: i16, now: i64) -> Self {
-        let version = Version::of_level(level);
-        let last_epoch = (version == Version::Two).then_some(self.producer.epoch);
-        Self { version, last_epoch, ..self.decided(false, Version::Two, now) }
+        let version = TransactionProtocol::of_level(level);
+        let last_epoch = (version == TransactionProtocol::Two).then_some(self.producer.epoch);
+        Self { version, last_epoch, ..self.prepare(false, TransactionProtocol::Two, now) }
     }
 
     /// Returns the state after all markers are written.
     pub(super) fn completed(&self, now: i64) -> Self {
         let state = if self.state == PrepareCommit { CompleteCommit } else { CompleteAbort };
-        Self { producer: self.following_producer(), next_id: None, ..self.next(state, now) }
+        Self { producer: self.next_producer(), next_id: None, ..self.next(state, now) }
     }
 
     /// The producer ID and epoch for the next transaction.
-    pub(super) fn following_producer(&self) -> Producer {
+    pub(super) fn next_producer(&self) -> Producer {
         self.next_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
     }
 
     /// Whether the transaction has timed out. Its age is at least `known_for` ms, because the start timestamp
     /// may come from a clock that was ahead.
-    pub(super) fn is_overdue(&self, now: i64, known_for: i64) -> bool {
+    pub(super) fn has_timed_out(&self, now: i64, known_for: i64) -> bool {
         let age = now.saturating_sub(self.started_ms).max(known_for);
         self.timeout_ms != TWO_PHASE && age > self.timeout_ms.into()
     }
@@ -269,15 +271,19 @@ impl Transaction {
     }
 
     /// The new producer ID for the next transaction, if ending this one exhausts the epochs.
-    fn next_id(&self, version: Version, fresh: Option<i64>) -> Result<Option<i64>, Refusal> {
-        let rotates = version == Version::Two && self.producer.epoch >= LAST_EPOCH;
-        rotates.then(|| fresh.ok_or(Refusal::NeedsProducerId)).transpose()
+    fn next_id(
+        &self,
+        version: TransactionProtocol,
+        fresh: Option<i64>,
+    ) -> Result<Option<i64>, TransactionRejection> {
+        let rotates = version == TransactionProtocol::Two && self.producer.epoch >= LAST_EPOCH;
+        rotates.then(|| fresh.ok_or(TransactionRejection::NeedsProducerId)).transpose()
     }
 
-    fn decided(&self, commit: bool, version: Version, now: i64) -> Self {
+    fn prepare(&self, commit: bool, version: TransactionProtocol, now: i64) -> Self {
         let started_ms = if self.state == Ongoing { self.started_ms } else { now };
         let mut next = self.next(if commit { PrepareCommit } else { PrepareAbort }, now);
-        if version == Version::Two {
+        if version == TransactionProtocol::Two {
             next.last_epoch = Some(self.producer.epoch);
             next.producer.epoch = self.producer.epoch.saturating_add(1);
         }
@@ -300,7 +306,7 @@ impl Transaction {
     }
 
     /// Whether a version 2 EndTxn is a retry by the producer of the last completed transaction.
-    fn repeats_end(&self, producer: Producer) -> Result<bool, ErrorCode> {
+    fn is_end_txn_retry(&self, producer: Producer) -> Result<bool, ErrorCode> {
         let is_rotated = self.has_replaced(producer) && self.producer.epoch == 0;
         let is_bumped =
             producer.id == self.producer.id && producer.epoch.checked_add(1) == Some(self.producer.epoch);

@@ -8,17 +8,17 @@ use ottla_quorum::bootstrap::feature_level;
 
 use super::TransactionState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
 use super::*;
-use crate::testing::{Asked, Rig};
+use crate::testing::{Harness, PendingResponse};
 use ErrorCode as E;
 
-type World = Rig<Transactions>;
-type Told = Result<Producer, Refusal>;
+type TransactionHarness = Harness<Transactions>;
+type ProducerResult = Result<Producer, TransactionRejection>;
 
 const TIMEOUT_MS: i32 = 60_000;
 
-fn world(level: i16, settings: &[(&str, &str)]) -> World {
+fn new_harness(level: i16, settings: &[(&str, &str)]) -> TransactionHarness {
     let config = TransactionsConfig::of(&Config::from_overrides(settings).unwrap());
-    let harness = World::new(config, config.runtime);
+    let harness = TransactionHarness::new(config, config.runtime);
 
     let mut image = MetadataImage::empty("cluster".into());
     image.apply(&feature_level(TRANSACTION_VERSION, level).record).unwrap();
@@ -30,17 +30,17 @@ fn producer(id: i64, epoch: i16) -> Producer {
     Producer { id, epoch }
 }
 
-fn refused(error: ErrorCode) -> Told {
+fn rejected(error: ErrorCode) -> ProducerResult {
     Err(error.into())
 }
 
 /// Creates a coordinator with producer 7 at `epoch`, and drives its transaction to `state` using protocol
 /// `version`.
-fn in_state(state: TransactionState, version: Version, epoch: i16) -> World {
-    let mut harness = world(version.level().into(), &[]);
+fn in_state(state: TransactionState, version: TransactionProtocol, epoch: i16) -> TransactionHarness {
+    let mut harness = new_harness(version.level().into(), &[]);
     let writer = producer(7, epoch);
     let first = Transaction { producer: writer, ..Transaction::first(7, TIMEOUT_MS, 0) };
-    harness.read(|shard, context| shard.write(&"tx".into(), first, context));
+    harness.run_now(|shard, context| shard.write(&"tx".into(), first, context));
 
     if state != Empty {
         harness.add(writer, 0, version).unwrap();
@@ -49,90 +49,96 @@ fn in_state(state: TransactionState, version: Version, epoch: i16) -> World {
         harness.end(writer, matches!(state, PrepareCommit | CompleteCommit), version).unwrap();
     }
     if matches!(state, CompleteCommit | CompleteAbort) {
-        harness.mark();
+        harness.complete_markers();
     }
 
-    harness.settle();
+    harness.replicate_all();
     assert_eq!(harness.current().state, state);
     harness
 }
 
-impl Rig<Transactions> {
-    fn replicated<T: Clone + Send + 'static>(
+impl Harness<Transactions> {
+    fn run_replicated<T: Clone + Send + 'static>(
         &mut self,
         operation: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> T,
     ) -> T {
-        let mut pending = self.decide(|shard, context| Ok(operation(shard, &"tx".into(), context)));
-        self.settle();
-        pending.answer().unwrap().unwrap()
+        let mut pending = self.execute(|shard, context| Ok(operation(shard, &"tx".into(), context)));
+        self.replicate_all();
+        pending.response().unwrap().unwrap()
     }
 
-    fn init(&mut self, known: Option<Producer>) -> Told {
-        self.replicated(|shard, id, context| shard.init(id, TIMEOUT_MS, known, Some(100), context))
+    fn init(&mut self, known: Option<Producer>) -> ProducerResult {
+        self.run_replicated(|shard, id, context| shard.init(id, TIMEOUT_MS, known, Some(100), context))
     }
 
-    fn add(&mut self, writer: Producer, partition: i32, version: Version) -> Result<(), ErrorCode> {
-        self.replicated(|shard, id, context| {
+    fn add(
+        &mut self,
+        writer: Producer,
+        partition: i32,
+        version: TransactionProtocol,
+    ) -> Result<(), ErrorCode> {
+        self.run_replicated(|shard, id, context| {
             shard.add(id, writer, &[("t".into(), partition)], version, context)
         })
     }
 
-    fn end(&mut self, writer: Producer, commit: bool, version: Version) -> Told {
-        self.replicated(|shard, id, context| shard.end(id, writer, (commit, version), Some(200), context))
+    fn end(&mut self, writer: Producer, commit: bool, version: TransactionProtocol) -> ProducerResult {
+        self.run_replicated(|shard, id, context| shard.end(id, writer, (commit, version), Some(200), context))
     }
 
     /// Sends AddPartitionsToTxn as the handler does, which waits for a pending completion.
-    fn add_patiently(&mut self, writer: Producer) -> Asked<()> {
-        self.ask(|shard, context, reply| {
+    fn add_when_complete(&mut self, writer: Producer) -> PendingResponse<()> {
+        self.submit(|shard, context, reply| {
             shard.when_complete(&"tx".into(), context, move |shard, context| {
-                let added = shard.add(&"tx".into(), writer, &[("t".into(), 1)], Version::Two, context);
-                context.answer(reply, added);
+                let added =
+                    shard.add(&"tx".into(), writer, &[("t".into(), 1)], TransactionProtocol::Two, context);
+                context.respond(reply, added);
             });
         })
     }
 
     /// Reports that all markers of the oldest command were written.
-    fn mark(&mut self) -> WriteMarkers {
+    fn complete_markers(&mut self) -> WriteMarkers {
         let command = self.commands.remove(0);
-        self.replicated(|shard, id, context| shard.on_markers(id, true, context));
+        self.run_replicated(|shard, id, context| shard.on_markers(id, true, context));
         command
     }
 
     fn current(&mut self) -> Transaction {
-        self.read(|shard, context| shard.describe(&"tx".into(), context).cloned()).unwrap()
+        self.run_now(|shard, context| shard.describe(&"tx".into(), context).cloned()).unwrap()
     }
 
-    fn listed(&mut self) -> Vec<TransactionState> {
-        self.read(|shard, context| shard.list(context).map(|(_, txn)| txn.state).collect())
+    fn list_states(&mut self) -> Vec<TransactionState> {
+        self.run_now(|shard, context| shard.list(context).map(|(_, txn)| txn.state).collect())
     }
 }
 
 #[test]
 fn init_bumps_the_epoch_except_on_a_retry() {
-    let mut harness = world(2, &[]);
-    let first = harness.replicated(|shard, id, context| shard.init(id, TIMEOUT_MS, None, None, context));
-    assert_eq!(first, Err(Refusal::NeedsProducerId));
+    let mut harness = new_harness(2, &[]);
+    let first = harness.run_replicated(|shard, id, context| shard.init(id, TIMEOUT_MS, None, None, context));
+    assert_eq!(first, Err(TransactionRejection::NeedsProducerId));
 
     assert_eq!([harness.init(None), harness.init(None)], [Ok(producer(100, 0)), Ok(producer(100, 1))]);
     assert_eq!([(); 2].map(|()| harness.init(Some(producer(100, 1)))), [Ok(producer(100, 2)); 2]);
 
     for mismatched in [producer(100, 0), producer(100, 3), producer(99, 2)] {
-        assert_eq!(harness.init(Some(mismatched)), refused(E::ProducerFenced));
+        assert_eq!(harness.init(Some(mismatched)), rejected(E::ProducerFenced));
     }
     assert_eq!(
-        harness.successor().init(Some(producer(100, 1))),
-        refused(E::ProducerFenced),
+        harness.failover().init(Some(producer(100, 1))),
+        rejected(E::ProducerFenced),
         "the log has no last epoch"
     );
 }
 
 #[test]
 fn a_new_producer_aborts_the_open_transaction_with_an_unassigned_epoch() {
-    for version in [Version::One, Version::Two] {
+    for version in [TransactionProtocol::One, TransactionProtocol::Two] {
         let mut harness = in_state(Ongoing, version, 5);
-        assert_eq!([harness.init(None), harness.init(None)], [refused(E::ConcurrentTransactions); 2]);
+        assert_eq!([harness.init(None), harness.init(None)], [rejected(E::ConcurrentTransactions); 2]);
 
-        let marker = harness.mark().marker;
+        let marker = harness.complete_markers().marker;
         assert_eq!(
             (marker.producer_epoch, marker.commit, marker.transaction_version),
             (6, false, version.level())
@@ -140,15 +146,15 @@ fn a_new_producer_aborts_the_open_transaction_with_an_unassigned_epoch() {
 
         assert_eq!(harness.init(None), Ok(producer(7, 7)));
         assert_eq!(harness.add(producer(7, 5), 0, version), Err(E::ProducerFenced));
-        assert_eq!(harness.end(producer(7, 5), true, version), refused(E::ProducerFenced));
+        assert_eq!(harness.end(producer(7, 5), true, version), rejected(E::ProducerFenced));
     }
 }
 
 #[test]
 fn end_txn_version_1_follows_kafkas_state_table() {
     let same = Ok(producer(7, 5));
-    let invalid = refused(E::InvalidTxnState);
-    let concurrent = refused(E::ConcurrentTransactions);
+    let invalid = rejected(E::InvalidTxnState);
+    let concurrent = rejected(E::ConcurrentTransactions);
 
     for (state, commit, abort) in [
         (Empty, invalid, invalid),
@@ -158,18 +164,21 @@ fn end_txn_version_1_follows_kafkas_state_table() {
         (CompleteCommit, same, invalid),
         (CompleteAbort, invalid, same),
     ] {
-        let end = |commit| in_state(state, Version::One, 5).end(producer(7, 5), commit, Version::One);
+        let end = |commit| {
+            in_state(state, TransactionProtocol::One, 5).end(producer(7, 5), commit, TransactionProtocol::One)
+        };
         assert_eq!([end(true), end(false)], [commit, abort], "{state:?}");
-        let previous = in_state(state, Version::One, 5).end(producer(7, 4), true, Version::One);
-        assert_eq!(previous, refused(E::ProducerFenced), "{state:?}");
+        let previous =
+            in_state(state, TransactionProtocol::One, 5).end(producer(7, 4), true, TransactionProtocol::One);
+        assert_eq!(previous, rejected(E::ProducerFenced), "{state:?}");
     }
 }
 
 #[test]
 fn end_txn_version_2_follows_kafkas_state_table() {
-    let invalid = refused(E::InvalidTxnState);
-    let concurrent = refused(E::ConcurrentTransactions);
-    let fenced = refused(E::ProducerFenced);
+    let invalid = rejected(E::InvalidTxnState);
+    let concurrent = rejected(E::ConcurrentTransactions);
+    let fenced = rejected(E::ProducerFenced);
     let at = |epoch| Ok(producer(7, epoch));
 
     for (state, epoch, expected) in [
@@ -180,8 +189,13 @@ fn end_txn_version_2_follows_kafkas_state_table() {
         (CompleteCommit, 6, [invalid, at(7), at(6), invalid]),
         (CompleteAbort, 6, [invalid, at(7), invalid, at(6)]),
     ] {
-        let end =
-            |(epoch, commit)| in_state(state, Version::Two, 5).end(producer(7, epoch), commit, Version::Two);
+        let end = |(epoch, commit)| {
+            in_state(state, TransactionProtocol::Two, 5).end(
+                producer(7, epoch),
+                commit,
+                TransactionProtocol::Two,
+            )
+        };
         assert_eq!(
             [(epoch, true), (epoch, false), (epoch - 1, true), (epoch - 1, false)].map(end),
             expected,
@@ -192,13 +206,16 @@ fn end_txn_version_2_follows_kafkas_state_table() {
 
 #[test]
 fn partitions_are_added_once_and_verified() {
-    let mut harness = in_state(Ongoing, Version::One, 5);
+    let mut harness = in_state(Ongoing, TransactionProtocol::One, 5);
     let writer = producer(7, 5);
     let written = harness.log.lock().end();
-    assert_eq!((harness.add(writer, 0, Version::One), harness.log.lock().end()), (Ok(()), written));
-    assert_eq!(harness.add(producer(8, 5), 1, Version::One), Err(E::InvalidProducerIdMapping));
+    assert_eq!(
+        (harness.add(writer, 0, TransactionProtocol::One), harness.log.lock().end()),
+        (Ok(()), written)
+    );
+    assert_eq!(harness.add(producer(8, 5), 1, TransactionProtocol::One), Err(E::InvalidProducerIdMapping));
 
-    harness.add(writer, 2, Version::One).unwrap();
+    harness.add(writer, 2, TransactionProtocol::One).unwrap();
     let partitions = [0, 1, 2].map(|index| ("t".into(), index));
     assert_eq!(harness.machine().verify(&"tx".into(), writer, &partitions), Ok(vec![true, false, true]));
     assert_eq!(
@@ -206,48 +223,50 @@ fn partitions_are_added_once_and_verified() {
         Err(E::InvalidProducerIdMapping)
     );
 
-    harness.end(writer, true, Version::One).unwrap();
+    harness.end(writer, true, TransactionProtocol::One).unwrap();
     assert_eq!(harness.machine().verify(&"tx".into(), writer, &partitions), Err(E::ConcurrentTransactions));
-    assert_eq!(harness.mark().partitions, [partitions[0].clone(), partitions[2].clone()]);
+    assert_eq!(harness.complete_markers().partitions, [partitions[0].clone(), partitions[2].clone()]);
 }
 
 #[test]
 fn epoch_exhaustion_rotates_the_producer_id() {
     let last = producer(7, i16::MAX - 1);
-    let mut harness = in_state(PrepareCommit, Version::Two, last.epoch).successor();
-    assert_eq!(harness.mark().marker.producer_epoch, i16::MAX);
-    assert_eq!(harness.end(last, true, Version::Two), Ok(producer(200, 0)), "a repeated request");
-    assert_eq!(in_state(Empty, Version::One, last.epoch).init(Some(last)), Ok(producer(100, 0)));
+    let mut harness = in_state(PrepareCommit, TransactionProtocol::Two, last.epoch).failover();
+    assert_eq!(harness.complete_markers().marker.producer_epoch, i16::MAX);
+    assert_eq!(harness.end(last, true, TransactionProtocol::Two), Ok(producer(200, 0)), "a repeated request");
+    assert_eq!(in_state(Empty, TransactionProtocol::One, last.epoch).init(Some(last)), Ok(producer(100, 0)));
 
-    let mut replaced = in_state(Ongoing, Version::Two, last.epoch);
-    assert_eq!(replaced.init(None), refused(E::ConcurrentTransactions));
-    replaced.mark();
+    let mut replaced = in_state(Ongoing, TransactionProtocol::Two, last.epoch);
+    assert_eq!(replaced.init(None), rejected(E::ConcurrentTransactions));
+    replaced.complete_markers();
     assert_eq!(replaced.init(None), Ok(producer(100, 1)));
 
-    let mut fenced = in_state(Ongoing, Version::Two, last.epoch);
-    fenced.pass(70_000);
-    fenced.settle();
-    fenced.mark();
-    assert_eq!(fenced.end(last, false, Version::Two), refused(E::ProducerFenced));
-    assert_eq!(fenced.add(producer(7, i16::MAX), 0, Version::Two), Err(E::ProducerFenced));
+    let mut fenced = in_state(Ongoing, TransactionProtocol::Two, last.epoch);
+    fenced.advance(70_000);
+    fenced.replicate_all();
+    fenced.complete_markers();
+    assert_eq!(fenced.end(last, false, TransactionProtocol::Two), rejected(E::ProducerFenced));
+    assert_eq!(fenced.add(producer(7, i16::MAX), 0, TransactionProtocol::Two), Err(E::ProducerFenced));
     assert_eq!([(); 2].map(|()| fenced.init(Some(last))), [Ok(producer(100, 0)); 2]);
 }
 
 #[test]
 fn markers_are_sent_after_the_prepare_record_is_replicated_and_resent_after_a_failover() {
-    let mut harness = in_state(Ongoing, Version::Two, 5);
+    let mut harness = in_state(Ongoing, TransactionProtocol::Two, 5);
     harness
-        .read(|shard, context| shard.end(&"tx".into(), producer(7, 5), (true, Version::Two), None, context))
+        .run_now(|shard, context| {
+            shard.end(&"tx".into(), producer(7, 5), (true, TransactionProtocol::Two), None, context)
+        })
         .unwrap();
     assert_eq!(
-        (harness.commands.len(), harness.current().state, harness.listed()),
+        (harness.commands.len(), harness.current().state, harness.list_states()),
         (0, Ongoing, vec![Ongoing])
     );
-    assert_eq!(harness.successor().commands, []);
+    assert_eq!(harness.failover().commands, []);
 
-    harness.settle();
+    harness.replicate_all();
     let original = harness.commands[0].marker;
-    let next = harness.successor().mark().marker;
+    let next = harness.failover().complete_markers().marker;
     assert_eq!((original.coordinator_epoch, original.producer_epoch, original.commit), (0, 6, true));
     assert_eq!(next, ottla_common::transaction::Marker { coordinator_epoch: 1, ..original });
 }
@@ -256,47 +275,51 @@ fn markers_are_sent_after_the_prepare_record_is_replicated_and_resent_after_a_fa
 /// record, it would send no markers, and nothing would fence the intermediate coordinator's markers.
 #[test]
 fn a_new_coordinator_replicates_a_record_before_it_resends_markers_of_version_1() {
-    let mut previous = in_state(PrepareCommit, Version::One, 5);
-    let mut next = previous.successor();
-    next.pass(60_000);
+    let mut previous = in_state(PrepareCommit, TransactionProtocol::One, 5);
+    let mut next = previous.failover();
+    next.advance(60_000);
     assert_eq!(next.commands, []);
     assert_eq!(next.log.lock().end(), previous.log.lock().end() + 1);
 
-    next.settle();
-    assert_eq!(next.successor().current(), previous.successor().current());
-    let original = previous.mark().marker;
-    assert_eq!(next.mark().marker, ottla_common::transaction::Marker { coordinator_epoch: 1, ..original });
-    assert_eq!((next.listed(), next.commands.len()), (vec![CompleteCommit], 0));
+    next.replicate_all();
+    assert_eq!(next.failover().current(), previous.failover().current());
+    let original = previous.complete_markers().marker;
+    assert_eq!(
+        next.complete_markers().marker,
+        ottla_common::transaction::Marker { coordinator_epoch: 1, ..original }
+    );
+    assert_eq!((next.list_states(), next.commands.len()), (vec![CompleteCommit], 0));
 }
 
 #[test]
 fn a_new_coordinator_that_cannot_write_does_not_skip_the_markers() {
-    let previous = in_state(PrepareAbort, Version::One, 5);
-    let mut next = previous.successor_refused(Some(E::CoordinatorNotAvailable));
-    next.pass(1_000);
-    next.settle();
-    assert_eq!((next.listed(), next.commands.len()), (vec![PrepareAbort], 0));
+    let previous = in_state(PrepareAbort, TransactionProtocol::One, 5);
+    let mut next = previous.failover_with_append_error(Some(E::CoordinatorNotAvailable));
+    next.advance(1_000);
+    next.replicate_all();
+    assert_eq!((next.list_states(), next.commands.len()), (vec![PrepareAbort], 0));
 
-    next.refuse(None);
-    next.pass(200);
-    next.settle();
-    assert_eq!((next.listed(), next.commands.len()), (vec![PrepareAbort], 1));
+    next.fail_appends(None);
+    next.advance(200);
+    next.replicate_all();
+    assert_eq!((next.list_states(), next.commands.len()), (vec![PrepareAbort], 1));
 
-    assert!(!next.mark().marker.commit);
-    assert_eq!(next.listed(), [CompleteAbort]);
+    assert!(!next.complete_markers().marker.commit);
+    assert_eq!(next.list_states(), [CompleteAbort]);
 }
 
 #[test]
 fn markers_dropped_by_another_ids_failed_append_are_retried() {
-    let mut previous = in_state(PrepareCommit, Version::Two, 5);
-    let other = Transaction { producer: producer(8, 0), version: Version::One, ..previous.current() };
-    previous.replicated(|shard, _, context| shard.write(&"other".into(), other, context));
+    let mut previous = in_state(PrepareCommit, TransactionProtocol::Two, 5);
+    let other =
+        Transaction { producer: producer(8, 0), version: TransactionProtocol::One, ..previous.current() };
+    previous.run_replicated(|shard, _, context| shard.write(&"other".into(), other, context));
 
-    let mut next = previous.successor_refused(Some(E::CoordinatorNotAvailable));
-    next.pass(1_000);
-    next.refuse(None);
-    next.pass(200);
-    next.settle();
+    let mut next = previous.failover_with_append_error(Some(E::CoordinatorNotAvailable));
+    next.advance(1_000);
+    next.fail_appends(None);
+    next.advance(200);
+    next.replicate_all();
 
     let mut ids = Vec::from_iter(next.commands.iter().map(|command| command.id.to_string()));
     ids.sort();
@@ -305,47 +328,47 @@ fn markers_dropped_by_another_ids_failed_append_are_retried() {
 
 #[test]
 fn the_next_transaction_waits_briefly_for_the_markers() {
-    let mut harness = in_state(PrepareCommit, Version::Two, 5);
-    let mut added = harness.add_patiently(producer(7, 6));
-    assert_eq!(added.answer(), None);
-    harness.mark();
-    assert_eq!((added.answer(), harness.current().topics()), (Some(Ok(())), vec![("t".into(), vec![1])]));
+    let mut harness = in_state(PrepareCommit, TransactionProtocol::Two, 5);
+    let mut added = harness.add_when_complete(producer(7, 6));
+    assert_eq!(added.response(), None);
+    harness.complete_markers();
+    assert_eq!((added.response(), harness.current().topics()), (Some(Ok(())), vec![("t".into(), vec![1])]));
 
-    let mut stuck = in_state(PrepareCommit, Version::Two, 5);
-    let mut added = stuck.add_patiently(producer(7, 6));
-    stuck.pass(100);
-    let responses = [added.answer(), stuck.add_patiently(producer(7, 6)).answer()];
+    let mut stuck = in_state(PrepareCommit, TransactionProtocol::Two, 5);
+    let mut added = stuck.add_when_complete(producer(7, 6));
+    stuck.advance(100);
+    let responses = [added.response(), stuck.add_when_complete(producer(7, 6)).response()];
     assert_eq!(responses, [Some(Err(E::ConcurrentTransactions)); 2]);
 }
 
 #[test]
 fn failed_appends_and_rejected_markers_are_retried_until_completion() {
-    let mut harness = in_state(Ongoing, Version::One, 5);
-    harness.refuse(Some(E::CoordinatorNotAvailable));
-    harness.pass(90_000);
+    let mut harness = in_state(Ongoing, TransactionProtocol::One, 5);
+    harness.fail_appends(Some(E::CoordinatorNotAvailable));
+    harness.advance(90_000);
     assert_eq!(
         (harness.current().producer.epoch, harness.commands.len()),
         (5, 0),
         "failed fences use up no epochs"
     );
 
-    harness.refuse(None);
-    harness.pass(5_000);
-    harness.settle();
+    harness.fail_appends(None);
+    harness.advance(5_000);
+    harness.replicate_all();
     let sent = harness.commands.remove(0);
-    harness.read(|shard, context| shard.on_markers(&"tx".into(), false, context));
-    harness.pass(5_000);
+    harness.run_now(|shard, context| shard.on_markers(&"tx".into(), false, context));
+    harness.advance(5_000);
     assert_eq!(std::mem::take(&mut harness.commands), [sent]);
 
-    harness.refuse(Some(E::CoordinatorNotAvailable));
-    harness.read(|shard, context| shard.on_markers(&"tx".into(), true, context));
-    harness.pass(1_000);
-    assert_eq!(harness.listed(), [PrepareAbort]);
+    harness.fail_appends(Some(E::CoordinatorNotAvailable));
+    harness.run_now(|shard, context| shard.on_markers(&"tx".into(), true, context));
+    harness.advance(1_000);
+    assert_eq!(harness.list_states(), [PrepareAbort]);
 
-    harness.refuse(None);
-    harness.pass(200);
-    harness.settle();
-    assert_eq!((harness.successor().listed(), harness.commands.len()), (vec![CompleteAbort], 0));
+    harness.fail_appends(None);
+    harness.advance(200);
+    harness.replicate_all();
+    assert_eq!((harness.failover().list_states(), harness.commands.len()), (vec![CompleteAbort], 0));
 }
 
 #[test]
@@ -354,30 +377,30 @@ fn timed_out_transactions_are_aborted_at_the_configured_interval() {
     for (settings, timeout_ms, expected) in
         [(&[][..], 60_000, Ongoing), (&frequent, 60_000, PrepareAbort), (&frequent, 61_000, Ongoing)]
     {
-        let mut harness = world(2, settings);
+        let mut harness = new_harness(2, settings);
         let writer = harness
-            .replicated(|shard, id, context| shard.init(id, timeout_ms, None, Some(7), context))
+            .run_replicated(|shard, id, context| shard.init(id, timeout_ms, None, Some(7), context))
             .unwrap();
-        harness.add(writer, 0, Version::Two).unwrap();
+        harness.add(writer, 0, TransactionProtocol::Two).unwrap();
 
-        harness.pass(61_000);
-        harness.settle();
-        assert_eq!(harness.listed(), [expected], "{settings:?} {timeout_ms}");
+        harness.advance(61_000);
+        harness.replicate_all();
+        assert_eq!(harness.list_states(), [expected], "{settings:?} {timeout_ms}");
     }
 }
 
 #[test]
 fn a_transaction_with_a_future_start_timestamp_still_times_out() {
-    let mut ahead = in_state(Empty, Version::Two, 5);
-    ahead.pass(3_000_000);
-    ahead.add(producer(7, 5), 0, Version::Two).unwrap();
+    let mut ahead = in_state(Empty, TransactionProtocol::Two, 5);
+    ahead.advance(3_000_000);
+    ahead.add(producer(7, 5), 0, TransactionProtocol::Two).unwrap();
 
     ahead.clock = 0;
-    let mut next = ahead.successor();
+    let mut next = ahead.failover();
     for (pause, expected) in [(60_000, Ongoing), (5_000, PrepareAbort)] {
-        next.pass(pause);
-        next.settle();
-        assert_eq!(next.listed(), [expected]);
+        next.advance(pause);
+        next.replicate_all();
+        assert_eq!(next.list_states(), [expected]);
     }
 }
 
@@ -390,16 +413,16 @@ fn unused_ids_expire_as_configured() {
     for (settings, is_open, is_kept) in
         [(&short[..1], false, true), (&short[1..], false, true), (&short, false, false), (&short, true, true)]
     {
-        let mut harness = world(2, settings);
+        let mut harness = new_harness(2, settings);
         let writer = harness.init(None).unwrap();
         if is_open {
-            harness.add(writer, 0, Version::Two).unwrap();
+            harness.add(writer, 0, TransactionProtocol::Two).unwrap();
         }
 
-        harness.pass(10_000);
-        harness.settle();
+        harness.advance(10_000);
+        harness.replicate_all();
         assert_eq!(
-            [harness.listed().len(), harness.successor().listed().len()],
+            [harness.list_states().len(), harness.failover().list_states().len()],
             [usize::from(is_kept); 2],
             "{settings:?}"
         );
@@ -411,26 +434,26 @@ fn loading_uses_the_configured_buffer_size() {
     for (settings, expected) in
         [(&[][..], 5 << 20), (&[("transaction.state.log.load.buffer.size", "12345")], 12_345)]
     {
-        let mut harness = world(2, settings);
+        let mut harness = new_harness(2, settings);
         harness.init(None).unwrap();
-        assert_eq!(harness.successor().log.lock().reads, [expected]);
+        assert_eq!(harness.failover().log.lock().reads, [expected]);
     }
 }
 
 #[test]
 fn the_record_version_follows_the_feature_level_and_unknown_records_are_skipped() {
-    for (version, prefix) in [(Version::One, [0, 0]), (Version::Two, [0, 1])] {
+    for (version, prefix) in [(TransactionProtocol::One, [0, 0]), (TransactionProtocol::Two, [0, 1])] {
         let mut harness = in_state(PrepareAbort, version, 5);
-        let batch = crate::testing::parsed(harness.log.lock().batches.last().unwrap());
+        let batch = crate::testing::parse_batch(harness.log.lock().batches.last().unwrap());
         let record = batch.records().unwrap().next().unwrap().unwrap();
         assert_eq!(
             (&record.key.unwrap()[..], &record.value.unwrap()[..2]),
             (&b"\0\0\0\x02tx"[..], &prefix[..])
         );
 
-        let previous_id = (version == Version::Two).then_some(7);
+        let previous_id = (version == TransactionProtocol::Two).then_some(7);
         assert_eq!(
-            harness.successor().current(),
+            harness.failover().current(),
             Transaction { last_epoch: None, previous_id, ..harness.current() }
         );
     }

@@ -12,7 +12,8 @@ use ottla_adoption::platform::{
 };
 use ottla_client::pkix::{OwnKeys, PeerRole, ServerVerifier};
 use ottla_client::{
-    CallError, ClientConfig, Connection, Encryption, Login, Mechanism, Options, Security, stores,
+    CallError, ClientConfig, Connection, ConnectionOptions, ConnectionSecurity, Encryption, Login, Mechanism,
+    stores,
 };
 use ottla_wire::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
@@ -55,7 +56,7 @@ impl ForwardedNodes {
         Ok(Self {
             kubectl: kubectl.clone(),
             connections: RefCell::default(),
-            tunnel: Tunnel::closed()?,
+            tunnel: Tunnel::empty()?,
             runtime,
         })
     }
@@ -316,10 +317,10 @@ impl ForwardedNodes {
         let address = local_address(self.tunnel.spawn(command.stderr(Stdio::null()))?);
         let address = address.context("kubectl port-forward failed; check the pod and your permissions")?;
 
-        let options = Options {
+        let options = ConnectionOptions {
             client_id: CLIENT_ID.into(),
             deadline: Duration::from_secs(30),
-            longest_answer: 256 << 20,
+            max_response_bytes: 256 << 20,
             security: security(&node.credentials)?,
         };
         Ok(Connection::open(&address, options).await?)
@@ -334,9 +335,9 @@ fn check(node: &NodeEndpoint, code: i16, message: Option<&Str>) -> Result<()> {
     Ok(())
 }
 
-fn security(credentials: &NodeCredentials) -> Result<Security> {
+fn security(credentials: &NodeCredentials) -> Result<ConnectionSecurity> {
     Ok(match credentials {
-        NodeCredentials::Anonymous => Security::default(),
+        NodeCredentials::Anonymous => ConnectionSecurity::default(),
         NodeCredentials::Sasl { mechanism, username, password } => {
             let known = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512];
             let mechanism = known
@@ -345,7 +346,7 @@ fn security(credentials: &NodeCredentials) -> Result<Security> {
                 .context("only PLAIN and SCRAM are supported")?;
             let login =
                 Login { mechanism, user: username.clone(), password: password.clone(), is_token: false };
-            Security { encryption: None, login: Some(Arc::new(login)) }
+            ConnectionSecurity { encryption: None, login: Some(Arc::new(login)) }
         }
         NodeCredentials::Tls { keystore, truststore } => {
             let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -365,7 +366,7 @@ fn security(credentials: &NodeCredentials) -> Result<Security> {
                 ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
             let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
             let config = Arc::new(builder.with_client_cert_resolver(Arc::new(keys)));
-            Security {
+            ConnectionSecurity {
                 encryption: Some(Encryption::new(move || Some(Arc::clone(&config)), true)),
                 login: None,
             }

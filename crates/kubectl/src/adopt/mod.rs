@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use ottla_adoption::{AdoptionPlan, Procedure, SourceCluster, Timing, preflight};
 
 use super::kubectl::Kubectl;
-use super::terminal::{Consent, say, table};
+use super::terminal::{Confirmation, print_line, table};
 use platform::KubectlPlatform;
 
 #[derive(Debug, clap::Args)]
@@ -36,7 +36,7 @@ pub struct Adopt {
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     settle: u32,
     #[command(flatten)]
-    consent: Consent,
+    consent: Confirmation,
 }
 
 impl Adopt {
@@ -56,27 +56,31 @@ impl Adopt {
         let name = plan.name();
 
         if self.rollback {
-            self.consent.ask(&format!("Give the nodes back to {source}, and delete KafkaCluster {name}?"))?;
+            self.consent
+                .prompt(&format!("Give the nodes back to {source}, and delete KafkaCluster {name}?"))?;
             procedure.roll_back().context("the rollback is incomplete; run it again to resume")?;
-            say(format!("{source} runs the cluster again"));
+            print_line(format!("{source} runs the cluster again"));
         } else if self.commit {
-            self.consent.ask(&format!("Delete the resources of {source}? This cannot be undone."))?;
+            self.consent.prompt(&format!("Delete the resources of {source}? This cannot be undone."))?;
             procedure.commit().context("not committed yet, and safe to run again")?;
-            say(format!(
+            print_line(format!(
                 "KafkaCluster {name} is committed. Replace the old manifests with the output of `kubectl ottla manifests`"
             ));
         } else {
-            say(table(["NODE", "OLD POD", "NEW POD", "PVCS"], plan.steps()));
+            print_line(table(["NODE", "OLD POD", "NEW POD", "PVCS"], plan.steps()));
             if !self.dry_run {
-                self.consent.ask(&format!("Adopt {source} as KafkaCluster {name}, one node at a time?"))?;
+                self.consent
+                    .prompt(&format!("Adopt {source} as KafkaCluster {name}, one node at a time?"))?;
                 match procedure
                     .adopt(self.nodes.unwrap_or(usize::MAX))
                     .context("the adoption is incomplete")?
                 {
-                    0 => say(
+                    0 => print_line(
                         "all nodes are adopted; check your applications, and then use --commit or --rollback",
                     ),
-                    left => say(format!("{left} node(s) are left; run the command again, or use --rollback")),
+                    left => print_line(format!(
+                        "{left} node(s) are left; run the command again, or use --rollback"
+                    )),
                 }
             }
         }
@@ -112,12 +116,12 @@ impl Adopt {
         let (plan, findings) = preflight::run(platform, source, &name).context("preflight failed")?;
 
         if findings.refusals.is_empty() {
-            say(serde_yaml::to_string(&plan.cluster)?);
+            print_line(serde_yaml::to_string(&plan.cluster)?);
         }
         for (title, lines) in
             [("note", &findings.notes), ("downtime", &findings.downtime), ("refused", &findings.refusals)]
         {
-            lines.iter().for_each(|line| say(format!("{title}: {line}")));
+            lines.iter().for_each(|line| print_line(format!("{title}: {line}")));
         }
 
         ensure!(findings.refusals.is_empty(), "preflight failed, and nothing was changed");

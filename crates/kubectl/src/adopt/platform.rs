@@ -84,12 +84,12 @@ impl Platform for KubectlPlatform {
     }
 
     fn is_allowed_in(&self, namespace: &str, verb: &str, kind: &str) -> Result<bool> {
-        is_allowed(&self.kubectl.within(namespace), verb, kind)
+        is_allowed(&self.kubectl.with_namespace(namespace), verb, kind)
     }
 
     fn delete_in(&self, namespace: &str, kind: &str, name: &str) -> Result<()> {
         let arguments = ["delete", &format!("{kind}/{name}"), "--ignore-not-found", "--wait=false"];
-        self.kubectl.within(namespace).run(&arguments).map(drop).map_err(failed)
+        self.kubectl.with_namespace(namespace).run(&arguments).map(drop).map_err(failed)
     }
 
     fn exec(&self, pod: &str, command: &[&str]) -> Result<String> {
@@ -165,6 +165,6 @@ impl Platform for KubectlPlatform {
     }
 
     fn say(&self, line: &str) {
-        terminal::say(line);
+        terminal::print_line(line);
     }
 }

@@ -27,7 +27,7 @@ pub struct ClusterMembers {
 impl ClusterMembers {
     pub fn read(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Self> {
         Self::read_with(cluster, &|kinds, namespace| match namespace {
-            Some(namespace) => kubectl.within(namespace).list(&[kinds]),
+            Some(namespace) => kubectl.with_namespace(namespace).list(&[kinds]),
             None => kubectl.list(&[kinds, "--all-namespaces"]),
         })
     }
@@ -90,7 +90,7 @@ impl ClusterMembers {
     }
 
     fn add(&mut self, member: Member, cluster: &Cluster, teams: &BTreeSet<String>) {
-        if !member.waits() {
+        if !member.needs_attention() {
             return;
         }
 

@@ -161,9 +161,9 @@ impl Member {
     }
 
     /// `Ready` is not enough: the resource may still work with its previous settings, and not match its spec.
-    pub fn waits(&self) -> bool {
+    pub fn needs_attention(&self) -> bool {
         let is_abnormal =
-            |type_| conditions::of(type_, &self.conditions).is_some_and(conditions::is_abnormal);
+            |type_| conditions::find(type_, &self.conditions).is_some_and(conditions::is_abnormal);
         !conditions::is_ready(&self.conditions)
             || is_abnormal(ConditionType::Degraded)
             || is_abnormal(ConditionType::Progressing)
@@ -194,7 +194,7 @@ impl Cluster {
             bail!("no matching KafkaCluster found; list them with `kubectl get {CLUSTERS} -A`");
         };
 
-        *kubectl = kubectl.within(&cluster.metadata.namespace);
+        *kubectl = kubectl.with_namespace(&cluster.metadata.namespace);
         Ok(cluster)
     }
 
@@ -204,7 +204,7 @@ impl Cluster {
     }
 
     /// Fetches the current version of this cluster.
-    pub fn again(&self, kubectl: &Kubectl) -> anyhow::Result<Self> {
+    pub fn reload(&self, kubectl: &Kubectl) -> anyhow::Result<Self> {
         let name = format!("--field-selector=metadata.name={}", self.metadata.name);
         kubectl.list(&[CLUSTERS, &name])?.pop().context("the cluster has been deleted")
     }
@@ -229,7 +229,7 @@ impl Cluster {
     }
 
     /// The rollout plan and status, if the rollout is `Held` until the user acts.
-    pub fn held(&self) -> Option<(&PlanStatus, &RolloutStatus)> {
+    pub fn held_rollout(&self) -> Option<(&PlanStatus, &RolloutStatus)> {
         self.status
             .plan
             .as_ref()

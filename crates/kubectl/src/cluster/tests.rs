@@ -54,5 +54,5 @@ fn a_user_with_an_unknown_authentication_type_keeps_its_cluster() {
     let user = Member::try_from(json!({"kind": "KafkaUser", "metadata": {}, "spec": spec})).unwrap();
 
     assert_eq!(user.cluster, "demo");
-    assert!(user.waits());
+    assert!(user.needs_attention());
 }

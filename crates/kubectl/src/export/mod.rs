@@ -139,7 +139,7 @@ pub(crate) fn ca_fingerprints(cluster: &str, objects: &[Value]) -> String {
 
 /// The body of the current certificate in a CA Secret.
 pub(crate) fn signing_ca(secret: &Value) -> Option<String> {
-    let pem = secret_text(secret, names::AUTHORITIES_FILE)?;
+    let pem = secret_text(secret, names::CA_FILE)?;
     certificate_bodies(&pem).next()
 }
 

@@ -25,7 +25,7 @@ pub(super) struct SecretComparison<'a> {
 
 impl<'a> SecretComparison<'a> {
     pub(super) fn new(file: &'a ExportFile, present: &'a PresentObjects<'a>) -> Self {
-        let clients_ca = names::clients_authority_secret(name(&file.cluster));
+        let clients_ca = names::clients_ca_secret(name(&file.cluster));
         let exported = file.secrets.iter().find(|secret| name(secret) == clients_ca);
         let has_same_clients_ca = exported.is_some_and(|exported| {
             present.like(exported).is_some_and(|existing| continues_ca(existing, exported))
@@ -45,7 +45,7 @@ impl<'a> SecretComparison<'a> {
         let what = if self.is_ca(exported) {
             (!continues_ca(present, exported)).then_some("CA")
         } else if PROVIDED_CAS.iter().any(|pointer| text(self.cluster, pointer) == name(exported)) {
-            (differs(names::CERTIFICATE_FILE) || differs(names::AUTHORITIES_FILE)).then_some("CA")
+            (differs(names::CERTIFICATE_FILE) || differs(names::CA_FILE)).then_some("CA")
         } else if !is_generated(name(self.cluster), exported) {
             None
         } else if differs("password") || differs("ca.password") {

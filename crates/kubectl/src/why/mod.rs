@@ -8,11 +8,11 @@ use regex::Regex;
 use super::cluster::{Cluster, Member, Metadata, members::ClusterMembers};
 use super::held_topics;
 use super::kubectl::Kubectl;
-use super::terminal::say;
+use super::terminal::print_line;
 
 const CLUSTER: &str = "KafkaCluster";
 /// The maximum number of topics or users that one finding lists by name.
-const NAMED: usize = 5;
+const MAX_LISTED_NAMES: usize = 5;
 /// The prefix of the exit message of a broker that rejects `spec.restore`.
 const RESTORE_FAILURE: &str = "cannot restore the backup: ";
 
@@ -47,7 +47,7 @@ impl Finding {
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let members = ClusterMembers::read(kubectl, cluster)?;
     let found = all_findings(kubectl, cluster, &members);
-    report(kubectl, cluster, &members, found).into_iter().for_each(say);
+    report(kubectl, cluster, &members, found).into_iter().for_each(print_line);
     Ok(())
 }
 
@@ -69,9 +69,10 @@ fn report(
     }
 
     // A topic with a misspelled `spec.cluster` would otherwise be reported for no cluster.
-    found.extend(of_members(cluster, &members.strays));
+    found.extend(member_findings(cluster, &members.strays));
     for finding in found {
-        let kubectl = kubectl.within(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
+        let kubectl =
+            kubectl.with_namespace(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
         let options = Vec::from_iter(kubectl.options()).join(" ");
         lines.push(finding.headline());
         lines.extend(finding.advice.map(|advice| format!("  what to do: {advice}")));
@@ -88,7 +89,7 @@ pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembe
 
     let mut found = findings(cluster, &members.waiting);
     found.extend(held.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
-    found.extend(of_export(cluster));
+    found.extend(export_finding(cluster));
     found
 }
 
@@ -96,8 +97,10 @@ pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembe
 pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
     let mut warnings = cluster.status.warnings.clone();
     if let Some(restore) = cluster.status.restore.as_ref().filter(|restore| !restore.revoked.is_empty()) {
-        warnings
-            .push(format!("status.restore.revoked: the restore brought back {}", abridged(&restore.revoked)));
+        warnings.push(format!(
+            "status.restore.revoked: the restore brought back {}",
+            join_truncated(&restore.revoked)
+        ));
     }
 
     for tenant in &members.tenants {
@@ -105,7 +108,7 @@ pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
             warnings.push(format!(
                 "KafkaTenant {}: status.unmanagedUsers lists users that have access but no KafkaUser: {}",
                 tenant.metadata.name.as_deref().unwrap_or_default(),
-                abridged(&status.unmanaged_users)
+                join_truncated(&status.unmanaged_users)
             ));
         }
     }
@@ -134,31 +137,31 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
         .filter(|condition| conditions::is_abnormal(condition) && condition.reason != "RolloutHeld")
     {
         for (reason, message) in conditions::problems(condition) {
-            let finding = of_problem(cluster, reason, message);
+            let finding = problem_finding(cluster, reason, message);
             if !found.contains(&finding) {
                 found.push(finding);
             }
         }
     }
 
-    if let Some(cause) = of_failed_restore(cluster, &found) {
+    if let Some(cause) = failed_restore_finding(cluster, &found) {
         found.retain(|finding| finding.reason != cause.reason);
         // `NotSeen` stays first, because the spec may be corrected already.
         found.insert(usize::from(!cluster.is_observed()), cause);
     }
 
-    found.extend(of_plan(cluster));
-    found.extend(of_nodes(cluster, &found));
+    found.extend(rollout_finding(cluster));
+    found.extend(node_findings(cluster, &found));
     let security_blockers =
         cluster.status.security.as_ref().map(|security| security.waiting.join("; ")).unwrap_or_default();
     found.extend(
         (!security_blockers.is_empty()).then(|| Finding::new(CLUSTER, "Closing", &security_blockers, None)),
     );
-    found.extend(of_members(cluster, waiting));
+    found.extend(member_findings(cluster, waiting));
     found
 }
 
-fn of_problem(cluster: &Cluster, reason: &str, message: &str) -> Finding {
+fn problem_finding(cluster: &Cluster, reason: &str, message: &str) -> Finding {
     let pod = cluster.status.nodes.iter().map(|node| node.pod()).find(|pod| message.contains(pod));
     let pods = pod.unwrap_or_else(|| cluster.selector());
 
@@ -178,7 +181,7 @@ fn of_problem(cluster: &Cluster, reason: &str, message: &str) -> Finding {
 
 /// Extracts a restore failure. It only appears at the end of the message of a resulting problem, such as
 /// `QuorumLost` or `PodFailing`.
-fn of_failed_restore(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
+fn failed_restore_finding(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
     let (_, rest) = found.iter().find_map(|finding| finding.message.rsplit_once(RESTORE_FAILURE))?;
     let cause = rest.lines().next()?;
 
@@ -192,8 +195,8 @@ fn of_failed_restore(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
 }
 
 /// Approval starts a plan that awaits approval or a window. It does not end a pause or unblock a single node.
-fn of_plan(cluster: &Cluster) -> Option<Finding> {
-    let (plan, rollout) = cluster.held()?;
+fn rollout_finding(cluster: &Cluster) -> Option<Finding> {
+    let (plan, rollout) = cluster.held_rollout()?;
     let command = match rollout.node {
         Some(_) => None,
         None if cluster.spec.rollout.paused => Some(format!("edit {}", cluster.reference())),
@@ -206,7 +209,7 @@ fn of_plan(cluster: &Cluster) -> Option<Finding> {
 }
 
 /// Nodes with a pending action outside the rollout plan, such as a drain, unless it is already `reported`.
-fn of_nodes(cluster: &Cluster, reported: &[Finding]) -> Vec<Finding> {
+fn node_findings(cluster: &Cluster, reported: &[Finding]) -> Vec<Finding> {
     let is_planned =
         |id| cluster.status.plan.iter().flat_map(|plan| &plan.nodes).any(|planned| planned.node == id);
     let nodes = cluster.status.nodes.iter().filter(|node| !is_planned(node.id));
@@ -216,7 +219,7 @@ fn of_nodes(cluster: &Cluster, reported: &[Finding]) -> Vec<Finding> {
 }
 
 /// The backup alone cannot restore the CAs and the Secrets. An export requires at least one restore point.
-fn of_export(cluster: &Cluster) -> Option<Finding> {
+fn export_finding(cluster: &Cluster) -> Option<Finding> {
     let reason =
         cluster.status.backup.as_ref().filter(|backup| backup.newest_point.is_some())?.secrets.as_str();
     let message = match reason {
@@ -230,10 +233,10 @@ fn of_export(cluster: &Cluster) -> Option<Finding> {
 }
 
 /// Groups resources with the same kind, reason and message into one finding.
-fn of_members(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
+fn member_findings(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
     let mut groups = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
     for Member { kind, metadata, conditions, .. } in members {
-        let ready = conditions::of(ConditionType::Ready, conditions);
+        let ready = conditions::find(ConditionType::Ready, conditions);
         let (reason, message) = ready
             .map_or(("NotSeen", "not reconciled by the operator yet"), |condition| {
                 (&condition.reason, &condition.message)
@@ -246,7 +249,7 @@ fn of_members(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
         false => format!("{}/{}", member.namespace, member.name),
     };
     let finding = |((kind, reason, message), group): ((&str, &str, &str), Vec<&Metadata>)| {
-        let names = abridged(&Vec::from_iter(group.iter().map(qualified)));
+        let names = join_truncated(&Vec::from_iter(group.iter().map(qualified)));
         let command =
             group.first().map(|member| format!("describe {}.ottla.dev/{}", kind.to_lowercase(), member.name));
         let namespace = group.first().map(|member| member.namespace.clone());
@@ -255,8 +258,8 @@ fn of_members(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
     groups.into_iter().map(finding).collect()
 }
 
-fn abridged(names: &[String]) -> String {
-    match names.split_at_checked(NAMED) {
+fn join_truncated(names: &[String]) -> String {
+    match names.split_at_checked(MAX_LISTED_NAMES) {
         Some((named, rest)) if !rest.is_empty() => format!("{} and {} more", named.join(", "), rest.len()),
         _ => names.join(", "),
     }

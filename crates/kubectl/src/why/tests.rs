@@ -18,7 +18,7 @@ fn node(id: i32, pending: Option<&str>) -> Value {
     json!({"id": id, "name": format!("demo-a-{id}"), "pool": "a", "ready": false, "pending": pending})
 }
 
-fn found(status: &Value) -> Vec<Finding> {
+fn findings_for_status(status: &Value) -> Vec<Finding> {
     findings(&cluster(&json!({}), status), &[])
 }
 
@@ -28,7 +28,8 @@ fn reports_a_problem_once_with_its_pod_and_advice() {
         .map(|(type_, status)| condition(type_, status, "PodUnschedulable", "pod demo-a-11-0: full"));
     let nodes = [node(1, None), node(11, None)];
 
-    let [finding] = &found(&json!({"observedGeneration": 2, "conditions": conditions, "nodes": nodes}))[..]
+    let [finding] =
+        &findings_for_status(&json!({"observedGeneration": 2, "conditions": conditions, "nodes": nodes}))[..]
     else {
         panic!("expected exactly one finding");
     };
@@ -43,15 +44,18 @@ fn healthy_cluster_has_findings_only_if_its_generation_is_unobserved() {
         [("Ready", "True"), ("Degraded", "False"), ("StoreReachable", "True"), ("StoreFenced", "False")]
             .map(|(type_, status)| condition(type_, status, "AsExpected", ""));
 
-    assert_eq!(found(&json!({"observedGeneration": 2, "conditions": conditions})), []);
-    assert_eq!(found(&json!({"observedGeneration": 1, "conditions": conditions}))[0].reason, "NotSeen");
+    assert_eq!(findings_for_status(&json!({"observedGeneration": 2, "conditions": conditions})), []);
+    assert_eq!(
+        findings_for_status(&json!({"observedGeneration": 1, "conditions": conditions}))[0].reason,
+        "NotSeen"
+    );
 }
 
 #[test]
 fn suggests_approval_only_if_it_unblocks_the_rollout() {
     let command = |paused: bool, node: Option<i32>| {
         let status = json!({"plan": {"id": "a", "nodes": []}, "rollout": {"state": "Held", "node": node}});
-        of_plan(&cluster(&json!({"rollout": {"paused": paused}}), &status)).unwrap().command
+        rollout_finding(&cluster(&json!({"rollout": {"paused": paused}}), &status)).unwrap().command
     };
 
     assert_eq!(command(false, None).unwrap(), "ottla approve --kafka=demo");
@@ -65,8 +69,9 @@ fn reports_a_pending_node_unless_a_condition_or_the_plan_covers_it() {
     let conditions = [condition("Progressing", "True", "A", "node 0 waits")];
     let plan = json!({"id": "a", "nodes": [{"node": 1, "changes": []}]});
 
-    let all =
-        found(&json!({"observedGeneration": 2, "conditions": conditions, "nodes": nodes, "plan": plan}));
+    let all = findings_for_status(
+        &json!({"observedGeneration": 2, "conditions": conditions, "nodes": nodes, "plan": plan}),
+    );
     assert_eq!(
         Vec::from_iter(all.iter().map(Finding::headline)),
         ["A: node 0 waits", "NodeWaits: node 2 waits"]
@@ -82,7 +87,7 @@ fn groups_topics_with_the_same_problem_into_one_finding() {
     let topics: Vec<Member> = serde_json::from_value((0..7).map(topic).collect()).unwrap();
     let demo = cluster(&json!({}), &json!({}));
 
-    let headlines = Vec::from_iter(of_members(&demo, &topics).iter().map(Finding::headline));
+    let headlines = Vec::from_iter(member_findings(&demo, &topics).iter().map(Finding::headline));
     assert_eq!(headlines, ["ClusterNotReady: KafkaTopic t0, t1, t2, t3, t4 and 2 more: it starts"]);
 }
 
@@ -107,7 +112,7 @@ fn reports_a_secondary_reason_as_a_separate_finding() {
         condition("Ready", "False", "PodFailing", "it exits"),
         condition("Degraded", "True", "PodFailing", "it exits; also PartitionsOffline: orders-0"),
     ];
-    let all = found(&json!({"observedGeneration": 2, "conditions": conditions}));
+    let all = findings_for_status(&json!({"observedGeneration": 2, "conditions": conditions}));
 
     assert_eq!(
         Vec::from_iter(all.iter().map(Finding::headline)),
@@ -118,7 +123,7 @@ fn reports_a_secondary_reason_as_a_separate_finding() {
 #[test]
 fn a_resource_of_a_tenant_is_named_and_described_in_its_namespace() {
     let user = json!({"kind": "KafkaUser", "metadata": {"name": "app", "namespace": "red"}});
-    let all = of_members(&cluster(&json!({}), &json!({})), &[Member::try_from(user).unwrap()]);
+    let all = member_findings(&cluster(&json!({}), &json!({})), &[Member::try_from(user).unwrap()]);
 
     assert!(all[0].headline().starts_with("NotSeen: KafkaUser red/app: "));
     assert_eq!(all[0].namespace.as_deref(), Some("red"));
@@ -128,7 +133,7 @@ fn a_resource_of_a_tenant_is_named_and_described_in_its_namespace() {
 fn a_backup_needs_a_current_export() {
     let finding = |state: &str| {
         let backup = json!({"location": "a", "newestPoint": "2026-01-01T00:00:00Z", "secrets": state});
-        of_export(&cluster(&json!({}), &json!({"backup": backup})))
+        export_finding(&cluster(&json!({}), &json!({"backup": backup})))
     };
 
     assert_eq!(finding("Exported"), None);
@@ -140,7 +145,7 @@ fn a_backup_needs_a_current_export() {
 #[test]
 fn no_export_is_advised_before_the_first_point() {
     let status = json!({"backup": {"location": "a", "secrets": "NotExported"}});
-    assert_eq!(of_export(&cluster(&json!({}), &status)), None);
+    assert_eq!(export_finding(&cluster(&json!({}), &status)), None);
 }
 
 #[test]
@@ -161,7 +166,7 @@ fn a_wrong_restore_time_comes_before_its_consequences() {
         condition("Ready", "False", "QuorumLost", &format!("pod demo-a-0-0: CrashLoopBackOff: {cause}")),
         condition("Restored", "False", "RestorePending", "the brokers have not restored the backup yet"),
     ];
-    let all = found(&json!({"observedGeneration": 2, "conditions": conditions}));
+    let all = findings_for_status(&json!({"observedGeneration": 2, "conditions": conditions}));
 
     assert_eq!(
         Vec::from_iter(all.iter().map(|finding| finding.reason.as_str())),
@@ -169,7 +174,10 @@ fn a_wrong_restore_time_comes_before_its_consequences() {
     );
     assert_eq!(all[0].message, cause);
     assert_eq!(all[0].command.as_deref(), Some("edit kafkaclusters.ottla.dev/demo"));
-    assert_eq!(found(&json!({"observedGeneration": 1, "conditions": conditions}))[0].reason, "NotSeen");
+    assert_eq!(
+        findings_for_status(&json!({"observedGeneration": 1, "conditions": conditions}))[0].reason,
+        "NotSeen"
+    );
 }
 
 #[test]

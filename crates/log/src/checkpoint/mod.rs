@@ -56,7 +56,7 @@ pub fn replace(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), LogEr
 /// The first step of [`replace`]: writes the content to a temporary file, which must be synced before
 /// [`publish`].
 pub(crate) fn stage(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<Arc<dyn DiskFile>, LogError> {
-    let temp_path = beside(path);
+    let temp_path = temp_path_for(path);
     let file =
         disk.open(&temp_path, OpenMode::Truncate).map_err(|e| LogError::io("create", &temp_path, e))?;
     if let Err(error) = file.write_at(&[IoSlice::new(content)], 0) {
@@ -69,11 +69,11 @@ pub(crate) fn stage(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<Arc<
 
 /// The second step of [`replace`]: renames the temporary file into place. The rename is not durable yet.
 pub(crate) fn publish(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
-    let temp_path = beside(path);
+    let temp_path = temp_path_for(path);
     disk.rename(&temp_path, path).map_err(|e| LogError::io("rename", &temp_path, e))
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn temp_path_for(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
     name.push(".tmp");
     path.with_file_name(name)

@@ -2,18 +2,18 @@
 
 use super::filter::{for_each_record, offset};
 use super::round::ReadMeter;
-use super::{Buffers, CleanError, Cleaning, OffsetMap, Pace};
+use super::{CleanError, CleanerBuffers, CompactionJob, IoThrottler, OffsetMap};
 use crate::compression;
 use crate::error::LogError;
 use crate::types::Offset;
 use ottla_wire::batch::Batch;
 
-impl Cleaning {
+impl CompactionJob {
     /// Maps each key to its latest offset, starting at the first dirty offset. Stops when the map is full.
     pub(super) fn build_map(
         &self,
-        buffers: &Buffers,
-        throttler: &mut dyn Pace,
+        buffers: &CleanerBuffers,
+        throttler: &mut dyn IoThrottler,
         meter: &mut ReadMeter,
     ) -> Result<OffsetMap, CleanError> {
         let dirty = self.upper.0.saturating_sub(self.first_dirty.0);
@@ -25,22 +25,26 @@ impl Cleaning {
             let mut reader = source.read(&*self.disk, from, buffers.io_bytes)?;
             while let Some(batch) = reader.next()? {
                 meter.count(&batch, throttler)?;
-                if !self.note(&batch, &mut map).map_err(|reason| self.corrupt(&batch, &reason))? {
+                if !self.add_batch_to_map(&batch, &mut map).map_err(|reason| self.corrupt(&batch, &reason))? {
                     return Ok(map);
                 }
             }
 
             // The segment may end in an offset gap, left by an earlier compaction here or on the leader.
-            map.saw(source.next_base.plus(-1));
+            map.advance_latest(source.next_base.plus(-1));
         }
 
         Ok(map)
     }
 
     /// Adds a batch's records to the map. Returns `false` if the map is full.
-    fn note(&self, batch: &Batch, map: &mut OffsetMap) -> Result<bool, compression::CompressionError> {
+    fn add_batch_to_map(
+        &self,
+        batch: &Batch,
+        map: &mut OffsetMap,
+    ) -> Result<bool, compression::CompressionError> {
         let header = &batch.header;
-        if !header.is_control() && !self.aborted.wrote(header) && header.record_count > 0 {
+        if !header.is_control() && !self.aborted.contains_batch(header) && header.record_count > 0 {
             let max = self.config.max_decompressed_bytes;
             let body = compression::decompress_bounded(header.compression()?, &batch.body(), max)?;
 
@@ -56,7 +60,7 @@ impl Cleaning {
             }
         }
 
-        map.saw(Offset(header.last_offset()));
+        map.advance_latest(Offset(header.last_offset()));
         Ok(true)
     }
 

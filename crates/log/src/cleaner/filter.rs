@@ -1,11 +1,11 @@
 //! Decides which records of a batch are retained, and rewrites the batch.
 
-use super::markers::Part;
+use super::markers::BatchKind;
 use super::raw_record::RawRecord;
-use super::{Aborted, OffsetMap};
+use super::{AbortedTxnRanges, OffsetMap};
 use crate::compression::{self, CompressionError};
 use crate::config::CompressionLevels;
-use crate::producer::Trace;
+use crate::producer::LastProducerBatch;
 use crate::types::{Offset, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::batch::{
@@ -15,11 +15,11 @@ use std::collections::HashMap;
 
 /// The retention rules of one compaction run.
 #[derive(Debug)]
-pub(super) struct Filter<'a> {
+pub(super) struct RecordFilter<'a> {
     pub map: &'a OffsetMap,
-    pub aborted: &'a Aborted,
+    pub aborted: &'a AbortedTxnRanges,
     /// The last batch or marker of each active producer, which must be retained.
-    pub producers: &'a HashMap<i64, Trace>,
+    pub producers: &'a HashMap<i64, LastProducerBatch>,
     pub keeps_markers: bool,
     pub now: TimestampMs,
     pub delete_retention_ms: i64,
@@ -29,7 +29,7 @@ pub(super) struct Filter<'a> {
 
 /// The result of filtering one batch.
 #[derive(Debug)]
-pub(super) struct Filtered {
+pub(super) struct FilteredBatch {
     /// The header and bytes to write, or `None` if the whole batch is discarded.
     pub batch: Option<(BatchHeader, Bytes)>,
     pub records: u64,
@@ -38,20 +38,25 @@ pub(super) struct Filtered {
     pub keyless: u64,
 }
 
-impl Filtered {
-    fn whole(batch: &Batch) -> Self {
-        let records = count(&batch.header);
+impl FilteredBatch {
+    fn unchanged(batch: &Batch) -> Self {
+        let records = record_count_of(&batch.header);
         Self { batch: Some((batch.header, batch.bytes.clone())), records, kept: records, keyless: 0 }
     }
 
     fn without_records(header: &BatchHeader, keep_offsets: bool) -> Self {
-        Self { batch: keep_offsets.then(|| emptied(header)), records: count(header), kept: 0, keyless: 0 }
+        Self {
+            batch: keep_offsets.then(|| strip_records(header)),
+            records: record_count_of(header),
+            kept: 0,
+            keyless: 0,
+        }
     }
 }
 
 /// Statistics over the records of one batch.
 #[derive(Debug, Default)]
-struct Gathered {
+struct RecordStats {
     kept: i32,
     dropped: i32,
     keyless: u64,
@@ -60,84 +65,92 @@ struct Gathered {
     max_timestamp: i64,
 }
 
-impl Filter<'_> {
+impl RecordFilter<'_> {
     /// Filters a batch. With `keep_offsets`, at least its header is retained.
     pub(super) fn apply(
         &self,
         batch: &Batch,
-        kind: Part,
+        kind: BatchKind,
         keep_offsets: bool,
-    ) -> Result<Filtered, CompressionError> {
+    ) -> Result<FilteredBatch, CompressionError> {
         let header = &batch.header;
-        let keep_offsets = keep_offsets || self.is_trace(header);
+        let keep_offsets = keep_offsets || self.is_last_of_producer(header);
         let is_covered = Offset(header.last_offset()) <= self.map.latest();
 
         match kind {
-            Part::Data if !self.aborted.wrote(header) => self.of_records(batch, keep_offsets),
-            Part::Data if is_covered => Ok(Filtered::without_records(header, keep_offsets)),
-            Part::BareMarker if is_covered => self.of_bare_marker(batch, keep_offsets),
-            _ => Ok(Filtered::whole(batch)),
+            BatchKind::Data if !self.aborted.contains_batch(header) => {
+                self.filter_records(batch, keep_offsets)
+            }
+            BatchKind::Data if is_covered => Ok(FilteredBatch::without_records(header, keep_offsets)),
+            BatchKind::OrphanMarker if is_covered => self.filter_orphan_marker(batch, keep_offsets),
+            _ => Ok(FilteredBatch::unchanged(batch)),
         }
     }
 
     /// With `keep_offsets` the whole marker is retained, because a replay cannot recover the producer epoch
     /// from an empty control batch.
-    fn of_bare_marker(&self, batch: &Batch, keep_offsets: bool) -> Result<Filtered, CompressionError> {
+    fn filter_orphan_marker(
+        &self,
+        batch: &Batch,
+        keep_offsets: bool,
+    ) -> Result<FilteredBatch, CompressionError> {
         let header = &batch.header;
         match header.delete_horizon_ms() {
             None => {
-                let stats = Gathered {
+                let stats = RecordStats {
                     kept: header.record_count,
                     max_timestamp: header.max_timestamp,
-                    ..Gathered::default()
+                    ..RecordStats::default()
                 };
                 let with_horizon =
                     self.rewrite(header, Compression::None, &batch.body(), &stats, Some(self.horizon()))?;
-                Ok(Filtered { batch: Some(with_horizon), ..Filtered::whole(batch) })
+                Ok(FilteredBatch { batch: Some(with_horizon), ..FilteredBatch::unchanged(batch) })
             }
             Some(until) if self.now.0 < until || keep_offsets || self.keeps_markers => {
-                Ok(Filtered::whole(batch))
+                Ok(FilteredBatch::unchanged(batch))
             }
-            Some(_) => Ok(Filtered::without_records(header, false)),
+            Some(_) => Ok(FilteredBatch::without_records(header, false)),
         }
     }
 
-    fn of_records(&self, batch: &Batch, keep_offsets: bool) -> Result<Filtered, CompressionError> {
+    fn filter_records(&self, batch: &Batch, keep_offsets: bool) -> Result<FilteredBatch, CompressionError> {
         let header = &batch.header;
         let codec = header.compression()?;
         let body = compression::decompress_bounded(codec, &batch.body(), self.max_decompressed_bytes)?;
 
-        let stats = self.judge(header, &body)?;
+        let stats = self.collect_stats(header, &body)?;
         let horizon = self.new_horizon(header, &stats);
         let rewritten = if stats.kept == 0 {
-            keep_offsets.then(|| emptied(header))
+            keep_offsets.then(|| strip_records(header))
         } else if stats.dropped == 0 && horizon.is_none() {
             Some((*header, batch.bytes.clone()))
         } else {
             Some(self.rewrite(header, codec, &body, &stats, horizon)?)
         };
 
-        Ok(Filtered {
+        Ok(FilteredBatch {
             batch: rewritten,
-            records: count(header),
+            records: record_count_of(header),
             kept: u64::try_from(stats.kept).unwrap_or_default(),
             keyless: stats.keyless,
         })
     }
 
     /// Whether a replay needs this batch to recover its producer's epoch and sequence numbers.
-    pub(super) fn is_trace(&self, header: &BatchHeader) -> bool {
+    pub(super) fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         match self.producers.get(&header.producer_id) {
-            Some(Trace::Batch(last_offset)) => last_offset.0 == header.last_offset(),
-            Some(Trace::Marker { epoch }) => header.is_control() && header.producer_epoch == *epoch,
+            Some(LastProducerBatch::Batch(last_offset)) => last_offset.0 == header.last_offset(),
+            Some(LastProducerBatch::Marker { epoch }) => {
+                header.is_control() && header.producer_epoch == *epoch
+            }
             None => false,
         }
     }
 
-    fn judge(&self, header: &BatchHeader, body: &[u8]) -> Result<Gathered, BatchError> {
-        let mut stats = Gathered { max_timestamp: NO_TIMESTAMP, ..Gathered::default() };
+    fn collect_stats(&self, header: &BatchHeader, body: &[u8]) -> Result<RecordStats, BatchError> {
+        let mut stats = RecordStats { max_timestamp: NO_TIMESTAMP, ..RecordStats::default() };
         for_each_record(header, body, |record| {
-            if self.stays(header, record) {
+            if self.should_retain(header, record) {
                 stats.kept += 1;
                 stats.has_tombstone |= !record.has_value && offset(header, record) <= self.map.latest();
                 let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
@@ -150,7 +163,7 @@ impl Filter<'_> {
         Ok(stats)
     }
 
-    fn stays(&self, header: &BatchHeader, record: &RawRecord<'_>) -> bool {
+    fn should_retain(&self, header: &BatchHeader, record: &RawRecord<'_>) -> bool {
         let offset = offset(header, record);
         if offset > self.map.latest() || header.is_control() {
             return true;
@@ -162,7 +175,7 @@ impl Filter<'_> {
     }
 
     /// The delete horizon (KIP-534) for a batch that has tombstones but no horizon yet.
-    fn new_horizon(&self, header: &BatchHeader, stats: &Gathered) -> Option<i64> {
+    fn new_horizon(&self, header: &BatchHeader, stats: &RecordStats) -> Option<i64> {
         (stats.has_tombstone && header.delete_horizon_ms().is_none()).then(|| self.horizon())
     }
 
@@ -177,13 +190,13 @@ impl Filter<'_> {
         original: &BatchHeader,
         codec: Compression,
         body: &[u8],
-        stats: &Gathered,
+        stats: &RecordStats,
         horizon: Option<i64>,
     ) -> Result<(BatchHeader, Bytes), CompressionError> {
         let mut header = *original;
         let mut records = Vec::with_capacity(body.len());
         for_each_record(original, body, |record| match horizon {
-            _ if !self.stays(original, record) => {}
+            _ if !self.should_retain(original, record) => {}
             None => record.copy(&mut records),
             Some(horizon) => {
                 let timestamp = original.base_timestamp.wrapping_add(record.timestamp_delta);
@@ -214,14 +227,14 @@ impl Filter<'_> {
 }
 
 /// The batch without its records. It still covers the same offsets and sequence numbers.
-fn emptied(original: &BatchHeader) -> (BatchHeader, Bytes) {
+fn strip_records(original: &BatchHeader) -> (BatchHeader, Bytes) {
     let mut header = *original;
     header.clear_records();
     header.seal(&[]);
     (header, Bytes::copy_from_slice(&header.to_bytes()))
 }
 
-fn count(header: &BatchHeader) -> u64 {
+fn record_count_of(header: &BatchHeader) -> u64 {
     u64::try_from(header.record_count).unwrap_or_default()
 }
 

@@ -1,17 +1,21 @@
 //! Groups the source segments that are merged into one cleaned segment.
 
-use super::Source;
+use super::SourceSegment;
 use crate::config::LogConfig;
 use crate::types::Offset;
 
 /// Splits `sources` into runs that fit into one segment: by bytes, by index size and by the range of offsets.
 ///
 /// The offsets of the last source end below `end`.
-pub(super) fn group<'a>(sources: &'a [Source], config: &LogConfig, end: Offset) -> Vec<&'a [Source]> {
+pub(super) fn group<'a>(
+    sources: &'a [SourceSegment],
+    config: &LogConfig,
+    end: Offset,
+) -> Vec<&'a [SourceSegment]> {
     let mut groups = Vec::new();
     let mut rest = sources;
     while let Some(first) = rest.first() {
-        let mut capacity = Room {
+        let mut capacity = RemainingCapacity {
             base: first.base,
             bytes: u64::from(config.segment_bytes),
             index_bytes: u64::from(config.segment_index_bytes),
@@ -19,7 +23,7 @@ pub(super) fn group<'a>(sources: &'a [Source], config: &LogConfig, end: Offset) 
         capacity.bytes = capacity.bytes.saturating_sub(first.size);
         capacity.index_bytes = capacity.index_bytes.saturating_sub(first.index_bytes);
 
-        let more = rest.iter().skip(1).take_while(|source| capacity.take(source, end)).count();
+        let more = rest.iter().skip(1).take_while(|source| capacity.try_add(source, end)).count();
         let (merged, remaining) = rest.split_at_checked(1 + more).unwrap_or((rest, &[]));
         groups.push(merged);
         rest = remaining;
@@ -29,7 +33,7 @@ pub(super) fn group<'a>(sources: &'a [Source], config: &LogConfig, end: Offset) 
 
 /// Whether the segment that is written for `group` can also cover the offsets from `base` on. Its last source
 /// must have a batch, which then marks the end of those offsets.
-pub(super) fn can_start_at(group: &[Source], base: Offset) -> bool {
+pub(super) fn can_start_at(group: &[SourceSegment], base: Offset) -> bool {
     group.last().is_some_and(|last| last.size > 0 && fits_index(base, last.next_base.plus(-1)))
 }
 
@@ -38,14 +42,14 @@ fn fits_index(base: Offset, offset: Offset) -> bool {
     offset.0.saturating_sub(base.0) <= i64::from(i32::MAX)
 }
 
-struct Room {
+struct RemainingCapacity {
     base: Offset,
     bytes: u64,
     index_bytes: u64,
 }
 
-impl Room {
-    fn take(&mut self, source: &Source, end: Offset) -> bool {
+impl RemainingCapacity {
+    fn try_add(&mut self, source: &SourceSegment, end: Offset) -> bool {
         let last = source.next_base.min(end).plus(-1);
         let (Some(bytes), Some(index_bytes)) =
             (self.bytes.checked_sub(source.size), self.index_bytes.checked_sub(source.index_bytes))

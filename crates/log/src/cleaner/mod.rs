@@ -1,10 +1,10 @@
 //! Log compaction (`cleanup.policy=compact`): retains the latest record of each key, preserving offsets and
 //! order.
 //!
-//! A compaction run has three steps. [`Log::cleaning`] snapshots the segment list under the log's lock.
-//! [`Cleaning::run`] reads the dirty segments into an [`OffsetMap`], and rewrites all segments up to the end
-//! of the map without the superseded records. It reacquires the lock only to swap each new segment in for its
-//! sources.
+//! A compaction run has three steps. [`Log::prepare_compaction`] snapshots the segment list under the log's
+//! lock. [`CompactionJob::run`] reads the dirty segments into an [`OffsetMap`], and rewrites all segments up
+//! to the end of the map without the superseded records. It reacquires the lock only to swap each new segment
+//! in for its sources.
 //!
 //! Invariants:
 //! - Nothing at or above min(last stable offset, active segment, `min.compaction.lag.ms`, recovery point)
@@ -23,7 +23,7 @@
 //! of its transaction sets a delete horizon, and a run after that time removes it. It is retained while no
 //! other batch records its producer's epoch, or while the caller [keeps markers](Cleaning::keep_markers).
 //!
-//! [`Log::cleaning`]: crate::Log::cleaning
+//! [`Log::prepare_compaction`]: crate::Log::cleaning
 
 mod build;
 mod filter;
@@ -38,16 +38,16 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub use crate::log::cleaning::{CleanError, Cleanable, Cleaning, LogAccess, filthiest};
+pub use crate::log::cleaning::{CleanError, CleanableRange, CompactionJob, LogAccess, filthiest};
 pub use offset_map::{DEFAULT_LOAD_FACTOR, OffsetMap};
-pub use round::Cleaned;
+pub use round::CleaningStats;
 pub use token_bucket::TokenBucket;
 
-use crate::log::cleaning::{Aborted, Replacement, Source};
+use crate::log::cleaning::{AbortedTxnRanges, ReplacementSegment, SourceSegment};
 
 /// Memory limits of one compaction run.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Buffers {
+pub struct CleanerBuffers {
     /// Size of the offset map: `log.cleaner.dedupe.buffer.size` divided by the thread count.
     pub dedupe_bytes: usize,
     /// `log.cleaner.io.buffer.load.factor`: how full the map may become, above 0 and up to 1.
@@ -57,24 +57,24 @@ pub struct Buffers {
     pub io_bytes: usize,
 }
 
-impl Default for Buffers {
+impl Default for CleanerBuffers {
     fn default() -> Self {
         Self { dedupe_bytes: 128 << 20, load_factor: DEFAULT_LOAD_FACTOR, io_bytes: 256 << 10 }
     }
 }
 
 /// Accounts for all cleaner I/O, and may block to enforce `log.cleaner.io.max.bytes.per.second`.
-pub trait Pace {
+pub trait IoThrottler {
     /// Called after reading `bytes`, or before writing them. Returning `false` aborts the run.
-    fn spend(&mut self, bytes: usize) -> bool;
+    fn maybe_throttle(&mut self, bytes: usize) -> bool;
 }
 
 /// A throttler that never blocks.
 #[derive(Clone, Copy, Debug)]
-pub struct Unhurried;
+pub struct Unthrottled;
 
-impl Pace for Unhurried {
-    fn spend(&mut self, _: usize) -> bool {
+impl IoThrottler for Unthrottled {
+    fn maybe_throttle(&mut self, _: usize) -> bool {
         true
     }
 }

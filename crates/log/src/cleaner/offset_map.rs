@@ -70,7 +70,7 @@ impl OffsetMap {
             self.entries += 1;
         }
 
-        *slot = [hash.0, hash.1, stored(offset)];
+        *slot = [hash.0, hash.1, encode_offset(offset)];
         self.latest = self.latest.max(offset);
         true
     }
@@ -90,7 +90,7 @@ impl OffsetMap {
     }
 
     /// Marks all offsets up to `offset` as covered.
-    pub fn saw(&mut self, offset: Offset) {
+    pub fn advance_latest(&mut self, offset: Offset) {
         self.latest = self.latest.max(offset);
     }
 
@@ -115,7 +115,7 @@ impl OffsetMap {
     /// Fraction of the slots in use, from 0 to 1.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "an approximate ratio is enough")]
-    pub fn utilisation(&self) -> f64 {
+    pub fn utilization(&self) -> f64 {
         self.entries as f64 / self.slots.len() as f64
     }
 
@@ -143,7 +143,7 @@ impl OffsetMap {
     }
 }
 
-fn stored(offset: Offset) -> u64 {
+fn encode_offset(offset: Offset) -> u64 {
     u64::try_from(offset.0).unwrap_or_default().saturating_add(1)
 }
 

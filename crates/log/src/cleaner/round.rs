@@ -1,17 +1,17 @@
 //! One compaction run on one log: reads its segments, writes cleaned segments, and swaps them in.
 
-use super::filter::Filter;
+use super::filter::RecordFilter;
 use super::group::{can_start_at, group};
-use super::markers::{Met, Part};
-use super::writer::Writer;
-use super::{Buffers, CleanError, Cleaning, LogAccess, OffsetMap, Pace, Source};
+use super::markers::{BatchKind, OngoingTransactions};
+use super::writer::CleanedSegmentWriter;
+use super::{CleanError, CleanerBuffers, CompactionJob, IoThrottler, LogAccess, OffsetMap, SourceSegment};
 use crate::log::Log;
 use crate::types::{Offset, TimestampMs};
 use ottla_wire::batch::Batch;
 
 /// Statistics of a compaction run.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Cleaned {
+pub struct CleaningStats {
     /// The end of the clean section, which is the next run's first dirty offset.
     pub end: Offset,
     /// Bytes read. The dirty part is read twice and counted twice.
@@ -27,33 +27,33 @@ pub struct Cleaned {
     /// Records without a key that were dropped.
     pub keyless: u64,
     /// Fraction of the offset map in use, from 0 to 1.
-    pub map_utilisation: f64,
+    pub map_utilization: f64,
     /// Bytes of the offset map.
     pub map_bytes: usize,
 }
 
 /// State shared by all segments of one run.
-struct Pass<'a> {
-    filter: Filter<'a>,
-    met: Met,
+struct RunState<'a> {
+    filter: RecordFilter<'a>,
+    transactions: OngoingTransactions,
     meter: ReadMeter,
     io_bytes: usize,
 }
 
-/// Counts the bytes that are read, and passes them to the [`Pace`].
+/// Counts the bytes that are read, and passes them to the [`IoThrottler`].
 #[derive(Debug, Default)]
 pub(super) struct ReadMeter {
     bytes_read: u64,
 }
 
 impl ReadMeter {
-    pub(super) fn count(&mut self, batch: &Batch, throttler: &mut dyn Pace) -> Result<(), CleanError> {
+    pub(super) fn count(&mut self, batch: &Batch, throttler: &mut dyn IoThrottler) -> Result<(), CleanError> {
         self.bytes_read += u64::try_from(batch.bytes.len()).unwrap_or_default();
-        if throttler.spend(batch.bytes.len()) { Ok(()) } else { Err(CleanError::Interrupted) }
+        if throttler.maybe_throttle(batch.bytes.len()) { Ok(()) } else { Err(CleanError::Interrupted) }
     }
 }
 
-impl Cleaning {
+impl CompactionJob {
     /// Prevents this run from removing markers, because another replica may not have them yet.
     pub fn keep_markers(&mut self) {
         self.keeps_markers = true;
@@ -66,15 +66,15 @@ impl Cleaning {
     /// See [`CleanError`]. Partially written files are removed. Completed swaps are not undone.
     pub fn run(
         &self,
-        buffers: &Buffers,
-        throttler: &mut dyn Pace,
+        buffers: &CleanerBuffers,
+        throttler: &mut dyn IoThrottler,
         access: &impl LogAccess,
         now: TimestampMs,
-    ) -> Result<Cleaned, CleanError> {
+    ) -> Result<CleaningStats, CleanError> {
         let result = self.try_run(buffers, throttler, access, now);
         // Missing files are not a disk failure if the log was deleted or retention removed them.
         match result {
-            Err(CleanError::Log(error)) if !self.still_there(access) => {
+            Err(CleanError::Log(error)) if !self.sources_still_exist(access) => {
                 tracing::debug!(dir = %self.dir.display(), %error, "log changed while it was being cleaned");
                 Err(CleanError::Changed)
             }
@@ -84,26 +84,34 @@ impl Cleaning {
 
     fn try_run(
         &self,
-        buffers: &Buffers,
-        throttler: &mut dyn Pace,
+        buffers: &CleanerBuffers,
+        throttler: &mut dyn IoThrottler,
         access: &impl LogAccess,
         now: TimestampMs,
-    ) -> Result<Cleaned, CleanError> {
+    ) -> Result<CleaningStats, CleanError> {
         let mut meter = ReadMeter::default();
         let map = self.build_map(buffers, throttler, &mut meter)?;
         let end = map.latest().plus(1);
-        let mut stats =
-            Cleaned { end, map_utilisation: map.utilisation(), map_bytes: map.bytes(), ..Cleaned::default() };
+        let mut stats = CleaningStats {
+            end,
+            map_utilization: map.utilization(),
+            map_bytes: map.bytes(),
+            ..CleaningStats::default()
+        };
 
         let below = self.sources.partition_point(|source| source.base < end);
         let sources = self.sources.get(..below).unwrap_or_default();
-        let mut state =
-            Pass { filter: self.filter(&map, now), met: Met::default(), meter, io_bytes: buffers.io_bytes };
+        let mut state = RunState {
+            filter: self.filter(&map, now),
+            transactions: OngoingTransactions::default(),
+            meter,
+            io_bytes: buffers.io_bytes,
+        };
 
         let mut emptied = None;
         for group in group(sources, &self.config, self.upper) {
             let absorbed = emptied.filter(|base| can_start_at(group, *base));
-            let mut writer = Writer::new(self, absorbed, group, buffers.io_bytes, now)?;
+            let mut writer = CleanedSegmentWriter::new(self, absorbed, group, buffers.io_bytes, now)?;
             if let Err(error) = self.clean_group(group, &mut state, &mut writer, throttler, &mut stats) {
                 writer.discard();
                 return Err(error);
@@ -111,25 +119,25 @@ impl Cleaning {
 
             // An emptied segment is swapped in too, so its space is freed even if the next group fails.
             emptied = writer.base_if_emptied(&state.filter);
-            writer.put_in_place(access, now, &mut stats)?;
+            writer.swap_in(access, now, &mut stats)?;
         }
 
         stats.bytes_read = state.meter.bytes_read;
         // After a truncation, new records may occupy the offsets that were cleaned.
-        match access.with_log(|log| log.note_cleaned(end, self.truncations)) {
+        match access.with_log(|log| log.record_compaction_end(end, self.truncations)) {
             Some(true) => Ok(stats),
             _ => Err(CleanError::Changed),
         }
     }
 
-    fn still_there(&self, access: &impl LogAccess) -> bool {
+    fn sources_still_exist(&self, access: &impl LogAccess) -> bool {
         let first = self.sources.first().map(|source| source.base);
         let exists = |log: &mut Log| *log.dir() == self.dir && log.has_segment_since(self.truncations, first);
         access.with_log(exists).unwrap_or(false)
     }
 
-    fn filter<'a>(&'a self, map: &'a OffsetMap, now: TimestampMs) -> Filter<'a> {
-        Filter {
+    fn filter<'a>(&'a self, map: &'a OffsetMap, now: TimestampMs) -> RecordFilter<'a> {
+        RecordFilter {
             map,
             aborted: &self.aborted,
             producers: &self.producers,
@@ -143,17 +151,17 @@ impl Cleaning {
 
     fn clean_group(
         &self,
-        group: &[Source],
-        state: &mut Pass<'_>,
-        writer: &mut Writer<'_>,
-        throttler: &mut dyn Pace,
-        stats: &mut Cleaned,
+        group: &[SourceSegment],
+        state: &mut RunState<'_>,
+        writer: &mut CleanedSegmentWriter<'_>,
+        throttler: &mut dyn IoThrottler,
+        stats: &mut CleaningStats,
     ) -> Result<(), CleanError> {
         for (at, source) in group.iter().enumerate() {
             let mut reader = source.read(&*self.disk, 0, state.io_bytes)?;
             while let Some(batch) = reader.next()? {
                 state.meter.count(&batch, throttler)?;
-                let kind = state.met.see(&batch);
+                let kind = state.transactions.classify(&batch);
                 let is_last = at + 1 == group.len() && reader.at_end();
                 let filtered = state.filter.apply(&batch, kind, is_last);
                 let filtered = filtered.map_err(|reason| self.corrupt(&batch, &reason))?;
@@ -164,15 +172,15 @@ impl Cleaning {
 
                 match &filtered.batch {
                     Some((header, bytes)) => writer.push(header, bytes, &batch, throttler)?,
-                    None => writer.leave_out(&batch.header),
+                    None => writer.skip_batch(&batch.header),
                 }
 
                 // An index entry must not outlive its marker, or consumers would skip the producer's later
                 // transactions.
-                if kind == Part::Marker
+                if kind == BatchKind::Marker
                     && let Some(txn) = source.aborted_at(Offset(batch.header.base_offset))
                 {
-                    writer.index(txn)?;
+                    writer.index_aborted_txn(txn)?;
                 }
             }
         }

@@ -1,7 +1,9 @@
 //! Writes one cleaned segment and swaps it in for its sources.
 
-use super::filter::Filter;
-use super::{CleanError, Cleaned, Cleaning, LogAccess, Pace, Replacement, Source};
+use super::filter::RecordFilter;
+use super::{
+    CleanError, CleaningStats, CompactionJob, IoThrottler, LogAccess, ReplacementSegment, SourceSegment,
+};
 use crate::error::LogError;
 use crate::segment::{self, BatchInfo, EMPTIED_SIZE, Segment};
 use crate::types::{AbortedTxn, Offset, TimestampMs};
@@ -9,11 +11,11 @@ use ottla_wire::batch::{Batch, BatchHeader};
 use std::io::IoSlice;
 
 /// A cleaned segment that is being written.
-pub(super) struct Writer<'a> {
-    cleaning: &'a Cleaning,
+pub(super) struct CleanedSegmentWriter<'a> {
+    cleaning: &'a CompactionJob,
     /// The base offset of an emptied segment right before `group`, which this one replaces too.
     absorbed: Option<Offset>,
-    group: &'a [Source],
+    group: &'a [SourceSegment],
     segment: Segment,
     last_batch: Option<BatchHeader>,
     now: TimestampMs,
@@ -22,14 +24,14 @@ pub(super) struct Writer<'a> {
     infos: Vec<BatchInfo>,
     /// Whether it differs from its sources.
     changed: bool,
-    lacks_markers: bool,
+    dropped_markers: bool,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> CleanedSegmentWriter<'a> {
     pub(super) fn new(
-        cleaning: &'a Cleaning,
+        cleaning: &'a CompactionJob,
         absorbed: Option<Offset>,
-        group: &'a [Source],
+        group: &'a [SourceSegment],
         io_bytes: usize,
         now: TimestampMs,
     ) -> Result<Self, LogError> {
@@ -45,7 +47,7 @@ impl<'a> Writer<'a> {
             buffer: Vec::new(),
             infos: Vec::new(),
             changed: group.len() > 1 || absorbed.is_some(),
-            lacks_markers: false,
+            dropped_markers: false,
         })
     }
 
@@ -54,7 +56,7 @@ impl<'a> Writer<'a> {
         header: &BatchHeader,
         bytes: &[u8],
         original: &Batch,
-        throttler: &mut dyn Pace,
+        throttler: &mut dyn IoThrottler,
     ) -> Result<(), CleanError> {
         self.changed |= *header != original.header;
         self.last_batch = Some(*header);
@@ -64,18 +66,18 @@ impl<'a> Writer<'a> {
     }
 
     /// Records that a whole batch was discarded.
-    pub(super) fn leave_out(&mut self, header: &BatchHeader) {
+    pub(super) fn skip_batch(&mut self, header: &BatchHeader) {
         self.changed = true;
-        self.lacks_markers |= header.is_control();
+        self.dropped_markers |= header.is_control();
     }
 
     /// Adds an aborted transaction to the index. Its marker must be the last batch pushed.
-    pub(super) fn index(&mut self, txn: &AbortedTxn) -> Result<(), LogError> {
+    pub(super) fn index_aborted_txn(&mut self, txn: &AbortedTxn) -> Result<(), LogError> {
         self.segment.txn_index_mut().push(txn)
     }
 
-    fn write(&mut self, throttler: &mut dyn Pace) -> Result<(), CleanError> {
-        if !throttler.spend(self.buffer.len()) {
+    fn write(&mut self, throttler: &mut dyn IoThrottler) -> Result<(), CleanError> {
+        if !throttler.maybe_throttle(self.buffer.len()) {
             return Err(CleanError::Interrupted);
         }
 
@@ -89,7 +91,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes the remaining buffer and the indexes, and syncs the segment if it will be swapped in.
-    pub(super) fn finish(&mut self, throttler: &mut dyn Pace) -> Result<(), CleanError> {
+    pub(super) fn finish(&mut self, throttler: &mut dyn IoThrottler) -> Result<(), CleanError> {
         if !self.infos.is_empty() {
             self.write(throttler)?;
         }
@@ -98,7 +100,7 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
 
-        self.segment.sync().map_err(LogError::of_copy)?;
+        self.segment.sync().map_err(LogError::for_rebuildable_file)?;
 
         let disk = &self.cleaning.disk;
         let [path, ..] = self.segment.paths();
@@ -107,16 +109,16 @@ impl<'a> Writer<'a> {
     }
 
     /// The base offset of the finished segment, if it contains only the empty batch that marks its end.
-    pub(super) fn base_if_emptied(&self, filter: &Filter<'_>) -> Option<Offset> {
+    pub(super) fn base_if_emptied(&self, filter: &RecordFilter<'_>) -> Option<Offset> {
         let only = self.last_batch.filter(|_| self.segment.size() == EMPTIED_SIZE)?;
-        (!only.is_control() && !filter.is_trace(&only)).then(|| self.segment.base())
+        (!only.is_control() && !filter.is_last_of_producer(&only)).then(|| self.segment.base())
     }
 
-    pub(super) fn put_in_place(
+    pub(super) fn swap_in(
         mut self,
         access: &impl LogAccess,
         now: TimestampMs,
-        stats: &mut Cleaned,
+        stats: &mut CleaningStats,
     ) -> Result<(), CleanError> {
         stats.bytes_before += self.group.iter().map(|source| source.size).sum::<u64>();
         stats.bytes_after += self.segment.size();
@@ -130,11 +132,11 @@ impl<'a> Writer<'a> {
             stats.bytes_after -= EMPTIED_SIZE;
         }
 
-        let replacement = Replacement {
+        let replacement = ReplacementSegment {
             segment: self.segment,
             sources,
             truncations: self.cleaning.truncations,
-            lacks_markers: self.lacks_markers,
+            dropped_markers: self.dropped_markers,
         };
         crate::log::swap(access, &*self.cleaning.disk, &self.cleaning.dir, replacement, now)
     }

@@ -14,7 +14,7 @@ use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInf
 use ottla_wire::batch::BatchError;
 pub use ottla_wire::batch::Compression;
 use std::io::{self, ErrorKind, Read, Write};
-pub(crate) use streaming::Packer;
+pub(crate) use streaming::StreamingCompressor;
 
 /// Largest zstd window that is accepted (2^27 = 128 MiB, zstd's own default); memory is used only for the
 /// part that is filled.
@@ -66,7 +66,7 @@ pub fn reader<'a>(compression: Compression, body: &'a [u8], max: usize) -> io::R
             Box::new(decoder)
         }
     };
-    Ok(Bounded { inner, left: max })
+    Ok(BoundedReader { inner, remaining: max })
 }
 
 /// Decompresses the whole body. Memory use follows the actual output, not the size that a header declares.
@@ -138,15 +138,16 @@ fn lz4(body: &[u8]) -> io::Result<Vec<u8>> {
     encoder.finish().map_err(io::Error::other)
 }
 
-struct Bounded<R> {
+struct BoundedReader<R> {
     inner: R,
-    left: usize,
+    remaining: usize,
 }
 
-impl<R: Read> Read for Bounded<R> {
+impl<R: Read> Read for BoundedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buffer)?;
-        self.left = self.left.checked_sub(n).ok_or_else(|| io::Error::from(ErrorKind::FileTooLarge))?;
+        self.remaining =
+            self.remaining.checked_sub(n).ok_or_else(|| io::Error::from(ErrorKind::FileTooLarge))?;
         Ok(n)
     }
 }

@@ -7,15 +7,15 @@ use lz4_flex::frame::FrameEncoder;
 use std::io::{self, ErrorKind, Write};
 
 /// Bodies up to this size, which is nearly all of them, are compressed in one shot.
-const IN_ONE_PIECE: usize = 1 << 20;
+const ONE_SHOT_MAX_BYTES: usize = 1 << 20;
 
 /// Compresses a body of any size incrementally. It buffers about 1 MiB of input, plus the output. Writes fail
 /// with [`ErrorKind::FileTooLarge`] once the output exceeds the limit.
-pub struct Packer {
+pub struct StreamingCompressor {
     codec: Compression,
     levels: CompressionLevels,
     max: usize,
-    plain: Vec<u8>,
+    uncompressed: Vec<u8>,
     encoder: Option<Encoder>,
 }
 
@@ -33,10 +33,10 @@ struct Output {
     max: usize,
 }
 
-impl Packer {
+impl StreamingCompressor {
     /// `max` limits the size of the compressed body, in bytes.
     pub fn new(codec: Compression, levels: CompressionLevels, max: usize) -> Self {
-        Self { codec, levels, max, plain: Vec::new(), encoder: None }
+        Self { codec, levels, max, uncompressed: Vec::new(), encoder: None }
     }
 
     /// Finishes the stream and returns the compressed body.
@@ -51,7 +51,7 @@ impl Packer {
         };
 
         let Some(mut encoder) = self.encoder else {
-            let compressed = compress(codec, self.levels, &self.plain)?;
+            let compressed = compress(codec, self.levels, &self.uncompressed)?;
             return if compressed.len() > self.max {
                 Err(CompressionError::TooLarge(self.max))
             } else {
@@ -59,23 +59,23 @@ impl Packer {
             };
         };
 
-        encoder.write_all(&self.plain).map_err(map_error)?;
+        encoder.write_all(&self.uncompressed).map_err(map_error)?;
         encoder.finish().map(|output| output.bytes).map_err(map_error)
     }
 }
 
-impl Write for Packer {
+impl Write for StreamingCompressor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.plain.extend_from_slice(bytes);
-        if self.plain.len() > IN_ONE_PIECE {
+        self.uncompressed.extend_from_slice(bytes);
+        if self.uncompressed.len() > ONE_SHOT_MAX_BYTES {
             if self.encoder.is_none() {
                 let output = Output { bytes: Vec::new(), max: self.max };
                 self.encoder = Some(Encoder::new(self.codec, self.levels, output)?);
             }
             if let Some(encoder) = &mut self.encoder {
-                encoder.write_all(&self.plain)?;
+                encoder.write_all(&self.uncompressed)?;
             }
-            self.plain.clear();
+            self.uncompressed.clear();
         }
         Ok(bytes.len())
     }
@@ -136,13 +136,13 @@ mod tests {
     use super::*;
     use crate::compression::decompress_bounded;
 
-    fn packed(
+    fn compress_repeated(
         codec: Compression,
         chunk: &[u8],
         times: usize,
         max: usize,
     ) -> Result<Vec<u8>, CompressionError> {
-        let mut compressor = Packer::new(codec, CompressionLevels::default(), max);
+        let mut compressor = StreamingCompressor::new(codec, CompressionLevels::default(), max);
         for _ in 0..times {
             match compressor.write_all(chunk) {
                 Err(error) if error.kind() == ErrorKind::FileTooLarge => {
@@ -159,7 +159,7 @@ mod tests {
         let chunk: Vec<u8> = (0..30_011u32).flat_map(|i| (i / 5).to_le_bytes()).collect();
         for codec in Compression::ALL {
             for times in [0, 1, 40] {
-                let body = packed(codec, &chunk, times, 10 << 20).unwrap();
+                let body = compress_repeated(codec, &chunk, times, 10 << 20).unwrap();
                 let decompressed = decompress_bounded(codec, &body.into(), 10 << 20).unwrap();
                 assert_eq!(decompressed, chunk.repeat(times), "{codec:?} {times}");
             }
@@ -172,7 +172,7 @@ mod tests {
             (0..100_000u32).flat_map(|i| i.wrapping_mul(0x9e37_79b9).to_le_bytes()).collect();
         for codec in Compression::ALL {
             for times in [1, 20] {
-                let result = packed(codec, &chunk, times, 100_000);
+                let result = compress_repeated(codec, &chunk, times, 100_000);
                 assert!(matches!(result, Err(CompressionError::TooLarge(100_000))), "{codec:?} {times}");
             }
         }

@@ -1,6 +1,6 @@
 //! A disk that limits how many log files are open at once.
 
-use super::{Disk, DiskFile, DiskTree, OpenFiles, OpenMode, Space};
+use super::{Disk, DiskFile, DiskSpace, DiskTree, OpenFiles, OpenMode};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ impl<D: Disk + ?Sized> Disk for BoundedDisk<D> {
         self.inner.tree(dir)
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
         self.inner.space(dir)
     }
 

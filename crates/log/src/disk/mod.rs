@@ -38,7 +38,7 @@ pub enum OpenMode {
 
 /// The size of a file system, and its free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     /// The device ID, which identifies the file system.
     pub device: u64,
     /// Total size in bytes.
@@ -47,7 +47,7 @@ pub struct Space {
     pub available: u64,
 }
 
-impl Space {
+impl DiskSpace {
     /// Whether over 75% is in use. A retention hold then stops protecting expired records.
     pub fn is_mostly_full(self) -> bool {
         self.available < self.total / 4
@@ -119,7 +119,7 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     ///
     /// # Errors
     /// Any I/O error.
-    fn space(&self, dir: &Path) -> io::Result<Space>;
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace>;
 
     /// Modification time in ms since the epoch.
     ///

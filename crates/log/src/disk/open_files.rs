@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 /// The maximum number of files examined per eviction. Keeps opening a file fast when most files are in use.
-const LOOKS: usize = 32;
+const MAX_EVICTION_SCAN: usize = 32;
 
 /// The open files of all logs of a process, in the order in which they were opened.
 #[derive(Debug)]
@@ -37,16 +37,16 @@ impl OpenFiles {
 
     fn add(&self, slot: &Arc<FileSlot>) {
         self.open.lock().push_back(Arc::downgrade(slot));
-        if !self.close_one_of_many() {
+        if !self.evict_idle() {
             self.sync_and_close_one();
         }
     }
 
     /// Closes idle files, oldest first, and returns whether the count is within the limit. A file that was
     /// used since the previous scan gets a second chance.
-    fn close_one_of_many(&self) -> bool {
+    fn evict_idle(&self) -> bool {
         let mut open = self.open.lock();
-        let mut scans_left = LOOKS.min(open.len());
+        let mut scans_left = MAX_EVICTION_SCAN.min(open.len());
         while open.len() > self.limit {
             let Some(weak) = open.pop_front() else { break };
             let Some(slot) = weak.upgrade() else { continue };
@@ -65,7 +65,7 @@ impl OpenFiles {
 
     /// The slow path, for when no examined file could be closed without a sync.
     fn sync_and_close_one(&self) {
-        for _ in 0..LOOKS {
+        for _ in 0..MAX_EVICTION_SCAN {
             let Some(weak) = self.open.lock().pop_front() else { return };
             let Some(slot) = weak.upgrade() else { return };
             if slot.sync_and_close() {
@@ -96,13 +96,13 @@ enum FileState {
 
 impl FileSlot {
     /// Creates a slot for a newly created file.
-    pub(crate) fn made(disk: &dyn Disk, file: Arc<dyn DiskFile>) -> Arc<Self> {
+    pub(crate) fn for_new_file(disk: &dyn Disk, file: Arc<dyn DiskFile>) -> Arc<Self> {
         let slot = Arc::new(Self {
             state: RwLock::new(FileState::Open(file)),
             used: AtomicBool::new(true),
             unsynced: AtomicBool::new(true),
         });
-        slot.count(disk);
+        slot.register(disk);
         slot
     }
 
@@ -123,7 +123,7 @@ impl FileSlot {
         *state = FileState::Open(Arc::clone(&file));
         drop(state);
 
-        self.count(disk);
+        self.register(disk);
         Ok(file)
     }
 
@@ -136,7 +136,7 @@ impl FileSlot {
         }
     }
 
-    fn count(self: &Arc<Self>, disk: &dyn Disk) {
+    fn register(self: &Arc<Self>, disk: &dyn Disk) {
         if let Some(open) = disk.open_files() {
             open.add(self);
         }
@@ -215,7 +215,7 @@ mod tests {
 
         fn slot(&self, number: usize) -> Arc<FileSlot> {
             let file = self.disk.open(&self.path(number), OpenMode::Truncate).unwrap();
-            FileSlot::made(&self.disk, file)
+            FileSlot::for_new_file(&self.disk, file)
         }
 
         fn write(&self, number: usize, slot: &Arc<FileSlot>) {
@@ -224,7 +224,7 @@ mod tests {
             slot.set_unsynced();
         }
 
-        fn open(&self) -> usize {
+        fn open_count(&self) -> usize {
             self.disk.open_files().unwrap().count()
         }
     }
@@ -243,7 +243,7 @@ mod tests {
                 slot
             })
             .collect();
-        assert!(fixture.open() <= 5, "{} are open", fixture.open());
+        assert!(fixture.open_count() <= 5, "{} are open", fixture.open_count());
 
         for (number, slot) in slots.iter().enumerate() {
             fixture.write(number, slot);
@@ -253,7 +253,7 @@ mod tests {
 
         drop(slots);
         let last = fixture.slot(99);
-        assert_eq!((fixture.open(), is_open(&last)), (4, true), "dropped slots are evicted");
+        assert_eq!((fixture.open_count(), is_open(&last)), (4, true), "dropped slots are evicted");
     }
 
     #[test]

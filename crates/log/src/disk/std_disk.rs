@@ -1,6 +1,6 @@
 //! The real file system.
 
-use super::{Disk, DiskFile, DiskTree, OpenMode, Space};
+use super::{Disk, DiskFile, DiskSpace, DiskTree, OpenMode};
 use rustix::fs::FallocateFlags;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, IoSlice};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// File systems for which syncfs(2) does nothing and reports success: FUSE, CIFS, SMB2 and 9p.
-const UNSYNCED: [rustix::fs::FsWord; 4] = [0x6573_5546, 0xFF53_4D42, 0xFE53_4D42, 0x0102_1997];
+const NOOP_SYNCFS_TYPES: [rustix::fs::FsWord; 4] = [0x6573_5546, 0xFF53_4D42, 0xFE53_4D42, 0x0102_1997];
 
 /// [`Disk`] over the operating system's files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,11 +50,11 @@ impl Disk for StdDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        absent_is_fine(fs::remove_file(path))
+        ignore_not_found(fs::remove_file(path))
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
-        absent_is_fine(fs::remove_dir_all(dir))
+        ignore_not_found(fs::remove_dir_all(dir))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
@@ -62,17 +62,17 @@ impl Disk for StdDisk {
     }
 
     fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
-        if !syncfs_tells_errors() || UNSYNCED.contains(&rustix::fs::statfs(dir)?.f_type) {
+        if !syncfs_reports_errors() || NOOP_SYNCFS_TYPES.contains(&rustix::fs::statfs(dir)?.f_type) {
             return Err(ErrorKind::Unsupported.into());
         }
         Ok(Arc::new(StdTree { dir: File::open(dir)? }))
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
         let stat = rustix::fs::statvfs(dir)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         let device = fs::metadata(dir)?.dev();
-        Ok(Space { device, total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) })
+        Ok(DiskSpace { device, total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) })
     }
 
     fn modified_ms(&self, path: &Path) -> io::Result<i64> {
@@ -88,7 +88,7 @@ impl Disk for StdDisk {
 }
 
 /// Since Linux 5.8 syncfs(2) fails when a file could not be written back.
-fn syncfs_tells_errors() -> bool {
+fn syncfs_reports_errors() -> bool {
     let name = rustix::system::uname();
     let release = name.release().to_string_lossy();
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse().unwrap_or(0));
@@ -96,7 +96,7 @@ fn syncfs_tells_errors() -> bool {
     version >= (5, 8)
 }
 
-fn absent_is_fine(result: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
         other => other,

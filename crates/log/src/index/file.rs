@@ -221,7 +221,7 @@ impl<E: Entry> IndexFile<E> {
     /// Writes the buffered entries without syncing. Frees the buffer, which a rolled segment would otherwise
     /// keep for its lifetime.
     pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
-        if self.is_waiting() {
+        if self.has_buffered_entries() {
             self.spill()?;
         }
         self.state.lock().tail = Vec::new();
@@ -229,7 +229,7 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Whether some entries are only in memory.
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn has_buffered_entries(&self) -> bool {
         !self.state.lock().tail.is_empty()
     }
 

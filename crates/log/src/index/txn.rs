@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 const VERSION: i16 = 0;
 pub(crate) const ENTRY_LEN: usize = 34;
 /// The number of entries that a scan reads at a time.
-const PIECE: usize = 120;
+const CHUNK_ENTRIES: usize = 120;
 
 /// The aborted transactions of one segment.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct TxnIndex {
     /// The file, from a write until the next sync. It counts toward the limit on open files.
     dirty: Option<Arc<FileSlot>>,
     /// Entries that are not yet written to the file.
-    waiting: Vec<AbortedTxn>,
+    buffered: Vec<AbortedTxn>,
     /// Loaded lazily. The inner `None` means that there are no entries. Snapshots share it until the file
     /// changes.
     extent: Arc<OnceLock<Option<Extent>>>,
@@ -39,7 +39,7 @@ struct Extent {
 
 impl TxnIndex {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
-        Self { path: path.into(), disk, dirty: None, waiting: Vec::new(), extent: Arc::default() }
+        Self { path: path.into(), disk, dirty: None, buffered: Vec::new(), extent: Arc::default() }
     }
 
     /// A snapshot of the current entries that can be read without the log's lock.
@@ -48,7 +48,7 @@ impl TxnIndex {
             path: Arc::clone(&self.path),
             disk: Arc::clone(&self.disk),
             dirty: None,
-            waiting: self.waiting.clone(),
+            buffered: self.buffered.clone(),
             extent: Arc::clone(&self.extent),
         }
     }
@@ -70,34 +70,34 @@ impl TxnIndex {
 
     /// Appends a transaction. A full disk is not an error, because the marker is already in the log.
     pub(crate) fn push(&mut self, txn: &AbortedTxn) -> Result<(), LogError> {
-        self.waiting.push(*txn);
-        self.write_out_if_room()
+        self.buffered.push(*txn);
+        self.write_out_unless_disk_full()
     }
 
     /// Writes the buffered entries without syncing.
     pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
-        let Some(last_marker) = self.waiting.last().map(|txn| txn.last_offset) else { return Ok(()) };
+        let Some(last_marker) = self.buffered.last().map(|txn| txn.last_offset) else { return Ok(()) };
         // Cache the extent now, so that snapshots do not load it during the write. Readers report a corrupt
         // file.
         drop(self.extent());
 
         let file = self.writable()?;
         let at = file.len().map_err(|e| LogError::io("stat", self.path(), e))?;
-        let raw: Vec<u8> = self.waiting.iter().flat_map(encode).collect();
+        let raw: Vec<u8> = self.buffered.iter().flat_map(encode).collect();
         disk::append(&*file, &self.path, &[IoSlice::new(&raw)], at)?;
 
-        let count = entries_in(at) + std::mem::take(&mut self.waiting).len();
+        let count = entries_in(at) + std::mem::take(&mut self.buffered).len();
         self.extent = Arc::new(Some(Extent { count, last_marker }).into());
         Ok(())
     }
 
-    fn write_out_if_room(&mut self) -> Result<(), LogError> {
+    fn write_out_unless_disk_full(&mut self) -> Result<(), LogError> {
         self.write_out().or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
     }
 
     /// Whether some entries are in memory only.
-    pub(crate) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    pub(crate) fn has_buffered_entries(&self) -> bool {
+        !self.buffered.is_empty()
     }
 
     /// Whether the file changed since its last sync. If so, it may be new and need a directory sync too.
@@ -108,7 +108,7 @@ impl TxnIndex {
     /// Reads all entries, including buffered ones.
     pub(crate) fn read(&self) -> Result<Vec<AbortedTxn>, LogError> {
         let mut all = self.read_file()?;
-        all.extend(&self.waiting);
+        all.extend(&self.buffered);
         Ok(all)
     }
 
@@ -131,7 +131,7 @@ impl TxnIndex {
         if self.walk_file(from, &mut each)?.is_break() {
             return Ok(ControlFlow::Break(()));
         }
-        Ok(self.waiting.iter().copied().filter(|txn| txn.last_offset >= from).try_for_each(each))
+        Ok(self.buffered.iter().copied().filter(|txn| txn.last_offset >= from).try_for_each(each))
     }
 
     fn walk_file(
@@ -146,14 +146,14 @@ impl TxnIndex {
         let file = self.readable()?;
         let mut low = 0;
         let mut high = count;
-        while high - low > PIECE {
+        while high - low > CHUNK_ENTRIES {
             let middle = low.midpoint(high);
             let is_below = self.entries(&*file, middle, 1)?.first().is_some_and(|txn| txn.last_offset < from);
             (low, high) = if is_below { (middle + 1, high) } else { (low, middle) };
         }
 
-        for first in (low..count).step_by(PIECE) {
-            let chunk = self.entries(&*file, first, PIECE.min(count - first))?;
+        for first in (low..count).step_by(CHUNK_ENTRIES) {
+            let chunk = self.entries(&*file, first, CHUNK_ENTRIES.min(count - first))?;
             if chunk.into_iter().filter(|txn| txn.last_offset >= from).try_for_each(&mut each).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
@@ -189,7 +189,7 @@ impl TxnIndex {
         }
 
         let file = self.open(OpenMode::Create)?;
-        self.dirty = Some(FileSlot::made(&*self.disk, file.clone()));
+        self.dirty = Some(FileSlot::for_new_file(&*self.disk, file.clone()));
         Ok(file)
     }
 
@@ -214,7 +214,7 @@ impl TxnIndex {
 
     /// Keeps the transactions whose marker is below `offset`.
     pub(crate) fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
-        self.waiting.retain(|txn| txn.last_offset < offset);
+        self.buffered.retain(|txn| txn.last_offset < offset);
         let keep = self.read_file()?.iter().take_while(|txn| txn.last_offset < offset).count();
         self.set_entries(keep)
     }
@@ -226,13 +226,13 @@ impl TxnIndex {
 
     /// Truncates the index to the entries in its first `size` bytes, without validating the rest.
     pub(crate) fn keep_bytes(&mut self, size: u64) -> Result<(), LogError> {
-        self.waiting.clear();
+        self.buffered.clear();
         self.set_entries(entries_in(size))
     }
 
     /// Returns the file if the caller must sync it.
     pub(crate) fn dirty_file(&mut self) -> Result<Option<Arc<dyn DiskFile>>, LogError> {
-        self.write_out_if_room()?;
+        self.write_out_unless_disk_full()?;
         self.dirty.take().map(|slot| slot.get(&*self.disk, &self.path)).transpose()
     }
 

@@ -1,12 +1,12 @@
 //! Appends batches. The leader validates them and assigns offsets. A follower writes them unchanged.
 
-use super::{Appended, Log, no_segment};
+use super::{Log, LogAppendInfo, no_segment};
 use crate::config::LogConfig;
 use crate::error::{AppendError, LogError};
-use crate::producer::{BatchMeta, Checked, Marker, Standing};
+use crate::producer::{BatchCheck, BatchMeta, Marker, TxnVerification};
 use crate::segment::BatchInfo;
-use crate::types::{LeaderEpoch, Offset, Origin, TimestampMs};
-use crate::validate::{self, Terms, Valid};
+use crate::types::{AppendOrigin, LeaderEpoch, Offset, TimestampMs};
+use crate::validate::{self, PreparedBatch, ValidationContext};
 use bytes::Bytes;
 use ottla_wire::batch::{Batch, BatchError, BatchHeader, HEADER_LEN, TimestampType, batches};
 use std::io::IoSlice;
@@ -14,8 +14,8 @@ use std::io::IoSlice;
 /// A leader's batch that has passed all checks that need no lock on the log. It has no offsets yet.
 #[derive(Debug)]
 pub struct ValidatedBatch {
-    valid: Valid,
-    origin: Origin,
+    valid: PreparedBatch,
+    origin: AppendOrigin,
 }
 
 impl ValidatedBatch {
@@ -27,10 +27,10 @@ impl ValidatedBatch {
         records: &Bytes,
         config: &LogConfig,
         leader_epoch: LeaderEpoch,
-        origin: Origin,
+        origin: AppendOrigin,
         now: TimestampMs,
     ) -> Result<Self, AppendError> {
-        let context = Terms { config, base_offset: Offset::ZERO, leader_epoch, origin, now };
+        let context = ValidationContext { config, base_offset: Offset::ZERO, leader_epoch, origin, now };
         Ok(Self { valid: validate::validate(records, &context)?, origin })
     }
 }
@@ -49,12 +49,12 @@ impl Log {
         &mut self,
         records: Bytes,
         epoch: LeaderEpoch,
-        origin: Origin,
+        origin: AppendOrigin,
         now: TimestampMs,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<LogAppendInfo, AppendError> {
         self.check_usable()?;
         let batch = ValidatedBatch::new(&records, &self.config, epoch, origin, now)?;
-        self.append_validated(batch, epoch, Standing::Trusted, now)
+        self.append_validated(batch, epoch, TxnVerification::Trusted, now)
     }
 
     /// Whether appending the batch rolls the log or searches it for a duplicate. Both can block on disk I/O.
@@ -92,9 +92,9 @@ impl Log {
         &mut self,
         ValidatedBatch { mut valid, origin }: ValidatedBatch,
         epoch: LeaderEpoch,
-        verification: Standing,
+        verification: TxnVerification,
         now: TimestampMs,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<LogAppendInfo, AppendError> {
         self.check_usable()?;
 
         // The checksum covers neither field.
@@ -103,19 +103,19 @@ impl Log {
 
         self.check_segment_size(valid.header.size_in_bytes())?;
         let marker = marker_of(&valid.header, || valid.body.clone());
-        if let Checked::Duplicate(original) =
+        if let BatchCheck::Duplicate(original) =
             self.check_producer(&valid.header, marker, origin, verification)?
         {
-            return Ok(self.repeated(&valid.header, original));
+            return Ok(self.duplicate_append_info(&valid.header, original));
         }
 
-        let info = info(&valid.header);
-        self.prepare_for(&info, info.last_offset, info.max_timestamp, valid.header.size_in_bytes(), now)?;
+        let info = batch_info_of(&valid.header);
+        self.maybe_roll(&info, info.last_offset, info.max_timestamp, valid.header.size_in_bytes(), now)?;
         self.write(&valid, &info)?;
 
-        self.note_epoch(&valid.header);
-        self.take_in(&valid.header, marker)?;
-        Ok(self.appended(&valid.header))
+        self.assign_epoch(&valid.header);
+        self.update_producer_state(&valid.header, marker)?;
+        Ok(self.append_info(&valid.header))
     }
 
     /// Writes fetched batches unchanged, and ignores a trailing partial batch. Returns `None` if there is no
@@ -128,24 +128,24 @@ impl Log {
         &mut self,
         records: Bytes,
         now: TimestampMs,
-    ) -> Result<Option<Appended>, AppendError> {
+    ) -> Result<Option<LogAppendInfo>, AppendError> {
         self.check_usable()?;
         let complete = self.check_replicated(&records)?;
 
-        let mut appended: Option<Appended> = None;
+        let mut appended: Option<LogAppendInfo> = None;
         let mut rest = &complete[..];
         while let Some(first) = rest.first() {
-            let count = self.prepare_for_some(first, rest, now)?;
+            let count = self.prepare_follower_append(first, rest, now)?;
             let (chunk, remaining) = rest.split_at_checked(count).unwrap_or((rest, &[]));
             self.write_replicated(chunk)?;
             rest = remaining;
         }
 
         for batch in &complete {
-            let current = self.appended(&batch.header);
+            let current = self.append_info(&batch.header);
             appended = Some(match appended {
                 None => current,
-                Some(so_far) => Appended {
+                Some(so_far) => LogAppendInfo {
                     last_offset: current.last_offset,
                     max_timestamp: so_far.max_timestamp.max(current.max_timestamp),
                     size: so_far.size + current.size,
@@ -165,11 +165,11 @@ impl Log {
 
     /// Adds the batch's epoch to the cache, in memory only. The checkpoint is written when the segment rolls.
     /// Until then, recovery reads the epoch from the batch.
-    fn note_epoch(&mut self, header: &BatchHeader) {
-        self.epochs.note(LeaderEpoch(header.partition_leader_epoch), Offset(header.base_offset));
+    fn assign_epoch(&mut self, header: &BatchHeader) {
+        self.epochs.assign(LeaderEpoch(header.partition_leader_epoch), Offset(header.base_offset));
     }
 
-    fn write(&mut self, valid: &Valid, info: &BatchInfo) -> Result<(), LogError> {
+    fn write(&mut self, valid: &PreparedBatch, info: &BatchInfo) -> Result<(), LogError> {
         let head: [u8; HEADER_LEN] = valid.header.to_bytes();
         self.write_parts(&[IoSlice::new(&head), IoSlice::new(&valid.body)], std::slice::from_ref(info))
     }
@@ -192,11 +192,15 @@ impl Log {
     }
 
     /// Updates the producers' state and the index of aborted transactions after a batch was written.
-    fn take_in(&mut self, header: &BatchHeader, marker: Option<Marker>) -> Result<(), LogError> {
+    fn update_producer_state(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<Marker>,
+    ) -> Result<(), LogError> {
         let completed = self.producers.apply(header, marker);
         let Some(txn) = completed.filter(|txn| txn.aborted) else { return Ok(()) };
 
-        let entry = self.producers.aborted(&txn);
+        let entry = self.producers.aborted_index_entry(&txn);
         let indexed = self.active_mut()?.txn_index_mut().push(&entry);
         // The marker is already in the log. Without its index entry, aborted records would appear committed.
         if let Err(error) = &indexed {
@@ -205,9 +209,9 @@ impl Log {
         indexed
     }
 
-    fn appended(&self, header: &BatchHeader) -> Appended {
+    fn append_info(&self, header: &BatchHeader) -> LogAppendInfo {
         let append_time = header.timestamp_type() == TimestampType::LogAppendTime;
-        Appended {
+        LogAppendInfo {
             base_offset: Offset(header.base_offset),
             last_offset: Offset(header.last_offset()),
             max_timestamp: TimestampMs(header.max_timestamp),
@@ -221,9 +225,9 @@ impl Log {
     }
 
     /// The result for a duplicate batch.
-    fn repeated(&self, header: &BatchHeader, original: BatchMeta) -> Appended {
+    fn duplicate_append_info(&self, header: &BatchHeader, original: BatchMeta) -> LogAppendInfo {
         let base_offset = Offset(original.first_offset());
-        Appended {
+        LogAppendInfo {
             base_offset,
             last_offset: Offset(original.last_offset),
             max_timestamp: TimestampMs(original.timestamp),
@@ -265,7 +269,7 @@ impl Log {
     }
 
     /// Rolls if necessary. Returns how many of the batches can be written to the active segment at once.
-    fn prepare_for_some(
+    fn prepare_follower_append(
         &mut self,
         first: &Batch,
         rest: &[Batch],
@@ -278,39 +282,33 @@ impl Log {
         let fit_one_segment =
             size <= limit && last.header.last_offset() - first.header.base_offset <= i64::from(i32::MAX);
 
-        let info = info(&first.header);
+        let info = batch_info_of(&first.header);
         if fit_one_segment {
-            self.prepare_for(
-                &info,
-                Offset(last.header.last_offset()),
-                TimestampMs(max_timestamp),
-                size,
-                now,
-            )?;
+            self.maybe_roll(&info, Offset(last.header.last_offset()), TimestampMs(max_timestamp), size, now)?;
             return Ok(rest.len());
         }
 
-        self.prepare_for(&info, info.last_offset, info.max_timestamp, info.size, now)?;
+        self.maybe_roll(&info, info.last_offset, info.max_timestamp, info.size, now)?;
         Ok(1)
     }
 
     fn write_replicated(&mut self, replicated: &[Batch]) -> Result<(), LogError> {
         // A vectored write accepts at most 1024 buffers (`IOV_MAX`). A fetch rarely has more batches.
         for replicated in replicated.chunks(1024) {
-            let infos: Vec<_> = replicated.iter().map(|batch| info(&batch.header)).collect();
+            let infos: Vec<_> = replicated.iter().map(|batch| batch_info_of(&batch.header)).collect();
             let parts: Vec<_> = replicated.iter().map(|batch| IoSlice::new(&batch.bytes)).collect();
             self.write_parts(&parts, &infos)?;
 
             for batch in replicated {
-                self.note_epoch(&batch.header);
-                self.take_in(&batch.header, marker_of(&batch.header, || batch.body()))?;
+                self.assign_epoch(&batch.header);
+                self.update_producer_state(&batch.header, marker_of(&batch.header, || batch.body()))?;
             }
         }
         Ok(())
     }
 }
 
-fn info(header: &BatchHeader) -> BatchInfo {
+fn batch_info_of(header: &BatchHeader) -> BatchInfo {
     BatchInfo {
         base_offset: Offset(header.base_offset),
         last_offset: Offset(header.last_offset()),

@@ -154,7 +154,7 @@ impl SegmentExport {
 
             let completed = producers.apply(&at.header, marker_of(&at.header, || batch.body()));
             if let Some(txn) = completed.filter(|txn| txn.aborted) {
-                self.aborted.entry(txn.last_offset).or_insert(producers.aborted(&txn));
+                self.aborted.entry(txn.last_offset).or_insert(producers.aborted_index_entry(&txn));
             }
             producers.forget_replicated(Offset::MAX);
 

@@ -13,18 +13,18 @@ use crate::types::{Offset, TimestampMs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The files to sync to make the log durable up to an offset. [`Flush::run`] needs no lock on the log.
+/// The files to sync to make the log durable up to an offset. [`PendingFlush::run`] needs no lock on the log.
 #[derive(Debug)]
 #[must_use = "run it and hand the result to `Log::complete_flush`"]
-pub struct Flush {
+pub struct PendingFlush {
     files: Vec<DirtyFile>,
     snapshots: Vec<PathBuf>,
-    names: Option<Names>,
-    unnamed: Option<Offset>,
+    dir_entries: Option<UnsyncedDirEntries>,
+    segment_needing_dir_sync: Option<Offset>,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     up_to: Offset,
-    unindexed: Option<Offset>,
+    first_unindexed_segment: Option<Offset>,
     truncations: u64,
     resume_point: Option<Box<PendingResumePoint>>,
 }
@@ -32,18 +32,18 @@ pub struct Flush {
 /// The directory entries that must be durable for the log to survive a power loss: the partition directory,
 /// its initial files, and `partition.metadata`.
 #[derive(Debug)]
-pub struct Names {
+pub struct UnsyncedDirEntries {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
 }
 
-impl Names {
+impl UnsyncedDirEntries {
     /// Syncs the entries. Needs no lock on the log.
     ///
     /// # Errors
     /// When fsync fails.
     pub fn sync(&self) -> Result<(), LogError> {
-        sync_if_there(&*self.disk, &self.dir.join(PartitionMetadata::FILE))?;
+        sync_if_exists(&*self.disk, &self.dir.join(PartitionMetadata::FILE))?;
         sync_dir(&*self.disk, &self.dir)?;
         match self.dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             Some(parent) => sync_dir(&*self.disk, parent),
@@ -52,7 +52,7 @@ impl Names {
     }
 }
 
-impl Flush {
+impl PendingFlush {
     /// Syncs the files.
     ///
     /// # Errors
@@ -62,14 +62,14 @@ impl Flush {
             file.sync().map_err(|e| LogError::sync(path, e))?;
         }
         // A snapshot may have been deleted with its segment meanwhile.
-        self.snapshots.iter().try_for_each(|path| sync_if_there(&*self.disk, path))?;
+        self.snapshots.iter().try_for_each(|path| sync_if_exists(&*self.disk, path))?;
         if let Some(pending) = &self.resume_point {
             pending.stage(&*self.disk, &self.dir)?;
         }
 
-        match &self.names {
+        match &self.dir_entries {
             Some(entries) => entries.sync(),
-            None if self.has_new_names() => sync_dir(&*self.disk, &self.dir),
+            None if self.needs_dir_sync() => sync_dir(&*self.disk, &self.dir),
             None => Ok(()),
         }
     }
@@ -78,8 +78,10 @@ impl Flush {
         Self { resume_point: Some(Box::new(pending)), ..self }
     }
 
-    fn has_new_names(&self) -> bool {
-        !self.snapshots.is_empty() || self.unnamed.is_some() || self.files.iter().any(is_made_late)
+    fn needs_dir_sync(&self) -> bool {
+        !self.snapshots.is_empty()
+            || self.segment_needing_dir_sync.is_some()
+            || self.files.iter().any(is_txn_index)
     }
 
     /// Offset up to which the log is durable once this has run.
@@ -91,11 +93,11 @@ impl Flush {
 
 /// A transaction index is created on the first abort, after the segment's other files, so it may need its own
 /// directory sync.
-fn is_made_late((path, _): &DirtyFile) -> bool {
+fn is_txn_index((path, _): &DirtyFile) -> bool {
     path.extension().is_some_and(|extension| extension == names::TXN_INDEX)
 }
 
-pub(super) fn sync_if_there(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
+pub(super) fn sync_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
     let Ok(file) = disk.open(path, OpenMode::Read) else { return Ok(()) };
     file.sync().map_err(|e| LogError::sync(path, e))
 }
@@ -108,13 +110,14 @@ impl Log {
     /// The directory entries that the log needs to survive a power loss, or `None` if they are durable. The
     /// first flush syncs them if the caller does not.
     #[must_use]
-    pub fn unsynced_names(&self) -> Option<Names> {
-        (!self.names_synced).then(|| Names { disk: Arc::clone(&self.disk), dir: self.dir.clone() })
+    pub fn unsynced_dir_entries(&self) -> Option<UnsyncedDirEntries> {
+        (!self.dir_entries_synced)
+            .then(|| UnsyncedDirEntries { disk: Arc::clone(&self.disk), dir: self.dir.clone() })
     }
 
     /// Records that the caller has synced the log's directory entries.
-    pub fn names_are_synced(&mut self) {
-        self.names_synced = true;
+    pub fn mark_dir_entries_synced(&mut self) {
+        self.dir_entries_synced = true;
     }
 
     /// Whether `flush.messages`, `flush.ms` or `ottla.log.flush.bytes` is reached, or a rolled segment is not
@@ -145,41 +148,41 @@ impl Log {
     ///
     /// # Errors
     /// When buffered index entries cannot be written.
-    pub fn prepare_flush(&mut self) -> Result<Flush, LogError> {
+    pub fn prepare_flush(&mut self) -> Result<PendingFlush, LogError> {
         self.check_usable()?;
-        let flush = self.gather();
+        let flush = self.collect_dirty_files();
         self.poison_on_error(flush)
     }
 
     /// Skips the active segment's indexes. They are synced when the segment rolls, and until then recovery
     /// rebuilds them from the resume point.
-    fn gather(&mut self) -> Result<Flush, LogError> {
+    fn collect_dirty_files(&mut self) -> Result<PendingFlush, LogError> {
         let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
         let active = self.active()?.base();
         self.unflushed_bytes = 0;
 
         let mut files = Vec::new();
-        let mut unindexed = None;
+        let mut first_unindexed_segment = None;
         for (base, segment) in self.segments.for_flush(first) {
             if *base == active {
                 files.extend(segment.take_dirty_log()?);
             } else {
                 files.append(&mut segment.take_dirty()?);
                 if segment.has_unwritten_indexes() {
-                    unindexed.get_or_insert(*base);
+                    first_unindexed_segment.get_or_insert(*base);
                 }
             }
         }
 
-        Ok(Flush {
+        Ok(PendingFlush {
             files,
             snapshots: self.snapshots.take_unsynced(),
-            names: self.unsynced_names(),
-            unnamed: self.unnamed,
+            dir_entries: self.unsynced_dir_entries(),
+            segment_needing_dir_sync: self.segment_needing_dir_sync,
             disk: self.disk.clone(),
             dir: self.dir.clone(),
             up_to: self.end,
-            unindexed,
+            first_unindexed_segment,
             truncations: self.truncations,
             resume_point: None,
         })
@@ -191,7 +194,7 @@ impl Log {
     /// Returns the flush's error.
     pub fn complete_flush(
         &mut self,
-        flush: &Flush,
+        flush: &PendingFlush,
         result: Result<(), LogError>,
         now: TimestampMs,
     ) -> Result<(), LogError> {
@@ -201,13 +204,13 @@ impl Log {
             return result;
         }
 
-        self.names_synced |= flush.names.is_some();
+        self.dir_entries_synced |= flush.dir_entries.is_some();
         if flush.truncations == self.truncations {
-            if self.unnamed == flush.unnamed {
-                self.unnamed = None;
+            if self.segment_needing_dir_sync == flush.segment_needing_dir_sync {
+                self.segment_needing_dir_sync = None;
             }
             self.sync_finished_below(flush.up_to)?;
-            self.unindexed = flush.unindexed;
+            self.first_unindexed_segment = flush.first_unindexed_segment;
             self.recovery_point = self.recovery_point.max(flush.up_to);
             self.last_flush = now;
             if let Some(pending) = &flush.resume_point {
@@ -280,7 +283,7 @@ impl Log {
         self.check_usable()?;
 
         self.producers.set_end(self.end);
-        self.snapshots.take(&self.producers)?;
+        self.snapshots.write_snapshot(&self.producers)?;
         self.epochs.truncate_from_end(self.end);
 
         for segment in self.segments.values_mut().rev().skip(1) {

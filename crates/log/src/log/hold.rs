@@ -4,7 +4,7 @@
 //! hold shrinks to the time in which nothing was written. The log is then as large as before the restore.
 
 use super::Log;
-use crate::disk::Space;
+use crate::disk::DiskSpace;
 use crate::error::LogError;
 use crate::types::{Offset, TimestampMs};
 
@@ -50,7 +50,7 @@ impl Log {
     }
 
     fn is_disk_low(&self) -> bool {
-        self.disk.space(&self.dir).is_ok_and(Space::is_mostly_full)
+        self.disk.space(&self.dir).is_ok_and(DiskSpace::is_mostly_full)
     }
 
     /// The time in ms from the last restored segment to the first new records.

@@ -1,7 +1,7 @@
 //! Noticing lost segments. They are only reported: compaction leaves gaps too, and a log does not always know
 //! that it was once compacted.
 
-use super::{Log, Opening};
+use super::{Log, LogOpenOptions};
 use crate::names;
 use crate::types::Offset;
 use crate::verify::{LOST_SEGMENT, has_index_entries};
@@ -14,7 +14,7 @@ impl Log {
     }
 
     /// Finds index entries without records. Must run before index files without a log file are removed.
-    pub(super) fn find_lost_segments(&self, files: &[String], opening: &Opening) -> Vec<String> {
+    pub(super) fn find_lost_segments(&self, files: &[String], opening: &LogOpenOptions) -> Vec<String> {
         // After a crash, files above the recovery point may never have reached the disk.
         let mut bases: Vec<_> = files
             .iter()

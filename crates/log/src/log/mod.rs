@@ -33,32 +33,32 @@ mod tests;
 
 pub use append::ValidatedBatch;
 pub use export::{SegmentExport, SegmentIndexes};
-pub use flush::{Flush, Names};
+pub use flush::{PendingFlush, UnsyncedDirEntries};
 pub use restore::{InterruptedRestore, RestoredPrefix, SealedPrefix};
 pub use retain::Purge;
 pub use staging::StagedSegments;
 pub(crate) use swap::swap;
 pub use tiering::{LocalSegment, RemotePrefix};
-pub use view::{FileAccess, LogView, Lookup, ReadLimits};
+pub use view::{FileAccess, LogView, PositionLookup, ReadLimits};
 
 use crate::config::LogConfig;
 use crate::disk::Disk;
-use crate::epochs::Epochs;
+use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
-use crate::producer::{ProducerEntry, ProducerStates, Snapshots};
+use crate::producer::{ProducerEntry, ProducerSnapshots, ProducerStates};
 use crate::segment::Segment;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::Records;
-use position_cache::Places;
+use position_cache::PositionCache;
 use segments::Segments;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tail::Tail;
+use tail::TailCache;
 
 /// Checkpointed state and options for opening a log.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Opening {
+pub struct LogOpenOptions {
     /// The directory was shut down cleanly (`.kafka_cleanshutdown`): only cheap checks are made.
     pub clean: bool,
     /// From the recovery point checkpoint: everything below is on disk. 0 if unknown.
@@ -73,14 +73,14 @@ pub struct Opening {
     pub keep_gaps: bool,
     /// Whether the caller syncs the partition directory and its parent before the first flush. Otherwise that
     /// flush does.
-    pub names_synced: bool,
+    pub dir_entries_synced: bool,
     /// The start and the end of the offsets that come from a backup. A new log continues after them.
     pub restored: Option<(Offset, Offset)>,
 }
 
 /// The result of a successful or duplicate append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct LogAppendInfo {
     /// Offset of the first record.
     pub base_offset: Offset,
     /// Offset of the last record.
@@ -103,7 +103,7 @@ pub struct Appended {
 
 /// The result of a read: complete batches, starting with the one that contains the requested offset.
 #[derive(Clone, Debug)]
-pub struct Slice {
+pub struct LogSlice {
     /// The batches; empty if there are none yet.
     pub records: Records,
     /// Base offset of the first batch, or the requested offset if there is none.
@@ -142,7 +142,7 @@ pub struct Log {
     start: Offset,
     /// Equals `start`, unless the offsets in between are only in tiered storage or in a backup.
     local_start: Offset,
-    /// The end of [`Opening::restored`], or 0.
+    /// The end of [`LogOpenOptions::restored`], or 0.
     restored_end: Offset,
     /// Whether a new segment starts at the log end offset even if its first batch has a higher offset.
     rolls_without_gaps: bool,
@@ -155,29 +155,29 @@ pub struct Log {
     /// The end offset of the last compaction, if any. Below it, each key has only its latest record.
     cleaned_up_to: Option<Offset>,
     /// The first rolled segment whose indexes could not be written because the disk was full.
-    unindexed: Option<Offset>,
+    first_unindexed_segment: Option<Offset>,
     last_flush: TimestampMs,
     /// Bytes appended since the last flush was prepared. The initial value is jittered, so that logs with
     /// equal load do not all flush at once.
     unflushed_bytes: u64,
     /// Whether the directory entries of the partition directory, its initial files and `partition.metadata`
     /// are durable. The first flush syncs them at the latest.
-    names_synced: bool,
+    dir_entries_synced: bool,
     /// Base offset of the active segment, if its directory entries may not be durable yet.
-    unnamed: Option<Offset>,
+    segment_needing_dir_sync: Option<Offset>,
     /// Counts truncations, so that a concurrent flush does not mark truncated offsets as durable.
     truncations: u64,
     /// See [`Log::cleanings`].
     cleanings: u64,
-    epochs: Epochs,
+    epochs: LeaderEpochCache,
     producers: ProducerStates,
-    snapshots: Snapshots,
+    snapshots: ProducerSnapshots,
     resume: resume::ResumeState,
     /// Replaced instead of cleared, because views share it.
-    tail: Arc<Tail>,
+    tail: Arc<TailCache>,
     /// Replaced instead of cleared when batches move, because a running lookup may still write to the old
     /// cache.
-    places: Arc<Places>,
+    position_cache: Arc<PositionCache>,
     /// Files scheduled for removal, with their due times.
     deleted: VecDeque<(TimestampMs, PathBuf)>,
     /// The cleaned segment that is being swapped in.
@@ -240,7 +240,7 @@ impl Log {
     /// though the records are durable.
     #[must_use]
     pub fn recovery_checkpoint(&self) -> Offset {
-        self.unindexed.map_or(self.recovery_point, |base| base.min(self.recovery_point))
+        self.first_unindexed_segment.map_or(self.recovery_point, |base| base.min(self.recovery_point))
     }
 
     /// The end offset of the last compaction, if it is still within the log.
@@ -304,7 +304,7 @@ impl Log {
     /// persisted, because recovery reads the epoch from its batches. As in Kafka, an epoch without batches is
     /// dropped when the log is reopened.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
-        self.epochs.note(epoch, self.end);
+        self.epochs.assign(epoch, self.end);
     }
 
     /// Epoch under which the batch at `offset` was written.
@@ -365,7 +365,7 @@ impl Log {
 
     /// Syncs the partition directory.
     fn sync_dir(&mut self) -> Result<(), LogError> {
-        self.unnamed = None;
+        self.segment_needing_dir_sync = None;
         self.disk.sync_dir(&self.dir).map_err(|e| LogError::sync(&self.dir, e))
     }
 }

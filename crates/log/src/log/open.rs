@@ -6,17 +6,17 @@
 
 use super::append::marker_of;
 use super::resume::{ResumePoint, ResumeState};
-use super::roll::spread;
+use super::roll::hashed_jitter;
 use super::segments::Segments;
-use super::{Log, Opening};
+use super::{Log, LogOpenOptions};
 use crate::config::LogConfig;
 use crate::disk::Disk;
-use crate::epochs::Epochs;
+use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::names;
-use crate::producer::{ProducerStates, Snapshots};
-use crate::segment::{Prefix, Recovered, Scanned, Segment};
-use crate::testing::{Rule, keeps};
+use crate::producer::{ProducerSnapshots, ProducerStates};
+use crate::segment::{Prefix, RecoveredSegment, ScannedBatch, Segment};
+use crate::testing::{LogInvariant, is_enforced};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::batch::Batch;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,19 +33,19 @@ impl Log {
         dir: PathBuf,
         config: LogConfig,
         disk: Arc<dyn Disk>,
-        options: Opening,
+        options: LogOpenOptions,
         now: TimestampMs,
     ) -> Result<Self, LogError> {
-        let names = names_in(&*disk, &dir)?;
+        let names = list_or_create_dir(&*disk, &dir)?;
         // A crash can separate a segment's files while they are being replaced or deleted.
         let is_unfinished = |name: &String| name.ends_with(names::DELETED) || name.ends_with(names::SWAP);
         let files_are_consistent = options.clean || !names.iter().any(is_unfinished);
-        let names = tidy(&*disk, &dir, names)?;
-        let files = LogFiles::among(&*disk, &dir, &names)?;
+        let names = clean_up_interrupted_work(&*disk, &dir, names)?;
+        let files = LogFiles::from_names(&*disk, &dir, &names)?;
 
         let mut log = Self {
-            epochs: Epochs::open(disk.clone(), &dir)?,
-            snapshots: Snapshots::new(disk.clone(), dir.clone(), files.snapshots),
+            epochs: LeaderEpochCache::open(disk.clone(), &dir)?,
+            snapshots: ProducerSnapshots::new(disk.clone(), dir.clone(), files.snapshots),
             segments: Segments::default(),
             start: options.log_start_offset,
             local_start: options.log_start_offset,
@@ -56,17 +56,20 @@ impl Log {
             end: Offset::ZERO,
             recovery_point: options.recovery_point,
             cleaned_up_to: None,
-            unindexed: None,
+            first_unindexed_segment: None,
             last_flush: now,
-            unflushed_bytes: spread(dir.file_name(), config.flush_bytes.min(config.segment_bytes.into())),
-            names_synced: options.clean || options.names_synced,
-            unnamed: None,
+            unflushed_bytes: hashed_jitter(
+                dir.file_name(),
+                config.flush_bytes.min(config.segment_bytes.into()),
+            ),
+            dir_entries_synced: options.clean || options.dir_entries_synced,
+            segment_needing_dir_sync: None,
             truncations: 0,
             cleanings: 0,
             producers: ProducerStates::default(),
             resume: ResumeState::default(),
             tail: Arc::default(),
-            places: Arc::default(),
+            position_cache: Arc::default(),
             deleted: VecDeque::new(),
             swap: None,
             poisoned: None,
@@ -105,14 +108,14 @@ impl Log {
         Ok(())
     }
 
-    fn load(&mut self, mut options: Opening, now: TimestampMs) -> Result<(), LogError> {
+    fn load(&mut self, mut options: LogOpenOptions, now: TimestampMs) -> Result<(), LogError> {
         // Restored segments are durable before they become part of the log.
         options.recovery_point = options.recovery_point.max(self.restored_end);
         let lowest_end = options.log_start_offset.max(self.restored_end);
 
         let resume_point = self.load_resume_point(&options)?;
         if self.segments.is_empty() {
-            self.begin_at(Opening { log_start_offset: lowest_end, ..options }, now)?;
+            self.initialize_empty_log(LogOpenOptions { log_start_offset: lowest_end, ..options }, now)?;
         } else {
             self.load_segments(options, resume_point, now)?;
         }
@@ -142,12 +145,12 @@ impl Log {
     }
 
     /// Creates the first segment of an empty log. It is not durable until the first flush.
-    fn begin_at(&mut self, options: Opening, now: TimestampMs) -> Result<(), LogError> {
+    fn initialize_empty_log(&mut self, options: LogOpenOptions, now: TimestampMs) -> Result<(), LogError> {
         let offset = options.log_start_offset;
         let segment = Segment::create(&self.disk, &self.dir, offset, &self.config, now)?;
         self.segments.insert(offset, Box::new(segment));
 
-        self.names_synced = options.names_synced;
+        self.dir_entries_synced = options.dir_entries_synced;
         self.snapshots.remove_above(Offset(-1))?;
         self.producers = ProducerStates::empty(offset);
         (self.end, self.recovery_point) = (offset, offset);
@@ -156,7 +159,7 @@ impl Log {
 
     fn load_segments(
         &mut self,
-        options: Opening,
+        options: LogOpenOptions,
         mut resume_point: Option<ResumePoint>,
         now: TimestampMs,
     ) -> Result<(), LogError> {
@@ -171,7 +174,7 @@ impl Log {
             }
         }
 
-        self.names_synced = options.names_synced;
+        self.dir_entries_synced = options.dir_entries_synced;
         let is_resumed = resume_point.is_some();
         match self.recover(&options, resume_point, now) {
             // An index was already damaged when the resume point was written.
@@ -197,15 +200,16 @@ impl Log {
             tracing::warn!(dir = %self.dir.display(), base = %segment.base(),
                 "rebuilding damaged indexes from the segment's records; no action is needed");
             // A corrupt log file is handled by recovery, or when it is read.
-            if let Err(error) =
-                segment.rebuild_indexes(&self.config).and_then(|()| segment.sync().map_err(LogError::of_copy))
+            if let Err(error) = segment
+                .rebuild_indexes(&self.config)
+                .and_then(|()| segment.sync().map_err(LogError::for_rebuildable_file))
                 && !matches!(error, LogError::Corrupt { .. })
             {
                 return Err(error);
             }
 
             if segment.has_unwritten_indexes() {
-                self.unindexed.get_or_insert(*base);
+                self.first_unindexed_segment.get_or_insert(*base);
             }
         }
         Ok(())
@@ -235,7 +239,7 @@ impl Log {
     /// segment.
     fn recover(
         &mut self,
-        options: &Opening,
+        options: &LogOpenOptions,
         resume_point: Option<ResumePoint>,
         now: TimestampMs,
     ) -> Result<(), LogError> {
@@ -252,18 +256,18 @@ impl Log {
         let file_count = self.segments.len() + self.snapshots.len();
         self.end = first;
         for base in bases {
-            let recovered = match self.is_hole_before(base, options) {
-                true => hole(self.end, base),
+            let recovered = match self.has_lost_records_before(base, options) {
+                true => truncation_at_gap(self.end, base),
                 false => self.recover_segment(base, skip.as_ref())?,
             };
-            if let Some((bytes, reason)) = &recovered.cut {
+            if let Some((bytes, reason)) = &recovered.truncation {
                 tracing::warn!(dir = %self.dir.display(), segment = %base, end = %recovered.end, bytes, reason,
                     "truncated the log at its first invalid batch during recovery; this is expected \
                      after a crash or power loss, otherwise check the disk");
             }
 
             self.end = recovered.end;
-            if recovered.cut.is_some() && keeps(Rule::CutDamaged) {
+            if recovered.truncation.is_some() && is_enforced(LogInvariant::TruncateCorrupt) {
                 self.drop_segments_after(base)?;
                 break;
             }
@@ -284,24 +288,28 @@ impl Log {
     /// Apache Kafka's cleaner also leaves gaps, which remain after compaction is disabled. A gap is therefore
     /// not data loss if the log was compacted up to it, or if it starts below the recovery point, where all
     /// data was durable.
-    fn is_hole_before(&self, base: Offset, options: &Opening) -> bool {
+    fn has_lost_records_before(&self, base: Offset, options: &LogOpenOptions) -> bool {
         let is_gap = base > self.end;
         let was_cleaned = self.config.compact || options.cleaned_up_to.is_some_and(|cleaned| base <= cleaned);
         let was_flushed = self.end < options.recovery_point;
-        is_gap && !was_cleaned && !was_flushed && !options.keep_gaps && keeps(Rule::CutDamaged)
+        is_gap
+            && !was_cleaned
+            && !was_flushed
+            && !options.keep_gaps
+            && is_enforced(LogInvariant::TruncateCorrupt)
     }
 
-    fn recover_segment(&mut self, base: Offset, skip: Option<&Prefix>) -> Result<Recovered, LogError> {
+    fn recover_segment(&mut self, base: Offset, skip: Option<&Prefix>) -> Result<RecoveredSegment, LogError> {
         let Some(segment) = self.segments.get_mut(&base) else {
-            return Ok(Recovered { end: self.end, cut: None });
+            return Ok(RecoveredSegment { end: self.end, truncation: None });
         };
 
         let producers = &mut self.producers;
         let epochs = &mut self.epochs;
         producers.set_end(base);
-        segment.recover(&self.config, skip, keeps(Rule::CutDamaged), |segment, batch| {
-            epochs.note(LeaderEpoch(batch.header.partition_leader_epoch), Offset(batch.header.base_offset));
-            take_in(producers, segment, batch)
+        segment.recover(&self.config, skip, is_enforced(LogInvariant::TruncateCorrupt), |segment, batch| {
+            epochs.assign(LeaderEpoch(batch.header.partition_leader_epoch), Offset(batch.header.base_offset));
+            replay_batch(producers, segment, batch)
         })
     }
 
@@ -343,7 +351,7 @@ impl Log {
             while let Some(batch) = walk.next()?.filter(|batch| batch.header.base_offset < end.0) {
                 let control =
                     if batch.header.is_control() { Some(segment.read_batch(&batch)?) } else { None };
-                let scanned = Scanned { header: batch.header, control };
+                let scanned = ScannedBatch { header: batch.header, control };
                 states.apply(&scanned.header, marker_in(&scanned));
             }
         }
@@ -353,26 +361,30 @@ impl Log {
     }
 }
 
-fn take_in(producers: &mut ProducerStates, segment: &mut Segment, batch: &Scanned) -> Result<(), LogError> {
+fn replay_batch(
+    producers: &mut ProducerStates,
+    segment: &mut Segment,
+    batch: &ScannedBatch,
+) -> Result<(), LogError> {
     let completed = producers.apply(&batch.header, marker_in(batch));
-    match completed.filter(|txn| txn.aborted && keeps(Rule::ReplayAborted)) {
-        Some(txn) => segment.txn_index_mut().push(&producers.aborted(&txn)),
+    match completed.filter(|txn| txn.aborted && is_enforced(LogInvariant::ReplayAborted)) {
+        Some(txn) => segment.txn_index_mut().push(&producers.aborted_index_entry(&txn)),
         None => Ok(()),
     }
 }
 
-fn marker_in(batch: &Scanned) -> Option<crate::producer::Marker> {
+fn marker_in(batch: &ScannedBatch) -> Option<crate::producer::Marker> {
     let control = batch.control.as_ref()?;
     let parsed = Batch::parse(control).ok()?;
     marker_of(&batch.header, || parsed.body())
 }
 
-fn hole(end: Offset, base: Offset) -> Recovered {
-    Recovered { end, cut: Some((0, format!("offsets {end} to {base} are missing"))) }
+fn truncation_at_gap(end: Offset, base: Offset) -> RecoveredSegment {
+    RecoveredSegment { end, truncation: Some((0, format!("offsets {end} to {base} are missing"))) }
 }
 
 /// Lists the directory, creating it if it is missing.
-fn names_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogError> {
+fn list_or_create_dir(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogError> {
     match disk.list(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             disk.create_dir_all(dir).map_err(|e| LogError::io("create", dir, e))?;
@@ -390,7 +402,7 @@ struct LogFiles {
 
 impl LogFiles {
     /// Picks the log's files out of `names`.
-    fn among(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Self, LogError> {
+    fn from_names(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Self, LogError> {
         let mut files = Self { logs: BTreeMap::new(), snapshots: BTreeSet::new() };
         for name in names {
             match names::parse(name) {
@@ -411,7 +423,11 @@ impl LogFiles {
 
 /// Completes or rolls back deletions, compactions and checkpoint writes that a crash interrupted. Returns the
 /// remaining file names.
-fn tidy(disk: &dyn Disk, dir: &Path, names: Vec<String>) -> Result<Vec<String>, LogError> {
+fn clean_up_interrupted_work(
+    disk: &dyn Disk,
+    dir: &Path,
+    names: Vec<String>,
+) -> Result<Vec<String>, LogError> {
     let unfinished = [names::DELETED, ".tmp", names::CLEANED, names::SWAP];
     if !names.iter().any(|name| unfinished.iter().any(|suffix| name.ends_with(suffix))) {
         return Ok(names);

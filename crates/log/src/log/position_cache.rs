@@ -1,42 +1,42 @@
 //! A cache of recently located batch positions. It saves a read from repeating the search of its lookup, and
 //! lets a consumer continue after its last read without an index search.
 
-use super::tail::Place;
-use crate::segment::Damage;
+use super::tail::BatchLocation;
+use crate::segment::CorruptBatch;
 use crate::types::Offset;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
 
 /// Enough for a few consumers per partition. Each read uses two entries, for its start and its end.
-const PLACES: usize = 16;
+const CAPACITY: usize = 16;
 
 /// Batch positions, keyed by segment base offset, oldest first. They are valid until the log is truncated or
 /// a segment is replaced.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(super) struct PositionCache {
     /// Segment base offset, batch position, and the number of reads that started there.
-    known: Mutex<VecDeque<(Offset, Place, u32)>>,
-    damage: Mutex<VecDeque<(Offset, Damage)>>,
+    entries: Mutex<VecDeque<(Offset, BatchLocation, u32)>>,
+    damage: Mutex<VecDeque<(Offset, CorruptBatch)>>,
 }
 
-impl Places {
+impl PositionCache {
     /// Caches a batch's position in the segment.
-    pub(super) fn note(&self, segment: Offset, batch: Place) {
-        let mut entries = self.known.lock();
+    pub(super) fn insert(&self, segment: Offset, batch: BatchLocation) {
+        let mut entries = self.entries.lock();
         if entries.iter().any(|entry| (entry.0, entry.1) == (segment, batch)) {
             return;
         }
 
-        if entries.len() == PLACES {
+        if entries.len() == CAPACITY {
             entries.pop_front();
         }
         entries.push_back((segment, batch, 0));
     }
 
     /// Counts a read that starts at a cached batch, and returns the new count.
-    pub(super) fn count_read(&self, segment: Offset, batch: Place) -> u32 {
-        let mut entries = self.known.lock();
+    pub(super) fn count_read(&self, segment: Offset, batch: BatchLocation) -> u32 {
+        let mut entries = self.entries.lock();
         let Some((.., reads)) = entries.iter_mut().find(|entry| (entry.0, entry.1) == (segment, batch))
         else {
             return 1;
@@ -45,15 +45,15 @@ impl Places {
         *reads
     }
 
-    pub(super) fn note_damage(&self, segment: Offset, damage: Damage) {
+    pub(super) fn record_damage(&self, segment: Offset, damage: CorruptBatch) {
         let mut all = self.damage.lock();
         all.retain(|(base, known)| (*base, known.position) != (segment, damage.position));
         all.push_front((segment, damage));
-        all.truncate(PLACES);
+        all.truncate(CAPACITY);
     }
 
     /// A corrupt batch that contains `offset`, although its header has other offsets.
-    pub(super) fn damage_hiding(&self, segment: Offset, offset: Offset) -> Option<Damage> {
+    pub(super) fn damage_hiding(&self, segment: Offset, offset: Offset) -> Option<CorruptBatch> {
         let all = self.damage.lock();
         all.iter()
             .find(|(base, damage)| *base == segment && damage.hidden.contains(&offset))
@@ -61,7 +61,7 @@ impl Places {
     }
 
     /// The first known corrupt batch within `positions`.
-    pub(super) fn damage(&self, segment: Offset, positions: Range<u64>) -> Option<Damage> {
+    pub(super) fn damage(&self, segment: Offset, positions: Range<u64>) -> Option<CorruptBatch> {
         let all = self.damage.lock();
         let within =
             all.iter().filter(|(base, damage)| *base == segment && positions.contains(&damage.position));
@@ -69,17 +69,17 @@ impl Places {
     }
 
     /// The cached batch that contains `offset`.
-    pub(super) fn holding(&self, segment: Offset, offset: Offset) -> Option<Place> {
+    pub(super) fn find_by_offset(&self, segment: Offset, offset: Offset) -> Option<BatchLocation> {
         self.find(segment, |batch| batch.base_offset <= offset && offset <= batch.last_offset)
     }
 
     /// The cached batch that spans the byte at `position`.
-    pub(super) fn across(&self, segment: Offset, position: u64) -> Option<Place> {
+    pub(super) fn find_by_position(&self, segment: Offset, position: u64) -> Option<BatchLocation> {
         self.find(segment, |batch| batch.position <= position && position < batch.end)
     }
 
-    fn find(&self, segment: Offset, predicate: impl Fn(&Place) -> bool) -> Option<Place> {
-        let entries = self.known.lock();
+    fn find(&self, segment: Offset, predicate: impl Fn(&BatchLocation) -> bool) -> Option<BatchLocation> {
+        let entries = self.entries.lock();
         entries
             .iter()
             .find(|(base, batch, _)| *base == segment && predicate(batch))

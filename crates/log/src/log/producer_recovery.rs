@@ -9,13 +9,13 @@
 
 use super::Log;
 use crate::error::{AppendError, LogError};
-use crate::producer::{Checked, Marker, ProducerEntry, Standing};
-use crate::types::Origin;
+use crate::producer::{BatchCheck, Marker, ProducerEntry, TxnVerification};
+use crate::types::AppendOrigin;
 use ottla_wire::batch::BatchHeader;
 
 /// The number of bytes searched at the log end. This exceeds a client's in-flight data, including the
 /// interleaved batches of other producers.
-const LOOK_BACK: u64 = 16 << 20;
+const DUPLICATE_SEARCH_BYTES: u64 = 16 << 20;
 
 impl Log {
     /// Checks the producer's epoch and sequence numbers of a batch that a leader is about to append.
@@ -23,17 +23,17 @@ impl Log {
         &mut self,
         batch: &BatchHeader,
         marker: Option<Marker>,
-        origin: Origin,
-        verification: Standing,
-    ) -> Result<Checked, AppendError> {
+        origin: AppendOrigin,
+        verification: TxnVerification,
+    ) -> Result<BatchCheck, AppendError> {
         let checked = self.producers.check(batch, marker, origin, verification);
         let is_out_of_order = matches!(checked, Err(AppendError::OutOfOrderSequence(_)));
-        if !is_out_of_order || !self.producers.is_abridged(batch.producer_id) {
+        if !is_out_of_order || !self.producers.has_partial_history(batch.producer_id) {
             return checked;
         }
 
         match self.last_batches(batch) {
-            Ok(entry) => self.producers.complete(&entry),
+            Ok(entry) => self.producers.restore_batches(&entry),
             Err(error @ LogError::Corrupt { .. }) => {
                 tracing::warn!(
                     producer = batch.producer_id, %error,
@@ -49,10 +49,10 @@ impl Log {
     }
 
     /// Whether [`Self::check_producer`] may search the segments for this batch.
-    pub(super) fn needs_duplicate_search(&self, batch: &BatchHeader, origin: Origin) -> bool {
-        self.producers.is_abridged(batch.producer_id)
+    pub(super) fn needs_duplicate_search(&self, batch: &BatchHeader, origin: AppendOrigin) -> bool {
+        self.producers.has_partial_history(batch.producer_id)
             && matches!(
-                self.producers.check(batch, None, origin, Standing::Trusted),
+                self.producers.check(batch, None, origin, TxnVerification::Trusted),
                 Err(AppendError::OutOfOrderSequence(_))
             )
     }
@@ -65,7 +65,10 @@ impl Log {
 
         for segment in self.segments.values().skip(self.segments.len() - self.recent_segments()) {
             let view = segment.view()?;
-            let Some(first) = view.across(view.size().saturating_sub(LOOK_BACK))? else { continue };
+            let Some(first) = view.find_by_position(view.size().saturating_sub(DUPLICATE_SEARCH_BYTES))?
+            else {
+                continue;
+            };
             let mut walk = segment.walk_from(first.position)?;
             while let Some(matching) = walk.find(|other| is_same_producer(&other.header))? {
                 entry.add_batch(&matching.header);
@@ -79,7 +82,7 @@ impl Log {
         let mut bytes = 0;
         let mut count = 0;
         for segment in self.segments.values().rev() {
-            if bytes >= LOOK_BACK {
+            if bytes >= DUPLICATE_SEARCH_BYTES {
                 break;
             }
             (bytes, count) = (bytes + segment.size(), count + 1);

@@ -47,7 +47,7 @@ impl Log {
     /// The offset to which this copy must be truncated or reset to match `original`, or `None` if it matches.
     /// Records at or above `below` count as diverged regardless of their epochs.
     #[must_use]
-    pub fn misfit(&self, original: &Self, below: Offset) -> Option<Offset> {
+    pub fn diverging_offset(&self, original: &Self, below: Offset) -> Option<Offset> {
         if self.end < original.local_start {
             return Some(original.local_start);
         }
@@ -59,7 +59,7 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors poison the log.
-    pub fn cut_to(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
+    pub fn truncate_or_reset_to(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
         if offset > self.end {
             self.truncate_fully_and_start_at(offset, now)
         } else {
@@ -73,7 +73,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::OutOfBounds`] if the log end offsets differ. Nothing is changed in that case.
-    pub fn succeed(&mut self, original: &Self) -> Result<(), LogError> {
+    pub fn inherit_state_from(&mut self, original: &Self) -> Result<(), LogError> {
         self.check_usable()?;
         if self.end != original.end {
             return Err(LogError::OutOfBounds { offset: original.end, start: self.start, end: self.end });
@@ -82,7 +82,7 @@ impl Log {
         self.update_config(original.config().clone());
         (self.generation, self.uploaded_end) = (original.generation + 1, Offset::ZERO);
         self.producers = original.producers.clone();
-        self.epochs.succeed(&original.epochs);
+        self.epochs.copy_from(&original.epochs);
         self.advance_start_offset(original.start)?;
         self.last_flush = self.last_flush.max(original.last_flush);
         Ok(())

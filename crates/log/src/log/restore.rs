@@ -13,8 +13,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_wire::batch::batches;
 
-use super::flush::sync_if_there;
-use super::{Log, Opening};
+use super::flush::sync_if_exists;
+use super::{Log, LogOpenOptions};
 use crate::checkpoint;
 use crate::config::LogConfig;
 use crate::disk::Disk;
@@ -70,7 +70,11 @@ impl InterruptedRestore {
     pub fn resume(self, now: TimestampMs) -> Result<Option<RestoredPrefix>, LogError> {
         let Some(recovery_point) = self.recovery_point() else { return Ok(None) };
 
-        let opening = Opening { log_start_offset: self.offsets.start, recovery_point, ..Opening::default() };
+        let opening = LogOpenOptions {
+            log_start_offset: self.offsets.start,
+            recovery_point,
+            ..LogOpenOptions::default()
+        };
         let log = Log::open(self.dir, self.config, self.disk, opening, now)?;
         // What the earlier process wrote last may be only in the page cache.
         let unflushed = log.floor(recovery_point).unwrap_or_default();
@@ -249,7 +253,7 @@ impl Log {
         self.remove_progress()?;
         // A replay of the producers must not begin below this offset.
         self.ensure_snapshot(prefix.end, now)?;
-        sync_if_there(&*self.disk, &self.snapshots.path(prefix.end))?;
+        sync_if_exists(&*self.disk, &self.snapshots.path(prefix.end))?;
         self.prepend_epochs(self.generation, &prefix.epochs);
         self.epochs.save()?;
 
@@ -306,7 +310,7 @@ impl Log {
         start: Offset,
         now: TimestampMs,
     ) -> Result<Self, LogError> {
-        let opening = Opening { log_start_offset: start, ..Opening::default() };
+        let opening = LogOpenOptions { log_start_offset: start, ..LogOpenOptions::default() };
         Self::open(self.dir.join(name), self.prefix_config(), Arc::clone(&self.disk), opening, now)
     }
 

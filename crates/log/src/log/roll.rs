@@ -20,7 +20,7 @@ impl Log {
 
     /// Rolls if the active segment cannot accept the batches from `first` to offset `last`, which total
     /// `size` bytes.
-    pub(super) fn prepare_for(
+    pub(super) fn maybe_roll(
         &mut self,
         first: &BatchInfo,
         last: Offset,
@@ -71,7 +71,7 @@ impl Log {
             return 0;
         }
 
-        let jitter = spread((self.dir.file_name(), base), u64::try_from(bound).unwrap_or_default());
+        let jitter = hashed_jitter((self.dir.file_name(), base), u64::try_from(bound).unwrap_or_default());
         i64::try_from(jitter).unwrap_or_default()
     }
 
@@ -89,16 +89,16 @@ impl Log {
         // Recovery treats a gap between segments as a lost file, unless compaction explains it. If a gap is
         // possible, everything below it must therefore be durable first.
         if base > self.end || self.config.compact {
-            self.flush_again(now)?;
+            self.force_flush(now)?;
         }
 
         self.finish_active()?;
         self.producers.set_end(base);
-        self.snapshots.take(&self.producers)?;
+        self.snapshots.write_snapshot(&self.producers)?;
 
         // A crash must not lose this segment's files but keep the next segment's. A flush has almost always
         // synced the directory by now.
-        if self.unnamed.is_some() || !self.names_synced {
+        if self.segment_needing_dir_sync.is_some() || !self.dir_entries_synced {
             self.sync_dir()?;
         }
         self.remove_resume_point_above(Offset::ZERO)?;
@@ -106,14 +106,14 @@ impl Log {
         let segment = match Segment::create(&self.disk, &self.dir, base, &self.config, now) {
             Ok(segment) => segment,
             Err(error) => {
-                self.remove_half_made(base)?;
+                self.remove_partial_segment(base)?;
                 return Err(error);
             }
         };
 
         let old = self.active()?.base();
         self.segments.insert(base, Box::new(segment));
-        self.unnamed = Some(base);
+        self.segment_needing_dir_sync = Some(base);
         self.tail = Arc::default();
 
         if empty && let Some(mut old) = self.segments.remove(&old) {
@@ -125,7 +125,7 @@ impl Log {
 
     /// Like [`Log::flush`], but also syncs files that a concurrent flush has collected. These are already
     /// marked as synced, although that flush may still be running.
-    fn flush_again(&mut self, now: TimestampMs) -> Result<(), LogError> {
+    fn force_flush(&mut self, now: TimestampMs) -> Result<(), LogError> {
         let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
         self.segments.range(first..).for_each(|(_, segment)| segment.set_dirty());
         self.flush(now)
@@ -149,7 +149,7 @@ impl Log {
         if flushed { self.sync_finished(base) } else { Ok(()) }
     }
 
-    fn remove_half_made(&mut self, base: Offset) -> Result<(), LogError> {
+    fn remove_partial_segment(&mut self, base: Offset) -> Result<(), LogError> {
         Segment::existing(&self.disk, &self.dir, base, 0, TimestampMs::NONE).remove()?;
         self.producers.set_end(self.end);
         self.snapshots.remove(base)
@@ -158,7 +158,7 @@ impl Log {
 
 /// A deterministic jitter below `bound`, derived from `key`. Keeps logs from doing their periodic work at the
 /// same time.
-pub(super) fn spread(key: impl Hash, bound: u64) -> u64 {
+pub(super) fn hashed_jitter(key: impl Hash, bound: u64) -> u64 {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     hasher.finish().checked_rem(bound).unwrap_or_default()

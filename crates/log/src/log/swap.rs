@@ -10,7 +10,9 @@
 //! records.
 
 use super::Log;
-use super::cleaning::{Aborted, CleanError, Cleanable, Cleaning, LogAccess, Replacement, Source};
+use super::cleaning::{
+    AbortedTxnRanges, CleanError, CleanableRange, CompactionJob, LogAccess, ReplacementSegment, SourceSegment,
+};
 use crate::disk::Disk;
 use crate::error::LogError;
 use crate::names;
@@ -33,7 +35,7 @@ pub(crate) fn swap(
     access: &impl LogAccess,
     disk: &dyn Disk,
     dir: &Path,
-    replacement: Replacement,
+    replacement: ReplacementSegment,
     now: TimestampMs,
 ) -> Result<(), CleanError> {
     let sync = || disk.sync_dir(dir).map_err(|e| LogError::sync(dir, e));
@@ -50,7 +52,7 @@ impl Log {
     ///
     /// # Errors
     /// When indexes cannot be read.
-    pub fn cleanable(&self, stable: Offset, now: TimestampMs) -> Result<Cleanable, LogError> {
+    pub fn cleanable(&self, stable: Offset, now: TimestampMs) -> Result<CleanableRange, LogError> {
         let first_dirty = self.cleaned_up_to().unwrap_or(self.start);
         let first_uncleanable = self.first_uncleanable(first_dirty, stable, now)?;
         let floor = self.floor(first_dirty).unwrap_or_default();
@@ -58,7 +60,7 @@ impl Log {
             if from < to { self.segments.range(from..to).map(|(_, segment)| segment.size()).sum() } else { 0 }
         };
 
-        Ok(Cleanable {
+        Ok(CleanableRange {
             first_dirty,
             first_uncleanable,
             clean_bytes: bytes(Offset(i64::MIN), first_dirty.min(first_uncleanable)),
@@ -113,14 +115,14 @@ impl Log {
     ///
     /// # Errors
     /// When indexes cannot be read.
-    pub fn cleaning(&self, cleanable: &Cleanable) -> Result<Cleaning, LogError> {
+    pub fn prepare_compaction(&self, cleanable: &CleanableRange) -> Result<CompactionJob, LogError> {
         self.check_usable()?;
 
         // A truncation may have reopened a transaction since `cleanable` was computed.
         let first_open_segment = self.first_open_offset().and_then(|first| self.floor(first));
         let upper = cleanable.first_uncleanable.min(first_open_segment.unwrap_or(Offset::MAX));
 
-        let mut aborted = Aborted::default();
+        let mut aborted = AbortedTxnRanges::default();
         let mut sources = Vec::new();
         let mut dirty_position = 0;
         let mut segments = self.segments.values().peekable();
@@ -136,18 +138,18 @@ impl Log {
                 dirty_position =
                     segment.find(cleanable.first_dirty)?.map_or(segment.size(), |batch| batch.position);
             }
-            let source = Source::new(segment, next_base)?;
+            let source = SourceSegment::new(segment, next_base)?;
             aborted.add(&source.aborted);
             sources.push(source);
         }
 
-        Ok(Cleaning {
+        Ok(CompactionJob {
             dir: self.dir.clone(),
             disk: self.disk.clone(),
             config: self.config().clone(),
             sources,
             aborted,
-            producers: self.producers.traces(),
+            producers: self.producers.last_batches(),
             keeps_markers: false,
             first_dirty: cleanable.first_dirty,
             dirty_position,
@@ -158,7 +160,7 @@ impl Log {
 
     /// Records that the log is compacted up to `end`. `truncations` is the truncation count at the start of
     /// the run. Returns `false` and does nothing if the log was truncated since.
-    pub(crate) fn note_cleaned(&mut self, end: Offset, truncations: u64) -> bool {
+    pub(crate) fn record_compaction_end(&mut self, end: Offset, truncations: u64) -> bool {
         let is_current = self.truncations == truncations;
         if is_current {
             self.cleaned_up_to = Some(end);
@@ -177,7 +179,11 @@ impl Log {
         self.truncations == truncations && first.is_none_or(|first| self.segments.contains_key(&first))
     }
 
-    fn begin_swap(&mut self, mut replacement: Replacement, now: TimestampMs) -> Result<(), CleanError> {
+    fn begin_swap(
+        &mut self,
+        mut replacement: ReplacementSegment,
+        now: TimestampMs,
+    ) -> Result<(), CleanError> {
         let intact = |(base, size): &(Offset, u64)| {
             self.segments.get(base).is_some_and(|segment| segment.size() == *size)
         };
@@ -190,7 +196,7 @@ impl Log {
             return Err(CleanError::Changed);
         }
 
-        if replacement.lacks_markers {
+        if replacement.dropped_markers {
             let deleted = self.delete_snapshots_up_to(replacement.segment.base(), now);
             self.poison_on_error(deleted)?;
         }
@@ -259,7 +265,7 @@ impl Log {
 
         let new = Segment::existing(&self.disk, &self.dir, swap.base, swap.size, now);
         self.segments.insert(swap.base, Box::new(new));
-        self.places = Arc::default();
+        self.position_cache = Arc::default();
         Ok(())
     }
 

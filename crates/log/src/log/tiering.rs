@@ -5,10 +5,10 @@
 //! - A durable producer snapshot at the local start offset stands for the records below it.
 
 use super::Log;
-use super::flush::sync_if_there;
+use super::flush::sync_if_exists;
 use crate::checkpoint;
 use crate::config::TieringConfig;
-use crate::epochs::{self, EpochStart, Epochs};
+use crate::epochs::{self, EpochStart, LeaderEpochCache};
 use crate::error::LogError;
 use crate::producer::{ProducerStates, snapshot};
 use crate::segment::Segment;
@@ -146,9 +146,9 @@ impl Log {
         self.sync_dir()?;
 
         self.snapshots.adopt(end);
-        self.epochs = Epochs::open(self.disk.clone(), &self.dir)?;
+        self.epochs = LeaderEpochCache::open(self.disk.clone(), &self.dir)?;
         self.create_first_segment(end, now)?;
-        self.sync_cut()
+        self.sync_truncation()
     }
 
     /// The tiering settings, if segments are uploaded before they are deleted.
@@ -190,7 +190,7 @@ impl Log {
         if base > self.local_start {
             // Without it, a later abort marker would not hide the transaction's remote records.
             self.ensure_snapshot(base, now)?;
-            sync_if_there(&*self.disk, &self.snapshots.path(base))?;
+            sync_if_exists(&*self.disk, &self.snapshots.path(base))?;
             self.local_start = base;
         }
         Ok(())
@@ -203,7 +203,7 @@ impl Log {
         now: TimestampMs,
     ) -> Result<ProducerStates, LogError> {
         let states = self.replay_producers(base, now)?;
-        self.snapshots.take(&states)?;
+        self.snapshots.write_snapshot(&states)?;
         Ok(states)
     }
 

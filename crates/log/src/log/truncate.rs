@@ -5,7 +5,7 @@ use crate::config::LogConfig;
 use crate::error::LogError;
 use crate::producer::ProducerStates;
 use crate::segment::Segment;
-use crate::testing::{Rule, keeps};
+use crate::testing::{LogInvariant, is_enforced};
 use crate::types::{Offset, TimestampMs};
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ impl Log {
         self.forget_uploads();
         self.abandon_swap()?;
         self.tail = Arc::default();
-        self.places = Arc::default();
+        self.position_cache = Arc::default();
         self.remove_resume_point_above(offset)?;
 
         let removed = self.segments.split_off(&offset.plus(1));
@@ -53,7 +53,7 @@ impl Log {
         self.start = self.start.min(end);
         self.local_start = self.local_start.min(end);
         self.recovery_point = self.recovery_point.min(end);
-        if keeps(Rule::ForgetCleaned) {
+        if is_enforced(LogInvariant::ResetCleanerOffset) {
             self.cleaned_up_to = self.cleaned_up_to.map(|cleaned| cleaned.min(end));
         }
 
@@ -61,8 +61,8 @@ impl Log {
         self.snapshots.remove_above(end)?;
         self.producers = self.replay_producers(end, now)?;
 
-        self.sync_cut()?;
-        self.epochs.save_if_room()
+        self.sync_truncation()?;
+        self.epochs.save_unless_disk_full()
     }
 
     /// Renames the segments' files to `.deleted`. [`Log::prepare_purge`] removes them later, without the
@@ -82,7 +82,7 @@ impl Log {
 
     /// Makes the truncation durable. Otherwise a crash could resurrect truncated records alongside newer
     /// ones.
-    pub(super) fn sync_cut(&mut self) -> Result<(), LogError> {
+    pub(super) fn sync_truncation(&mut self) -> Result<(), LogError> {
         self.active_mut()?.sync()?;
         self.sync_dir()
     }
@@ -106,8 +106,8 @@ impl Log {
 
         self.create_first_segment(offset, now)?;
         self.epochs.truncate_from_end(Offset(i64::MIN));
-        self.sync_cut()?;
-        self.epochs.save_if_room()
+        self.sync_truncation()?;
+        self.epochs.save_unless_disk_full()
     }
 
     pub(super) fn discard_all(&mut self, now: TimestampMs) -> Result<(), LogError> {
@@ -115,7 +115,7 @@ impl Log {
         self.forget_uploads();
         self.abandon_swap()?;
         self.tail = Arc::default();
-        self.places = Arc::default();
+        self.position_cache = Arc::default();
         self.remove_resume_point_above(Offset::ZERO)?;
 
         let all = std::mem::take(&mut *self.segments);
@@ -131,7 +131,7 @@ impl Log {
 
         self.producers = ProducerStates::empty(offset);
         (self.start, self.local_start, self.end, self.recovery_point) = (offset, offset, offset, offset);
-        if keeps(Rule::ForgetCleaned) {
+        if is_enforced(LogInvariant::ResetCleanerOffset) {
             self.cleaned_up_to = None;
         }
         Ok(())

@@ -4,7 +4,7 @@ use super::Marker;
 use ottla_wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP};
 
 /// The number of batches retained for duplicate detection. Clients have at most this many in flight.
-const BATCHES: usize = 5;
+const RETAINED_BATCHES: usize = 5;
 
 /// The batch metadata that duplicate detection needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(crate) struct ProducerEntry {
     pub last_timestamp: i64,
     pub current_txn_first_offset: Option<i64>,
     /// Oldest first; the first `count` are in use.
-    batches: [BatchMeta; BATCHES],
+    batches: [BatchMeta; RETAINED_BATCHES],
     count: usize,
 }
 
@@ -52,7 +52,7 @@ impl ProducerEntry {
             coordinator_epoch: -1,
             last_timestamp: NO_TIMESTAMP,
             current_txn_first_offset: None,
-            batches: [BatchMeta::NONE; BATCHES],
+            batches: [BatchMeta::NONE; RETAINED_BATCHES],
             count: 0,
         }
     }
@@ -97,7 +97,7 @@ impl ProducerEntry {
 
     /// Adds a batch, evicting the oldest if necessary.
     pub(crate) fn push(&mut self, batch: BatchMeta) {
-        if self.count == BATCHES {
+        if self.count == RETAINED_BATCHES {
             self.batches.rotate_left(1);
             self.count -= 1;
         }
@@ -109,7 +109,7 @@ impl ProducerEntry {
     }
 
     /// Copies the batches `found` in the log, if there are more of them and they end with the same batch.
-    pub(crate) fn complete(&mut self, found: &Self) {
+    pub(crate) fn restore_batches(&mut self, found: &Self) {
         let end = |entry: &Self| (entry.epoch, entry.last_batch().map(|last| last.last_offset));
         if end(self) == end(found) && found.count > self.count {
             (self.batches, self.count) = (found.batches, found.count);

@@ -12,7 +12,7 @@ impl ProducerStates {
         out.put_u64(self.len() as u64);
         for entry in self.entries() {
             encode_entry(&entry, out);
-            out.put_u8(self.is_abridged(entry.producer_id).into());
+            out.put_u8(self.has_partial_history(entry.producer_id).into());
         }
 
         out.put_u64(self.unreplicated.iter().len() as u64);
@@ -28,7 +28,7 @@ impl ProducerStates {
         for _ in 0..raw.try_get_u64().ok()? {
             let entry = decode_entry(raw).ok()?;
             if raw.try_get_u8().ok()? != 0 {
-                states.abridged.insert(entry.producer_id);
+                states.from_snapshot.insert(entry.producer_id);
             }
             if let Some(first) = entry.current_txn_first_offset {
                 states.ongoing.insert(Offset(first), entry.producer_id);

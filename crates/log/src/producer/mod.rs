@@ -13,16 +13,16 @@ mod unreplicated;
 mod tests;
 
 pub(crate) use entry::{BatchMeta, ProducerEntry};
-pub use rules::Standing;
-pub(crate) use snapshots::Snapshots;
+pub use rules::TxnVerification;
+pub(crate) use snapshots::ProducerSnapshots;
 pub(crate) use unreplicated::UnstableOffsets;
 
 use crate::error::AppendError;
-use crate::types::{AbortedTxn, Offset, Origin, TimestampMs};
+use crate::types::{AbortedTxn, AppendOrigin, Offset, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::batch::{BatchHeader, RecordIter};
 use std::collections::{BTreeMap, HashMap, HashSet};
-use unreplicated::Unreplicated;
+use unreplicated::UnreplicatedTxns;
 
 /// Content of a control batch that ends a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(crate) struct CompletedTxn {
 
 /// The batch from which a replay recovers a producer's epoch. Compaction must retain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trace {
+pub(crate) enum LastProducerBatch {
     /// The last data batch of the current epoch, identified by its last offset.
     Batch(Offset),
     /// The marker that set the epoch, if the producer has written no data in it.
@@ -69,7 +69,7 @@ pub(crate) enum Trace {
 
 /// The result of validating a batch against the producer state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Checked {
+pub(crate) enum BatchCheck {
     /// The batch may be appended.
     New,
     /// The batch is already in the log.
@@ -81,10 +81,10 @@ pub(crate) enum Checked {
 pub(crate) struct ProducerStates {
     producers: HashMap<i64, ProducerEntry>,
     /// Producers that come from a snapshot, which has only the last batch of each.
-    abridged: HashSet<i64>,
+    from_snapshot: HashSet<i64>,
     /// First offset of each open transaction.
     ongoing: BTreeMap<Offset, i64>,
-    unreplicated: Unreplicated,
+    unreplicated: UnreplicatedTxns,
     end: Offset,
 }
 
@@ -106,7 +106,7 @@ impl ProducerStates {
             if let Some(first) = entry.current_txn_first_offset {
                 states.ongoing.insert(Offset(first), entry.producer_id);
             }
-            states.abridged.insert(entry.producer_id);
+            states.from_snapshot.insert(entry.producer_id);
             states.producers.insert(entry.producer_id, entry);
         }
         states
@@ -114,15 +114,15 @@ impl ProducerStates {
 
     /// Whether the producer was loaded from a snapshot, so that duplicate detection may lack its earlier
     /// batches.
-    pub(crate) fn is_abridged(&self, producer_id: i64) -> bool {
-        self.abridged.contains(&producer_id)
+    pub(crate) fn has_partial_history(&self, producer_id: i64) -> bool {
+        self.from_snapshot.contains(&producer_id)
     }
 
     /// Completes a snapshot-loaded producer with the batches found in the log.
-    pub(crate) fn complete(&mut self, found: &ProducerEntry) {
-        self.abridged.remove(&found.producer_id);
+    pub(crate) fn restore_batches(&mut self, found: &ProducerEntry) {
+        self.from_snapshot.remove(&found.producer_id);
         if let Some(entry) = self.producers.get_mut(&found.producer_id) {
-            entry.complete(found);
+            entry.restore_batches(found);
         }
     }
 
@@ -148,11 +148,11 @@ impl ProducerStates {
         &self,
         batch: &BatchHeader,
         marker: Option<Marker>,
-        origin: Origin,
-        verification: Standing,
-    ) -> Result<Checked, AppendError> {
+        origin: AppendOrigin,
+        verification: TxnVerification,
+    ) -> Result<BatchCheck, AppendError> {
         if !batch.has_producer_id() {
-            return Ok(Checked::New);
+            return Ok(BatchCheck::New);
         }
         rules::check(self.producers.get(&batch.producer_id), batch, marker, origin, verification)
     }
@@ -199,7 +199,7 @@ impl ProducerStates {
     }
 
     /// The index entry for an aborted transaction. Call it right after [`ProducerStates::apply`].
-    pub(crate) fn aborted(&self, txn: &CompletedTxn) -> AbortedTxn {
+    pub(crate) fn aborted_index_entry(&self, txn: &CompletedTxn) -> AbortedTxn {
         let stable = self.ongoing.first_key_value().map_or(txn.last_offset.plus(1), |(first, _)| *first);
         AbortedTxn {
             producer_id: txn.producer_id,
@@ -240,14 +240,14 @@ impl ProducerStates {
     /// Removes producers that have no open transaction and have been inactive for `expiration_ms`.
     pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: i64) {
         self.producers.retain(|_, entry| !entry.is_expired(now.0, expiration_ms));
-        self.abridged.retain(|id| self.producers.contains_key(id));
+        self.from_snapshot.retain(|id| self.producers.contains_key(id));
     }
 
     /// The batch or marker that compaction must retain for each producer.
-    pub(crate) fn traces(&self) -> HashMap<i64, Trace> {
+    pub(crate) fn last_batches(&self) -> HashMap<i64, LastProducerBatch> {
         let last_batch = |entry: &ProducerEntry| match entry.last_batch() {
-            Some(last) => Trace::Batch(Offset(last.last_offset)),
-            None => Trace::Marker { epoch: entry.epoch },
+            Some(last) => LastProducerBatch::Batch(Offset(last.last_offset)),
+            None => LastProducerBatch::Marker { epoch: entry.epoch },
         };
         self.producers.iter().map(|(id, entry)| (*id, last_batch(entry))).collect()
     }

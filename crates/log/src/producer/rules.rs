@@ -1,14 +1,14 @@
 //! The leader's checks of producer epochs, sequence numbers and transaction state before an append (KIP-98,
 //! KIP-890).
 
-use super::{Checked, Marker, ProducerEntry};
+use super::{BatchCheck, Marker, ProducerEntry};
 use crate::error::AppendError;
-use crate::types::Origin;
+use crate::types::AppendOrigin;
 use ottla_wire::batch::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 
 /// The transaction verification state of a batch (KIP-890), which the leader supplies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum TxnVerification {
     /// No verification: a batch may start a transaction, and a marker may have the same epoch as its data.
     Trusted,
     /// The batch may only continue a transaction that is open on this partition with the same epoch.
@@ -29,13 +29,13 @@ pub(super) fn check(
     entry: Option<&ProducerEntry>,
     batch: &BatchHeader,
     marker: Option<Marker>,
-    origin: Origin,
-    verification: Standing,
-) -> Result<Checked, AppendError> {
-    let has_sequences = origin == Origin::Client;
+    origin: AppendOrigin,
+    verification: TxnVerification,
+) -> Result<BatchCheck, AppendError> {
+    let has_sequences = origin == AppendOrigin::Client;
     if let Some(entry) = entry {
         if has_sequences && let Some(duplicate) = entry.find_duplicate(batch) {
-            return Ok(Checked::Duplicate(duplicate));
+            return Ok(BatchCheck::Duplicate(duplicate));
         }
         // Checked first, because this is the only one of these errors that clients recover from.
         check_epoch(entry, batch.producer_epoch)?;
@@ -46,11 +46,11 @@ pub(super) fn check(
             check_bump(entry, batch, verification)?;
             check_coordinator(entry, marker)?;
         }
-        return Ok(Checked::New);
+        return Ok(BatchCheck::New);
     }
 
     if batch.is_transactional() {
-        check_standing(entry, batch, has_sequences, verification)?;
+        check_verification(entry, batch, has_sequences, verification)?;
     }
     if let Some(entry) = entry {
         if has_sequences {
@@ -58,7 +58,7 @@ pub(super) fn check(
         }
         check_transaction(entry, batch)?;
     }
-    Ok(Checked::New)
+    Ok(BatchCheck::New)
 }
 
 /// Rejects a marker with the open transaction's epoch, which is a delayed retry of the previous transaction's
@@ -67,10 +67,11 @@ pub(super) fn check(
 fn check_bump(
     entry: &ProducerEntry,
     marker: &BatchHeader,
-    verification: Standing,
+    verification: TxnVerification,
 ) -> Result<(), AppendError> {
     let epoch = marker.producer_epoch;
-    if verification != Standing::BumpingMarker || !entry.is_in_transaction(epoch) || epoch == i16::MAX {
+    if verification != TxnVerification::BumpingMarker || !entry.is_in_transaction(epoch) || epoch == i16::MAX
+    {
         return Ok(());
     }
 
@@ -80,22 +81,24 @@ fn check_bump(
     )))
 }
 
-fn check_standing(
+fn check_verification(
     entry: Option<&ProducerEntry>,
     batch: &BatchHeader,
     has_sequences: bool,
-    verification: Standing,
+    verification: TxnVerification,
 ) -> Result<(), AppendError> {
     let producer = batch.producer_id;
     let first = batch.base_sequence;
     match verification {
-        Standing::Unverified if !entry.is_some_and(|entry| entry.is_in_transaction(batch.producer_epoch)) => {
+        TxnVerification::Unverified
+            if !entry.is_some_and(|entry| entry.is_in_transaction(batch.producer_epoch)) =>
+        {
             Err(AppendError::InvalidTxnState(format!(
                 "producer {producer} has no open transaction on this partition, so its transactional \
                  write was rejected"
             )))
         }
-        Standing::Verified { lowest_sequence, bumps_epoch } if has_sequences => {
+        TxnVerification::Verified { lowest_sequence, bumps_epoch } if has_sequences => {
             let is_new = entry.and_then(ProducerEntry::last_batch).is_none();
             let highest = if bumps_epoch && is_new { 0 } else { lowest_sequence };
             if first <= highest {

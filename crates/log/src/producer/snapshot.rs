@@ -2,7 +2,7 @@
 //! entries.
 
 use super::{BatchMeta, ProducerEntry};
-use crate::testing::{Rule, keeps};
+use crate::testing::{LogInvariant, is_enforced};
 use ottla_wire::batch::{NO_SEQUENCE, crc32c};
 
 const VERSION: i16 = 1;
@@ -32,7 +32,7 @@ pub(crate) fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
         body.extend_from_slice(&last.map_or(0, |b| b.offset_delta).to_be_bytes());
         body.extend_from_slice(&entry.last_timestamp.to_be_bytes());
         body.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
-        let open = entry.current_txn_first_offset.filter(|_| keeps(Rule::SnapshotTransactions));
+        let open = entry.current_txn_first_offset.filter(|_| is_enforced(LogInvariant::SnapshotTransactions));
         body.extend_from_slice(&open.unwrap_or(-1).to_be_bytes());
     }
 

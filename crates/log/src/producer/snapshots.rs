@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 /// The set of snapshot files. The ones in `unsynced` are not durable yet.
 #[derive(Debug)]
-pub(crate) struct Snapshots {
+pub(crate) struct ProducerSnapshots {
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     offsets: BTreeSet<Offset>,
     unsynced: BTreeSet<Offset>,
 }
 
-impl Snapshots {
+impl ProducerSnapshots {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, offsets: BTreeSet<Offset>) -> Self {
         Self { dir, disk, offsets, unsynced: BTreeSet::new() }
     }
@@ -43,7 +43,7 @@ impl Snapshots {
     }
 
     /// Writes a snapshot of the state at its end offset, unless there is one or the log has no records yet.
-    pub(crate) fn take(&mut self, states: &ProducerStates) -> Result<(), LogError> {
+    pub(crate) fn write_snapshot(&mut self, states: &ProducerStates) -> Result<(), LogError> {
         let offset = states.end();
         if self.offsets.contains(&offset) || offset == Offset::ZERO {
             return Ok(());

@@ -12,8 +12,8 @@ fn build(mut builder: BatchBuilder, count: i32) -> BatchHeader {
     BatchHeader::parse(&builder.build()).unwrap()
 }
 
-fn check(states: &ProducerStates, header: &BatchHeader) -> Result<Checked, i16> {
-    states.check(header, None, Origin::Client, Standing::Trusted).map_err(|e| e.code())
+fn check(states: &ProducerStates, header: &BatchHeader) -> Result<BatchCheck, i16> {
+    states.check(header, None, AppendOrigin::Client, TxnVerification::Trusted).map_err(|e| e.code())
 }
 
 #[test]
@@ -21,12 +21,12 @@ fn detects_duplicates_of_the_last_five_batches_and_rejects_older_ones() {
     let mut states = ProducerStates::default();
     for i in 0..6 {
         let header = batch(i64::from(i) * 3, 0, i * 3, 3);
-        assert_eq!(check(&states, &header), Ok(Checked::New));
+        assert_eq!(check(&states, &header), Ok(BatchCheck::New));
         states.apply(&header, None);
     }
 
     for i in 1..6 {
-        let Ok(Checked::Duplicate(meta)) = check(&states, &batch(0, 0, i * 3, 3)) else {
+        let Ok(BatchCheck::Duplicate(meta)) = check(&states, &batch(0, 0, i * 3, 3)) else {
             panic!("duplicate not detected")
         };
         assert_eq!(meta.first_offset(), i64::from(i) * 3);
@@ -34,31 +34,31 @@ fn detects_duplicates_of_the_last_five_batches_and_rejects_older_ones() {
 
     assert_eq!(check(&states, &batch(0, 0, 0, 3)), Err(45));
     assert_eq!(check(&states, &batch(0, 0, 19, 1)), Err(45), "gap");
-    assert_eq!(check(&states, &batch(0, 0, 18, 1)), Ok(Checked::New));
+    assert_eq!(check(&states, &batch(0, 0, 18, 1)), Ok(BatchCheck::New));
 }
 
 #[test]
 fn sequences_wrap_and_new_epochs_begin_at_zero() {
     let mut states = ProducerStates::default();
     states.apply(&batch(0, 3, i32::MAX - 1, 2), None);
-    assert_eq!(check(&states, &batch(2, 3, 0, 1)), Ok(Checked::New));
+    assert_eq!(check(&states, &batch(2, 3, 0, 1)), Ok(BatchCheck::New));
 
     states.apply(&batch(2, 3, i32::MAX, 3), None);
-    assert_eq!(check(&states, &batch(5, 3, 2, 1)), Ok(Checked::New), "wrapped inside the batch");
-    let Ok(Checked::Duplicate(meta)) = check(&states, &batch(9, 3, i32::MAX, 3)) else {
+    assert_eq!(check(&states, &batch(5, 3, 2, 1)), Ok(BatchCheck::New), "wrapped inside the batch");
+    let Ok(BatchCheck::Duplicate(meta)) = check(&states, &batch(9, 3, i32::MAX, 3)) else {
         panic!("duplicate not detected")
     };
     assert_eq!(meta.first_offset(), 2);
 
     assert_eq!(check(&states, &batch(5, 4, 1, 1)), Err(45));
-    assert_eq!(check(&states, &batch(5, 4, 0, 1)), Ok(Checked::New));
+    assert_eq!(check(&states, &batch(5, 4, 0, 1)), Ok(BatchCheck::New));
     assert_eq!(check(&states, &batch(5, 2, 3, 1)), Err(47));
 }
 
 #[test]
 fn unknown_producers_may_start_at_any_sequence_and_idle_ones_expire() {
     let mut states = ProducerStates::default();
-    assert_eq!(check(&states, &batch(0, 0, 55, 1)), Ok(Checked::New));
+    assert_eq!(check(&states, &batch(0, 0, 55, 1)), Ok(BatchCheck::New));
     states.apply(&batch(0, 0, 55, 1), None);
 
     states.expire(TimestampMs(1999), 1000);
@@ -76,7 +76,7 @@ fn transactions_hold_back_the_stable_offset_until_their_marker_is_replicated() {
     states.apply(&txn(1, 1), None);
     assert_eq!(states.first_unstable_offset(Offset(2)), Some(Offset(1)));
     assert_eq!(check(&states, &batch(2, 0, 2, 1)), Err(48), "not transactional while a transaction is open");
-    assert_eq!(check(&states, &txn(2, 2)), Ok(Checked::New));
+    assert_eq!(check(&states, &txn(2, 2)), Ok(BatchCheck::New));
     states.expire(TimestampMs(1 << 50), 1);
     assert_eq!(states.len(), 1, "open transactions do not expire");
 
@@ -84,7 +84,7 @@ fn transactions_hold_back_the_stable_offset_until_their_marker_is_replicated() {
     let control = build(BatchBuilder::new(2).producer(7, 0, -1).control(true).transactional(true), 1);
     let done = states.apply(&control, Some(marker)).unwrap();
     assert_eq!((done.first_offset, done.last_offset, done.aborted), (Offset(1), Offset(2), true));
-    assert_eq!(states.aborted(&done).last_stable_offset, Offset(3));
+    assert_eq!(states.aborted_index_entry(&done).last_stable_offset, Offset(3));
     assert_eq!(states.first_unstable_offset(Offset(2)), Some(Offset(1)));
     assert_eq!(states.first_unstable_offset(Offset(3)), None);
 
@@ -93,7 +93,10 @@ fn transactions_hold_back_the_stable_offset_until_their_marker_is_replicated() {
 
     let zombie = Marker { coordinator_epoch: 4, ..marker };
     assert_eq!(
-        states.check(&control, Some(zombie), Origin::Coordinator, Standing::Trusted).unwrap_err().code(),
+        states
+            .check(&control, Some(zombie), AppendOrigin::Coordinator, TxnVerification::Trusted)
+            .unwrap_err()
+            .code(),
         52
     );
     let empty = states.apply(&control, Some(marker));
@@ -133,13 +136,19 @@ const COMMIT: Option<Marker> = Some(Marker { commit: true, coordinator_epoch: 0,
 #[test]
 fn a_marker_of_version_2_ends_only_a_transaction_of_a_lower_epoch() {
     let error_code = |states: &ProducerStates, epoch, verification| {
-        states.check(&control(9, epoch), COMMIT, Origin::Coordinator, verification).err().map(|e| e.code())
+        states
+            .check(&control(9, epoch), COMMIT, AppendOrigin::Coordinator, verification)
+            .err()
+            .map(|e| e.code())
     };
 
     let mut states = ProducerStates::default();
     states.apply(&data(0, 3, 0), None);
-    assert_eq!([2, 3, 4].map(|epoch| error_code(&states, epoch, Standing::Trusted)), [Some(47), None, None]);
-    let bumping = Standing::BumpingMarker;
+    assert_eq!(
+        [2, 3, 4].map(|epoch| error_code(&states, epoch, TxnVerification::Trusted)),
+        [Some(47), None, None]
+    );
+    let bumping = TxnVerification::BumpingMarker;
     assert_eq!([2, 3, 4].map(|epoch| error_code(&states, epoch, bumping)), [Some(47), Some(47), None]);
 
     states.apply(&control(1, 4), COMMIT);
@@ -156,27 +165,34 @@ fn a_marker_of_version_2_ends_only_a_transaction_of_a_lower_epoch() {
 #[test]
 fn only_a_verified_batch_begins_a_transaction() {
     let error_code = |states: &ProducerStates, epoch, sequence, verification| {
-        states.check(&data(9, epoch, sequence), None, Origin::Client, verification).err().map(|e| e.code())
+        states
+            .check(&data(9, epoch, sequence), None, AppendOrigin::Client, verification)
+            .err()
+            .map(|e| e.code())
     };
-    let verified = |lowest_sequence, bumps_epoch| Standing::Verified { lowest_sequence, bumps_epoch };
+    let verified = |lowest_sequence, bumps_epoch| TxnVerification::Verified { lowest_sequence, bumps_epoch };
 
     let mut states = ProducerStates::default();
-    assert_eq!(error_code(&states, 3, 0, Standing::Unverified), Some(48));
+    assert_eq!(error_code(&states, 3, 0, TxnVerification::Unverified), Some(48));
     assert_eq!(error_code(&states, 3, 5, verified(5, false)), None);
     assert_eq!(error_code(&states, 3, 6, verified(5, false)), Some(45), "an earlier batch has to come first");
     assert_eq!(error_code(&states, 3, 5, verified(5, true)), Some(45));
     assert_eq!(error_code(&states, 3, 0, verified(0, true)), None);
 
     states.apply(&data(0, 3, 0), None);
-    assert_eq!(error_code(&states, 3, 1, Standing::Unverified), None);
+    assert_eq!(error_code(&states, 3, 1, TxnVerification::Unverified), None);
     assert_eq!(
-        error_code(&states, 4, 0, Standing::Unverified),
+        error_code(&states, 4, 0, TxnVerification::Unverified),
         Some(48),
         "another epoch, another transaction"
     );
 
     states.apply(&control(1, 3), COMMIT);
-    assert_eq!(error_code(&states, 3, 1, Standing::Unverified), Some(48));
-    assert_eq!(error_code(&states, 3, 0, Standing::Unverified), None, "a duplicate writes nothing");
-    assert_eq!(error_code(&states, 2, 1, Standing::Unverified), Some(47), "the epoch is checked first");
+    assert_eq!(error_code(&states, 3, 1, TxnVerification::Unverified), Some(48));
+    assert_eq!(error_code(&states, 3, 0, TxnVerification::Unverified), None, "a duplicate writes nothing");
+    assert_eq!(
+        error_code(&states, 2, 1, TxnVerification::Unverified),
+        Some(47),
+        "the epoch is checked first"
+    );
 }

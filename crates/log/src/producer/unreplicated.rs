@@ -8,7 +8,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct UnstableOffsets {
     pub(super) first_open: Option<Offset>,
-    pub(super) unreplicated: Unreplicated,
+    pub(super) unreplicated: UnreplicatedTxns,
 }
 
 impl UnstableOffsets {
@@ -22,9 +22,9 @@ impl UnstableOffsets {
 /// is dropped when another one encloses it, because the enclosing one holds the last stable offset lower, and
 /// for longer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Unreplicated(Arc<VecDeque<(Offset, Offset)>>);
+pub(super) struct UnreplicatedTxns(Arc<VecDeque<(Offset, Offset)>>);
 
-impl Unreplicated {
+impl UnreplicatedTxns {
     /// Adds a transaction whose marker is the newest.
     pub(super) fn push(&mut self, first: Offset, marker: Offset) {
         let txns = Arc::make_mut(&mut self.0);
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn first_offset_is_the_minimum_over_unreplicated_transactions() {
         let all = [(5, 8), (7, 10), (2, 12), (11, 14), (13, 20), (15, 21), (12, 22)];
-        let mut txns = Unreplicated::default();
+        let mut txns = UnreplicatedTxns::default();
         for (first, marker) in all {
             txns.push(Offset(first), Offset(marker));
         }

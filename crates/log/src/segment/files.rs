@@ -59,7 +59,9 @@ impl Segment {
 
     /// Whether index entries are still buffered, as happens on a full disk.
     pub(crate) fn has_unwritten_indexes(&self) -> bool {
-        self.offset_index.is_waiting() || self.time_index.is_waiting() || self.txn_index.is_waiting()
+        self.offset_index.has_buffered_entries()
+            || self.time_index.has_buffered_entries()
+            || self.txn_index.has_buffered_entries()
     }
 
     /// Writes the buffered index entries without syncing.

@@ -21,9 +21,9 @@ mod tests;
 pub(crate) use files::{DirtyFile, rename_to_deleted};
 pub(crate) use order::{Misplaced, OffsetOrder};
 pub(crate) use prefix::{Prefix, PrefixFiles};
-pub(crate) use recover::{Recovered, Scanned, info};
+pub(crate) use recover::{RecoveredSegment, ScannedBatch, info};
 pub(crate) use scan::{BatchAt, HeaderWalk};
-pub(crate) use view::{Damage, SegmentView};
+pub(crate) use view::{CorruptBatch, SegmentView};
 
 use crate::config::LogConfig;
 use crate::disk::{self, Disk, DiskFile, FileSlot, OpenMode};
@@ -121,7 +121,7 @@ impl Segment {
         Ok(Self {
             base,
             disk: disk.clone(),
-            file: FileSlot::made(&**disk, file),
+            file: FileSlot::for_new_file(&**disk, file),
             size: 0,
             size_at_open: 0,
             offset_index: IndexFile::create(disk.clone(), file_path(names::INDEX))?,
@@ -238,7 +238,7 @@ impl Segment {
 
     /// Accounts for a batch at the current end, adding index entries every `index.interval.bytes`.
     fn index_batch(&mut self, batch: &BatchInfo, config: &LogConfig) -> Result<(), LogError> {
-        let max = self.note_timestamp(batch)?;
+        let max = self.update_max_timestamp(batch)?;
         if self.size == 0 {
             *self.first_timestamp.get_mut() = Some(batch.max_timestamp);
         }
@@ -259,7 +259,7 @@ impl Segment {
         Ok(())
     }
 
-    fn note_timestamp(&mut self, batch: &BatchInfo) -> Result<MaxTimestamp, LogError> {
+    fn update_max_timestamp(&mut self, batch: &BatchInfo) -> Result<MaxTimestamp, LogError> {
         let mut max = self.max_timestamp()?;
         if batch.max_timestamp > max.timestamp {
             max = MaxTimestamp { timestamp: batch.max_timestamp, offset: batch.last_offset };

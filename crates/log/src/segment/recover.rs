@@ -20,7 +20,7 @@ const MAX_CONTROL: usize = 64 * 1024;
 
 /// A valid batch found by the scan.
 #[derive(Debug)]
-pub(crate) struct Scanned {
+pub(crate) struct ScannedBatch {
     pub header: BatchHeader,
     /// The bytes of a control batch.
     pub control: Option<Bytes>,
@@ -28,11 +28,11 @@ pub(crate) struct Scanned {
 
 /// The result of recovering a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredSegment {
     /// The offset after the last valid batch, or the base offset if there is none.
     pub end: Offset,
     /// The number of bytes truncated, and the reason.
-    pub cut: Option<(u64, String)>,
+    pub truncation: Option<(u64, String)>,
 }
 
 impl Segment {
@@ -46,8 +46,8 @@ impl Segment {
         config: &LogConfig,
         skip: Option<&Prefix>,
         truncate: bool,
-        mut each: impl FnMut(&mut Self, &Scanned) -> Result<(), LogError>,
-    ) -> Result<Recovered, LogError> {
+        mut each: impl FnMut(&mut Self, &ScannedBatch) -> Result<(), LogError>,
+    ) -> Result<RecoveredSegment, LogError> {
         let file_len = self.file()?.len().map_err(|e| LogError::io("stat", self.path(), e))?;
         self.rewind_to(skip)?;
 
@@ -66,7 +66,7 @@ impl Segment {
             };
 
             self.index_batch(&info(&batch.header), config)?;
-            each(self, &Scanned { header: batch.header, control })?;
+            each(self, &ScannedBatch { header: batch.header, control })?;
             last = Offset(batch.header.last_offset());
         };
 
@@ -85,7 +85,7 @@ impl Segment {
         self.finish_rebuilt()?;
 
         let truncation = reason.map(|reason| (lost, reason));
-        Ok(Recovered { end: last.plus(1), cut: truncation })
+        Ok(RecoveredSegment { end: last.plus(1), truncation })
     }
 
     /// Rebuilds damaged indexes from the batches' headers, without checking the batches.
@@ -153,7 +153,7 @@ impl Scan {
             Err(reason) => return Ok(Err(reason.to_string())),
         };
         let batch = BatchAt { header, position: self.position };
-        if let Some(reason) = self.fault(segment, &batch, last) {
+        if let Some(reason) = self.header_error(segment, &batch, last) {
             return Ok(Err(reason));
         }
 
@@ -170,7 +170,7 @@ impl Scan {
     }
 
     /// The reason the header is invalid at this position, if it is.
-    fn fault(&self, segment: &Segment, batch: &BatchAt, last: Offset) -> Option<String> {
+    fn header_error(&self, segment: &Segment, batch: &BatchAt, last: Offset) -> Option<String> {
         let header = &batch.header;
         if batch.end() > self.end {
             return Some(format!("batch of {} bytes is truncated", header.size_in_bytes()));

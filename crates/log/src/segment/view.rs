@@ -18,7 +18,7 @@ const LARGEST_READ_THROUGH: usize = 128 << 10;
 
 /// A batch with an invalid header, CRC or base offset.
 #[derive(Clone, Debug)]
-pub(crate) struct Damage {
+pub(crate) struct CorruptBatch {
     pub position: u64,
     /// The offset after the last intact batch.
     pub offset: Offset,
@@ -28,8 +28,8 @@ pub(crate) struct Damage {
     reason: String,
 }
 
-impl From<Damage> for LogError {
-    fn from(Damage { path, reason, .. }: Damage) -> Self {
+impl From<CorruptBatch> for LogError {
+    fn from(CorruptBatch { path, reason, .. }: CorruptBatch) -> Self {
         Self::Corrupt { path, reason }
     }
 }
@@ -77,7 +77,7 @@ impl SegmentView {
     }
 
     /// The first batch that ends after `position`.
-    pub(crate) fn across(&self, position: u64) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn find_by_position(&self, position: u64) -> Result<Option<BatchAt>, LogError> {
         let below = |entry: &OffsetEntry| u64::try_from(entry.position).is_ok_and(|at| at <= position);
         self.walk_from((position, self.size), below)?.find(|batch| batch.end() > position)
     }
@@ -89,7 +89,7 @@ impl SegmentView {
         mut position: u64,
         mut offset: Offset,
         crcs_end: u64,
-    ) -> Option<Damage> {
+    ) -> Option<CorruptBatch> {
         let mut walk = HeaderWalk::new(self.path.clone(), Arc::clone(&self.file), position, self.size);
         let reason = loop {
             let batch = match walk.next() {
@@ -107,7 +107,7 @@ impl SegmentView {
             (position, offset) = (batch.end(), Offset(batch.header.next_offset()));
         };
 
-        Some(Damage { position, offset, hidden: offset..offset, path: self.path.clone(), reason })
+        Some(CorruptBatch { position, offset, hidden: offset..offset, path: self.path.clone(), reason })
     }
 
     /// The size of the prefix that already existed when the segment was opened.
@@ -117,7 +117,7 @@ impl SegmentView {
 
     /// Checks the base offsets from the batch before `offset` to the first batch at or after the position
     /// `until`. The segment's offsets are below `end`. Invalid headers are left to [`Self::first_damage`].
-    pub(crate) fn first_misplaced(&self, offset: Offset, end: Offset, until: u64) -> Option<Damage> {
+    pub(crate) fn first_misplaced(&self, offset: Offset, end: Offset, until: u64) -> Option<CorruptBatch> {
         let mut walk = self.walk_before(offset.plus(-1)).ok()?;
         let first = walk.next().ok()??;
         // The index puts this batch below `offset`. If its header agrees, it is the reference for the rest.
@@ -146,7 +146,13 @@ impl SegmentView {
 
         let path = self.path.clone();
         let reason = misplaced.to_string();
-        Some(Damage { position: batch.position, offset, hidden: offset..offset.plus(count), path, reason })
+        Some(CorruptBatch {
+            position: batch.position,
+            offset,
+            hidden: offset..offset.plus(count),
+            path,
+            reason,
+        })
     }
 
     /// Walks the headers, starting at or before the batch that contains `offset`.

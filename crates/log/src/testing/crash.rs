@@ -44,14 +44,14 @@ impl Change {
 
 /// Picks a possible post-crash content, given the durable content and the unsynced changes.
 #[must_use]
-pub fn crashed(durable: &[u8], changes: &[Change], rng: &mut Rng) -> Vec<u8> {
+pub fn content_after_crash(durable: &[u8], changes: &[Change], rng: &mut Rng) -> Vec<u8> {
     if changes.is_empty() || rng.one_in(5) {
         return durable.to_vec();
     }
 
     let versions = lengths(durable, changes);
     let longest = versions.iter().copied().max().unwrap_or_default();
-    let chosen = choose(longest.div_ceil(SECTOR), changes.len(), rng);
+    let chosen = choose_sector_versions(longest.div_ceil(SECTOR), changes.len(), rng);
 
     let mut image = vec![0; longest];
     let mut content = durable.to_vec();
@@ -68,7 +68,7 @@ pub fn crashed(durable: &[u8], changes: &[Change], rng: &mut Rng) -> Vec<u8> {
 }
 
 /// Picks the directory changes that survive a crash: a random prefix per directory.
-pub fn surviving<'a, T, D: PartialEq>(
+pub fn surviving_changes<'a, T, D: PartialEq>(
     changes: &'a [T],
     dir: impl Fn(&'a T) -> D,
     rng: &mut Rng,
@@ -111,7 +111,7 @@ fn lengths(durable: &[u8], changes: &[Change]) -> Vec<usize> {
 }
 
 /// Picks for each sector the number of changes that had been applied when it was written back.
-fn choose(sectors: usize, changes: usize, rng: &mut Rng) -> Vec<usize> {
+fn choose_sector_versions(sectors: usize, changes: usize, rng: &mut Rng) -> Vec<usize> {
     let mut chosen = Vec::with_capacity(sectors);
     let mostly_new = rng.one_in(2);
     while chosen.len() < sectors {

@@ -2,11 +2,11 @@
 
 /// An invariant that tests can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub enum LogInvariant {
     /// Recovery truncates corrupt data.
-    CutDamaged,
+    TruncateCorrupt,
     /// Truncation also lowers the cleaner offset.
-    ForgetCleaned,
+    ResetCleanerOffset,
     /// Producer snapshots include open transactions.
     SnapshotTransactions,
     /// Recovery rebuilds a segment's index of aborted transactions.
@@ -15,12 +15,12 @@ pub enum Rule {
 
 #[cfg(any(test, feature = "testing"))]
 thread_local! {
-    static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+    static BROKEN: std::cell::Cell<Option<LogInvariant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether the invariant is enforced. Always `true` outside of tests.
 #[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "no rule is ever broken"))]
-pub(crate) fn keeps(rule: Rule) -> bool {
+pub(crate) fn is_enforced(rule: LogInvariant) -> bool {
     #[cfg(any(test, feature = "testing"))]
     {
         BROKEN.get() != Some(rule)
@@ -33,7 +33,7 @@ pub(crate) fn keeps(rule: Rule) -> bool {
 
 /// Runs `f` with the invariant disabled on this thread.
 #[cfg(any(test, feature = "testing"))]
-pub fn breaking<T>(rule: Rule, f: impl FnOnce() -> T) -> T {
+pub fn breaking<T>(rule: LogInvariant, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {

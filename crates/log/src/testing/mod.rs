@@ -12,9 +12,9 @@ mod rng;
 #[cfg(any(test, feature = "testing"))]
 pub use faulty_disk::FaultyDisk;
 #[cfg(not(any(test, feature = "testing")))]
-pub(crate) use hooks::Rule;
-pub(crate) use hooks::keeps;
+pub(crate) use hooks::LogInvariant;
+pub(crate) use hooks::is_enforced;
 #[cfg(any(test, feature = "testing"))]
-pub use hooks::{Rule, breaking};
+pub use hooks::{LogInvariant, breaking};
 #[cfg(any(test, feature = "testing"))]
 pub use rng::Rng;

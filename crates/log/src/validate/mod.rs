@@ -12,7 +12,7 @@ mod tests;
 
 use crate::config::{CompressionType, LogConfig};
 use crate::error::AppendError;
-use crate::types::{LeaderEpoch, Offset, Origin, TimestampMs};
+use crate::types::{AppendOrigin, LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::batch::{
     Batch, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD, MAGIC_OFFSET, TimestampType,
@@ -20,27 +20,30 @@ use ottla_wire::batch::{
 use records::RecordRules;
 
 /// The minimum batch length in any format version, excluding the base offset and the length field.
-const LEAST_BODY: usize = 14;
+const MIN_BATCH_LENGTH: usize = 14;
 
 /// The configuration to validate against, and the values to set in the header.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Terms<'a> {
+pub(crate) struct ValidationContext<'a> {
     pub config: &'a LogConfig,
     pub base_offset: Offset,
     pub leader_epoch: LeaderEpoch,
-    pub origin: Origin,
+    pub origin: AppendOrigin,
     pub now: TimestampMs,
 }
 
 /// A batch that may be appended: offsets, epoch, timestamps and checksum are set in `header`.
 #[derive(Clone, Debug)]
-pub(crate) struct Valid {
+pub(crate) struct PreparedBatch {
     pub header: BatchHeader,
     pub body: Bytes,
 }
 
 /// Checks the records of one append, which must be exactly one batch.
-pub(crate) fn validate(records: &Bytes, context: &Terms<'_>) -> Result<Valid, AppendError> {
+pub(crate) fn validate(
+    records: &Bytes,
+    context: &ValidationContext<'_>,
+) -> Result<PreparedBatch, AppendError> {
     let batch = only_batch(records)?;
     let source = check_batch(&batch, context)?;
 
@@ -59,7 +62,10 @@ pub(crate) fn validate(records: &Bytes, context: &Terms<'_>) -> Result<Valid, Ap
         return rebuild::rebuild(&batch, source, target, summary.max_timestamp, context);
     }
 
-    Ok(Valid { header: in_place(&batch.header, source, summary.max_timestamp, body.len(), context), body })
+    Ok(PreparedBatch {
+        header: updated_header(&batch.header, source, summary.max_timestamp, body.len(), context),
+        body,
+    })
 }
 
 /// Extracts the request's single batch. As in Kafka, a partial batch is ignored.
@@ -82,7 +88,7 @@ fn next_size(records: &[u8]) -> Result<Option<usize>, AppendError> {
     let Some((head, _)) = records.split_first_chunk::<LOG_OVERHEAD>() else { return Ok(None) };
     let [.., a, b, c, d] = *head;
     let length = i32::from_be_bytes([a, b, c, d]);
-    let body = usize::try_from(length).ok().filter(|body| *body >= LEAST_BODY);
+    let body = usize::try_from(length).ok().filter(|body| *body >= MIN_BATCH_LENGTH);
     let Some(body) = body else {
         return Err(AppendError::Corrupt(format!("invalid record batch size of {length} bytes")));
     };
@@ -95,16 +101,16 @@ fn next_size(records: &[u8]) -> Result<Option<usize>, AppendError> {
 }
 
 /// Validates the header and the checksum. Returns the codec.
-fn check_batch(batch: &Batch, context: &Terms<'_>) -> Result<Compression, AppendError> {
+fn check_batch(batch: &Batch, context: &ValidationContext<'_>) -> Result<Compression, AppendError> {
     let header = &batch.header;
     match context.origin {
-        Origin::Client if header.base_offset != 0 => {
+        AppendOrigin::Client if header.base_offset != 0 => {
             return Err(AppendError::invalid(format!(
                 "base offset of the record batch should be 0, but it is {}",
                 header.base_offset
             )));
         }
-        Origin::Raft if header.partition_leader_epoch != context.leader_epoch.0 => {
+        AppendOrigin::Raft if header.partition_leader_epoch != context.leader_epoch.0 => {
             return Err(AppendError::invalid(
                 "internal error: a metadata batch lacks the quorum leader's current epoch; report this \
                  bug",
@@ -119,20 +125,20 @@ fn check_batch(batch: &Batch, context: &Terms<'_>) -> Result<Compression, Append
     header.compression().map_err(|reason| AppendError::UnsupportedCompression(reason.to_string()))
 }
 
-pub(crate) fn check_size(size: usize, context: &Terms<'_>) -> Result<(), AppendError> {
-    let max = largest(context);
+pub(crate) fn check_size(size: usize, context: &ValidationContext<'_>) -> Result<(), AppendError> {
+    let max = max_batch_size(context);
     if size > max { Err(AppendError::TooLarge { size, max }) } else { Ok(()) }
 }
 
 /// The maximum batch size in bytes. Batches of the metadata quorum have no limit.
-fn largest(context: &Terms<'_>) -> usize {
+fn max_batch_size(context: &ValidationContext<'_>) -> usize {
     match context.origin {
-        Origin::Raft => usize::MAX,
+        AppendOrigin::Raft => usize::MAX,
         _ => usize::try_from(context.config.max_message_bytes).unwrap_or(usize::MAX),
     }
 }
 
-fn check_offsets(header: &BatchHeader, origin: Origin) -> Result<(), AppendError> {
+fn check_offsets(header: &BatchHeader, origin: AppendOrigin) -> Result<(), AppendError> {
     let span = i64::from(header.last_offset_delta) + 1;
     if span <= 0 {
         return Err(AppendError::invalid(format!(
@@ -157,7 +163,7 @@ fn check_offsets(header: &BatchHeader, origin: Origin) -> Result<(), AppendError
         )));
     }
 
-    if origin != Origin::Client {
+    if origin != AppendOrigin::Client {
         return Ok(());
     }
     if header.is_control() {
@@ -173,12 +179,12 @@ fn check_offsets(header: &BatchHeader, origin: Origin) -> Result<(), AppendError
 }
 
 /// The header to be stored with the unchanged body. The new checksum is computed without reading the body.
-fn in_place(
+fn updated_header(
     original: &BatchHeader,
     compression: Compression,
     max_timestamp: i64,
     body_len: usize,
-    context: &Terms<'_>,
+    context: &ValidationContext<'_>,
 ) -> BatchHeader {
     let mut header = *original;
     header.base_offset = context.base_offset.0;

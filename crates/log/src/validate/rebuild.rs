@@ -1,9 +1,9 @@
 //! Rebuilds a batch for another codec, or because its inner offsets are not consecutive. Records are copied
 //! one by one from the old body to the new, so that the decompressed body is never in memory as a whole.
 
-use super::records::refused;
-use super::{Terms, Valid, in_place, largest};
-use crate::compression::{self, CompressionError, Packer};
+use super::records::map_read_error;
+use super::{PreparedBatch, ValidationContext, max_batch_size, updated_header};
+use crate::compression::{self, CompressionError, StreamingCompressor};
 use crate::error::AppendError;
 use crate::record_stream::RecordStream;
 use ottla_wire::batch::{Batch, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD, NO_TIMESTAMP};
@@ -14,21 +14,23 @@ pub(super) fn rebuild(
     source: Compression,
     target: Compression,
     max_timestamp: i64,
-    context: &Terms<'_>,
-) -> Result<Valid, AppendError> {
+    context: &ValidationContext<'_>,
+) -> Result<PreparedBatch, AppendError> {
     let max = context.config.max_decompressed_bytes;
     let old_body = batch.body();
-    let max_body_len = largest(context).saturating_sub(HEADER_LEN);
-    let too_large =
-        || AppendError::TooLarge { size: largest(context).saturating_add(1), max: largest(context) };
+    let max_body_len = max_batch_size(context).saturating_sub(HEADER_LEN);
+    let too_large = || AppendError::TooLarge {
+        size: max_batch_size(context).saturating_add(1),
+        max: max_batch_size(context),
+    };
     let map_error = |cause: io::Error| match cause.kind() {
         ErrorKind::FileTooLarge => too_large(),
-        _ => refused(source, cause, max),
+        _ => map_read_error(source, cause, max),
     };
 
     let mut records = RecordStream::new(compression::reader(source, &old_body, max).map_err(map_error)?);
-    let mut compressor = Packer::new(target, context.config.compression_levels, max_body_len);
-    let mut rebaser = Times::of(&batch.header);
+    let mut compressor = StreamingCompressor::new(target, context.config.compression_levels, max_body_len);
+    let mut rebaser = TimestampRebaser::new(&batch.header);
     for delta in 0..batch.header.record_count {
         records.copy(delta, |old_delta| rebaser.delta(old_delta), &mut compressor).map_err(map_error)?;
     }
@@ -37,27 +39,27 @@ pub(super) fn rebuild(
         other => AppendError::invalid(other.to_string()),
     })?;
 
-    let mut header = in_place(&batch.header, target, max_timestamp, old_body.len(), context);
+    let mut header = updated_header(&batch.header, target, max_timestamp, old_body.len(), context);
     header.base_timestamp = rebaser.base.unwrap_or(NO_TIMESTAMP);
     let length = HEADER_LEN - LOG_OVERHEAD + body.len();
     header.batch_length = i32::try_from(length).map_err(|_| too_large())?;
     header.seal(&body);
-    Ok(Valid { header, body: body.into() })
+    Ok(PreparedBatch { header, body: body.into() })
 }
 
 /// Rebases timestamp deltas on the first record's timestamp.
-struct Times<'a> {
-    before: &'a BatchHeader,
+struct TimestampRebaser<'a> {
+    original: &'a BatchHeader,
     base: Option<i64>,
 }
 
-impl<'a> Times<'a> {
-    fn of(original: &'a BatchHeader) -> Self {
-        Self { before: original, base: None }
+impl<'a> TimestampRebaser<'a> {
+    fn new(original: &'a BatchHeader) -> Self {
+        Self { original, base: None }
     }
 
     fn delta(&mut self, old_delta: i64) -> i64 {
-        let timestamp = self.before.timestamp_of(old_delta);
+        let timestamp = self.original.timestamp_of(old_delta);
         timestamp.wrapping_sub(*self.base.get_or_insert(timestamp))
     }
 }

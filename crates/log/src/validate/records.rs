@@ -1,6 +1,6 @@
 //! Validates the individual records of a batch in a single pass.
 
-use super::Terms;
+use super::ValidationContext;
 use crate::compression::{self, CompressionError};
 use crate::config::LogConfig;
 use crate::error::{AppendError, RecordError};
@@ -16,7 +16,7 @@ const MAX_ERRORS: usize = 1000;
 
 /// A summary of a batch's records.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Walked {
+pub(super) struct RecordsSummary {
     pub max_timestamp: i64,
     pub offsets_in_order: bool,
 }
@@ -28,20 +28,20 @@ pub(super) struct RecordRules<'a> {
     config: &'a LogConfig,
     now: TimestampMs,
     index: i32,
-    walked: Walked,
+    summary: RecordsSummary,
     invalid_timestamp: bool,
     errors: Vec<RecordError>,
     error_count: usize,
 }
 
 impl<'a> RecordRules<'a> {
-    pub(super) fn new(header: &'a BatchHeader, context: &Terms<'a>) -> Self {
+    pub(super) fn new(header: &'a BatchHeader, context: &ValidationContext<'a>) -> Self {
         Self {
             header,
             config: context.config,
             now: context.now,
             index: 0,
-            walked: Walked { max_timestamp: NO_TIMESTAMP, offsets_in_order: true },
+            summary: RecordsSummary { max_timestamp: NO_TIMESTAMP, offsets_in_order: true },
             invalid_timestamp: false,
             errors: Vec::new(),
             error_count: 0,
@@ -62,35 +62,35 @@ impl<'a> RecordRules<'a> {
         for _ in 0..self.header.record_count {
             let meta;
             (meta, rest) = skim_record(rest).map_err(|reason| AppendError::invalid(reason.to_string()))?;
-            self.see(meta);
+            self.check_record(meta);
         }
-        if rest.is_empty() { Ok(()) } else { Err(leftover()) }
+        if rest.is_empty() { Ok(()) } else { Err(trailing_bytes_error()) }
     }
 
     fn walk_compressed(&mut self, codec: Compression, body: &[u8], max: usize) -> Result<(), AppendError> {
-        let map_error = |source| refused(codec, source, max);
+        let map_error = |source| map_read_error(codec, source, max);
         let mut stream = RecordStream::new(compression::reader(codec, body, max).map_err(map_error)?);
         for _ in 0..self.header.record_count {
             let meta = stream.skim(self.config.max_decompressed_message_bytes).map_err(map_error)?;
-            self.see(meta);
+            self.check_record(meta);
         }
-        if stream.at_end().map_err(map_error)? { Ok(()) } else { Err(leftover()) }
+        if stream.at_end().map_err(map_error)? { Ok(()) } else { Err(trailing_bytes_error()) }
     }
 
     #[inline]
-    fn see(&mut self, record: RecordMeta) {
+    fn check_record(&mut self, record: RecordMeta) {
         if record.offset_delta != self.index {
-            self.walked.offsets_in_order = false;
+            self.summary.offsets_in_order = false;
         }
 
         let timestamp = self.header.timestamp_of(record.timestamp_delta);
         if self.config.compact && !record.has_key {
-            self.refuse("Compacted topic cannot accept message without key.".to_owned());
+            self.reject_record("Compacted topic cannot accept message without key.".to_owned());
         } else {
             self.check_timestamp(timestamp);
         }
 
-        self.walked.max_timestamp = self.walked.max_timestamp.max(timestamp);
+        self.summary.max_timestamp = self.summary.max_timestamp.max(timestamp);
         self.index += 1;
     }
 
@@ -101,7 +101,7 @@ impl<'a> RecordRules<'a> {
             let latest = self.now.0.saturating_add(self.config.timestamp_after_max_ms);
             if timestamp < earliest || timestamp > latest {
                 self.invalid_timestamp = true;
-                self.refuse(format!(
+                self.reject_record(format!(
                     "Timestamp {timestamp} of message with offset {} is out of range. \
                      The timestamp should be within [{earliest}, {latest}]",
                     self.index
@@ -109,12 +109,12 @@ impl<'a> RecordRules<'a> {
             }
         } else if self.header.timestamp_type() == TimestampType::LogAppendTime {
             self.invalid_timestamp = true;
-            self.refuse("Producer should not set timestamp type to LogAppendTime.".to_owned());
+            self.reject_record("Producer should not set timestamp type to LogAppendTime.".to_owned());
         }
     }
 
     #[cold]
-    fn refuse(&mut self, message: String) {
+    fn reject_record(&mut self, message: String) {
         self.error_count += 1;
         if self.errors.len() < MAX_ERRORS {
             self.errors.push(RecordError { batch_index: self.index, message });
@@ -122,9 +122,9 @@ impl<'a> RecordRules<'a> {
     }
 
     /// The result, after all records were checked.
-    pub(super) fn finish(self) -> Result<Walked, AppendError> {
+    pub(super) fn finish(self) -> Result<RecordsSummary, AppendError> {
         if self.error_count == 0 {
-            return Ok(self.walked);
+            return Ok(self.summary);
         }
         if self.invalid_timestamp {
             return Err(AppendError::InvalidTimestamp { record_errors: self.errors });
@@ -137,12 +137,12 @@ impl<'a> RecordRules<'a> {
     }
 }
 
-fn leftover() -> AppendError {
+fn trailing_bytes_error() -> AppendError {
     AppendError::invalid("unexpected bytes after the last record")
 }
 
 /// Maps a read error: a body that cannot be decompressed is corrupt, and malformed records are invalid.
-pub(super) fn refused(codec: Compression, source: io::Error, max: usize) -> AppendError {
+pub(super) fn map_read_error(codec: Compression, source: io::Error, max: usize) -> AppendError {
     if let Some(reason) = source.get_ref().and_then(|inner| inner.downcast_ref::<BatchError>()) {
         return AppendError::invalid(reason.to_string());
     }

@@ -6,8 +6,14 @@ use ottla_wire::batch::{BatchBuilder, Record, RecordIter, patch_max_timestamp};
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
 
-fn terms(config: &LogConfig) -> Terms<'_> {
-    Terms { config, base_offset: Offset(77), leader_epoch: LeaderEpoch(5), origin: Origin::Client, now: NOW }
+fn context(config: &LogConfig) -> ValidationContext<'_> {
+    ValidationContext {
+        config,
+        base_offset: Offset(77),
+        leader_epoch: LeaderEpoch(5),
+        origin: AppendOrigin::Client,
+        now: NOW,
+    }
 }
 
 fn record(key: bool, timestamp: i64) -> Record {
@@ -30,7 +36,7 @@ fn compressed(codec: Compression) -> Bytes {
     builder().build_with(codec, compress).unwrap()
 }
 
-fn join(valid: &Valid) -> Batch {
+fn join(valid: &PreparedBatch) -> Batch {
     let mut raw = BytesMut::from(&valid.header.to_bytes()[..]);
     raw.extend_from_slice(&valid.body);
     let batch = Batch::parse(&raw.freeze()).unwrap();
@@ -39,14 +45,14 @@ fn join(valid: &Valid) -> Batch {
 }
 
 fn code(records: &Bytes, config: &LogConfig) -> i16 {
-    validate(records, &terms(config)).unwrap_err().code()
+    validate(records, &context(config)).unwrap_err().code()
 }
 
 #[test]
 fn keeps_the_body_and_sets_only_header_fields() {
     for codec in Compression::ALL {
         let raw = compressed(codec);
-        let valid = validate(&raw, &terms(&LogConfig::default())).unwrap();
+        let valid = validate(&raw, &context(&LogConfig::default())).unwrap();
         let batch = join(&valid);
         assert_eq!((batch.header.base_offset, batch.header.partition_leader_epoch), (77, 5));
         assert_eq!(batch.header.max_timestamp, 30);
@@ -59,7 +65,7 @@ fn keeps_the_body_and_sets_only_header_fields() {
 fn sets_the_max_timestamp_and_updates_the_checksum() {
     let config = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..LogConfig::default() };
     for codec in Compression::ALL {
-        let batch = join(&validate(&compressed(codec), &terms(&config)).unwrap());
+        let batch = join(&validate(&compressed(codec), &context(&config)).unwrap());
         assert_eq!(
             (batch.header.max_timestamp, batch.header.timestamp_type()),
             (NOW.0, config.timestamp_type)
@@ -68,7 +74,7 @@ fn sets_the_max_timestamp_and_updates_the_checksum() {
 
     let mut wrong_max = builder().build().to_vec();
     patch_max_timestamp(&mut wrong_max, TimestampType::CreateTime, 999_999).unwrap();
-    let batch = join(&validate(&wrong_max.into(), &terms(&LogConfig::default())).unwrap());
+    let batch = join(&validate(&wrong_max.into(), &context(&LogConfig::default())).unwrap());
     assert_eq!(batch.header.max_timestamp, 30, "the producer's max timestamp is not trusted");
 }
 
@@ -78,7 +84,7 @@ fn another_codec_rebuilds_with_equal_records() {
         for target in Compression::ALL {
             let config =
                 LogConfig { compression_type: CompressionType::Fixed(target), ..LogConfig::default() };
-            let batch = join(&validate(&compressed(source), &terms(&config)).unwrap());
+            let batch = join(&validate(&compressed(source), &context(&config)).unwrap());
             assert_eq!(batch.header.compression(), Ok(target));
 
             let body = compression::decompress_bounded(target, &batch.body(), 1 << 20).unwrap();
@@ -109,7 +115,7 @@ fn recompression_does_not_buffer_the_decompressed_body() {
         };
 
         let mut outcome = None;
-        let used = allocation_counter::measure(|| outcome = Some(validate(&raw, &terms(&config))));
+        let used = allocation_counter::measure(|| outcome = Some(validate(&raw, &context(&config))));
         assert!(used.bytes_max < 40 << 20, "{target:?}: {used:?}");
         match outcome.unwrap() {
             Ok(valid) => assert_eq!(join(&valid).header.record_count, 2, "{target:?}"),
@@ -122,7 +128,8 @@ fn recompression_does_not_buffer_the_decompressed_body() {
 fn a_compressed_record_is_at_most_as_large_as_configured() {
     let config = LogConfig { max_decompressed_message_bytes: 100, ..LogConfig::default() };
     for codec in Compression::ALL {
-        let outcome = validate(&compressed(codec), &terms(&config)).map(|_| ()).map_err(|error| error.code());
+        let outcome =
+            validate(&compressed(codec), &context(&config)).map(|_| ()).map_err(|error| error.code());
         assert_eq!(outcome, if codec == Compression::None { Ok(()) } else { Err(87) }, "{codec:?}");
     }
 }
@@ -134,7 +141,7 @@ fn wrong_inner_offsets_are_rewritten() {
         builder.push_at(delta, 10, None, Some(b"v"), &[]);
     }
 
-    let batch = join(&validate(&builder.build(), &terms(&LogConfig::default())).unwrap());
+    let batch = join(&validate(&builder.build(), &context(&LogConfig::default())).unwrap());
     let offsets: Vec<_> = batch.records().unwrap().map(|r| r.unwrap().offset).collect();
     assert_eq!(offsets, [77, 78, 79]);
 }
@@ -182,13 +189,20 @@ fn each_violation_returns_kafkas_error_code() {
     let with_append_time = header(&|h| h.attributes |= 8);
     assert_eq!(code(&with_append_time, &append_time), 32, "append time set by the producer");
     // As in Kafka, a `CreateTime` topic corrects the batch's timestamp type.
-    assert!(validate(&with_append_time, &terms(&default)).is_ok());
+    assert!(validate(&with_append_time, &context(&default)).is_ok());
 
     let small = LogConfig { max_message_bytes: 100, ..LogConfig::default() };
     assert_eq!(code(&good, &small), 10);
     assert!(
-        validate(&good, &Terms { origin: Origin::Raft, leader_epoch: LeaderEpoch(-1), ..terms(&small) })
-            .is_ok()
+        validate(
+            &good,
+            &ValidationContext {
+                origin: AppendOrigin::Raft,
+                leader_epoch: LeaderEpoch(-1),
+                ..context(&small)
+            }
+        )
+        .is_ok()
     );
 }
 
@@ -199,7 +213,7 @@ fn reports_the_indexes_of_invalid_records() {
         let mut builder = BatchBuilder::new(0);
         [true, false, true, false].into_iter().for_each(|key| builder.push(record(key, 10)));
         let compress = |body: &[u8]| compression::compress(codec, CompressionLevels::default(), body);
-        let error = validate(&builder.build_with(codec, compress).unwrap(), &terms(&compact)).unwrap_err();
+        let error = validate(&builder.build_with(codec, compress).unwrap(), &context(&compact)).unwrap_err();
         let indexes: Vec<_> = error.record_errors().iter().map(|e| e.batch_index).collect();
         assert_eq!((error.code(), indexes), (87, vec![1, 3]));
     }
@@ -209,14 +223,17 @@ fn reports_the_indexes_of_invalid_records() {
     let mut builder = BatchBuilder::new(0);
     [-101, -100, 0, 50, 51].into_iter().for_each(|delta| builder.push(record(true, NOW.0 + delta)));
     builder.push(record(true, -1));
-    let error = validate(&builder.build(), &terms(&narrow)).unwrap_err();
+    let error = validate(&builder.build(), &context(&narrow)).unwrap_err();
     let indexes: Vec<_> = error.record_errors().iter().map(|e| e.batch_index).collect();
     assert_eq!((error.code(), indexes), (32, vec![0, 4]));
 
     let append_time = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..narrow };
     let mut builder = BatchBuilder::new(0);
     builder.push(record(true, 1));
-    assert!(validate(&builder.build(), &terms(&append_time)).is_ok(), "the producer's time does not matter");
+    assert!(
+        validate(&builder.build(), &context(&append_time)).is_ok(),
+        "the producer's time does not matter"
+    );
 }
 
 #[test]
@@ -243,7 +260,7 @@ fn rejects_a_decompression_bomb_and_never_panics_on_corrupt_bodies() {
             let mut header = BatchHeader::parse(&good).unwrap();
             header.seal(&body);
             let raw = Bytes::from([&header.to_bytes()[..], &body[..]].concat());
-            let _ = validate(&raw, &terms(&LogConfig::default()));
+            let _ = validate(&raw, &context(&LogConfig::default()));
         }
     }
 }

@@ -71,7 +71,7 @@ impl BrokerImage {
     }
 
     /// Whether at least one log directory accepts new partitions.
-    pub fn takes_partitions(&self) -> bool {
+    pub fn accepts_partitions(&self) -> bool {
         match &self.cordoned_log_dirs {
             Some(cordoned) if !self.log_dirs.is_empty() => {
                 self.log_dirs.iter().any(|directory| !cordoned.contains(directory))
@@ -83,7 +83,7 @@ impl BrokerImage {
     /// Whether `directory` is online, according to the registration. A broker that predates directory IDs
     /// (KIP-858) registers no directories. All of its directories count as online, because it would have shut
     /// down without an online one.
-    pub fn has_online(&self, directory: Uuid) -> bool {
+    pub fn has_online_dir(&self, directory: Uuid) -> bool {
         match directory {
             directory_id::UNASSIGNED | directory_id::MIGRATING => true,
             directory_id::LOST => false,

@@ -34,7 +34,7 @@ impl FeaturesImage {
 
     /// Whether eligible leader replicas are tracked (KIP-966). This requires the feature, and a
     /// `metadata.version` whose records have the ELR fields.
-    pub fn keeps_eligible_leader_replicas(&self) -> bool {
+    pub fn is_elr_enabled(&self) -> bool {
         let has_elr_fields =
             self.metadata_version().is_none_or(MetadataVersion::has_eligible_leader_replicas);
         has_elr_fields && self.level(ELIGIBLE_LEADER_REPLICAS) > 0

@@ -15,7 +15,7 @@ fn name(n: u8) -> Str {
     Str::from(format!("topic-{n}"))
 }
 
-fn at_latest() -> MetadataImage {
+fn base_image() -> MetadataImage {
     let mut image = MetadataImage::empty("cluster".into());
     image.apply(&feature("metadata.version", 30)).expect("a level");
     image
@@ -55,15 +55,15 @@ fn config(kind: i8, resource: &str, key: &str, value: Option<&str>) -> MetadataR
     .into()
 }
 
-fn applied(records: &[MetadataRecord]) -> MetadataImage {
-    let mut image = at_latest();
+fn image_with(records: &[MetadataRecord]) -> MetadataImage {
+    let mut image = base_image();
     for record in records {
         image.apply(record).expect("applies");
     }
     image
 }
 
-fn from_snapshot(image: &MetadataImage) -> MetadataImage {
+fn snapshot_round_trip(image: &MetadataImage) -> MetadataImage {
     let mut copy = MetadataImage::empty(image.cluster_id.clone());
     copy.provenance = image.provenance;
     copy.set_kraft_version(image.features.kraft_version);
@@ -86,13 +86,13 @@ fn a_partition_change_bumps_epochs() {
         leader: 2,
         ..Default::default()
     };
-    let image = applied(&[topic(1), partition(1, 0, &[1, 2]), change.clone().into()]);
+    let image = image_with(&[topic(1), partition(1, 0, &[1, 2]), change.clone().into()]);
     let changed = image.partition("topic-1", 0).expect("exists");
     assert_eq!((changed.leader, changed.leader_epoch, changed.partition_epoch), (2, 1, 1));
     assert_eq!((changed.isr.as_slice(), changed.replicas.as_slice()), (&[2][..], &[1, 2][..]));
 
     let shrink = PartitionChangeRecord { leader: -2, ..change };
-    let image = applied(&[topic(1), partition(1, 0, &[1, 2]), shrink.into()]);
+    let image = image_with(&[topic(1), partition(1, 0, &[1, 2]), shrink.into()]);
     let changed = image.partition("topic-1", 0).expect("exists");
     assert_eq!((changed.leader, changed.leader_epoch, changed.partition_epoch), (1, 0, 1));
 }
@@ -112,7 +112,7 @@ fn changing_the_replica_count_requires_directories_unless_migrating() {
     let directories =
         |image: &MetadataImage| image.partition("topic-1", 0).expect("exists").directories.clone();
 
-    let original = applied(&[topic(1), partition(1, 0, &[1, 2])]);
+    let original = image_with(&[topic(1), partition(1, 0, &[1, 2])]);
     let mut image = original.clone();
     assert!(matches!(image.apply(&reassignment(&[3], None)), Err(ApplyError::Directories { .. })));
     assert_eq!(image, original);
@@ -139,23 +139,23 @@ fn registered_unassigned_and_migrating_directories_are_online() {
             cordoned_log_dirs: cordoned,
             ..Default::default()
         };
-        (**applied(&[record.into()]).broker(1).expect("registered")).clone()
+        (**image_with(&[record.into()]).broker(1).expect("registered")).clone()
     };
 
     let one = broker(vec![id(1)], None);
-    assert!(one.has_online(id(1)) && !one.has_online(id(2)));
-    assert!(one.has_online(directory_id::UNASSIGNED) && one.has_online(directory_id::MIGRATING));
-    assert!(!one.has_online(directory_id::LOST));
-    assert!(broker(Vec::new(), None).has_online(id(1)), "predates directory IDs");
+    assert!(one.has_online_dir(id(1)) && !one.has_online_dir(id(2)));
+    assert!(one.has_online_dir(directory_id::UNASSIGNED) && one.has_online_dir(directory_id::MIGRATING));
+    assert!(!one.has_online_dir(directory_id::LOST));
+    assert!(broker(Vec::new(), None).has_online_dir(id(1)), "predates directory IDs");
 
-    assert!(one.takes_partitions() && broker(vec![id(1)], Some(Vec::new())).takes_partitions());
-    assert!(broker(vec![id(1), id(2)], Some(vec![id(1)])).takes_partitions());
-    assert!(!broker(vec![id(1), id(2)], Some(vec![id(2), id(1)])).takes_partitions());
+    assert!(one.accepts_partitions() && broker(vec![id(1)], Some(Vec::new())).accepts_partitions());
+    assert!(broker(vec![id(1), id(2)], Some(vec![id(1)])).accepts_partitions());
+    assert!(!broker(vec![id(1), id(2)], Some(vec![id(2), id(1)])).accepts_partitions());
 }
 
 #[test]
 fn removing_a_topic_removes_its_configs() {
-    let image = applied(&[
+    let image = image_with(&[
         topic(1),
         config(2, "topic-1", "retention.ms", Some("5")),
         config(4, "", "log.retention.ms", Some("6")),
@@ -170,14 +170,14 @@ fn removing_a_topic_removes_its_configs() {
 #[test]
 fn a_config_without_value_is_unset() {
     let set = config(2, "a", "k", Some("v"));
-    let image = applied(&[set.clone(), config(2, "a", "k", None), config(2, "b", "k", None)]);
+    let image = image_with(&[set.clone(), config(2, "a", "k", None), config(2, "b", "k", None)]);
     assert_eq!(image.configs.iter().count(), 0);
-    assert_eq!(applied(&[set]).configs.iter().count(), 1);
+    assert_eq!(image_with(&[set]).configs.iter().count(), 1);
 }
 
 #[test]
 fn published_images_do_not_change() {
-    let mut image = applied(&[topic(1), partition(1, 0, &[1])]);
+    let mut image = image_with(&[topic(1), partition(1, 0, &[1])]);
     let published = image.clone();
 
     let change = PartitionChangeRecord { topic_id: id(1), partition_id: 0, leader: -1, ..Default::default() };
@@ -189,7 +189,7 @@ fn published_images_do_not_change() {
 
 #[test]
 fn inconsistent_records_leave_the_image_unchanged() {
-    let mut image = applied(&[topic(1), partition(1, 0, &[1])]);
+    let mut image = image_with(&[topic(1), partition(1, 0, &[1])]);
     let before = image.clone();
     let inconsistent: [MetadataRecord; 6] = [
         topic(1),
@@ -216,7 +216,7 @@ fn inconsistent_records_leave_the_image_unchanged() {
 fn old_partitions_get_migrating_directories() {
     let record =
         PartitionRecord { topic_id: id(1), partition_id: 0, replicas: vec![1, 2], ..Default::default() };
-    let image = applied(&[topic(1), record.into()]);
+    let image = image_with(&[topic(1), record.into()]);
     let partition = image.partition("topic-1", 0).expect("exists");
     assert_eq!(partition.directories, [directory_id::MIGRATING; 2]);
 }
@@ -226,7 +226,7 @@ fn a_registration_change_requires_the_current_broker_epoch() {
     let register = RegisterBrokerRecord { broker_id: 1, broker_epoch: 5, fenced: true, ..Default::default() };
     let unfence =
         BrokerRegistrationChangeRecord { broker_id: 1, broker_epoch: 5, fenced: -1, ..Default::default() };
-    let mut image = applied(&[register.into(), unfence.clone().into()]);
+    let mut image = image_with(&[register.into(), unfence.clone().into()]);
     assert!(image.active_broker(1).is_some());
 
     let stale = BrokerRegistrationChangeRecord { broker_epoch: 4, fenced: 1, ..unfence };
@@ -244,7 +244,7 @@ fn a_registration_change_requires_the_current_broker_epoch() {
 
 #[test]
 fn snapshots_omit_fields_that_the_metadata_version_lacks() {
-    let mut image = applied(&[topic(1), partition(1, 0, &[1])]);
+    let mut image = image_with(&[topic(1), partition(1, 0, &[1])]);
     image.apply(&feature("metadata.version", 16)).expect("a level");
 
     let records = image.to_records();
@@ -358,7 +358,7 @@ fn any_record() -> impl Strategy<Value = MetadataRecord> {
 /// Each created topic arrives in a separate response, whose buffer is far larger than the topic name.
 #[test]
 fn an_image_does_not_retain_record_buffers() {
-    let mut image = at_latest();
+    let mut image = base_image();
     for record in [topic(1), config(resource_type::TOPIC, "topic-1", "retention.ms", Some("1"))] {
         let encoded = record.clone().at(MetadataVersion::LATEST).encode().expect("a record").to_vec();
         let buffer = Bytes::from(encoded);
@@ -372,7 +372,7 @@ fn an_image_does_not_retain_record_buffers() {
 proptest! {
     #[test]
     fn a_snapshot_round_trips_the_image(records in prop::collection::vec(any_record(), 0..60)) {
-        let mut image = at_latest();
+        let mut image = base_image();
         for record in &records {
             let before = image.clone();
             if image.apply(record).is_err() {
@@ -380,7 +380,7 @@ proptest! {
             }
         }
 
-        let copy = from_snapshot(&image);
+        let copy = snapshot_round_trip(&image);
         prop_assert_eq!(&copy, &image);
         prop_assert_eq!(copy.to_records(), image.to_records());
     }
@@ -388,7 +388,7 @@ proptest! {
 
 #[test]
 fn images_report_the_topics_and_configs_that_changed() {
-    let mut old = at_latest();
+    let mut old = base_image();
     for record in [topic(1), topic(2), topic(3), topic(4), config(2, "topic-1", "a", Some("1"))] {
         old.apply(&record).unwrap();
     }

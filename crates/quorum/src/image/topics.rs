@@ -97,14 +97,14 @@ impl PartitionImage {
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
         };
-        partition.check(topic, record.partition_id)
+        partition.check_directories(topic, record.partition_id)
     }
 
     /// Returns the partition with `record` applied. `topic` is only used in the error.
     ///
     /// # Errors
     /// The replica and directory lists would differ in length.
-    pub fn changed(&self, topic: &Str, record: &PartitionChangeRecord) -> Result<Self, ApplyError> {
+    pub fn with_change(&self, topic: &Str, record: &PartitionChangeRecord) -> Result<Self, ApplyError> {
         let new_or_old = |new: &Option<Vec<i32>>, old: &Vec<i32>| new.as_ref().unwrap_or(old).clone();
         let replicas = new_or_old(&record.replicas, &self.replicas);
         let directories = match &record.directories {
@@ -134,7 +134,7 @@ impl PartitionImage {
             leader_epoch,
             partition_epoch: self.partition_epoch.saturating_add(1),
         };
-        partition.check(topic, record.partition_id)
+        partition.check_directories(topic, record.partition_id)
     }
 
     /// Whether the replicas have never been assigned to directories, as before KIP-858.
@@ -152,7 +152,7 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    fn check(self, topic: &Str, partition: i32) -> Result<Self, ApplyError> {
+    fn check_directories(self, topic: &Str, partition: i32) -> Result<Self, ApplyError> {
         if self.replicas.len() == self.directories.len() {
             return Ok(self);
         }
@@ -299,7 +299,7 @@ impl TopicsImage {
             });
         };
 
-        *partition = Arc::new(partition.changed(&topic.name, record)?);
+        *partition = Arc::new(partition.with_change(&topic.name, record)?);
         Ok(())
     }
 

@@ -154,7 +154,7 @@ fn fetch_partition(body: FetchReply, payload: Payload) -> fetch::PartitionData {
     };
 
     match body {
-        FetchReply::Nothing | FetchReply::Read { .. } => {}
+        FetchReply::Empty | FetchReply::Read { .. } => {}
         FetchReply::Diverging { epoch, end_offset } => {
             partition.diverging_epoch = fetch::EpochEndOffset { epoch, end_offset, ..Default::default() };
         }

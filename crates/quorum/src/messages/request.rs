@@ -28,7 +28,7 @@ pub(crate) fn decode(request: QuorumRequest, cluster_id: &Str) -> Result<Request
         QuorumRequest::UpdateRaftVoter(request) => &request.cluster_id,
     };
     if cluster.as_ref().is_some_and(|other| other != cluster_id) {
-        return Err(Box::new(refuse(&request, ErrorCode::InconsistentClusterId)));
+        return Err(Box::new(error_response(&request, ErrorCode::InconsistentClusterId)));
     }
 
     let decoded = match &request {
@@ -46,19 +46,21 @@ pub(crate) fn decode(request: QuorumRequest, cluster_id: &Str) -> Result<Request
 
     decoded.ok_or_else(|| {
         let error = match &request {
-            QuorumRequest::FetchSnapshot(fetch) if names_one(fetch) => ErrorCode::UnknownTopicOrPartition,
+            QuorumRequest::FetchSnapshot(fetch) if has_single_partition(fetch) => {
+                ErrorCode::UnknownTopicOrPartition
+            }
             _ => ErrorCode::InvalidRequest,
         };
-        Box::new(refuse(&request, error))
+        Box::new(error_response(&request, error))
     })
 }
 
-fn names_one(request: &fetch_snapshot::FetchSnapshotRequest) -> bool {
+fn has_single_partition(request: &fetch_snapshot::FetchSnapshotRequest) -> bool {
     matches!(request.topics.as_slice(), [topic] if topic.partitions.len() == 1)
 }
 
 /// Builds a response with only a top-level error code.
-fn refuse(request: &QuorumRequest, error: ErrorCode) -> QuorumResponse {
+fn error_response(request: &QuorumRequest, error: ErrorCode) -> QuorumResponse {
     let error_code = error.code();
     match request {
         QuorumRequest::Vote(_) => QuorumResponse::Vote(VoteResponse { error_code, ..Default::default() }),
@@ -102,7 +104,7 @@ fn decode_vote(request: &vote::VoteRequest) -> Option<Request> {
         Request::Vote(Vote {
             epoch: partition.replica_epoch,
             replica: ReplicaKey::new(partition.replica_id, partition.replica_directory_id),
-            voter: named(request.voter_id, partition.voter_directory_id),
+            voter: voter_key(request.voter_id, partition.voter_directory_id),
             last_epoch: partition.last_offset_epoch,
             end_offset: partition.last_offset,
             pre_vote: partition.pre_vote,
@@ -110,7 +112,7 @@ fn decode_vote(request: &vote::VoteRequest) -> Option<Request> {
     })
 }
 
-fn named(id: i32, directory_id: Uuid) -> Option<ReplicaKey> {
+fn voter_key(id: i32, directory_id: Uuid) -> Option<ReplicaKey> {
     (id >= 0).then(|| ReplicaKey::new(id, directory_id))
 }
 
@@ -127,7 +129,7 @@ fn decode_begin(request: &begin::BeginQuorumEpochRequest) -> Option<Request> {
         Request::BeginEpoch(BeginEpoch {
             epoch: partition.leader_epoch,
             leader: Leader { id: partition.leader_id, endpoints: endpoints.collect() },
-            voter: named(request.voter_id, partition.voter_directory_id),
+            voter: voter_key(request.voter_id, partition.voter_directory_id),
         })
     })
 }

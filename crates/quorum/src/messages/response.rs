@@ -5,7 +5,7 @@ use ottla_wire::messages::{FetchResponse, FetchSnapshotResponse};
 use ottla_wire::{ErrorCode, Records, Str};
 
 use super::QuorumResponse;
-use crate::raft::message::{Fetched, Leader, Response, ResponseBody};
+use crate::raft::message::{FetchData, Leader, Response, ResponseBody};
 use crate::snapshot::SnapshotId;
 use crate::voters::VoterEndpoint;
 
@@ -14,7 +14,7 @@ pub(crate) fn decode(response: QuorumResponse) -> Response {
         QuorumResponse::Vote(response) => {
             let partition = response.topics.first().and_then(|topic| topic.partitions.first());
             let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-                return error_alone(response.error_code, ResponseBody::Vote { granted: false });
+                return top_level_error(response.error_code, ResponseBody::Vote { granted: false });
             };
 
             let node = |id| {
@@ -31,7 +31,7 @@ pub(crate) fn decode(response: QuorumResponse) -> Response {
         QuorumResponse::BeginQuorumEpoch(response) => {
             let partition = response.topics.first().and_then(|topic| topic.partitions.first());
             let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-                return error_alone(response.error_code, ResponseBody::BeginEpoch);
+                return top_level_error(response.error_code, ResponseBody::BeginEpoch);
             };
 
             let node = |id| {
@@ -48,7 +48,7 @@ pub(crate) fn decode(response: QuorumResponse) -> Response {
         QuorumResponse::EndQuorumEpoch(response) => {
             let partition = response.topics.first().and_then(|topic| topic.partitions.first());
             let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-                return error_alone(response.error_code, ResponseBody::EndEpoch);
+                return top_level_error(response.error_code, ResponseBody::EndEpoch);
             };
 
             let node = |id| {
@@ -74,18 +74,20 @@ pub(crate) fn decode(response: QuorumResponse) -> Response {
                 body: ResponseBody::UpdateVoter,
             }
         }
-        QuorumResponse::AddRaftVoter(response) => error_alone(response.error_code, ResponseBody::UpdateVoter),
+        QuorumResponse::AddRaftVoter(response) => {
+            top_level_error(response.error_code, ResponseBody::UpdateVoter)
+        }
         QuorumResponse::RemoveRaftVoter(response) => {
-            error_alone(response.error_code, ResponseBody::UpdateVoter)
+            top_level_error(response.error_code, ResponseBody::UpdateVoter)
         }
     }
 }
 
 fn decode_fetch(response: FetchResponse) -> Response {
-    let empty = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
+    let empty = FetchData::Records { records: Bytes::new(), high_watermark: -1 };
     let partition = response.responses.first().and_then(|topic| topic.partitions.first());
     let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-        return error_alone(response.error_code, ResponseBody::Fetch(empty));
+        return top_level_error(response.error_code, ResponseBody::Fetch(empty));
     };
 
     let node = |id| {
@@ -96,11 +98,11 @@ fn decode_fetch(response: FetchResponse) -> Response {
     let diverging = &partition.diverging_epoch;
     let snapshot = &partition.snapshot_id;
     let fetched = if diverging.epoch >= 0 && diverging.end_offset >= 0 {
-        Fetched::Diverging { epoch: diverging.epoch, end_offset: diverging.end_offset }
+        FetchData::Diverging { epoch: diverging.epoch, end_offset: diverging.end_offset }
     } else if snapshot.end_offset >= 0 && snapshot.epoch >= 0 {
-        Fetched::Snapshot(SnapshotId { end_offset: snapshot.end_offset, epoch: snapshot.epoch })
+        FetchData::Snapshot(SnapshotId { end_offset: snapshot.end_offset, epoch: snapshot.epoch })
     } else {
-        Fetched::Records {
+        FetchData::Records {
             records: bytes(partition.records.as_ref()),
             high_watermark: partition.high_watermark,
         }
@@ -119,7 +121,7 @@ fn decode_snapshot(response: FetchSnapshotResponse) -> Response {
     let Some(partition) = partition.filter(|_| response.error_code == 0) else {
         let id = SnapshotId { end_offset: -1, epoch: -1 };
         let body = ResponseBody::FetchSnapshot { id, size: 0, position: 0, bytes: Bytes::new() };
-        return error_alone(response.error_code, body);
+        return top_level_error(response.error_code, body);
     };
 
     let node = |id| {
@@ -144,7 +146,7 @@ fn bytes(records: Option<&Records>) -> Bytes {
     records.and_then(Records::as_bytes).cloned().unwrap_or_default()
 }
 
-fn error_alone(error_code: i16, body: ResponseBody) -> Response {
+fn top_level_error(error_code: i16, body: ResponseBody) -> Response {
     let error = if error_code == 0 { ErrorCode::UnknownServerError } else { code(error_code) };
     Response { error, epoch: -1, leader: None, body }
 }

@@ -6,7 +6,7 @@ use ottla_wire::{ErrorCode, Message, Str, decode_exact, encode_to_bytes};
 
 use super::*;
 use crate::raft::message::{
-    BeginEpoch, EndEpoch, Fetch, FetchReply, FetchSnapshot, Fetched, Leader, Reply, ReplyBody, Request,
+    BeginEpoch, EndEpoch, Fetch, FetchData, FetchReply, FetchSnapshot, Leader, Reply, ReplyBody, Request,
     Response, ResponseBody, Vote,
 };
 use crate::snapshot::SnapshotId;
@@ -54,22 +54,22 @@ fn requests() -> Vec<Request> {
 }
 
 /// Encodes and decodes a message in its latest version.
-fn on_the_wire<M: Message>(message: &M) -> M {
+fn round_trip<M: Message>(message: &M) -> M {
     let version = *M::VERSIONS.end();
     let bytes = encode_to_bytes(message, version).expect("encoded");
     decode_exact(bytes, version).expect("decoded")
 }
 
-fn through(request: QuorumRequest) -> QuorumRequest {
+fn round_trip_request(request: QuorumRequest) -> QuorumRequest {
     match request {
-        QuorumRequest::Vote(m) => QuorumRequest::Vote(on_the_wire(&m)),
-        QuorumRequest::BeginQuorumEpoch(m) => QuorumRequest::BeginQuorumEpoch(on_the_wire(&m)),
-        QuorumRequest::EndQuorumEpoch(m) => QuorumRequest::EndQuorumEpoch(on_the_wire(&m)),
-        QuorumRequest::Fetch(m) => QuorumRequest::Fetch(Box::new(on_the_wire(&*m))),
-        QuorumRequest::FetchSnapshot(m) => QuorumRequest::FetchSnapshot(on_the_wire(&m)),
-        QuorumRequest::AddRaftVoter(m) => QuorumRequest::AddRaftVoter(on_the_wire(&m)),
-        QuorumRequest::RemoveRaftVoter(m) => QuorumRequest::RemoveRaftVoter(on_the_wire(&m)),
-        QuorumRequest::UpdateRaftVoter(m) => QuorumRequest::UpdateRaftVoter(on_the_wire(&m)),
+        QuorumRequest::Vote(m) => QuorumRequest::Vote(round_trip(&m)),
+        QuorumRequest::BeginQuorumEpoch(m) => QuorumRequest::BeginQuorumEpoch(round_trip(&m)),
+        QuorumRequest::EndQuorumEpoch(m) => QuorumRequest::EndQuorumEpoch(round_trip(&m)),
+        QuorumRequest::Fetch(m) => QuorumRequest::Fetch(Box::new(round_trip(&*m))),
+        QuorumRequest::FetchSnapshot(m) => QuorumRequest::FetchSnapshot(round_trip(&m)),
+        QuorumRequest::AddRaftVoter(m) => QuorumRequest::AddRaftVoter(round_trip(&m)),
+        QuorumRequest::RemoveRaftVoter(m) => QuorumRequest::RemoveRaftVoter(round_trip(&m)),
+        QuorumRequest::UpdateRaftVoter(m) => QuorumRequest::UpdateRaftVoter(round_trip(&m)),
     }
 }
 
@@ -78,7 +78,7 @@ fn requests_round_trip() {
     let cluster: Str = CLUSTER.into();
     for request in requests() {
         let sent = encode_request(&request, &cluster, 2);
-        let decoded = decode_request(through(sent), &cluster).expect("same cluster ID");
+        let decoded = decode_request(round_trip_request(sent), &cluster).expect("same cluster ID");
         assert_eq!(decoded, request);
     }
 }
@@ -109,7 +109,7 @@ fn replies_round_trip_with_leader_and_epoch() {
     let id = SnapshotId { end_offset: 30, epoch: 2 };
     let request = FetchSnapshot { epoch: 5, replica: key(2), id, position: 10, max_bytes: 100 };
     let bytes = Bytes::from_static(b"some batches");
-    let records = Fetched::Records { records: bytes.clone(), high_watermark: 8 };
+    let records = FetchData::Records { records: bytes.clone(), high_watermark: 8 };
     let chunk = ResponseBody::FetchSnapshot { id, size: 99, position: 10, bytes: bytes.clone() };
     let read = FetchReply::Read { offset: 9, max_bytes: 100 };
     let diverging = FetchReply::Diverging { epoch: 3, end_offset: 7 };
@@ -119,8 +119,8 @@ fn replies_round_trip_with_leader_and_epoch() {
         (ReplyBody::BeginEpoch, ResponseBody::BeginEpoch),
         (ReplyBody::EndEpoch, ResponseBody::EndEpoch),
         (ReplyBody::Fetch(read), ResponseBody::Fetch(records)),
-        (ReplyBody::Fetch(diverging), ResponseBody::Fetch(Fetched::Diverging { epoch: 3, end_offset: 7 })),
-        (ReplyBody::Fetch(FetchReply::Snapshot(id)), ResponseBody::Fetch(Fetched::Snapshot(id))),
+        (ReplyBody::Fetch(diverging), ResponseBody::Fetch(FetchData::Diverging { epoch: 3, end_offset: 7 })),
+        (ReplyBody::Fetch(FetchReply::Snapshot(id)), ResponseBody::Fetch(FetchData::Snapshot(id))),
         (ReplyBody::FetchSnapshot(request), chunk),
         (ReplyBody::UpdateVoter, ResponseBody::UpdateVoter),
     ] {

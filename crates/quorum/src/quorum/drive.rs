@@ -11,7 +11,7 @@ use crate::quorum_state::{self, Election};
 use crate::raft::message::Reply;
 use crate::raft::{Command, Event, LogView};
 use crate::snapshot::SnapshotId;
-use crate::testing::{Rule, keeps};
+use crate::testing::{RaftInvariant, is_enforced};
 
 impl Quorum {
     /// Advances the clock and fires the timers that are due.
@@ -62,7 +62,7 @@ impl Quorum {
 
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
-            let view = View { log: &self.log, snapshots: &self.snapshots };
+            let view = DiskLogView { log: &self.log, snapshots: &self.snapshots };
             for command in self.raft.handle(event, now.monotonic, &view) {
                 events.extend(self.execute(command, now.wall)?);
             }
@@ -70,7 +70,7 @@ impl Quorum {
 
         if self.raft.is_active_leader() && self.active_epoch != self.raft.epoch() {
             self.active_epoch = self.raft.epoch();
-            self.begin(now.wall)?;
+            self.activate(now.wall)?;
         }
         Ok(())
     }
@@ -100,7 +100,7 @@ impl Quorum {
                     self.flush(now)?;
                     vec![self.voters_changed(), Event::VotersAppended { offset: Some(offset) }]
                 }
-                Err(error) if error.is_refusal() => {
+                Err(error) if error.is_rejection() => {
                     tracing::warn!(%error, "failed to write the new voter set; the voters are unchanged");
                     vec![Event::VotersAppended { offset: None }]
                 }
@@ -114,7 +114,7 @@ impl Quorum {
                 self.write_snapshot(id, position, &bytes, is_last, now)?
             }
             Command::Commit { high_watermark } => {
-                self.take_committed(high_watermark)?;
+                self.advance_committed(high_watermark)?;
                 Vec::new()
             }
             Command::Send { to, correlation, request } => {
@@ -123,7 +123,7 @@ impl Quorum {
                 Vec::new()
             }
             Command::Reply { token, reply } => {
-                let response = self.response(reply)?;
+                let response = self.build_response(reply)?;
                 self.outbound.push(Outbound::Response { token, response });
                 Vec::new()
             }
@@ -135,13 +135,13 @@ impl Quorum {
         Ok(events)
     }
 
-    fn response(&self, mut reply: Reply) -> Result<crate::QuorumResponse, QuorumError> {
+    fn build_response(&self, mut reply: Reply) -> Result<crate::QuorumResponse, QuorumError> {
         let payload = self.payload(&mut reply)?;
         Ok(encode_reply(reply, payload, &self.config.listener))
     }
 
     pub(super) fn flush(&mut self, now: i64) -> Result<(), QuorumError> {
-        if !keeps(Rule::CountFlushed) {
+        if !is_enforced(RaftInvariant::CountFlushed) {
             return Ok(());
         }
 
@@ -152,7 +152,7 @@ impl Quorum {
     }
 
     fn persist(&mut self, election: &Election) -> Result<(), QuorumError> {
-        if !keeps(Rule::RememberVotes) {
+        if !is_enforced(RaftInvariant::PersistVotes) {
             return Ok(());
         }
 
@@ -160,7 +160,7 @@ impl Quorum {
         let version = self.history.version();
         let is_full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;
         let write = || quorum_state::write(&*self.disk, &self.dir, election, version, &voters);
-        self.config.disk_reserve.try_twice(is_full, write).map_err(|cause| {
+        self.config.disk_reserve.retry_if_full(is_full, write).map_err(|cause| {
             self.failed = Some(cause.to_string());
             QuorumError::Io { path: self.dir.clone(), cause }
         })
@@ -168,12 +168,12 @@ impl Quorum {
 }
 
 /// The log as the state machine sees it.
-struct View<'a> {
+struct DiskLogView<'a> {
     log: &'a Log,
     snapshots: &'a BTreeSet<SnapshotId>,
 }
 
-impl LogView for View<'_> {
+impl LogView for DiskLogView<'_> {
     fn start_offset(&self) -> i64 {
         self.log.start_offset().0
     }
@@ -183,7 +183,7 @@ impl LogView for View<'_> {
     }
 
     fn flushed_end(&self) -> i64 {
-        if keeps(Rule::CountFlushed) { self.log.recovery_point().0 } else { self.end_offset() }
+        if is_enforced(RaftInvariant::CountFlushed) { self.log.recovery_point().0 } else { self.end_offset() }
     }
 
     fn last_epoch(&self) -> i32 {

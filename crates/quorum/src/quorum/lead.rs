@@ -1,9 +1,9 @@
 //! The leader's write path. Records are appended, flushed as a group, and committed once a majority has them.
 
 use bytes::Bytes;
-use ottla_log::{AppendError, LeaderEpoch, LogError, Origin, TimestampMs};
+use ottla_log::{AppendError, AppendOrigin, LeaderEpoch, LogError, TimestampMs};
 
-use super::{MAX_BATCH_BYTES, MAX_RECORDS_PER_BATCH, Now, Quorum, QuorumError, RECORDS_AT_ONCE};
+use super::{MAX_BATCH_BYTES, MAX_RECORDS_PER_BATCH, Now, Quorum, QuorumError, RECORDS_PER_NON_ATOMIC_BATCH};
 use crate::control::{ControlRecord, control_batch};
 use crate::features::KRaftVersion;
 use crate::image::Provenance;
@@ -32,7 +32,7 @@ impl Quorum {
 
         let (replay, batch) = self.prepare(records, now)?;
         self.append_batch(batch, now)?;
-        self.decided(replay);
+        self.push_uncommitted(replay);
         Ok(first)
     }
 
@@ -43,7 +43,7 @@ impl Quorum {
     /// See [`Quorum::append`].
     pub fn append_all(&mut self, records: &[VersionedRecord], now: i64) -> Result<i64, QuorumError> {
         let first = self.next_offset();
-        for chunk in records.chunks(RECORDS_AT_ONCE) {
+        for chunk in records.chunks(RECORDS_PER_NON_ATOMIC_BATCH) {
             self.append(chunk, now)?;
         }
         Ok(first)
@@ -78,7 +78,7 @@ impl Quorum {
 
         let mut replay = self.tip.clone().ok_or(QuorumError::NotLeader)?;
         for record in records {
-            replay.record(offset, &record.record)?;
+            replay.apply_record(offset, &record.record)?;
             offset += 1;
         }
         replay.advance(Provenance { offset: offset - 1, epoch, timestamp: now });
@@ -86,7 +86,7 @@ impl Quorum {
     }
 
     /// Stores the image that results from the batch just appended.
-    fn decided(&mut self, replay: Replay) {
+    fn push_uncommitted(&mut self, replay: Replay) {
         self.uncommitted.push_back((self.next_offset(), replay.clone()));
         self.tip = Some(replay);
     }
@@ -94,7 +94,7 @@ impl Quorum {
     pub(super) fn append_batch(&mut self, batch: Bytes, now: i64) -> Result<i64, QuorumError> {
         let size = batch.len() as u64;
         let epoch = LeaderEpoch(self.raft.epoch());
-        let appended = match self.log.append_as_leader(batch, epoch, Origin::Raft, TimestampMs(now)) {
+        let appended = match self.log.append_as_leader(batch, epoch, AppendOrigin::Raft, TimestampMs(now)) {
             Ok(appended) => appended,
             Err(error) => {
                 if let AppendError::Log(cause) = &error
@@ -138,7 +138,7 @@ impl Quorum {
         let mut records = vec![ControlRecord::leader_change(self.config.node_id, &ids, granting)];
         let announced = self.voters_to_announce();
         if let Some(voters) = &announced {
-            if !self.history.is_in_log() && self.is_without_snapshot() {
+            if !self.history.is_in_log() && self.has_only_bootstrap_snapshot() {
                 records.push(ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
             }
             records.push(ControlRecord::Voters(voters.to_record()));
@@ -198,14 +198,15 @@ impl Quorum {
         let batch = control_batch(records, self.next_offset(), self.raft.epoch(), now)?;
         let before = self.next_offset();
         let reserve = self.config.disk_reserve.clone();
-        let offset = reserve.try_twice(QuorumError::is_no_space, || self.append_batch(batch.clone(), now))?;
-        self.note_voters(&batch, before)?;
+        let offset =
+            reserve.retry_if_full(QuorumError::is_no_space, || self.append_batch(batch.clone(), now))?;
+        self.update_voter_history(&batch, before)?;
         Ok(offset)
     }
 
     fn advance_tip(&mut self, mut tip: Replay, epoch: i32, now: i64) {
         tip.advance(Provenance { offset: self.next_offset() - 1, epoch, timestamp: now });
-        self.decided(tip);
+        self.push_uncommitted(tip);
     }
 
     /// The voter set to append, if the log has none yet or has stale endpoints for this node.
@@ -216,9 +217,9 @@ impl Quorum {
 
         let voters = self.raft.voters().clone();
         let own = voters.get(self.config.node_id);
-        let updated = own.filter(|_| self.raft.is_voter()).map(|own| self.raft.renewed(own));
+        let updated = own.filter(|_| self.raft.is_voter()).map(|own| self.raft.updated_local_voter(own));
         let changed = updated.as_ref() != own;
-        let is_new = !self.history.is_in_log() && self.is_without_snapshot();
+        let is_new = !self.history.is_in_log() && self.has_only_bootstrap_snapshot();
 
         (changed || is_new).then(|| match updated {
             Some(updated) => voters.with(updated),
@@ -227,7 +228,7 @@ impl Quorum {
     }
 
     /// Whether there is no snapshot other than the one that formatting writes on each initial voter.
-    fn is_without_snapshot(&self) -> bool {
+    fn has_only_bootstrap_snapshot(&self) -> bool {
         self.snapshots.last().is_none_or(|id| id.end_offset == 0)
     }
 }

@@ -45,7 +45,7 @@ use crate::record::RecordError;
 use crate::replay::{Replay, ReplayError};
 use crate::snapshot::{SnapshotError, SnapshotId};
 use crate::voters::{VoterEndpoint, VoterSet};
-pub use open::Examined;
+pub use open::ValidatedLog;
 pub use status::{QuorumStatus, ReplicaStatus};
 
 /// Largest batch of metadata records, in bytes.
@@ -53,7 +53,7 @@ pub const MAX_BATCH_BYTES: usize = 8 << 20;
 /// Maximum number of records in an atomic batch.
 pub const MAX_RECORDS_PER_BATCH: usize = 40_000;
 /// Batch size for records that need not be atomic. The limit is the same as Kafka's.
-const RECORDS_AT_ONCE: usize = 10_000;
+const RECORDS_PER_NON_ATOMIC_BATCH: usize = 10_000;
 
 /// The identity, storage location and settings of a quorum node.
 #[derive(Clone, Debug)]
@@ -194,7 +194,7 @@ pub enum QuorumError {
 impl QuorumError {
     /// Whether the write was rejected, for example as invalid or for lack of disk space. Nothing was written,
     /// and the quorum remains usable.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_rejection(&self) -> bool {
         match self {
             Self::Record(_)
             | Self::Replay(_)
@@ -311,12 +311,12 @@ pub struct Quorum {
     snapshots: BTreeSet<SnapshotId>,
     bytes_since_snapshot: u64,
     /// Whether the last records from the leader could not be appended. This is logged only when it changes.
-    refuses: bool,
+    is_append_failing: bool,
     last_snapshot_ms: i64,
     bootstrap: Bootstrap,
     /// The last epoch in which this node became the active controller.
     active_epoch: i32,
-    part: Option<PartialSnapshot>,
+    partial_snapshot: Option<PartialSnapshot>,
     outbound: Vec<Outbound>,
     now: Now,
     failed: Option<String>,
@@ -333,10 +333,10 @@ impl Quorum {
     }
 
     /// The brokers of [`Quorum::image`] that failed while leading partitions and have since restarted.
-    pub fn returned(&self) -> &ReturnedBrokers {
+    pub fn returned_brokers(&self) -> &ReturnedBrokers {
         match &self.tip {
-            Some(tip) if self.raft.is_leader() => tip.returned(),
-            _ => self.committed.returned(),
+            Some(tip) if self.raft.is_leader() => tip.returned_brokers(),
+            _ => self.committed.returned_brokers(),
         }
     }
 
@@ -410,7 +410,7 @@ impl Quorum {
         std::mem::take(&mut self.outbound)
     }
 
-    fn path_of(&self, id: SnapshotId) -> PathBuf {
+    fn snapshot_path(&self, id: SnapshotId) -> PathBuf {
         self.dir.join(id.file_name())
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_log::disk::Disk;
-use ottla_log::{Log, LogConfig, Offset, Opening, TimestampMs};
+use ottla_log::{Log, LogConfig, LogOpenOptions, Offset, TimestampMs};
 use ottla_wire::Str;
 use ottla_wire::records::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
@@ -18,7 +18,7 @@ use crate::features::{self, FeatureError, KRaftVersion};
 use crate::file;
 use crate::history::VoterHistory;
 use crate::image::resource_type;
-use crate::load::{Loaded, load};
+use crate::load::{LoadedLog, load};
 use crate::metadata_version::MetadataVersion;
 use crate::quorum_state::{self, Election};
 use crate::raft::{Event, Raft, RaftConfig};
@@ -31,13 +31,13 @@ const PARTITION_METADATA: &str = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ";
 
 /// A metadata log that has been loaded and validated for this node, but not modified.
 #[derive(Debug)]
-pub struct Examined {
-    loaded: Loaded,
+pub struct ValidatedLog {
+    loaded: LoadedLog,
     bootstrap: Bootstrap,
     election: Election,
 }
 
-impl Examined {
+impl ValidatedLog {
     /// The image at the end of the log, committed or not.
     pub fn image(&self) -> &crate::MetadataImage {
         self.loaded.replay.image()
@@ -49,7 +49,7 @@ impl Quorum {
     ///
     /// # Errors
     /// A feature level is unsupported, a file is corrupt, or the voter set is invalid for this node.
-    pub fn examine(config: &QuorumConfig, disk: &dyn Disk) -> Result<Examined, QuorumError> {
+    pub fn examine(config: &QuorumConfig, disk: &dyn Disk) -> Result<ValidatedLog, QuorumError> {
         let dir = config.dir();
         let bootstrap = bootstrap::read(disk, &config.log_dir)?.unwrap_or_default();
         let loaded = load(disk, &dir, &config.cluster_id)?;
@@ -69,7 +69,7 @@ impl Quorum {
 
         let election = quorum_state::read(disk, &dir)?.unwrap_or(Election::NONE);
         check_voters(config, &loaded)?;
-        Ok(Examined { loaded, bootstrap, election })
+        Ok(ValidatedLog { loaded, bootstrap, election })
     }
 
     /// Recovers the log and joins the quorum as a voter or an observer, depending on the voter set. In a
@@ -80,14 +80,14 @@ impl Quorum {
     /// The errors of [`Quorum::examine`], or a failed write.
     pub fn open(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
         let validated = Self::examine(&config, &*disk)?;
-        Self::open_examined(config, disk, validated, now)
+        Self::open_validated(config, disk, validated, now)
     }
 
     /// Like [`Quorum::open`], but requires this node to be the only voter.
     ///
     /// # Errors
     /// There are other voters, in which case nothing is written. See also [`Quorum::open`].
-    pub fn open_alone(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
+    pub fn open_standalone(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
         let validated = Self::examine(&config, &*disk)?;
         let (voters, version) = effective_voters(&config, &validated.loaded.history);
         let source = match version {
@@ -96,22 +96,22 @@ impl Quorum {
         };
         check_only_voter(&config, &voters, source)?;
 
-        Self::open_examined(config, disk, validated, now)
+        Self::open_validated(config, disk, validated, now)
     }
 
-    fn open_examined(
+    fn open_validated(
         config: QuorumConfig,
         disk: Arc<dyn Disk>,
-        validated: Examined,
+        validated: ValidatedLog,
         now: Now,
     ) -> Result<Self, QuorumError> {
-        let Examined { mut loaded, bootstrap, election } = validated;
+        let ValidatedLog { mut loaded, bootstrap, election } = validated;
         let dir = config.dir();
         prepare_dir(&*disk, &config.log_dir, &dir)
             .map_err(|cause| QuorumError::Io { path: dir.clone(), cause })?;
 
         // Writing `quorum-state` syncs the directory entries, and that happens before any flush.
-        let opening = Opening { names_synced: true, ..Opening::default() };
+        let opening = LogOpenOptions { dir_entries_synced: true, ..LogOpenOptions::default() };
         let wall = TimestampMs(now.wall);
         let mut log = Log::open(dir.clone(), log_config(&config), Arc::clone(&disk), opening, wall)?;
         if loaded.torn_bytes > 0 {
@@ -129,7 +129,7 @@ impl Quorum {
             loaded = load(&*disk, &dir, &config.cluster_id)?;
         }
 
-        let raft = raft(&config, &loaded, election, now);
+        let raft = build_raft(&config, &loaded, election, now);
         let mut quorum = Self {
             dir,
             disk,
@@ -137,7 +137,7 @@ impl Quorum {
             raft,
             snapshots: loaded.snapshots,
             bytes_since_snapshot: loaded.bytes_after_snapshot,
-            refuses: false,
+            is_append_failing: false,
             committed: loaded.base,
             tip: Some(loaded.replay),
             uncommitted: VecDeque::new(),
@@ -145,7 +145,7 @@ impl Quorum {
             last_snapshot_ms: now.wall,
             bootstrap,
             active_epoch: -1,
-            part: None,
+            partial_snapshot: None,
             outbound: Vec::new(),
             now,
             failed: None,
@@ -155,20 +155,20 @@ impl Quorum {
         if quorum.raft.voters().len() != 1 || !quorum.raft.is_voter() {
             // The loaded records may exist only in the page cache. They must be durable before they count
             // toward a majority.
-            quorum.sync_names(now.wall)?;
+            quorum.sync_dir_and_log(now.wall)?;
         }
         quorum.drive(Event::Tick, now)?;
         Ok(quorum)
     }
 
-    fn sync_names(&mut self, now: i64) -> Result<(), QuorumError> {
+    fn sync_dir_and_log(&mut self, now: i64) -> Result<(), QuorumError> {
         self.disk.sync_dir(&self.dir).map_err(|cause| QuorumError::Io { path: self.dir.clone(), cause })?;
         self.flush(now)
     }
 
     /// Appends a new active controller's activation records: an abort for an open transaction, and the
     /// bootstrap records if the log is empty.
-    pub(super) fn begin(&mut self, now: i64) -> Result<(), QuorumError> {
+    pub(super) fn activate(&mut self, now: i64) -> Result<(), QuorumError> {
         if self.open_transaction().is_some() {
             let reason = "this controller took over in the middle of the transaction";
             let abort = AbortTransactionRecord { reason: Some(reason.into()), ..Default::default() };
@@ -176,7 +176,7 @@ impl Quorum {
         }
 
         if self.image().features.levels.is_empty() {
-            let records = first_records(&self.bootstrap, self.config.min_insync_replicas);
+            let records = initial_records(&self.bootstrap, self.config.min_insync_replicas);
             self.append(&records, now)?;
         }
 
@@ -193,7 +193,7 @@ fn is_superseded(log: &Log, id: SnapshotId) -> bool {
     end < id.end_offset || (is_older && !(is_empty && end == id.end_offset))
 }
 
-fn raft(config: &QuorumConfig, loaded: &Loaded, election: Election, now: Now) -> Raft {
+fn build_raft(config: &QuorumConfig, loaded: &LoadedLog, election: Election, now: Now) -> Raft {
     let (voters, version) = effective_voters(config, &loaded.history);
     let local = Voter::standalone(config.node_id, config.directory_id, config.endpoints.clone());
 
@@ -227,7 +227,7 @@ pub(super) fn effective_voters(config: &QuorumConfig, history: &VoterHistory) ->
 }
 
 /// A node without a voter set needs bootstrap servers. A sole voter's directory ID must match the voter set.
-fn check_voters(config: &QuorumConfig, loaded: &Loaded) -> Result<(), QuorumError> {
+fn check_voters(config: &QuorumConfig, loaded: &LoadedLog) -> Result<(), QuorumError> {
     let (voters, version) = effective_voters(config, &loaded.history);
     if voters.is_empty() && version == KRaftVersion::Static && config.bootstrap_servers.is_empty() {
         return Err(QuorumError::Voters(format!(
@@ -260,9 +260,9 @@ fn check_voters(config: &QuorumConfig, loaded: &Loaded) -> Result<(), QuorumErro
 
 /// The bootstrap records, plus the config that their features require. They are wrapped in a transaction if
 /// `metadata.version` supports it.
-fn first_records(bootstrap: &Bootstrap, min_isr: i32) -> Vec<VersionedRecord> {
+fn initial_records(bootstrap: &Bootstrap, min_isr: i32) -> Vec<VersionedRecord> {
     let has_elr = bootstrap.level(features::ELIGIBLE_LEADER_REPLICAS) > 0;
-    let records = bootstrap.records.iter().cloned().chain(has_elr.then(|| min_isr_of_all(min_isr)));
+    let records = bootstrap.records.iter().cloned().chain(has_elr.then(|| cluster_min_isr_record(min_isr)));
     if !bootstrap.metadata_version().is_some_and(MetadataVersion::has_transactions) {
         return records.collect();
     }
@@ -276,7 +276,7 @@ fn first_records(bootstrap: &Bootstrap, min_isr: i32) -> Vec<VersionedRecord> {
         .collect()
 }
 
-fn min_isr_of_all(value: i32) -> VersionedRecord {
+fn cluster_min_isr_record(value: i32) -> VersionedRecord {
     unversioned(MetadataRecord::Config(ConfigRecord {
         resource_type: resource_type::BROKER,
         resource_name: Str::default(),

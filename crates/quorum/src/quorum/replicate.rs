@@ -16,7 +16,7 @@ use crate::raft::Event;
 use crate::raft::message::{FetchReply, Reply, ReplyBody};
 use crate::replay::Replay;
 use crate::snapshot::{self, PART_SUFFIX, SnapshotId, check_batch};
-use crate::testing::{Rule, keeps};
+use crate::testing::{RaftInvariant, is_enforced};
 
 /// Maximum size of one read from the log or a snapshot.
 const MAX_READ_BYTES: usize = 8 << 20;
@@ -35,23 +35,23 @@ impl Quorum {
         let outcome = match self.log.append_as_follower(records.clone(), TimestampMs(now)) {
             Ok(Some(appended)) => {
                 self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(appended.size as u64);
-                if std::mem::take(&mut self.refuses) {
+                if std::mem::take(&mut self.is_append_failing) {
                     tracing::info!("resumed replicating the metadata log");
                 }
                 Event::LogChanged { high_watermark }
             }
-            Ok(None) => Event::Refused,
+            Ok(None) => Event::ApplyFailed,
             Err(AppendError::Log(cause)) if !cause.is_no_space() => {
                 self.failed = Some(cause.to_string());
                 return Err(cause.into());
             }
             Err(error) => {
-                if !std::mem::replace(&mut self.refuses, true) {
+                if !std::mem::replace(&mut self.is_append_failing, true) {
                     tracing::warn!(%error,
                         "failed to append records from the metadata log leader; retrying. This node's \
                          metadata falls behind until it succeeds");
                 }
-                Event::Refused
+                Event::ApplyFailed
             }
         };
 
@@ -59,7 +59,7 @@ impl Quorum {
         self.flush(now)?;
 
         let mut events = Vec::new();
-        if self.note_voters(records, before)? {
+        if self.update_voter_history(records, before)? {
             events.push(self.voters_changed());
         }
         events.push(outcome);
@@ -68,14 +68,14 @@ impl Quorum {
 
     /// Adds the batches that were appended at or after offset `before` to the voter history. Returns whether
     /// the history changed.
-    pub(super) fn note_voters(&mut self, records: &Bytes, before: i64) -> Result<bool, QuorumError> {
+    pub(super) fn update_voter_history(&mut self, records: &Bytes, before: i64) -> Result<bool, QuorumError> {
         let end = self.next_offset();
         let mut changed = false;
         for batch in batches(records) {
             // The append also skipped an incomplete trailing batch.
             let Ok(batch) = batch else { break };
             if batch.header.base_offset >= before && batch.header.next_offset() <= end {
-                changed |= self.history.batch(&batch)?;
+                changed |= self.history.apply_batch(&batch)?;
             }
         }
         Ok(changed)
@@ -87,7 +87,7 @@ impl Quorum {
     }
 
     pub(super) fn truncate_to(&mut self, offset: i64, now: i64) -> Result<Vec<Event>, QuorumError> {
-        if !keeps(Rule::Truncate) {
+        if !is_enforced(RaftInvariant::Truncate) {
             return Ok(vec![Event::LogChanged { high_watermark: -1 }]);
         }
 
@@ -123,7 +123,7 @@ impl Quorum {
     }
 
     /// Advances the committed image to the high watermark.
-    pub(super) fn take_committed(&mut self, high_watermark: i64) -> Result<(), QuorumError> {
+    pub(super) fn advance_committed(&mut self, high_watermark: i64) -> Result<(), QuorumError> {
         while self.uncommitted.front().is_some_and(|(end, _)| *end <= high_watermark) {
             if let Some((_, replay)) = self.uncommitted.pop_front()
                 && replay.last().offset > self.committed.last().offset
@@ -156,7 +156,7 @@ impl Quorum {
             for batch in batches(&bytes) {
                 let batch = check_batch(batch)?;
                 if batch.header.last_offset() >= from {
-                    replay.batch(&batch)?;
+                    replay.apply_batch(&batch)?;
                 }
             }
         }
@@ -213,7 +213,7 @@ impl Quorum {
         }
 
         let storage_error = |_| ErrorCode::KafkaStorageError;
-        let file = self.disk.open(&self.path_of(id), OpenMode::Read).map_err(storage_error)?;
+        let file = self.disk.open(&self.snapshot_path(id), OpenMode::Read).map_err(storage_error)?;
         let size = file.len().map_err(storage_error)?;
         let position = u64::try_from(position).map_err(|_| ErrorCode::PositionOutOfRange)?;
         let remaining = size
@@ -238,32 +238,32 @@ impl Quorum {
         is_last: bool,
         now: i64,
     ) -> Result<Vec<Event>, QuorumError> {
-        if let Err(cause) = self.write_part(id, position, bytes) {
+        if let Err(cause) = self.write_snapshot_chunk(id, position, bytes) {
             tracing::warn!(%cause, "failed to write a chunk of a metadata snapshot; \
                  fetching the snapshot again. Check the disk of the metadata log");
-            self.part = None;
-            return Ok(vec![Event::Refused]);
+            self.partial_snapshot = None;
+            return Ok(vec![Event::ApplyFailed]);
         }
         if !is_last {
-            return Ok(vec![Event::SnapshotGrown]);
+            return Ok(vec![Event::SnapshotChunkWritten]);
         }
 
-        let Some(part) = self.part.take() else { return Ok(vec![Event::Refused]) };
-        if self.install(&part, now)? {
+        let Some(part) = self.partial_snapshot.take() else { return Ok(vec![Event::ApplyFailed]) };
+        if self.install_snapshot(&part, now)? {
             Ok(vec![self.voters_changed(), Event::SnapshotInstalled(id)])
         } else {
-            Ok(vec![Event::Refused])
+            Ok(vec![Event::ApplyFailed])
         }
     }
 
-    fn write_part(&mut self, id: SnapshotId, position: i64, bytes: &Bytes) -> std::io::Result<()> {
+    fn write_snapshot_chunk(&mut self, id: SnapshotId, position: i64, bytes: &Bytes) -> std::io::Result<()> {
         if position == 0 {
             let path = self.dir.join(format!("{}{PART_SUFFIX}", id.file_name()));
             let file = self.disk.open(&path, OpenMode::Truncate)?;
-            self.part = Some(PartialSnapshot { id, path, file });
+            self.partial_snapshot = Some(PartialSnapshot { id, path, file });
         }
 
-        let part = self.part.as_ref().filter(|part| part.id == id);
+        let part = self.partial_snapshot.as_ref().filter(|part| part.id == id);
         let part = part.ok_or_else(|| std::io::Error::other("earlier chunks of the snapshot are missing"))?;
         let position = u64::try_from(position).map_err(std::io::Error::other)?;
         part.file.write_at(&[IoSlice::new(bytes)], position)
@@ -272,22 +272,22 @@ impl Quorum {
     /// Validates a complete snapshot and resets the log to its end offset. The snapshot is durable before the
     /// log is truncated. If the node crashes in between, the next start discards the log, which is older than
     /// the snapshot.
-    fn install(&mut self, part: &PartialSnapshot, now: i64) -> Result<bool, QuorumError> {
+    fn install_snapshot(&mut self, part: &PartialSnapshot, now: i64) -> Result<bool, QuorumError> {
         let id = part.id;
         let read = snapshot::read(&*self.disk, &part.path, id, &self.config.cluster_id);
         let validated = match read {
             Ok(snapshot) if snapshot.image.features.check_supported().is_ok() => snapshot,
             Ok(_) => {
-                return self.refuse_snapshot(
+                return self.discard_snapshot(
                     part,
                     &"it finalizes features that this node does not support; run a release that supports \
                      the cluster's feature levels",
                 );
             }
-            Err(error) => return self.refuse_snapshot(part, &error),
+            Err(error) => return self.discard_snapshot(part, &error),
         };
 
-        let path = self.path_of(id);
+        let path = self.snapshot_path(id);
         let io = |cause| QuorumError::Io { path: path.clone(), cause };
         let renamed = part.file.sync().and_then(|()| {
             self.disk.rename(&part.path, &path)?;
@@ -316,14 +316,14 @@ impl Quorum {
         // Older snapshots are useless without the log that followed them.
         let older: Vec<SnapshotId> = self.snapshots.range(..id).copied().collect();
         for id in older {
-            let path = self.path_of(id);
+            let path = self.snapshot_path(id);
             self.disk.remove_file(&path).map_err(|cause| QuorumError::Io { path: path.clone(), cause })?;
             self.snapshots.remove(&id);
         }
         Ok(true)
     }
 
-    fn refuse_snapshot(
+    fn discard_snapshot(
         &self,
         part: &PartialSnapshot,
         reason: &dyn std::fmt::Display,

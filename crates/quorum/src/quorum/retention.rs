@@ -48,7 +48,7 @@ impl Quorum {
     pub fn clean(&mut self, now: i64) -> Result<usize, QuorumError> {
         let mut removed = 0;
         while let Some((oldest, next)) = self.oldest_two() {
-            if !self.is_superfluous(oldest, now)? {
+            if !self.exceeds_retention(oldest, now)? {
                 break;
             }
             self.remove_before(oldest, next, now)?;
@@ -64,11 +64,11 @@ impl Quorum {
         ids.next().zip(ids.next())
     }
 
-    fn is_superfluous(&self, oldest: SnapshotId, now: i64) -> Result<bool, QuorumError> {
-        let io = |cause| QuorumError::Io { path: self.path_of(oldest), cause };
+    fn exceeds_retention(&self, oldest: SnapshotId, now: i64) -> Result<bool, QuorumError> {
+        let io = |cause| QuorumError::Io { path: self.snapshot_path(oldest), cause };
         let retention_ms = self.config.retention_ms;
         if retention_ms >= 0 {
-            let modified_ms = self.disk.modified_ms(&self.path_of(oldest)).map_err(io)?;
+            let modified_ms = self.disk.modified_ms(&self.snapshot_path(oldest)).map_err(io)?;
             if now.saturating_sub(modified_ms) > retention_ms {
                 return Ok(true);
             }
@@ -77,7 +77,7 @@ impl Quorum {
         let Ok(limit) = u64::try_from(self.config.retention_bytes) else { return Ok(false) };
         let mut size = self.log.size();
         for id in &self.snapshots {
-            size += self.disk.len(&self.path_of(*id)).map_err(io)?.unwrap_or(0);
+            size += self.disk.len(&self.snapshot_path(*id)).map_err(io)?.unwrap_or(0);
         }
         Ok(size > limit)
     }
@@ -85,7 +85,7 @@ impl Quorum {
     /// Advances the log start offset before deleting the snapshot, so that the log always starts at the end
     /// offset of an existing snapshot.
     fn remove_before(&mut self, oldest: SnapshotId, next: SnapshotId, now: i64) -> Result<(), QuorumError> {
-        let path = self.path_of(oldest);
+        let path = self.snapshot_path(oldest);
         self.log.advance_start_offset(Offset(next.end_offset))?;
         self.log.retain(TimestampMs(now), Offset(next.end_offset))?;
 

@@ -54,7 +54,7 @@ impl Quorum {
     }
 
     /// The other nodes that have fetched from this node since it became the leader.
-    pub fn fetching(&self) -> impl Iterator<Item = i32> {
+    pub fn fetching_nodes(&self) -> impl Iterator<Item = i32> {
         let fetched =
             |(key, progress): (ReplicaKey, ReplicaProgress)| (progress.last_fetch >= 0).then_some(key.id);
         self.raft.progress().into_iter().filter_map(fetched)

@@ -14,7 +14,7 @@ use crate::voters::{ReplicaKey, Voter, VoterSet};
 const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;
 
 /// The error code and message for a rejected change.
-type Refusal = (ErrorCode, String);
+type Rejection = (ErrorCode, String);
 
 impl Raft {
     pub(super) fn add_voter(
@@ -27,7 +27,7 @@ impl Raft {
     ) {
         let checked = self.check_change(self.epoch).and_then(|()| self.check_addition(&voter, now));
         if let Err((error, message)) = checked {
-            return self.answer_change(token, ChangeKind::Add, error, &message);
+            return self.reply_to_change(token, ChangeKind::Add, error, &message);
         }
 
         let voters = self.voters.clone().with(voter);
@@ -35,12 +35,12 @@ impl Raft {
         self.begin_change(ChangeKind::Add, token, deadline, voters);
 
         if !ack_when_committed {
-            self.take_waiting();
-            self.answer_change(token, ChangeKind::Add, ErrorCode::None, "");
+            self.take_pending_reply();
+            self.reply_to_change(token, ChangeKind::Add, ErrorCode::None, "");
         }
     }
 
-    fn check_addition(&self, voter: &Voter, now: i64) -> Result<(), Refusal> {
+    fn check_addition(&self, voter: &Voter, now: i64) -> Result<(), Rejection> {
         let key = ReplicaKey::new(voter.id, voter.directory_id);
         if voter.id < 0 || voter.directory_id.is_zero() {
             return Err((
@@ -100,7 +100,7 @@ impl Raft {
             }
         });
         if let Err((error, message)) = checked {
-            return self.answer_change(token, ChangeKind::Remove, error, &message);
+            return self.reply_to_change(token, ChangeKind::Remove, error, &message);
         }
 
         let deadline = now.saturating_add(self.config.timeouts.request_ms);
@@ -111,14 +111,14 @@ impl Raft {
     /// In a static quorum, the update is only kept in memory. See [`upgrade`](super::upgrade).
     pub(super) fn update_voter(&mut self, token: Token, epoch: i32, voter: Voter, now: i64) {
         let is_static = self.version == KRaftVersion::Static;
-        let checked = if is_static { self.check_leads(epoch) } else { self.check_change(epoch) };
+        let checked = if is_static { self.check_active_leader(epoch) } else { self.check_change(epoch) };
         if let Err((error, message)) = checked.and_then(|()| self.check_update(&voter)) {
-            return self.answer_change(token, ChangeKind::Update, error, &message);
+            return self.reply_to_change(token, ChangeKind::Update, error, &message);
         }
 
         if is_static {
-            let error = self.note_reported_voter(voter).err().unwrap_or_default();
-            return self.answer_change(token, ChangeKind::Update, error, "");
+            let error = self.store_reported_voter(voter).err().unwrap_or_default();
+            return self.reply_to_change(token, ChangeKind::Update, error, "");
         }
 
         match self.voters.get(voter.id).filter(|known| known.directory_id == voter.directory_id) {
@@ -128,10 +128,10 @@ impl Raft {
                      describe --status",
                     voter.id
                 );
-                self.answer_change(token, ChangeKind::Update, ErrorCode::VoterNotFound, &message);
+                self.reply_to_change(token, ChangeKind::Update, ErrorCode::VoterNotFound, &message);
             }
             Some(known) if *known == voter => {
-                self.answer_change(token, ChangeKind::Update, ErrorCode::None, "");
+                self.reply_to_change(token, ChangeKind::Update, ErrorCode::None, "");
             }
             Some(_) => {
                 let deadline = now.saturating_add(self.config.timeouts.request_ms);
@@ -141,7 +141,7 @@ impl Raft {
         }
     }
 
-    fn check_update(&self, voter: &Voter) -> Result<(), Refusal> {
+    fn check_update(&self, voter: &Voter) -> Result<(), Rejection> {
         let (min, max) = voter.kraft_versions;
         let level = self.version.level();
         if !voter.endpoints.iter().any(|endpoint| endpoint.name == self.config.listener) {
@@ -160,8 +160,8 @@ impl Raft {
         Ok(())
     }
 
-    fn check_change(&self, epoch: i32) -> Result<(), Refusal> {
-        self.check_leads(epoch)?;
+    fn check_change(&self, epoch: i32) -> Result<(), Rejection> {
+        self.check_active_leader(epoch)?;
 
         if self.version == KRaftVersion::Static {
             let reason =
@@ -178,7 +178,7 @@ impl Raft {
         Ok(())
     }
 
-    fn check_leads(&self, epoch: i32) -> Result<(), Refusal> {
+    fn check_active_leader(&self, epoch: i32) -> Result<(), Rejection> {
         self.check_leader_request(epoch).map_err(|error| {
             (
                 error,
@@ -197,20 +197,20 @@ impl Raft {
 
     fn begin_change(&mut self, kind: ChangeKind, token: Token, deadline: i64, voters: VoterSet) {
         if let Role::Leader(leading) = &mut self.role {
-            leading.change = Some(VoterChange { offset: None, waits: Some((token, kind)), deadline });
+            leading.change = Some(VoterChange { offset: None, pending_reply: Some((token, kind)), deadline });
             self.out.push(Command::AppendVoters(voters));
         }
     }
 
-    pub(super) fn voters_appended(&mut self, offset: Option<i64>, log: &dyn LogView) {
+    pub(super) fn on_voters_appended(&mut self, offset: Option<i64>, log: &dyn LogView) {
         let Role::Leader(leading) = &mut self.role else { return };
         if let (Some(change), Some(offset)) = (&mut leading.change, offset) {
             change.offset = Some(offset);
             return self.update_high_watermark(log);
         }
 
-        if let Some((token, kind)) = leading.change.take().and_then(|change| change.waits) {
-            self.answer_change(
+        if let Some((token, kind)) = leading.change.take().and_then(|change| change.pending_reply) {
+            self.reply_to_change(
                 token,
                 kind,
                 ErrorCode::KafkaStorageError,
@@ -228,16 +228,16 @@ impl Raft {
 
         if change.offset.is_some_and(|offset| committed > offset) {
             leading.change = None;
-            if let Some((token, kind)) = change.waits {
-                self.answer_change(token, kind, ErrorCode::None, "");
+            if let Some((token, kind)) = change.pending_reply {
+                self.reply_to_change(token, kind, ErrorCode::None, "");
             }
             return self.resign_if_removed(now);
         }
 
         if now >= change.deadline
-            && let Some((token, kind)) = self.take_waiting()
+            && let Some((token, kind)) = self.take_pending_reply()
         {
-            self.answer_change(
+            self.reply_to_change(
                 token,
                 kind,
                 ErrorCode::RequestTimedOut,
@@ -258,14 +258,20 @@ impl Raft {
         true
     }
 
-    fn take_waiting(&mut self) -> Option<(Token, ChangeKind)> {
+    fn take_pending_reply(&mut self) -> Option<(Token, ChangeKind)> {
         match &mut self.role {
-            Role::Leader(leading) => leading.change.as_mut()?.waits.take(),
+            Role::Leader(leading) => leading.change.as_mut()?.pending_reply.take(),
             _ => None,
         }
     }
 
-    pub(super) fn answer_change(&mut self, token: Token, kind: ChangeKind, error: ErrorCode, message: &str) {
+    pub(super) fn reply_to_change(
+        &mut self,
+        token: Token,
+        kind: ChangeKind,
+        error: ErrorCode,
+        message: &str,
+    ) {
         let message = error.is_error().then(|| message.to_owned());
         let body = match kind {
             ChangeKind::Add => ReplyBody::AddVoter { message },

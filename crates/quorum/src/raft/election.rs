@@ -6,18 +6,18 @@ use super::message::{BeginEpoch, EndEpoch, Fetch, Leader, ReplyBody, Request, To
 use super::peers::RequestKind;
 use super::{Ballot, Command, Destination, LogView, Raft, Role};
 use crate::quorum_state::Election;
-use crate::testing::{Rule, keeps};
+use crate::testing::{RaftInvariant, is_enforced};
 use crate::voters::ReplicaKey;
 
 /// Interval between leader discovery requests.
-const DISCOVERY_MS: i64 = 100;
+const DISCOVERY_INTERVAL_MS: i64 = 100;
 /// After a resignation, each preferred successor starts its election this much later than the previous one.
-const SUCCESSOR_MS: i64 = 150;
+const SUCCESSOR_DELAY_MS: i64 = 150;
 /// Fetch size for leader discovery, which ignores the returned records.
 const DISCOVERY_BYTES: i32 = 1;
 
 impl Raft {
-    pub(super) fn vote_request(&mut self, token: Token, vote: &Vote, now: i64, log: &dyn LogView) {
+    pub(super) fn handle_vote_request(&mut self, token: Token, vote: &Vote, now: i64, log: &dyn LogView) {
         let is_illegal =
             if vote.pre_vote { vote.last_epoch > vote.epoch } else { vote.last_epoch >= vote.epoch };
         let checked = match self.check_voter_request(vote.replica.id, vote.epoch) {
@@ -28,15 +28,15 @@ impl Raft {
             return self.reply(token, error, ReplyBody::Vote { granted: false });
         }
 
-        self.learn(vote.epoch, None, now);
-        if !self.is_meant(vote.voter) {
+        self.maybe_transition(vote.epoch, None, now);
+        if !self.is_recipient(vote.voter) {
             return self.reply(token, ErrorCode::InvalidVoterKey, ReplyBody::Vote { granted: false });
         }
 
         let is_up_to_date = (vote.last_epoch, vote.end_offset) >= (log.last_epoch(), log.end_offset());
         let granted = self.would_grant(vote, is_up_to_date);
         if granted && !vote.pre_vote {
-            self.grant(vote.replica, now);
+            self.grant_vote(vote.replica, now);
         }
         self.reply(token, ErrorCode::None, ReplyBody::Vote { granted });
     }
@@ -49,20 +49,20 @@ impl Raft {
             Role::Candidate(_) | Role::Resigned(_) => vote.pre_vote && is_up_to_date,
             Role::Unattached(_) | Role::Prospective(_) if vote.pre_vote => is_up_to_date,
             Role::Unattached(_) | Role::Prospective(_) => match self.voted {
-                Some(voted) => voted.fits(vote.replica),
+                Some(voted) => voted.matches(vote.replica),
                 None => self.leader.is_none() && is_up_to_date,
             },
         }
     }
 
     /// Persists the vote, and postpones this node's own election to give the candidate time to win.
-    fn grant(&mut self, replica: ReplicaKey, now: i64) {
+    fn grant_vote(&mut self, replica: ReplicaKey, now: i64) {
         if self.voted.is_none() {
             self.voted = Some(replica);
             self.persist();
         }
 
-        let deadline = now.saturating_add(self.patience());
+        let deadline = now.saturating_add(self.ballot_timeout());
         match &mut self.role {
             Role::Unattached(state) => state.election_deadline = deadline,
             Role::Prospective(ballot) => ballot.deadline = deadline,
@@ -70,7 +70,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn vote_response(
+    pub(super) fn handle_vote_response(
         &mut self,
         from: i32,
         kind: RequestKind,
@@ -92,7 +92,7 @@ impl Raft {
 
         let is_lost = self.is_lost();
         if kind == RequestKind::Vote && !granted && !error.is_error() {
-            self.hurry(now);
+            self.shorten_ballot(now);
         }
 
         let timeouts = self.config.timeouts;
@@ -106,21 +106,21 @@ impl Raft {
 
     /// After a rejected vote, the result may depend on a voter that is down. Limits the remaining wait to one
     /// election timeout, regardless of the backoff from lost ballots.
-    fn hurry(&mut self, now: i64) {
+    fn shorten_ballot(&mut self, now: i64) {
         let deadline = now.saturating_add(self.election_timeout());
         if let Role::Candidate(ballot) = &mut self.role {
             ballot.deadline = ballot.deadline.min(deadline);
         }
     }
 
-    fn count(&self, ids: &std::collections::BTreeSet<i32>) -> usize {
+    fn count_voters(&self, ids: &std::collections::BTreeSet<i32>) -> usize {
         ids.iter().filter(|id| self.voters.get(**id).is_some()).count()
     }
 
     fn is_won(&self) -> bool {
         match &self.role {
             Role::Prospective(ballot) | Role::Candidate(ballot) => {
-                self.count(&ballot.granted) >= self.voters.majority()
+                self.count_voters(&ballot.granted) >= self.voters.majority()
             }
             _ => false,
         }
@@ -129,7 +129,7 @@ impl Raft {
     fn is_lost(&self) -> bool {
         match &self.role {
             Role::Prospective(ballot) | Role::Candidate(ballot) => {
-                self.voters.len().saturating_sub(self.count(&ballot.rejected)) < self.voters.majority()
+                self.voters.len().saturating_sub(self.count_voters(&ballot.rejected)) < self.voters.majority()
             }
             _ => false,
         }
@@ -140,22 +140,22 @@ impl Raft {
         let election_deadline = state.election_deadline;
         let next_discovery = state.next_discovery;
 
-        if self.may_stand() && (now >= election_deadline || self.voters.len() == 1) {
-            self.stand(now);
+        if self.can_start_election() && (now >= election_deadline || self.voters.len() == 1) {
+            self.start_election(now);
             return true;
         }
 
         if now >= next_discovery {
             if let Role::Unattached(state) = &mut self.role {
-                state.next_discovery = now.saturating_add(DISCOVERY_MS);
+                state.next_discovery = now.saturating_add(DISCOVERY_INTERVAL_MS);
             }
-            self.discover(now, log);
+            self.discover_leader(now, log);
         }
         false
     }
 
     /// Sends a fetch to a random voter or bootstrap server to discover the leader.
-    fn discover(&mut self, now: i64, log: &dyn LogView) {
+    fn discover_leader(&mut self, now: i64, log: &dyn LogView) {
         let mut destinations: Vec<Destination> =
             self.ready_voters(now).into_iter().map(|(_, to)| to).collect();
         for (index, (host, port)) in (0_i32..).zip(&self.config.bootstrap_servers) {
@@ -172,11 +172,11 @@ impl Raft {
         }
 
         let to = destinations.swap_remove(chosen);
-        let fetch = self.fetch_from(log, DISCOVERY_BYTES, 0);
+        let fetch = self.build_fetch(log, DISCOVERY_BYTES, 0);
         self.send(to, RequestKind::Fetch, Request::Fetch(fetch), now);
     }
 
-    pub(super) fn fetch_from(&self, log: &dyn LogView, max_bytes: i32, max_wait_ms: i32) -> Fetch {
+    pub(super) fn build_fetch(&self, log: &dyn LogView, max_bytes: i32, max_wait_ms: i32) -> Fetch {
         Fetch {
             epoch: self.epoch,
             replica: self.key(),
@@ -191,10 +191,10 @@ impl Raft {
 
     /// Starts an election with a pre-vote. A sole voter becomes leader immediately, with a single write for
     /// both its vote and its leadership.
-    pub(super) fn stand(&mut self, now: i64) {
+    pub(super) fn start_election(&mut self, now: i64) {
         if self.voters.len() > 1 {
-            let deadline = now.saturating_add(self.patience());
-            self.role = Role::Prospective(Ballot::of(self.config.local.id, deadline));
+            let deadline = now.saturating_add(self.ballot_timeout());
+            self.role = Role::Prospective(Ballot::new(self.config.local.id, deadline));
             return;
         }
 
@@ -215,26 +215,26 @@ impl Raft {
             // The other voters may still reach the leader, so try to follow it again.
             match self.leader.clone() {
                 Some(leader) if self.endpoint_of(&leader).is_some() => {
-                    self.role = Role::Follower(self.following(now));
+                    self.role = Role::Follower(self.follower_state(now));
                 }
                 _ => self.role = self.unattached(now),
             }
             return true;
         }
 
-        self.ask_for_votes(true, now, log);
+        self.request_votes(true, now, log);
         false
     }
 
     fn become_candidate(&mut self, now: i64) {
-        if keeps(Rule::NewEpoch) {
+        if is_enforced(RaftInvariant::NewEpoch) {
             self.epoch = self.epoch.saturating_add(1);
         }
         self.voted = Some(self.key());
         self.leader = None;
 
-        let deadline = now.saturating_add(self.patience());
-        self.role = Role::Candidate(Ballot::of(self.config.local.id, deadline));
+        let deadline = now.saturating_add(self.ballot_timeout());
+        self.role = Role::Candidate(Ballot::new(self.config.local.id, deadline));
         self.persist();
     }
 
@@ -249,20 +249,20 @@ impl Raft {
         let Role::Candidate(ballot) = &self.role else { return false };
         if now >= ballot.deadline {
             self.lost_ballots = self.lost_ballots.saturating_add(1);
-            let deadline = now.saturating_add(self.patience());
-            self.role = if self.may_stand() {
-                Role::Prospective(Ballot::of(self.config.local.id, deadline))
+            let deadline = now.saturating_add(self.ballot_timeout());
+            self.role = if self.can_start_election() {
+                Role::Prospective(Ballot::new(self.config.local.id, deadline))
             } else {
                 self.unattached(now)
             };
             return true;
         }
 
-        self.ask_for_votes(false, now, log);
+        self.request_votes(false, now, log);
         false
     }
 
-    fn ask_for_votes(&mut self, pre_vote: bool, now: i64, log: &dyn LogView) {
+    fn request_votes(&mut self, pre_vote: bool, now: i64, log: &dyn LogView) {
         let (Role::Prospective(ballot) | Role::Candidate(ballot)) = &self.role else { return };
         let kind = if pre_vote { RequestKind::PreVote } else { RequestKind::Vote };
         let mut ready = self.ready_voters(now);
@@ -281,7 +281,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn begin_request(&mut self, token: Token, begin: BeginEpoch, now: i64) {
+    pub(super) fn handle_begin_epoch_request(&mut self, token: Token, begin: BeginEpoch, now: i64) {
         let contradicts = begin.epoch == self.epoch
             && self.leader.as_ref().is_some_and(|known| known.id != begin.leader.id);
         let checked = match self.check_voter_request(begin.leader.id, begin.epoch) {
@@ -294,8 +294,8 @@ impl Raft {
             return self.reply(token, error, ReplyBody::BeginEpoch);
         }
 
-        let is_recipient = self.is_meant(begin.voter);
-        self.hear_of(begin.epoch, begin.leader, now);
+        let is_recipient = self.is_recipient(begin.voter);
+        self.accept_leader(begin.epoch, begin.leader, now);
         let fetch_deadline = now.saturating_add(self.config.timeouts.fetch_ms);
         if let Role::Follower(state) = &mut self.role {
             state.fetch_deadline = state.fetch_deadline.max(fetch_deadline);
@@ -306,19 +306,19 @@ impl Raft {
     }
 
     /// The request came from the leader itself, so its endpoints replace the known ones.
-    fn hear_of(&mut self, epoch: i32, leader: Leader, now: i64) {
-        self.learn(epoch, Some(leader.clone()), now);
+    fn accept_leader(&mut self, epoch: i32, leader: Leader, now: i64) {
+        self.maybe_transition(epoch, Some(leader.clone()), now);
         if leader.endpoints.is_empty() || self.leader.as_ref().is_none_or(|known| known.id != leader.id) {
             return;
         }
 
         self.leader = Some(leader);
         if matches!(self.role, Role::Unattached(_) | Role::Prospective(_)) {
-            self.role = Role::Follower(self.following(now));
+            self.role = Role::Follower(self.follower_state(now));
         }
     }
 
-    pub(super) fn end_request(&mut self, token: Token, end: EndEpoch, now: i64) {
+    pub(super) fn handle_end_epoch_request(&mut self, token: Token, end: EndEpoch, now: i64) {
         let contradicts =
             end.epoch == self.epoch && self.leader.as_ref().is_some_and(|known| known.id != end.leader.id);
         let checked = match self.check_voter_request(end.leader.id, end.epoch) {
@@ -329,11 +329,11 @@ impl Raft {
             return self.reply(token, error, ReplyBody::EndEpoch);
         }
 
-        self.learn(end.epoch, Some(end.leader), now);
+        self.maybe_transition(end.epoch, Some(end.leader), now);
         let key = self.key();
-        let rank = end.candidates.iter().position(|candidate| candidate.fits(key));
+        let rank = end.candidates.iter().position(|candidate| candidate.matches(key));
         let rank = i64::try_from(rank.unwrap_or(end.candidates.len())).unwrap_or(i64::MAX);
-        let delay = rank.saturating_mul(SUCCESSOR_MS).min(self.config.timeouts.election_backoff_max_ms);
+        let delay = rank.saturating_mul(SUCCESSOR_DELAY_MS).min(self.config.timeouts.election_backoff_max_ms);
 
         if let Role::Follower(state) = &mut self.role {
             state.fetch_deadline = state.fetch_deadline.min(now.saturating_add(delay));
@@ -344,7 +344,7 @@ impl Raft {
         self.reply(token, ErrorCode::None, ReplyBody::EndEpoch);
     }
 
-    pub(super) fn end_epoch_response(&mut self, from: i32) {
+    pub(super) fn handle_end_epoch_response(&mut self, from: i32) {
         if let Role::Resigned(state) = &mut self.role {
             state.informed.insert(from);
         }
@@ -384,7 +384,7 @@ impl Raft {
     }
 
     /// Persists this node as the leader. [`Command::AppendLeaderChange`] completes the transition.
-    pub(super) fn persist_leading(&mut self) {
+    pub(super) fn persist_leadership(&mut self) {
         let election = Election { epoch: self.epoch, leader: Some(self.config.local.id), voted: None };
         self.out.push(Command::Persist(election));
     }

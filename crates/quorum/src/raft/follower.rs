@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
-use super::message::{FetchSnapshot, Fetched, Request};
+use super::message::{FetchData, FetchSnapshot, Request};
 use super::peers::RequestKind;
 use super::{Command, LogView, Raft, Role};
 use crate::snapshot::SnapshotId;
@@ -16,8 +16,8 @@ impl Raft {
         let Role::Follower(state) = &self.role else { return false };
         let state = *state;
         if now >= state.fetch_deadline && !state.busy {
-            if self.may_stand() {
-                self.stand(now);
+            if self.can_start_election() {
+                self.start_election(now);
             } else {
                 // The leader may have changed, so go back to discovery.
                 self.leader = None;
@@ -32,7 +32,7 @@ impl Raft {
         }
 
         if now >= state.next_update
-            && let Some(voter) = self.unreported()
+            && let Some(voter) = self.pending_voter_update()
         {
             let next_update = now.saturating_add(self.config.timeouts.fetch_ms);
             if let Role::Follower(state) = &mut self.role {
@@ -51,7 +51,7 @@ impl Raft {
                 self.send(to, RequestKind::FetchSnapshot, Request::FetchSnapshot(fetch), now);
             }
             None => {
-                let fetch = self.fetch_from(log, MAX_FETCH_BYTES, self.config.timeouts.fetch_wait_ms);
+                let fetch = self.build_fetch(log, MAX_FETCH_BYTES, self.config.timeouts.fetch_wait_ms);
                 self.send(to, RequestKind::Fetch, Request::Fetch(fetch), now);
             }
         }
@@ -60,17 +60,17 @@ impl Raft {
 
     /// Returns `known`, this node's entry in the voter set, updated with the local directory ID, endpoints
     /// and supported versions.
-    pub(crate) fn renewed(&self, known: &Voter) -> Voter {
+    pub(crate) fn updated_local_voter(&self, known: &Voter) -> Voter {
         let local = &self.config.local;
         let endpoints = if local.endpoints.is_empty() { &known.endpoints } else { &local.endpoints };
         Voter { endpoints: endpoints.clone(), ..local.clone() }
     }
 
-    pub(super) fn fetch_response(
+    pub(super) fn handle_fetch_response(
         &mut self,
         from: i32,
         error: ErrorCode,
-        fetched: Fetched,
+        fetched: FetchData,
         now: i64,
         log: &dyn LogView,
     ) {
@@ -86,19 +86,19 @@ impl Raft {
         state.has_fetched = true;
 
         match fetched {
-            Fetched::Records { records, high_watermark } if records.is_empty() => {
+            FetchData::Records { records, high_watermark } if records.is_empty() => {
                 self.follow_high_watermark(high_watermark, log);
             }
-            Fetched::Records { records, high_watermark } => {
+            FetchData::Records { records, high_watermark } => {
                 state.busy = true;
                 self.out.push(Command::AppendFetched { records, high_watermark });
             }
-            Fetched::Diverging { epoch, end_offset } => {
+            FetchData::Diverging { epoch, end_offset } => {
                 self.peers.back_off(from, now);
                 self.truncate(epoch, end_offset, log);
             }
-            Fetched::Snapshot(id) if id.end_offset < 0 || id.epoch < 0 => self.peers.back_off(from, now),
-            Fetched::Snapshot(id) => state.snapshot = Some((id, 0)),
+            FetchData::Snapshot(id) if id.end_offset < 0 || id.epoch < 0 => self.peers.back_off(from, now),
+            FetchData::Snapshot(id) => state.snapshot = Some((id, 0)),
         }
     }
 
@@ -127,7 +127,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn log_changed(&mut self, high_watermark: i64, log: &dyn LogView) {
+    pub(super) fn on_log_changed(&mut self, high_watermark: i64, log: &dyn LogView) {
         let Role::Follower(state) = &mut self.role else { return };
         state.busy = false;
         self.follow_high_watermark(high_watermark, log);
@@ -147,7 +147,7 @@ impl Raft {
     }
 
     #[expect(clippy::too_many_arguments, reason = "the fields of one response")]
-    pub(super) fn snapshot_response(
+    pub(super) fn handle_snapshot_response(
         &mut self,
         from: i32,
         error: ErrorCode,
@@ -186,20 +186,20 @@ impl Raft {
         self.out.push(Command::WriteSnapshot { id, position, bytes, is_last: end == size });
     }
 
-    pub(super) fn snapshot_grown(&mut self) {
+    pub(super) fn on_snapshot_chunk_written(&mut self) {
         if let Role::Follower(state) = &mut self.role {
             state.busy = false;
         }
     }
 
-    pub(super) fn snapshot_installed(&mut self, id: SnapshotId) {
+    pub(super) fn on_snapshot_installed(&mut self, id: SnapshotId) {
         if let Role::Follower(state) = &mut self.role {
             (state.busy, state.snapshot) = (false, None);
         }
         self.advance_high_watermark(id.end_offset);
     }
 
-    pub(super) fn refused(&mut self, now: i64) {
+    pub(super) fn on_apply_failed(&mut self, now: i64) {
         let leader = self.leader.as_ref().map(|leader| leader.id);
         if let Role::Follower(state) = &mut self.role {
             (state.busy, state.snapshot) = (false, None);
@@ -211,7 +211,7 @@ impl Raft {
 
     /// A broken connection suggests that the leader's process has died, so shortens the fetch timeout. If the
     /// leader is still alive, the pre-vote prevents a needless election.
-    pub(super) fn leader_disconnected(&mut self, from: i32, now: i64) {
+    pub(super) fn on_leader_disconnected(&mut self, from: i32, now: i64) {
         let timeout = self.config.timeouts.disconnected_ms;
         if timeout <= 0 || self.leader.as_ref().is_none_or(|leader| leader.id != from) {
             return;

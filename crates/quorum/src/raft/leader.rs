@@ -7,10 +7,10 @@ use ottla_wire::ErrorCode;
 
 use super::message::{BeginEpoch, Fetch, FetchReply, FetchSnapshot, Leader, ReplyBody, Request, Token};
 use super::peers::RequestKind;
-use super::role::{Leading, ParkedFetch, ReplicaProgress, Resigned, Role};
+use super::role::{LeaderState, ParkedFetch, ReplicaProgress, Resigned, Role};
 use super::{Command, LogView, Raft};
 use crate::snapshot::SnapshotId;
-use crate::testing::{Rule, keeps};
+use crate::testing::{RaftInvariant, is_enforced};
 use crate::voters::ReplicaKey;
 
 /// An observer's progress is dropped after this long without a fetch.
@@ -21,7 +21,7 @@ const MAX_OBSERVERS: usize = 10_000;
 const MAX_WAIT_MS: i64 = 60_000;
 
 /// How the position of a fetch compares with the leader's log.
-enum Position {
+enum FetchPosition {
     Valid,
     Diverging { epoch: i32, end_offset: i64 },
     Snapshot(SnapshotId),
@@ -30,7 +30,7 @@ enum Position {
 impl Raft {
     pub(super) fn become_leader(&mut self, granting: Vec<i32>, now: i64) {
         self.leader = Some(Leader { id: self.config.local.id, endpoints: Vec::new() });
-        self.role = Role::Leader(Box::new(Leading {
+        self.role = Role::Leader(Box::new(LeaderState {
             epoch_start: None,
             is_active: false,
             since: now,
@@ -42,11 +42,11 @@ impl Raft {
             reported_voters: BTreeMap::new(),
         }));
 
-        self.persist_leading();
+        self.persist_leadership();
         self.out.push(Command::AppendLeaderChange { epoch: self.epoch, granting });
     }
 
-    pub(super) fn epoch_started(&mut self, offset: i64, log: &dyn LogView) {
+    pub(super) fn on_epoch_started(&mut self, offset: i64, log: &dyn LogView) {
         if let Role::Leader(leading) = &mut self.role {
             leading.epoch_start = Some(offset);
         }
@@ -74,7 +74,8 @@ impl Raft {
             .collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
 
-        let majority_index = if keeps(Rule::AskMajority) { self.voters.majority() - 1 } else { 0 };
+        let majority_index =
+            if is_enforced(RaftInvariant::RequireMajority) { self.voters.majority() - 1 } else { 0 };
         let Some(end) = ends.get(majority_index).copied().map(|end| end.min(log.end_offset())) else {
             return;
         };
@@ -85,43 +86,43 @@ impl Raft {
         }
     }
 
-    pub(super) fn fetch_request(&mut self, token: Token, fetch: Fetch, now: i64, log: &dyn LogView) {
+    pub(super) fn handle_fetch_request(&mut self, token: Token, fetch: Fetch, now: i64, log: &dyn LogView) {
         let is_malformed =
             fetch.max_wait_ms < 0 || fetch.offset < 0 || fetch.last_epoch < 0 || fetch.epoch < 0;
         if is_malformed {
-            return self.refuse_fetch(token, ErrorCode::InvalidRequest);
+            return self.reject_fetch(token, ErrorCode::InvalidRequest);
         }
         if let Err(error) = self.check_leader_request(fetch.epoch) {
-            return self.refuse_fetch(token, error);
+            return self.reject_fetch(token, error);
         }
 
-        match position(&fetch, log) {
-            Position::Diverging { epoch, end_offset } => {
+        match validate_position(&fetch, log) {
+            FetchPosition::Diverging { epoch, end_offset } => {
                 let body = FetchReply::Diverging { epoch, end_offset };
                 return self.reply(token, ErrorCode::None, ReplyBody::Fetch(body));
             }
-            Position::Snapshot(id) => {
-                self.contacted(fetch.replica, now);
+            FetchPosition::Snapshot(id) => {
+                self.update_last_fetch(fetch.replica, now);
                 return self.reply(token, ErrorCode::None, ReplyBody::Fetch(FetchReply::Snapshot(id)));
             }
-            Position::Valid => self.fetched(&fetch, now, log),
+            FetchPosition::Valid => self.update_replica_progress(&fetch, now, log),
         }
 
         // This fetch may have committed a voter change that ends this node's leadership.
         let wait = i64::from(fetch.max_wait_ms).min(MAX_WAIT_MS);
         let parked = ParkedFetch { token, fetch, deadline: now.saturating_add(wait) };
         match &mut self.role {
-            Role::Leader(leading) if wait > 0 && !is_answerable(&parked, self.high_watermark, now, log) => {
+            Role::Leader(leading) if wait > 0 && !can_complete(&parked, self.high_watermark, now, log) => {
                 leading.parked.push(parked);
             }
-            _ => self.answer(&parked),
+            _ => self.complete_fetch(&parked),
         }
     }
 
-    fn answer(&mut self, parked: &ParkedFetch) {
+    fn complete_fetch(&mut self, parked: &ParkedFetch) {
         let ParkedFetch { token, fetch, .. } = *parked;
         match self.check_leader_request(fetch.epoch) {
-            Err(error) => self.refuse_fetch(token, error),
+            Err(error) => self.reject_fetch(token, error),
             Ok(()) => {
                 let body = FetchReply::Read { offset: fetch.offset, max_bytes: fetch.max_bytes };
                 self.reply(token, ErrorCode::None, ReplyBody::Fetch(body));
@@ -129,7 +130,7 @@ impl Raft {
         }
     }
 
-    fn fetched(&mut self, fetch: &Fetch, now: i64, log: &dyn LogView) {
+    fn update_replica_progress(&mut self, fetch: &Fetch, now: i64, log: &dyn LogView) {
         let is_voter = self.voters.contains(fetch.replica);
         let leader_end = log.end_offset();
         let Role::Leader(leading) = &mut self.role else { return };
@@ -158,7 +159,7 @@ impl Raft {
     }
 
     /// Records that a voter is alive, without updating its log end offset.
-    fn contacted(&mut self, replica: ReplicaKey, now: i64) {
+    fn update_last_fetch(&mut self, replica: ReplicaKey, now: i64) {
         if !self.voters.contains(replica) {
             return;
         }
@@ -167,10 +168,10 @@ impl Raft {
         }
     }
 
-    pub(super) fn snapshot_request(&mut self, token: Token, fetch: FetchSnapshot, now: i64) {
+    pub(super) fn handle_snapshot_request(&mut self, token: Token, fetch: FetchSnapshot, now: i64) {
         let error = self.check_leader_request(fetch.epoch).err().unwrap_or_default();
         if !error.is_error() {
-            self.contacted(fetch.replica, now);
+            self.update_last_fetch(fetch.replica, now);
         }
         self.reply(token, error, ReplyBody::FetchSnapshot(fetch));
     }
@@ -190,27 +191,27 @@ impl Raft {
             return true;
         }
 
-        self.answer_parked(now, log);
-        self.forget_observers(now);
-        self.tell_voters(now);
+        self.complete_parked_fetches(now, log);
+        self.expire_observers(now);
+        self.send_begin_epoch(now);
         false
     }
 
-    fn answer_parked(&mut self, now: i64, log: &dyn LogView) {
+    fn complete_parked_fetches(&mut self, now: i64, log: &dyn LogView) {
         let high_watermark = self.high_watermark;
         let Role::Leader(leading) = &mut self.role else { return };
         let (ready, waiting) = std::mem::take(&mut leading.parked)
             .into_iter()
-            .partition(|parked| is_answerable(parked, high_watermark, now, log));
+            .partition(|parked| can_complete(parked, high_watermark, now, log));
         leading.parked = waiting;
 
         let ready: Vec<ParkedFetch> = ready;
         for parked in ready {
-            self.answer(&parked);
+            self.complete_fetch(&parked);
         }
     }
 
-    fn forget_observers(&mut self, now: i64) {
+    fn expire_observers(&mut self, now: i64) {
         let voters = &self.voters;
         if let Role::Leader(leading) = &mut self.role {
             leading.progress.retain(|key, progress| {
@@ -220,7 +221,7 @@ impl Raft {
     }
 
     /// Sends BeginQuorumEpoch to voters that are not fetching, because they may not know about this leader.
-    fn tell_voters(&mut self, now: i64) {
+    fn send_begin_epoch(&mut self, now: i64) {
         let ready = self.ready_voters(now);
         let Role::Leader(leading) = &self.role else { return };
 
@@ -243,7 +244,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn begin_epoch_response(&mut self, from: i32, now: i64) {
+    pub(super) fn handle_begin_epoch_response(&mut self, from: i32, now: i64) {
         if let Role::Leader(leading) = &mut self.role {
             leading.begin_epoch_acks.insert(from, now);
         }
@@ -271,7 +272,7 @@ impl Raft {
         majority_time.saturating_add(self.config.timeouts.fetch_ms.saturating_mul(3) / 2)
     }
 
-    pub(super) fn leader_deadline(&self, leading: &Leading) -> i64 {
+    pub(super) fn leader_deadline(&self, leading: &LeaderState) -> i64 {
         let interval = self.config.timeouts.fetch_ms / 2;
         let others = self.voter_keys().filter(|voter| !voter.covers(self.key()));
         let begin = others
@@ -282,8 +283,11 @@ impl Raft {
             .map(|last_contact| last_contact.saturating_add(interval))
             .filter(|deadline| *deadline > self.now);
         let parked = leading.parked.iter().map(|parked| parked.deadline);
-        let change =
-            leading.change.iter().filter(|change| change.waits.is_some()).map(|change| change.deadline);
+        let change = leading
+            .change
+            .iter()
+            .filter(|change| change.pending_reply.is_some())
+            .map(|change| change.deadline);
 
         begin.chain(parked).chain(change).chain([self.check_quorum_deadline()]).min().unwrap_or(i64::MAX)
     }
@@ -315,10 +319,10 @@ impl Raft {
         self.out.push(Command::StopLeading);
         self.out.push(Command::Flush);
         for parked in parked {
-            self.refuse_fetch(parked.token, ErrorCode::NotLeaderOrFollower);
+            self.reject_fetch(parked.token, ErrorCode::NotLeaderOrFollower);
         }
-        if let Some((token, kind)) = change.and_then(|change| change.waits) {
-            self.answer_change(
+        if let Some((token, kind)) = change.and_then(|change| change.pending_reply) {
+            self.reply_to_change(
                 token,
                 kind,
                 ErrorCode::NotLeaderOrFollower,
@@ -346,41 +350,41 @@ impl ReplicaProgress {
 
 /// A voter's progress. If its directory ID is unknown, uses the replica with the same node ID that fetched
 /// most recently.
-pub(super) fn progress_of(leading: &Leading, voter: ReplicaKey) -> Option<ReplicaProgress> {
+pub(super) fn progress_of(leading: &LeaderState, voter: ReplicaKey) -> Option<ReplicaProgress> {
     let matching =
         leading.progress.iter().filter(|(key, _)| voter.covers(**key)).map(|(_, progress)| *progress);
     matching.max_by_key(|progress| progress.last_fetch)
 }
 
-fn is_answerable(parked: &ParkedFetch, high_watermark: Option<i64>, now: i64, log: &dyn LogView) -> bool {
+fn can_complete(parked: &ParkedFetch, high_watermark: Option<i64>, now: i64, log: &dyn LogView) -> bool {
     now >= parked.deadline
         || log.end_offset() > parked.fetch.offset
         || high_watermark.is_some_and(|known| known > parked.fetch.high_watermark)
 }
 
 /// Validates the fetch offset and last fetched epoch against the leader's log.
-fn position(fetch: &Fetch, log: &dyn LogView) -> Position {
+fn validate_position(fetch: &Fetch, log: &dyn LogView) -> FetchPosition {
     let offset = fetch.offset;
     let epoch = fetch.last_epoch;
     let start = log.start_offset();
     if (start, offset, epoch) == (0, 0, 0) {
-        return Position::Valid;
+        return FetchPosition::Valid;
     }
 
     if let (Some(earliest), Some(latest)) = (log.earliest_snapshot(), log.latest_snapshot()) {
         let is_other_epoch = offset == start && start != 0 && epoch != earliest.epoch;
         if offset < start || is_other_epoch || epoch < earliest.epoch {
-            return Position::Snapshot(latest);
+            return FetchPosition::Snapshot(latest);
         }
         if (offset, epoch) == (earliest.end_offset, earliest.epoch) && offset >= start {
-            return Position::Valid;
+            return FetchPosition::Valid;
         }
     }
 
     let (own_epoch, end_offset) = log.end_offset_for_epoch(epoch);
     if own_epoch == epoch && offset <= end_offset {
-        Position::Valid
+        FetchPosition::Valid
     } else {
-        Position::Diverging { epoch: own_epoch, end_offset }
+        FetchPosition::Diverging { epoch: own_epoch, end_offset }
     }
 }

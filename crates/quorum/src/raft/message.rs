@@ -191,7 +191,7 @@ pub enum ReplyBody {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchReply {
     /// No data, only an error code.
-    Nothing,
+    Empty,
     /// Records from the offset on, if there are any.
     Read {
         /// First offset to read.
@@ -236,7 +236,7 @@ pub enum ResponseBody {
     /// Response to [`EndEpoch`].
     EndEpoch,
     /// Response to [`Fetch`].
-    Fetch(Fetched),
+    Fetch(FetchData),
     /// Response to [`FetchSnapshot`].
     FetchSnapshot {
         /// The snapshot.
@@ -254,7 +254,7 @@ pub enum ResponseBody {
 
 /// The content of a fetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fetched {
+pub enum FetchData {
     /// Batches starting at the fetch offset. May be empty.
     Records {
         /// The batches.

@@ -36,7 +36,7 @@ use message::{
 };
 use peers::{Peers, RequestKind};
 use role::Unattached;
-pub use role::{Ballot, Following, Leading, ReplicaProgress, Resigned, Role};
+pub use role::{Ballot, FollowerState, LeaderState, ReplicaProgress, Resigned, Role};
 pub use upgrade::UpgradeError;
 
 /// Timeouts in ms. The defaults are Kafka's.
@@ -157,11 +157,11 @@ pub enum Event {
         high_watermark: i64,
     },
     /// [`Command::WriteSnapshot`] is done, and more chunks remain.
-    SnapshotGrown,
+    SnapshotChunkWritten,
     /// The snapshot is complete, and the log now starts at its end offset.
     SnapshotInstalled(SnapshotId),
     /// The fetched data is invalid or could not be stored.
-    Refused,
+    ApplyFailed,
     /// An append or a truncation has changed the latest voter set.
     VotersChanged {
         /// The voters.
@@ -384,7 +384,7 @@ impl Raft {
         let now = self.now;
         let by_role = match &self.role {
             Role::Unattached(state) => {
-                let election = if self.may_stand() { state.election_deadline } else { i64::MAX };
+                let election = if self.can_start_election() { state.election_deadline } else { i64::MAX };
                 election.min(state.next_discovery.max(now + 1))
             }
             Role::Prospective(ballot) | Role::Candidate(ballot) => ballot.deadline,
@@ -403,20 +403,22 @@ impl Raft {
 
         match event {
             Event::Tick => {}
-            Event::Request { token, request } => self.request(token, request, now, log),
+            Event::Request { token, request } => self.handle_request(token, request, now, log),
             Event::Response { from, correlation, response } => {
-                self.response(from, correlation, response, now, log);
+                self.handle_response(from, correlation, response, now, log);
             }
-            Event::Failed { from, correlation, failure } => self.failed(from, correlation, failure, now),
-            Event::EpochStarted { offset } => self.epoch_started(offset, log),
+            Event::Failed { from, correlation, failure } => {
+                self.handle_failure(from, correlation, failure, now)
+            }
+            Event::EpochStarted { offset } => self.on_epoch_started(offset, log),
             Event::Flushed => self.update_high_watermark(log),
-            Event::LogChanged { high_watermark } => self.log_changed(high_watermark, log),
-            Event::SnapshotGrown => self.snapshot_grown(),
-            Event::SnapshotInstalled(id) => self.snapshot_installed(id),
-            Event::Refused => self.refused(now),
-            Event::VotersChanged { voters, version } => self.voters_changed(voters, version, now, log),
-            Event::VotersAppended { offset } => self.voters_appended(offset, log),
-            Event::Upgraded { offset } => self.upgraded(offset, log),
+            Event::LogChanged { high_watermark } => self.on_log_changed(high_watermark, log),
+            Event::SnapshotChunkWritten => self.on_snapshot_chunk_written(),
+            Event::SnapshotInstalled(id) => self.on_snapshot_installed(id),
+            Event::ApplyFailed => self.on_apply_failed(now),
+            Event::VotersChanged { voters, version } => self.on_voters_changed(voters, version, now, log),
+            Event::VotersAppended { offset } => self.on_voters_appended(offset, log),
+            Event::Upgraded { offset } => self.on_upgraded(offset, log),
             Event::Resign => self.stop(now),
         }
 
@@ -424,13 +426,13 @@ impl Raft {
         std::mem::take(&mut self.out)
     }
 
-    fn request(&mut self, token: Token, request: Request, now: i64, log: &dyn LogView) {
+    fn handle_request(&mut self, token: Token, request: Request, now: i64, log: &dyn LogView) {
         match request {
-            Request::Vote(vote) => self.vote_request(token, &vote, now, log),
-            Request::BeginEpoch(begin) => self.begin_request(token, begin, now),
-            Request::EndEpoch(end) => self.end_request(token, end, now),
-            Request::Fetch(fetch) => self.fetch_request(token, fetch, now, log),
-            Request::FetchSnapshot(fetch) => self.snapshot_request(token, fetch, now),
+            Request::Vote(vote) => self.handle_vote_request(token, &vote, now, log),
+            Request::BeginEpoch(begin) => self.handle_begin_epoch_request(token, begin, now),
+            Request::EndEpoch(end) => self.handle_end_epoch_request(token, end, now),
+            Request::Fetch(fetch) => self.handle_fetch_request(token, fetch, now, log),
+            Request::FetchSnapshot(fetch) => self.handle_snapshot_request(token, fetch, now),
             Request::AddVoter { voter, timeout_ms, ack_when_committed } => {
                 self.add_voter(token, voter, timeout_ms, ack_when_committed, now);
             }
@@ -440,7 +442,7 @@ impl Raft {
     }
 
     /// Ignores duplicate and stale responses. Adopts a newer epoch or leader before it handles the body.
-    fn response(
+    fn handle_response(
         &mut self,
         from: i32,
         correlation: Correlation,
@@ -448,24 +450,24 @@ impl Raft {
         now: i64,
         log: &dyn LogView,
     ) {
-        let Some(sent) = self.peers.answered(from, correlation) else { return };
+        let Some(sent) = self.peers.on_response(from, correlation) else { return };
         if response.error.is_error() {
             self.peers.back_off(from, now);
         }
 
         let is_discovery = sent.kind == RequestKind::Fetch && !matches!(self.role, Role::Follower(_));
         if response.epoch > self.epoch || (response.epoch == self.epoch && self.cannot_reach_leader()) {
-            self.learn(response.epoch, response.leader.clone(), now);
+            self.maybe_transition(response.epoch, response.leader.clone(), now);
         }
 
         let is_current_epoch = sent.epoch == self.epoch && response.epoch <= self.epoch;
         if !is_current_epoch || is_discovery {
             return;
         }
-        self.response_of_epoch(from, sent.kind, response, now, log);
+        self.dispatch_response(from, sent.kind, response, now, log);
     }
 
-    fn response_of_epoch(
+    fn dispatch_response(
         &mut self,
         from: i32,
         kind: RequestKind,
@@ -477,40 +479,42 @@ impl Raft {
         match (kind, response.body) {
             (RequestKind::Vote | RequestKind::PreVote, Body::Vote { granted }) => {
                 let granted = granted && !response.error.is_error() && response.epoch == self.epoch;
-                self.vote_response(from, kind, granted, response.error, now);
+                self.handle_vote_response(from, kind, granted, response.error, now);
             }
             (RequestKind::BeginEpoch, Body::BeginEpoch) if !response.error.is_error() => {
-                self.begin_epoch_response(from, now);
+                self.handle_begin_epoch_response(from, now);
             }
             (RequestKind::EndEpoch, Body::EndEpoch) if !response.error.is_error() => {
-                self.end_epoch_response(from);
+                self.handle_end_epoch_response(from);
             }
-            (RequestKind::UpdateVoter, Body::UpdateVoter) => self.update_voter_response(response.error, now),
+            (RequestKind::UpdateVoter, Body::UpdateVoter) => {
+                self.handle_update_voter_response(response.error, now)
+            }
             (RequestKind::Fetch, Body::Fetch(fetched)) => {
-                self.fetch_response(from, response.error, fetched, now, log);
+                self.handle_fetch_response(from, response.error, fetched, now, log);
             }
             (RequestKind::FetchSnapshot, Body::FetchSnapshot { id, size, position, bytes }) => {
-                self.snapshot_response(from, response.error, id, size, position, bytes, now);
+                self.handle_snapshot_response(from, response.error, id, size, position, bytes, now);
             }
             _ => {}
         }
     }
 
-    fn failed(&mut self, from: i32, correlation: Correlation, failure: Failure, now: i64) {
-        let Some(sent) = self.peers.failed(from, correlation, now) else { return };
+    fn handle_failure(&mut self, from: i32, correlation: Correlation, failure: Failure, now: i64) {
+        let Some(sent) = self.peers.on_failure(from, correlation, now) else { return };
         if sent.epoch != self.epoch {
             return;
         }
 
         match (sent.kind, failure) {
             (RequestKind::PreVote, Failure::UnsupportedVersion) => {
-                self.vote_response(from, RequestKind::PreVote, true, ErrorCode::None, now);
+                self.handle_vote_response(from, RequestKind::PreVote, true, ErrorCode::None, now);
             }
             (RequestKind::UpdateVoter, Failure::UnsupportedVersion) => {
-                self.update_voter_response(ErrorCode::UnsupportedVersion, now);
+                self.handle_update_voter_response(ErrorCode::UnsupportedVersion, now);
             }
             (RequestKind::Fetch | RequestKind::FetchSnapshot, Failure::Disconnected) => {
-                self.leader_disconnected(from, now);
+                self.on_leader_disconnected(from, now);
             }
             _ => {}
         }
@@ -535,7 +539,7 @@ impl Raft {
     }
 
     /// Adopts an epoch and leader reported by another node, if they are newer than the local state.
-    fn learn(&mut self, epoch: i32, leader: Option<Leader>, now: i64) {
+    fn maybe_transition(&mut self, epoch: i32, leader: Option<Leader>, now: i64) {
         let leader = leader.filter(|leader| leader.id != self.config.local.id);
         if epoch > self.epoch {
             self.leave_role();
@@ -568,12 +572,13 @@ impl Raft {
     fn follow(&mut self, leader: Leader, now: i64) {
         let is_reachable = self.endpoint_of(&leader).is_some();
         self.leader = Some(leader);
-        self.role = if is_reachable { Role::Follower(self.following(now)) } else { self.unattached(now) };
+        self.role =
+            if is_reachable { Role::Follower(self.follower_state(now)) } else { self.unattached(now) };
         self.persist();
     }
 
-    fn following(&self, now: i64) -> Following {
-        Following {
+    fn follower_state(&self, now: i64) -> FollowerState {
+        FollowerState {
             fetch_deadline: now.saturating_add(self.config.timeouts.fetch_ms),
             has_fetched: false,
             busy: false,
@@ -611,7 +616,7 @@ impl Raft {
         }
     }
 
-    fn voters_changed(&mut self, voters: VoterSet, version: KRaftVersion, now: i64, log: &dyn LogView) {
+    fn on_voters_changed(&mut self, voters: VoterSet, version: KRaftVersion, now: i64, log: &dyn LogView) {
         self.voters = voters;
         self.version = version;
 
@@ -627,8 +632,8 @@ impl Raft {
         self.out.push(Command::Reply { token, reply });
     }
 
-    fn refuse_fetch(&mut self, token: Token, error: ErrorCode) {
-        self.reply(token, error, ReplyBody::Fetch(FetchReply::Nothing));
+    fn reject_fetch(&mut self, token: Token, error: ErrorCode) {
+        self.reply(token, error, ReplyBody::Fetch(FetchReply::Empty));
     }
 
     fn leader_with_endpoints(&self) -> Option<Leader> {
@@ -644,7 +649,7 @@ impl Raft {
     }
 
     fn send(&mut self, to: Destination, kind: RequestKind, request: Request, now: i64) {
-        let correlation = self.peers.sent(to.id, kind, self.epoch, now);
+        let correlation = self.peers.on_send(to.id, kind, self.epoch, now);
         self.out.push(Command::Send { to, correlation, request });
     }
 
@@ -654,7 +659,7 @@ impl Raft {
             .iter()
             .filter(|voter| voter.id != self.config.local.id && self.peers.is_ready(voter.id, now))
             .filter_map(|voter| {
-                let endpoint = self.choose(&voter.endpoints)?;
+                let endpoint = self.select_endpoint(&voter.endpoints)?;
                 let to = Destination { id: voter.id, host: endpoint.host.clone(), port: endpoint.port };
                 Some((ReplicaKey::new(voter.id, voter.directory_id), to))
             })
@@ -669,14 +674,14 @@ impl Raft {
     /// For another static voter, prefers the configured address to the advertised one, because the voter's
     /// certificate is issued for the configured name.
     fn endpoint_of(&self, leader: &Leader) -> Option<Destination> {
-        let advertised = self.choose(&leader.endpoints);
-        let listed = self.voters.get(leader.id).and_then(|voter| self.choose(&voter.endpoints));
+        let advertised = self.select_endpoint(&leader.endpoints);
+        let listed = self.voters.get(leader.id).and_then(|voter| self.select_endpoint(&voter.endpoints));
         let is_configured = self.version == KRaftVersion::Static && leader.id != self.config.local.id;
         let endpoint = if is_configured { listed.or(advertised) } else { advertised.or(listed) }?;
         Some(Destination { id: leader.id, host: endpoint.host.clone(), port: endpoint.port })
     }
 
-    fn choose<'a>(&self, endpoints: &'a [VoterEndpoint]) -> Option<&'a VoterEndpoint> {
+    fn select_endpoint<'a>(&self, endpoints: &'a [VoterEndpoint]) -> Option<&'a VoterEndpoint> {
         endpoints.iter().find(|endpoint| endpoint.name == self.config.listener).or_else(|| endpoints.first())
     }
 
@@ -684,7 +689,7 @@ impl Raft {
         ReplicaKey::new(self.config.local.id, self.config.local.directory_id)
     }
 
-    fn may_stand(&self) -> bool {
+    fn can_start_election(&self) -> bool {
         !self.is_stopping && self.is_voter()
     }
 
@@ -696,13 +701,13 @@ impl Raft {
     /// How long this node waits for votes, or for the candidate that it voted for to win. After lost ballots
     /// it grows to eight times the election timeout, because the other voters may be starved of CPU. The
     /// interval between ballots does not grow, so a restarted node can take part immediately.
-    fn patience(&mut self) -> i64 {
+    fn ballot_timeout(&mut self) -> i64 {
         self.election_timeout() << self.lost_ballots.min(MAX_GROWTH_SHIFT)
     }
 
     /// Whether a request is addressed to this replica. A request without a voter key always is.
-    fn is_meant(&self, voter: Option<ReplicaKey>) -> bool {
-        voter.is_none_or(|voter| voter.fits(self.key()))
+    fn is_recipient(&self, voter: Option<ReplicaKey>) -> bool {
+        voter.is_none_or(|voter| voter.matches(self.key()))
     }
 
     /// Validates a request from a voter, as Kafka does.

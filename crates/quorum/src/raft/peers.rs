@@ -55,7 +55,7 @@ impl Peers {
     }
 
     /// Registers an in-flight request and assigns its correlation ID.
-    pub(super) fn sent(&mut self, id: i32, kind: RequestKind, epoch: i32, now: i64) -> Correlation {
+    pub(super) fn on_send(&mut self, id: i32, kind: RequestKind, epoch: i32, now: i64) -> Correlation {
         self.next += 1;
         let correlation = Correlation(self.next);
         let in_flight = InFlight { correlation, kind, epoch, expires: now.saturating_add(self.timeout_ms) };
@@ -64,7 +64,7 @@ impl Peers {
     }
 
     /// Removes the in-flight request that a response belongs to. Returns `None` for a stale response.
-    pub(super) fn answered(&mut self, id: i32, correlation: Correlation) -> Option<InFlight> {
+    pub(super) fn on_response(&mut self, id: i32, correlation: Correlation) -> Option<InFlight> {
         let peer = self.by_id.get_mut(&id)?;
         let in_flight = peer.in_flight.take_if(|in_flight| in_flight.correlation == correlation)?;
         peer.failures = 0;
@@ -80,7 +80,7 @@ impl Peers {
     }
 
     /// Removes a failed request and starts a backoff. Returns `None` if the request is no longer in flight.
-    pub(super) fn failed(&mut self, id: i32, correlation: Correlation, now: i64) -> Option<InFlight> {
+    pub(super) fn on_failure(&mut self, id: i32, correlation: Correlation, now: i64) -> Option<InFlight> {
         let peer = self.by_id.get_mut(&id)?;
         let in_flight = peer.in_flight.take_if(|in_flight| in_flight.correlation == correlation)?;
         self.back_off(id, now);

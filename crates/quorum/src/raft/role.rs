@@ -16,9 +16,9 @@ pub enum Role {
     /// Has bumped the epoch and voted for itself, and requests votes.
     Candidate(Ballot),
     /// The leader of the epoch.
-    Leader(Box<Leading>),
+    Leader(Box<LeaderState>),
     /// Fetches from the leader, as a voter or an observer.
-    Follower(Following),
+    Follower(FollowerState),
     /// Was the leader of the epoch, and has resigned.
     Resigned(Resigned),
 }
@@ -44,14 +44,14 @@ pub struct Ballot {
 }
 
 impl Ballot {
-    pub(super) fn of(own: i32, deadline: i64) -> Self {
+    pub(super) fn new(own: i32, deadline: i64) -> Self {
         Self { granted: BTreeSet::from([own]), rejected: BTreeSet::new(), deadline }
     }
 }
 
 /// See [`Role::Follower`].
 #[derive(Clone, Copy, Debug)]
-pub struct Following {
+pub struct FollowerState {
     /// When the leader is considered dead, unless a fetch succeeds first.
     pub fetch_deadline: i64,
     /// A fetch succeeded in this epoch, so the leader is presumed alive.
@@ -79,7 +79,7 @@ pub struct Resigned {
 
 /// See [`Role::Leader`].
 #[derive(Clone, Debug)]
-pub struct Leading {
+pub struct LeaderState {
     /// Offset of the epoch's first record, once it is appended.
     pub epoch_start: Option<i64>,
     /// A record of this epoch is committed, so the controller can accept writes.
@@ -127,7 +127,7 @@ pub(super) struct VoterChange {
     /// Offset of the record, once it is appended.
     pub offset: Option<i64>,
     /// The request to reply to, unless the reply has been sent.
-    pub waits: Option<(Token, ChangeKind)>,
+    pub pending_reply: Option<(Token, ChangeKind)>,
     pub deadline: i64,
 }
 

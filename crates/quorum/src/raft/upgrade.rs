@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use ottla_wire::ErrorCode;
 
 use super::leader::progress_of;
-use super::role::{Leading, Role, VoterChange};
+use super::role::{LeaderState, Role, VoterChange};
 use super::{LogView, Raft};
 use crate::features::KRaftVersion;
 use crate::voters::{ReplicaKey, Voter, VoterSet};
@@ -25,10 +25,10 @@ pub enum UpgradeError {
         "controller {0} has not reported its metadata directory ID to the active controller: it must be \
          running a release that supports kraft.version 1"
     )]
-    Unheard(i32),
+    NotReported(i32),
     /// A voter does not support `kraft.version` 1.
     #[error("controller {id} only supports levels {} to {}", .served.start(), .served.end())]
-    Unserved {
+    Unsupported {
         /// Node id.
         id: i32,
         /// The levels that the voter supports.
@@ -49,10 +49,10 @@ impl Raft {
 
         let mut voters = VoterSet::default();
         for known in self.voters.iter() {
-            let voter = self.as_reported(leading, known).ok_or(UpgradeError::Unheard(known.id))?;
+            let voter = self.as_reported(leading, known).ok_or(UpgradeError::NotReported(known.id))?;
             let (min, max) = voter.kraft_versions;
             if !(min..=max).contains(&KRaftVersion::Dynamic.level()) {
-                return Err(UpgradeError::Unserved { id: voter.id, served: min..=max });
+                return Err(UpgradeError::Unsupported { id: voter.id, served: min..=max });
             }
             voters = voters.with(voter);
         }
@@ -60,9 +60,9 @@ impl Raft {
     }
 
     /// The voter's reported entry, unless the node has since fetched with a different directory ID.
-    fn as_reported(&self, leading: &Leading, known: &Voter) -> Option<Voter> {
+    fn as_reported(&self, leading: &LeaderState, known: &Voter) -> Option<Voter> {
         if known.id == self.config.local.id {
-            return Some(self.renewed(known));
+            return Some(self.updated_local_voter(known));
         }
 
         let reported = leading.reported_voters.get(&known.id)?;
@@ -73,7 +73,7 @@ impl Raft {
     }
 
     /// Stores a static voter's report in the leader's state.
-    pub(super) fn note_reported_voter(&mut self, voter: Voter) -> Result<(), ErrorCode> {
+    pub(super) fn store_reported_voter(&mut self, voter: Voter) -> Result<(), ErrorCode> {
         if voter.directory_id.is_zero() {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -88,28 +88,31 @@ impl Raft {
     }
 
     /// Tracks the upgrade, which was appended at `offset`, as an uncommitted voter change.
-    pub(super) fn upgraded(&mut self, offset: i64, log: &dyn LogView) {
+    pub(super) fn on_upgraded(&mut self, offset: i64, log: &dyn LogView) {
         if let Role::Leader(leading) = &mut self.role {
-            leading.change = Some(VoterChange { offset: Some(offset), waits: None, deadline: i64::MAX });
+            leading.change =
+                Some(VoterChange { offset: Some(offset), pending_reply: None, deadline: i64::MAX });
             leading.reported_voters.clear();
         }
         self.update_high_watermark(log);
     }
 
     /// The voter entry that this follower must report, if the leader does not have it yet.
-    pub(super) fn unreported(&self) -> Option<Voter> {
+    pub(super) fn pending_voter_update(&self) -> Option<Voter> {
         let Role::Follower(state) = &self.role else { return None };
         let known = self.voters.get(self.config.local.id).filter(|_| self.is_voter())?;
         match self.version {
             // A new leader needs this node's fetch first.
-            KRaftVersion::Static => (state.has_fetched && !state.has_reported).then(|| self.renewed(known)),
-            KRaftVersion::Dynamic => Some(self.renewed(known)).filter(|updated| updated != known),
+            KRaftVersion::Static => {
+                (state.has_fetched && !state.has_reported).then(|| self.updated_local_voter(known))
+            }
+            KRaftVersion::Dynamic => Some(self.updated_local_voter(known)).filter(|updated| updated != known),
         }
     }
 
     /// The leader either accepted the report or runs an older release that does not support it. Both show
     /// that it is alive.
-    pub(super) fn update_voter_response(&mut self, error: ErrorCode, now: i64) {
+    pub(super) fn handle_update_voter_response(&mut self, error: ErrorCode, now: i64) {
         if error.is_error() && error != ErrorCode::UnsupportedVersion {
             return;
         }

@@ -10,14 +10,14 @@ mod follower;
 mod model;
 mod world;
 
-use ottla_quorum::testing::{Rule, breaking};
+use ottla_quorum::testing::{RaftInvariant, with_disabled};
 use ottla_testkit::seeds::from_environment;
 use world::{Counters, run};
 
 /// The default number of seeds.
 const SEEDS: u64 = 150;
 /// Every nth seed includes a diskless follower.
-const FOLLOWED: u64 = 4;
+const FOLLOWER_EVERY: u64 = 4;
 /// A disabled invariant must be detected within this many seeds.
 const FOUND_WITHIN: u64 = 1_000;
 
@@ -28,7 +28,7 @@ fn nothing_committed_is_lost_and_no_epoch_has_two_leaders() {
     let is_single_seed = seeds.len() == 1;
 
     for seed in seeds {
-        match run(seed, seed.is_multiple_of(FOLLOWED)) {
+        match run(seed, seed.is_multiple_of(FOLLOWER_EVERY)) {
             Ok(counters) => total.add(&counters),
             Err(violation) => panic!("OTTLA_QUORUM_SEED={seed}: {violation}"),
         }
@@ -40,11 +40,16 @@ fn nothing_committed_is_lost_and_no_epoch_has_two_leaders() {
 
 #[test]
 fn disabled_invariants_are_detected() {
-    for invariant in
-        [Rule::RememberVotes, Rule::CountFlushed, Rule::Truncate, Rule::AskMajority, Rule::NewEpoch]
-    {
-        let found =
-            breaking(invariant, || (0..FOUND_WITHIN).find_map(|seed| Some((seed, run(seed, false).err()?))));
+    for invariant in [
+        RaftInvariant::PersistVotes,
+        RaftInvariant::CountFlushed,
+        RaftInvariant::Truncate,
+        RaftInvariant::RequireMajority,
+        RaftInvariant::NewEpoch,
+    ] {
+        let found = with_disabled(invariant, || {
+            (0..FOUND_WITHIN).find_map(|seed| Some((seed, run(seed, false).err()?)))
+        });
         let Some((seed, violation)) = found else { panic!("{invariant:?} was disabled without a violation") };
         println!("{invariant:?}: seed {seed}: {violation}");
     }

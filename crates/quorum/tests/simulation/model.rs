@@ -24,7 +24,12 @@ pub struct Model {
 
 impl Model {
     /// Records a granted vote, and checks that the voter has not voted differently in this epoch.
-    pub fn voted(&mut self, voter: ReplicaKey, epoch: i32, candidate: ReplicaKey) -> Result<(), Violation> {
+    pub fn record_vote(
+        &mut self,
+        voter: ReplicaKey,
+        epoch: i32,
+        candidate: ReplicaKey,
+    ) -> Result<(), Violation> {
         let known = *self.votes.entry((voter, epoch)).or_insert(candidate);
         ensure(known == candidate, || {
             format!("{voter:?} votes in epoch {epoch} for {known:?} and {candidate:?}")
@@ -32,7 +37,7 @@ impl Model {
     }
 
     /// Records that a topic's creation was acknowledged to a client.
-    pub fn acked(&mut self, name: String, offset: i64) {
+    pub fn record_ack(&mut self, name: String, offset: i64) {
         self.acked.insert(offset, name);
     }
 
@@ -52,11 +57,16 @@ impl Model {
             ensure(known == own, || format!("epoch {epoch} is led by {known:?} and {own:?}"))?;
         }
 
-        self.follow(own, quorum.committed_image(), before)
+        self.check_committed(own, quorum.committed_image(), before)
     }
 
     /// Checks an image that a node considers committed. `before` is its offset at the previous check.
-    pub fn follow(&mut self, own: ReplicaKey, image: &MetadataImage, before: i64) -> Result<i64, Violation> {
+    pub fn check_committed(
+        &mut self,
+        own: ReplicaKey,
+        image: &MetadataImage,
+        before: i64,
+    ) -> Result<i64, Violation> {
         let offset = image.offset();
         ensure(offset >= before, || format!("{own:?} went back from {before} to {offset}"))?;
         if offset > before {

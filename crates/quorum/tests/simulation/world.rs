@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use ottla_log::disk::Disk as _;
 use ottla_quorum::bootstrap::{self, Bootstrap};
-use ottla_quorum::testing::next_change_of_voters;
+use ottla_quorum::testing::next_voter_change;
 use ottla_quorum::voters::VoterEndpoint;
 use ottla_quorum::{
     Correlation, Failure, Inbound, KRaftVersion, MetadataRecord, MetadataVersion, Now, Outbound, Quorum,
     QuorumConfig, QuorumError, QuorumRequest, QuorumResponse, ReplicaKey, Token, VersionedRecord, Voter,
     VoterSet,
 };
-use ottla_testkit::{FaultyDisk, Network, Rng, Weather};
+use ottla_testkit::{FaultyDisk, Network, NetworkConditions, Rng};
 use ottla_wire::records::metadata::TopicRecord;
 use ottla_wire::{Str, Uuid};
 
@@ -28,7 +28,8 @@ const EPOCH_MS: i64 = 1_700_000_000_000;
 const FAULTS_MS: i64 = 25_000;
 const HEALED_MS: i64 = 30_000;
 /// Network conditions during fault injection.
-const ROUGH: Weather = Weather { lost: 40, doubled: 40, slow: 30, slow_ms: 1_500, delay_ms: 10 };
+const FAULTY_NETWORK: NetworkConditions =
+    NetworkConditions { lost: 40, duplicated: 40, slow: 30, slow_ms: 1_500, delay_ms: 10 };
 
 /// Detects livelocks. A normal run has far fewer events.
 const MAX_EVENTS: u64 = 300_000;
@@ -64,11 +65,11 @@ struct Node {
     root: PathBuf,
     disk: FaultyDisk,
     /// `controller.quorum.voters` is set.
-    is_configured: bool,
+    has_static_voters: bool,
     quorum: Option<Quorum>,
     up_at: i64,
     /// The committed offset and the log end offset at the last check.
-    seen: (i64, i64),
+    last_checked: (i64, i64),
     next_token: u64,
     /// The sender of each pending request, by token.
     waiting: BTreeMap<u64, Caller>,
@@ -87,7 +88,7 @@ impl Node {
 }
 
 #[derive(Clone)]
-enum Parcel {
+enum Packet {
     Request { from: i32, known_as: i32, correlation: Correlation, request: QuorumRequest },
     Response { known_as: i32, correlation: Correlation, response: Result<QuorumResponse, Failure> },
 }
@@ -96,13 +97,13 @@ struct World {
     rng: Rng,
     now: i64,
     /// The quorum starts with static voters, and the administrator will upgrade it to `kraft.version` 1.
-    is_to_upgrade: bool,
+    should_upgrade: bool,
     /// The leader, epoch and log end offset of an upgrade that is not yet known to be committed.
     upgrading: Option<(i32, i32, i64)>,
     voters: VoterSet,
     nodes: Vec<Node>,
-    network: Network<Parcel>,
-    weather: Weather,
+    network: Network<Packet>,
+    conditions: NetworkConditions,
     next_fault: i64,
     next_client: i64,
     next_topic: u32,
@@ -117,14 +118,14 @@ struct World {
 /// Runs one simulation. Adding a follower changes the sequence of events, because it shares the network.
 pub fn run(seed: u64, has_follower: bool) -> Result<Counters, Violation> {
     let mut world = World::new(seed, has_follower)?;
-    world.go_on_until(FAULTS_MS)?;
+    world.run_until(FAULTS_MS)?;
     world.heal();
-    world.go_on_until(FAULTS_MS + HEALED_MS)?;
-    world.check_whole()?;
+    world.run_until(FAULTS_MS + HEALED_MS)?;
+    world.check_converged()?;
 
     world.counters.elections = world.model.elections;
     world.counters.acked = world.model.acked_count();
-    world.counters.followed = world.follower.current;
+    world.counters.followed = world.follower.times_caught_up;
     Ok(world.counters)
 }
 
@@ -165,10 +166,10 @@ impl World {
                 directory_id: directory(id, 1),
                 disk: format(&root, first),
                 root,
-                is_configured: is_static,
+                has_static_voters: is_static,
                 quorum: None,
                 up_at: 0,
-                seen: (-1, 0),
+                last_checked: (-1, 0),
                 next_token: 0,
                 waiting: BTreeMap::new(),
             }
@@ -178,11 +179,11 @@ impl World {
             nodes: nodes.collect(),
             rng,
             now: 0,
-            is_to_upgrade: should_upgrade,
+            should_upgrade,
             upgrading: None,
             voters,
             network: Network::default(),
-            weather: ROUGH,
+            conditions: FAULTY_NETWORK,
             next_fault: 3_000,
             next_client: 100,
             next_topic: 0,
@@ -207,7 +208,7 @@ impl World {
         let node = &self.nodes[index];
         let base = QuorumConfig::new(node.root.clone(), node.id, node.directory_id, CLUSTER_ID.into());
         QuorumConfig {
-            static_voters: node.is_configured.then(|| self.voters.clone()),
+            static_voters: node.has_static_voters.then(|| self.voters.clone()),
             endpoints: vec![endpoint(node.id)],
             bootstrap_servers: self.nodes.iter().map(|node| (endpoint(node.id).host, 9093)).collect(),
             segment_bytes: 3000,
@@ -219,7 +220,7 @@ impl World {
 
     fn start(&mut self, index: usize) -> Result<(), Violation> {
         if self.counters.upgrades > 0 && self.rng.one_in(2) {
-            self.nodes[index].is_configured = false;
+            self.nodes[index].has_static_voters = false;
         }
 
         let config = self.config(index);
@@ -229,13 +230,13 @@ impl World {
         let quorum = quorum.map_err(|error| format!("node {id} does not start: {error}"))?;
 
         let node = &mut self.nodes[index];
-        node.seen = (-1, quorum.next_offset());
+        node.last_checked = (-1, quorum.next_offset());
         node.quorum = Some(quorum);
         node.waiting.clear();
-        self.after(index)
+        self.check_and_send(index)
     }
 
-    fn go_on_until(&mut self, end: i64) -> Result<(), Violation> {
+    fn run_until(&mut self, end: i64) -> Result<(), Violation> {
         loop {
             let mut next = self.network.next_at().min(self.next_client).min(self.follower.due);
             if self.faulty {
@@ -273,29 +274,33 @@ impl World {
             };
             if due <= self.now {
                 let clock = self.clock();
-                return if is_up { self.with(index, |quorum| quorum.tick(clock)) } else { self.start(index) };
+                return if is_up {
+                    self.with_quorum(index, |quorum| quorum.tick(clock))
+                } else {
+                    self.start(index)
+                };
             }
         }
 
         if self.now >= self.follower.due {
-            self.follower.give_up(self.nodes.len());
-            self.follow();
+            self.follower.try_next_node(self.nodes.len());
+            self.send_follower_fetch();
             return Ok(());
         }
 
         if self.now >= self.next_client {
             self.next_client = self.now + 1 + below(&mut self.rng, 150);
-            return self.client();
+            return self.run_client();
         }
 
         if self.faulty && self.now >= self.next_fault {
             self.next_fault = self.now + 1 + below(&mut self.rng, 1_500);
-            return self.fault();
+            return self.inject_fault();
         }
         Ok(())
     }
 
-    fn with(
+    fn with_quorum(
         &mut self,
         index: usize,
         act: impl FnOnce(&mut Quorum) -> Result<(), ottla_quorum::QuorumError>,
@@ -303,21 +308,21 @@ impl World {
         let node = &mut self.nodes[index];
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
         act(quorum).map_err(|error| format!("node {}: {error}", node.id))?;
-        self.after(index)
+        self.check_and_send(index)
     }
 
     /// Checks a node against the model, and sends its outbound messages.
-    fn after(&mut self, index: usize) -> Result<(), Violation> {
+    fn check_and_send(&mut self, index: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[index];
         let id = node.id;
         let key = node.key();
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
         let outbound = quorum.take_outbound();
 
-        if quorum.next_offset() < node.seen.1 {
+        if quorum.next_offset() < node.last_checked.1 {
             self.counters.truncations += 1;
         }
-        node.seen = (self.model.check(key, quorum, node.seen.0)?, quorum.next_offset());
+        node.last_checked = (self.model.check(key, quorum, node.last_checked.0)?, quorum.next_offset());
         self.acknowledge(index);
 
         for message in outbound {
@@ -329,7 +334,7 @@ impl World {
                     self.send(
                         id,
                         target,
-                        Parcel::Request { from: id, known_as: to.id, correlation, request },
+                        Packet::Request { from: id, known_as: to.id, correlation, request },
                     );
                 }
                 Outbound::Response { token, response } => self.respond(index, token, response)?,
@@ -342,7 +347,7 @@ impl World {
         let id = self.nodes[index].id;
         match self.nodes[index].waiting.remove(&token.0) {
             Some(Caller::Node { id: to, known_as, correlation }) => {
-                self.send(id, to, Parcel::Response { known_as, correlation, response: Ok(response) });
+                self.send(id, to, Packet::Response { known_as, correlation, response: Ok(response) });
                 Ok(())
             }
             Some(Caller::Administrator) => {
@@ -384,29 +389,29 @@ impl World {
         self.pending = waiting;
         let done: Vec<_> = done;
         for (_, _, offset, name) in done {
-            self.model.acked(name, offset);
+            self.model.record_ack(name, offset);
         }
     }
 
-    fn send(&mut self, from: i32, to: i32, packet: Parcel) {
+    fn send(&mut self, from: i32, to: i32, packet: Packet) {
         let network = &mut self.network;
         let rng = &mut self.rng;
-        if matches!(packet, Parcel::Request { .. }) {
-            network.send_maybe_twice(rng, &self.weather, self.now, (from, to), packet);
+        if matches!(packet, Packet::Request { .. }) {
+            network.send_maybe_twice(rng, &self.conditions, self.now, (from, to), packet);
         } else {
-            network.send(rng, &self.weather, self.now, (from, to), packet);
+            network.send(rng, &self.conditions, self.now, (from, to), packet);
         }
     }
 
-    fn follow(&mut self) {
-        let (to, correlation, request) = self.follower.ask(self.now);
-        self.send(FOLLOWER, to, Parcel::Request { from: FOLLOWER, known_as: to, correlation, request });
+    fn send_follower_fetch(&mut self) {
+        let (to, correlation, request) = self.follower.next_request(self.now);
+        self.send(FOLLOWER, to, Packet::Request { from: FOLLOWER, known_as: to, correlation, request });
     }
 
-    fn deliver(&mut self, to: i32, packet: Parcel) -> Result<(), Violation> {
-        if let (FOLLOWER, Parcel::Response { correlation, response, .. }) = (to, &packet) {
+    fn deliver(&mut self, to: i32, packet: Packet) -> Result<(), Violation> {
+        if let (FOLLOWER, Packet::Response { correlation, response, .. }) = (to, &packet) {
             if self.follower.receive(*correlation, response.clone(), &mut self.model, self.now)? {
-                self.follow();
+                self.send_follower_fetch();
             }
             return Ok(());
         }
@@ -414,28 +419,28 @@ impl World {
         let index = usize::try_from(to - 1).expect("ids from 1");
         let clock = self.clock();
         if self.nodes[index].quorum.is_none() {
-            if let Parcel::Request { from, known_as, correlation, .. } = packet {
-                let gone = Parcel::Response { known_as, correlation, response: Err(Failure::Disconnected) };
+            if let Packet::Request { from, known_as, correlation, .. } = packet {
+                let gone = Packet::Response { known_as, correlation, response: Err(Failure::Disconnected) };
                 self.send(to, from, gone);
             }
             return Ok(());
         }
 
         match packet {
-            Parcel::Request { from, known_as, correlation, request } => {
+            Packet::Request { from, known_as, correlation, request } => {
                 let caller = Caller::Node { id: from, known_as, correlation };
-                let vote = asked_vote(&request);
+                let vote = requested_vote(&request);
                 let token = self.token(index, caller);
                 self.with_vote(index, vote, |quorum| {
                     quorum.receive(Inbound::Request { token, request }, clock)
                 })
             }
-            Parcel::Response { known_as, correlation, response } => {
+            Packet::Response { known_as, correlation, response } => {
                 let inbound = match response {
                     Ok(response) => Inbound::Response { from: known_as, correlation, response },
                     Err(failure) => Inbound::Failed { from: known_as, correlation, failure },
                 };
-                self.with(index, |quorum| quorum.receive(inbound, clock))
+                self.with_quorum(index, |quorum| quorum.receive(inbound, clock))
             }
         }
     }
@@ -454,21 +459,21 @@ impl World {
 
         let outbound = quorum.take_outbound();
         if let Some((epoch, candidate)) = vote
-            && outbound.iter().any(grants)
+            && outbound.iter().any(is_granted_vote)
         {
-            self.model.voted(key, epoch, candidate)?;
+            self.model.record_vote(key, epoch, candidate)?;
         }
 
         for message in outbound {
             match message {
                 Outbound::Request { to, correlation, request } => {
-                    let packet = Parcel::Request { from: key.id, known_as: to.id, correlation, request };
+                    let packet = Packet::Request { from: key.id, known_as: to.id, correlation, request };
                     self.send(key.id, node_of(&to.host), packet);
                 }
                 Outbound::Response { token, response } => self.respond(index, token, response)?,
             }
         }
-        self.after(index)
+        self.check_and_send(index)
     }
 
     fn token(&mut self, index: usize, caller: Caller) -> Token {
@@ -479,7 +484,7 @@ impl World {
     }
 
     /// Appends through a node that considers itself the active controller. It may be a stale leader.
-    fn client(&mut self) -> Result<(), Violation> {
+    fn run_client(&mut self) -> Result<(), Violation> {
         let active: Vec<usize> = (0..self.nodes.len())
             .filter(|index| self.nodes[*index].quorum.as_ref().is_some_and(Quorum::is_active))
             .collect();
@@ -489,10 +494,10 @@ impl World {
 
         let index = active[self.rng.below(active.len())];
         if self.rng.one_in(4) {
-            return self.keep_house();
+            return self.snapshot_and_clean();
         }
         if self.rng.one_in(6) {
-            return self.administer(index);
+            return self.reconcile_voters(index);
         }
 
         let id = self.nodes[index].id;
@@ -505,13 +510,13 @@ impl World {
             let offset = offset.map_err(|error| format!("node {id}: {error}"))?;
             self.pending.push((id, quorum.epoch(), offset, name));
         }
-        self.with(index, |quorum| quorum.commit(wall))
+        self.with_quorum(index, |quorum| quorum.commit(wall))
     }
 
-    fn keep_house(&mut self) -> Result<(), Violation> {
+    fn snapshot_and_clean(&mut self) -> Result<(), Violation> {
         let wall = EPOCH_MS + self.now;
         for index in 0..self.nodes.len() {
-            self.with(index, |quorum| {
+            self.with_quorum(index, |quorum| {
                 quorum.maybe_snapshot(wall)?;
                 quorum.clean(wall).map(|_| ())
             })?;
@@ -520,7 +525,7 @@ impl World {
     }
 
     /// Makes every node a voter. After a disk replacement, removes the old voter and then adds the new one.
-    fn administer(&mut self, index: usize) -> Result<(), Violation> {
+    fn reconcile_voters(&mut self, index: usize) -> Result<(), Violation> {
         let Some(quorum) = &self.nodes[index].quorum else { return Ok(()) };
         let status = quorum.status();
         if status.kraft_version == KRaftVersion::Static {
@@ -529,24 +534,24 @@ impl World {
 
         let voters = status.voters;
         let change = |node: &Node| {
-            next_change_of_voters(&voters, ReplicaKey::new(node.id, node.directory_id), endpoint(node.id))
+            next_voter_change(&voters, ReplicaKey::new(node.id, node.directory_id), endpoint(node.id))
         };
         let Some(request) = self.nodes.iter().find_map(change) else { return Ok(()) };
 
         let clock = self.clock();
         let token = self.token(index, Caller::Administrator);
-        self.with(index, |quorum| quorum.receive(Inbound::Request { token, request }, clock))
+        self.with_quorum(index, |quorum| quorum.receive(Inbound::Request { token, request }, clock))
     }
 
     /// Upgrades `kraft.version` once every voter has reported its directory ID.
     fn upgrade(&mut self, index: usize) -> Result<(), Violation> {
         let clock = self.clock();
-        if !self.is_to_upgrade {
+        if !self.should_upgrade {
             return Ok(());
         }
 
         let mut upgrading = None;
-        self.with(index, |quorum| match quorum.upgrade_voters(clock) {
+        self.with_quorum(index, |quorum| match quorum.upgrade_voters(clock) {
             Ok(()) => {
                 upgrading =
                     Some((quorum.status().leader_id.unwrap_or(-1), quorum.epoch(), quorum.next_offset()));
@@ -561,7 +566,7 @@ impl World {
         Ok(())
     }
 
-    fn fault(&mut self) -> Result<(), Violation> {
+    fn inject_fault(&mut self) -> Result<(), Violation> {
         let index = self.rng.below(self.nodes.len());
         match self.rng.below(8) {
             0 | 1 => self.crash(index, false),
@@ -610,7 +615,7 @@ impl World {
     /// A graceful shutdown, in which a leader resigns first.
     fn stop(&mut self, index: usize) -> Result<(), Violation> {
         let clock = self.clock();
-        self.with(index, |quorum| quorum.resign(clock))?;
+        self.with_quorum(index, |quorum| quorum.resign(clock))?;
 
         let downtime = 20 + below(&mut self.rng, 1_000);
         let node = &mut self.nodes[index];
@@ -632,7 +637,7 @@ impl World {
             let quorum = node.quorum.as_ref();
             quorum.is_some_and(|quorum| quorum.status().kraft_version == KRaftVersion::Dynamic)
         };
-        let was_static = self.is_to_upgrade || self.nodes.iter().any(|node| node.is_configured);
+        let was_static = self.should_upgrade || self.nodes.iter().any(|node| node.has_static_voters);
         if was_static && (self.counters.upgrades == 0 || !self.nodes.iter().all(is_dynamic)) {
             return Ok(());
         }
@@ -653,14 +658,14 @@ impl World {
         node.directory_id = directory(node.id, generation);
         node.root = node.root.with_file_name(format!("node-{}-{generation}", node.id));
         node.disk = format(&node.root, None);
-        node.is_configured = false;
+        node.has_static_voters = false;
         node.up_at = self.now + 100;
         Ok(())
     }
 
     fn heal(&mut self) {
         self.faulty = false;
-        self.weather = Weather::FINE;
+        self.conditions = NetworkConditions::RELIABLE;
         self.network.heal();
         for node in &mut self.nodes {
             node.up_at = node.up_at.min(self.now + 10);
@@ -668,9 +673,9 @@ impl World {
     }
 
     /// Checks that there is exactly one leader after the faults, and that all nodes have caught up.
-    fn check_whole(&mut self) -> Result<(), Violation> {
+    fn check_converged(&mut self) -> Result<(), Violation> {
         self.next_client = i64::MAX;
-        self.go_on_until(FAULTS_MS + HEALED_MS + 5_000)?;
+        self.run_until(FAULTS_MS + HEALED_MS + 5_000)?;
 
         let quorums = || self.nodes.iter().filter_map(|node| Some((node.id, node.quorum.as_ref()?)));
         let leaders: Vec<_> = quorums().filter(|(_, quorum)| quorum.is_active()).collect();
@@ -695,7 +700,7 @@ impl World {
         }
 
         let follower = &self.follower;
-        ensure(follower.due == i64::MAX || (follower.is_current && follower.end() == end), || {
+        ensure(follower.due == i64::MAX || (follower.is_caught_up && follower.end() == end), || {
             format!("the follower has {} of {end}", follower.end())
         })?;
 
@@ -709,7 +714,7 @@ impl World {
         }
         let still_static: Vec<_> =
             quorums().filter(|(_, quorum)| is_static(quorum)).map(|(id, _)| id).collect();
-        ensure(!self.is_to_upgrade || still_static.is_empty(), || {
+        ensure(!self.should_upgrade || still_static.is_empty(), || {
             format!("{still_static:?} have no voters in their logs")
         })?;
         Ok(())
@@ -734,14 +739,14 @@ fn topic(name: &str, number: u32) -> VersionedRecord {
     MetadataRecord::from(record).at(MetadataVersion::LATEST)
 }
 
-fn asked_vote(request: &QuorumRequest) -> Option<(i32, ReplicaKey)> {
+fn requested_vote(request: &QuorumRequest) -> Option<(i32, ReplicaKey)> {
     let QuorumRequest::Vote(request) = request else { return None };
     let partition = request.topics.first()?.partitions.first()?;
     let key = ReplicaKey::new(partition.replica_id, partition.replica_directory_id);
     (!partition.pre_vote).then_some((partition.replica_epoch, key))
 }
 
-fn grants(message: &Outbound) -> bool {
+fn is_granted_vote(message: &Outbound) -> bool {
     let Outbound::Response { response: QuorumResponse::Vote(response), .. } = message else { return false };
     response.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.vote_granted)
 }

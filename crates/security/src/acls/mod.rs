@@ -28,30 +28,30 @@ const NEW_ESCAPES: [(&str, &str); 5] =
 /// All access control entries of a cluster.
 #[derive(Debug, Default)]
 pub struct Acls {
-    by_type: HashMap<ResourceType, OfType>,
+    by_type: HashMap<ResourceType, TypeIndex>,
 }
 
 /// The ACLs of one resource type.
 #[derive(Debug, Default)]
-struct OfType {
+struct TypeIndex {
     /// ALLOW entries by principal.
     grants: HashMap<Principal, Patterns<Entry>>,
     /// DENY entries, keyed by [`without_new_escapes`] so that principals as formatted by release bebfa6a
     /// still match.
     denials: HashMap<Principal, Patterns<Entry>>,
     /// Entries for `User:*`.
-    everybody: Patterns<Entry>,
+    any_user: Patterns<Entry>,
     /// The resource patterns of all entries.
     all: Patterns<()>,
 }
 
-impl OfType {
-    fn of<'a>(
+impl TypeIndex {
+    fn patterns_for<'a>(
         &'a self,
         principal: &Principal,
     ) -> impl Iterator<Item = &'a Patterns<Entry>> + Clone + use<'a> {
         let denials = (!self.denials.is_empty()).then(|| self.denials.get(&*without_new_escapes(principal)));
-        self.grants.get(principal).into_iter().chain(denials.flatten()).chain([&self.everybody])
+        self.grants.get(principal).into_iter().chain(denials.flatten()).chain([&self.any_user])
     }
 }
 
@@ -113,7 +113,7 @@ impl<T> Patterns<T> {
     }
 
     /// The values whose pattern matches `name`, most specific first.
-    fn about<'a, 'n>(&'a self, name: &'n str) -> impl Iterator<Item = &'a T> + use<'a, 'n, T> {
+    fn matching<'a, 'n>(&'a self, name: &'n str) -> impl Iterator<Item = &'a T> + use<'a, 'n, T> {
         let prefixes = self.lengths.iter().rev().filter_map(|length| name.get(..*length));
         let by_prefix = prefixes.filter_map(|prefix| self.by_prefix.get(prefix)).flatten();
         self.by_name.get(name).into_iter().flatten().chain(by_prefix).chain(&self.any)
@@ -125,9 +125,9 @@ impl<T> Patterns<T> {
 }
 
 impl Entry {
-    fn of(record: &AccessControlEntryRecord) -> Option<Self> {
+    fn from_record(record: &AccessControlEntryRecord) -> Option<Self> {
         Some(Self {
-            hosts: Hosts::of(&record.host),
+            hosts: Hosts::parse(&record.host),
             operation: Operation::from_code(record.operation)?,
             allows: match record.permission_type {
                 ALLOW => true,
@@ -145,17 +145,17 @@ impl Entry {
 
     /// Whether the entry applies to `operation`. Allowing Read, Write, Delete or Alter implies Describe, but
     /// denying them does not deny Describe.
-    fn is_about(&self, operation: Operation) -> bool {
+    fn applies_to(&self, operation: Operation) -> bool {
         use Operation as O;
         let implied = match operation {
             O::Describe => matches!(self.operation, O::Read | O::Write | O::Delete | O::Alter),
             O::DescribeConfigs => self.operation == O::AlterConfigs,
             _ => false,
         };
-        self.names(operation) || (self.allows && implied)
+        self.matches_directly(operation) || (self.allows && implied)
     }
 
-    fn names(&self, operation: Operation) -> bool {
+    fn matches_directly(&self, operation: Operation) -> bool {
         self.operation == Operation::All || self.operation == operation
     }
 }
@@ -179,26 +179,27 @@ impl fmt::Display for Entry {
 
 impl Acls {
     /// Builds the index from metadata records.
-    pub fn of<'a>(records: impl Iterator<Item = &'a AccessControlEntryRecord>) -> Self {
+    pub fn from_records<'a>(records: impl Iterator<Item = &'a AccessControlEntryRecord>) -> Self {
         let mut acls = Self::default();
         for record in records {
             let Some(kind) = ResourceType::from_code(record.resource_type) else { continue };
             let index = acls.by_type.entry(kind).or_default();
             index.all.add(record, ());
 
-            let (Some(principal), Some(entry)) = (Principal::parse(&record.principal), Entry::of(record))
+            let (Some(principal), Some(entry)) =
+                (Principal::parse(&record.principal), Entry::from_record(record))
             else {
                 continue;
             };
 
-            let patterns = if principal.is_everybody() {
-                &mut index.everybody
+            let patterns = if principal.is_wildcard() {
+                &mut index.any_user
             } else if entry.allows {
                 index.grants.entry(principal).or_default()
             } else {
                 let name = respelled(&principal.name)
                     .map(|name| Principal { name: name.into(), ..principal.clone() });
-                if let Some((principal, entry)) = name.zip(Entry::of(record)) {
+                if let Some((principal, entry)) = name.zip(Entry::from_record(record)) {
                     index
                         .denials
                         .entry(without_new_escapes(&principal).into_owned())
@@ -216,11 +217,11 @@ impl Acls {
     pub fn has_any(&self, resource: Resource<'_>) -> bool {
         self.by_type
             .get(&resource.kind())
-            .is_some_and(|index| index.all.about(resource.name()).next().is_some())
+            .is_some_and(|index| index.all.matching(resource.name()).next().is_some())
     }
 
     /// The entry that decides the request, if any matches. DENY takes precedence over ALLOW.
-    pub fn deciding(
+    pub fn deciding_entry(
         &self,
         principal: &Principal,
         client: IpAddr,
@@ -228,16 +229,16 @@ impl Acls {
         resource: Resource<'_>,
     ) -> Option<&Entry> {
         let index = self.by_type.get(&resource.kind())?;
-        let patterns = index.of(principal);
+        let patterns = index.patterns_for(principal);
         let entries = || {
-            let matching = patterns.clone().flat_map(|patterns| patterns.about(resource.name()));
-            matching.filter(|entry| entry.is_about(operation) && entry.hosts.contains(client))
+            let matching = patterns.clone().flat_map(|patterns| patterns.matching(resource.name()));
+            matching.filter(|entry| entry.applies_to(operation) && entry.hosts.contains(client))
         };
         entries().find(|entry| !entry.allows).or_else(|| entries().next())
     }
 
     /// Whether the principal is allowed the operation on at least one resource of this type.
-    pub fn allow_some(
+    pub fn allows_any_resource(
         &self,
         principal: &Principal,
         client: IpAddr,
@@ -245,11 +246,11 @@ impl Acls {
         kind: ResourceType,
     ) -> bool {
         let Some(index) = self.by_type.get(&kind) else { return false };
-        let patterns = index.of(principal);
+        let patterns = index.patterns_for(principal);
         // Here, no operation implies another.
         let entries: Vec<_> = patterns
             .flat_map(Patterns::all)
-            .filter(|entry| entry.names(operation) && entry.hosts.contains(client))
+            .filter(|entry| entry.matches_directly(operation) && entry.hosts.contains(client))
             .collect();
 
         let denied = |pattern: i8, name: &str| {

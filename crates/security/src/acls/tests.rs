@@ -23,13 +23,13 @@ fn record(text: &str) -> AccessControlEntryRecord {
 }
 
 fn acls(entries: &[&str]) -> Acls {
-    Acls::of(entries.iter().map(|text| record(text)).collect::<Vec<_>>().iter())
+    Acls::from_records(entries.iter().map(|text| record(text)).collect::<Vec<_>>().iter())
 }
 
 fn decide(acls: &Acls, user: &str, operation: Operation, topic: &str) -> Option<bool> {
     let principal = Principal { kind: "User".into(), name: user.into() };
     let client = "10.0.0.7".parse().unwrap();
-    acls.deciding(&principal, client, operation, Resource::Topic(topic)).map(Entry::allows)
+    acls.deciding_entry(&principal, client, operation, Resource::Topic(topic)).map(Entry::allows)
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn authorizing_by_resource_type_needs_one_allowed_resource() {
     let allows_any = |entries: &[&str]| {
         let ada = Principal::parse("User:ada").unwrap();
         let client = "10.0.0.7".parse().unwrap();
-        acls(entries).allow_some(&ada, client, Operation::Write, ResourceType::Topic)
+        acls(entries).allows_any_resource(&ada, client, Operation::Write, ResourceType::Topic)
     };
 
     assert!(allows_any(&["allow ada WRITE literal orders *"]));
@@ -105,7 +105,7 @@ fn authorizing_by_resource_type_needs_one_allowed_resource() {
 }
 
 /// The reference implementation, which checks every entry.
-fn plainly(
+fn decide_linearly(
     records: &[AccessControlEntryRecord],
     user: &str,
     operation: Operation,
@@ -120,8 +120,8 @@ fn plainly(
         name_matches && [format!("User:{user}"), "User:*".to_owned()].contains(&record.principal.to_string())
     };
 
-    let matching: Vec<_> = records.iter().filter(applies).filter_map(Entry::of).collect();
-    let mut matching = matching.iter().filter(|entry| entry.is_about(operation)).map(|entry| entry.allows);
+    let matching: Vec<_> = records.iter().filter(applies).filter_map(Entry::from_record).collect();
+    let mut matching = matching.iter().filter(|entry| entry.applies_to(operation)).map(|entry| entry.allows);
     let first = matching.next()?;
     Some(first && matching.all(|allows| allows))
 }
@@ -137,14 +137,14 @@ proptest! {
         topic in "[ab]{1,4}",
     ) {
         let records: Vec<_> = entries.iter().map(|text| record(text)).collect();
-        let indexed = Acls::of(records.iter());
+        let indexed = Acls::from_records(records.iter());
 
         for operation in [Operation::Read, Operation::Write, Operation::Describe] {
-            let expected = plainly(&records, &user, operation, &topic);
+            let expected = decide_linearly(&records, &user, operation, &topic);
             prop_assert_eq!(decide(&indexed, &user, operation, &topic), expected);
         }
 
-        let is_named = |record: &AccessControlEntryRecord| plainly(
+        let is_named = |record: &AccessControlEntryRecord| decide_linearly(
             &[AccessControlEntryRecord { principal: "User:*".into(), operation: 2, ..record.clone() }],
             "", Operation::Read, &topic,
         ).is_some();

@@ -10,12 +10,12 @@ use super::{Claims, TokenError};
 use crate::sasl::Identity;
 
 /// A client may not re-authenticate within one second, so its session must last longer than that.
-const SHORTEST: f64 = 2.0;
+const MIN_LIFETIME_SECS: f64 = 2.0;
 /// One year, because Java clients convert the lifetime to nanoseconds.
-const LONGEST: f64 = 365.0 * 86_400.0;
+const MAX_LIFETIME_SECS: f64 = 365.0 * 86_400.0;
 
 /// Returns the identity of the token's holder, with its session lifetime.
-pub(super) fn judge(claims: &Claims, expected: &OAuth, now: TimestampMs) -> Result<Identity, TokenError> {
+pub(super) fn validate(claims: &Claims, expected: &OAuth, now: TimestampMs) -> Result<Identity, TokenError> {
     let require = |is_met: bool, reason| if is_met { Ok(()) } else { Err(TokenError::Claim(reason)) };
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     let seconds_until = |name: &str| Some(claims.get(name)?.as_f64()? - now.0 as f64 / 1000.0);
@@ -28,7 +28,7 @@ pub(super) fn judge(claims: &Claims, expected: &OAuth, now: TimestampMs) -> Resu
     let issuer_matches = expected.issuer.is_none() || text("iss") == expected.issuer.as_deref();
     require(issuer_matches, "issuer does not match sasl.oauthbearer.expected.issuer")?;
     require(
-        is_for(claims.get("aud"), &expected.audiences),
+        matches_audience(claims.get("aud"), &expected.audiences),
         "audience does not match sasl.oauthbearer.expected.audience",
     )?;
 
@@ -36,12 +36,12 @@ pub(super) fn judge(claims: &Claims, expected: &OAuth, now: TimestampMs) -> Resu
     require(!user.is_empty(), "has no user name in the claim set by sasl.oauthbearer.sub.claim.name")?;
 
     Ok(Identity {
-        lasts: Some(Duration::from_secs_f64(remaining.clamp(SHORTEST, LONGEST))),
+        lifetime: Some(Duration::from_secs_f64(remaining.clamp(MIN_LIFETIME_SECS, MAX_LIFETIME_SECS))),
         ..Identity::user(user)
     })
 }
 
-fn is_for(audience: Option<&Value>, expected: &[String]) -> bool {
+fn matches_audience(audience: Option<&Value>, expected: &[String]) -> bool {
     let is_expected = |value: &Value| expected.iter().any(|name| value == name);
     match audience {
         _ if expected.is_empty() => true,

@@ -15,46 +15,46 @@ use tokio::sync::OnceCell;
 use super::{Claims, Provider, TokenError};
 
 /// The cache is cleared after this time. A revoked token can be accepted for up to this long.
-const KEPT: Duration = Duration::from_secs(60);
-const ANSWERS: usize = 1024;
+const CACHE_TTL: Duration = Duration::from_secs(60);
+const MAX_CACHE_ENTRIES: usize = 1024;
 
-type Answer = Arc<OnceCell<Result<Claims, TokenError>>>;
+type CacheEntry = Arc<OnceCell<Result<Claims, TokenError>>>;
 
 /// A client for one identity provider's introspection endpoint.
 pub(super) struct Introspection {
     provider: Provider,
     authorization: String,
     /// Responses by token hash, and the time at which the cache was last cleared.
-    answers: Mutex<(HashMap<String, Answer>, Instant)>,
+    cache: Mutex<(HashMap<String, CacheEntry>, Instant)>,
 }
 
 impl Introspection {
     pub(super) fn new(provider: Provider, client: &str, secret: &Secret) -> Self {
-        let login = BASE64.encode(format!("{}:{}", escaped(client), escaped(&secret.0)));
+        let login = BASE64.encode(format!("{}:{}", url_encode(client), url_encode(&secret.0)));
         let cache = Mutex::new((HashMap::new(), Instant::now()));
-        Self { provider, authorization: format!("Basic {login}"), answers: cache }
+        Self { provider, authorization: format!("Basic {login}"), cache }
     }
 
     /// Returns the token's claims if the provider reports it as active.
-    pub(super) async fn ask(&self, token: &str) -> Result<Claims, TokenError> {
+    pub(super) async fn introspect(&self, token: &str) -> Result<Claims, TokenError> {
         let hash = fingerprint(token.as_bytes());
-        let result = self.answer(&hash).get_or_init(|| self.request(token)).await.clone();
+        let result = self.cache_entry(&hash).get_or_init(|| self.request(token)).await.clone();
         if let Err(TokenError::Provider(_)) = result {
-            self.answers.lock().0.remove(&hash);
+            self.cache.lock().0.remove(&hash);
         }
         result
     }
 
-    fn answer(&self, hash: &str) -> Answer {
-        let (entries, since) = &mut *self.answers.lock();
-        if entries.len() >= ANSWERS || since.elapsed() >= KEPT {
+    fn cache_entry(&self, hash: &str) -> CacheEntry {
+        let (entries, since) = &mut *self.cache.lock();
+        if entries.len() >= MAX_CACHE_ENTRIES || since.elapsed() >= CACHE_TTL {
             (*entries, *since) = (HashMap::new(), Instant::now());
         }
         Arc::clone(entries.entry(hash.to_owned()).or_default())
     }
 
     async fn request(&self, token: &str) -> Result<Claims, TokenError> {
-        let form = format!("token={}&token_type_hint=access_token", escaped(token));
+        let form = format!("token={}&token_type_hint=access_token", url_encode(token));
         let body = self.provider.post(form, &self.authorization).await?;
 
         let unreadable =
@@ -64,6 +64,6 @@ impl Introspection {
     }
 }
 
-fn escaped(text: &str) -> String {
+fn url_encode(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }

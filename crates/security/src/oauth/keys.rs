@@ -15,8 +15,8 @@ use tracing::warn;
 
 use super::{Claims, Provider, TokenError};
 
-const PAUSE: Duration = Duration::from_secs(2);
-const RETRY: Duration = Duration::from_secs(10);
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Public keys for verifying signatures.
 pub struct KeySet(Vec<(Jwk, DecodingKey)>);
@@ -66,10 +66,10 @@ fn header(token: &str) -> Result<Header, TokenError> {
 }
 
 /// A cache of one provider's signing keys.
-pub(super) struct PublishedKeys {
+pub(super) struct JwksCache {
     provider: Provider,
     refresh: Duration,
-    known: ArcSwapOption<KeySet>,
+    cached: ArcSwapOption<KeySet>,
     refresher: Once,
     /// Locked while a request is in flight.
     last: Mutex<Option<Attempt>>,
@@ -80,12 +80,12 @@ struct Attempt {
     outcome: Result<(), TokenError>,
 }
 
-impl PublishedKeys {
+impl JwksCache {
     pub(super) fn new(provider: Provider, refresh: Duration) -> Self {
         Self {
             provider,
             refresh,
-            known: ArcSwapOption::empty(),
+            cached: ArcSwapOption::empty(),
             refresher: Once::new(),
             last: Mutex::new(None),
         }
@@ -96,8 +96,9 @@ impl PublishedKeys {
     pub(super) async fn verify(self: &Arc<Self>, token: &str) -> Result<Claims, TokenError> {
         header(token)?;
         let verify_cached =
-            || self.known.load().as_ref().map_or(Err(TokenError::UnknownKey), |keys| keys.verify(token));
-        self.refresher.call_once(|| drop(tokio::spawn(Self::keep_fresh(Arc::downgrade(self), self.refresh))));
+            || self.cached.load().as_ref().map_or(Err(TokenError::UnknownKey), |keys| keys.verify(token));
+        self.refresher
+            .call_once(|| drop(tokio::spawn(Self::refresh_periodically(Arc::downgrade(self), self.refresh))));
 
         let result = verify_cached();
         if result != Err(TokenError::UnknownKey) {
@@ -112,12 +113,12 @@ impl PublishedKeys {
     }
 
     /// Ends when the listener no longer uses these keys.
-    async fn keep_fresh(keys: Weak<Self>, interval: Duration) {
+    async fn refresh_periodically(keys: Weak<Self>, interval: Duration) {
         let mut pause = interval;
         loop {
             tokio::time::sleep(pause).await;
             let Some(keys) = keys.upgrade() else { return };
-            pause = if keys.fetch().await.is_ok() { interval } else { interval.min(RETRY) };
+            pause = if keys.fetch().await.is_ok() { interval } else { interval.min(MAX_RETRY_DELAY) };
         }
     }
 
@@ -127,7 +128,7 @@ impl PublishedKeys {
         let mut last = self.last.lock().await;
         match &*last {
             Some(attempt) if attempt.ended >= requested_at => return attempt.outcome.clone(),
-            Some(attempt) => tokio::time::sleep_until((attempt.ended + PAUSE).into()).await,
+            Some(attempt) => tokio::time::sleep_until((attempt.ended + MIN_FETCH_INTERVAL).into()).await,
             None => {}
         }
 
@@ -135,7 +136,7 @@ impl PublishedKeys {
             TokenError::Provider("sasl.oauthbearer.jwks.endpoint.url did not return a valid JWKS".to_owned())
         };
         let keys = self.provider.get().await.and_then(|json| KeySet::read(&json).ok_or_else(no_keys));
-        let outcome = keys.map(|keys| self.known.store(Some(Arc::new(keys))));
+        let outcome = keys.map(|keys| self.cached.store(Some(Arc::new(keys))));
         if let Err(error) = &outcome {
             warn!(%error, "failed to refresh the identity provider's signing keys; keeping any cached keys. \
                 Check the provider and sasl.oauthbearer.jwks.endpoint.url");

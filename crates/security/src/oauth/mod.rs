@@ -14,8 +14,8 @@ use ottla_config::{OAuth, TokenCheck};
 use super::sasl::{Bearer, Identity};
 use super::tls::TlsError;
 use introspection::Introspection;
+use keys::JwksCache;
 pub use keys::KeySet;
-use keys::PublishedKeys;
 use provider::Provider;
 
 /// Maximum token size in bytes, four times that of a token with hundreds of groups.
@@ -50,25 +50,25 @@ pub enum TokenError {
 }
 
 /// Validates the bearer tokens of one listener.
-pub struct Validator {
+pub struct OAuthValidator {
     settings: OAuth,
     token_validator: TokenValidator,
 }
 
 /// Verifies that a token is authentic, by its signature or by introspection.
 enum TokenValidator {
-    Keys(Arc<PublishedKeys>),
+    Keys(Arc<JwksCache>),
     Introspection(Introspection),
 }
 
-impl Validator {
+impl OAuthValidator {
     /// Does not contact the provider until the first token arrives, so a node can start while the provider is
     /// down.
     pub(super) fn new(settings: &OAuth) -> Result<Self, TlsError> {
-        let provider = |url| Provider::new(url, settings.authorities.as_deref());
+        let provider = |url| Provider::new(url, settings.ca_certificates.as_deref());
         let token_validator = match &settings.check {
             TokenCheck::Signature { url, refresh } => {
-                TokenValidator::Keys(Arc::new(PublishedKeys::new(provider(url)?, *refresh)))
+                TokenValidator::Keys(Arc::new(JwksCache::new(provider(url)?, *refresh)))
             }
             TokenCheck::Introspection { url, client, secret } => {
                 TokenValidator::Introspection(Introspection::new(provider(url)?, client, secret))
@@ -93,11 +93,11 @@ impl Validator {
 
         let claims = match &self.token_validator {
             TokenValidator::Keys(keys) => keys.verify(token).await?,
-            TokenValidator::Introspection(introspection) => introspection.ask(token).await?,
+            TokenValidator::Introspection(introspection) => introspection.introspect(token).await?,
         };
 
-        let identity = claims::judge(&claims, &self.settings, clock::now())?;
-        if bearer.on_behalf_of.as_deref().is_some_and(|name| name != &*identity.principal.name) {
+        let identity = claims::validate(&claims, &self.settings, clock::now())?;
+        if bearer.authorization_id.as_deref().is_some_and(|name| name != &*identity.principal.name) {
             return Err(TokenError::Claim("belongs to a different user than the requested authorization ID"));
         }
         Ok(identity)

@@ -23,17 +23,17 @@ use super::TokenError;
 use crate::tls::TlsError;
 
 /// Includes the wait for a permit. Java clients allow ten seconds for connection setup.
-const DEADLINE: Duration = Duration::from_secs(5);
-const AT_ONCE: usize = 16;
-const LONGEST_ANSWER: usize = 1 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_CONCURRENT_REQUESTS: usize = 16;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// One URL of an identity provider.
 pub(super) struct Provider {
     url: String,
     tls: TlsConnector,
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 impl Provider {
@@ -54,31 +54,31 @@ impl Provider {
         let tls =
             Arc::new(config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
                 .into();
-        Ok(Self { url: url.to_owned(), tls, turns: Semaphore::new(AT_ONCE) })
+        Ok(Self { url: url.to_owned(), tls, permits: Semaphore::new(MAX_CONCURRENT_REQUESTS) })
     }
 
     /// Fetches the URL, which may be a `file:` URL.
     pub(super) async fn get(&self) -> Result<Bytes, TokenError> {
         match self.url.strip_prefix("file:") {
-            Some(path) => tokio::fs::read(path).await.map(Bytes::from).map_err(|error| self.failed(&error)),
-            None => self.ask(Request::builder(), String::new()).await,
+            Some(path) => tokio::fs::read(path).await.map(Bytes::from).map_err(|error| self.error(&error)),
+            None => self.send(Request::builder(), String::new()).await,
         }
     }
 
     /// Posts a form and returns the response body.
     pub(super) async fn post(&self, form: String, authorization: &str) -> Result<Bytes, TokenError> {
         let request = Request::builder().method(Method::POST).header(AUTHORIZATION, authorization);
-        self.ask(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded"), form).await
+        self.send(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded"), form).await
     }
 
-    async fn ask(&self, request: Builder, body: String) -> Result<Bytes, TokenError> {
+    async fn send(&self, request: Builder, body: String) -> Result<Bytes, TokenError> {
         // Boxed, so that this large future does not inflate the login future of other mechanisms.
-        let result = tokio::time::timeout(DEADLINE, Box::pin(self.exchange(request, body))).await;
-        result.map_err(|_| self.failed(&"request timed out"))?.map_err(|error| self.failed(&error))
+        let result = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(self.exchange(request, body))).await;
+        result.map_err(|_| self.error(&"request timed out"))?.map_err(|error| self.error(&error))
     }
 
-    async fn exchange(&self, request: Builder, body: String) -> Result<Bytes, Failure> {
-        let _permit = self.turns.acquire().await?;
+    async fn exchange(&self, request: Builder, body: String) -> Result<Bytes, BoxError> {
+        let _permit = self.permits.acquire().await?;
 
         let url: Uri = self.url.parse()?;
         let authority = url.authority().ok_or("the URL has no host")?;
@@ -109,12 +109,12 @@ impl Provider {
             if !response.status().is_success() {
                 return Err(format!("HTTP status {}", response.status()).into());
             }
-            Ok(Limited::new(response.into_body(), LONGEST_ANSWER).collect().await?.to_bytes())
+            Ok(Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await?.to_bytes())
         };
         tokio::join!(read_body, connection).0
     }
 
-    fn failed(&self, reason: &dyn std::fmt::Display) -> TokenError {
+    fn error(&self, reason: &dyn std::fmt::Display) -> TokenError {
         TokenError::Provider(format!("{}: {reason}", self.url))
     }
 }

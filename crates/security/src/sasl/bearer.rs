@@ -17,7 +17,7 @@ pub(super) fn read(message: &[u8]) -> Option<Bearer> {
     let (scheme, token) = auth.split_once(' ')?;
     scheme
         .eq_ignore_ascii_case("bearer")
-        .then(|| Bearer { token: Secret(token.trim().to_owned()), on_behalf_of: authorization_id })
+        .then(|| Bearer { token: Secret(token.trim().to_owned()), authorization_id })
 }
 
 #[cfg(test)]
@@ -28,7 +28,10 @@ mod tests {
     fn the_token_is_found_among_other_pairs() {
         let found =
             read(b"n,a=user@example.com,\x01host=server.example.com\x01auth=Bearer vF9d==\x01\x01").unwrap();
-        assert_eq!((&*found.token.0, found.on_behalf_of.as_deref()), ("vF9d==", Some("user@example.com")));
+        assert_eq!(
+            (&*found.token.0, found.authorization_id.as_deref()),
+            ("vF9d==", Some("user@example.com"))
+        );
 
         for invalid in [
             "",

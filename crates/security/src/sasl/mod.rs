@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use ottla_config::Mechanism;
 
-use super::{Evidence, Principal};
+use super::{AuthMethod, Principal};
 
 pub use scram::ScramCredential;
 
 /// The minimum iteration count of a SCRAM credential.
-pub const FEWEST_ITERATIONS: i32 = 4096;
+pub const MIN_SCRAM_ITERATIONS: i32 = 4096;
 /// The maximum iteration count of a SCRAM credential.
-pub const MOST_ITERATIONS: i32 = 16384;
+pub const MAX_SCRAM_ITERATIONS: i32 = 16384;
 
 /// Converts a mechanism code from a metadata record.
 pub fn scram_mechanism(code: i8) -> Option<Mechanism> {
@@ -45,7 +45,7 @@ pub trait Credentials {
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential>;
 
     /// A delegation token's SCRAM credential, and the identity that it authenticates.
-    fn delegated(&self, _mechanism: Mechanism, _id: &str) -> Option<(ScramCredential, Identity)> {
+    fn delegation_token(&self, _mechanism: Mechanism, _id: &str) -> Option<(ScramCredential, Identity)> {
         None
     }
 }
@@ -56,15 +56,15 @@ pub struct Identity {
     /// The authenticated principal.
     pub principal: Principal,
     /// How the client authenticated.
-    pub evidence: Evidence,
+    pub auth_method: AuthMethod,
     /// The remaining lifetime of the credential. `None` if it does not expire.
-    pub lasts: Option<Duration>,
+    pub lifetime: Option<Duration>,
 }
 
 impl Identity {
     /// A directly authenticated user whose credential does not expire.
     pub fn user(name: &str) -> Self {
-        Self { principal: Principal::user(name.into()), evidence: Evidence::Own, lasts: None }
+        Self { principal: Principal::user(name.into()), auth_method: AuthMethod::Direct, lifetime: None }
     }
 }
 
@@ -74,7 +74,7 @@ pub struct Bearer {
     /// The token.
     pub token: ottla_config::Secret,
     /// The requested SASL authorization ID, if any.
-    pub on_behalf_of: Option<String>,
+    pub authorization_id: Option<String>,
 }
 
 /// The server-side state of one SASL exchange.
@@ -92,22 +92,22 @@ pub enum Exchange {
 
 /// The result of evaluating a client message.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum SaslStep {
     /// Send this challenge, and wait for the client's response.
     Challenge(Vec<u8>),
     /// Authentication succeeded. Contains the identity and the final server message.
     Authenticated(Identity, Vec<u8>),
     /// Validate the token with the identity provider, and pass the result to [`Exchange::token_validated`].
-    Check(Bearer),
+    ValidateToken(Bearer),
 }
 
 /// Authentication failed. The message matches Kafka's, and is sent to the client.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Denied(pub String);
+pub struct AuthenticationError(pub String);
 
-impl Denied {
-    fn because(reason: &str) -> Self {
+impl AuthenticationError {
+    fn new(reason: &str) -> Self {
         Self(reason.to_owned())
     }
 
@@ -135,23 +135,27 @@ impl Exchange {
     ///
     /// # Errors
     /// Authentication failed, which ends the exchange.
-    pub fn take(&mut self, message: &[u8], credentials: &dyn Credentials) -> Result<Step, Denied> {
+    pub fn evaluate(
+        &mut self,
+        message: &[u8],
+        credentials: &dyn Credentials,
+    ) -> Result<SaslStep, AuthenticationError> {
         match self {
             Self::Plain => plain::authenticate(message, credentials),
-            Self::Scram(scram) => scram.take(message, credentials),
-            Self::Bearer => {
-                bearer::read(message).map(Step::Check).ok_or_else(|| Denied::invalid(Mechanism::OAuthBearer))
-            }
-            Self::Rejected => Err(Denied::because(bearer::INVALID)),
+            Self::Scram(scram) => scram.evaluate(message, credentials),
+            Self::Bearer => bearer::read(message)
+                .map(SaslStep::ValidateToken)
+                .ok_or_else(|| AuthenticationError::invalid(Mechanism::OAuthBearer)),
+            Self::Rejected => Err(AuthenticationError::new(bearer::INVALID)),
         }
     }
 
     /// Continues after token validation. `identity` is `None` if the token is invalid.
-    pub fn judged(&mut self, identity: Option<Identity>) -> Step {
+    pub fn token_validated(&mut self, identity: Option<Identity>) -> SaslStep {
         *self = Self::Rejected;
         identity.map_or_else(
-            || Step::Challenge(bearer::INVALID.into()),
-            |user| Step::Authenticated(user, Vec::new()),
+            || SaslStep::Challenge(bearer::INVALID.into()),
+            |user| SaslStep::Authenticated(user, Vec::new()),
         )
     }
 }

@@ -2,21 +2,26 @@
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 
-use super::{Credentials, Denied, Identity, Step};
+use super::{AuthenticationError, Credentials, Identity, SaslStep};
 
 /// Validates the client's only message, which contains the authorization ID, user name and password.
-pub(super) fn authenticate(message: &[u8], credentials: &dyn Credentials) -> Result<Step, Denied> {
+pub(super) fn authenticate(
+    message: &[u8],
+    credentials: &dyn Credentials,
+) -> Result<SaslStep, AuthenticationError> {
     let text = String::from_utf8_lossy(message);
     let parts: Vec<_> = text.splitn(4, '\0').collect();
     let [authorization_id, user, password] = parts[..] else {
         let count = parts.len();
-        return Err(Denied(format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}")));
+        return Err(AuthenticationError(format!(
+            "Invalid SASL/PLAIN response: expected 3 tokens, got {count}"
+        )));
     };
     if user.is_empty() {
-        return Err(Denied::because("Authentication failed: username not specified"));
+        return Err(AuthenticationError::new("Authentication failed: username not specified"));
     }
     if password.is_empty() {
-        return Err(Denied::because("Authentication failed: password not specified"));
+        return Err(AuthenticationError::new("Authentication failed: password not specified"));
     }
 
     let password_matches = if credentials.plain_uses_scram() {
@@ -26,16 +31,16 @@ pub(super) fn authenticate(message: &[u8], credentials: &dyn Credentials) -> Res
         verify_slices_are_equal(password.as_bytes(), expected.as_bytes()).is_ok()
     };
     if !password_matches {
-        return Err(Denied::because("Authentication failed: Invalid username or password"));
+        return Err(AuthenticationError::new("Authentication failed: Invalid username or password"));
     }
 
     if !authorization_id.is_empty() && authorization_id != user {
-        return Err(Denied::because(
+        return Err(AuthenticationError::new(
             "Authentication failed: Client requested an authorization id that is different from username",
         ));
     }
 
-    Ok(Step::Authenticated(Identity::user(user), Vec::new()))
+    Ok(SaslStep::Authenticated(Identity::user(user), Vec::new()))
 }
 
 #[cfg(test)]
@@ -60,7 +65,7 @@ mod tests {
     #[test]
     fn accepts_only_a_valid_user_name_and_password() {
         let login = |message: &str| authenticate(message.as_bytes(), &Ada).map_err(|denied| denied.0);
-        let ada = Step::Authenticated(Identity::user("ada"), Vec::new());
+        let ada = SaslStep::Authenticated(Identity::user("ada"), Vec::new());
         assert_eq!(login("\0ada\0lovelace").as_ref(), Ok(&ada));
         assert_eq!(login("ada\0ada\0lovelace").as_ref(), Ok(&ada));
 

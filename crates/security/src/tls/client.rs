@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use ottla_client::pkix::{PeerRole, ServerVerifier};
-use ottla_config::{Calls, Config, ListenerTls};
+use ottla_config::{Config, InterNodeSecurity, ListenerTls};
 use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 
 use super::server::{Stores, TlsError};
-use crate::reload::{Files, InForce};
+use crate::reload::{Reloadable, SettingsFiles};
 
 /// The keystore and truststore for connecting to a listener of other nodes.
 pub struct ClientTlsStores {
     /// The configuration that specifies the stores.
-    pub config: InForce<Config>,
+    pub config: Reloadable<Config>,
     /// Selects the settings for connections to brokers or to controllers.
-    pub calls: fn(&Config) -> &Calls,
+    pub select: fn(&Config) -> &InterNodeSecurity,
 }
 
-impl Files for ClientTlsStores {
+impl SettingsFiles for ClientTlsStores {
     type Contents = (ListenerTls, Stores);
     type Settings = ClientConfig;
     type Error = TlsError;
@@ -28,7 +28,7 @@ impl Files for ClientTlsStores {
     }
 
     fn read(&self) -> Result<Self::Contents, TlsError> {
-        let tls = self.config.load().as_deref().and_then(|config| (self.calls)(config).tls.clone());
+        let tls = self.config.load().as_deref().and_then(|config| (self.select)(config).tls.clone());
         let tls = tls.ok_or_else(|| TlsError::NoKey("the configuration".to_owned()))?;
         Stores::read(&tls).map(|stores| (tls, stores))
     }
@@ -41,7 +41,7 @@ impl Files for ClientTlsStores {
     ) -> Result<ClientConfig, TlsError> {
         let opened = stores.open(tls, PeerRole::Client, now)?;
         if previous.is_some() {
-            opened.leaf.check_time(now)?;
+            opened.leaf.check_validity(now)?;
         }
 
         let keys = Arc::new(opened.own);
@@ -50,7 +50,7 @@ impl Files for ClientTlsStores {
             .map_err(TlsError::Settings)?;
 
         let truststore = stores.truststore(tls)?.unwrap_or_default();
-        let verifier = ServerVerifier { truststore, checks_host: tls.checks_names };
+        let verifier = ServerVerifier { truststore, checks_host: tls.verifies_hostname };
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         Ok(config.with_client_cert_resolver(keys))
     }

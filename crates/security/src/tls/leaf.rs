@@ -17,7 +17,7 @@ pub struct Leaf {
 
 impl Leaf {
     /// Parses a DER-encoded certificate.
-    pub fn of(certificate: &[u8]) -> Option<Self> {
+    pub fn parse(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();
         let names = names
@@ -38,29 +38,31 @@ impl Leaf {
     }
 
     /// Rejects a certificate that is expired or not yet valid.
-    pub fn check_time(&self, now: UnixTime) -> Result<(), TlsError> {
+    pub fn check_validity(&self, now: UnixTime) -> Result<(), TlsError> {
         let Validity { not_before, not_after } = &self.validity;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         if (not_before.timestamp()..=not_after.timestamp()).contains(&now) {
             return Ok(());
         }
 
-        Err(TlsError::Unfit(format!("is expired or not yet valid (valid from {not_before} to {not_after})")))
+        Err(TlsError::InvalidReplacement(format!(
+            "is expired or not yet valid (valid from {not_before} to {not_after})"
+        )))
     }
 
     /// Rejects a replacement certificate with a different subject or a missing alternative name, which
     /// clients might not accept, unless the settings allow it (KIP-978).
-    pub fn check_follows(&self, previous: &Self, settings: &ListenerTls) -> Result<(), TlsError> {
+    pub fn check_can_replace(&self, previous: &Self, settings: &ListenerTls) -> Result<(), TlsError> {
         let old = &previous.subject;
         let new = &self.subject;
         if old != new && !settings.subject_may_change {
-            return Err(TlsError::Unfit(format!(
+            return Err(TlsError::InvalidReplacement(format!(
                 "has subject {new} instead of {old}, and ssl.allow.dn.changes is false"
             )));
         }
 
         match previous.names.difference(&self.names).next().filter(|_| !settings.names_may_change) {
-            Some(name) => Err(TlsError::Unfit(format!(
+            Some(name) => Err(TlsError::InvalidReplacement(format!(
                 "lacks the subject alternative name {name}, and ssl.allow.san.changes is false"
             ))),
             None => Ok(()),

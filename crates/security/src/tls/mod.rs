@@ -5,7 +5,7 @@ mod leaf;
 mod node;
 mod server;
 
-pub use super::reload::InForce;
+pub use super::reload::Reloadable;
 pub(super) use client::ClientTlsStores;
 pub(super) use leaf::Leaf;
 pub use node::NodeTls;

@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_client::admin::{Identity, IdentityError, Purpose};
+use ottla_client::admin::{CertificatePurpose, Identity, IdentityError};
 use ottla_config::AdminPort;
 use rustls::pki_types::UnixTime;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::reload::Files;
+use crate::reload::SettingsFiles;
 
 /// An error from loading the node certificate files.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum FileError {
 pub struct Contents {
     certificate: Vec<u8>,
     key: Vec<u8>,
-    authorities: Vec<u8>,
+    ca_bundle: Vec<u8>,
 }
 
 /// The TLS configurations that use the node certificate.
@@ -46,7 +46,7 @@ pub struct NodeTls {
     pub client: Arc<ClientConfig>,
 }
 
-impl Files for AdminPort {
+impl SettingsFiles for AdminPort {
     type Contents = Contents;
     type Settings = NodeTls;
     type Error = FileError;
@@ -62,7 +62,7 @@ impl Files for AdminPort {
         Ok(Contents {
             certificate: read(&self.certificate)?,
             key: read(&self.key)?,
-            authorities: read(&self.authorities)?,
+            ca_bundle: read(&self.ca)?,
         })
     }
 
@@ -72,8 +72,8 @@ impl Files for AdminPort {
         _: Option<&NodeTls>,
         now: UnixTime,
     ) -> Result<NodeTls, FileError> {
-        let identity = Identity::read(&contents.certificate, &contents.key, &contents.authorities)?;
-        identity.check(Purpose::Server, now)?;
+        let identity = Identity::read(&contents.certificate, &contents.key, &contents.ca_bundle)?;
+        identity.check(CertificatePurpose::Server, now)?;
 
         Ok(NodeTls {
             admin: Arc::new(identity.server(now)?),

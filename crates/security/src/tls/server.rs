@@ -44,7 +44,7 @@ pub enum TlsError {
     Key(String, PkixError),
     /// The certificate is not a valid replacement for the current one.
     #[error("the certificate {0}")]
-    Unfit(String),
+    InvalidReplacement(String),
     /// A principal mapping rule cannot be parsed.
     #[error("ssl.principal.mapping.rules: {0}")]
     Rules(MappingRuleError),
@@ -61,7 +61,7 @@ pub struct Stores {
 }
 
 /// A parsed keystore, with the configured cipher suites and protocol versions.
-pub(super) struct Opened {
+pub(super) struct KeyMaterial {
     pub(super) own: OwnKeys,
     pub(super) leaf: Leaf,
     pub(super) provider: Arc<CryptoProvider>,
@@ -87,7 +87,7 @@ impl Stores {
         settings: &ListenerTls,
         role: PeerRole,
         now: UnixTime,
-    ) -> Result<Opened, TlsError> {
+    ) -> Result<KeyMaterial, TlsError> {
         let store = &settings.keystore;
         let key_password = settings.key_password.as_ref().map(|secret| &*secret.0);
         let keystore = stores::read_keystore(&self.keys, password(store), key_password)
@@ -102,13 +102,13 @@ impl Stores {
             tracing::warn!("keystore {} {warning}", name(store));
         }
 
-        let leaf = own.best().cert.first().and_then(|certificate| Leaf::of(certificate));
+        let leaf = own.best().cert.first().and_then(|certificate| Leaf::parse(certificate));
         let leaf = leaf.ok_or_else(|| TlsError::NoKey(name(store)))?;
 
         let all = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
         let wanted = all.into_iter().filter(|(name, _)| settings.versions.contains(name));
         let versions = wanted.map(|(_, version)| version).collect();
-        Ok(Opened { own, leaf, provider, versions })
+        Ok(KeyMaterial { own, leaf, provider, versions })
     }
 
     /// The trusted certificates; `None` without a truststore.
@@ -134,7 +134,7 @@ impl Stores {
         revoked: &Arc<RevocationList>,
         now: UnixTime,
     ) -> Result<(ServerConfig, Leaf), TlsError> {
-        let Opened { own, leaf, provider, versions } = self.open(settings, PeerRole::Server, now)?;
+        let KeyMaterial { own, leaf, provider, versions } = self.open(settings, PeerRole::Server, now)?;
 
         // Without client authentication, the truststore does not need to be valid.
         let truststore =

@@ -18,7 +18,9 @@ use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::{BoxFuture, join_all};
 use ottla_log::testing::FaultyDisk;
-use ottla_log::{LeaderEpoch, Log, LogConfig, Offset, Opening, SegmentExport, TieringConfig, TimestampMs};
+use ottla_log::{
+    LeaderEpoch, Log, LogConfig, LogOpenOptions, Offset, SegmentExport, TieringConfig, TimestampMs,
+};
 use ottla_wire::Uuid;
 use ottla_wire::batch::{BatchBuilder, Record};
 use parking_lot::Mutex;
@@ -76,7 +78,7 @@ fn replica(batches: &[Bytes], per_segment: usize) -> Log {
     };
     let config = LogConfig { tiering: Some(tiering), retention_ms: -1, ..LogConfig::default() };
     let disk = Arc::new(FaultyDisk::in_memory());
-    let mut log = Log::open("/data/t-0".into(), config, disk, Opening::default(), NOW).unwrap();
+    let mut log = Log::open("/data/t-0".into(), config, disk, LogOpenOptions::default(), NOW).unwrap();
 
     for segment in batches.chunks(per_segment) {
         log.append_as_follower(segment.concat().into(), NOW).unwrap();

@@ -10,7 +10,7 @@ fn restoring() -> (Tier, Log) {
         held_below_epoch: Some(LeaderEpoch(7)),
         ..replica(&[], 1).config().clone()
     };
-    let opening = Opening { restored: Some((Offset(0), Offset(10))), ..Opening::default() };
+    let opening = LogOpenOptions { restored: Some((Offset(0), Offset(10))), ..LogOpenOptions::default() };
     let mut log =
         Log::open("/data/t-0".into(), config, Arc::new(FaultyDisk::in_memory()), opening, NOW).unwrap();
     log.append_as_follower(batches(10..12, 7).concat().into(), NOW).unwrap();

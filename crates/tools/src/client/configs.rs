@@ -33,7 +33,7 @@ pub enum ResourceKind {
 pub struct Resource(pub ResourceKind, pub Str);
 
 /// A config name with its new value. `None` deletes the config.
-pub type Change = (String, Option<String>);
+pub type ConfigChange = (String, Option<String>);
 
 impl Resource {
     /// The node that must handle requests for this resource, or `None` if any node can.
@@ -55,7 +55,7 @@ impl Client {
             };
             let resources = batch.iter().map(entry).collect();
             let request = DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
-            let response = self.ask_for(batch.first().and_then(Resource::node), &request).await?;
+            let response = self.send_to_node_or_any(batch.first().and_then(Resource::node), &request).await?;
 
             let mut results: BTreeMap<_, _> =
                 response.results.into_iter().map(|result| (result.resource_name.clone(), result)).collect();
@@ -71,16 +71,16 @@ impl Client {
     }
 
     /// Lists the names of the config resources of one type.
-    pub async fn configured(&self, kind: ResourceKind) -> Result<BTreeSet<Str>> {
+    pub async fn list_config_resources(&self, kind: ResourceKind) -> Result<BTreeSet<Str>> {
         let request = ListConfigResourcesRequest { resource_types: vec![kind as i8], ..Default::default() };
-        let response = self.ask(&request).await?;
+        let response = self.send(&request).await?;
         check(response.error_code, None)?;
         Ok(response.config_resources.into_iter().map(|resource| resource.resource_name).collect())
     }
 
     /// Sets and deletes configs.
-    pub async fn alter_configs(&self, resource: &Resource, changes: &[Change]) -> Result<()> {
-        let entry = |(key, value): &Change| AlterableConfig {
+    pub async fn alter_configs(&self, resource: &Resource, changes: &[ConfigChange]) -> Result<()> {
+        let entry = |(key, value): &ConfigChange| AlterableConfig {
             name: key.as_str().into(),
             config_operation: value.is_none().into(),
             value: value.as_deref().map(Str::from),
@@ -95,8 +95,9 @@ impl Client {
 
         // Of the controllers, only the active one can alter a broker's configs.
         let node = resource.node().filter(|_| !self.to_controllers || resource.0 == ResourceKind::Loggers);
-        let response =
-            self.ask_for(node, &IncrementalAlterConfigsRequest { resources, ..Default::default() }).await?;
+        let response = self
+            .send_to_node_or_any(node, &IncrementalAlterConfigsRequest { resources, ..Default::default() })
+            .await?;
         Ok(response
             .responses
             .iter()
@@ -104,10 +105,14 @@ impl Client {
     }
 
     /// Sends a request to `node`, or to any node if it is `None`.
-    pub async fn ask_for<R: Request>(&self, node: Option<i32>, request: &R) -> Result<R::Response> {
+    pub async fn send_to_node_or_any<R: Request>(
+        &self,
+        node: Option<i32>,
+        request: &R,
+    ) -> Result<R::Response> {
         match node {
-            Some(id) => self.ask_node(id, request).await,
-            None => self.ask(request).await,
+            Some(id) => self.send_to_node(id, request).await,
+            None => self.send(request).await,
         }
     }
 }

@@ -12,26 +12,26 @@ pub type Result<T, E = ClientError> = std::result::Result<T, E>;
 
 /// An error that a node returned in a response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub struct Refusal {
+pub struct ServerError {
     /// The error code.
     pub code: ErrorCode,
     /// The error message, if the response has one.
     pub message: Option<Str>,
 }
 
-impl Refusal {
+impl ServerError {
     /// Creates an error without a message.
     pub fn of(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
 
     /// Creates an error with a message.
-    pub fn saying(code: ErrorCode, message: String) -> Self {
+    pub fn with_message(code: ErrorCode, message: String) -> Self {
         Self { code, message: Some(message.into()) }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.message.as_ref().filter(|message| !message.is_empty()) {
             Some(message) => f.write_str(message),
@@ -41,10 +41,10 @@ impl fmt::Display for Refusal {
 }
 
 /// Turns a code and its message into a result.
-pub fn check(code: i16, message: Option<&Str>) -> Result<(), Refusal> {
+pub fn check(code: i16, message: Option<&Str>) -> Result<(), ServerError> {
     match ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
-        code => Err(Refusal { code, message: message.cloned() }),
+        code => Err(ServerError { code, message: message.cloned() }),
     }
 }
 
@@ -56,10 +56,10 @@ pub enum ClientError {
     Call(CallError),
     /// The node responded with an error.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Server(#[from] ServerError),
     /// The retries timed out. Contains the timeout and the last error.
     #[error("timed out after {0:?}: {1}")]
-    Late(Duration, String),
+    TimedOut(Duration, String),
     /// The user specified a node that is not in the cluster.
     #[error("the cluster has no running node {0}; kafka-cluster list-endpoints shows the nodes")]
     NoSuchNode(i32),
@@ -84,18 +84,18 @@ fn hint(error: &CallError) -> &'static str {
 
 impl ClientError {
     /// Whether a retry may succeed. A failed handshake is not retriable.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_retriable(&self) -> bool {
         match self {
             Self::Call(CallError::Io { source, .. }) => source.kind() != ErrorKind::InvalidData,
             Self::Call(CallError::Deadline(_)) => true,
-            Self::Refused(error) => error.code.is_retriable(),
+            Self::Server(error) => error.code.is_retriable(),
             _ => false,
         }
     }
 
     /// Whether the node responded with this error code.
     pub fn is(&self, code: ErrorCode) -> bool {
-        matches!(self, Self::Refused(error) if error.code == code)
+        matches!(self, Self::Server(error) if error.code == code)
     }
 
     /// Whether the node does not support the request.

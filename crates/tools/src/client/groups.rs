@@ -14,12 +14,12 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{Decoder, ErrorCode, Message, Request, Str};
 
-use super::{Client, Node, Refusal, Result, check};
+use super::{Client, Node, Result, ServerError, check};
 use crate::partition::{TopicPartition, by_topic};
 
 /// A group's committed offset for a partition.
 #[derive(Debug, Clone, Copy)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// The next record to read.
     pub offset: i64,
     /// The leader epoch of the last consumed record.
@@ -63,20 +63,23 @@ pub struct Member {
 }
 
 /// Decodes a version-prefixed consumer protocol message. Newer versions only append fields.
-pub fn versioned<M: Message>(bytes: Bytes) -> Option<M> {
+pub fn decode_versioned<M: Message>(bytes: Bytes) -> Option<M> {
     let mut decoder = Decoder::new(bytes);
     let version = decoder.i16().ok()?.min(*M::VERSIONS.end());
     M::decode(&mut decoder, version).ok()
 }
 
 /// The partitions in a classic member's assignment, sorted.
-pub fn assigned(bytes: Bytes) -> Vec<TopicPartition> {
-    let topics = versioned::<ConsumerProtocolAssignment>(bytes).unwrap_or_default().assigned_partitions;
-    sorted(topics.iter().map(|topic| (&topic.topic, &topic.partitions)))
+pub fn decode_assignment(bytes: Bytes) -> Vec<TopicPartition> {
+    let topics =
+        decode_versioned::<ConsumerProtocolAssignment>(bytes).unwrap_or_default().assigned_partitions;
+    sorted_partitions(topics.iter().map(|topic| (&topic.topic, &topic.partitions)))
 }
 
 /// Flattens per-topic partition indexes into a sorted list.
-pub(super) fn sorted<'a>(topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>) -> Vec<TopicPartition> {
+pub(super) fn sorted_partitions<'a>(
+    topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>,
+) -> Vec<TopicPartition> {
     let mut all: Vec<_> = topics
         .flat_map(|(topic, numbers)| numbers.iter().map(|index| TopicPartition::new(topic, *index)))
         .collect();
@@ -95,7 +98,7 @@ impl From<classic::DescribedGroupMember> for Member {
             instance_id,
             client_id,
             host,
-            assigned: assigned(member.member_assignment),
+            assigned: decode_assignment(member.member_assignment),
             ..Self::default()
         }
     }
@@ -104,7 +107,9 @@ impl From<classic::DescribedGroupMember> for Member {
 impl From<modern::Member> for Member {
     fn from(member: modern::Member) -> Self {
         let partitions_of = |assignment: &Assignment| {
-            sorted(assignment.topic_partitions.iter().map(|topic| (&topic.topic_name, &topic.partitions)))
+            sorted_partitions(
+                assignment.topic_partitions.iter().map(|topic| (&topic.topic_name, &topic.partitions)),
+            )
         };
         let assigned = partitions_of(&member.assignment);
         let target = partitions_of(&member.target_assignment);
@@ -141,7 +146,7 @@ impl Client {
     pub(super) async fn find_coordinator(&self, key: &Str, key_type: i8) -> Result<Node> {
         self.retry(async || {
             let response = self
-                .ask_once(&FindCoordinatorRequest { key: key.clone(), key_type, ..Default::default() })
+                .send_once(&FindCoordinatorRequest { key: key.clone(), key_type, ..Default::default() })
                 .await?;
             check(response.error_code, response.error_message.as_ref())?;
             Ok(Node {
@@ -157,7 +162,7 @@ impl Client {
 
     /// Sends a request to a group's coordinator, and retries on coordinator errors. `code` extracts the error
     /// code from the response.
-    pub async fn ask_coordinator<R: Request>(
+    pub async fn send_to_coordinator<R: Request>(
         &self,
         group: &Str,
         request: &R,
@@ -195,7 +200,7 @@ impl Client {
     async fn modern_group(&self, id: &Str) -> Result<Group> {
         let request = ConsumerGroupDescribeRequest { group_ids: vec![id.clone()], ..Default::default() };
         let mut reply = self
-            .ask_coordinator(id, &request, |response| {
+            .send_to_coordinator(id, &request, |response| {
                 response.groups.first().map_or(0, |group| group.error_code)
             })
             .await?;
@@ -215,7 +220,7 @@ impl Client {
     async fn classic_group(&self, id: &Str) -> Result<Group> {
         let request = DescribeGroupsRequest { groups: vec![id.clone()], ..Default::default() };
         let mut reply = self
-            .ask_coordinator(id, &request, |response| {
+            .send_to_coordinator(id, &request, |response| {
                 response.groups.first().map_or(0, |group| group.error_code)
             })
             .await?;
@@ -223,12 +228,16 @@ impl Client {
         check(description.error_code, description.error_message.as_ref())?;
 
         if description.group_state == "Dead" {
-            return Err(Refusal::saying(ErrorCode::GroupIdNotFound, format!("Group {id} not found.")).into());
+            return Err(ServerError::with_message(
+                ErrorCode::GroupIdNotFound,
+                format!("Group {id} not found."),
+            )
+            .into());
         }
         if !matches!(&*description.protocol_type, "" | "consumer") {
             let message =
                 format!("group {id} is not a consumer group: its protocol is {}", description.protocol_type);
-            return Err(Refusal::saying(ErrorCode::InconsistentGroupProtocol, message).into());
+            return Err(ServerError::with_message(ErrorCode::InconsistentGroupProtocol, message).into());
         }
 
         Ok(Group {
@@ -242,16 +251,16 @@ impl Client {
     }
 
     /// Fetches all committed offsets of a group.
-    pub async fn committed(&self, group: &Str) -> Result<BTreeMap<TopicPartition, Committed>> {
+    pub async fn committed(&self, group: &Str) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
         let request = OffsetFetchRequest { group_id: group.clone(), topics: None, ..Default::default() };
-        let response = self.ask_coordinator(group, &request, |response| response.error_code).await?;
+        let response = self.send_to_coordinator(group, &request, |response| response.error_code).await?;
         check(response.error_code, None)?;
 
         let mut all = BTreeMap::new();
         for topic in response.topics {
             for result in topic.partitions.iter().filter(|partition| partition.committed_offset >= 0) {
                 let leader_epoch = Some(result.committed_leader_epoch).filter(|epoch| *epoch >= 0);
-                let committed = Committed { offset: result.committed_offset, leader_epoch };
+                let committed = CommittedOffset { offset: result.committed_offset, leader_epoch };
                 all.insert(TopicPartition::new(&topic.name, result.partition_index), committed);
             }
         }
@@ -283,6 +292,6 @@ impl Client {
                 .map(|partition| partition.error_code);
             codes.find(|code| *code != 0).unwrap_or_default()
         };
-        Ok(check(code(&self.ask_coordinator(&request.group_id, &request, code).await?), None)?)
+        Ok(check(code(&self.send_to_coordinator(&request.group_id, &request, code).await?), None)?)
     }
 }

@@ -15,24 +15,24 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_client::{CallError, Connection, Options};
+use ottla_client::{CallError, Connection, ConnectionOptions};
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_wire::{ApiKey, Request, Str};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::properties::{Properties, PropertyError};
-pub use configs::{Change, Resource, ResourceKind};
-pub use error::{ClientError, Refusal, Result, check};
-pub use groups::{Committed, Group, Member, assigned, versioned};
+pub use configs::{ConfigChange, Resource, ResourceKind};
+pub use error::{ClientError, Result, ServerError, check};
+pub use groups::{CommittedOffset, Group, Member, decode_assignment, decode_versioned};
 pub use offsets::{EARLIEST, LATEST};
-pub use reassignments::{Places, Reassignment, Replica};
-pub use shares::ShareStart;
+pub use reassignments::{Reassignment, Replica, ReplicaLogDirs};
+pub use shares::ShareStartOffset;
 pub use topics::{Partition, Topic};
 pub use transactions::Marker;
 
 /// Later versions identify topics by ID or batch several groups. Every Kafka 4 release supports these
 /// versions.
-const NEWEST: [(ApiKey, i16); 7] = [
+const MAX_API_VERSIONS: [(ApiKey, i16); 7] = [
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
     (ApiKey::OffsetCommit, 9),
@@ -41,7 +41,7 @@ const NEWEST: [(ApiKey, i16); 7] = [
     (ApiKey::DeleteTopics, 5),
     (ApiKey::ApiVersions, 4),
 ];
-const LONGEST_ANSWER: usize = 1 << 30;
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 /// A broker or a controller.
 #[derive(Debug, Clone)]
@@ -71,19 +71,19 @@ pub struct Client {
     /// Overrides for advertised addresses, for example to use a forwarded port.
     forwarded: BTreeMap<String, String>,
     to_controllers: bool,
-    options: Options,
+    options: ConnectionOptions,
     /// The time limit for a request, including retries.
-    pub patience: Duration,
+    pub api_timeout: Duration,
     /// The delay between attempts.
     pub backoff: Duration,
     idle: RefCell<Vec<(String, Connection)>>,
     nodes: RefCell<BTreeMap<i32, Node>>,
     /// Advances when a node does not respond, so that the next attempt uses another address.
-    turn: Cell<usize>,
+    address_index: Cell<usize>,
     warned_at: Cell<Option<Instant>>,
 }
 
-fn forwarded(properties: &Properties) -> Result<BTreeMap<String, String>, PropertyError> {
+fn parse_forwarded_addresses(properties: &Properties) -> Result<BTreeMap<String, String>, PropertyError> {
     const KEY: &str = "ottla.forwarded.addresses";
     let pair = |text: &str| {
         let (advertised, target) = text.split_once('=')?;
@@ -101,24 +101,24 @@ impl Client {
         let bootstrap: Option<Vec<_>> = properties.list(key).map(host_and_port).collect();
         let bootstrap = bootstrap.filter(|addresses| !addresses.is_empty());
 
-        let options = Options {
+        let options = ConnectionOptions {
             client_id: properties.text("client.id").unwrap_or("ottla-tools").into(),
             deadline: properties.millis("request.timeout.ms", 30_000)?,
-            longest_answer: LONGEST_ANSWER,
-            security: security::of(properties)?,
+            max_response_bytes: MAX_RESPONSE_BYTES,
+            security: security::from_properties(properties)?,
         };
 
         Ok(Self {
             bootstrap: bootstrap
                 .ok_or_else(|| PropertyError::value(key, "must be a comma-separated list of HOST:PORT"))?,
-            forwarded: forwarded(properties)?,
+            forwarded: parse_forwarded_addresses(properties)?,
             to_controllers,
             options,
-            patience: properties.millis("default.api.timeout.ms", 60_000)?,
+            api_timeout: properties.millis("default.api.timeout.ms", 60_000)?,
             backoff: properties.millis("retry.backoff.ms", 100)?,
             idle: RefCell::default(),
             nodes: RefCell::default(),
-            turn: Cell::default(),
+            address_index: Cell::default(),
             warned_at: Cell::default(),
         })
     }
@@ -137,7 +137,7 @@ impl Client {
 
         let target = self.forwarded.get(address).map_or(address, String::as_str);
         let mut connection = Connection::open(target, self.options.clone()).await?;
-        NEWEST.iter().for_each(|(api, version)| connection.limit_version(*api, *version));
+        MAX_API_VERSIONS.iter().for_each(|(api, version)| connection.limit_version(*api, *version));
         Ok(connection)
     }
 
@@ -155,11 +155,11 @@ impl Client {
 
     /// Repeats `attempt` until it succeeds, fails with a non-retriable error, or times out.
     pub async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-        let end = Instant::now() + self.patience;
+        let end = Instant::now() + self.api_timeout;
         let mut last_error = None;
         while let Ok(outcome) = timeout_at(end, attempt()).await {
             match outcome {
-                Err(error) if error.may_pass() => self.warn(last_error.insert(error)),
+                Err(error) if error.is_retriable() => self.warn(last_error.insert(error)),
                 outcome => return outcome,
             }
             if timeout_at(end, sleep(self.backoff)).await.is_err() {
@@ -167,8 +167,8 @@ impl Client {
             }
         }
 
-        Err(ClientError::Late(
-            self.patience,
+        Err(ClientError::TimedOut(
+            self.api_timeout,
             last_error.map_or("no response".to_owned(), |error| error.to_string()),
         ))
     }
@@ -184,21 +184,21 @@ impl Client {
 
     /// Sends a request to any broker, which forwards controller requests. With `bootstrap.controllers`, sends
     /// it to the active controller.
-    pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Response> {
-        self.retry(async || self.ask_once(request).await).await
+    pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response> {
+        self.retry(async || self.send_once(request).await).await
     }
 
-    async fn ask_once<R: Request>(&self, request: &R) -> Result<R::Response> {
+    async fn send_once<R: Request>(&self, request: &R) -> Result<R::Response> {
         if !self.to_controllers {
             return self.call_any(request).await;
         }
 
-        let active = self.learn_nodes(false).await?.controller_id;
+        let active = self.refresh_nodes(false).await?.controller_id;
         self.call(&self.address_of(active)?, request, Duration::ZERO).await
     }
 
     /// Sends a request to a specific node, with retries.
-    pub async fn ask_node<R: Request>(&self, id: i32, request: &R) -> Result<R::Response> {
+    pub async fn send_to_node<R: Request>(&self, id: i32, request: &R) -> Result<R::Response> {
         if self.address_of(id).is_err() {
             self.cluster(false).await?;
         }
@@ -209,23 +209,23 @@ impl Client {
 
     /// Returns the cluster ID and the nodes.
     pub async fn cluster(&self, with_fenced: bool) -> Result<(Str, Vec<Node>)> {
-        let response = self.retry(async || self.learn_nodes(with_fenced).await).await?;
+        let response = self.retry(async || self.refresh_nodes(with_fenced).await).await?;
         Ok((response.cluster_id, self.nodes.borrow().values().cloned().collect()))
     }
 
     /// Returns a node's address from the cached metadata.
     pub fn address_of(&self, id: i32) -> Result<String> {
-        let absent = || Refusal::of(ottla_wire::ErrorCode::LeaderNotAvailable).into();
+        let absent = || ServerError::of(ottla_wire::ErrorCode::LeaderNotAvailable).into();
         self.nodes.borrow().get(&id).map(Node::address).ok_or_else(absent)
     }
 
-    async fn learn_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
+    async fn refresh_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
         let endpoint_type = if self.to_controllers { 2 } else { 1 };
         let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
         let mut response = self.call_any(&request).await?;
         check(response.error_code, response.error_message.as_ref())?;
 
-        self.note_nodes(response.brokers.drain(..).map(|broker| Node {
+        self.cache_nodes(response.brokers.drain(..).map(|broker| Node {
             id: broker.broker_id,
             host: broker.host,
             port: broker.port,
@@ -235,7 +235,7 @@ impl Client {
         Ok(response)
     }
 
-    fn note_nodes(&self, nodes: impl Iterator<Item = Node>) {
+    fn cache_nodes(&self, nodes: impl Iterator<Item = Node>) {
         *self.nodes.borrow_mut() = nodes.map(|node| (node.id, node)).collect();
     }
 
@@ -243,11 +243,11 @@ impl Client {
     /// bootstrap addresses, and then the nodes from the metadata.
     async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response> {
         let known: Vec<_> = self.nodes.borrow().values().map(Node::address).collect();
-        let address = self.bootstrap.iter().chain(&known).cycle().nth(self.turn.get());
+        let address = self.bootstrap.iter().chain(&known).cycle().nth(self.address_index.get());
 
         let response = self.call(address.map_or("", String::as_str), request, Duration::ZERO).await;
-        if response.as_ref().is_err_and(ClientError::may_pass) {
-            self.turn.set((self.turn.get() + 1) % (self.bootstrap.len() + known.len()));
+        if response.as_ref().is_err_and(ClientError::is_retriable) {
+            self.address_index.set((self.address_index.get() + 1) % (self.bootstrap.len() + known.len()));
         }
         response
     }

@@ -9,7 +9,7 @@ use ottla_wire::messages::delete_records_request::{DeleteRecordsPartition, Delet
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_wire::messages::{DeleteRecordsRequest, ListOffsetsRequest};
 
-use super::{Client, ClientError, Refusal, Result, check};
+use super::{Client, ClientError, Result, ServerError, check};
 use crate::partition::{TopicPartition, by_topic};
 
 /// The special timestamp for the latest offset.
@@ -18,9 +18,9 @@ pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
 
 /// A timestamp or an offset for each partition.
-type Asked = BTreeMap<TopicPartition, i64>;
+type PartitionValues = BTreeMap<TopicPartition, i64>;
 /// An offset or an error for each partition.
-pub type Offsets = BTreeMap<TopicPartition, Result<i64, Refusal>>;
+pub type OffsetResults = BTreeMap<TopicPartition, Result<i64, ServerError>>;
 
 impl Client {
     /// Returns each partition's first offset at or after `timestamp`, or -1 if there is none.
@@ -29,9 +29,9 @@ impl Client {
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
         timestamp: i64,
         read_committed: bool,
-    ) -> Result<Offsets> {
+    ) -> Result<OffsetResults> {
         let requested = partitions.into_iter().map(|partition| (partition.clone(), timestamp)).collect();
-        self.ask_leaders(&requested, async |address, requested| {
+        self.send_to_leaders(&requested, async |address, requested| {
             let entry = |partition: &TopicPartition| ListOffsetsPartition {
                 partition_index: partition.partition,
                 timestamp,
@@ -46,7 +46,7 @@ impl Client {
                 ..Default::default()
             };
 
-            let mut results = Offsets::new();
+            let mut results = OffsetResults::new();
             for topic in self.call(address, &request, Duration::ZERO).await?.topics {
                 for partition in topic.partitions {
                     let offset = check(partition.error_code, None).map(|()| partition.offset);
@@ -63,7 +63,7 @@ impl Client {
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
         timestamp: i64,
-    ) -> Result<Asked> {
+    ) -> Result<PartitionValues> {
         self.offsets_at(partitions, timestamp, false)
             .await?
             .into_iter()
@@ -72,8 +72,8 @@ impl Client {
     }
 
     /// Deletes the records before these offsets. Returns the new log start offsets.
-    pub async fn delete_records(&self, before: &Asked) -> Result<Offsets> {
-        self.ask_leaders(before, async |address, requested| {
+    pub async fn delete_records(&self, before: &PartitionValues) -> Result<OffsetResults> {
+        self.send_to_leaders(before, async |address, requested| {
             let entry = |partition: &TopicPartition, offset| DeleteRecordsPartition {
                 partition_index: partition.partition,
                 offset,
@@ -87,7 +87,7 @@ impl Client {
             let request =
                 DeleteRecordsRequest { topics, timeout_ms: self.timeout_ms(), ..Default::default() };
 
-            let mut results = Offsets::new();
+            let mut results = OffsetResults::new();
             for topic in self.call(address, &request, Duration::ZERO).await?.topics {
                 for result in topic.partitions {
                     let start = check(result.error_code, None).map(|()| result.low_watermark);
@@ -101,15 +101,15 @@ impl Client {
 
     /// Sends each leader a request for its partitions, and retries partitions with retriable errors. On
     /// timeout, these partitions keep their last error.
-    async fn ask_leaders(
+    async fn send_to_leaders(
         &self,
-        requested: &Asked,
-        send: impl AsyncFn(&str, &Asked) -> Result<Offsets>,
-    ) -> Result<Offsets> {
-        let results = RefCell::new(Offsets::new());
-        let pending = || -> Asked {
+        requested: &PartitionValues,
+        send: impl AsyncFn(&str, &PartitionValues) -> Result<OffsetResults>,
+    ) -> Result<OffsetResults> {
+        let results = RefCell::new(OffsetResults::new());
+        let pending = || -> PartitionValues {
             let is_pending = |partition: &TopicPartition| {
-                results.borrow().get(partition).is_none_or(|result| result.as_ref().is_err_and(may_change))
+                results.borrow().get(partition).is_none_or(|result| result.as_ref().is_err_and(should_retry))
             };
             requested
                 .iter()
@@ -130,25 +130,32 @@ impl Client {
             results.borrow_mut().extend(responses.into_iter().flatten().flatten());
             failures.into_iter().try_for_each(|failure| failure.map(drop))?;
 
-            if pending().is_empty() { Ok(()) } else { Err(Refusal::of(ErrorCode::LeaderNotAvailable).into()) }
+            if pending().is_empty() {
+                Ok(())
+            } else {
+                Err(ServerError::of(ErrorCode::LeaderNotAvailable).into())
+            }
         };
 
         match self.retry(round).await {
-            Err(ClientError::Late(..)) if results.borrow().len() == requested.len() => Ok(results.take()),
+            Err(ClientError::TimedOut(..)) if results.borrow().len() == requested.len() => Ok(results.take()),
             outcome => outcome.map(|()| results.take()),
         }
     }
 
     /// Groups partitions by leader address. Also returns an error for each partition without a leader.
-    async fn by_leader(&self, requested: Asked) -> Result<(BTreeMap<String, Asked>, Offsets)> {
-        let mut by_leader = BTreeMap::<_, Asked>::new();
-        let mut errors = Offsets::new();
+    async fn by_leader(
+        &self,
+        requested: PartitionValues,
+    ) -> Result<(BTreeMap<String, PartitionValues>, OffsetResults)> {
+        let mut by_leader = BTreeMap::<_, PartitionValues>::new();
+        let mut errors = OffsetResults::new();
         for ((name, partition), number) in
             self.partitions(requested.keys()).await?.into_iter().zip(requested.values())
         {
             let address =
                 partition.map(|partition| partition.leader.and_then(|leader| self.address_of(leader).ok()));
-            match address.and_then(|address| address.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))) {
+            match address.and_then(|address| address.ok_or(ServerError::of(ErrorCode::LeaderNotAvailable))) {
                 Ok(address) => drop(by_leader.entry(address).or_default().insert(name, *number)),
                 Err(error) => drop(errors.insert(name, Err(error))),
             }
@@ -160,6 +167,6 @@ impl Client {
 
 /// A partition that is missing from the metadata is not retried. The same error code from a leader only means
 /// that the leader lags behind, and comes without a message.
-fn may_change(error: &Refusal) -> bool {
+fn should_retry(error: &ServerError) -> bool {
     error.code.is_retriable() && (error.code != ErrorCode::UnknownTopicOrPartition || error.message.is_none())
 }

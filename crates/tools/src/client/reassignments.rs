@@ -23,7 +23,7 @@ impl fmt::Display for Replica {
 
 /// The log directories of a replica.
 #[derive(Debug, Clone, Default)]
-pub struct Places {
+pub struct ReplicaLogDirs {
     /// The directory of the current log.
     pub current: Option<Str>,
     /// The directory of the future log, during a move between directories.
@@ -38,7 +38,7 @@ impl Client {
             topics: None,
             ..Default::default()
         };
-        let response = self.ask(&request).await?;
+        let response = self.send(&request).await?;
         check(response.error_code, response.error_message.as_ref())?;
 
         let mut all = BTreeMap::new();
@@ -56,7 +56,7 @@ impl Client {
     /// Describes a broker's log directories, sorted by path.
     pub async fn log_dirs(&self, broker: i32) -> Result<Vec<DescribeLogDirsResult>> {
         let mut response =
-            self.ask_node(broker, &DescribeLogDirsRequest { topics: None, ..Default::default() }).await?;
+            self.send_to_node(broker, &DescribeLogDirsRequest { topics: None, ..Default::default() }).await?;
         check(response.error_code, None)?;
 
         response.results.sort_by(|one, other| one.log_dir.cmp(&other.log_dir));
@@ -64,8 +64,8 @@ impl Client {
     }
 
     /// Returns the log directories of the replicas on `brokers`. Skips brokers that are down.
-    pub async fn places(&self, brokers: &[i32]) -> Result<BTreeMap<Replica, Places>> {
-        let mut all = BTreeMap::<_, Places>::new();
+    pub async fn replica_log_dirs(&self, brokers: &[i32]) -> Result<BTreeMap<Replica, ReplicaLogDirs>> {
+        let mut all = BTreeMap::<_, ReplicaLogDirs>::new();
         for node in self.cluster(false).await?.1.iter().filter(|node| brokers.contains(&node.id)) {
             for directory in self.log_dirs(node.id).await? {
                 for (topic, partition) in directory

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_client::pkix::{OwnKeys, PeerRole, ServerVerifier, Truststore};
 use ottla_client::stores::{self, StoreError};
-use ottla_client::{Encryption, Login, Mechanism, Security};
+use ottla_client::{ConnectionSecurity, Encryption, Login, Mechanism};
 use ottla_config::JaasFile;
 use ottla_config::jaas::{self, LoginModule};
 use rustls::ClientConfig;
@@ -15,7 +15,7 @@ use crate::properties::{Properties, PropertyError, read};
 
 type Result<T> = std::result::Result<T, PropertyError>;
 
-pub(super) fn of(properties: &Properties) -> Result<Security> {
+pub(super) fn from_properties(properties: &Properties) -> Result<ConnectionSecurity> {
     let protocols = [
         ("PLAINTEXT", (false, false)),
         ("SSL", (true, false)),
@@ -25,7 +25,7 @@ pub(super) fn of(properties: &Properties) -> Result<Security> {
     let (has_tls, has_sasl) = properties.choice("security.protocol", &protocols)?;
 
     let tls = has_tls.then(|| tls(properties).map(Arc::new)).transpose()?;
-    Ok(Security {
+    Ok(ConnectionSecurity {
         encryption: tls.map(|settings| Encryption::new(move || Some(Arc::clone(&settings)), true)),
         login: has_sasl.then(|| login(properties).map(Arc::new)).transpose()?,
     })
@@ -64,7 +64,7 @@ fn login_module(properties: &Properties) -> std::result::Result<LoginModule, Str
 
 fn tls(properties: &Properties) -> Result<ClientConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let truststore = store(properties, "ssl.truststore", &["certificates"], stores::read_truststore)?;
+    let truststore = load_store(properties, "ssl.truststore", &["certificates"], stores::read_truststore)?;
     let verifier = ServerVerifier {
         truststore: truststore.unwrap_or_else(|| Truststore::of_anchors(webpki_roots::TLS_SERVER_ROOTS)),
         checks_host: properties.raw("ssl.endpoint.identification.algorithm").map(str::trim) != Some(""),
@@ -75,9 +75,10 @@ fn tls(properties: &Properties) -> Result<ClientConfig> {
     let config = config.map_err(|error| PropertyError::value("ssl.enabled.protocols", error))?;
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
 
-    let keystore = store(properties, "ssl.keystore", &["key", "certificate.chain"], |bytes, password| {
-        stores::read_keystore(bytes, password, properties.text("ssl.key.password"))
-    })?;
+    let keystore =
+        load_store(properties, "ssl.keystore", &["key", "certificate.chain"], |bytes, password| {
+            stores::read_keystore(bytes, password, properties.text("ssl.key.password"))
+        })?;
     let Some(keystore) = keystore else { return Ok(config.with_no_client_auth()) };
     if keystore.is_empty() {
         eprintln!("ssl.keystore.location has no key, so no client certificate is presented");
@@ -94,7 +95,7 @@ fn tls(properties: &Properties) -> Result<ClientConfig> {
 
 /// Loads a keystore or truststore from the file in `PREFIX.location`, or from the PEM text in the `inline`
 /// properties.
-fn store<T>(
+fn load_store<T>(
     properties: &Properties,
     prefix: &str,
     inline: &[&str],

@@ -14,13 +14,13 @@ use ottla_wire::messages::{
     ShareGroupDescribeRequest, share_group_describe_response,
 };
 
-use super::groups::sorted;
-use super::{Client, Group, Member, Refusal, Result, check};
+use super::groups::sorted_partitions;
+use super::{Client, Group, Member, Result, ServerError, check};
 use crate::partition::{TopicPartition, by_topic};
 
 /// A share group's progress in a partition. All fields are `None` before its first fetch from the partition.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct ShareStart {
+pub struct ShareStartOffset {
     /// The share-partition start offset: the first record whose delivery is not complete.
     pub offset: Option<i64>,
     /// The partition's leader epoch.
@@ -31,7 +31,7 @@ pub struct ShareStart {
 
 impl From<share_group_describe_response::Member> for Member {
     fn from(member: share_group_describe_response::Member) -> Self {
-        let assigned = sorted(
+        let assigned = sorted_partitions(
             member.assignment.topic_partitions.iter().map(|topic| (&topic.topic_name, &topic.partitions)),
         );
         let id = member.member_id;
@@ -47,7 +47,7 @@ impl Client {
     pub async fn share_group(&self, id: &Str) -> Result<Group> {
         let request = ShareGroupDescribeRequest { group_ids: vec![id.clone()], ..Default::default() };
         let mut response = self
-            .ask_coordinator(id, &request, |response| {
+            .send_to_coordinator(id, &request, |response| {
                 response.groups.first().map_or(0, |group| group.error_code)
             })
             .await?;
@@ -67,11 +67,11 @@ impl Client {
     }
 
     /// Returns a share group's start offsets. Skips, with a warning, partitions whose state cannot be read.
-    pub async fn share_starts(&self, id: &Str) -> Result<BTreeMap<TopicPartition, ShareStart>> {
+    pub async fn share_start_offsets(&self, id: &Str) -> Result<BTreeMap<TopicPartition, ShareStartOffset>> {
         let groups = vec![RequestedGroup { group_id: id.clone(), topics: None, ..Default::default() }];
         let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
         let mut response = self
-            .ask_coordinator(id, &request, |response| {
+            .send_to_coordinator(id, &request, |response| {
                 response.groups.first().map_or(0, |group| group.error_code)
             })
             .await?;
@@ -82,12 +82,12 @@ impl Client {
         for topic in group.topics {
             for result in topic.partitions {
                 let partition = TopicPartition::new(&topic.topic_name, result.partition_index);
-                let start = ShareStart {
+                let start = ShareStartOffset {
                     offset: Some(result.start_offset),
                     leader_epoch: Some(result.leader_epoch).filter(|epoch| *epoch >= 0),
                     lag: Some(result.lag).filter(|lag| *lag >= 0),
                 };
-                let start = if result.start_offset < 0 { ShareStart::default() } else { start };
+                let start = if result.start_offset < 0 { ShareStartOffset::default() } else { start };
                 match check(result.error_code, result.error_message.as_ref()) {
                     Ok(()) => drop(all.insert(partition, start)),
                     Err(error) => eprintln!(
@@ -102,7 +102,7 @@ impl Client {
     }
 
     /// Sets the start offsets of an empty share group, which resets its delivery state.
-    pub async fn move_share_starts(&self, id: &Str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
+    pub async fn alter_share_offsets(&self, id: &Str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
         let entry = |partition: &TopicPartition, start_offset| AlteredPartition {
             partition_index: partition.partition,
             start_offset,
@@ -113,7 +113,7 @@ impl Client {
             by_topic(offsets.iter().map(|(partition, offset)| (partition, entry(partition, *offset))), topic);
         let request = AlterShareGroupOffsetsRequest { group_id: id.clone(), topics, ..Default::default() };
 
-        let response = self.ask_coordinator(id, &request, |response| response.error_code).await?;
+        let response = self.send_to_coordinator(id, &request, |response| response.error_code).await?;
         check(response.error_code, response.error_message.as_ref())?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         Ok(partitions
@@ -121,11 +121,11 @@ impl Client {
     }
 
     /// Deletes an empty share group's offsets for these topics. Returns the result for each topic.
-    pub async fn delete_share_starts(
+    pub async fn delete_share_offsets(
         &self,
         id: &Str,
         topics: &[Str],
-    ) -> Result<Vec<(Str, Result<(), Refusal>)>> {
+    ) -> Result<Vec<(Str, Result<(), ServerError>)>> {
         let topics =
             topics.iter().map(|topic| DeletedTopic { topic_name: topic.clone(), ..Default::default() });
         let request = DeleteShareGroupOffsetsRequest {
@@ -134,7 +134,7 @@ impl Client {
             ..Default::default()
         };
 
-        let response = self.ask_coordinator(id, &request, |response| response.error_code).await?;
+        let response = self.send_to_coordinator(id, &request, |response| response.error_code).await?;
         check(response.error_code, response.error_message.as_ref())?;
         let results = response.responses.into_iter();
         Ok(results

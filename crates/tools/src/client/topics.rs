@@ -9,7 +9,7 @@ use ottla_wire::messages::metadata_response::{MetadataResponsePartition, Metadat
 use ottla_wire::messages::{DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::{Client, Node, Refusal, Result, check};
+use super::{Client, Node, Result, ServerError, check};
 use crate::partition::TopicPartition;
 
 /// A topic's metadata.
@@ -42,11 +42,11 @@ pub struct Partition {
 
 impl Topic {
     /// Iterates over the topic's partitions.
-    pub fn names(&self) -> impl Iterator<Item = TopicPartition> {
+    pub fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.partitions.keys().map(|partition| TopicPartition::new(&self.name, *partition))
     }
 
-    fn of(topic: MetadataResponseTopic) -> (Str, Result<Self, Refusal>) {
+    fn from_response(topic: MetadataResponseTopic) -> (Str, Result<Self, ServerError>) {
         let name = topic.name.unwrap_or_default();
         let partition = |metadata: MetadataResponsePartition| {
             let leader = leader(metadata.leader_id);
@@ -67,11 +67,11 @@ fn leader(id: i32) -> Option<i32> {
     (id >= 0).then_some(id)
 }
 
-fn check_topic(name: &str, code: i16) -> Result<(), Refusal> {
-    check(code, None).map_err(|error| Refusal::saying(error.code, format!("topic {name}: {error}")))
+fn check_topic(name: &str, code: i16) -> Result<(), ServerError> {
+    check(code, None).map_err(|error| ServerError::with_message(error.code, format!("topic {name}: {error}")))
 }
 
-fn described(partition: DescribeTopicPartitionsResponsePartition) -> (i32, Partition) {
+fn convert_partition(partition: DescribeTopicPartitionsResponsePartition) -> (i32, Partition) {
     let leader = leader(partition.leader_id);
     let replicas = partition.replica_nodes;
     let isr = partition.isr_nodes;
@@ -86,21 +86,21 @@ impl Client {
         &self,
         names: Option<&[Str]>,
         create: bool,
-    ) -> Result<BTreeMap<Str, Result<Topic, Refusal>>> {
+    ) -> Result<BTreeMap<Str, Result<Topic, ServerError>>> {
         let topic = |name: &Str| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let topics = names.map(|names| names.iter().map(topic).collect());
         let response = self
-            .ask(&MetadataRequest { topics, allow_auto_topic_creation: create, ..Default::default() })
+            .send(&MetadataRequest { topics, allow_auto_topic_creation: create, ..Default::default() })
             .await?;
 
-        self.note_nodes(response.brokers.into_iter().map(|broker| Node {
+        self.cache_nodes(response.brokers.into_iter().map(|broker| Node {
             id: broker.node_id,
             host: broker.host,
             port: broker.port,
             rack: broker.rack,
             is_fenced: false,
         }));
-        Ok(response.topics.into_iter().map(Topic::of).collect())
+        Ok(response.topics.into_iter().map(Topic::from_response).collect())
     }
 
     /// Returns all topics that the client is authorized to describe, sorted by name.
@@ -114,10 +114,10 @@ impl Client {
     }
 
     /// Deletes topics. Returns the outcome for each.
-    pub async fn delete_topics(&self, topic_names: Vec<Str>) -> Result<Vec<(Str, Result<(), Refusal>)>> {
+    pub async fn delete_topics(&self, topic_names: Vec<Str>) -> Result<Vec<(Str, Result<(), ServerError>)>> {
         let request =
             DeleteTopicsRequest { topic_names, timeout_ms: self.timeout_ms(), ..Default::default() };
-        let results = self.ask(&request).await?.responses.into_iter();
+        let results = self.send(&request).await?.responses.into_iter();
         Ok(results
             .map(|result| {
                 (result.name.unwrap_or_default(), check(result.error_code, result.error_message.as_ref()))
@@ -129,7 +129,7 @@ impl Client {
     pub async fn partitions<'a>(
         &self,
         requested: impl IntoIterator<Item = &'a TopicPartition> + Clone,
-    ) -> Result<BTreeMap<TopicPartition, Result<Partition, Refusal>>> {
+    ) -> Result<BTreeMap<TopicPartition, Result<Partition, ServerError>>> {
         let mut names: Vec<_> =
             requested.clone().into_iter().map(|partition| partition.topic.clone()).collect();
         names.sort();
@@ -139,7 +139,7 @@ impl Client {
         let find = |partition: &TopicPartition| {
             let topic = topics.get(&partition.topic).map(Result::as_ref).transpose().map_err(Clone::clone)?;
             let absent = || {
-                Refusal::saying(
+                ServerError::with_message(
                     ErrorCode::UnknownTopicOrPartition,
                     format!("partition {partition} does not exist"),
                 )
@@ -151,7 +151,7 @@ impl Client {
 
     /// Fills in the eligible leader replicas, with up to `limit` partitions per response. They stay unknown
     /// if the broker does not support DescribeTopicPartitions.
-    pub async fn describe_fully(&self, topics: &mut [Topic], limit: i32) -> Result<()> {
+    pub async fn fill_in_elr(&self, topics: &mut [Topic], limit: i32) -> Result<()> {
         let names =
             topics.iter().map(|topic| TopicRequest { name: topic.name.clone(), ..Default::default() });
         let mut request = DescribeTopicPartitionsRequest {
@@ -162,7 +162,7 @@ impl Client {
 
         // An empty topic list would request all topics.
         while !request.topics.is_empty() {
-            let response = match self.ask(&request).await {
+            let response = match self.send(&request).await {
                 Err(error) if error.is_unsupported() => break,
                 response => response?,
             };
@@ -175,7 +175,7 @@ impl Client {
                     .ok()
                     .and_then(|index| topics.get_mut(index));
                 if let Some(topic) = topic {
-                    topic.partitions.extend(result.partitions.into_iter().map(described));
+                    topic.partitions.extend(result.partitions.into_iter().map(convert_partition));
                 }
             }
 

@@ -14,13 +14,13 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Request, Str};
 
-use super::{Client, Refusal, Result, check};
-use crate::partition::{TopicPartition, numbers_by_topic};
+use super::{Client, Result, ServerError, check};
+use crate::partition::{TopicPartition, indexes_by_topic};
 
 /// The FindCoordinator key type for a transactional ID.
-const TRANSACTION: i8 = 1;
+const TRANSACTION_KEY_TYPE: i8 = 1;
 /// The maximum number of partitions in one DescribeProducers request.
-const AT_ONCE: usize = 500;
+const MAX_PARTITIONS_PER_REQUEST: usize = 500;
 
 /// Identifies the producer and the coordinator epoch in a transaction marker.
 #[derive(Debug, Clone, Copy)]
@@ -61,7 +61,7 @@ impl Client {
         self.retry(async || {
             let (coordinator, mut response) = self.call_coordinator(id, &request).await?;
             let transaction =
-                response.transaction_states.pop().ok_or(Refusal::of(ErrorCode::UnknownServerError))?;
+                response.transaction_states.pop().ok_or(ServerError::of(ErrorCode::UnknownServerError))?;
             check(transaction.error_code, None)?;
             Ok((coordinator, transaction))
         })
@@ -70,7 +70,7 @@ impl Client {
 
     /// Fences the current producer of a transactional ID, and aborts its open transaction. Returns the new
     /// producer ID and epoch.
-    pub async fn take_over(&self, id: &Str, transaction_timeout_ms: i32) -> Result<(i64, i16)> {
+    pub async fn init_producer_id(&self, id: &Str, transaction_timeout_ms: i32) -> Result<(i64, i16)> {
         let request = InitProducerIdRequest {
             transactional_id: Some(id.clone()),
             transaction_timeout_ms,
@@ -113,7 +113,7 @@ impl Client {
         broker: Option<i32>,
     ) -> Result<BTreeMap<TopicPartition, Vec<ProducerState>>> {
         let mut all = BTreeMap::new();
-        for chunk in partitions.chunks(AT_ONCE) {
+        for chunk in partitions.chunks(MAX_PARTITIONS_PER_REQUEST) {
             all.extend(self.retry(async || self.producers_once(chunk, broker).await).await??);
         }
 
@@ -129,7 +129,7 @@ impl Client {
             partition_indexes,
             ..Default::default()
         };
-        let topics = numbers_by_topic([partition], topic);
+        let topics = indexes_by_topic([partition], topic);
         let marker = WritableTxnMarker {
             producer_id,
             producer_epoch,
@@ -141,14 +141,14 @@ impl Client {
         let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
 
         let attempt = async || {
-            let leaders = match self.asked_brokers(std::slice::from_ref(partition), None).await? {
+            let leaders = match self.group_by_broker(std::slice::from_ref(partition), None).await? {
                 Ok(leaders) => leaders,
                 Err(error) => return Ok(Err(error)),
             };
 
             for leader in leaders.keys() {
                 let topics = self
-                    .ask_node(*leader, &request)
+                    .send_to_node(*leader, &request)
                     .await?
                     .markers
                     .into_iter()
@@ -163,7 +163,7 @@ impl Client {
     }
 
     async fn call_coordinator<R: Request>(&self, id: &Str, request: &R) -> Result<(i32, R::Response)> {
-        let coordinator = self.find_coordinator(id, TRANSACTION).await?;
+        let coordinator = self.find_coordinator(id, TRANSACTION_KEY_TYPE).await?;
         Ok((coordinator.id, self.call(&coordinator.address(), request, Duration::ZERO).await?))
     }
 
@@ -172,8 +172,8 @@ impl Client {
         &self,
         partitions: &[TopicPartition],
         broker: Option<i32>,
-    ) -> Result<Result<Vec<(TopicPartition, Vec<ProducerState>)>, Refusal>> {
-        let by_broker = match self.asked_brokers(partitions, broker).await? {
+    ) -> Result<Result<Vec<(TopicPartition, Vec<ProducerState>)>, ServerError>> {
+        let by_broker = match self.group_by_broker(partitions, broker).await? {
             Ok(by_broker) => by_broker,
             Err(error) => return Ok(Err(error)),
         };
@@ -183,11 +183,11 @@ impl Client {
             let topic =
                 |name, partition_indexes| TopicRequest { name, partition_indexes, ..Default::default() };
             let request = DescribeProducersRequest {
-                topics: numbers_by_topic(&partitions, topic),
+                topics: indexes_by_topic(&partitions, topic),
                 ..Default::default()
             };
 
-            for topic in self.ask_node(node, &request).await?.topics {
+            for topic in self.send_to_node(node, &request).await?.topics {
                 for result in topic.partitions {
                     match check(result.error_code, result.error_message.as_ref()) {
                         Err(error) if broker.is_some() => return Ok(Err(error)),
@@ -206,11 +206,11 @@ impl Client {
 
     /// Groups the partitions by the broker to query: `broker`, or else their leader. The inner error means
     /// that a partition does not exist, and must not be retried.
-    async fn asked_brokers(
+    async fn group_by_broker(
         &self,
         partitions: &[TopicPartition],
         broker: Option<i32>,
-    ) -> Result<Result<BTreeMap<i32, Vec<TopicPartition>>, Refusal>> {
+    ) -> Result<Result<BTreeMap<i32, Vec<TopicPartition>>, ServerError>> {
         let mut by_broker = BTreeMap::<_, Vec<_>>::new();
         for (name, partition) in self.partitions(partitions).await? {
             let node = match partition {
@@ -219,7 +219,10 @@ impl Client {
                 }
                 Err(error) => return Ok(Err(error)),
             };
-            by_broker.entry(node.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))?).or_default().push(name);
+            by_broker
+                .entry(node.ok_or(ServerError::of(ErrorCode::LeaderNotAvailable))?)
+                .or_default()
+                .push(name);
         }
 
         Ok(Ok(by_broker))

@@ -8,7 +8,7 @@ use ottla_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use serde_json::{Value, json};
 
 use super::Tool;
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::client::{Client, Result, check};
 use crate::output::{Output, joined, or};
 
@@ -16,7 +16,7 @@ use crate::output::{Output, joined, or};
 #[derive(Debug, Parser)]
 pub struct ApiVersions {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
 }
 
 impl Tool for ApiVersions {
@@ -26,11 +26,11 @@ impl Tool for ApiVersions {
 }
 
 /// Fetches the API versions and features of `node`, or of any node.
-pub(super) async fn ask(client: &Client, node: Option<i32>) -> Result<ApiVersionsResponse> {
+pub(super) async fn fetch_api_versions(client: &Client, node: Option<i32>) -> Result<ApiVersionsResponse> {
     let client_software_name = "ottla-tools".into();
     let client_software_version = env!("CARGO_PKG_VERSION").into();
     let response = client
-        .ask_for(
+        .send_to_node_or_any(
             node,
             &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() },
         )
@@ -51,7 +51,7 @@ pub(super) async fn show(client: &Client, out: Output) -> anyhow::Result<()> {
             or(node.rack.as_ref(), "null")
         );
 
-        match ask(client, Some(node.id)).await {
+        match fetch_api_versions(client, Some(node.id)).await {
             Ok(response) => {
                 let supported: BTreeMap<_, _> = response
                     .api_keys

@@ -7,7 +7,7 @@ use ottla_wire::{Str, Uuid};
 use serde_json::{Map, json};
 
 use super::Tool;
-use crate::arguments::{Brokers, ensure_usage};
+use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Client, Resource, ResourceKind};
 use crate::output::{Output, joined};
 
@@ -20,7 +20,7 @@ const KEYS: [&str; 3] = ["interval.ms", "match", "metrics"];
 #[expect(clippy::struct_excessive_bools, reason = "Kafka's flags")]
 pub struct ClientMetrics {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Create or change a subscription
     #[arg(long, group = "action", requires = "named")]
     alter: bool,
@@ -51,7 +51,7 @@ pub struct ClientMetrics {
 }
 
 impl Tool for ClientMetrics {
-    const FAILURE: Option<&str> = Some("Error while executing client metrics command : ");
+    const ERROR_PREFIX: Option<&str> = Some("Error while executing client metrics command : ");
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let client = self.brokers.client()?;
@@ -59,7 +59,7 @@ impl Tool for ClientMetrics {
             return self.change(&client, out).await;
         }
 
-        let mut names = client.configured(ResourceKind::ClientMetrics).await?;
+        let mut names = client.list_config_resources(ResourceKind::ClientMetrics).await?;
         if self.list {
             out.text(joined(names.iter(), "\n"));
             names.iter().for_each(|name| out.json(&json!({"name": &**name})));

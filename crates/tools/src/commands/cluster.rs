@@ -7,7 +7,7 @@ use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterControllerRequest}
 use serde_json::json;
 
 use super::{Tool, api_versions};
-use crate::arguments::{Nodes, ensure_usage};
+use crate::arguments::{NodeConnectionArgs, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, or, row, width};
 
@@ -22,27 +22,27 @@ pub struct Cluster {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Show the cluster ID
-    ClusterId(Way),
+    ClusterId(ConnectionArgs),
     /// Unregister a broker that was permanently removed
-    Unregister(Forgotten),
+    Unregister(UnregisterArgs),
     /// Unregister a controller that is no longer a voter
-    UnregisterController(Forgotten),
+    UnregisterController(UnregisterArgs),
     /// List the brokers, or the controllers
     ListEndpoints {
         #[command(flatten)]
-        way: Way,
+        way: ConnectionArgs,
         /// Include fenced brokers
         #[arg(long)]
         include_fenced_brokers: bool,
     },
     /// Show the API versions that each node supports
-    ApiVersions(Way),
+    ApiVersions(ConnectionArgs),
 }
 
 #[derive(Debug, Args)]
-struct Forgotten {
+struct UnregisterArgs {
     #[command(flatten)]
-    way: Way,
+    way: ConnectionArgs,
     /// Node ID
     #[arg(long, short)]
     id: i32,
@@ -51,15 +51,15 @@ struct Forgotten {
 #[derive(Debug, Args)]
 #[command(mut_arg("bootstrap_server", |arg| arg.short('b')), mut_arg("bootstrap_controller", |arg| arg.short('C')))]
 #[command(mut_arg("command_config", |arg| arg.short('c')))]
-struct Way {
+struct ConnectionArgs {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeConnectionArgs,
     /// Deprecated: use --command-config
     #[arg(long, value_name = "FILE", conflicts_with = "command_config")]
     config: Option<PathBuf>,
 }
 
-impl Way {
+impl ConnectionArgs {
     fn client(mut self, out: Output) -> anyhow::Result<Client> {
         if self.config.is_some() {
             out.deprecated("Option", "config", "has been", "command-config");
@@ -70,7 +70,7 @@ impl Way {
 }
 
 impl Tool for Cluster {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let print_unregistered = |role: &str, id: i32| {
@@ -85,15 +85,15 @@ impl Tool for Cluster {
                 let (id, _) = way.client(out)?.cluster(false).await?;
                 out.result(&json!({"clusterId": &*id}), format!("Cluster ID: {id}"));
             }
-            Action::Unregister(Forgotten { way, id }) => {
+            Action::Unregister(UnregisterArgs { way, id }) => {
                 let response = way
                     .client(out)?
-                    .ask(&UnregisterBrokerRequest { broker_id: id, ..Default::default() })
+                    .send(&UnregisterBrokerRequest { broker_id: id, ..Default::default() })
                     .await?;
                 check(response.error_code, response.error_message.as_ref())?;
                 print_unregistered("Broker", id);
             }
-            Action::UnregisterController(Forgotten { way, id }) => {
+            Action::UnregisterController(UnregisterArgs { way, id }) => {
                 unregister_controller(&way.client(out)?, id).await?;
                 print_unregistered("Controller", id);
             }
@@ -112,7 +112,7 @@ impl Tool for Cluster {
 }
 
 pub(super) async fn unregister_controller(client: &Client, controller_id: i32) -> Result<()> {
-    let response = client.ask(&UnregisterControllerRequest { controller_id, ..Default::default() }).await?;
+    let response = client.send(&UnregisterControllerRequest { controller_id, ..Default::default() }).await?;
     Ok(check(response.error_code, response.error_message.as_ref())?)
 }
 

@@ -10,8 +10,8 @@ use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use super::Tool;
-use super::console_consumer::{CLOSING, some_group};
-use crate::arguments::Brokers;
+use super::console_consumer::{CLOSE_TIMEOUT, random_group_id};
+use crate::arguments::BrokerConnectionArgs;
 use crate::consumer::{Consumer, Rebalance, Subscription};
 use crate::java;
 use crate::output::Output;
@@ -33,15 +33,15 @@ pub struct ConsumerPerfTest {
     #[arg(long)]
     from_latest: bool,
     #[command(flatten)]
-    load: Load,
+    load: ConsumerPerfOptions,
 }
 
 /// The options that the test for share consumers has, too.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("count").required(true))]
-pub struct Load {
+pub struct ConsumerPerfOptions {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Number of records to consume
     #[arg(long, group = "count", value_name = "COUNT")]
     num_records: Option<u64>,
@@ -83,9 +83,9 @@ pub struct Load {
     consumer_config: Option<PathBuf>,
 }
 
-impl Load {
+impl ConsumerPerfOptions {
     /// The number of records to consume.
-    pub fn wanted(&self) -> u64 {
+    pub fn target_records(&self) -> u64 {
         self.num_records.or(self.messages).unwrap_or_default()
     }
 
@@ -107,7 +107,7 @@ impl Load {
 
     /// Warns if fewer records were consumed than requested.
     pub fn warn_if_short(&self, records: u64, out: Output) {
-        if records < self.wanted() {
+        if records < self.target_records() {
             out.warning(format!(
                 "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the --timeout option to increase the timeout.",
                 self.timeout
@@ -118,19 +118,19 @@ impl Load {
 
 /// Cumulative consumption at one point in time. Times are in milliseconds.
 #[derive(Debug, Clone, Copy, Default)]
-struct Tally {
+struct Totals {
     at: i64,
     records: u64,
     bytes: usize,
-    joining: i64,
+    rebalance_ms: i64,
 }
 
-impl Tally {
+impl Totals {
     /// Prints the `prefix` columns, followed by the rates since an earlier snapshot.
     fn show(self, since: Self, prefix: &str, out: Output) {
         let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
         let time = self.at - since.at;
-        let rebalance_ms = self.joining - since.joining;
+        let rebalance_ms = self.rebalance_ms - since.rebalance_ms;
         let rates = |ms: i64| {
             [mib(self.bytes - since.bytes), (self.records - since.records) as f64]
                 .map(|amount| amount * 1000.0 / ms.max(1) as f64)
@@ -162,8 +162,8 @@ impl Tool for ConsumerPerfTest {
             ));
         }
 
-        let start = Tally { at: java::now(), ..Tally::default() };
-        let end = self.read(&mut consumer, start, self.load.wanted(), out).await?;
+        let start = Totals { at: java::now(), ..Totals::default() };
+        let end = self.read(&mut consumer, start, self.load.target_records(), out).await?;
         self.load.warn_if_short(end.records, out);
         if !self.load.show_detailed_stats {
             end.show(
@@ -173,14 +173,15 @@ impl Tool for ConsumerPerfTest {
             );
         }
 
-        consumer.close(CLOSING).await.map(drop)
+        consumer.close(CLOSE_TIMEOUT).await.map(drop)
     }
 }
 
 impl ConsumerPerfTest {
     fn properties(&self, out: Output) -> anyhow::Result<Properties> {
         let mut properties = self.load.properties(out)?;
-        properties.set("group.id", self.load.group.clone().unwrap_or_else(|| some_group("perf-consumer")));
+        properties
+            .set("group.id", self.load.group.clone().unwrap_or_else(|| random_group_id("perf-consumer")));
         properties.set("max.partition.fetch.bytes", self.load.fetch_size);
         properties.set("auto.offset.reset", if self.from_latest { "latest" } else { "earliest" });
         properties.set_default("client.id", "perf-consumer-client");
@@ -190,10 +191,10 @@ impl ConsumerPerfTest {
     async fn read(
         &self,
         consumer: &mut Consumer,
-        start: Tally,
+        start: Totals,
         target: u64,
         out: Output,
-    ) -> anyhow::Result<Tally> {
+    ) -> anyhow::Result<Totals> {
         let mut totals = start;
         let mut last_report = start;
         let mut last_record = Instant::now();
@@ -207,7 +208,7 @@ impl ConsumerPerfTest {
 
             let before = std::mem::replace(&mut totals.at, java::now());
             if let Some(Rebalance::Assigned(_)) = polled? {
-                totals.joining += totals.at - before;
+                totals.rebalance_ms += totals.at - before;
             }
 
             let records_before = totals.records;
@@ -233,6 +234,6 @@ impl ConsumerPerfTest {
             }
         }
 
-        Ok(Tally { at: java::now(), ..totals })
+        Ok(Totals { at: java::now(), ..totals })
     }
 }

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::Tool;
 use super::acls::principal;
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::client::{Client, check};
 use crate::java;
 use crate::output::{Output, row};
@@ -27,7 +27,7 @@ use crate::output::{Output, row};
 #[command(group = ArgGroup::new("action").required(true), mut_arg("command_config", |arg| arg.required(true)))]
 pub struct DelegationTokens {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Create a token
     #[arg(long, group = "action", requires = "max_life_time_period", conflicts_with = "hmac")]
     create: bool,
@@ -74,7 +74,7 @@ impl Tool for DelegationTokens {
                         "Calling renew token operation with hmac :{secret} , renew-time-period :{period}"
                     ));
                     let response = client
-                        .ask(&RenewDelegationTokenRequest {
+                        .send(&RenewDelegationTokenRequest {
                             hmac,
                             renew_period_ms: period,
                             ..Default::default()
@@ -87,7 +87,7 @@ impl Tool for DelegationTokens {
                         "Calling expire token operation with hmac :{secret} , expire-time-period :{period}"
                     ));
                     let response = client
-                        .ask(&ExpireDelegationTokenRequest {
+                        .send(&ExpireDelegationTokenRequest {
                             hmac,
                             expiry_time_period_ms: period,
                             ..Default::default()
@@ -99,7 +99,7 @@ impl Tool for DelegationTokens {
             };
 
         check(code, None)?;
-        out.unended(format!("{prefix}. New expiry date : {}", date(expiry_ms)));
+        out.text_without_newline(format!("{prefix}. New expiry date : {}", date(expiry_ms)));
         out.json(&json!({"expiryTimestamp": expiry_ms}));
         Ok(())
     }
@@ -110,13 +110,14 @@ impl DelegationTokens {
         let renewer_list = self.renewer_principal.join(", ");
         out.text(format!("Calling create token operation with renewers :[{renewer_list}] , max-life-time-period :{max_lifetime_ms}"));
 
-        let (owner_principal_type, owner_principal_name) = parts(&self.owner_principal).next().unzip();
+        let (owner_principal_type, owner_principal_name) =
+            split_principals(&self.owner_principal).next().unzip();
         let renewer = |(principal_type, principal_name)| CreatableRenewers {
             principal_type,
             principal_name,
             ..Default::default()
         };
-        let renewers = parts(&self.renewer_principal).map(renewer).collect();
+        let renewers = split_principals(&self.renewer_principal).map(renewer).collect();
         let request = CreateDelegationTokenRequest {
             owner_principal_type,
             owner_principal_name,
@@ -125,7 +126,7 @@ impl DelegationTokens {
             ..Default::default()
         };
 
-        let created = client.ask(&request).await?;
+        let created = client.send(&request).await?;
         check(created.error_code, None)?;
 
         out.text(format!("Created delegation token with tokenId : {}", created.token_id));
@@ -144,7 +145,7 @@ impl DelegationTokens {
             max_timestamp: created.max_timestamp_ms,
             token_id: created.token_id,
             hmac: created.hmac,
-            renewers: parts(&self.renewer_principal).map(renewer).collect(),
+            renewers: split_principals(&self.renewer_principal).map(renewer).collect(),
             ..Default::default()
         };
         show(&[token], out);
@@ -157,8 +158,8 @@ impl DelegationTokens {
             principal_name,
             ..Default::default()
         };
-        let owners =
-            (!self.owner_principal.is_empty()).then(|| parts(&self.owner_principal).map(owner).collect());
+        let owners = (!self.owner_principal.is_empty())
+            .then(|| split_principals(&self.owner_principal).map(owner).collect());
         match owners {
             None => out.text("Calling describe token operation for current user."),
             Some(_) => out.text(format!(
@@ -167,15 +168,15 @@ impl DelegationTokens {
             )),
         }
 
-        let response = client.ask(&DescribeDelegationTokenRequest { owners, ..Default::default() }).await?;
+        let response = client.send(&DescribeDelegationTokenRequest { owners, ..Default::default() }).await?;
         check(response.error_code, None)?;
-        out.unended(format!("Total number of tokens : {}", response.tokens.len()));
+        out.text_without_newline(format!("Total number of tokens : {}", response.tokens.len()));
         show(&response.tokens, out);
         Ok(())
     }
 }
 
-fn parts(principals: &[String]) -> impl Iterator<Item = (Str, Str)> {
+fn split_principals(principals: &[String]) -> impl Iterator<Item = (Str, Str)> {
     principals
         .iter()
         .filter_map(|principal| principal.split_once(':'))

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Tool;
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::output::Output;
 use crate::partition::TopicPartition;
 use crate::properties::read_json;
@@ -18,7 +18,7 @@ use crate::properties::read_json;
 #[derive(Debug, Parser)]
 pub struct DeleteRecords {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// {"partitions": [{"topic": "orders", "partition": 0, "offset": 10}]}; the offset -1 deletes all
     #[arg(long, value_name = "FILE")]
     offset_json_file: PathBuf,
@@ -55,11 +55,11 @@ impl Tool for DeleteRecords {
         for (target, start) in starts {
             match start {
                 Ok(start) => out.result(
-                    &target.with(json!({"lowWatermark": start})),
+                    &target.json_with(json!({"lowWatermark": start})),
                     format!("partition: {target}\tlow_watermark: {start}"),
                 ),
                 Err(error) => out.result(
-                    &target.with(json!({"error": error.to_string()})),
+                    &target.json_with(json!({"error": error.to_string()})),
                     format!("partition: {target}\terror: {error}"),
                 ),
             }

@@ -11,13 +11,13 @@ use ottla_wire::messages::update_features_request::FeatureUpdateKey;
 use serde_json::json;
 
 use super::{Tool, api_versions};
-use crate::arguments::Nodes;
-use crate::client::{Client, Refusal, check};
+use crate::arguments::NodeConnectionArgs;
+use crate::client::{Client, ServerError, check};
 use crate::output::{Output, or};
 
 /// Kafka's features. For each level above 0, the first `metadata.version` in which new clusters default to
 /// it.
-const RELEASED: [(&str, &[&str]); 6] = [
+const FEATURE_RELEASES: [(&str, &[&str]); 6] = [
     ("kraft.version", &["3.9-IV0"]),
     ("transaction.version", &["4.0-IV2", "4.0-IV2"]),
     ("group.version", &["4.0-IV0"]),
@@ -32,7 +32,7 @@ const UPGRADE: i8 = 1;
 #[command(infer_long_args = true)]
 pub struct Features {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeConnectionArgs,
     #[command(subcommand)]
     action: Action,
 }
@@ -68,12 +68,12 @@ enum Action {
         dry_run: bool,
     },
     #[command(flatten)]
-    Known(Known),
+    Known(OfflineAction),
 }
 
 /// What is known of Kafka's features without a cluster.
 #[derive(Debug, Subcommand)]
-pub(super) enum Known {
+pub(super) enum OfflineAction {
     /// Show the default feature levels of a Kafka release
     VersionMapping {
         /// Kafka release, such as 4.4 or 4.4-IV2 (default: the latest)
@@ -83,7 +83,7 @@ pub(super) enum Known {
     /// Show the dependencies of a feature level
     FeatureDependencies {
         /// A feature with a level; may be repeated
-        #[arg(long, short, required = true, value_name = "NAME=LEVEL", value_parser = level)]
+        #[arg(long, short, required = true, value_name = "NAME=LEVEL", value_parser = parse_level)]
         feature: Vec<(String, i16)>,
     },
 }
@@ -91,7 +91,7 @@ pub(super) enum Known {
 #[derive(Debug, Args)]
 struct Levels {
     /// A feature with its new level; may be repeated
-    #[arg(long, value_name = "NAME=LEVEL", value_parser = level)]
+    #[arg(long, value_name = "NAME=LEVEL", value_parser = parse_level)]
     feature: Vec<(String, i16)>,
     /// Set all features to the levels of this Kafka release
     #[arg(long, value_name = "RELEASE", conflicts_with_all = ["feature", "metadata"])]
@@ -104,14 +104,14 @@ struct Levels {
     dry_run: bool,
 }
 
-fn level(text: &str) -> Result<(String, i16), &'static str> {
+fn parse_level(text: &str) -> Result<(String, i16), &'static str> {
     let parsed = text
         .split_once('=')
         .and_then(|(name, level)| Some((name.trim().to_owned(), level.trim().parse().ok()?)));
     parsed.ok_or("expected NAME=LEVEL with a numeric level")
 }
 
-fn release(name: &str) -> anyhow::Result<MetadataVersion> {
+fn parse_release(name: &str) -> anyhow::Result<MetadataVersion> {
     // Ignore the patch version, as in 3.9.1.
     let short = name.match_indices('.').nth(1).and_then(|(at, _)| name.get(..at)).unwrap_or(name);
     let first = MetadataVersion::MINIMUM;
@@ -121,11 +121,11 @@ fn release(name: &str) -> anyhow::Result<MetadataVersion> {
 }
 
 /// The default feature levels of a release.
-fn levels_of(release: MetadataVersion) -> impl Iterator<Item = (String, i16)> {
+fn default_levels(release: MetadataVersion) -> impl Iterator<Item = (String, i16)> {
     let level = move |since: &[&str]| {
         since.iter().map(|name| i16::from(MetadataVersion::from_name(name) <= Some(release))).sum()
     };
-    RELEASED.into_iter().map(move |(name, since)| (name.to_owned(), level(since)))
+    FEATURE_RELEASES.into_iter().map(move |(name, since)| (name.to_owned(), level(since)))
 }
 
 fn level_name(feature: &str, level: i16) -> String {
@@ -136,16 +136,16 @@ fn level_name(feature: &str, level: i16) -> String {
 }
 
 impl Tool for Features {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let downgrade = |is_unsafe: bool| 2 + i8::from(is_unsafe);
         let (verb, kind, dry_run, levels) = match self.action {
             Action::Known(known) => return known.show(out),
             Action::Describe { node_id } => return describe(&self.nodes.client()?, node_id, out).await,
-            Action::Upgrade(levels) => ("upgrade", UPGRADE, levels.dry_run, levels.wanted(1, out)?),
+            Action::Upgrade(levels) => ("upgrade", UPGRADE, levels.dry_run, levels.requested(1, out)?),
             Action::Downgrade { levels, r#unsafe } => {
-                ("downgrade", downgrade(r#unsafe), levels.dry_run, levels.wanted(0, out)?)
+                ("downgrade", downgrade(r#unsafe), levels.dry_run, levels.requested(0, out)?)
             }
             Action::Disable { feature, r#unsafe, dry_run } => {
                 ("disable", downgrade(r#unsafe), dry_run, feature.into_iter().map(|name| (name, 0)).collect())
@@ -161,7 +161,7 @@ impl Tool for Features {
                     format!("{} not {verb} {name}{to}. {cause}", if dry_run { "Can" } else { "Could" })
                 }
             };
-            let error = outcome.as_ref().err().map(Refusal::to_string);
+            let error = outcome.as_ref().err().map(ServerError::to_string);
             out.result(&json!({"feature": name, "level": level, "dryRun": dry_run, "error": error}), text);
         }
 
@@ -175,17 +175,17 @@ impl Tool for Features {
 
 impl Levels {
     /// The requested feature levels. `--release-version` contributes only levels of at least `min_level`.
-    fn wanted(self, min_level: i16, out: Output) -> anyhow::Result<Vec<(String, i16)>> {
+    fn requested(self, min_level: i16, out: Output) -> anyhow::Result<Vec<(String, i16)>> {
         let mut levels = self.feature;
         if self.metadata.is_some() {
             out.warning(" `metadata` flag is deprecated and may be removed in a future release.");
         }
 
         if let Some(name) = self.release_version.as_ref().or(self.metadata.as_ref()) {
-            let version = release(name)?;
+            let version = parse_release(name)?;
             levels.push((MetadataVersion::FEATURE.to_owned(), version.level()));
             levels.extend(
-                levels_of(version).filter(|(_, level)| *level >= min_level && self.metadata.is_none()),
+                default_levels(version).filter(|(_, level)| *level >= min_level && self.metadata.is_none()),
             );
         }
         Ok(levels)
@@ -197,7 +197,7 @@ async fn update(
     levels: &[(String, i16)],
     kind: i8,
     validate_only: bool,
-) -> anyhow::Result<BTreeMap<String, (i16, Result<(), Refusal>)>> {
+) -> anyhow::Result<BTreeMap<String, (i16, Result<(), ServerError>)>> {
     let by_name: BTreeMap<_, _> = levels.iter().cloned().collect();
     ensure!(
         !levels.is_empty() && by_name.len() == levels.len(),
@@ -212,7 +212,7 @@ async fn update(
     };
     let feature_updates = levels.iter().map(entry).collect();
     let response = client
-        .ask(&UpdateFeaturesRequest {
+        .send(&UpdateFeaturesRequest {
             timeout_ms: client.timeout_ms(),
             feature_updates,
             validate_only,
@@ -232,7 +232,7 @@ async fn update(
 }
 
 async fn describe(client: &Client, node: Option<i32>, out: Output) -> anyhow::Result<()> {
-    let mut response = api_versions::ask(client, node).await?;
+    let mut response = api_versions::fetch_api_versions(client, node).await?;
     response.supported_features.sort_by(|one, other| one.name.cmp(&other.name));
     let epoch = Some(response.finalized_features_epoch).filter(|epoch| *epoch >= 0);
 
@@ -252,21 +252,21 @@ async fn describe(client: &Client, node: Option<i32>, out: Output) -> anyhow::Re
     Ok(())
 }
 
-impl Known {
+impl OfflineAction {
     pub(super) fn show(self, out: Output) -> anyhow::Result<()> {
         match self {
             Self::FeatureDependencies { feature } => {
-                feature.iter().try_for_each(|(name, level)| show_needs(name, *level, out))
+                feature.iter().try_for_each(|(name, level)| show_dependencies(name, *level, out))
             }
             Self::VersionMapping { release_version } => {
                 let name = release_version.unwrap_or_else(|| MetadataVersion::LATEST.to_string());
-                let version = release(&name)?;
+                let version = parse_release(&name)?;
                 let feature = MetadataVersion::FEATURE;
                 out.result(
                     &json!({"feature": feature, "level": version.level()}),
                     format!("{feature}={} ({name})", version.level()),
                 );
-                levels_of(version).for_each(|(name, level)| {
+                default_levels(version).for_each(|(name, level)| {
                     out.result(&json!({"feature": name, "level": level}), format!("{name}={level}"));
                 });
                 Ok(())
@@ -275,13 +275,13 @@ impl Known {
     }
 }
 
-fn show_needs(name: &str, level: i16, out: Output) -> anyhow::Result<()> {
+fn show_dependencies(name: &str, level: i16, out: Output) -> anyhow::Result<()> {
     let format_level = |name: &str, level| match name {
         MetadataVersion::FEATURE => format!("{name}={level} ({})", level_name(name, level)),
         _ => format!("{name}={level}"),
     };
 
-    let exists = match RELEASED.iter().find(|(known, _)| *known == name) {
+    let exists = match FEATURE_RELEASES.iter().find(|(known, _)| *known == name) {
         Some((_, since)) => usize::try_from(level).is_ok_and(|level| level <= since.len()),
         None if name == MetadataVersion::FEATURE => MetadataVersion::from_level(level).is_some(),
         None => bail!("Kafka has no feature {name}"),

@@ -4,15 +4,15 @@ use clap::Parser;
 use serde_json::json;
 
 use super::Tool;
-use super::group_common::{group_type, has_consumers};
-use crate::arguments::Brokers;
+use super::group_common::{group_type, is_consumer_group};
+use crate::arguments::BrokerConnectionArgs;
 use crate::output::{Output, row, width};
 
 /// Lists groups of all types.
 #[derive(Debug, Parser)]
 pub struct Groups {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// List the groups
     #[arg(long, required = true)]
     list: bool,
@@ -34,7 +34,7 @@ pub struct Groups {
 }
 
 impl Tool for Groups {
-    const FAILURE: Option<&str> = Some("Error while executing groups command : ");
+    const ERROR_PREFIX: Option<&str> = Some("Error while executing groups command : ");
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let kind = self
@@ -46,7 +46,7 @@ impl Tool for Groups {
         groups.retain(|group| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&group.group_type)));
         groups
             .retain(|group| self.protocol.as_deref().is_none_or(|protocol| group.protocol_type == protocol));
-        groups.retain(|group| !self.consumer || has_consumers(group));
+        groups.retain(|group| !self.consumer || is_consumer_group(group));
 
         let widths =
             [width(groups.iter().flat_map(|group| [&*group.group_id, &*group.protocol_type]), 20); 3];

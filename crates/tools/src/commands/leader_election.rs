@@ -12,10 +12,10 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Tool;
-use crate::arguments::Brokers;
-use crate::client::{Client, Refusal, check};
+use crate::arguments::BrokerConnectionArgs;
+use crate::client::{Client, ServerError, check};
 use crate::output::{Output, joined};
-use crate::partition::{TopicPartition, numbers_by_topic};
+use crate::partition::{TopicPartition, indexes_by_topic};
 use crate::properties::read_json;
 
 /// Triggers leader elections for partitions.
@@ -23,7 +23,7 @@ use crate::properties::read_json;
 #[command(group = ArgGroup::new("scope").required(true))]
 pub struct LeaderElection {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Deprecated: use --command-config
     #[arg(long = "admin.config", value_name = "FILE", conflicts_with = "command_config")]
     admin_config: Option<PathBuf>,
@@ -69,11 +69,11 @@ impl Tool for LeaderElection {
         let topic = |topic, partitions| TopicPartitions { topic, partitions, ..Default::default() };
         let request = ElectLeadersRequest {
             election_type: (kind == "UNCLEAN").into(),
-            topic_partitions: partitions.map(|partitions| numbers_by_topic(&partitions, topic)),
+            topic_partitions: partitions.map(|partitions| indexes_by_topic(&partitions, topic)),
             timeout_ms: client.timeout_ms(),
             ..Default::default()
         };
-        let response = client.ask(&request).await?;
+        let response = client.send(&request).await?;
         check(response.error_code, None)?;
 
         let outcomes = response.replica_election_results.iter().flat_map(|topic| {
@@ -108,7 +108,7 @@ impl LeaderElection {
 }
 
 fn show(
-    outcomes: &BTreeMap<TopicPartition, Result<(), Refusal>>,
+    outcomes: &BTreeMap<TopicPartition, Result<(), ServerError>>,
     kind: &str,
     out: Output,
 ) -> anyhow::Result<()> {
@@ -118,7 +118,8 @@ fn show(
     for (partition, outcome) in outcomes {
         let error = outcome.as_ref().err().filter(|error| error.code != ErrorCode::ElectionNotNeeded);
         out.json(
-            &partition.with(json!({"elected": outcome.is_ok(), "error": error.map(Refusal::to_string)})),
+            &partition
+                .json_with(json!({"elected": outcome.is_ok(), "error": error.map(ServerError::to_string)})),
         );
         match error {
             Some(error) => {

@@ -8,7 +8,7 @@ use ottla_wire::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use serde_json::{Value, json};
 
 use super::Tool;
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::output::{Output, joined};
 
 /// Kafka prints a log directory's error as an exception class. This is the only one that occurs.
@@ -18,7 +18,7 @@ const OFFLINE: &str = "org.apache.kafka.common.errors.KafkaStorageException";
 #[derive(Debug, Parser)]
 pub struct LogDirs {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Describe the log directories
     #[arg(long, required = true)]
     describe: bool,

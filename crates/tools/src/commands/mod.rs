@@ -37,15 +37,15 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 
-use crate::arguments::{self, Usage};
+use crate::arguments::{self, UsageError};
 use crate::output::Output;
 use crate::signals::Interrupted;
 
 /// A tool's entry point, called with its name and arguments.
-pub type Run = fn(&'static str, &[OsString]) -> ExitCode;
+pub type EntryPoint = fn(&'static str, &[OsString]) -> ExitCode;
 
 /// All tools by name.
-pub const TOOLS: &[(&str, Run)] = &[
+pub const TOOLS: &[(&str, EntryPoint)] = &[
     ("kafka-acls", run::<acls::Acls>),
     ("kafka-broker-api-versions", run::<api_versions::ApiVersions>),
     ("kafka-client-metrics", run::<client_metrics::ClientMetrics>),
@@ -83,11 +83,11 @@ pub const TOOLS: &[(&str, Run)] = &[
 /// A tool's command line.
 trait Tool: clap::Parser {
     /// Some Kafka tools print errors to standard output with this prefix, and scripts depend on that.
-    const FAILURE: Option<&str> = None;
+    const ERROR_PREFIX: Option<&str> = None;
     /// The exit code after a failure.
-    const FAILED: u8 = 1;
+    const FAILURE_EXIT_CODE: u8 = 1;
     /// The exit code after `--help`.
-    const HELPED: u8 = 1;
+    const HELP_EXIT_CODE: u8 = 1;
 
     /// Executes the command.
     async fn run(self, out: Output) -> anyhow::Result<()>;
@@ -96,13 +96,13 @@ trait Tool: clap::Parser {
 /// A failure that the tool has already reported on standard output.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Told(String);
+struct AlreadyReported(String);
 
 fn run<T: Tool>(name: &'static str, args: &[OsString]) -> ExitCode {
-    let parsed = arguments::read(T::command().name(name).bin_name(name), args);
+    let parsed = arguments::parse_args(T::command().name(name).bin_name(name), args);
     let (tool, out) = match parsed.and_then(|(matches, out)| Ok((T::from_arg_matches(&matches)?, out))) {
         Ok(parsed) => parsed,
-        Err(error) => return explain(&error, T::HELPED).into(),
+        Err(error) => return report_parse_error(&error, T::HELP_EXIT_CODE).into(),
     };
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -113,10 +113,15 @@ fn run<T: Tool>(name: &'static str, args: &[OsString]) -> ExitCode {
         outcome
     });
 
-    outcome.map_or_else(|error| complain(name, &error, out, (T::FAILURE, T::FAILED)), |()| 0).into()
+    outcome
+        .map_or_else(
+            |error| report_failure(name, &error, out, (T::ERROR_PREFIX, T::FAILURE_EXIT_CODE)),
+            |()| 0,
+        )
+        .into()
 }
 
-fn explain(error: &clap::Error, help_exit_code: u8) -> u8 {
+fn report_parse_error(error: &clap::Error, help_exit_code: u8) -> u8 {
     let _ = error.print();
     match error.kind() {
         ErrorKind::DisplayHelp => help_exit_code,
@@ -125,12 +130,17 @@ fn explain(error: &clap::Error, help_exit_code: u8) -> u8 {
     }
 }
 
-fn complain(name: &str, error: &anyhow::Error, out: Output, (prefix, status): (Option<&str>, u8)) -> u8 {
+fn report_failure(
+    name: &str,
+    error: &anyhow::Error,
+    out: Output,
+    (prefix, status): (Option<&str>, u8),
+) -> u8 {
     if let Some(Interrupted(status)) = error.downcast_ref() {
         return *status;
     }
 
-    let may_use_stdout = out == Output::Text && !error.is::<Usage>() && !error.is::<Told>();
+    let may_use_stdout = out == Output::Text && !error.is::<UsageError>() && !error.is::<AlreadyReported>();
     if let Some(prefix) = prefix.filter(|_| may_use_stdout) {
         out.text(format!("{prefix}{error:#}"));
         return status;

@@ -13,7 +13,7 @@ use ottla_config::{Config, Sources};
 use serde_json::json;
 
 use super::Tool;
-use super::features::Known;
+use super::features::OfflineAction;
 use crate::output::{Output, joined, plural};
 use crate::properties::Properties;
 
@@ -59,10 +59,10 @@ enum Action {
     /// Print a new cluster ID
     RandomUuid,
     #[command(flatten)]
-    Known(Known),
+    Known(OfflineAction),
 }
 
-fn broker<T: AsRef<OsStr>>(arguments: impl IntoIterator<Item = T>) -> Command {
+fn broker_command<T: AsRef<OsStr>>(arguments: impl IntoIterator<Item = T>) -> Command {
     let sibling =
         std::env::current_exe().ok().map(|exe| exe.with_file_name(BROKER)).filter(|path| path.exists());
     let mut command = Command::new(sibling.unwrap_or_else(|| BROKER.into()));
@@ -72,7 +72,7 @@ fn broker<T: AsRef<OsStr>>(arguments: impl IntoIterator<Item = T>) -> Command {
 
 impl Tool for ServerStart {
     async fn run(self, _: Output) -> anyhow::Result<()> {
-        let mut command = broker([&self.file]);
+        let mut command = broker_command([&self.file]);
         command.args(self.overrides.iter().flat_map(|pair| ["--override", pair]));
         if !self.daemon {
             return Err(command.exec()).context(NO_BROKER);
@@ -90,15 +90,18 @@ impl Tool for ServerStart {
 }
 
 impl Tool for Storage {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         match self.action {
             Action::Info { config } => info(config, out),
             Action::Known(action) => action.show(out),
-            Action::Format { options } => Err(broker(["format"]).args(options).exec()).context(NO_BROKER),
+            Action::Format { options } => {
+                Err(broker_command(["format"]).args(options).exec()).context(NO_BROKER)
+            }
             Action::RandomUuid => {
-                let output = broker(["random-uuid"]).stderr(Stdio::inherit()).output().context(NO_BROKER)?;
+                let output =
+                    broker_command(["random-uuid"]).stderr(Stdio::inherit()).output().context(NO_BROKER)?;
                 ensure!(output.status.success(), "ottla-broker random-uuid failed");
                 let id = String::from_utf8(output.stdout)?;
                 out.result(&json!({"id": id.trim()}), id.trim());
@@ -126,7 +129,7 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
     let mut identity = None;
     let mut problems = Vec::new();
     for directory in &directories {
-        problems.extend(compare(directory, &mut identity).err().map(|problem| problem.to_string()));
+        problems.extend(check_directory(directory, &mut identity).err().map(|problem| problem.to_string()));
     }
 
     let found: Vec<_> =
@@ -154,14 +157,14 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
 }
 
 /// Checks that a directory's `meta.properties` has the same cluster ID and node ID as the `first` one.
-fn compare(directory: &Path, first: &mut Option<BTreeMap<String, String>>) -> anyhow::Result<()> {
+fn check_directory(directory: &Path, first: &mut Option<BTreeMap<String, String>>) -> anyhow::Result<()> {
     let path = directory.display();
     let file = directory.join("meta.properties");
     ensure!(directory.exists(), "{path} does not exist");
     ensure!(directory.is_dir(), "{path} is not a directory");
     ensure!(file.exists(), "{path} is not formatted.");
 
-    let properties = Properties::of_file(Some(&file))?.0;
+    let properties = Properties::from_file(Some(&file))?.0;
     let first = first.get_or_insert_with(|| properties.clone());
     for kind in ["cluster", "node"] {
         let key = format!("{kind}.id");

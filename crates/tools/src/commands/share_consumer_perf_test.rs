@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::Tool;
-use super::console_consumer::CLOSING;
-use super::consumer_perf_test::Load;
-use crate::consumer::{Acknowledged, ShareConsumer, Verdict};
+use super::console_consumer::CLOSE_TIMEOUT;
+use super::consumer_perf_test::ConsumerPerfOptions;
+use crate::consumer::{AcknowledgeResult, AcknowledgeType, ShareConsumer};
 use crate::java;
 use crate::output::Output;
 use crate::properties::Properties;
@@ -34,12 +34,12 @@ pub struct ShareConsumerPerfTest {
     #[arg(long)]
     show_consumer_stats: bool,
     #[command(flatten)]
-    load: Load,
+    load: ConsumerPerfOptions,
 }
 
 /// Cumulative consumption at the time `at`, in milliseconds.
 #[derive(Debug, Clone, Copy, Default)]
-struct Tally {
+struct Totals {
     at: i64,
     records: u64,
     bytes: usize,
@@ -49,7 +49,7 @@ struct Tally {
 struct Worker<'a> {
     test: &'a ShareConsumerPerfTest,
     number: u16,
-    start: Tally,
+    start: Totals,
     /// The number of records consumed by all members.
     total: &'a watch::Sender<u64>,
     out: Output,
@@ -64,9 +64,9 @@ impl Tool for ShareConsumerPerfTest {
             out.text(COLUMNS);
         }
 
-        let start = Tally { at: java::now(), ..Tally::default() };
+        let start = Totals { at: java::now(), ..Totals::default() };
         let member_totals = self.read(&properties, start, out)?;
-        let sum = member_totals.iter().fold(start, |sum, member| Tally {
+        let sum = member_totals.iter().fold(start, |sum, member| Totals {
             at: sum.at.max(member.at),
             records: sum.records + member.records,
             bytes: sum.bytes + member.bytes,
@@ -75,7 +75,7 @@ impl Tool for ShareConsumerPerfTest {
         for (number, totals) in (1..=self.threads).zip(member_totals).filter(|_| self.show_consumer_stats) {
             let id = self.client_id(&properties, number);
             let prefix = format!("Share consumer {number} having client id {id} consumption metrics- ");
-            self.show(start, Tally { at: sum.at, ..totals }, Some(number), (&prefix, ""), out);
+            self.show(start, Totals { at: sum.at, ..totals }, Some(number), (&prefix, ""), out);
         }
         self.load.warn_if_short(sum.records, out);
         self.show(start, sum, None, ("", ""), out);
@@ -90,7 +90,7 @@ impl ShareConsumerPerfTest {
     }
 
     /// Runs the members, and returns the totals of each.
-    fn read(&self, properties: &Properties, start: Tally, out: Output) -> anyhow::Result<Vec<Tally>> {
+    fn read(&self, properties: &Properties, start: Totals, out: Output) -> anyhow::Result<Vec<Totals>> {
         let total = &watch::Sender::new(0);
         thread::scope(|scope| {
             let mut threads = Vec::new();
@@ -113,8 +113,8 @@ impl ShareConsumerPerfTest {
     /// Prints the rates between two snapshots, for one member or for all.
     fn show(
         &self,
-        since: Tally,
-        now: Tally,
+        since: Totals,
+        now: Totals,
         member: Option<u16>,
         (prefix, suffix): (&str, &str),
         out: Output,
@@ -139,20 +139,20 @@ impl ShareConsumerPerfTest {
 }
 
 impl Worker<'_> {
-    fn run(&self, properties: &Properties) -> anyhow::Result<Tally> {
+    fn run(&self, properties: &Properties) -> anyhow::Result<Totals> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let mut consumer = ShareConsumer::new(properties, &self.test.topic)?;
             let totals = self.read(&mut consumer).await;
-            let closed = consumer.close(CLOSING).await;
-            closed.iter().flatten().for_each(Acknowledged::warn);
+            let closed = consumer.close(CLOSE_TIMEOUT).await;
+            closed.iter().flatten().for_each(AcknowledgeResult::warn);
             totals.and_then(|totals| closed.map(|_| totals))
         })
     }
 
     /// Consumes until the members together reach the record count, or `--timeout` expires. Always processes a
     /// whole fetch response.
-    async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<Tally> {
+    async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<Totals> {
         let options = &self.test.load;
         let mut total = self.total.subscribe();
         let mut totals = self.start;
@@ -161,14 +161,14 @@ impl Worker<'_> {
         loop {
             tokio::select! {
                 biased;
-                _ = total.wait_for(|total| *total >= options.wanted()) => break,
+                _ = total.wait_for(|total| *total >= options.target_records()) => break,
                 () = sleep_until(last_record + Duration::from_millis(options.timeout.into())) => break,
-                polled = consumer.poll() => polled?.iter().for_each(Acknowledged::warn),
+                polled = consumer.poll() => polled?.iter().for_each(AcknowledgeResult::warn),
             }
 
             let before = totals.records;
             while let Some(consumed) = consumer.next()? {
-                consumer.acknowledge(&consumed, Verdict::Accept);
+                consumer.acknowledge(&consumed, AcknowledgeType::Accept);
                 totals.records += 1;
                 totals.bytes += [consumed.record.key, consumed.record.value]
                     .iter()
@@ -188,6 +188,6 @@ impl Worker<'_> {
             }
         }
 
-        Ok(Tally { at: java::now(), ..totals })
+        Ok(Totals { at: java::now(), ..totals })
     }
 }

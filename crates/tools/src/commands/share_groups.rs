@@ -7,15 +7,15 @@ use clap::Parser;
 use ottla_wire::Str;
 use serde_json::json;
 
-use super::group_common::table::{fixed, grown, listed, table};
-use super::group_common::{Kind, Offsets, Verbs, complain, delete, found};
-use super::{Told, Tool};
-use crate::arguments::{Brokers, ensure_usage};
-use crate::client::{Client, ClientError, Group, ShareStart};
+use super::group_common::table::{auto_sized, fixed, format_partitions, table};
+use super::group_common::{GroupKind, GroupOptions, Offsets, delete, ignore_not_found, report_error};
+use super::{AlreadyReported, Tool};
+use crate::arguments::{BrokerConnectionArgs, ensure_usage};
+use crate::client::{Client, ClientError, Group, ShareStartOffset};
 use crate::output::{Output, or};
 use crate::partition::TopicPartition;
 
-const KIND: Kind = Kind::Share;
+const KIND: GroupKind = GroupKind::Share;
 
 /// Lists, describes and deletes share groups, and resets their offsets.
 #[derive(Debug, Parser)]
@@ -25,26 +25,26 @@ const KIND: Kind = Kind::Share;
 #[command(mut_arg("from_file", |arg| arg.conflicts_with("topic")))]
 pub struct ShareGroups {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     #[command(flatten)]
-    verbs: Verbs,
+    verbs: GroupOptions,
 }
 
 impl Tool for ShareGroups {
-    const FAILURE: Option<&str> = Some("\nError: Executing share group command failed due to ");
-    const FAILED: u8 = 0;
+    const ERROR_PREFIX: Option<&str> = Some("\nError: Executing share group command failed due to ");
+    const FAILURE_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let options = &self.verbs;
         ensure_usage!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
         options.check(KIND)?;
 
-        let client = &options.patient(self.brokers.client()?);
+        let client = &options.apply_timeout(self.brokers.client()?);
         match () {
             () if options.list => options.show_list(client, KIND, out).await,
             () if options.describe => self.describe(client, out).await,
             () if options.delete => {
-                delete::groups(client, KIND, &options.chosen(client, KIND).await?).await?.tell(out)
+                delete::groups(client, KIND, &options.selected_groups(client, KIND).await?).await?.print(out)
             }
             () if options.reset_offsets => self.reset(client, &options.only_group()?, out).await,
             () => self.delete_offsets(client, &options.only_group()?, out).await,
@@ -56,7 +56,7 @@ impl ShareGroups {
     async fn describe(&self, client: &Client, out: Output) -> anyhow::Result<()> {
         let options = &self.verbs;
         let mut groups = Vec::new();
-        for id in options.chosen(client, KIND).await? {
+        for id in options.selected_groups(client, KIND).await? {
             groups.push(client.share_group(&id).await?);
         }
 
@@ -67,7 +67,12 @@ impl ShareGroups {
             match () {
                 () if options.members => show_members(group, options.verbose, out),
                 () if options.state.is_some() => show_state(group, options.verbose, out),
-                () => show_offsets(&group.id, &client.share_starts(&group.id).await?, options.verbose, out),
+                () => show_offsets(
+                    &group.id,
+                    &client.share_start_offsets(&group.id).await?,
+                    options.verbose,
+                    out,
+                ),
             }
         }
         Ok(())
@@ -75,22 +80,23 @@ impl ShareGroups {
 
     async fn reset(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
         let options = &self.verbs;
-        let description = found(client.share_group(group).await)?;
+        let description = ignore_not_found(client.share_group(group).await)?;
         if description.as_ref().is_some_and(|group| !group.members.is_empty()) {
-            return Err(Told(format!(
+            return Err(AlreadyReported(format!(
                 "share group {group} has active members: stop them before you reset its offsets"
             ))
             .into());
         }
 
-        let starts = if description.is_some() { client.share_starts(group).await? } else { BTreeMap::new() };
+        let starts =
+            if description.is_some() { client.share_start_offsets(group).await? } else { BTreeMap::new() };
         let current: Offsets =
             starts.iter().filter_map(|(partition, start)| Some((partition.clone(), start.offset?))).collect();
-        let partitions = options.scope(client, starts.into_keys().collect()).await?;
-        let offsets = options.plan(client, group, &partitions, &current, out).await?;
+        let partitions = options.partitions_to_reset(client, starts.into_keys().collect()).await?;
+        let offsets = options.plan_reset(client, group, &partitions, &current, out).await?;
 
         if options.reset.execute && !offsets.is_empty() {
-            client.move_share_starts(group, &offsets).await?;
+            client.alter_share_offsets(group, &offsets).await?;
         }
         options.show_plans(KIND, (!offsets.is_empty()).then_some((group, offsets)).as_slice(), out);
         Ok(())
@@ -101,9 +107,9 @@ impl ShareGroups {
         topics.sort();
         topics.dedup();
 
-        let mut outcomes = match client.delete_share_starts(group, &topics).await {
-            Err(ClientError::Refused(group_error)) => {
-                complain(out, group_error.to_string())?;
+        let mut outcomes = match client.delete_share_offsets(group, &topics).await {
+            Err(ClientError::Server(group_error)) => {
+                report_error(out, group_error.to_string())?;
                 topics.into_iter().map(|topic| (topic, Err(group_error.clone()))).collect()
             }
             outcomes => outcomes?,
@@ -119,7 +125,7 @@ impl ShareGroups {
                 error.map_or("Successful".to_owned(), |message| format!("Error: {message}")),
             ]);
         }
-        show(&table(&[grown("TOPIC", 15), fixed("STATUS", 0)], &rows), out);
+        show(&table(&[auto_sized("TOPIC", 15), fixed("STATUS", 0)], &rows), out);
 
         ensure!(
             out == Output::Text || outcomes.iter().all(|outcome| outcome.1.is_ok()),
@@ -133,27 +139,30 @@ fn show(lines: &[String], out: Output) {
     out.text(format!("\n{}", lines.join("\n")));
 }
 
-fn show_offsets(group: &str, starts: &BTreeMap<TopicPartition, ShareStart>, verbose: bool, out: Output) {
+fn show_offsets(
+    group: &str,
+    starts: &BTreeMap<TopicPartition, ShareStartOffset>,
+    verbose: bool,
+    out: Output,
+) {
     if starts.is_empty() {
         return out.text(format!("\nShare group '{group}' has no offset information."));
     }
 
     let columns = [
-        grown("GROUP", 15),
-        grown("TOPIC", 15),
+        auto_sized("GROUP", 15),
+        auto_sized("TOPIC", 15),
         fixed("PARTITION", 10),
-        fixed("LEADER-EPOCH", 13).only(verbose),
+        fixed("LEADER-EPOCH", 13).only_if(verbose),
         fixed("START-OFFSET", 13),
         fixed("LAG", 0),
     ];
 
     let mut rows = Vec::new();
-    for (topic_partition, &ShareStart { offset, leader_epoch, lag }) in starts {
-        out.json(
-            &topic_partition.with(
-                json!({"group": group, "leaderEpoch": leader_epoch, "startOffset": offset, "lag": lag}),
-            ),
-        );
+    for (topic_partition, &ShareStartOffset { offset, leader_epoch, lag }) in starts {
+        out.json(&topic_partition.json_with(
+            json!({"group": group, "leaderEpoch": leader_epoch, "startOffset": offset, "lag": lag}),
+        ));
         let topic = topic_partition.topic.to_string();
         let partition = topic_partition.partition.to_string();
         rows.push([group.to_owned(), topic, partition, or(leader_epoch, "-"), or(offset, "-"), or(lag, "-")]);
@@ -163,18 +172,19 @@ fn show_offsets(group: &str, starts: &BTreeMap<TopicPartition, ShareStart>, verb
 
 fn show_members(group: &Group, verbose: bool, out: Output) {
     let columns = [
-        grown("GROUP", 15),
-        grown("CONSUMER-ID", 15),
-        grown("HOST", 15),
-        grown("CLIENT-ID", 15),
+        auto_sized("GROUP", 15),
+        auto_sized("CONSUMER-ID", 15),
+        auto_sized("HOST", 15),
+        auto_sized("CLIENT-ID", 15),
         fixed("#PARTITIONS", 12),
-        fixed("MEMBER-EPOCH", 13).only(verbose),
+        fixed("MEMBER-EPOCH", 13).only_if(verbose),
         fixed("ASSIGNMENT", 0),
     ];
 
     let mut rows = Vec::new();
     for member in &group.members {
-        let assigned: Vec<_> = member.assigned.iter().map(|partition| partition.with(json!({}))).collect();
+        let assigned: Vec<_> =
+            member.assigned.iter().map(|partition| partition.json_with(json!({}))).collect();
         out.json(&json!({
             "group": &*group.id, "consumerId": &*member.id, "host": &*member.host,
             "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,
@@ -186,7 +196,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
             member.client_id.to_string(),
             member.assigned.len().to_string(),
             or(member.epoch, "-"),
-            listed(&member.assigned, ""),
+            format_partitions(&member.assigned, ""),
         ]);
     }
 
@@ -197,11 +207,11 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
 
 fn show_state(group: &Group, verbose: bool, out: Output) {
     let columns = [
-        grown("GROUP", 15),
-        grown("COORDINATOR (ID)", 25),
+        auto_sized("GROUP", 15),
+        auto_sized("COORDINATOR (ID)", 25),
         fixed("STATE", 15),
-        fixed("GROUP-EPOCH", 12).only(verbose),
-        fixed("ASSIGNMENT-EPOCH", 17).only(verbose),
+        fixed("GROUP-EPOCH", 12).only_if(verbose),
+        fixed("ASSIGNMENT-EPOCH", 17).only_if(verbose),
         fixed("#MEMBERS", 0),
     ];
 

@@ -10,22 +10,22 @@ use serde_json::{Value, json};
 
 use super::Tool;
 use super::verifiable_producer::event;
-use crate::arguments::Brokers;
-use crate::consumer::{Consumed, Consumer, Rebalance, Subscription};
+use crate::arguments::BrokerConnectionArgs;
+use crate::consumer::{Consumer, ConsumerRecord, Rebalance, Subscription};
 use crate::output::Output;
 use crate::partition::TopicPartition;
 use crate::properties::Properties;
 use crate::signals::{Interrupted, Signals};
 
 /// Records are reported and committed in batches of this size, like `max.poll.records` in Java.
-const AT_ONCE: u64 = 500;
+const MAX_POLL_RECORDS: u64 = 500;
 
 /// Consumes a topic in a group, and prints rebalances, records and commits as JSON.
 #[derive(Debug, Parser)]
 #[command(infer_long_args = true)]
 pub struct VerifiableConsumer {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Topic name
     #[arg(long)]
     topic: String,
@@ -68,7 +68,7 @@ pub struct VerifiableConsumer {
 }
 
 impl Tool for VerifiableConsumer {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         if self.consumer_config.is_some() {
@@ -80,32 +80,32 @@ impl Tool for VerifiableConsumer {
         let mut signals = Signals::catch()?;
         event("startup_complete", &json!({}));
 
-        let read = signals.unless(self.read(&mut consumer)).await;
+        let read = signals.interruptible(self.read(&mut consumer)).await;
 
         let close = async {
             let revoked = consumer.close(Duration::from_millis(self.close_timeout.into())).await?;
             if !revoked.is_empty() {
-                tell("partitions_revoked", &revoked);
+                report_partitions("partitions_revoked", &revoked);
             }
             Ok(())
         };
-        shut_down(read, signals.unless(close)).await
+        shut_down(read, signals.interruptible(close)).await
     }
 }
 
-fn tell(name: &str, partitions: &[TopicPartition]) {
+fn report_partitions(name: &str, partitions: &[TopicPartition]) {
     event(
         name,
-        &json!({"partitions": Value::from_iter(partitions.iter().map(|partition| partition.with(json!({}))))}),
+        &json!({"partitions": Value::from_iter(partitions.iter().map(|partition| partition.json_with(json!({}))))}),
     );
 }
 
 /// Prints a `record_data` event.
-pub(super) fn tell_record(Consumed { partition, record, .. }: &Consumed) {
+pub(super) fn report_record(ConsumerRecord { partition, record, .. }: &ConsumerRecord) {
     let text =
         |field: &Option<Bytes>| field.as_ref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     let fields = json!({"key": text(&record.key), "value": text(&record.value), "offset": record.offset});
-    event("record_data", &partition.with(fields));
+    event("record_data", &partition.json_with(fields));
 }
 
 /// Closes a consumer and prints the shutdown events. `read` is the result of the consume loop.
@@ -134,11 +134,11 @@ impl VerifiableConsumer {
         properties.set("group.id", &self.group_id);
         properties.set("auto.offset.reset", &self.reset_policy);
         properties.set("enable.auto.commit", self.enable_autocommit);
-        properties.set_given("group.instance.id", self.group_instance_id.as_ref());
-        properties.set_given("group.protocol", self.group_protocol.as_ref());
-        properties.set_given("group.remote.assignor", self.group_remote_assignor.as_ref());
-        properties.set_given("partition.assignment.strategy", self.assignment_strategy.as_ref());
-        properties.set_given("session.timeout.ms", self.session_timeout);
+        properties.set_if_some("group.instance.id", self.group_instance_id.as_ref());
+        properties.set_if_some("group.protocol", self.group_protocol.as_ref());
+        properties.set_if_some("group.remote.assignor", self.group_remote_assignor.as_ref());
+        properties.set_if_some("partition.assignment.strategy", self.assignment_strategy.as_ref());
+        properties.set_if_some("session.timeout.ms", self.session_timeout);
         Ok(properties)
     }
 
@@ -146,12 +146,14 @@ impl VerifiableConsumer {
         let mut remaining = u64::try_from(self.max_messages).unwrap_or(u64::MAX);
         while remaining > 0 {
             match consumer.poll().await? {
-                Some(Rebalance::Assigned(partitions)) => tell("partitions_assigned", &partitions),
-                Some(Rebalance::Revoked(partitions)) => tell("partitions_revoked", &partitions),
+                Some(Rebalance::Assigned(partitions)) => {
+                    report_partitions("partitions_assigned", &partitions)
+                }
+                Some(Rebalance::Revoked(partitions)) => report_partitions("partitions_revoked", &partitions),
                 None => {}
             }
 
-            let ranges = self.take(consumer, remaining.min(AT_ONCE))?;
+            let ranges = self.consume_buffered(consumer, remaining.min(MAX_POLL_RECORDS))?;
             let count: u64 = ranges.values().map(|(count, ..)| count).sum();
             if count == 0 {
                 continue;
@@ -159,15 +161,14 @@ impl VerifiableConsumer {
 
             remaining -= count;
             let summaries = ranges.iter().map(|(partition, (count, min, max))| {
-                partition.with(json!({"count": count, "minOffset": min, "maxOffset": max}))
+                partition.json_with(json!({"count": count, "minOffset": min, "maxOffset": max}))
             });
             event("records_consumed", &json!({"count": count, "partitions": Value::from_iter(summaries)}));
 
             if !self.enable_autocommit {
-                let offsets =
-                    Value::from_iter(ranges.iter().map(|(partition, (.., max))| {
-                        partition.with(json!({"offset": max.saturating_add(1)}))
-                    }));
+                let offsets = Value::from_iter(ranges.iter().map(|(partition, (.., max))| {
+                    partition.json_with(json!({"offset": max.saturating_add(1)}))
+                }));
                 match consumer.commit().await {
                     Ok(()) => event("offsets_committed", &json!({"offsets": offsets, "success": true})),
                     Err(error) => event(
@@ -182,7 +183,7 @@ impl VerifiableConsumer {
 
     /// Consumes up to `limit` buffered records. Returns the count, first offset and last offset per
     /// partition.
-    fn take(
+    fn consume_buffered(
         &self,
         consumer: &mut Consumer,
         limit: u64,
@@ -191,10 +192,10 @@ impl VerifiableConsumer {
         for _ in 0..limit {
             let Some(consumed) = consumer.next()? else { break };
             if self.verbose {
-                tell_record(&consumed);
+                report_record(&consumed);
             }
 
-            let Consumed { partition, record, .. } = consumed;
+            let ConsumerRecord { partition, record, .. } = consumed;
             let (count, _, last) = ranges.entry(partition).or_insert((0, record.offset, 0));
             (*count, *last) = (*count + 1, record.offset);
         }

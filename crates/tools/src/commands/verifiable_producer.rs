@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Tool;
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::java;
 use crate::output::Output;
 use crate::producer::{Producer, Record};
@@ -18,7 +18,7 @@ use crate::signals::Signals;
 #[command(infer_long_args = true)]
 pub struct VerifiableProducer {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Topic name
     #[arg(long)]
     topic: String,
@@ -59,7 +59,7 @@ pub(super) fn event(name: &str, fields: &Value) {
 }
 
 impl Tool for VerifiableProducer {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         if self.producer_config.is_some() {
@@ -75,8 +75,8 @@ impl Tool for VerifiableProducer {
         let started_at = Instant::now();
         let mut counts = (0, 0);
         event("startup_complete", &json!({}));
-        let sent = signals.unless(self.send(&mut producer, started_at, &mut counts)).await;
-        let flushed = signals.unless(producer.flush()).await;
+        let sent = signals.interruptible(self.send(&mut producer, started_at, &mut counts)).await;
+        let flushed = signals.interruptible(producer.flush()).await;
 
         let sent_count = counts.0;
         let acked = counts.1 + self.report(&mut producer);
@@ -99,7 +99,7 @@ impl VerifiableProducer {
     ) -> anyhow::Result<()> {
         let shift = if self.message_create_time < 0 { 0 } else { self.message_create_time - java::now() };
         while *sent < u64::try_from(self.max_messages).unwrap_or(u64::MAX) {
-            if producer.keep_rate(self.throughput.into(), started_at, *sent).await? {
+            if producer.throttle(self.throughput.into(), started_at, *sent).await? {
                 let key =
                     self.repeating_keys.map(|count| sent.checked_rem(count).unwrap_or(*sent).to_string());
                 let value =
@@ -122,7 +122,7 @@ impl VerifiableProducer {
 
     /// Prints an event for each completed send. Returns the number of acknowledged records.
     fn report(&self, producer: &mut Producer<Tag>) -> u64 {
-        let report_delivery = |((key, value), outcome): (Tag, crate::producer::Outcome)| {
+        let report_delivery = |((key, value), outcome): (Tag, crate::producer::SendOutcome)| {
             let topic = &self.topic;
             match &outcome {
                 Ok((partition, offset)) => event(

@@ -6,20 +6,20 @@ use clap::Parser;
 use serde_json::{Value, json};
 
 use super::Tool;
-use super::console_consumer::CLOSING;
-use super::verifiable_consumer::{shut_down, tell_record};
+use super::console_consumer::CLOSE_TIMEOUT;
+use super::verifiable_consumer::{report_record, shut_down};
 use super::verifiable_producer::event;
-use crate::arguments::{Brokers, ensure_usage};
+use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Resource, ResourceKind};
-use crate::consumer::{Acknowledged, Consumed, ShareConsumer, Verdict};
+use crate::consumer::{AcknowledgeResult, AcknowledgeType, ConsumerRecord, ShareConsumer};
 use crate::output::Output;
 use crate::signals::Signals;
 
-const VERDICTS: [(&str, Verdict); 4] = [
-    ("ACCEPT", Verdict::Accept),
-    ("RELEASE", Verdict::Release),
-    ("REJECT", Verdict::Reject),
-    ("RENEW", Verdict::Renew),
+const ACK_TYPES: [(&str, AcknowledgeType); 4] = [
+    ("ACCEPT", AcknowledgeType::Accept),
+    ("RELEASE", AcknowledgeType::Release),
+    ("REJECT", AcknowledgeType::Reject),
+    ("RENEW", AcknowledgeType::Renew),
 ];
 
 /// Consumes a topic in a share group, and prints records and acknowledgments as JSON.
@@ -27,7 +27,7 @@ const VERDICTS: [(&str, Verdict); 4] = [
 #[command(infer_long_args = true)]
 pub struct VerifiableShareConsumer {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Topic name
     #[arg(long)]
     topic: String,
@@ -45,26 +45,26 @@ pub struct VerifiableShareConsumer {
     acknowledgement_mode: String,
     /// Cycle of accept, release, reject and renew, indexed by the record's offset. A renewed record gets the
     /// next entry
-    #[arg(long, value_name = "VERDICT,...", value_delimiter = ',', value_parser = verdict)]
-    ack_pattern: Vec<Verdict>,
+    #[arg(long, value_name = "VERDICT,...", value_delimiter = ',', value_parser = parse_ack_type)]
+    ack_pattern: Vec<AcknowledgeType>,
     /// Set the group's share.auto.offset.reset first: earliest or latest
     #[arg(long, value_name = "STRATEGY", default_value = "", hide_default_value = true)]
     offset_reset_strategy: String,
 }
 
-fn verdict(word: &str) -> Result<Verdict, &'static str> {
-    let found = VERDICTS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.trim()));
+fn parse_ack_type(word: &str) -> Result<AcknowledgeType, &'static str> {
+    let found = ACK_TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.trim()));
     found.map(|(_, ack_type)| *ack_type).ok_or("expected accept, release, reject or renew")
 }
 
 impl Tool for VerifiableShareConsumer {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, _: Output) -> anyhow::Result<()> {
         if !self.ack_pattern.is_empty() {
             ensure_usage!(self.commits(), "--ack-pattern needs --acknowledgement-mode sync or async");
             ensure_usage!(
-                self.ack_pattern.iter().any(|ack_type| *ack_type != Verdict::Renew),
+                self.ack_pattern.iter().any(|ack_type| *ack_type != AcknowledgeType::Renew),
                 "--ack-pattern must not consist only of renew"
             );
         }
@@ -75,13 +75,13 @@ impl Tool for VerifiableShareConsumer {
         let mut signals = Signals::catch()?;
         event("startup_complete", &json!({}));
 
-        let read = signals.unless(self.read(&mut consumer)).await;
+        let read = signals.interruptible(self.read(&mut consumer)).await;
 
         let close = async {
-            self.tell_acknowledged(&consumer.close(CLOSING).await?);
+            self.report_acknowledged(&consumer.close(CLOSE_TIMEOUT).await?);
             Ok(())
         };
-        shut_down(read, signals.unless(close)).await
+        shut_down(read, signals.interruptible(close)).await
     }
 }
 
@@ -110,23 +110,23 @@ impl VerifiableShareConsumer {
         let mut renewals = 0;
         while remaining > 0 {
             if acquired.is_empty() {
-                remaining = remaining.saturating_sub(self.tell_acknowledged(&consumer.poll().await?));
+                remaining = remaining.saturating_sub(self.report_acknowledged(&consumer.poll().await?));
                 let arrived =
                     std::iter::from_fn(|| consumer.next().transpose()).take_while(|_| remaining > 0);
                 (acquired, renewals) = (arrived.collect::<anyhow::Result<_>>()?, 0);
             }
 
-            self.tell_consumed(&acquired);
+            self.report_consumed(&acquired);
             acquired.retain(|consumed| {
-                let ack_type = self.verdict_on(consumed.record.offset, renewals);
+                let ack_type = self.ack_type_for(consumed.record.offset, renewals);
                 consumer.acknowledge(consumed, ack_type);
-                ack_type == Verdict::Renew
+                ack_type == AcknowledgeType::Renew
             });
             renewals += 1;
 
             if self.commits() {
                 let acknowledged = consumer.commit().await?;
-                remaining = remaining.saturating_sub(self.tell_acknowledged(&acknowledged));
+                remaining = remaining.saturating_sub(self.report_acknowledged(&acknowledged));
                 acquired.retain(|record| {
                     acknowledged
                         .iter()
@@ -137,18 +137,18 @@ impl VerifiableShareConsumer {
         Ok(())
     }
 
-    fn verdict_on(&self, offset: i64, renewals: usize) -> Verdict {
+    fn ack_type_for(&self, offset: i64, renewals: usize) -> AcknowledgeType {
         let position = usize::try_from(offset).unwrap_or_default().wrapping_add(renewals);
         let chosen =
             position.checked_rem(self.ack_pattern.len()).and_then(|index| self.ack_pattern.get(index));
-        chosen.copied().unwrap_or(Verdict::Accept)
+        chosen.copied().unwrap_or(AcknowledgeType::Accept)
     }
 
-    fn tell_consumed(&self, records: &[Consumed]) {
-        records.iter().filter(|_| self.verbose).for_each(tell_record);
+    fn report_consumed(&self, records: &[ConsumerRecord]) {
+        records.iter().filter(|_| self.verbose).for_each(report_record);
         let partitions = records.chunk_by(|one, other| one.partition == other.partition).filter_map(|run| {
             let offsets: Vec<_> = run.iter().map(|consumed| consumed.record.offset).collect();
-            Some(run.first()?.partition.with(json!({"count": run.len(), "offsets": offsets})))
+            Some(run.first()?.partition.json_with(json!({"count": run.len(), "offsets": offsets})))
         });
 
         if !records.is_empty() {
@@ -160,19 +160,19 @@ impl VerifiableShareConsumer {
     }
 
     /// Prints `offsets_acknowledged` events. Returns the number of successfully acknowledged offsets.
-    fn tell_acknowledged(&self, all: &[Acknowledged]) -> usize {
+    fn report_acknowledged(&self, all: &[AcknowledgeResult]) -> usize {
         let mut total = 0;
-        for Acknowledged { partition, verdicts: acks, error } in all {
+        for AcknowledgeResult { partition, acks, error } in all {
             let mut offsets = Vec::new();
             let mut counts = BTreeMap::<_, usize>::new();
             for (range, ack_type) in &acks.0 {
                 offsets.extend(range.clone());
-                if let Some((name, _)) = VERDICTS.iter().find(|(_, known)| known == ack_type) {
+                if let Some((name, _)) = ACK_TYPES.iter().find(|(_, known)| known == ack_type) {
                     *counts.entry(*name).or_default() += range.clone().count();
                 }
             }
 
-            let partitions = [partition.with(json!({"count": offsets.len(), "offsets": offsets}))];
+            let partitions = [partition.json_with(json!({"count": offsets.len(), "offsets": offsets}))];
             let fields = [
                 ("count", Some(json!(offsets.len()))),
                 ("partitions", Some(json!(partitions))),

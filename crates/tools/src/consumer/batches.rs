@@ -9,11 +9,11 @@ use ottla_wire::messages::fetch_response::AbortedTransaction;
 
 use crate::partition::TopicPartition;
 
-const LARGEST: usize = 1 << 30;
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 /// A consumed record with its partition.
 #[derive(Debug)]
-pub struct Consumed {
+pub struct ConsumerRecord {
     pub partition: TopicPartition,
     pub timestamp_type: TimestampType,
     pub record: BatchRecord,
@@ -25,12 +25,12 @@ pub struct Consumed {
 pub fn records_of(batch: &Batch) -> anyhow::Result<RecordIter> {
     Ok(RecordIter::new(
         &batch.header,
-        decompress_bounded(batch.header.compression()?, &batch.body(), LARGEST)?,
+        decompress_bounded(batch.header.compression()?, &batch.body(), MAX_DECOMPRESSED_BYTES)?,
     ))
 }
 
 /// One partition's batches from a fetch response. Only one batch is decompressed at a time.
-pub struct Fetched {
+pub struct FetchedPartition {
     pub partition: TopicPartition,
     /// The next offset to consume.
     pub position: i64,
@@ -42,7 +42,7 @@ pub struct Fetched {
     aborting: BTreeSet<i64>,
 }
 
-impl Fetched {
+impl FetchedPartition {
     /// Ignores a truncated last batch, which brokers may send.
     pub fn new(
         partition: TopicPartition,
@@ -63,7 +63,7 @@ impl Fetched {
     }
 
     /// Returns the next record, skipping control batches and aborted records.
-    pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<Consumed>> {
+    pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<ConsumerRecord>> {
         loop {
             if let Some((batch, records)) = &mut self.records {
                 let position = self.position;
@@ -72,7 +72,7 @@ impl Fetched {
                     .transpose()?
                 {
                     self.position = record.offset.saturating_add(1);
-                    return Ok(Some(Consumed {
+                    return Ok(Some(ConsumerRecord {
                         partition: self.partition.clone(),
                         timestamp_type: batch.header.timestamp_type(),
                         record,
@@ -89,7 +89,7 @@ impl Fetched {
                 batch.verify_crc()?;
             }
 
-            if self.is_hidden(&batch) {
+            if self.should_skip(&batch) {
                 self.position = self.position.max(batch.header.next_offset());
             } else {
                 self.records = Some((batch.clone(), records_of(&batch)?));
@@ -97,7 +97,7 @@ impl Fetched {
         }
     }
 
-    fn is_hidden(&mut self, Batch { header, .. }: &Batch) -> bool {
+    fn should_skip(&mut self, Batch { header, .. }: &Batch) -> bool {
         while let Some(begun) =
             self.aborted.pop_if(|transaction| transaction.first_offset <= header.last_offset())
         {
@@ -128,7 +128,7 @@ mod tests {
 
     fn offsets(bytes: &[u8], position: i64) -> anyhow::Result<(Vec<i64>, i64)> {
         let aborted = vec![AbortedTransaction { producer_id: 1, first_offset: 2, ..Default::default() }];
-        let mut fetched = Fetched::new(
+        let mut fetched = FetchedPartition::new(
             TopicPartition::new(&"t".into(), 0),
             position,
             &Bytes::copy_from_slice(bytes),

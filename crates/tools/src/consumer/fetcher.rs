@@ -13,7 +13,7 @@ use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::messages::{FetchRequest, FetchResponse};
 use tokio::time::{Instant, sleep_until};
 
-use super::batches::{Consumed, Fetched};
+use super::batches::{ConsumerRecord, FetchedPartition};
 use super::session::ConsumerSession;
 use crate::client::{Client, EARLIEST, LATEST, Result, check};
 use crate::java;
@@ -35,7 +35,7 @@ pub enum Position {
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A leader and its response.
-type Answer = (i32, Result<FetchResponse>);
+type LeaderResponse = (i32, Result<FetchResponse>);
 
 pub struct Fetcher {
     client: Rc<Client>,
@@ -50,11 +50,11 @@ pub struct Fetcher {
     sessions: BTreeMap<i32, ConsumerSession>,
     /// Partitions whose leader or offset must be looked up.
     unresolved: BTreeSet<TopicPartition>,
-    under_way: FuturesUnordered<LocalBoxFuture<'static, Answer>>,
+    in_flight: FuturesUnordered<LocalBoxFuture<'static, LeaderResponse>>,
     /// Records that have arrived, with the leader that sent them.
-    fetched: VecDeque<(i32, Fetched)>,
+    fetched: VecDeque<(i32, FetchedPartition)>,
     /// Backoff: the earliest time for the next leader lookup.
-    patient_until: Instant,
+    next_lookup_at: Instant,
 }
 
 impl Fetcher {
@@ -72,19 +72,19 @@ impl Fetcher {
             request,
             partition_max_bytes: properties.get("max.partition.fetch.bytes", 1 << 20)?,
             checks_crc: properties.get("check.crcs", true)?,
-            reset: reset(properties)?,
+            reset: parse_reset_policy(properties)?,
             positions: BTreeMap::new(),
             sessions: BTreeMap::new(),
-            under_way: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             unresolved: BTreeSet::new(),
             fetched: VecDeque::new(),
-            patient_until: Instant::now(),
+            next_lookup_at: Instant::now(),
         })
     }
 
     /// Replaces the assignment.
     pub fn assign(&mut self, positions: BTreeMap<TopicPartition, Position>) {
-        (self.under_way, self.fetched) = Default::default();
+        (self.in_flight, self.fetched) = Default::default();
         self.sessions.values_mut().for_each(|session| drop(session.clear()));
         self.unresolved = positions.keys().cloned().collect();
         self.positions = positions;
@@ -118,7 +118,7 @@ impl Fetcher {
     }
 
     /// Returns the next buffered record.
-    pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
+    pub fn next(&mut self) -> anyhow::Result<Option<ConsumerRecord>> {
         while let Some((leader, first)) = self.fetched.front_mut() {
             let next = first.next(self.checks_crc).with_context(|| {
                 format!("failed to read {} at offset {}", first.partition, first.position)
@@ -141,23 +141,23 @@ impl Fetcher {
         }
 
         if !self.unresolved.is_empty() {
-            self.find().await?;
-            deadline = deadline.min(self.patient_until);
+            self.resolve_positions().await?;
+            deadline = deadline.min(self.next_lookup_at);
         }
 
-        self.ask();
+        self.send_fetches();
         tokio::select! {
-            Some((leader, result)) = self.under_way.next() => self.take(leader, result),
+            Some((leader, result)) = self.in_flight.next() => self.handle_response(leader, result),
             () = sleep_until(deadline) => Ok(()),
         }
     }
 
     /// Looks up the leaders of unresolved partitions, and converts timestamps to offsets.
-    async fn find(&mut self) -> anyhow::Result<()> {
-        if Instant::now() < self.patient_until {
+    async fn resolve_positions(&mut self) -> anyhow::Result<()> {
+        if Instant::now() < self.next_lookup_at {
             return Ok(());
         }
-        self.patient_until = Instant::now() + self.client.backoff;
+        self.next_lookup_at = Instant::now() + self.client.backoff;
 
         let mut by_time = BTreeMap::<i64, Vec<TopicPartition>>::new();
         let mut leaders = Vec::new();
@@ -203,17 +203,17 @@ impl Fetcher {
     }
 
     /// Sends a fetch request to each leader that has none in flight.
-    fn ask(&mut self) {
+    fn send_fetches(&mut self) {
         for (&leader, session) in &mut self.sessions {
             let Some(request) = session.request(&self.request, self.partition_max_bytes) else { continue };
             let client = Rc::clone(&self.client);
             let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
             let call = async move { client.call(&client.address_of(leader)?, &request, wait).await };
-            self.under_way.push(call.map(move |result| (leader, result)).boxed_local());
+            self.in_flight.push(call.map(move |result| (leader, result)).boxed_local());
         }
     }
 
-    fn take(&mut self, leader: i32, result: Result<FetchResponse>) -> anyhow::Result<()> {
+    fn handle_response(&mut self, leader: i32, result: Result<FetchResponse>) -> anyhow::Result<()> {
         let session = self.sessions.entry(leader).or_default();
         let session_errors = [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch];
         if result
@@ -229,7 +229,7 @@ impl Fetcher {
                 Ok(response) => response,
                 Err(error) => {
                     self.unresolved.extend(session.clear());
-                    if !error.may_pass() {
+                    if !error.is_retriable() {
                         return Err(error.into());
                     }
                     self.client.warn(&error);
@@ -241,13 +241,13 @@ impl Fetcher {
         for topic in response.responses {
             for data in topic.partitions {
                 let partition = TopicPartition::new(&topic.topic, data.partition_index);
-                self.take_partition(leader, &partition, data).with_context(|| partition.to_string())?;
+                self.handle_partition(leader, &partition, data).with_context(|| partition.to_string())?;
             }
         }
         Ok(())
     }
 
-    fn take_partition(
+    fn handle_partition(
         &mut self,
         leader: i32,
         partition: &TopicPartition,
@@ -268,12 +268,13 @@ impl Fetcher {
 
         let bytes = data.records.unwrap_or_default().read()?;
         let aborted = data.aborted_transactions.unwrap_or_default();
-        self.fetched.push_back((leader, Fetched::new(partition.clone(), position, &bytes, aborted)?));
+        self.fetched
+            .push_back((leader, FetchedPartition::new(partition.clone(), position, &bytes, aborted)?));
         Ok(())
     }
 }
 
-fn reset(properties: &Properties) -> Result<Option<i64>, PropertyError> {
+fn parse_reset_policy(properties: &Properties) -> Result<Option<i64>, PropertyError> {
     let key = "auto.offset.reset";
     match properties.text(key).and_then(|text| text.strip_prefix("by_duration:")) {
         Some(duration) => java::ago(duration)

@@ -8,27 +8,27 @@ use ottla_wire::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_wire::{Str, Uuid};
 
 use super::member::{Member, is_outdated};
-use super::{Chore, Consumer, Position, Rebalance};
+use super::{Consumer, PeriodicTimer, Position, Rebalance};
 use crate::client::{Client, Result, check};
-use crate::partition::{TopicPartition, numbers_by_topic};
+use crate::partition::{TopicPartition, indexes_by_topic};
 use crate::properties::{Properties, PropertyError};
 
 /// Special member epochs: to join, to leave, and to leave temporarily as a static member.
-const JOIN: i32 = 0;
-const LEAVE: i32 = -1;
-const AWAY: i32 = -2;
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// The member state that is specific to the consumer protocol.
 #[derive(Default)]
-pub struct Incremental {
+pub struct ConsumerProtocolState {
     assignor: Option<Str>,
     /// The latest assignment from the coordinator.
-    told: BTreeSet<TopicPartition>,
+    target: BTreeSet<TopicPartition>,
     /// The coordinator identifies topics by ID.
     topic_ids: BTreeMap<Str, Uuid>,
 }
 
-impl Incremental {
+impl ConsumerProtocolState {
     /// `None` for a member of the classic protocol.
     pub fn new(properties: &Properties) -> Result<Option<Self>, PropertyError> {
         let is_enabled = properties.choice("group.protocol", &[("classic", false), ("consumer", true)])?;
@@ -53,12 +53,12 @@ impl Incremental {
             rebalance_timeout_ms: i32::try_from(member.rebalance_timeout.as_millis()).unwrap_or(i32::MAX),
             subscribed_topic_names: Some(topics),
             server_assignor: self.assignor.clone(),
-            topic_partitions: Some(numbers_by_topic(owned, topic_entry)),
-            ..request(member, member.generation.max(JOIN))
+            topic_partitions: Some(indexes_by_topic(owned, topic_entry)),
+            ..request(member, member.generation.max(JOIN_EPOCH))
         };
 
         let response =
-            client.ask_coordinator(&member.group, &request, |response| response.error_code).await?;
+            client.send_to_coordinator(&member.group, &request, |response| response.error_code).await?;
         check(response.error_code, response.error_message.as_ref())?;
         member.generation = response.member_epoch;
 
@@ -68,7 +68,7 @@ impl Incremental {
         }
         let named =
             topics.iter().filter_map(|topic| Some((self.name_of(topic.topic_id)?, &topic.partitions)));
-        self.told =
+        self.target =
             named.flat_map(|(name, all)| all.iter().map(|index| TopicPartition::new(name, *index))).collect();
 
         Ok(Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into()))
@@ -81,9 +81,10 @@ impl Incremental {
 
 /// Leaves the group. A static member's partitions stay reserved for its next instance.
 pub async fn leave(member: &Member, client: &Client) -> Result<()> {
-    if member.generation > JOIN {
-        let request = request(member, if member.instance_id.is_some() { AWAY } else { LEAVE });
-        client.ask_coordinator(&member.group, &request, |response| response.error_code).await?;
+    if member.generation > JOIN_EPOCH {
+        let request =
+            request(member, if member.instance_id.is_some() { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH });
+        client.send_to_coordinator(&member.group, &request, |response| response.error_code).await?;
     }
     Ok(())
 }
@@ -98,24 +99,24 @@ fn request(member: &Member, member_epoch: i32) -> ConsumerGroupHeartbeatRequest 
 impl Consumer {
     /// Implements [`Consumer::poll`] for the consumer protocol.
     pub(super) async fn poll_incrementally(&mut self) -> anyhow::Result<Option<Rebalance>> {
-        match self.follow_coordinator().await {
+        match self.reconcile_assignment().await {
             Ok(None) => self.fetcher.fetch(self.heartbeat.due).await.map(|()| None),
             Err(error) if is_outdated(&error) => {
                 // A fenced member cannot commit. It rejoins without partitions.
-                self.member.iter_mut().for_each(|member| member.generation = JOIN);
-                self.incremental.iter_mut().for_each(|state| state.told.clear());
-                Ok(Some(Rebalance::Revoked(self.read_only(&BTreeSet::new(), &BTreeMap::new()))))
+                self.member.iter_mut().for_each(|member| member.generation = JOIN_EPOCH);
+                self.incremental.iter_mut().for_each(|state| state.target.clear());
+                Ok(Some(Rebalance::Revoked(self.apply_assignment(&BTreeSet::new(), &BTreeMap::new()))))
             }
             change => Ok(change?),
         }
     }
 
     /// Runs the periodic tasks that are due, then revokes or adds partitions to match the target assignment.
-    async fn follow_coordinator(&mut self) -> Result<Option<Rebalance>> {
-        if self.joined.is_none() || self.survey.is_due() {
-            (self.joined, self.heartbeat) = (Some(self.topics().await?), Chore::new(Duration::ZERO));
+    async fn reconcile_assignment(&mut self) -> Result<Option<Rebalance>> {
+        if self.joined.is_none() || self.metadata_refresh.is_due() {
+            (self.joined, self.heartbeat) = (Some(self.topics().await?), PeriodicTimer::new(Duration::ZERO));
         }
-        if self.auto_commit.as_mut().is_some_and(Chore::is_due) {
+        if self.auto_commit.as_mut().is_some_and(PeriodicTimer::is_due) {
             self.commit().await?;
         }
 
@@ -125,17 +126,18 @@ impl Consumer {
         };
         if self.heartbeat.is_due() {
             let topics = self.joined.clone().unwrap_or_default();
-            self.heartbeat = Chore::new(incremental.heartbeat(member, &self.client, topics, &owned).await?);
+            self.heartbeat =
+                PeriodicTimer::new(incremental.heartbeat(member, &self.client, topics, &owned).await?);
         }
 
         let group = member.group.clone();
-        let target = incremental.told.clone();
+        let target = incremental.target.clone();
         if owned.iter().any(|partition| !target.contains(partition)) {
             if self.auto_commit.is_some() {
                 self.commit().await?;
             }
             let kept = owned.into_iter().filter(|partition| target.contains(partition)).collect();
-            return Ok(Some(Rebalance::Revoked(self.read_only(&kept, &BTreeMap::new()))));
+            return Ok(Some(Rebalance::Revoked(self.apply_assignment(&kept, &BTreeMap::new()))));
         }
 
         let new: Vec<_> = target.iter().filter(|partition| !owned.contains(partition)).cloned().collect();
@@ -150,13 +152,13 @@ impl Consumer {
             .into_iter()
             .map(|(partition, commit)| (partition, commit.offset))
             .collect();
-        self.read_only(&target, &committed);
+        self.apply_assignment(&target, &committed);
         Ok(Some(Rebalance::Assigned(new)))
     }
 
     /// Switches to the `target` partitions, which the next poll reports in a heartbeat. Retained partitions
     /// keep their position. Returns the revoked partitions.
-    fn read_only(
+    fn apply_assignment(
         &mut self,
         target: &BTreeSet<TopicPartition>,
         committed: &BTreeMap<TopicPartition, i64>,
@@ -173,7 +175,7 @@ impl Consumer {
         };
         self.fetcher
             .assign(target.iter().map(|partition| (partition.clone(), position(partition))).collect());
-        self.heartbeat = Chore::new(Duration::ZERO);
+        self.heartbeat = PeriodicTimer::new(Duration::ZERO);
         revoked
     }
 }

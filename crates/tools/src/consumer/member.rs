@@ -15,12 +15,12 @@ use ottla_wire::messages::{
 use ottla_wire::{ErrorCode, Message, Str};
 
 use super::assignor::Assignor;
-use crate::client::{Client, ClientError, Result, assigned, check, versioned};
-use crate::partition::{TopicPartition, numbers_by_topic};
+use crate::client::{Client, ClientError, Result, check, decode_assignment, decode_versioned};
+use crate::partition::{TopicPartition, indexes_by_topic};
 use crate::properties::{Properties, PropertyError};
 
 /// The partition count of each topic.
-pub type Sizes = BTreeMap<Str, usize>;
+pub type PartitionCounts = BTreeMap<Str, usize>;
 
 /// The state of a consumer group member.
 pub struct Member {
@@ -34,7 +34,7 @@ pub struct Member {
     pub rebalance_timeout: Duration,
     /// The topics and partition counts that this member used for the assignment as group leader. A change
     /// triggers a rebalance.
-    pub divided: Option<(Vec<Str>, Sizes)>,
+    pub assignment_snapshot: Option<(Vec<Str>, PartitionCounts)>,
 }
 
 /// Whether the error means that the member's generation or epoch is stale, so that it must rejoin.
@@ -51,8 +51,12 @@ pub fn is_outdated(error: &ClientError) -> bool {
 }
 
 /// Fetches the partition counts. Skips topics that do not exist.
-pub async fn sizes(client: &Client, topics: &[Str], create: bool) -> Result<Sizes> {
-    let mut counts = Sizes::new();
+pub async fn fetch_partition_counts(
+    client: &Client,
+    topics: &[Str],
+    create: bool,
+) -> Result<PartitionCounts> {
+    let mut counts = PartitionCounts::new();
     for (name, found) in client.metadata(Some(topics), create).await? {
         match found {
             Ok(topic) => drop(counts.insert(name, topic.partitions.len())),
@@ -63,7 +67,7 @@ pub async fn sizes(client: &Client, topics: &[Str], create: bool) -> Result<Size
     Ok(counts)
 }
 
-fn framed(message: &impl Message) -> Result<Bytes> {
+fn encode_versioned(message: &impl Message) -> Result<Bytes> {
     ottla_wire::records::encode_value(message, 0).map_err(|error| ClientError::Call(error.into()))
 }
 
@@ -89,7 +93,7 @@ impl Member {
             assignors,
             session_timeout_ms: properties.get("session.timeout.ms", 45_000)?,
             rebalance_timeout: properties.millis("max.poll.interval.ms", 300_000)?,
-            divided: None,
+            assignment_snapshot: None,
         })
     }
 
@@ -100,7 +104,7 @@ impl Member {
             match self.join_once(client, &coordinator, topics).await {
                 Err(error) if error.is(ErrorCode::UnknownMemberId) => self.id = Str::new(),
                 Err(error) if error.is(ErrorCode::MemberIdRequired) || is_outdated(&error) => {}
-                Err(error) if error.may_pass() => {
+                Err(error) if error.is_retriable() => {
                     client.warn(&error);
                     tokio::time::sleep(client.backoff).await;
                 }
@@ -115,8 +119,10 @@ impl Member {
         coordinator: &str,
         topics: &[Str],
     ) -> Result<Vec<TopicPartition>> {
-        let metadata =
-            framed(&ConsumerProtocolSubscription { topics: topics.to_vec(), ..Default::default() })?;
+        let metadata = encode_versioned(&ConsumerProtocolSubscription {
+            topics: topics.to_vec(),
+            ..Default::default()
+        })?;
         let protocol = |assignor: &Assignor| JoinGroupRequestProtocol {
             name: assignor.name().into(),
             metadata: metadata.clone(),
@@ -138,7 +144,7 @@ impl Member {
             self.id = joined.member_id.clone();
         }
         check(joined.error_code, None)?;
-        (self.generation, self.divided) = (joined.generation_id, None);
+        (self.generation, self.assignment_snapshot) = (joined.generation_id, None);
 
         let request = SyncGroupRequest {
             group_id: request.group_id,
@@ -148,7 +154,7 @@ impl Member {
             protocol_type: Some(request.protocol_type),
             protocol_name: joined.protocol_name.clone(),
             assignments: if joined.leader == self.id {
-                self.divide(client, joined).await?
+                self.compute_assignments(client, joined).await?
             } else {
                 Vec::new()
             },
@@ -156,10 +162,10 @@ impl Member {
         };
 
         let synced = client.call(coordinator, &request, self.rebalance_timeout).await?;
-        Ok(check(synced.error_code, None).map(|()| assigned(synced.assignment))?)
+        Ok(check(synced.error_code, None).map(|()| decode_assignment(synced.assignment))?)
     }
 
-    async fn divide(
+    async fn compute_assignments(
         &mut self,
         client: &Client,
         mut joined: JoinGroupResponse,
@@ -173,24 +179,24 @@ impl Member {
         let decoded = joined
             .members
             .iter()
-            .map(|member| versioned::<ConsumerProtocolSubscription>(member.metadata.clone()));
+            .map(|member| decode_versioned::<ConsumerProtocolSubscription>(member.metadata.clone()));
         let subscriptions: Vec<_> =
             decoded.map(|subscription| subscription.unwrap_or_default().topics).collect();
         let topics = Vec::from_iter(subscriptions.iter().flatten().cloned().collect::<BTreeSet<_>>());
-        let sizes = sizes(client, &topics, false).await?;
+        let sizes = fetch_partition_counts(client, &topics, false).await?;
 
         let assignor =
             self.assignors.iter().find(|assignor| joined.protocol_name.as_deref() == Some(assignor.name()));
         let member_partitions = assignor
             .filter(|_| !joined.skip_assignment)
             .map(|assignor| assignor.assign(&subscriptions, &sizes));
-        self.divided = Some((topics, sizes));
+        self.assignment_snapshot = Some((topics, sizes));
 
         let topic = |topic, partitions| consumer_protocol_assignment::TopicPartition { topic, partitions };
         let assignments = joined.members.into_iter().zip(member_partitions.unwrap_or_default()).map(
             |(member, partitions)| {
-                let assignment = framed(&ConsumerProtocolAssignment {
-                    assigned_partitions: numbers_by_topic(&partitions, topic),
+                let assignment = encode_versioned(&ConsumerProtocolAssignment {
+                    assigned_partitions: indexes_by_topic(&partitions, topic),
                     ..Default::default()
                 })?;
                 Ok(SyncGroupRequestAssignment {
@@ -216,7 +222,10 @@ impl Member {
             ..Default::default()
         };
         Ok(check(
-            client.ask_coordinator(&self.group, &request, |response| response.error_code).await?.error_code,
+            client
+                .send_to_coordinator(&self.group, &request, |response| response.error_code)
+                .await?
+                .error_code,
             None,
         )?)
     }
@@ -241,7 +250,7 @@ impl Member {
         if self.instance_id.is_none() && !self.id.is_empty() {
             let members = vec![MemberIdentity { member_id: self.id.clone(), ..Default::default() }];
             let request = LeaveGroupRequest { group_id: self.group.clone(), members, ..Default::default() };
-            client.ask_coordinator(&self.group, &request, |response| response.error_code).await?;
+            client.send_to_coordinator(&self.group, &request, |response| response.error_code).await?;
         }
         Ok(())
     }

@@ -23,12 +23,12 @@ use tokio::time::Instant;
 use crate::client::{Client, Result};
 use crate::partition::TopicPartition;
 use crate::properties::Properties;
-pub use batches::{Consumed, records_of};
+pub use batches::{ConsumerRecord, records_of};
 use fetcher::Fetcher;
 pub use fetcher::Position;
-use incremental::Incremental;
-use member::{Member, is_outdated, sizes};
-pub use share::{Acknowledged, ShareConsumer, Verdict};
+use incremental::ConsumerProtocolState;
+use member::{Member, fetch_partition_counts, is_outdated};
+pub use share::{AcknowledgeResult, AcknowledgeType, ShareConsumer};
 
 /// The topics or the partition to consume.
 pub enum Subscription {
@@ -49,21 +49,21 @@ pub enum Rebalance {
 }
 
 /// The schedule of a periodic task.
-struct Chore {
-    every: Duration,
+struct PeriodicTimer {
+    interval: Duration,
     due: Instant,
 }
 
-impl Chore {
+impl PeriodicTimer {
     fn new(interval: Duration) -> Self {
-        Self { every: interval, due: Instant::now() + interval }
+        Self { interval, due: Instant::now() + interval }
     }
 
     /// Returns whether the task is due, and if so restarts the interval.
     fn is_due(&mut self) -> bool {
         let is_due = self.due <= Instant::now();
         if is_due {
-            *self = Self::new(self.every);
+            *self = Self::new(self.interval);
         }
         is_due
     }
@@ -82,14 +82,14 @@ pub struct Consumer {
     subscription: Subscription,
     member: Option<Member>,
     /// Set if the member uses the consumer protocol (KIP-848).
-    incremental: Option<Incremental>,
+    incremental: Option<ConsumerProtocolState>,
     /// The subscribed topics at the last join. `None` if the member must join or rejoin.
     joined: Option<Vec<Str>>,
     creates_topics: bool,
-    heartbeat: Chore,
-    auto_commit: Option<Chore>,
+    heartbeat: PeriodicTimer,
+    auto_commit: Option<PeriodicTimer>,
     /// Schedules the check for new topics and partitions.
-    survey: Chore,
+    metadata_refresh: PeriodicTimer,
 }
 
 impl Consumer {
@@ -105,12 +105,12 @@ impl Consumer {
             _ => Some(Member::new(properties)?),
         };
 
-        let incremental = Incremental::new(properties)?.filter(|_| member.is_some());
+        let incremental = ConsumerProtocolState::new(properties)?.filter(|_| member.is_some());
         if let Some(member) = member.as_mut().filter(|_| incremental.is_some()) {
             member.id = member_id();
         }
 
-        let commit_timer = Chore::new(properties.millis("auto.commit.interval.ms", 5000)?);
+        let commit_timer = PeriodicTimer::new(properties.millis("auto.commit.interval.ms", 5000)?);
         Ok(Self {
             client,
             fetcher,
@@ -119,14 +119,14 @@ impl Consumer {
             incremental,
             joined: None,
             creates_topics: properties.get("allow.auto.create.topics", true)?,
-            heartbeat: Chore::new(properties.millis("heartbeat.interval.ms", 3000)?),
+            heartbeat: PeriodicTimer::new(properties.millis("heartbeat.interval.ms", 3000)?),
             auto_commit: properties.get("enable.auto.commit", true)?.then_some(commit_timer),
-            survey: Chore::new(properties.millis("metadata.max.age.ms", 300_000)?),
+            metadata_refresh: PeriodicTimer::new(properties.millis("metadata.max.age.ms", 300_000)?),
         })
     }
 
     /// Returns the next buffered record.
-    pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
+    pub fn next(&mut self) -> anyhow::Result<Option<ConsumerRecord>> {
         self.fetcher.next()
     }
 
@@ -140,7 +140,7 @@ impl Consumer {
             return Ok(Some(Rebalance::Assigned(self.join().await?)));
         }
 
-        match self.attend().await {
+        match self.maintain_membership().await {
             Ok(true) => self.fetcher.fetch(self.heartbeat.due).await.map(|()| None),
             Err(error) if !is_outdated(&error) => Err(error.into()),
             _ => Ok(Some(Rebalance::Revoked(self.revoke().await?))),
@@ -182,24 +182,24 @@ impl Consumer {
 
     /// Sends heartbeats and auto-commits when due. Returns false if the topics have changed, which requires a
     /// rebalance.
-    async fn attend(&mut self) -> Result<bool> {
+    async fn maintain_membership(&mut self) -> Result<bool> {
         let is_heartbeat_due = self.heartbeat.is_due();
         let Some(member) = &self.member else { return Ok(true) };
         if is_heartbeat_due {
             member.heartbeat(&self.client).await?;
         }
-        if self.auto_commit.as_mut().is_some_and(Chore::is_due) {
+        if self.auto_commit.as_mut().is_some_and(PeriodicTimer::is_due) {
             self.commit().await?;
         }
 
         // A member without partitions may be waiting for its topic to be created.
         let is_waiting = is_heartbeat_due && self.fetcher.partitions().next().is_none();
-        if !self.survey.is_due() && !is_waiting {
+        if !self.metadata_refresh.is_due() && !is_waiting {
             return Ok(true);
         }
 
-        let is_resized = match &member.divided {
-            Some((topics, counts)) => sizes(&self.client, topics, false).await? != *counts,
+        let is_resized = match &member.assignment_snapshot {
+            Some((topics, counts)) => fetch_partition_counts(&self.client, topics, false).await? != *counts,
             None => false,
         };
         Ok(!is_resized && self.joined == Some(self.topics().await?))
@@ -208,7 +208,7 @@ impl Consumer {
     async fn topics(&self) -> Result<Vec<Str>> {
         Ok(match &self.subscription {
             Subscription::Topic(name) => {
-                sizes(&self.client, std::slice::from_ref(name), self.creates_topics).await?;
+                fetch_partition_counts(&self.client, std::slice::from_ref(name), self.creates_topics).await?;
                 vec![name.clone()]
             }
             Subscription::Pattern(pattern) => {

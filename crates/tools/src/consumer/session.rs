@@ -6,7 +6,7 @@ use std::mem::take;
 use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 
-use crate::partition::{TopicPartition, by_topic, numbers_by_topic};
+use crate::partition::{TopicPartition, by_topic, indexes_by_topic};
 
 #[derive(Default)]
 pub struct ConsumerSession {
@@ -86,7 +86,7 @@ impl ConsumerSession {
         topics.rotate_left(first);
 
         let removed = named.into_iter().filter(|partition| self.offset(partition).is_none());
-        let forgotten_topics_data = numbers_by_topic(removed, |topic, partitions| ForgottenTopic {
+        let forgotten_topics_data = indexes_by_topic(removed, |topic, partitions| ForgottenTopic {
             topic,
             partitions,
             ..Default::default()

@@ -2,55 +2,55 @@
 
 use std::collections::VecDeque;
 
-use ottla_client::{Connection, Sent};
+use ottla_client::{Connection, InFlightRequest};
 use ottla_wire::messages::{ProduceRequest, ProduceResponse};
 
 use super::queues::Batch;
 use crate::client::Result;
 
-pub struct Lane<T> {
+pub struct BrokerConnection<T> {
     connection: Connection,
-    under_way: VecDeque<(Sent<ProduceRequest>, Vec<Batch<T>>)>,
+    in_flight: VecDeque<(InFlightRequest<ProduceRequest>, Vec<Batch<T>>)>,
 }
 
-impl<T> Lane<T> {
+impl<T> BrokerConnection<T> {
     pub fn new(connection: Connection) -> Self {
-        Self { connection, under_way: VecDeque::new() }
+        Self { connection, in_flight: VecDeque::new() }
     }
 
     pub fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+        self.in_flight.is_empty()
     }
 
     /// Whether another request can be sent. Re-authentication must wait until no request is in flight.
-    pub fn has_room(&self, max_in_flight: usize) -> bool {
-        self.is_idle() || (self.under_way.len() < max_in_flight && !self.connection.is_login_due())
+    pub fn can_send(&self, max_in_flight: usize) -> bool {
+        self.is_idle() || (self.in_flight.len() < max_in_flight && !self.connection.is_login_due())
     }
 
     /// Sends a request and moves `batches` to the in-flight queue. The caller keeps them on failure and with
     /// `acks=0`.
     pub async fn submit(&mut self, request: &ProduceRequest, batches: &mut Vec<Batch<T>>) -> Result<()> {
         if self.is_idle() {
-            self.connection.renew().await?;
+            self.connection.reauthenticate_if_due().await?;
         }
 
         let sent = self.connection.submit(request).await?;
         if request.acks != 0 {
-            self.under_way.push_back((sent, std::mem::take(batches)));
+            self.in_flight.push_back((sent, std::mem::take(batches)));
         }
         Ok(())
     }
 
     /// Receives the response to the oldest request, with its batches. On failure, the batches stay queued.
     /// Cancel safe.
-    pub async fn answer(&mut self) -> Result<(ProduceResponse, Vec<Batch<T>>)> {
-        let Some((sent, _)) = self.under_way.front() else { return std::future::pending().await };
+    pub async fn receive(&mut self) -> Result<(ProduceResponse, Vec<Batch<T>>)> {
+        let Some((sent, _)) = self.in_flight.front() else { return std::future::pending().await };
         let response = self.connection.receive(sent).await?;
-        Ok((response, self.under_way.pop_front().map(|(_, batches)| batches).unwrap_or_default()))
+        Ok((response, self.in_flight.pop_front().map(|(_, batches)| batches).unwrap_or_default()))
     }
 
     /// Closes the connection. Returns the unacknowledged batches in send order.
     pub fn close(self) -> impl Iterator<Item = Batch<T>> {
-        self.under_way.into_iter().flat_map(|(_, batches)| batches)
+        self.in_flight.into_iter().flat_map(|(_, batches)| batches)
     }
 }

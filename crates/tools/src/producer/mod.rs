@@ -21,48 +21,49 @@ use ottla_wire::messages::{InitProducerIdRequest, ProduceRequest, ProduceRespons
 use ottla_wire::{ErrorCode, Str};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client::{Client, ClientError, Refusal, Result, check};
+use crate::client::{Client, ClientError, Result, ServerError, check};
 use crate::properties::Properties;
-use connection::Lane;
+use connection::BrokerConnection;
 pub use queues::Record;
-use queues::{Batch, Queues};
-use settings::Settings;
+use queues::{Batch, RecordAccumulator};
+use settings::ProducerSettings;
 use transaction::Transaction;
 
 /// How often to poll for responses while the caller sends continuously.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A record's partition and offset (-1 with `acks=0`), or the error.
-pub type Outcome = Result<(usize, i64), Str>;
+pub type SendOutcome = Result<(usize, i64), Str>;
 
 /// A producer. The caller attaches a tag `T` to each record, which is returned with its outcome.
 pub struct Producer<T> {
     client: Client,
     topic: Str,
-    queues: Queues<T>,
-    lanes: BTreeMap<i32, Lane<T>>,
+    queues: RecordAccumulator<T>,
+    connections: BTreeMap<i32, BrokerConnection<T>>,
     /// Batches to retry, in send order.
     failed: Vec<Batch<T>>,
-    delivered: Vec<(T, Outcome)>,
+    delivered: Vec<(T, SendOutcome)>,
     /// A new producer ID is needed, for example because a dropped batch left a gap in the sequence numbers.
-    needs_identity: bool,
+    needs_producer_id: bool,
     transaction: Option<Transaction>,
     is_flushing: bool,
-    looked: Instant,
+    polled_at: Instant,
     /// The time of the last metadata refresh. `None` forces a refresh.
-    refreshed: Option<Instant>,
+    refreshed_at: Option<Instant>,
 }
 
 impl<T> Producer<T> {
     /// Creates a producer and fetches the topic's metadata.
     pub async fn connect(properties: &Properties, topic: &str) -> anyhow::Result<Self> {
-        let settings = Settings::of(properties)?;
+        let settings = ProducerSettings::from_properties(properties)?;
         let mut client = Client::new(properties)?;
         let now = Instant::now();
-        client.patience = settings.max_block;
+        client.api_timeout = settings.max_block;
 
         let needs_producer_id = settings.is_idempotent;
-        let queues = Queues::new(settings, usize::try_from(crate::java::now()).unwrap_or_default());
+        let queues =
+            RecordAccumulator::new(settings, usize::try_from(crate::java::now()).unwrap_or_default());
         let connections = BTreeMap::new();
         let failed = Vec::new();
         let delivered = Vec::new();
@@ -70,14 +71,14 @@ impl<T> Producer<T> {
             client,
             topic: topic.into(),
             queues,
-            lanes: connections,
+            connections,
             failed,
             delivered,
-            needs_identity: needs_producer_id,
+            needs_producer_id,
             transaction: None,
             is_flushing: false,
-            looked: now,
-            refreshed: None,
+            polled_at: now,
+            refreshed_at: None,
         };
 
         producer.refresh().await?;
@@ -87,24 +88,24 @@ impl<T> Producer<T> {
     /// Queues a record. Waits while `buffer.memory` is full.
     pub async fn send(&mut self, record: Record<'_>, tag: T, now: Instant) -> anyhow::Result<()> {
         let size = record.size();
-        let Settings { max_request_size, buffer_memory, .. } = self.queues.settings;
+        let ProducerSettings { max_request_size, buffer_memory, .. } = self.queues.settings;
         if size > max_request_size.min(buffer_memory) {
             let reason = format!("a record of {size} bytes is larger than max.request.size or buffer.memory");
             self.delivered.push((tag, Err(reason.into())));
             return Ok(());
         }
 
-        while self.queues.held() + size > buffer_memory {
-            self.hurry().await?;
+        while self.queues.buffered_bytes() + size > buffer_memory {
+            self.flush_step().await?;
         }
 
         if let Some(transaction) = &mut self.transaction {
-            transaction.began.get_or_insert(now);
+            transaction.started_at.get_or_insert(now);
         }
         let has_closed = self.queues.push(record, tag, now);
 
-        if now >= self.looked + LOOK_EVERY {
-            self.looked = now;
+        if now >= self.polled_at + RESPONSE_POLL_INTERVAL {
+            self.polled_at = now;
             // Lets the runtime see which sockets are ready.
             tokio::task::yield_now().await;
             while self.wait().now_or_never() == Some(true) {}
@@ -123,14 +124,14 @@ impl<T> Producer<T> {
 
     /// One step of [`Producer::flush`]. Returns false if no records were pending.
     pub async fn drain(&mut self) -> anyhow::Result<bool> {
-        if self.queues.held() == 0 {
+        if self.queues.buffered_bytes() == 0 {
             return Ok(false);
         }
-        self.hurry().await.map(|()| true)
+        self.flush_step().await.map(|()| true)
     }
 
     /// Drives the producer until `other` completes, or returns `None` as soon as outcomes are available.
-    pub async fn beside<U>(&mut self, other: impl Future<Output = U>) -> anyhow::Result<Option<U>> {
+    pub async fn drive_until<U>(&mut self, other: impl Future<Output = U>) -> anyhow::Result<Option<U>> {
         let mut other = std::pin::pin!(other);
         while self.delivered.is_empty() {
             self.dispatch().await?;
@@ -146,27 +147,27 @@ impl<T> Producer<T> {
 
     /// Drives the producer until the next record is due at `rate` records per second. Returns false if
     /// outcomes became available first. A `rate` that is not positive means no limit.
-    pub async fn keep_rate(&mut self, rate: f64, started_at: Instant, sent: u64) -> anyhow::Result<bool> {
+    pub async fn throttle(&mut self, rate: f64, started_at: Instant, sent: u64) -> anyhow::Result<bool> {
         let due = Duration::try_from_secs_f64(sent as f64 / rate)
             .ok()
             .and_then(|after| started_at.checked_add(after));
         match due.filter(|due| *due > Instant::now()) {
-            Some(due) => Ok(self.beside(sleep_until(due)).await?.is_some()),
+            Some(due) => Ok(self.drive_until(sleep_until(due)).await?.is_some()),
             None => Ok(true),
         }
     }
 
     /// The outcomes since the last call.
-    pub fn deliveries(&mut self) -> impl Iterator<Item = (T, Outcome)> {
+    pub fn deliveries(&mut self) -> impl Iterator<Item = (T, SendOutcome)> {
         self.delivered.drain(..)
     }
 
     /// Sends without lingering, and waits for progress.
-    async fn hurry(&mut self) -> anyhow::Result<()> {
+    async fn flush_step(&mut self) -> anyhow::Result<()> {
         self.is_flushing = true;
-        let buffered = self.queues.held();
+        let buffered = self.queues.buffered_bytes();
         self.dispatch().await?;
-        if self.queues.held() == buffered {
+        if self.queues.buffered_bytes() == buffered {
             self.wait().await;
         }
         self.is_flushing = false;
@@ -175,37 +176,37 @@ impl<T> Producer<T> {
 
     /// The brokers that can accept a request, each with the time at which a batch for it is ready.
     fn due(&self) -> impl Iterator<Item = (i32, Instant)> {
-        let Settings { linger, in_flight: max_in_flight, .. } = self.queues.settings;
+        let ProducerSettings { linger, max_in_flight, .. } = self.queues.settings;
         let can_send = move |id: &i32| {
             !self.is_recovering()
-                && self.lanes.get(id).is_none_or(|connection| connection.has_room(max_in_flight))
+                && self.connections.get(id).is_none_or(|connection| connection.can_send(max_in_flight))
         };
         let due = self.queues.due(if self.is_flushing { Duration::ZERO } else { linger });
         due.filter_map(move |(leader, at)| Some((leader.filter(can_send)?, at)))
     }
 
     fn is_recovering(&self) -> bool {
-        !self.failed.is_empty() || self.needs_identity
+        !self.failed.is_empty() || self.needs_producer_id
     }
 
     /// The time of the next metadata refresh.
     fn refresh_due(&self) -> Instant {
         let lacks_leader = self.queues.due(Duration::ZERO).any(|(leader, _)| leader.is_none());
         let age = if lacks_leader { self.client.backoff } else { self.queues.settings.metadata_max_age };
-        self.refreshed.map_or(self.looked, |at| at + age)
+        self.refreshed_at.map_or(self.polled_at, |at| at + age)
     }
 
     /// Sends the batches that are ready, after requeuing failed batches and refreshing metadata if necessary.
     async fn dispatch(&mut self) -> anyhow::Result<()> {
-        let is_drained = self.is_recovering() && self.lanes.values().all(Lane::is_idle);
+        let is_drained = self.is_recovering() && self.connections.values().all(BrokerConnection::is_idle);
         if is_drained {
             sleep(self.client.backoff).await;
-            self.queues.put_back(std::mem::take(&mut self.failed));
+            self.queues.requeue(std::mem::take(&mut self.failed));
         }
 
         if is_drained || (!self.is_recovering() && self.refresh_due() <= Instant::now()) {
-            for batch in self.queues.expired(Instant::now()) {
-                self.give_up(batch, "delivery.timeout.ms expired".to_owned());
+            for batch in self.queues.remove_expired(Instant::now()) {
+                self.fail_batch(batch, "delivery.timeout.ms expired".to_owned());
             }
             self.refresh().await?;
         }
@@ -213,20 +214,19 @@ impl<T> Producer<T> {
         let now = Instant::now();
         loop {
             let Some((broker, _)) = self.due().find(|(_, at)| *at <= now) else { return Ok(()) };
-            let mut batches = self.queues.take(broker)?;
+            let mut batches = self.queues.drain_for_leader(broker)?;
             match self.submit(broker, &mut batches).await {
-                Ok(()) => batches.into_iter().for_each(|batch| self.settle(batch, &Ok(-1))),
+                Ok(()) => batches.into_iter().for_each(|batch| self.complete_batch(batch, &Ok(-1))),
                 Err(error) => self.close(broker, batches, &error),
             }
         }
     }
 
     async fn submit(&mut self, broker: i32, batches: &mut Vec<Batch<T>>) -> Result<()> {
-        let connection = match self.lanes.entry(broker) {
+        let connection = match self.connections.entry(broker) {
             Entry::Occupied(connection) => connection.into_mut(),
-            Entry::Vacant(slot) => {
-                slot.insert(Lane::new(self.client.connect(&self.client.address_of(broker)?).await?))
-            }
+            Entry::Vacant(slot) => slot
+                .insert(BrokerConnection::new(self.client.connect(&self.client.address_of(broker)?).await?)),
         };
 
         let entry = |batch: &Batch<T>| PartitionProduceData {
@@ -254,15 +254,15 @@ impl<T> Producer<T> {
     /// Handles the next response and returns true, or returns false when a batch or a refresh is due. Cancel
     /// safe.
     async fn wait(&mut self) -> bool {
-        let is_idle = self.lanes.values().all(Lane::is_idle);
+        let is_idle = self.connections.values().all(BrokerConnection::is_idle);
         let due = match self.is_recovering() {
             true => is_idle.then(Instant::now),
             false => self.due().map(|(_, at)| at).chain([self.refresh_due()]).min(),
         };
 
-        let busy = self.lanes.iter_mut().filter(|(_, connection)| !connection.is_idle());
+        let busy = self.connections.iter_mut().filter(|(_, connection)| !connection.is_idle());
         let responses: Vec<_> =
-            busy.map(|(id, connection)| Box::pin(async { (*id, connection.answer().await) })).collect();
+            busy.map(|(id, connection)| Box::pin(async { (*id, connection.receive().await) })).collect();
         let (broker, response) = tokio::select! {
             biased;
             response = async { select_all(responses).await.0 }, if !is_idle => response,
@@ -270,69 +270,70 @@ impl<T> Producer<T> {
         };
 
         match response {
-            Ok((response, batches)) => self.judge(&response, batches),
+            Ok((response, batches)) => self.handle_response(&response, batches),
             Err(error) => self.close(broker, Vec::new(), &error),
         }
         true
     }
 
-    fn judge(&mut self, response: &ProduceResponse, batches: Vec<Batch<T>>) {
+    fn handle_response(&mut self, response: &ProduceResponse, batches: Vec<Batch<T>>) {
         let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let results: BTreeMap<_, _> =
             results.filter_map(|result| Some((usize::try_from(result.index).ok()?, result))).collect();
 
         for batch in batches {
-            let missing = Err(Refusal::of(ErrorCode::UnknownServerError));
+            let missing = Err(ServerError::of(ErrorCode::UnknownServerError));
             let outcome = results.get(&batch.partition).map_or(missing, |result| {
                 check(result.error_code, result.error_message.as_ref()).map(|()| result.base_offset)
             });
             match outcome {
-                Ok(offset) => self.settle(batch, &Ok(offset)),
-                Err(error) => self.refused(batch, error),
+                Ok(offset) => self.complete_batch(batch, &Ok(offset)),
+                Err(error) => self.handle_batch_error(batch, error),
             }
         }
     }
 
-    fn refused(&mut self, batch: Batch<T>, error: Refusal) {
+    fn handle_batch_error(&mut self, batch: Batch<T>, error: ServerError) {
         match error.code {
-            ErrorCode::DuplicateSequenceNumber => self.settle(batch, &Ok(-1)),
+            ErrorCode::DuplicateSequenceNumber => self.complete_batch(batch, &Ok(-1)),
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
                 // This is expected after an earlier batch of the partition failed. Otherwise, the broker has
                 // lost the producer state.
-                self.needs_identity |= self.failed.iter().all(|other| other.partition != batch.partition);
+                self.needs_producer_id |= self.failed.iter().all(|other| other.partition != batch.partition);
                 self.failed.push(batch);
             }
-            _ => self.try_again(batch, &error.into()),
+            _ => self.retry_or_fail(batch, &error.into()),
         }
     }
 
     /// Closes a broker's connection. Retries its in-flight batches before the `unsent` batches.
     fn close(&mut self, broker: i32, unsent: Vec<Batch<T>>, error: &ClientError) {
         self.client.warn(error);
-        let in_flight = self.lanes.remove(&broker).into_iter().flat_map(Lane::close);
-        in_flight.chain(unsent).for_each(|batch| self.try_again(batch, error));
+        let in_flight = self.connections.remove(&broker).into_iter().flat_map(BrokerConnection::close);
+        in_flight.chain(unsent).for_each(|batch| self.retry_or_fail(batch, error));
     }
 
-    fn try_again(&mut self, batch: Batch<T>, error: &ClientError) {
-        let Settings { retries, delivery_timeout, .. } = self.queues.settings;
-        if error.may_pass() && batch.tries <= retries && batch.began.elapsed() < delivery_timeout {
+    fn retry_or_fail(&mut self, batch: Batch<T>, error: &ClientError) {
+        let ProducerSettings { retries, delivery_timeout, .. } = self.queues.settings;
+        if error.is_retriable() && batch.attempts <= retries && batch.created_at.elapsed() < delivery_timeout
+        {
             self.failed.push(batch);
         } else {
-            self.give_up(batch, error.to_string());
+            self.fail_batch(batch, error.to_string());
             // The cached leader may be stale, so refresh it before sending more batches.
-            self.refreshed = None;
+            self.refreshed_at = None;
         }
     }
 
-    fn give_up(&mut self, batch: Batch<T>, reason: String) {
-        self.needs_identity |= self.queues.settings.is_idempotent && batch.tries > 0;
+    fn fail_batch(&mut self, batch: Batch<T>, reason: String) {
+        self.needs_producer_id |= self.queues.settings.is_idempotent && batch.attempts > 0;
         if let Some(transaction) = &mut self.transaction {
             transaction.failure.get_or_insert_with(|| reason.clone());
         }
-        self.settle(batch, &Err(reason.into()));
+        self.complete_batch(batch, &Err(reason.into()));
     }
 
-    fn settle(&mut self, batch: Batch<T>, base_offset: &Result<i64, Str>) {
+    fn complete_batch(&mut self, batch: Batch<T>, base_offset: &Result<i64, Str>) {
         self.queues.release(&batch);
         let outcome = |nth| {
             base_offset.clone().map(|base_offset| {
@@ -349,21 +350,21 @@ impl<T> Producer<T> {
             let found =
                 client.metadata(Some(std::slice::from_ref(&self.topic)), true).await?.into_values().next();
             let found = found.transpose()?.filter(|topic| !topic.partitions.is_empty());
-            Ok(found.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))?)
+            Ok(found.ok_or(ServerError::of(ErrorCode::LeaderNotAvailable))?)
         };
         let topic = client.retry(fetch_topic).await?;
         self.queues.set_leaders(&Vec::from_iter(topic.partitions.values().map(|partition| partition.leader)));
-        self.refreshed = Some(Instant::now());
+        self.refreshed_at = Some(Instant::now());
 
-        if self.needs_identity && self.lanes.values().all(Lane::is_idle) {
+        if self.needs_producer_id && self.connections.values().all(BrokerConnection::is_idle) {
             if let Some(transaction) = &self.transaction {
                 // With a new epoch, the rest of the transaction would be committed as if it were complete.
-                return Err(transaction.broken().into());
+                return Err(transaction.error().into());
             }
 
             let init_producer_id = async || {
                 let response = client
-                    .ask(&InitProducerIdRequest {
+                    .send(&InitProducerIdRequest {
                         transactional_id: None,
                         transaction_timeout_ms: i32::MAX,
                         ..Default::default()
@@ -373,7 +374,7 @@ impl<T> Producer<T> {
                     .map(|()| (response.producer_id, response.producer_epoch))?)
             };
             self.queues.set_identity(client.retry(init_producer_id).await?);
-            self.needs_identity = false;
+            self.needs_producer_id = false;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use ottla_wire::batch::{BatchBuilder, BatchHeader, HEADER_LEN};
 use tokio::time::Instant;
 
 use super::partitioner;
-use super::settings::Settings;
+use super::settings::ProducerSettings;
 
 /// The maximum size of a record without key, value and headers, in bytes.
 const OVERHEAD: usize = 21;
@@ -43,18 +43,18 @@ impl Record<'_> {
 pub struct Batch<T> {
     pub partition: usize,
     pub tags: Vec<T>,
-    pub began: Instant,
-    pub tries: u32,
+    pub created_at: Instant,
+    pub attempts: u32,
     /// Bytes before compression.
     size: usize,
     open: Option<BatchBuilder>,
     sealed: Bytes,
     /// The producer ID and epoch that are encoded in `sealed`.
-    identity: Option<Identity>,
+    identity: Option<ProducerIdAndEpoch>,
 }
 
 /// A producer ID and epoch.
-pub type Identity = (i64, i16);
+pub type ProducerIdAndEpoch = (i64, i16);
 
 impl<T> Batch<T> {
     /// The encoded batch.
@@ -62,7 +62,12 @@ impl<T> Batch<T> {
         &self.sealed
     }
 
-    fn seal(&mut self, identity: Option<Identity>, sequence: i32, settings: &Settings) -> anyhow::Result<()> {
+    fn seal(
+        &mut self,
+        identity: Option<ProducerIdAndEpoch>,
+        sequence: i32,
+        settings: &ProducerSettings,
+    ) -> anyhow::Result<()> {
         let (id, epoch, sequence) = identity.map_or((-1, -1, -1), |(id, epoch)| (id, epoch, sequence));
         self.identity = identity;
 
@@ -94,20 +99,20 @@ struct Queue<T> {
 }
 
 /// The batches of one topic.
-pub struct Queues<T> {
-    pub settings: Settings,
+pub struct RecordAccumulator<T> {
+    pub settings: ProducerSettings,
     partitions: Vec<Queue<T>>,
-    identity: Option<Identity>,
+    identity: Option<ProducerIdAndEpoch>,
     /// The sticky partition for records without a key, and the bytes assigned to it so far.
     sticky: (usize, usize),
     /// The total size of queued and in-flight batches.
-    held: usize,
+    buffered_bytes: usize,
 }
 
-impl<T> Queues<T> {
+impl<T> RecordAccumulator<T> {
     /// `seed` selects the first sticky partition.
-    pub fn new(settings: Settings, seed: usize) -> Self {
-        Self { settings, partitions: Vec::new(), identity: None, sticky: (seed, 0), held: 0 }
+    pub fn new(settings: ProducerSettings, seed: usize) -> Self {
+        Self { settings, partitions: Vec::new(), identity: None, sticky: (seed, 0), buffered_bytes: 0 }
     }
 
     /// Sets the leader of each partition.
@@ -121,14 +126,14 @@ impl<T> Queues<T> {
     }
 
     /// Sets the producer ID and epoch, and resets all sequence numbers.
-    pub fn set_identity(&mut self, identity: Identity) {
+    pub fn set_identity(&mut self, identity: ProducerIdAndEpoch) {
         self.identity = Some(identity);
         self.partitions.iter_mut().for_each(|queue| queue.sequence = 0);
     }
 
     /// The total size of queued and in-flight batches.
-    pub fn held(&self) -> usize {
-        self.held
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
     }
 
     /// Appends a record. Returns true if it started a new batch behind an existing one.
@@ -136,7 +141,8 @@ impl<T> Queues<T> {
         let size = record.size();
         let limit = self.settings.batch_size.min(self.settings.max_request_size);
         let count = self.partitions.len();
-        let partition = record.key.map_or_else(|| self.sticky(size), |key| partitioner::of_key(key, count));
+        let partition =
+            record.key.map_or_else(|| self.sticky_partition(size), |key| partitioner::of_key(key, count));
         let Some(queue) = self.partitions.get_mut(partition) else { return false };
 
         let fits = queue.batches.back().is_some_and(|last| last.open.is_some() && last.size + size <= limit);
@@ -146,8 +152,8 @@ impl<T> Queues<T> {
             queue.batches.push_back(Batch {
                 partition,
                 tags: Vec::new(),
-                began: now,
-                tries: 0,
+                created_at: now,
+                attempts: 0,
                 size: 0,
                 open,
                 sealed,
@@ -163,7 +169,7 @@ impl<T> Queues<T> {
                 record.value,
                 record.headers,
             );
-            self.held += builder.size_in_bytes() - *total;
+            self.buffered_bytes += builder.size_in_bytes() - *total;
             *total = builder.size_in_bytes();
             tags.push(tag);
         }
@@ -173,7 +179,7 @@ impl<T> Queues<T> {
 
     /// Picks the partition for a record without a key. Switches after `batch.size` bytes, and avoids
     /// leaderless partitions.
-    fn sticky(&mut self, size: usize) -> usize {
+    fn sticky_partition(&mut self, size: usize) -> usize {
         let count = self.partitions.len().max(1);
         let (current, filled) = self.sticky;
         let has_leader =
@@ -193,15 +199,15 @@ impl<T> Queues<T> {
             let first = queue.batches.front()?;
             let is_closed =
                 queue.batches.len() > 1 || first.open.is_none() || first.size >= self.settings.batch_size;
-            Some((queue.leader, if is_closed { first.began } else { first.began + linger }))
+            Some((queue.leader, if is_closed { first.created_at } else { first.created_at + linger }))
         })
     }
 
     /// Dequeues the first batch of each partition on `leader`, oldest first, up to `max.request.size`.
-    pub fn take(&mut self, leader: i32) -> anyhow::Result<Vec<Batch<T>>> {
+    pub fn drain_for_leader(&mut self, leader: i32) -> anyhow::Result<Vec<Batch<T>>> {
         let mut waiting: Vec<_> =
             self.partitions.iter_mut().filter(|queue| queue.leader == Some(leader)).collect();
-        waiting.sort_by_key(|queue| queue.batches.front().map(|first| first.began));
+        waiting.sort_by_key(|queue| queue.batches.front().map(|first| first.created_at));
 
         let mut taken = Vec::new();
         let mut size = 0;
@@ -213,7 +219,7 @@ impl<T> Queues<T> {
                 batch.seal(self.identity, queue.sequence, &self.settings)?;
                 queue.sequence = queue.sequence.wrapping_add(i32::try_from(batch.tags.len())?) & i32::MAX;
             }
-            (size, batch.tries) = (size + batch.size, batch.tries.saturating_add(1));
+            (size, batch.attempts) = (size + batch.size, batch.attempts.saturating_add(1));
             taken.push(batch);
         }
 
@@ -221,7 +227,7 @@ impl<T> Queues<T> {
     }
 
     /// Requeues batches for a retry. They must be in send order.
-    pub fn put_back(&mut self, batches: Vec<Batch<T>>) {
+    pub fn requeue(&mut self, batches: Vec<Batch<T>>) {
         for batch in batches.into_iter().rev() {
             if let Some(queue) = self.partitions.get_mut(batch.partition) {
                 queue.batches.push_front(batch);
@@ -230,8 +236,8 @@ impl<T> Queues<T> {
     }
 
     /// Removes the batches that have exceeded `delivery.timeout.ms`.
-    pub fn expired(&mut self, now: Instant) -> Vec<Batch<T>> {
-        let is_expired = |batch: &mut Batch<T>| batch.began + self.settings.delivery_timeout <= now;
+    pub fn remove_expired(&mut self, now: Instant) -> Vec<Batch<T>> {
+        let is_expired = |batch: &mut Batch<T>| batch.created_at + self.settings.delivery_timeout <= now;
         let mut expired = Vec::new();
         for queue in &mut self.partitions {
             expired.extend(std::iter::from_fn(|| queue.batches.pop_front_if(is_expired)));
@@ -241,7 +247,7 @@ impl<T> Queues<T> {
 
     /// Releases the buffer memory of a completed batch.
     pub fn release(&mut self, batch: &Batch<T>) {
-        self.held -= batch.size;
+        self.buffered_bytes -= batch.size;
     }
 }
 
@@ -251,9 +257,12 @@ mod tests {
     use crate::properties::Properties;
 
     /// Each record fills a batch.
-    fn queues(leaders: &[Option<i32>], records: u8) -> Queues<u8> {
-        let mut queues =
-            Queues::new(Settings::of(&Properties::default().with(&["batch.size=1".to_owned()])).unwrap(), 0);
+    fn queues(leaders: &[Option<i32>], records: u8) -> RecordAccumulator<u8> {
+        let mut queues = RecordAccumulator::new(
+            ProducerSettings::from_properties(&Properties::default().with(&["batch.size=1".to_owned()]))
+                .unwrap(),
+            0,
+        );
         queues.set_leaders(leaders);
         queues.set_identity((7, 0));
         for tag in 0..records {
@@ -262,8 +271,8 @@ mod tests {
         queues
     }
 
-    fn next(queues: &mut Queues<u8>) -> (Batch<u8>, (u8, i64, i32)) {
-        let batch = queues.take(1).unwrap().pop().unwrap();
+    fn next(queues: &mut RecordAccumulator<u8>) -> (Batch<u8>, (u8, i64, i32)) {
+        let batch = queues.drain_for_leader(1).unwrap().pop().unwrap();
         let parsed = ottla_wire::batch::Batch::parse(batch.bytes()).unwrap();
         parsed.verify_crc().unwrap();
         let seen = (batch.tags[0], parsed.header.producer_id, parsed.header.base_sequence);
@@ -274,17 +283,17 @@ mod tests {
     fn retried_batches_keep_order_and_sequence_until_the_producer_id_changes() {
         let mut queues = queues(&[Some(1)], 3);
         let sent = [(); 2].map(|()| next(&mut queues).0);
-        queues.put_back(sent.into());
+        queues.requeue(sent.into());
         let [(first, one), (second, two), (third, three)] = [(); 3].map(|()| next(&mut queues));
         assert_eq!([one, two, three], [(0, 7, 0), (1, 7, 1), (2, 7, 2)]);
 
         queues.release(&first);
-        queues.put_back(vec![second, third]);
+        queues.requeue(vec![second, third]);
         queues.set_identity((8, 0));
         let retried = [(); 2].map(|()| next(&mut queues));
         assert_eq!(retried.each_ref().map(|entry| entry.1), [(1, 8, 0), (2, 8, 1)]);
         retried.iter().for_each(|entry| queues.release(&entry.0));
-        assert_eq!(queues.held(), 0);
+        assert_eq!(queues.buffered_bytes(), 0);
     }
 
     #[test]

@@ -8,11 +8,11 @@ use ottla_wire::batch::Compression;
 use crate::properties::{Properties, PropertyError};
 
 /// Brokers track this many recent batches per idempotent producer.
-const REMEMBERED: usize = 5;
+const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
 
 /// The producer configuration. Sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct Settings {
+pub struct ProducerSettings {
     pub acks: i16,
     pub is_idempotent: bool,
     pub is_transactional: bool,
@@ -22,7 +22,7 @@ pub struct Settings {
     pub buffer_memory: usize,
     pub max_request_size: usize,
     /// The maximum number of in-flight requests per broker.
-    pub in_flight: usize,
+    pub max_in_flight: usize,
     pub retries: u32,
     pub linger: Duration,
     pub delivery_timeout: Duration,
@@ -31,9 +31,9 @@ pub struct Settings {
     pub metadata_max_age: Duration,
 }
 
-impl Settings {
+impl ProducerSettings {
     /// Idempotence is enabled by default if the other settings allow it.
-    pub fn of(properties: &Properties) -> Result<Self, PropertyError> {
+    pub fn from_properties(properties: &Properties) -> Result<Self, PropertyError> {
         if let Some(key) =
             ["transactional.id", "partitioner.class"].into_iter().find(|key| properties.text(key).is_some())
         {
@@ -42,8 +42,9 @@ impl Settings {
 
         let acks = properties.choice("acks", &[("all", -1), ("-1", -1), ("0", 0), ("1", 1)])?;
         let retries = properties.get("retries", u32::MAX)?;
-        let max_in_flight = properties.get("max.in.flight.requests.per.connection", REMEMBERED)?.max(1);
-        let can_be_idempotent = acks == -1 && retries > 0 && max_in_flight <= REMEMBERED;
+        let max_in_flight =
+            properties.get("max.in.flight.requests.per.connection", MAX_IDEMPOTENT_IN_FLIGHT)?.max(1);
+        let can_be_idempotent = acks == -1 && retries > 0 && max_in_flight <= MAX_IDEMPOTENT_IN_FLIGHT;
         let is_idempotent = properties.get("enable.idempotence", can_be_idempotent)?;
         if is_idempotent && !can_be_idempotent {
             return Err(PropertyError::value(
@@ -66,7 +67,7 @@ impl Settings {
             batch_size: properties.get("batch.size", 16 << 10)?,
             buffer_memory: properties.get("buffer.memory", 32 << 20)?,
             max_request_size: properties.get("max.request.size", 1 << 20)?,
-            in_flight: max_in_flight,
+            max_in_flight,
             retries,
             linger: properties.millis("linger.ms", 5)?,
             delivery_timeout: properties.millis("delivery.timeout.ms", 120_000)?,

@@ -9,24 +9,24 @@ use ottla_wire::{ErrorCode, Str};
 use tokio::time::Instant;
 
 use super::Producer;
-use super::queues::Identity;
-use crate::client::Refusal;
+use super::queues::ProducerIdAndEpoch;
+use crate::client::ServerError;
 
 /// The state of a transactional producer.
 pub struct Transaction {
     pub id: Str,
     /// The error of the first batch that failed.
     pub failure: Option<String>,
-    identity: Identity,
+    identity: ProducerIdAndEpoch,
     /// When the first record of the open transaction was sent.
-    pub began: Option<Instant>,
+    pub started_at: Option<Instant>,
 }
 
 impl Transaction {
     /// The error that prevents the commit.
-    pub fn broken(&self) -> Refusal {
+    pub fn error(&self) -> ServerError {
         let reason = self.failure.as_deref().unwrap_or("a broker lost the producer's state");
-        Refusal::saying(
+        ServerError::with_message(
             ErrorCode::TransactionAbortable,
             format!("a transaction of {} has failed: {reason}", self.id),
         )
@@ -42,23 +42,23 @@ impl<T> Producer<T> {
         );
 
         let id = Str::from(id);
-        let identity = self.client.take_over(&id, timeout_ms).await?;
+        let identity = self.client.init_producer_id(&id, timeout_ms).await?;
         self.queues.settings.is_transactional = true;
         self.queues.set_identity(identity);
-        self.transaction = Some(Transaction { id, failure: None, identity, began: None });
+        self.transaction = Some(Transaction { id, failure: None, identity, started_at: None });
         Ok(())
     }
 
     /// Commits the open transaction if it is at least `duration` old.
     pub async fn commit_after(&mut self, duration: Duration, now: Instant) -> anyhow::Result<()> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
-        if transaction.began.take_if(|started_at| now - *started_at >= duration).is_none() {
+        if transaction.started_at.take_if(|started_at| now - *started_at >= duration).is_none() {
             return Ok(());
         }
 
         self.flush().await?;
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
-        ensure!(transaction.failure.is_none(), transaction.broken());
+        ensure!(transaction.failure.is_none(), transaction.error());
 
         transaction.identity = self.client.commit_transaction(&transaction.id, transaction.identity).await?;
         self.queues.set_identity(transaction.identity);

@@ -86,18 +86,18 @@ pub struct CoordinatorRecord {
 }
 
 /// A decoder for the records of one coordinator topic.
-pub type ReadRecord = fn(&BatchRecord) -> anyhow::Result<Option<CoordinatorRecord>>;
+pub type RecordDecoder = fn(&BatchRecord) -> anyhow::Result<Option<CoordinatorRecord>>;
 
 impl CoordinatorRecord {
     /// Decodes a `__consumer_offsets` record. Returns `None` for an unknown type.
-    pub fn of_groups(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
+    pub fn decode_group(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         Self::read(record, |kind| {
             Schema::numbered("coordinator-key", kind).zip(Schema::numbered("coordinator-value", kind))
         })
     }
 
     /// Decodes a `__share_group_state` record. Returns `None` for an unknown type.
-    pub fn of_shares(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
+    pub fn decode_share(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         Self::read(record, |kind| match kind {
             0 => Schema::named("ShareSnapshotKey").zip(Schema::named("ShareSnapshotValue")),
             1 => Schema::named("ShareUpdateKey").zip(Schema::named("ShareUpdateValue")),
@@ -106,7 +106,7 @@ impl CoordinatorRecord {
     }
 
     /// Decodes a `__transaction_state` record. Returns `None` for an unknown type.
-    pub fn of_transactions(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
+    pub fn decode_transaction(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         let schemas = Schema::named("TransactionLogKey").zip(Schema::named("TransactionLogValue"));
         let mut decoded = Self::read(record, |kind| schemas.filter(|_| kind == 0))?;
 
@@ -135,20 +135,20 @@ impl CoordinatorRecord {
 
     /// Replaces the raw subscription and assignment of each classic consumer group member with the decoded
     /// form.
-    pub fn unfold_members(&mut self) -> Option<()> {
+    pub fn decode_members(&mut self) -> Option<()> {
         let (_, group) = self.value.as_mut()?;
         group.field("protocolType").filter(|kind| kind.to_string() == "\"consumer\"")?;
         let Json::List(members) = group.field("members")? else { return None };
 
         for member in members {
-            unfold(member, "subscription", "ConsumerProtocolSubscription");
-            unfold(member, "assignment", "ConsumerProtocolAssignment");
+            decode_field(member, "subscription", "ConsumerProtocolSubscription");
+            decode_field(member, "assignment", "ConsumerProtocolAssignment");
         }
         Some(())
     }
 }
 
-fn unfold(member: &mut Json, field: &str, schema: &str) -> Option<()> {
+fn decode_field(member: &mut Json, field: &str, schema: &str) -> Option<()> {
     let field = member.field(field)?;
     let Json::Bytes(bytes) = field else { return None };
     let (version, body) = split_prefix(bytes.clone()).ok()?;

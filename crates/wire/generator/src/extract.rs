@@ -84,7 +84,7 @@ fn family_of<'a>(schema: &Schema, family: &'a str) -> &'a str {
 
 fn parse(text: &str) -> Result<Schema> {
     let mut value: Value = serde_json::from_str(&without_comments(text))?;
-    strip_prose(&mut value);
+    strip_descriptions(&mut value);
     Ok(serde_json::from_value(value)?)
 }
 
@@ -113,13 +113,13 @@ fn without_comments(text: &str) -> String {
     kept
 }
 
-fn strip_prose(value: &mut Value) {
+fn strip_descriptions(value: &mut Value) {
     match value {
         Value::Object(members) => {
             members.remove("about");
-            members.values_mut().for_each(strip_prose);
+            members.values_mut().for_each(strip_descriptions);
         }
-        Value::Array(elements) => elements.iter_mut().for_each(strip_prose),
+        Value::Array(elements) => elements.iter_mut().for_each(strip_descriptions),
         _ => {}
     }
 }

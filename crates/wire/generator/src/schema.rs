@@ -189,7 +189,7 @@ impl Versions {
         self.from > self.to
     }
 
-    pub fn and(self, other: Self) -> Self {
+    pub fn intersect(self, other: Self) -> Self {
         let both = Self { from: self.from.max(other.from), to: self.to.min(other.to) };
         if both.is_empty() { Self::default() } else { both }
     }

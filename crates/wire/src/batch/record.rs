@@ -30,7 +30,7 @@ pub struct Records {
     base_offset: i64,
     base_timestamp: i64,
     append_time: Option<i64>,
-    left: i32,
+    remaining: i32,
     rest: Bytes,
 }
 
@@ -43,7 +43,7 @@ impl Records {
             base_offset: header.base_offset,
             base_timestamp: header.base_timestamp,
             append_time: append_time.then_some(header.max_timestamp),
-            left: header.record_count,
+            remaining: header.record_count,
             rest: body,
         }
     }
@@ -74,15 +74,15 @@ impl Iterator for Records {
     type Item = Result<BatchRecord, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.left <= 0 {
+        if self.remaining <= 0 {
             let leftover = !std::mem::take(&mut self.rest).is_empty();
             return leftover.then_some(Err(BatchError::Record("unexpected bytes after the last record")));
         }
 
-        self.left -= 1;
+        self.remaining -= 1;
         let record = self.read();
         if record.is_err() {
-            self.left = 0;
+            self.remaining = 0;
             self.rest = Bytes::new();
         }
         Some(record)

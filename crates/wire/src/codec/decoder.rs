@@ -25,7 +25,7 @@ pub struct Decoder {
     data: Bytes,
     position: usize,
     /// The remaining memory budget for arrays, in bytes.
-    memory: usize,
+    memory_budget: usize,
 }
 
 /// The memory budget per byte of a small frame. Real messages need less than 10.
@@ -35,10 +35,10 @@ const MEMORY_PER_BYTE: usize = 16;
 const MEMORY_BASE: usize = 64 * 1024;
 
 /// The fixed part of a large frame's memory budget.
-const MEMORY_OF_LARGE: usize = 8 * 1024 * 1024;
+const LARGE_FRAME_MEMORY_BASE: usize = 8 * 1024 * 1024;
 
 /// The memory budget per byte of a large frame. Messages with 100,000 partitions need less than 4.
-const MEMORY_PER_BYTE_OF_LARGE: usize = 4;
+const LARGE_FRAME_MEMORY_PER_BYTE: usize = 4;
 
 /// The upper limit of the size-dependent memory budget.
 const MEMORY_MAX: usize = 128 * 1024 * 1024;
@@ -58,8 +58,8 @@ macro_rules! fixed_width {
 impl Decoder {
     /// A decoder at the start of `data`.
     pub fn new(data: Bytes) -> Self {
-        let memory = memory_for(data.len());
-        Self { data, position: 0, memory }
+        let memory_budget = memory_for(data.len());
+        Self { data, position: 0, memory_budget }
     }
 
     /// The number of unread bytes.
@@ -169,7 +169,7 @@ impl Decoder {
             return Err(DecodeFault::ArrayTooLong { claimed, remaining });
         }
 
-        self.take_memory(claimed, size_of::<T>())?;
+        self.reserve_memory(claimed, size_of::<T>())?;
         let mut elements = Vec::with_capacity(claimed);
         for _ in 0..claimed {
             elements.push(read(self)?);
@@ -205,9 +205,9 @@ impl Decoder {
             let size = self.unsigned_varint()?;
             let data = self.slice(usize::try_from(size).unwrap_or(usize::MAX))?;
 
-            let mut field = Self { data, position: 0, memory: self.memory };
+            let mut field = Self { data, position: 0, memory_budget: self.memory_budget };
             let known = read(tag, &mut field)?;
-            self.memory = field.memory;
+            self.memory_budget = field.memory_budget;
 
             if known {
                 match field.remaining() {
@@ -217,7 +217,7 @@ impl Decoder {
             } else {
                 // Four times the size: a vector begins with room for four elements, and while it grows, its
                 // old and its new buffer exist at once.
-                self.take_memory(4, size_of::<RawTaggedField>())?;
+                self.reserve_memory(4, size_of::<RawTaggedField>())?;
                 unknown.push(RawTaggedField { tag, data: field.data });
             }
         }
@@ -239,9 +239,9 @@ impl Decoder {
         Ok(len_plus_one.checked_sub(1).map(|len| usize::try_from(len).unwrap_or(usize::MAX)))
     }
 
-    fn take_memory(&mut self, elements: usize, size: usize) -> Result<(), DecodeFault> {
-        let left = elements.checked_mul(size).and_then(|wanted| self.memory.checked_sub(wanted));
-        self.memory = left.ok_or(DecodeFault::TooManyElements)?;
+    fn reserve_memory(&mut self, elements: usize, size: usize) -> Result<(), DecodeFault> {
+        let left = elements.checked_mul(size).and_then(|wanted| self.memory_budget.checked_sub(wanted));
+        self.memory_budget = left.ok_or(DecodeFault::TooManyElements)?;
         Ok(())
     }
 
@@ -268,6 +268,6 @@ impl Decoder {
 /// The memory budget for the arrays of a frame, in bytes.
 fn memory_for(frame: usize) -> usize {
     let small = frame.saturating_mul(MEMORY_PER_BYTE);
-    let large = frame.saturating_mul(MEMORY_PER_BYTE_OF_LARGE).saturating_add(MEMORY_OF_LARGE);
+    let large = frame.saturating_mul(LARGE_FRAME_MEMORY_PER_BYTE).saturating_add(LARGE_FRAME_MEMORY_BASE);
     small.min(large).min(MEMORY_MAX).saturating_add(MEMORY_BASE)
 }

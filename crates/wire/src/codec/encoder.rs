@@ -9,7 +9,7 @@ use crate::region::{FileRegion, Records};
 use crate::types::Uuid;
 
 /// Byte fields of at least this size become a separate part instead of being copied.
-const OWN_PART_FROM: usize = 4 * 1024;
+const ZERO_COPY_THRESHOLD: usize = 4 * 1024;
 
 /// The initial buffer size, which fits a Produce response for one partition.
 const SMALL_MESSAGE: usize = 128;
@@ -184,7 +184,7 @@ impl Encoder {
 
     /// Writes bytes without a length.
     pub fn raw(&mut self, value: &Bytes) {
-        if value.len() < OWN_PART_FROM {
+        if value.len() < ZERO_COPY_THRESHOLD {
             self.buffer.put_slice(value);
         } else {
             self.flush();

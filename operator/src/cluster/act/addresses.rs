@@ -5,10 +5,10 @@
 //! hostname verification, which most of them treat as fatal.
 
 use crate::{
-    certificates::Facts,
+    certificates::CertificateInfo,
     clock,
     cluster::{
-        build::address::{Addresses, When},
+        build::address::{Addresses, BrokerPhase},
         observe::{Observed, pod},
         spec::{Node, ValidatedCluster},
     },
@@ -25,10 +25,10 @@ use std::{
 use tokio::time::sleep;
 
 /// A request that times out is retried in the next reconciliation.
-const DEADLINE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A broker polls its listeners' TLS files at the same interval as those of its admin port, but not at the
 /// same moment. This long after it has reloaded one set, it has reloaded both.
-const SEEN: Duration = Duration::from_secs(3);
+const TLS_RELOAD_DELAY: Duration = Duration::from_secs(3);
 
 /// The addresses that a running broker should advertise, as far as they are known.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub fn wanted(
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name).filter(|p| is_running(p))?;
         let advertised = cluster.listeners.iter().filter_map(|listener| {
-            let address = addresses.told(cluster, listener, node, When::Now(pod))?;
+            let address = addresses.advertised(cluster, listener, node, BrokerPhase::Running(pod))?;
             Some((names::kafka_listener(&listener.name), address))
         });
         let port = u16::try_from(names::REPLICATION_PORT).ok()?;
@@ -78,13 +78,13 @@ pub fn wanted(
 }
 
 fn is_running(pod: &Pod) -> bool {
-    !pod::is_leaving(pod) && pod::runs(pod)
+    !pod::is_terminating(pod) && pod::is_container_running(pod)
 }
 
 /// Returns the addresses to register and a description of each change, or `None` if nothing differs. A
 /// listener that the broker was started without waits for the next restart. If a listener's desired address
 /// is unknown, its registered address is kept.
-fn change(
+fn diff_addresses(
     registered: &admin::Addresses,
     wanted: &BTreeMap<String, Address>,
 ) -> Option<(admin::Addresses, Vec<String>)> {
@@ -103,49 +103,49 @@ fn change(
 
 /// The result of updating the advertised listeners of all brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct AddressUpdates {
     /// Human-readable descriptions of the changes.
-    pub news: Vec<String>,
+    pub changes: Vec<String>,
     /// Ready nodes that were unreachable, with the error.
-    pub unreached: BTreeMap<NodeId, String>,
+    pub unreachable: BTreeMap<NodeId, String>,
     /// Nodes whose certificate does not include a new address yet.
     pub uncertified: BTreeSet<NodeId>,
     /// Nodes that present a certificate that expires soon, although it was renewed weeks ago.
-    pub ending: BTreeSet<NodeId>,
+    pub expiring: BTreeSet<NodeId>,
 }
 
 /// The result of updating one broker.
 #[derive(Default)]
-struct Answer {
-    news: Vec<String>,
+struct BrokerUpdate {
+    changes: Vec<String>,
     is_uncertified: bool,
-    is_ending: bool,
+    is_expiring: bool,
 }
 
 /// Queries the registered addresses of all brokers concurrently, and corrects those that differ.
-pub async fn tell(
+pub async fn update_advertised(
     cluster: &ValidatedCluster,
     wanted: &[WantedAddresses],
     identity: Option<&Identity>,
-) -> Told {
-    let Some(identity) = identity else { return Told::default() };
+) -> AddressUpdates {
+    let Some(identity) = identity else { return AddressUpdates::default() };
 
-    let results = join_all(wanted.iter().map(|broker| tell_one(cluster, broker, identity))).await;
+    let results = join_all(wanted.iter().map(|broker| update_broker(cluster, broker, identity))).await;
 
-    let mut updates = Told::default();
+    let mut updates = AddressUpdates::default();
     for (broker, update) in wanted.iter().zip(results) {
         match update {
             Ok(update) => {
                 updates.uncertified.extend(update.is_uncertified.then_some(broker.id));
-                updates.ending.extend(update.is_ending.then_some(broker.id));
-                if !update.news.is_empty() {
-                    let summary = format!("broker {}: {}", broker.id, update.news.join(", "));
+                updates.expiring.extend(update.is_expiring.then_some(broker.id));
+                if !update.changes.is_empty() {
+                    let summary = format!("broker {}: {}", broker.id, update.changes.join(", "));
                     tracing::info!(
                         cluster = cluster.name,
                         changes = summary,
                         "updated a broker's advertised listeners"
                     );
-                    updates.news.push(summary);
+                    updates.changes.push(summary);
                 }
             }
             Err(error) if broker.is_ready && !broker.addresses.is_empty() => {
@@ -154,7 +154,7 @@ pub async fn tell(
                     "failed to update a broker's advertised listeners, so clients may get an outdated \
                      address; retrying at the next reconciliation"
                 );
-                updates.unreached.insert(broker.id, error.to_string());
+                updates.unreachable.insert(broker.id, error.to_string());
             }
             Err(error) => {
                 tracing::debug!(
@@ -168,25 +168,25 @@ pub async fn tell(
     updates
 }
 
-async fn tell_one(
+async fn update_broker(
     cluster: &ValidatedCluster,
     broker: &WantedAddresses,
     identity: &Identity,
-) -> Result<Answer, AdminError> {
+) -> Result<BrokerUpdate, AdminError> {
     let address = names::admin_address(&broker.name, &cluster.namespace);
-    let client = |name: &str| AdminClient::new(identity, address.clone(), name, DEADLINE);
+    let client = |name: &str| AdminClient::new(identity, address.clone(), name, REQUEST_TIMEOUT);
     let node_client = client(&names::service_host(&broker.name, &cluster.namespace))?;
     let registered = match broker.addresses.is_empty() {
         true => node_client.state().await.map(|_| admin::Addresses::default())?,
         false => node_client.addresses().await?,
     };
 
-    let presented = node_client.shown().and_then(Facts::of);
-    let is_expiring = presented.is_some_and(|certificate| certificate.is_late(clock::now()));
+    let presented = node_client.peer_certificate().and_then(CertificateInfo::from_der);
+    let is_expiring = presented.is_some_and(|certificate| certificate.is_renewal_overdue(clock::now()));
 
     let mut wanted = broker.addresses.clone();
-    let mut update = Answer { is_ending: is_expiring, ..Answer::default() };
-    let new_hosts = to_certify(&registered, broker);
+    let mut update = BrokerUpdate { is_expiring, ..BrokerUpdate::default() };
+    let new_hosts = new_tls_hosts(&registered, broker);
     for (listener, host) in &new_hosts {
         // The admin port presents the same certificate as the listeners, so connecting with the new host as
         // the server name verifies it.
@@ -196,19 +196,19 @@ async fn tell_one(
         }
     }
 
-    if let Some((next, changes)) = change(&registered, &wanted) {
+    if let Some((next, changes)) = diff_addresses(&registered, &wanted) {
         if !new_hosts.is_empty() {
-            sleep(SEEN).await;
+            sleep(TLS_RELOAD_DELAY).await;
         }
         node_client.set_addresses(&next).await?;
-        update.news = changes;
+        update.changes = changes;
     }
 
     Ok(update)
 }
 
 /// Returns the TLS listeners whose advertised host changes, each with its new host.
-fn to_certify(registered: &admin::Addresses, broker: &WantedAddresses) -> Vec<(String, String)> {
+fn new_tls_hosts(registered: &admin::Addresses, broker: &WantedAddresses) -> Vec<(String, String)> {
     let is_new = |listener: &String, wants: &Address| match registered.0.get(listener) {
         Some(Some(has)) => has.host != wants.host,
         Some(None) => true,
@@ -230,7 +230,7 @@ mod tests {
         Address { host: host.to_owned(), port }
     }
 
-    fn wanted_of(status: &Value) -> Vec<WantedAddresses> {
+    fn wanted_for_pod_status(status: &Value) -> Vec<WantedAddresses> {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
         let pod = json!({
             "metadata": {"name": "demo-main-0-0", "labels": {names::BROKER: "true"}},
@@ -245,7 +245,7 @@ mod tests {
     fn derives_the_addresses_of_a_running_broker_from_its_pod() {
         let running = json!([{"name": "broker", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}}]);
         let mut status = json!({"hostIP": "10.0.0.7", "containerStatuses": running});
-        let [broker] = wanted_of(&status).try_into().unwrap();
+        let [broker] = wanted_for_pod_status(&status).try_into().unwrap();
         assert!(!broker.is_ready);
         let expected = [
             ("EXTERNAL", address("10.0.0.7", 31_001)),
@@ -255,10 +255,10 @@ mod tests {
         assert_eq!(broker.addresses, expected.map(|(name, address)| (name.to_owned(), address)).into());
 
         status["conditions"] = json!([{"type": "Ready", "status": "True"}]);
-        assert!(wanted_of(&status)[0].is_ready);
+        assert!(wanted_for_pod_status(&status)[0].is_ready);
 
         status["containerStatuses"][0]["state"] = json!({"waiting": {"reason": "CrashLoopBackOff"}});
-        assert_eq!(wanted_of(&status), []);
+        assert_eq!(wanted_for_pod_status(&status), []);
     }
 
     #[test]
@@ -275,17 +275,18 @@ mod tests {
         ]));
 
         let same = wants(&[("EXTERNAL", old), ("REPLICATION", address("a", 9091))]);
-        assert_eq!(change(&registered, &same), None);
+        assert_eq!(diff_addresses(&registered, &same), None);
         assert_eq!(
-            change(&registered, &wants(&[("LATER", new.clone())])),
+            diff_addresses(&registered, &wants(&[("LATER", new.clone())])),
             None,
             "a new listener needs a restart"
         );
-        assert_eq!(change(&registered, &wants(&[])), None, "registered addresses are kept");
+        assert_eq!(diff_addresses(&registered, &wants(&[])), None, "registered addresses are kept");
 
         let edge = address("edge.example", 443);
         let (next, changes) =
-            change(&registered, &wants(&[("EXTERNAL", new.clone()), ("EDGE", edge.clone())])).unwrap();
+            diff_addresses(&registered, &wants(&[("EXTERNAL", new.clone()), ("EDGE", edge.clone())]))
+                .unwrap();
         assert_eq!(next.0["EXTERNAL"], Some(new));
         assert_eq!((&next.0["EDGE"], &next.0["REPLICATION"]), (&Some(edge), &registered.0["REPLICATION"]));
         assert_eq!(
@@ -316,6 +317,6 @@ mod tests {
 
         let expected =
             [("FIRST", "c"), ("OTHER", "b")].map(|(name, host)| (name.to_owned(), host.to_owned()));
-        assert_eq!(to_certify(&registered, &broker), expected);
+        assert_eq!(new_tls_hosts(&registered, &broker), expected);
     }
 }

@@ -55,7 +55,7 @@ pub async fn foundation(
 
     // Run all three to completion, so that the reported error is deterministic if several fail.
     let (claims, services, policies) = futures::join!(
-        apply_claims(namespace, &claims, observed, context),
+        apply_pvcs(namespace, &claims, observed, context),
         context.writer.apply(namespace, &services, &observed.services),
         network_policies(cluster, observed, context),
     );
@@ -64,9 +64,9 @@ pub async fn foundation(
 
     // Certificates are issued for the addresses that the Services have so far.
     let mut addresses = Addresses::of(&services, observed.kube_nodes.clone());
-    addresses.routes = Box::pin(super::routes::carry_out(cluster, observed, status, context)).await?;
-    let mut certificates = certificates::carry_out(cluster, observed, &addresses, security, context).await?;
-    certificates.warnings.extend(super::inherited::carry_out(cluster, observed, &addresses, context).await?);
+    addresses.routes = Box::pin(super::routes::reconcile(cluster, observed, status, context)).await?;
+    let mut certificates = certificates::reconcile(cluster, observed, &addresses, security, context).await?;
+    certificates.warnings.extend(super::inherited::reconcile(cluster, observed, &addresses, context).await?);
     Ok(Foundation { services, policies, addresses, certificates })
 }
 
@@ -86,7 +86,7 @@ pub async fn network_policies(
 
 /// Applies the PVCs. A PVC that has changed since it was observed is left to the next reconciliation, because
 /// applying it now could revert an expansion.
-async fn apply_claims(
+async fn apply_pvcs(
     namespace: &str,
     claims: &[PersistentVolumeClaim],
     observed: &Observed,
@@ -118,22 +118,22 @@ pub async fn nodes(
     cluster: &ValidatedCluster,
     observed: &Observed,
     workload: &Workload,
-    plan: &restart::Plan,
+    plan: &restart::RestartPlan,
     context: &Context,
 ) -> Result<(), WriteError> {
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
-    let config_maps = workload.config_maps(&plan.write, &plan.mend, observed);
+    let config_maps = workload.config_maps(&plan.write, &plan.repair, observed);
     writer.apply(namespace, &config_maps, &observed.config_maps).await?;
 
     let (chosen, others): (Vec<_>, Vec<_>) = workload.nodes.iter().partition(|n| plan.write.contains(&n.id));
-    let chosen = chosen.into_iter().map(|node| (node.stateful_set.clone(), node.sent()));
-    let written: Vec<_> = chosen.chain(workload.mended_sets(cluster, &plan.mend, observed)).collect();
+    let chosen = chosen.into_iter().map(|node| (node.stateful_set.clone(), node.raw_json()));
+    let written: Vec<_> = chosen.chain(workload.repaired_sets(cluster, &plan.repair, observed)).collect();
     let sets: Vec<_> = written.iter().map(|(set, _)| set.clone()).collect();
     let sent = |set: &StatefulSet| written.iter().find(|(it, _)| it.name_any() == set.name_any())?.1.clone();
     writer.apply_as(namespace, &sets, &observed.stateful_sets, sent).await?;
 
-    for node in others.into_iter().filter(|n| !plan.mend.contains_key(&n.id)) {
+    for node in others.into_iter().filter(|n| !plan.repair.contains_key(&n.id)) {
         let name = node.stateful_set.name_any();
         let annotations = node.stateful_set.annotations();
         let present = observed.stateful_sets.iter().find(|set| set.name_any() == name);
@@ -142,7 +142,7 @@ pub async fn nodes(
         if annotations.contains_key(names::SERVED) && present.is_some_and(is_outdated) {
             let patch = [names::SERVED, names::FORMER].map(|key| (key, annotations.get(key)));
             let patch = json!({"metadata": {"annotations": BTreeMap::from(patch)}});
-            writer.amend::<StatefulSet>(namespace, &name, &patch).await?;
+            writer.patch::<StatefulSet>(namespace, &name, &patch).await?;
         }
     }
     Ok(())
@@ -152,7 +152,7 @@ pub async fn nodes(
 ///
 /// # Errors
 /// The first write that fails.
-pub async fn budgets(
+pub async fn pdbs(
     cluster: &ValidatedCluster,
     observed: &Observed,
     evictable: &BTreeSet<NodeId>,
@@ -172,7 +172,7 @@ pub async fn budgets(
 ///
 /// # Errors
 /// The first write that fails.
-pub async fn close_budgets(
+pub async fn block_evictions(
     namespace: &str,
     observed: &Observed,
     context: &Context,
@@ -183,10 +183,10 @@ pub async fn close_budgets(
         .budgets
         .iter()
         .filter(is_node_pdb)
-        .filter(|pdb| has_several_nodes && build::pdb::is_open(pdb))
+        .filter(|pdb| has_several_nodes && build::pdb::allows_eviction(pdb))
     {
         let patch = json!({"spec": {"minAvailable": 1}});
-        context.writer.amend::<PodDisruptionBudget>(namespace, &budget.name_any(), &patch).await?;
+        context.writer.patch::<PodDisruptionBudget>(namespace, &budget.name_any(), &patch).await?;
     }
     Ok(())
 }

@@ -114,11 +114,11 @@ pub async fn record(
     // Without the record, nothing would look for the CronJob again.
     if record.is_none()
         && let Err(error) = schedule_drill(cluster, &Observed::default(), context).await
-        && error.refusal().is_none()
+        && error.rejection_message().is_none()
     {
         return Err(error);
     }
-    context.writer.amend_status(resource, &json!({"appliedBackup": record})).await
+    context.writer.patch_status(resource, &json!({"appliedBackup": record})).await
 }
 
 /// Applies the drill's CronJob, or deletes it if the cluster has no store for backups.

@@ -4,7 +4,7 @@
 //! and a client that cannot reach any broker gives up.
 
 use crate::{
-    cluster::observe::{Observed, pod::is_served},
+    cluster::observe::{Observed, pod::any_broker_ready},
     write::{WriteError, Writer},
 };
 use futures::future::try_join_all;
@@ -19,21 +19,21 @@ use serde_json::json;
 /// # Errors
 /// The API server rejects a patch.
 pub async fn update(observed: &Observed, writer: &Writer) -> Result<(), WriteError> {
-    if is_served(&observed.pods) {
+    if any_broker_ready(&observed.pods) {
         return Ok(());
     }
 
     let open = async |service: &Service| {
         let namespace = service.namespace().unwrap_or_default();
         let patch = json!({"spec": {"publishNotReadyAddresses": true}});
-        writer.amend::<Service>(&namespace, &service.name_any(), &patch).await.map(drop)
+        writer.patch::<Service>(&namespace, &service.name_any(), &patch).await.map(drop)
     };
-    try_join_all(observed.services.iter().filter(|service| leads_to_the_ready(service)).map(open))
+    try_join_all(observed.services.iter().filter(|service| routes_to_ready_only(service)).map(open))
         .await
         .map(drop)
 }
 
-fn leads_to_the_ready(service: &Service) -> bool {
+fn routes_to_ready_only(service: &Service) -> bool {
     let is_per_node = service.labels().contains_key(names::NODE);
     !is_per_node && service.spec.as_ref().is_some_and(|spec| spec.publish_not_ready_addresses != Some(true))
 }
@@ -43,15 +43,15 @@ mod tests {
     use super::*;
     use crate::{
         cluster::build::foundation,
-        fixtures::{cluster, validated, volumes_there},
+        fixtures::{cluster, observed_running, validated},
         lease::Leadership,
         write::tests::{steps, writer},
     };
 
     /// Three brokers, of which `count` are ready, and their Services.
-    fn with_serving(count: usize) -> Observed {
+    fn with_ready_brokers(count: usize) -> Observed {
         let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
-        let mut observed = volumes_there(&three);
+        let mut observed = observed_running(&three);
         for pod in &mut observed.pods[count..] {
             pod.status = None;
         }
@@ -61,19 +61,19 @@ mod tests {
         observed
     }
 
-    fn led_to_all(observed: &Observed) -> Vec<String> {
-        let all = observed.services.iter().filter(|service| !leads_to_the_ready(service));
+    fn services_routing_to_all(observed: &Observed) -> Vec<String> {
+        let all = observed.services.iter().filter(|service| !routes_to_ready_only(service));
         all.map(ResourceExt::name_any).filter(|name| name.ends_with("-bootstrap")).collect()
     }
 
     #[test]
     fn routes_to_ready_brokers_or_to_all_if_none_is_ready() {
         let all = ["demo-replication-bootstrap", "demo-internal-bootstrap", "demo-external-bootstrap"];
-        assert_eq!(led_to_all(&with_serving(0)), all);
+        assert_eq!(services_routing_to_all(&with_ready_brokers(0)), all);
 
         for count in [1, 3] {
-            let observed = with_serving(count);
-            assert_eq!(led_to_all(&observed), Vec::<String>::new(), "{count} ready");
+            let observed = with_ready_brokers(count);
+            assert_eq!(services_routing_to_all(&observed), Vec::<String>::new(), "{count} ready");
             let per_node =
                 observed.services.iter().filter(|service| service.labels().contains_key(names::NODE));
             let per_node: Vec<_> =
@@ -81,22 +81,22 @@ mod tests {
             assert_eq!(per_node, [Some(true); 6], "a per-node Service ignores readiness");
         }
 
-        let mut leaving = with_serving(1);
+        let mut leaving = with_ready_brokers(1);
         leaving.pods[0].labels_mut().remove(names::REACHED);
-        assert!(!is_served(&leaving.pods), "a stopping broker gets no new clients");
+        assert!(!any_broker_ready(&leaving.pods), "a stopping broker gets no new clients");
     }
 
     #[test]
     fn always_routes_to_a_single_broker() {
         let one = cluster(|_| {});
-        let observed = volumes_there(&one);
+        let observed = observed_running(&one);
         let services = foundation(&validated(&one, &observed).unwrap(), &observed).services;
-        assert!(!services.iter().any(leads_to_the_ready));
+        assert!(!services.iter().any(routes_to_ready_only));
     }
 
     #[tokio::test]
     async fn patches_bootstrap_services_as_soon_as_no_broker_is_ready() {
-        let mut observed = with_serving(1);
+        let mut observed = with_ready_brokers(1);
         let (writer, requests) = writer(Leadership::always(), |_, _| (200, json!({"metadata": {}})));
         update(&observed, &writer).await.unwrap();
         assert!(steps(&requests).is_empty());

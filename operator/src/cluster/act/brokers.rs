@@ -15,13 +15,13 @@ use ottla_api::{cluster::Mode, names};
 use std::time::Duration;
 
 /// For the DescribeQuorum request, which the next reconciliation repeats.
-const DEADLINE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Describes the quorum of a multi-node cluster. A single node needs no availability check.
 ///
 /// Everything else comes from the metadata log, which this starts to follow. There can be many partitions, so
 /// their placement is computed only if a node is about to change.
-pub async fn ask(
+pub async fn fetch_kafka_state(
     cluster: &ValidatedCluster,
     observed: &Observed,
     leaving: &[LeavingNode],
@@ -30,7 +30,7 @@ pub async fn ask(
 ) -> KafkaState {
     let key = cluster.key();
     let security = context.kafka.identities.security(&key);
-    let controllers = controllers(&cluster.namespace, observed);
+    let controllers = controller_addresses(&cluster.namespace, observed);
     context.metadata.follow(&key, &cluster.cluster_id.to_string(), controllers, security);
     let image = context.metadata.image(&key);
 
@@ -48,18 +48,19 @@ pub async fn ask(
 }
 
 /// The addresses of all controllers that have a pod, including those that are being removed.
-pub(super) fn controllers(namespace: &str, observed: &Observed) -> Vec<String> {
+pub(super) fn controller_addresses(namespace: &str, observed: &Observed) -> Vec<String> {
     let pods = observed.pods.iter().filter(|pod| pod.labels().contains_key(names::CONTROLLER));
     let nodes = pods.filter_map(|pod| Some(pod.metadata.name.as_deref()?.strip_suffix("-0")?.to_owned()));
     nodes.map(|node| names::voter_address(&node, namespace)).collect()
 }
 
 async fn describe_quorum(cluster: &ValidatedCluster, context: &Context) -> Option<Quorum> {
-    let error = match tokio::time::timeout(DEADLINE, context.kafka.any_broker(&cluster.key()).quorum()).await
+    let error = match tokio::time::timeout(REQUEST_TIMEOUT, context.kafka.any_broker(&cluster.key()).quorum())
+        .await
     {
         Ok(Ok(quorum)) => return Some(quorum),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("timed out after {} s", DEADLINE.as_secs()),
+        Err(_) => format!("timed out after {} s", REQUEST_TIMEOUT.as_secs()),
     };
 
     tracing::warn!(

@@ -4,7 +4,7 @@
 use crate::{
     cluster::{
         observe::{KafkaState, Observed, pod},
-        plan::dynamic_config::{self, Changes, Present, Wanted},
+        plan::dynamic_config::{self, Changes, CurrentConfig, DesiredConfig},
         spec::{Node, ValidatedCluster, configuration},
     },
     context::Context,
@@ -31,27 +31,27 @@ use std::{
 use tokio::time::{Instant, sleep, timeout};
 
 /// A request that times out is retried in the next reconciliation.
-const DEADLINE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for a change to reach all brokers.
-const SETTLING: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(50);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Condition reason: the configuration is not in effect yet.
 pub const PENDING: &str = "ConfigurationPending";
 /// Condition reason: a ready broker is unreachable.
-pub const UNREACHED: &str = "BrokerUnreached";
+pub const UNREACHABLE: &str = "BrokerUnreached";
 
 /// The result of applying the dynamic configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Configured {
+pub struct DynamicConfigOutcome {
     /// The dynamic properties and loggers that the operator has set, or may have set, from the spec.
     pub record: LiveStatus,
     /// Human-readable descriptions of the changes.
-    pub news: Vec<String>,
+    pub changes: Vec<String>,
     /// The metadata is unavailable, so external configuration changes must be detected by polling.
     pub is_polled: bool,
     /// The reason and message if part of the configuration is not in effect.
-    pub lacks: Option<(&'static str, String)>,
+    pub not_in_effect: Option<(&'static str, String)>,
 }
 
 /// Records in the status which properties are about to be set. This must come first, because an unrecorded
@@ -59,13 +59,13 @@ pub struct Configured {
 ///
 /// # Errors
 /// The status cannot be written.
-pub async fn note(
+pub async fn record_intent(
     object: &mut KafkaCluster,
     cluster: &ValidatedCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
     let mut status = object.status.clone().unwrap_or_default();
-    let record = dynamic_config::both(&status.live, &Wanted::of(cluster).record());
+    let record = dynamic_config::merge_records(&status.live, &DesiredConfig::of(cluster).record());
     if record == status.live {
         return Ok(());
     }
@@ -77,22 +77,22 @@ pub async fn note(
 }
 
 /// The dynamic settings that the status records as applied.
-fn live(resource: &KafkaCluster) -> LiveStatus {
+fn recorded_settings(resource: &KafkaCluster) -> LiveStatus {
     resource.status.as_ref().map(|status| status.live.clone()).unwrap_or_default()
 }
 
 /// Applies the differences. Sends no requests if the status records no dynamic settings.
-pub async fn carry_out(
+pub async fn reconcile(
     cluster: &ValidatedCluster,
     observed: &Observed,
     resource: &KafkaCluster,
     kafka_state: &KafkaState,
     kafka: &Pool,
-) -> Configured {
-    let record = &live(resource);
+) -> DynamicConfigOutcome {
+    let record = &recorded_settings(resource);
     let image = kafka_state.image.as_deref();
     if record.is_empty() || cluster.mode == Mode::Paused {
-        return Configured { record: record.clone(), ..Configured::default() };
+        return DynamicConfigOutcome { record: record.clone(), ..DynamicConfigOutcome::default() };
     }
 
     let ready = |node: &&Node| {
@@ -105,50 +105,51 @@ pub async fn carry_out(
     let node_count = affected.len();
     let nodes: Vec<_> = affected.into_iter().filter(ready).collect();
 
-    let wanted = Wanted::of(cluster);
+    let wanted = DesiredConfig::of(cluster);
     let mut updater =
-        Push { cluster, nodes, all: node_count, record, wanted, kafka, failed: Failed::default() };
-    let present = updater.look(image).await;
+        ConfigUpdater { cluster, nodes, node_count, record, wanted, kafka, failures: Failures::default() };
+    let present = updater.read_all(image).await;
     let mut changes = dynamic_config::plan(&updater.wanted, record, &present);
-    for (resource, resets) in dynamic_config::given_back(&updater.wanted, record, &present) {
+    for (resource, resets) in dynamic_config::logger_resets(&updater.wanted, record, &present) {
         changes.entry(resource).or_default().extend(resets);
     }
 
     let mut descriptions = Vec::new();
     for (resource, changes) in &changes {
-        let applied = updater.change(resource, changes).await;
-        descriptions.extend((!applied.is_empty()).then(|| dynamic_config::told(resource, &applied)));
+        let applied = updater.apply_changes(resource, changes).await;
+        descriptions
+            .extend((!applied.is_empty()).then(|| dynamic_config::describe_changes(resource, &applied)));
     }
 
-    let pending = if descriptions.is_empty() { Changes::new() } else { updater.settle().await };
+    let pending = if descriptions.is_empty() { Changes::new() } else { updater.await_propagation().await };
     let is_polled = image.is_none() && !record.config.is_empty();
-    Configured { is_polled, ..updater.outcome(descriptions, &pending) }
+    DynamicConfigOutcome { is_polled, ..updater.outcome(descriptions, &pending) }
 }
 
-struct Push<'a> {
+struct ConfigUpdater<'a> {
     cluster: &'a ValidatedCluster,
     /// The affected nodes that are ready.
     nodes: Vec<&'a Node>,
     /// The number of affected nodes, ready or not.
-    all: usize,
+    node_count: usize,
     record: &'a LiveStatus,
-    wanted: Wanted,
+    wanted: DesiredConfig,
     kafka: &'a Pool,
-    failed: Failed,
+    failures: Failures,
 }
 
 /// The failures so far, each with its error message.
 #[derive(Default)]
-struct Failed {
+struct Failures {
     /// Properties that a broker rejected.
-    refused: BTreeMap<(ConfigResource, String), String>,
-    unreached: BTreeMap<NodeId, String>,
+    rejected: BTreeMap<(ConfigResource, String), String>,
+    unreachable: BTreeMap<NodeId, String>,
 }
 
-impl Push<'_> {
+impl ConfigUpdater<'_> {
     /// Reads each node's current configuration from the metadata if available, and otherwise from the node.
-    async fn look(&mut self, image: Option<&MetadataImage>) -> BTreeMap<NodeId, Present> {
-        let all = join_all(self.nodes.iter().map(|node| self.look_at(node, image))).await;
+    async fn read_all(&mut self, image: Option<&MetadataImage>) -> BTreeMap<NodeId, CurrentConfig> {
+        let all = join_all(self.nodes.iter().map(|node| self.read_node(node, image))).await;
 
         let mut present = BTreeMap::new();
         for (node, found) in self.nodes.iter().zip(all) {
@@ -159,38 +160,46 @@ impl Push<'_> {
                         cluster = self.cluster.name, node = node.id.0, %error,
                         "failed to read a node's dynamic configuration; retrying at the next reconciliation"
                     );
-                    self.failed.unreached.insert(node.id, error.to_string());
+                    self.failures.unreachable.insert(node.id, error.to_string());
                 }
             }
         }
         present
     }
 
-    async fn look_at(&self, node: &Node, image: Option<&MetadataImage>) -> Result<Present, KafkaError> {
+    async fn read_node(
+        &self,
+        node: &Node,
+        image: Option<&MetadataImage>,
+    ) -> Result<CurrentConfig, KafkaError> {
         let id = node.id.0;
-        let mut present = image.map(|image| Present::in_image(image, node.id)).unwrap_or_default();
+        let mut present = image.map(|image| CurrentConfig::in_image(image, node.id)).unwrap_or_default();
         let admin = self.admin(node);
 
         if image.is_none() && node.is_broker() && !self.record.config.is_empty() {
             let both = [ConfigResource::default_broker(), ConfigResource::broker(id)];
-            let mut found = in_time(node, admin.configs(&both, Some(&self.record.config))).await?;
+            let mut found = with_timeout(node, admin.configs(&both, Some(&self.record.config))).await?;
             let [all, own] = both.map(|resource| found.remove(&resource).unwrap_or_default());
-            (present.all, present.own) = (all, own);
+            (present.cluster_wide, present.per_broker) = (all, own);
         }
 
         if !self.wanted.loggers.is_empty() {
-            let found = in_time(node, admin.configs(&[configs::loggers(id)], None)).await?;
+            let found = with_timeout(node, admin.configs(&[configs::loggers(id)], None)).await?;
             present.loggers = found.into_values().next().unwrap_or_default();
         }
         Ok(present)
     }
 
     /// Applies the changes in one request, or one by one if that is rejected. Returns those that succeeded.
-    async fn change(&mut self, resource: &ConfigResource, changes: &[ConfigChange]) -> Vec<ConfigChange> {
+    async fn apply_changes(
+        &mut self,
+        resource: &ConfigResource,
+        changes: &[ConfigChange],
+    ) -> Vec<ConfigChange> {
         match self.alter(resource, changes).await {
             Ok(()) => return changes.to_vec(),
-            Err(error) if error.is_final() && changes.len() > 1 => {}
-            Err(error) => return self.fail(resource, changes, &error),
+            Err(error) if error.is_permanent() && changes.len() > 1 => {}
+            Err(error) => return self.record_failure(resource, changes, &error),
         }
 
         let mut applied = Vec::new();
@@ -198,18 +207,18 @@ impl Push<'_> {
             let one = std::slice::from_ref(change);
             match self.alter(resource, one).await {
                 Ok(()) => applied.push(change.clone()),
-                Err(error) => drop(self.fail(resource, one, &error)),
+                Err(error) => drop(self.record_failure(resource, one, &error)),
             }
         }
         applied
     }
 
     async fn alter(&self, resource: &ConfigResource, changes: &[ConfigChange]) -> Result<(), KafkaError> {
-        let node = self.whom(resource).ok_or(KafkaError::NoBroker)?;
-        in_time(node, self.admin(node).alter_configs(resource, changes)).await?;
+        let node = self.target_node(resource).ok_or(KafkaError::NoBroker)?;
+        with_timeout(node, self.admin(node).alter_configs(resource, changes)).await?;
         tracing::info!(
             cluster = self.cluster.name,
-            changes = dynamic_config::told(resource, changes),
+            changes = dynamic_config::describe_changes(resource, changes),
             "updated dynamic configuration"
         );
         Ok(())
@@ -221,21 +230,21 @@ impl Push<'_> {
 
     /// The node to send a request to. Per-broker properties and loggers go to that node, and cluster-wide
     /// defaults to any reachable broker.
-    fn whom(&self, resource: &ConfigResource) -> Option<&Node> {
+    fn target_node(&self, resource: &ConfigResource) -> Option<&Node> {
         let is_target = |node: &&&Node| match resource.name.parse::<i32>() {
             Ok(id) => node.id.0 == id,
-            Err(_) => node.is_broker() && !self.failed.unreached.contains_key(&node.id),
+            Err(_) => node.is_broker() && !self.failures.unreachable.contains_key(&node.id),
         };
         self.nodes.iter().find(is_target).copied()
     }
 
-    fn fail(
+    fn record_failure(
         &mut self,
         resource: &ConfigResource,
         changes: &[ConfigChange],
         error: &KafkaError,
     ) -> Vec<ConfigChange> {
-        let description = dynamic_config::told(resource, changes);
+        let description = dynamic_config::describe_changes(resource, changes);
         tracing::warn!(
             cluster = self.cluster.name, changes = description, %error,
             "failed to update dynamic configuration; the change may not be in effect. See the \
@@ -243,48 +252,53 @@ impl Push<'_> {
         );
 
         let is_reset = |key: &String| is_loggers(resource) && !self.wanted.loggers.contains_key(key);
-        if error.is_final() {
+        if error.is_permanent() {
             // A logger that never existed does not need to be reset.
             let changes = changes.iter().filter(|(key, _)| !is_reset(key));
             let rejected = changes.map(|(key, _)| ((resource.clone(), key.clone()), error.to_string()));
             let rejected: Vec<_> = rejected.collect();
-            self.failed.refused.extend(rejected);
-        } else if let Some(id) = self.whom(resource).map(|node| node.id) {
-            self.failed.unreached.insert(id, error.to_string());
+            self.failures.rejected.extend(rejected);
+        } else if let Some(id) = self.target_node(resource).map(|node| node.id) {
+            self.failures.unreachable.insert(id, error.to_string());
         }
         Vec::new()
     }
 
     /// Polls the nodes until the changes are in effect, and returns those that are still pending at the end.
-    async fn settle(&mut self) -> Changes {
-        let deadline = Instant::now() + SETTLING;
+    async fn await_propagation(&mut self) -> Changes {
+        let deadline = Instant::now() + PROPAGATION_TIMEOUT;
         loop {
-            let present = self.look(None).await;
+            let present = self.read_all(None).await;
             let mut pending = dynamic_config::plan(&self.wanted, self.record, &present);
             for (resource, changes) in &mut pending {
-                changes
-                    .retain(|(key, _)| !self.failed.refused.contains_key(&(resource.clone(), key.clone())));
+                changes.retain(|(key, _)| {
+                    !self.failures.rejected.contains_key(&(resource.clone(), key.clone()))
+                });
             }
             pending.retain(|_, changes| !changes.is_empty());
 
-            if pending.is_empty() || Instant::now() >= deadline || !self.failed.unreached.is_empty() {
+            if pending.is_empty() || Instant::now() >= deadline || !self.failures.unreachable.is_empty() {
                 return pending;
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn outcome(self, changes: Vec<String>, pending: &Changes) -> Configured {
-        let not_in_effect = self.lacks(pending);
-        let is_complete = not_in_effect.is_none() && self.nodes.len() == self.all;
+    fn outcome(self, changes: Vec<String>, pending: &Changes) -> DynamicConfigOutcome {
+        let not_in_effect = self.not_in_effect(pending);
+        let is_complete = not_in_effect.is_none() && self.nodes.len() == self.node_count;
         let wanted = self.wanted.record();
-        let record = if is_complete { wanted } else { dynamic_config::both(self.record, &wanted) };
-        Configured { record, news: changes, lacks: not_in_effect, is_polled: false }
+        let record = if is_complete { wanted } else { dynamic_config::merge_records(self.record, &wanted) };
+        DynamicConfigOutcome { record, changes, not_in_effect, is_polled: false }
     }
 
-    fn lacks(&self, pending: &Changes) -> Option<(&'static str, String)> {
-        let rejected = self.failed.refused.iter().map(|((resource, key), why)| {
-            format!("{}: rejected for {}: {why}", self.field(resource, key), configs::words(resource))
+    fn not_in_effect(&self, pending: &Changes) -> Option<(&'static str, String)> {
+        let rejected = self.failures.rejected.iter().map(|((resource, key), why)| {
+            format!(
+                "{}: rejected for {}: {why}",
+                self.field(resource, key),
+                configs::describe_resource(resource)
+            )
         });
         let rejected: BTreeSet<_> = rejected.collect();
         if !rejected.is_empty() {
@@ -292,19 +306,20 @@ impl Push<'_> {
         }
 
         let unreachable = self
-            .failed
-            .unreached
+            .failures
+            .unreachable
             .iter()
             .map(|(id, why)| format!("failed to configure node {id}: {why}; will retry"));
-        if !self.failed.unreached.is_empty() {
-            return Some((UNREACHED, join(unreachable)));
+        if !self.failures.unreachable.is_empty() {
+            return Some((UNREACHABLE, join(unreachable)));
         }
 
         if self.nodes.is_empty() {
             return Some((PENDING, "no node is ready to apply the dynamic configuration yet".to_owned()));
         }
 
-        let pending = pending.iter().map(|(resource, changes)| dynamic_config::told(resource, changes));
+        let pending =
+            pending.iter().map(|(resource, changes)| dynamic_config::describe_changes(resource, changes));
         let pending = join(pending);
         (!pending.is_empty()).then(|| (PENDING, format!("configuration not in effect yet: {pending}")))
     }
@@ -327,10 +342,10 @@ fn join(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join("; ")
 }
 
-async fn in_time<T>(
+async fn with_timeout<T>(
     node: &Node,
     request: impl Future<Output = Result<T, KafkaError>>,
 ) -> Result<T, KafkaError> {
     let timed_out = |_| CallError::Deadline(node.name.clone());
-    timeout(DEADLINE, request).await.map_err(timed_out)?
+    timeout(REQUEST_TIMEOUT, request).await.map_err(timed_out)?
 }

@@ -29,13 +29,13 @@ use std::{io::ErrorKind, time::Duration};
 use tokio::time::{sleep, timeout};
 
 /// A host that does not respond within this time counts as unreachable.
-const ANSWER: Duration = Duration::from_secs(1);
-const AGAIN: Duration = Duration::from_millis(100);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for a Service to stop routing to a pod. After that, the pod is deleted anyway.
 const ENDPOINT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pod that is still running this long after its deletion is delaying its shutdown.
-const HELD_BACK_SECONDS: i64 = 10;
+const DELAYED_SHUTDOWN_SECONDS: i64 = 10;
 
 /// Removes terminating and unresponsive pods from their Services, and adds all others back. `image` is the
 /// cluster's metadata, if available.
@@ -49,29 +49,29 @@ pub async fn update(
 ) -> Result<(), WriteError> {
     let update = async |pod: &Pod| {
         let broker = image.zip(pool_and_id(pod)).and_then(|(image, (_, id))| image.broker(id.0));
-        let stays = match told_to_stop(pod) {
+        let stays = match deletion_requested_at(pod) {
             // A broker that delays its shutdown keeps serving until it hands over its leaderships.
             Some(since) => {
-                let is_late = observed.at.duration_since(since).as_secs() >= HELD_BACK_SECONDS;
+                let is_late = observed.at.duration_since(since).as_secs() >= DELAYED_SHUTDOWN_SECONDS;
                 is_late && broker.is_some_and(|broker| broker.is_active())
             }
             // The kubelet last reported it as ready, but the controller has fenced it. Once it is removed, it
             // is not probed again.
-            None if broker.is_some_and(|broker| broker.fenced) && is_said_ready(pod) => {
-                is_reached(pod) && answers(&address(pod)).await
+            None if broker.is_some_and(|broker| broker.fenced) && is_container_ready(pod) => {
+                is_in_service(pod) && responds(&address(pod)).await
             }
             // Its Kubernetes node is down, and without metadata the broker's state is unknown, so nothing
             // changes.
-            None if image.is_none() && is_said_ready(pod) && !pod::is_ready(pod) => is_reached(pod),
+            None if image.is_none() && is_container_ready(pod) && !pod::is_ready(pod) => is_in_service(pod),
             None => true,
         };
 
-        match stays == is_reached(pod) {
+        match stays == is_in_service(pod) {
             true => Ok(()),
             false => {
                 let namespace = pod.namespace().unwrap_or_default();
                 let uid = pod.uid().unwrap_or_default();
-                set(&namespace, &pod.name_any(), &uid, stays, writer).await
+                set_in_service(&namespace, &pod.name_any(), &uid, stays, writer).await
             }
         }
     };
@@ -79,7 +79,7 @@ pub async fn update(
     try_join_all(observed.pods.iter().map(update)).await.map(drop)
 }
 
-fn is_said_ready(pod: &Pod) -> bool {
+fn is_container_ready(pod: &Pod) -> bool {
     pod::container(pod).is_some_and(|container| container.ready)
 }
 
@@ -93,8 +93,8 @@ fn address(pod: &Pod) -> String {
 }
 
 /// Whether the host responds. A refused connection counts as a response.
-async fn answers(address: &str) -> bool {
-    match timeout(ANSWER, connect(address)).await {
+async fn responds(address: &str) -> bool {
+    match timeout(CONNECT_TIMEOUT, connect(address)).await {
         Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
         Ok(Ok(_)) => true,
         Err(_) => false,
@@ -105,7 +105,7 @@ async fn answers(address: &str) -> bool {
 ///
 /// # Errors
 /// The API server rejects the patch.
-pub async fn set(
+pub async fn set_in_service(
     namespace: &str,
     pod: &str,
     uid: &str,
@@ -118,10 +118,11 @@ pub async fn set(
 
 /// Waits up to a few seconds until the Service at `address`, whose pod was removed, refuses connections.
 pub async fn until_refused(address: &str) {
-    let connects = async || timeout(ANSWER, connect(address)).await.is_ok_and(|result| result.is_ok());
+    let connects =
+        async || timeout(CONNECT_TIMEOUT, connect(address)).await.is_ok_and(|result| result.is_ok());
     let refused = async {
         while connects().await {
-            sleep(AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
         }
     };
 
@@ -134,13 +135,13 @@ pub async fn until_refused(address: &str) {
 }
 
 /// When the pod's deletion was requested. `deletionTimestamp` is the end of the grace period.
-fn told_to_stop(pod: &Pod) -> Option<Timestamp> {
+fn deletion_requested_at(pod: &Pod) -> Option<Timestamp> {
     let end = pod.metadata.deletion_timestamp.as_ref()?.0;
     let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or_default();
     end.checked_sub(SignedDuration::from_secs(grace)).ok()
 }
 
-fn is_reached(pod: &Pod) -> bool {
+fn is_in_service(pod: &Pod) -> bool {
     pod.labels().contains_key(names::REACHED)
 }
 
@@ -154,7 +155,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut refused = std::pin::pin!(until_refused(&address));
-        assert!(timeout(AGAIN * 3, &mut refused).await.is_err(), "connections still succeed");
+        assert!(timeout(RETRY_INTERVAL * 3, &mut refused).await.is_err(), "connections still succeed");
 
         drop(listener);
         timeout(ENDPOINT_REMOVAL_TIMEOUT / 2, refused).await.expect("the listener is closed");
@@ -165,15 +166,15 @@ mod tests {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap();
-        assert!(answers(&address.to_string()).await, "a refused connection counts as an answer");
+        assert!(responds(&address.to_string()).await, "a refused connection counts as an answer");
 
         let _listener = socket.listen(1).unwrap();
         // Nothing accepts the connections, so the kernel drops new ones once the backlog is full.
         let mut waiting = Vec::new();
-        while let Ok(Ok(stream)) = timeout(AGAIN, TcpStream::connect(address)).await {
+        while let Ok(Ok(stream)) = timeout(RETRY_INTERVAL, TcpStream::connect(address)).await {
             waiting.push(stream);
         }
 
-        assert!(!answers(&address.to_string()).await, "{} connections are queued", waiting.len());
+        assert!(!responds(&address.to_string()).await, "{} connections are queued", waiting.len());
     }
 }

@@ -1,6 +1,6 @@
 //! Starts the pods of an ephemeral quorum, as [`ephemeral::plan`] decides.
 
-use super::restart::Asking;
+use super::restart::ActionScope;
 use crate::{
     cluster::plan::ephemeral,
     context::{Context, report},
@@ -16,12 +16,12 @@ use ottla_api::{KafkaCluster, names};
 /// # Errors
 /// The first write that fails.
 pub async fn start_pods(
-    scope: &Asking<'_>,
+    scope: &ActionScope<'_>,
     waiting: &[&Pod],
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let Asking { cluster, observed, answers: kafka_state, .. } = scope;
+    let ActionScope { cluster, observed, kafka_state, .. } = scope;
     let described = kafka_state.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
     let voters = described.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect());
     let voters = voters.or_else(|| context.metadata.voters(&cluster.key())).unwrap_or_default();
@@ -41,7 +41,7 @@ pub async fn start_pods(
     }
 
     for (name, patch) in &plan.patches {
-        match context.writer.amend::<Pod>(&cluster.namespace, name, patch).await {
+        match context.writer.patch::<Pod>(&cluster.namespace, name, patch).await {
             // The pod's change triggers another reconciliation, which may decide differently.
             Err(error) if error.is_conflict() => break,
             result => drop(result?),

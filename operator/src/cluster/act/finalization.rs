@@ -3,7 +3,7 @@
 use crate::{
     clock,
     cluster::{
-        plan::finalization::{self, Levels},
+        plan::finalization::{self, TargetLevels},
         spec::ValidatedCluster,
     },
     context::Context,
@@ -20,12 +20,12 @@ pub struct Finalization {
     /// The time until they are due.
     pub wait: Option<Duration>,
     /// The event reason and message for each level that was just finalized.
-    pub news: Vec<(&'static str, String)>,
+    pub events: Vec<(&'static str, String)>,
 }
 
 /// Finalizes the levels that are due if `is_settled`, which means that all nodes are ready and none is about
 /// to change. `previous` comes from the status.
-pub async fn carry_out(
+pub async fn reconcile(
     cluster: &ValidatedCluster,
     previous: Option<&FinalizationStatus>,
     is_settled: bool,
@@ -34,25 +34,25 @@ pub async fn carry_out(
     let Some(image) = context.metadata.image(&cluster.key()) else {
         return Finalization { status: previous.cloned(), ..Finalization::default() };
     };
-    let Some(levels) = finalization::possible(&image) else { return Finalization::default() };
+    let Some(levels) = finalization::available_upgrade(&image) else { return Finalization::default() };
 
     let (status, wait) = finalization::plan(levels, &cluster.rollout, previous, clock::now());
     if wait != Some(Duration::ZERO) || !is_settled {
         return Finalization {
             status: Some(status),
             wait: wait.filter(|wait| !wait.is_zero()),
-            news: Vec::new(),
+            events: Vec::new(),
         };
     }
 
     let mut events = Vec::new();
-    for (feature, level, name, reason) in steps(levels) {
-        if let Err(error) = context.kafka.any_broker(&cluster.key()).raise(feature, level).await {
+    for (feature, level, name, reason) in feature_upgrades(levels) {
+        if let Err(error) = context.kafka.any_broker(&cluster.key()).upgrade_feature(feature, level).await {
             tracing::warn!(
                 cluster = cluster.name, feature, level, %error,
                 "failed to finalize a feature version; retrying at the next reconciliation"
             );
-            return Finalization { status: Some(status), wait: None, news: events };
+            return Finalization { status: Some(status), wait: None, events };
         }
 
         events.push((
@@ -64,12 +64,12 @@ pub async fn carry_out(
         ));
     }
 
-    Finalization { news: events, ..Finalization::default() }
+    Finalization { events, ..Finalization::default() }
 }
 
 /// Feature, level, the level's name and the event's reason. The metadata comes first: other features may
 /// depend on it.
-fn steps(levels: Levels) -> Vec<(&'static str, i16, String, &'static str)> {
+fn feature_upgrades(levels: TargetLevels) -> Vec<(&'static str, i16, String, &'static str)> {
     let metadata = levels.is_metadata_newer.then_some(levels.metadata);
     let metadata = metadata.map(|version| {
         (MetadataVersion::FEATURE, version.level(), version.to_string(), "MetadataVersionRaised")

@@ -63,7 +63,9 @@ pub async fn delays_hibernation(
         LastPoint::Pending => true,
         LastPoint::Taken(_) => false,
         // The status comes first, because a restarted operator would not know of the failure.
-        LastPoint::Failed(_) => !conditions::lacks(ConditionType::BackupCurrent, FAILED, reported),
+        LastPoint::Failed(_) => {
+            !conditions::is_false_with_reason(ConditionType::BackupCurrent, FAILED, reported)
+        }
     }
 }
 

@@ -112,7 +112,7 @@ fn lost_on<'a>(broker: &BrokerImage, image: &'a MetadataImage) -> Vec<Lost<'a>> 
     let mut lost = Vec::new();
     for topic in image.topics.iter().filter(|_| broker.is_active()) {
         for (index, it) in &topic.partitions {
-            let is_gone = || it.directory_of(broker.id).is_some_and(|id| !broker.has_online(id));
+            let is_gone = || it.directory_of(broker.id).is_some_and(|id| !broker.has_online_dir(id));
             if it.leader < 0 && it.isr == [broker.id] && is_gone() {
                 lost.push(Lost {
                     topic: &topic.name,
@@ -141,7 +141,7 @@ fn exclude_surviving(lost: &mut Vec<Lost<'_>>, broker: i32, directories: &[LogDi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::log_dirs::Replica;
+    use crate::kafka::log_dirs::LogDirReplica;
 
     #[test]
     fn a_partition_is_not_reset_while_another_replica_may_have_records() {
@@ -152,7 +152,8 @@ mod tests {
             lost.iter().map(|it| it.index).collect::<Vec<_>>()
         };
 
-        let replica = |partition, size| Replica { topic: "t".to_owned(), partition, size, is_future: false };
+        let replica =
+            |partition, size| LogDirReplica { topic: "t".to_owned(), partition, size, is_future: false };
         let replicas = vec![replica(1, 70), replica(2, 0)];
         assert_eq!(reset(&[LogDirectory { replicas, ..LogDirectory::default() }]), [0, 2]);
         assert_eq!(reset(&[]), [0]);

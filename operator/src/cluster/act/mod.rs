@@ -37,44 +37,44 @@ use super::{
     spec::{ValidatedCluster, protections},
 };
 use crate::{context::Context, triggers::ClusterKey, write::WriteError};
-use addresses::Told;
-use dynamic_config::Configured;
+use addresses::AddressUpdates;
+use dynamic_config::DynamicConfigOutcome;
 use ottla_api::{
     KafkaCluster,
     cluster::{Mode, Stage},
 };
-use security::Secured;
+use security::SecurityOutcome;
 
 /// The results of a reconciliation's actions.
-pub struct Done {
+pub struct ActionOutcome {
     /// The addresses that Kubernetes assigned to the applied Services.
     pub addresses: Addresses,
     /// The updates of the brokers' advertised listeners.
-    pub told: Told,
+    pub address_updates: AddressUpdates,
     /// The result of applying the dynamic configuration.
-    pub configured: Configured,
+    pub dynamic_config: DynamicConfigOutcome,
     /// The progress of the security settings.
-    pub secured: Secured,
+    pub security: SecurityOutcome,
     /// The rolling restart plan.
-    pub restart: plan::restart::Plan,
+    pub restart: plan::restart::RestartPlan,
     /// The nodes that are being removed.
     pub leaving: Vec<LeavingNode>,
     /// The plan for removing them.
-    pub scale_down: plan::scale_down::Plan,
+    pub scale_down: plan::scale_down::ScaleDownPlan,
     /// The partition reassignment plan.
-    pub moves: plan::reassignment::Plan,
+    pub moves: plan::reassignment::ReassignmentPlan,
     /// The planned voter change, or `None` if the quorum's state is unknown.
-    pub quorum: Option<plan::quorum::Plan>,
+    pub quorum: Option<plan::quorum::QuorumPlan>,
     /// The voters' IDs, if known.
     pub voters: Option<Vec<i32>>,
     /// Messages for the user about replaced CAs.
-    pub authority: Vec<String>,
+    pub ca_notices: Vec<String>,
 }
 
-impl Done {
+impl ActionOutcome {
     /// The reason and message if a dynamic change is not in effect on the running nodes yet.
     pub fn not_in_effect(&self) -> Option<(&'static str, String)> {
-        self.configured.lacks.clone().or_else(|| self.secured.lacks.clone())
+        self.dynamic_config.not_in_effect.clone().or_else(|| self.security.not_in_effect.clone())
     }
 }
 
@@ -88,7 +88,7 @@ pub async fn keep_serving(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    restart::note_returns(cluster, observed, context);
+    restart::record_completed_restarts(cluster, observed, context);
     context
         .clusters
         .update_reading(&ClusterKey::of(cluster), |reading| reading.nodes = deployed::nodes(observed));
@@ -96,7 +96,7 @@ pub async fn keep_serving(
     let image = context.metadata.image(&ClusterKey::of(cluster));
     endpoints::update(observed, image.as_deref(), &context.writer).await?;
     bootstrap::update(observed, &context.writer).await?;
-    pod_creation::try_again(observed, &context.writer).await
+    pod_creation::retry(observed, &context.writer).await
 }
 
 /// Moves the cluster toward its desired state, as far as is currently possible. The status of `resource`
@@ -104,16 +104,16 @@ pub async fn keep_serving(
 ///
 /// # Errors
 /// The first write that fails. Errors from the brokers are part of the outcome instead.
-pub async fn carry_out(
+pub async fn execute(
     cluster: &ValidatedCluster,
     observed: &Observed,
     resource: &KafkaCluster,
     context: &Context,
-) -> Result<Done, WriteError> {
+) -> Result<ActionOutcome, WriteError> {
     // This comes first: rendering needs the Services' addresses, and requests to brokers need certificates.
     let security = resource.status.as_ref().and_then(|status| status.security.as_ref());
     let applied = apply::foundation(cluster, observed, resource.status.as_ref(), context).await?;
-    let security_outcome = Secured::of(cluster, security, &applied.certificates);
+    let security_outcome = SecurityOutcome::of(cluster, security, &applied.certificates);
     let addresses = &applied.addresses;
     let identity = applied.certificates.operator.as_ref();
     load_identity(cluster, &applied, context);
@@ -124,11 +124,11 @@ pub async fn carry_out(
     let is_due = plan::restart::is_due(cluster, &workload, observed);
     let wanted = addresses::wanted(cluster, observed, addresses);
     let (address_updates, kafka_state) = futures::join!(
-        addresses::tell(cluster, &wanted, identity),
-        brokers::ask(cluster, observed, &leaving, is_due, context),
+        addresses::update_advertised(cluster, &wanted, identity),
+        brokers::fetch_kafka_state(cluster, observed, &leaving, is_due, context),
     );
     let config_outcome =
-        dynamic_config::carry_out(cluster, observed, resource, &kafka_state, &context.kafka).await;
+        dynamic_config::reconcile(cluster, observed, resource, &kafka_state, &context.kafka).await;
 
     // Plan which nodes change now.
     let mut restart = plan::restart::plan(cluster, &workload, observed, &kafka_state);
@@ -139,11 +139,11 @@ pub async fn carry_out(
     // Act on the plan. Brokers that are about to stop get no more requests.
     apply_workload(cluster, observed, &workload, &restart, resource, context).await?;
     let kafka_state = if cluster.mode == Mode::Running { kafka_state } else { KafkaState::default() };
-    let scope = restart::Asking {
+    let scope = restart::ActionScope {
         cluster,
         observed,
-        answers: &kafka_state,
-        own: identity,
+        kafka_state: &kafka_state,
+        identity,
         metrics: &context.metrics,
     };
     restart_nodes(&scope, &workload, &mut restart, resource, context).await?;
@@ -151,22 +151,22 @@ pub async fn carry_out(
 
     // Which nodes can leave depends on the reassignments, so this is planned last.
     let mut scale_down = plan::scale_down::plan(&leaving, &kafka_state, &moves);
-    let quorum = voters::carry_out(cluster, observed, &scale_down, &kafka_state, context).await;
-    scale_down::carry_out(&scope, &mut scale_down, context).await?;
-    prune::carry_out(cluster, observed, &applied, &scale_down, &kafka_state, context).await?;
+    let quorum = voters::reconcile(cluster, observed, &scale_down, &kafka_state, context).await;
+    scale_down::execute_step(&scope, &mut scale_down, context).await?;
+    prune::delete_obsolete(cluster, observed, &applied, &scale_down, &kafka_state, context).await?;
 
-    Ok(Done {
+    Ok(ActionOutcome {
         addresses: applied.addresses,
-        told: address_updates,
-        configured: config_outcome,
-        secured: security_outcome,
+        address_updates,
+        dynamic_config: config_outcome,
+        security: security_outcome,
         restart,
         leaving,
         scale_down,
         moves,
         quorum,
         voters: kafka_state.quorum.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect()),
-        authority: applied.certificates.news,
+        ca_notices: applied.certificates.notices,
     })
 }
 
@@ -175,10 +175,10 @@ fn load_identity(cluster: &ValidatedCluster, applied: &apply::Foundation, contex
     context.kafka.identities.expect_id(&cluster.key(), &cluster.cluster_id.to_string());
 
     let identity = applied.certificates.operator.as_ref();
-    let requires_tls =
-        cluster.has(protections::NODES, Stage::Enforced) && applied.certificates.reports.refusals.is_empty();
+    let requires_tls = cluster.has_stage(protections::NODES, Stage::Enforced)
+        && applied.certificates.reports.rejections.is_empty();
     if let Some(Err(error)) =
-        identity.map(|identity| context.kafka.identities.know(&cluster.key(), identity, requires_tls))
+        identity.map(|identity| context.kafka.identities.set(&cluster.key(), identity, requires_tls))
     {
         tracing::warn!(
             cluster = cluster.name, %error,
@@ -192,7 +192,7 @@ fn load_identity(cluster: &ValidatedCluster, applied: &apply::Foundation, contex
 fn leaving_nodes(cluster: &ValidatedCluster, observed: &Observed, context: &Context) -> Vec<LeavingNode> {
     let mut leaving = plan::scale_down::leaving(cluster, observed);
     if let Some(image) = context.metadata.image(&cluster.key()) {
-        leaving.extend(plan::scale_down::left_registered(cluster, observed, &leaving, &image));
+        leaving.extend(plan::scale_down::orphaned_brokers(cluster, observed, &leaving, &image));
     }
     leaving
 }
@@ -202,12 +202,12 @@ async fn apply_workload(
     cluster: &ValidatedCluster,
     observed: &Observed,
     workload: &Workload,
-    restart: &plan::restart::Plan,
+    restart: &plan::restart::RestartPlan,
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
     apply::nodes(cluster, observed, workload, restart, context).await?;
-    apply::budgets(cluster, observed, &restart.evictable, context).await?;
+    apply::pdbs(cluster, observed, &restart.evictable, context).await?;
 
     if !last_point::delays_hibernation(cluster, observed, resource, context).await {
         for set in plan::pause::plan(cluster, observed, &restart.write) {
@@ -219,14 +219,14 @@ async fn apply_workload(
 
 /// Takes the next step of a rolling restart, and starts the waiting pods of an ephemeral quorum.
 async fn restart_nodes(
-    scope: &restart::Asking<'_>,
+    scope: &restart::ActionScope<'_>,
     workload: &Workload,
-    restart: &mut plan::restart::Plan,
+    restart: &mut plan::restart::RestartPlan,
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
-    restart::lead(scope.cluster, &restart.lead, context).await;
-    restart::carry_out(scope, restart, context).await?;
+    restart::elect_preferred_leaders(scope.cluster, &restart.elections, context).await;
+    restart::restart_pods(scope, restart, context).await?;
 
     if scope.cluster.has_ephemeral_quorum() {
         let waiting = plan::ephemeral::waiting(scope.observed, workload, restart);
@@ -237,18 +237,18 @@ async fn restart_nodes(
 
 /// Resets lost partitions, reassigns replicas, and adjusts `min.insync.replicas`.
 async fn update_partitions(
-    scope: &restart::Asking<'_>,
+    scope: &restart::ActionScope<'_>,
     addresses: &Addresses,
-    restart: &mut plan::restart::Plan,
+    restart: &mut plan::restart::RestartPlan,
     leaving: &[LeavingNode],
     resource: &KafkaCluster,
     context: &Context,
-) -> Result<plan::reassignment::Plan, WriteError> {
-    let restart::Asking { cluster, observed, answers: kafka_state, .. } = *scope;
+) -> Result<plan::reassignment::ReassignmentPlan, WriteError> {
+    let restart::ActionScope { cluster, observed, kafka_state, .. } = *scope;
     Box::pin(lost_partitions::reset(cluster, kafka_state, resource, context)).await;
 
-    let moves = reassignment::carry_out(scope, addresses, restart, leaving, context).await?;
-    if moves.refused.is_none() {
+    let moves = reassignment::reconcile(scope, addresses, restart, leaving, context).await?;
+    if moves.rejection.is_none() {
         restart.awaits_scaling |= reassignment::set_min_isr(cluster, observed, kafka_state, context).await;
     }
     Ok(moves)

@@ -76,7 +76,7 @@ async fn first_taken<'a>(
     // A cluster that is applied again has no status yet, and needs the data of all its nodes.
     let is_restored = known.is_empty() && !observed.claims.is_empty();
     let is_new = |node: &Node| {
-        !is_restored && !known.contains(&node.id.0) && pinned::present(&node.name, observed).is_none()
+        !is_restored && !known.contains(&node.id.0) && pinned::deployed_set(&node.name, observed).is_none()
     };
 
     for node in &cluster.nodes {

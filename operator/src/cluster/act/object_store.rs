@@ -83,7 +83,7 @@ pub async fn record(
     context: &Context,
 ) -> Result<(), WriteError> {
     let record = cluster.store.as_ref().map(|store| json!(store).to_string());
-    context.writer.amend_status(resource, &json!({"appliedStore": record})).await
+    context.writer.patch_status(resource, &json!({"appliedStore": record})).await
 }
 
 /// Why the cluster may have remote segments.
@@ -170,8 +170,8 @@ fn check_keys(name: &str, secret: &Secret, keys: &[(&str, &str)]) -> Result<(), 
 
 /// Only certificates leave the Secret, even if the file also has a private key.
 fn ca_certificates(name: &str, secret: &Secret) -> Result<String, ReadError> {
-    let text = certificates::text(secret, names::AUTHORITIES_FILE).unwrap_or_default();
-    let all: String = certificates::each(text).map(|(pem, _)| pem).collect();
+    let text = certificates::text(secret, names::CA_FILE).unwrap_or_default();
+    let all: String = certificates::split_bundle(text).map(|(pem, _)| pem).collect();
     match all.len() {
         1..=MAX_CA_BYTES => Ok(all),
         _ => Err(unusable(format!(

@@ -12,25 +12,25 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use ottla_api::{ids::NodeId, names};
-use ottla_client::admin::{AdminClient, AdminError, CaughtUp, Cost, Identity, Permit};
+use ottla_client::admin::{AdminClient, AdminError, CaughtUp, Identity, Permit, StopImpact};
 use std::time::Duration;
 
-const DEADLINE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a new process may take to start responding.
-const START: SignedDuration = SignedDuration::from_secs(10);
+const STARTUP_GRACE: SignedDuration = SignedDuration::from_secs(10);
 /// How long a broker may take to become ready after it has loaded its logs.
 const CATCH_UP_MS: u64 = 30_000;
 const NO_CERTIFICATE: &str = "the operator has no client certificate for this cluster yet";
 
 /// The check that is required before a node stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Whom {
+pub enum StopCheck {
     /// No permit is needed. The observed pods, partitions and voters decide.
-    Nobody,
+    NotNeeded,
     /// Request a permit from the active controller, which is the node with this name.
     Controller(String),
     /// Query the unready node itself, which has this name. No other node reports an active controller.
-    Itself(String),
+    UnreadyVoter(String),
     /// The node cannot stop now, for this reason.
     Wait(String),
 }
@@ -40,39 +40,44 @@ pub enum Whom {
 /// No permit is needed for a single node, or if no node is ready. Without an active controller, a broker may
 /// stop, because the plan has already checked its partitions. A ready voter may not. An unready voter may be
 /// the reason why there is no quorum.
-pub fn whom(cluster: &ValidatedCluster, observed: &Observed, kafka_state: &KafkaState, node: NodeId) -> Whom {
-    let others = observed.stateful_sets.iter().filter(|set| number(set.labels()) != Some(node.0));
+pub fn select_check(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    kafka_state: &KafkaState,
+    node: NodeId,
+) -> StopCheck {
+    let others = observed.stateful_sets.iter().filter(|set| node_id(set.labels()) != Some(node.0));
     if others.count() == 0 || !observed.pods.iter().any(pod::is_ready) {
-        return Whom::Nobody;
+        return StopCheck::NotNeeded;
     }
 
     let leader = kafka_state.quorum.as_ref().and_then(|quorum| quorum.leader);
     let Some(leader) = leader else {
         let votes = |quorum: &crate::kafka::Quorum| quorum.voters.iter().any(|voter| voter.id == node.0);
         let is_controller = cluster.controllers().any(|controller| controller.id == node);
-        let pod = observed.pods.iter().find(|pod| number(pod.labels()) == Some(node.0));
+        let pod = observed.pods.iter().find(|pod| node_id(pod.labels()) == Some(node.0));
         return match pod {
-            _ if !is_controller && !kafka_state.quorum.as_ref().is_some_and(votes) => Whom::Nobody,
-            Some(pod) if !pod::is_ready(pod) => Whom::Itself(name_of(pod)),
-            _ => Whom::Wait(
+            _ if !is_controller && !kafka_state.quorum.as_ref().is_some_and(votes) => StopCheck::NotNeeded,
+            Some(pod) if !pod::is_ready(pod) => StopCheck::UnreadyVoter(node_name(pod)),
+            _ => StopCheck::Wait(
                 "there is no active controller, and no voter is stopped until one is elected".to_owned(),
             ),
         };
     };
 
-    let pod = observed.pods.iter().find(|pod| number(pod.labels()) == Some(leader));
+    let pod = observed.pods.iter().find(|pod| node_id(pod.labels()) == Some(leader));
     match pod {
-        Some(pod) => Whom::Controller(name_of(pod)),
-        None => Whom::Wait(format!("the active controller, node {leader}, has no pod")),
+        Some(pod) => StopCheck::Controller(node_name(pod)),
+        None => StopCheck::Wait(format!("the active controller, node {leader}, has no pod")),
     }
 }
 
-fn name_of(pod: &Pod) -> String {
+fn node_name(pod: &Pod) -> String {
     let name = pod.name_any();
     name.strip_suffix("-0").unwrap_or(&name).to_owned()
 }
 
-fn number(labels: &std::collections::BTreeMap<String, String>) -> Option<i32> {
+fn node_id(labels: &std::collections::BTreeMap<String, String>) -> Option<i32> {
     labels.get(names::NODE)?.parse().ok()
 }
 
@@ -80,7 +85,7 @@ fn number(labels: &std::collections::BTreeMap<String, String>) -> Option<i32> {
 #[derive(Debug, Default)]
 pub struct StopPermit {
     /// The controller that granted the permit, and the node ID. `None` if no permit was needed.
-    given: Option<(AdminClient, i32)>,
+    granted: Option<(AdminClient, i32)>,
     cost: Option<String>,
 }
 
@@ -92,9 +97,9 @@ impl StopPermit {
 
     /// Returns the permit because the node will not stop after all. If that fails, other nodes wait up to 30
     /// s.
-    pub async fn give_back(self) {
-        let Some((controller, node)) = self.given else { return };
-        if let Err(error) = controller.return_permit(node).await {
+    pub async fn release(self) {
+        let Some((controller, node)) = self.granted else { return };
+        if let Err(error) = controller.release_permit(node).await {
             tracing::warn!(
                 node, %error,
                 "failed to tell the active controller that a node's restart was canceled; other restarts \
@@ -108,20 +113,20 @@ impl StopPermit {
 ///
 /// # Errors
 /// The permit was denied or the request failed. The message is for users, and is stable while the cause is.
-pub async fn ask(
+pub async fn request(
     cluster: &ValidatedCluster,
     observed: &Observed,
     kafka_state: &KafkaState,
     identity: Option<&Identity>,
     node: NodeId,
 ) -> Result<StopPermit, String> {
-    let controller = match whom(cluster, observed, kafka_state, node) {
-        Whom::Nobody => return Ok(StopPermit::default()),
-        Whom::Wait(why) => return Err(why),
-        Whom::Itself(name) => {
-            return is_leaderless(cluster, identity, &name).await.map(|()| StopPermit::default());
+    let controller = match select_check(cluster, observed, kafka_state, node) {
+        StopCheck::NotNeeded => return Ok(StopPermit::default()),
+        StopCheck::Wait(why) => return Err(why),
+        StopCheck::UnreadyVoter(name) => {
+            return check_leaderless(cluster, identity, &name).await.map(|()| StopPermit::default());
         }
-        Whom::Controller(name) => name,
+        StopCheck::Controller(name) => name,
     };
 
     let request_failed = |error: AdminError| {
@@ -137,18 +142,21 @@ pub async fn ask(
     };
 
     let client = client(cluster, identity.ok_or(NO_CERTIFICATE)?, &controller).map_err(request_failed)?;
-    let response = client.ask_permit(node.0, cluster.rollout.at_a_time()).await.map_err(request_failed)?;
+    let response = client
+        .request_permit(node.0, cluster.rollout.max_concurrent_restarts())
+        .await
+        .map_err(request_failed)?;
     tracing::info!(
         cluster = cluster.name, node = node.0, controller, response = ?response,
         "requested a shutdown permit from the active controller"
     );
 
-    let cost = judge(&response)?;
-    Ok(StopPermit { given: Some((client, node.0)), cost })
+    let cost = evaluate_permit(&response)?;
+    Ok(StopPermit { granted: Some((client, node.0)), cost })
 }
 
 /// Checks that an unready voter knows of no active controller. An unresponsive voter is assumed not to vote.
-async fn is_leaderless(
+async fn check_leaderless(
     cluster: &ValidatedCluster,
     identity: Option<&Identity>,
     node: &str,
@@ -177,7 +185,7 @@ async fn is_leaderless(
 
 fn client(cluster: &ValidatedCluster, identity: &Identity, node: &str) -> Result<AdminClient, AdminError> {
     let host = names::service_host(node, &cluster.namespace);
-    AdminClient::new(identity, names::admin_address(node, &cluster.namespace), &host, DEADLINE)
+    AdminClient::new(identity, names::admin_address(node, &cluster.namespace), &host, REQUEST_TIMEOUT)
 }
 
 /// Checks that a running but unready node has loaded its logs, because interrupted log recovery starts over.
@@ -187,7 +195,7 @@ fn client(cluster: &ValidatedCluster, identity: &Identity, node: &str) -> Result
 ///
 /// # Errors
 /// The node should not be restarted yet. The message is for users.
-pub async fn has_its_logs(
+pub async fn check_logs_loaded(
     cluster: &ValidatedCluster,
     identity: Option<&Identity>,
     restart: &Restart,
@@ -207,17 +215,21 @@ pub async fn has_its_logs(
         );
     }
 
-    is_through(restart, response.ok().as_ref(), now)
+    check_startup_finished(restart, response.ok().as_ref(), now)
 }
 
-fn is_through(restart: &Restart, response: Option<&CaughtUp>, now: Timestamp) -> Result<(), String> {
-    let is_new = restart.started.is_none_or(|since| now.duration_since(since).abs() < START);
+fn check_startup_finished(
+    restart: &Restart,
+    response: Option<&CaughtUp>,
+    now: Timestamp,
+) -> Result<(), String> {
+    let is_new = restart.started.is_none_or(|since| now.duration_since(since).abs() < STARTUP_GRACE);
     let has_found_logs = response.is_some_and(|progress| progress.logs.is_none_or(|logs| logs.found > 0));
     match response {
         _ if is_new && !has_found_logs => {
             Err("the node has only just started, and gets time to become ready first".to_owned())
         }
-        Some(CaughtUp { caught_up: true, .. }) if restart.is_silent => {
+        Some(CaughtUp { caught_up: true, .. }) if restart.is_kubelet_silent => {
             Err("the broker is serving, but its kubelet has not reported the pod as ready".to_owned())
         }
         Some(CaughtUp { logs: Some(logs), .. }) if logs.opened < logs.found => Err(format!(
@@ -232,11 +244,11 @@ fn is_through(restart: &Restart, response: Option<&CaughtUp>, now: Timestamp) ->
 }
 
 /// Returns the availability cost of a granted permit, or the reason for a denial.
-fn judge(response: &Permit) -> Result<Option<String>, String> {
+fn evaluate_permit(response: &Permit) -> Result<Option<String>, String> {
     let (blockers, count) = match response {
         Permit::Refused { blockers, count } => (blockers, count),
         Permit::NotNeeded => return Ok(None),
-        Permit::Granted { cost, .. } => return Ok(told(cost)),
+        Permit::Granted { cost, .. } => return Ok(describe_cost(cost)),
     };
 
     let first = blockers
@@ -248,7 +260,7 @@ fn judge(response: &Permit) -> Result<Option<String>, String> {
     })
 }
 
-fn told(cost: &Cost) -> Option<String> {
+fn describe_cost(cost: &StopImpact) -> Option<String> {
     let majority =
         cost.majority.then(|| "the controller quorum has no majority without this node".to_owned());
     let first = cost.partitions.first();
@@ -265,13 +277,13 @@ mod tests {
     use crate::{
         cluster::build::{address::Addresses, workload},
         fixtures::{cluster, validated},
-        kafka::{Quorum, quorum::Replica},
+        kafka::{Quorum, quorum::QuorumReplica},
     };
-    use ottla_client::admin::{Blocker, Logs};
+    use ottla_client::admin::{Blocker, LogRecoveryCounts};
     use serde_json::json;
 
     /// A cluster of ready combined nodes with this quorum leader.
-    fn world(nodes: i32, leader: Option<i32>) -> (ValidatedCluster, Observed, KafkaState) {
+    fn running_cluster(nodes: i32, leader: Option<i32>) -> (ValidatedCluster, Observed, KafkaState) {
         let cluster =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(nodes)), &Observed::default())
                 .unwrap();
@@ -288,47 +300,51 @@ mod tests {
         }
 
         let directory = ottla_api::ids::Uuid::from_bytes([1; 16]);
-        let voters = (0..nodes).map(|id| Replica { id, directory, caught_up_ms: 0, fetched_ms: 0 }).collect();
+        let voters =
+            (0..nodes).map(|id| QuorumReplica { id, directory, caught_up_ms: 0, fetched_ms: 0 }).collect();
         let quorum = Some(Quorum { leader, voters, observers: Vec::new() });
         (cluster, observed, KafkaState { quorum, ..KafkaState::default() })
     }
 
     #[test]
     fn every_node_including_the_active_controller_needs_a_permit() {
-        let (cluster, observed, kafka_state) = world(3, Some(1));
+        let (cluster, observed, kafka_state) = running_cluster(3, Some(1));
         for id in 0..3 {
-            let check = whom(&cluster, &observed, &kafka_state, NodeId(id));
-            assert_eq!(check, Whom::Controller("demo-main-1".to_owned()));
+            let check = select_check(&cluster, &observed, &kafka_state, NodeId(id));
+            assert_eq!(check, StopCheck::Controller("demo-main-1".to_owned()));
         }
     }
 
     #[test]
     fn a_single_node_needs_no_permit() {
-        let (cluster, observed, _) = world(1, Some(0));
-        assert_eq!(whom(&cluster, &observed, &KafkaState::default(), NodeId(0)), Whom::Nobody);
+        let (cluster, observed, _) = running_cluster(1, Some(0));
+        assert_eq!(
+            select_check(&cluster, &observed, &KafkaState::default(), NodeId(0)),
+            StopCheck::NotNeeded
+        );
     }
 
     #[test]
     fn no_permit_is_needed_if_no_node_is_ready() {
-        let (cluster, mut observed, kafka_state) = world(3, None);
+        let (cluster, mut observed, kafka_state) = running_cluster(3, None);
         observed.pods.iter_mut().for_each(|pod| pod.status = None);
-        assert_eq!(whom(&cluster, &observed, &kafka_state, NodeId(0)), Whom::Nobody);
+        assert_eq!(select_check(&cluster, &observed, &kafka_state, NodeId(0)), StopCheck::NotNeeded);
     }
 
     #[test]
     fn without_an_active_controller_no_voter_stops() {
-        let (cluster, observed, kafka_state) = world(3, None);
+        let (cluster, observed, kafka_state) = running_cluster(3, None);
         for kafka_state in [kafka_state, KafkaState::default()] {
-            assert!(matches!(whom(&cluster, &observed, &kafka_state, NodeId(0)), Whom::Wait(_)));
+            assert!(matches!(select_check(&cluster, &observed, &kafka_state, NodeId(0)), StopCheck::Wait(_)));
 
             // An unready voter may be the reason why there is no quorum.
             let mut observed = observed.clone();
             observed.pods[0].status = None;
-            let itself = Whom::Itself("demo-main-0".to_owned());
-            assert_eq!(whom(&cluster, &observed, &kafka_state, NodeId(0)), itself);
+            let itself = StopCheck::UnreadyVoter("demo-main-0".to_owned());
+            assert_eq!(select_check(&cluster, &observed, &kafka_state, NodeId(0)), itself);
 
             // Node 7 is a broker without the controller role.
-            assert_eq!(whom(&cluster, &observed, &kafka_state, NodeId(7)), Whom::Nobody);
+            assert_eq!(select_check(&cluster, &observed, &kafka_state, NodeId(7)), StopCheck::NotNeeded);
         }
     }
 
@@ -339,52 +355,56 @@ mod tests {
             node: NodeId(1),
             is_running: true,
             is_ready: false,
-            is_silent: false,
+            is_kubelet_silent: false,
             started: seconds.map(|seconds| now - SignedDuration::from_secs(seconds)),
             pod: "demo-main-1-0".to_owned(),
             uid: "1".to_owned(),
         };
 
-        let loading = |opened| CaughtUp { logs: Some(Logs { opened, found: 3 }), ..CaughtUp::default() };
-        let result = is_through(&restart(Some(300)), Some(&loading(1)), now);
+        let loading =
+            |opened| CaughtUp { logs: Some(LogRecoveryCounts { opened, found: 3 }), ..CaughtUp::default() };
+        let result = check_startup_finished(&restart(Some(300)), Some(&loading(1)), now);
         assert_eq!(result, Err("the node is loading its logs after its previous start: 1 of 3".to_owned()));
-        assert_eq!(is_through(&restart(Some(1)), Some(&loading(3)), now), Ok(()));
+        assert_eq!(check_startup_finished(&restart(Some(1)), Some(&loading(3)), now), Ok(()));
 
         let open_for = |ms| CaughtUp { open_for_ms: Some(ms), ..loading(3) };
-        assert!(is_through(&restart(Some(300)), Some(&open_for(1000)), now).is_err());
-        assert_eq!(is_through(&restart(Some(300)), Some(&open_for(60_000)), now), Ok(()));
+        assert!(check_startup_finished(&restart(Some(300)), Some(&open_for(1000)), now).is_err());
+        assert_eq!(check_startup_finished(&restart(Some(300)), Some(&open_for(60_000)), now), Ok(()));
 
-        let no_logs_found = CaughtUp { logs: Some(Logs::default()), ..CaughtUp::default() };
+        let no_logs_found = CaughtUp { logs: Some(LogRecoveryCounts::default()), ..CaughtUp::default() };
         for response in [None, Some(&no_logs_found)] {
-            assert!(is_through(&restart(None), response, now).is_err());
-            assert!(is_through(&restart(Some(1)), response, now).is_err());
-            assert_eq!(is_through(&restart(Some(300)), response, now), Ok(()), "it is stuck");
+            assert!(check_startup_finished(&restart(None), response, now).is_err());
+            assert!(check_startup_finished(&restart(Some(1)), response, now).is_err());
+            assert_eq!(check_startup_finished(&restart(Some(300)), response, now), Ok(()), "it is stuck");
         }
     }
 
     #[test]
     fn a_denial_reports_its_first_reason() {
-        assert_eq!(judge(&Permit::NotNeeded), Ok(None));
-        assert_eq!(judge(&Permit::Granted { for_ms: 1, cost: Cost::default() }), Ok(None));
+        assert_eq!(evaluate_permit(&Permit::NotNeeded), Ok(None));
+        assert_eq!(evaluate_permit(&Permit::Granted { for_ms: 1, cost: StopImpact::default() }), Ok(None));
 
-        let cost = Cost { partitions: vec!["orders-0".to_owned()], majority: false };
-        let granted = judge(&Permit::Granted { for_ms: 1, cost }).unwrap();
+        let cost = StopImpact { partitions: vec!["orders-0".to_owned()], majority: false };
+        let granted = evaluate_permit(&Permit::Granted { for_ms: 1, cost }).unwrap();
         assert_eq!(
             granted.as_deref(),
             Some("partition orders-0 would drop below min.insync.replicas without this node")
         );
 
         let blockers = vec![Blocker::Away { node: 2 }, Blocker::Majority { voters: vec![1] }];
-        let denied = judge(&Permit::Refused { blockers, count: 2 });
+        let denied = evaluate_permit(&Permit::Refused { blockers, count: 2 });
         assert_eq!(denied, Err("node 2 is down or already cleared to stop; 1 more reason(s)".to_owned()));
     }
 
     #[test]
     fn waits_if_the_active_controller_has_no_pod() {
-        let (cluster, mut observed, kafka_state) = world(3, Some(1));
-        assert!(matches!(whom(&cluster, &observed, &kafka_state, NodeId(0)), Whom::Controller(_)));
+        let (cluster, mut observed, kafka_state) = running_cluster(3, Some(1));
+        assert!(matches!(
+            select_check(&cluster, &observed, &kafka_state, NodeId(0)),
+            StopCheck::Controller(_)
+        ));
 
         observed.pods.remove(1);
-        assert!(matches!(whom(&cluster, &observed, &kafka_state, NodeId(0)), Whom::Wait(_)));
+        assert!(matches!(select_check(&cluster, &observed, &kafka_state, NodeId(0)), StopCheck::Wait(_)));
     }
 }

@@ -13,17 +13,18 @@ use serde_json::json;
 ///
 /// # Errors
 /// The API server rejects a patch.
-pub async fn try_again(observed: &Observed, writer: &Writer) -> Result<(), WriteError> {
+pub async fn retry(observed: &Observed, writer: &Writer) -> Result<(), WriteError> {
     for set in &observed.stateful_sets {
         let pod = names::pod(&set.name_any());
         let is_rejected =
             observed.pod_failures.contains_key(&pod) && pod_events::is_missing(&pod, &observed.pods);
         if is_rejected
-            && pod_events::tried(set).is_none_or(|last| observed.at.duration_since(last) >= pod_events::AGAIN)
+            && pod_events::last_retry(set)
+                .is_none_or(|last| observed.at.duration_since(last) >= pod_events::RETRY_INTERVAL)
         {
             let namespace = set.namespace().unwrap_or_default();
             let patch = json!({"metadata": {"annotations": {names::TRIED: observed.at.to_string()}}});
-            writer.amend::<StatefulSet>(&namespace, &set.name_any(), &patch).await?;
+            writer.patch::<StatefulSet>(&namespace, &set.name_any(), &patch).await?;
         }
     }
     Ok(())

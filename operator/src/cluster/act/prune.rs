@@ -20,7 +20,7 @@ async fn services_and_config(
     cluster: &ValidatedCluster,
     observed: &Observed,
     services: &[k8s_openapi::api::core::v1::Service],
-    scale_down: &scale_down::Plan,
+    scale_down: &scale_down::ScaleDownPlan,
     context: &Context,
 ) -> Result<(), WriteError> {
     let writer = &context.writer;
@@ -28,14 +28,14 @@ async fn services_and_config(
     let owner = cluster.owner.uid.as_str();
 
     let mut wanted: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
-    wanted.extend(held(&observed.services, scale_down));
+    wanted.extend(names_still_in_use(&observed.services, scale_down));
     writer.prune(namespace, owner, &observed.services, &wanted).await?;
 
     let mut wanted: Vec<_> = cluster.nodes.iter().map(|n| n.name.clone()).collect();
-    wanted.extend(held(&observed.config_maps, scale_down));
+    wanted.extend(names_still_in_use(&observed.config_maps, scale_down));
     for map in observed.config_maps.iter().filter(|map| !wanted.contains(&map.name_any())) {
         let (name, Some((pool, id))) = (map.name_any(), pool_and_id(map)) else { continue };
-        certificates::forget(cluster, &name, context).await?;
+        certificates::delete_node_secret(cluster, &name, context).await?;
         // A restored ConfigMap has no owner. If it stayed, every reconciliation would remove its node again.
         if map.owner_references().is_empty() && name == names::node(&cluster.name, &pool, id) {
             writer.delete::<ConfigMap>(namespace, &name, map.uid().unwrap_or_default()).await?;
@@ -45,9 +45,9 @@ async fn services_and_config(
 }
 
 /// The names of the objects that belong to nodes whose removal is still in progress.
-fn held<K: Resource>(objects: &[K], scale_down: &scale_down::Plan) -> Vec<String> {
+fn names_still_in_use<K: Resource>(objects: &[K], scale_down: &scale_down::ScaleDownPlan) -> Vec<String> {
     let is_in_use =
-        |object: &&K| pool_and_id(*object).is_some_and(|(_, id)| scale_down.held.contains_key(&id));
+        |object: &&K| pool_and_id(*object).is_some_and(|(_, id)| scale_down.pending.contains_key(&id));
     objects.iter().filter(is_in_use).map(ResourceExt::name_any).collect()
 }
 
@@ -55,11 +55,11 @@ fn held<K: Resource>(objects: &[K], scale_down: &scale_down::Plan) -> Vec<String
 ///
 /// # Errors
 /// The first write that fails.
-pub async fn carry_out(
+pub async fn delete_obsolete(
     cluster: &ValidatedCluster,
     observed: &Observed,
     applied: &Foundation,
-    scale_down: &scale_down::Plan,
+    scale_down: &scale_down::ScaleDownPlan,
     kafka_state: &KafkaState,
     context: &Context,
 ) -> Result<(), WriteError> {
@@ -67,7 +67,7 @@ pub async fn carry_out(
     let namespace = cluster.namespace.as_str();
     services_and_config(cluster, observed, &applied.services, scale_down, context).await?;
 
-    for pvc in claims::of_gone_nodes(cluster, observed, scale_down, kafka_state) {
+    for pvc in claims::pvcs_to_delete(cluster, observed, scale_down, kafka_state) {
         let uid = pvc.uid().unwrap_or_default();
         writer.delete::<PersistentVolumeClaim>(namespace, &pvc.name_any(), uid).await?;
     }

@@ -1,12 +1,12 @@
 //! Records planned partition reassignments in the status, and then submits them to the brokers.
 
-use super::restart::Asking;
+use super::restart::ActionScope;
 use crate::{
     cluster::{
         build::address::Addresses,
         observe::{KafkaState, Observed, resource},
         plan::{
-            reassignment::{Move, Plan, Situation, plan, settings},
+            reassignment::{Move, ReassignmentInputs, ReassignmentPlan, plan, settings},
             restart,
             scale_down::LeavingNode,
             size_defaults,
@@ -14,7 +14,7 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    kafka::{KafkaError, Target},
+    kafka::{KafkaError, ReassignmentTarget},
     write::WriteError,
 };
 use ottla_api::{KafkaCluster, KafkaClusterStatus};
@@ -25,47 +25,65 @@ use ottla_wire::Str;
 ///
 /// # Errors
 /// A request to the API server fails. Errors from the brokers are recorded in the plan and retried.
-pub async fn carry_out(
-    scope: &Asking<'_>,
+pub async fn reconcile(
+    scope: &ActionScope<'_>,
     addresses: &Addresses,
-    restart: &restart::Plan,
+    restart: &restart::RestartPlan,
     leaving: &[LeavingNode],
     context: &Context,
-) -> Result<Plan, WriteError> {
-    let Asking { cluster, observed, answers: kafka_state, .. } = *scope;
+) -> Result<ReassignmentPlan, WriteError> {
+    let ActionScope { cluster, observed, kafka_state, .. } = *scope;
     let empty_image = MetadataImage::default();
     let image = kafka_state.image.as_deref();
     let requested = context.clusters.requested_replication(&cluster.key());
     let are_topics_known = requested.is_some();
     let requested = requested.unwrap_or_default();
 
-    let mut inputs =
-        Situation::new(cluster, observed, restart, leaving, requested, image.unwrap_or(&empty_image));
+    let mut inputs = ReassignmentInputs::new(
+        cluster,
+        observed,
+        restart,
+        leaving,
+        requested,
+        image.unwrap_or(&empty_image),
+    );
     inputs.unreachable = addresses.unreachable(cluster);
     let staying = inputs.staying.clone();
-    inputs.given.note_added(&staying, inputs.image);
+    inputs.resource.mark_added_brokers(&staying, inputs.image);
 
     let preliminary = plan(&inputs);
-    if image.is_some() && preliminary == Plan::default() && !settings::has_traces(inputs.image) {
+    if image.is_some()
+        && preliminary == ReassignmentPlan::default()
+        && !settings::has_reassignment_state(inputs.image)
+    {
         return Ok(preliminary);
     }
 
     // The watch may lag behind the operator's own writes. With a stale status, the operator would mistake its
     // own reassignments for external ones.
-    let Some(status) = status(cluster, context).await? else { return Ok(preliminary) };
-    inputs.given.recall(&status);
-    inputs.given.note_added(&staying, inputs.image);
+    let Some(status) = read_status(cluster, context).await? else { return Ok(preliminary) };
+    inputs.resource.load_status(&status);
+    inputs.resource.mark_added_brokers(&staying, inputs.image);
 
     if image.is_none() {
-        return Ok(Plan::waiting(&inputs.given, "the operator has not loaded the cluster's metadata yet"));
+        return Ok(ReassignmentPlan::waiting(
+            &inputs.resource,
+            "the operator has not loaded the cluster's metadata yet",
+        ));
     }
     if !cluster.stranded.is_empty() {
         // They would count as staying, which would cancel the moves away from them.
-        return Ok(Plan::waiting(&inputs.given, "brokers that are being removed are started first"));
+        return Ok(ReassignmentPlan::waiting(
+            &inputs.resource,
+            "brokers that are being removed are started first",
+        ));
     }
     if !are_topics_known {
         // Otherwise a newly started operator would cancel the ongoing reassignments for KafkaTopics.
-        return Ok(Plan::waiting(&inputs.given, "the operator has not reconciled the KafkaTopics yet"));
+        return Ok(ReassignmentPlan::waiting(
+            &inputs.resource,
+            "the operator has not reconciled the KafkaTopics yet",
+        ));
     }
 
     inputs.load = context.clusters.reading(&cluster.key(), |reading| reading.load.clone()).flatten();
@@ -80,12 +98,12 @@ pub async fn carry_out(
         context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &updated).await?;
     }
 
-    if let Err(error) = ask(cluster, &plan, context).await {
+    if let Err(error) = submit(cluster, &plan, context).await {
         tracing::warn!(
             cluster = cluster.name, %error,
             "failed to reassign partitions; retrying at the next reconciliation"
         );
-        plan.waits = Some(error.to_string());
+        plan.wait_reason = Some(error.to_string());
     }
 
     // If the request fails, the end offset is at least known to be past the observed image.
@@ -111,7 +129,7 @@ pub async fn set_min_isr(
         return false;
     }
 
-    match context.kafka.any_broker(&cluster.key()).set(&settings).await {
+    match context.kafka.any_broker(&cluster.key()).update_configs(&settings).await {
         Ok(()) => tracing::info!(
             cluster = cluster.name, changes = ?settings,
             "changed min.insync.replicas to suit the number of brokers"
@@ -126,7 +144,7 @@ pub async fn set_min_isr(
 }
 
 /// Reads the current status from the API server. Returns `None` if the cluster was deleted.
-async fn status(
+async fn read_status(
     cluster: &ValidatedCluster,
     context: &Context,
 ) -> Result<Option<KafkaClusterStatus>, WriteError> {
@@ -138,7 +156,11 @@ async fn status(
 }
 
 /// Sets throttles and cordons first, because no reassignment may start without them.
-async fn ask(cluster: &ValidatedCluster, plan: &Plan, context: &Context) -> Result<(), KafkaError> {
+async fn submit(
+    cluster: &ValidatedCluster,
+    plan: &ReassignmentPlan,
+    context: &Context,
+) -> Result<(), KafkaError> {
     let admin = context.kafka.any_broker(&cluster.key());
     tracing::info!(
         cluster = cluster.name,
@@ -150,10 +172,11 @@ async fn ask(cluster: &ValidatedCluster, plan: &Plan, context: &Context) -> Resu
     );
 
     if !plan.settings.is_empty() {
-        admin.set(&plan.settings).await?;
+        admin.update_configs(&plan.settings).await?;
     }
 
-    let target = |topic: &Str, partition, replicas| Target { topic: topic.clone(), partition, replicas };
+    let target =
+        |topic: &Str, partition, replicas| ReassignmentTarget { topic: topic.clone(), partition, replicas };
     let to_target = |planned: &Move| target(&planned.topic, planned.partition, Some(planned.to.clone()));
     let (resized, moved): (Vec<_>, Vec<_>) =
         plan.begin.iter().partition(|planned| planned.from.len() != planned.to.len());

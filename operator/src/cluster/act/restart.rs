@@ -11,7 +11,7 @@ use crate::{
         plan::restart,
         spec::ValidatedCluster,
     },
-    context::{Context, rolls::Absence},
+    context::{Context, rolls::NodeDowntime},
     fault_injection::Bug,
     telemetry::Metrics,
     triggers::ClusterKey,
@@ -25,28 +25,33 @@ use ottla_wire::Str;
 use serde::de::DeserializeOwned;
 
 /// The state that the actions of one reconciliation share, for example to request shutdown permits.
-pub struct Asking<'a> {
+pub struct ActionScope<'a> {
     pub cluster: &'a ValidatedCluster,
     pub observed: &'a Observed,
-    pub answers: &'a KafkaState,
-    pub own: Option<&'a Identity>,
+    pub kafka_state: &'a KafkaState,
+    pub identity: Option<&'a Identity>,
     pub metrics: &'a Metrics,
 }
 
-impl Asking<'_> {
+impl ActionScope<'_> {
     /// Requests a permit to stop `node` now.
     ///
     /// # Errors
     /// The reason why it cannot stop, as a message for users.
     pub async fn permit(&self, node: NodeId) -> Result<StopPermit, String> {
-        let result = permit::ask(self.cluster, self.observed, self.answers, self.own, node).await;
-        self.metrics.asked_to_stop(result.is_ok());
+        let result =
+            permit::request(self.cluster, self.observed, self.kafka_state, self.identity, node).await;
+        self.metrics.count_permit(result.is_ok());
         result
     }
 }
 
 /// Elects preferred leaders. A failure is retried in the next reconciliation, and eventually left to Kafka.
-pub async fn lead(cluster: &ValidatedCluster, partitions: &[(Str, i32)], context: &Context) {
+pub async fn elect_preferred_leaders(
+    cluster: &ValidatedCluster,
+    partitions: &[(Str, i32)],
+    context: &Context,
+) {
     if partitions.is_empty() {
         return;
     }
@@ -65,22 +70,22 @@ pub async fn lead(cluster: &ValidatedCluster, partitions: &[(Str, i32)], context
 ///
 /// # Errors
 /// The first write that fails.
-pub async fn carry_out(
-    scope: &Asking<'_>,
-    plan: &mut restart::Plan,
+pub async fn restart_pods(
+    scope: &ActionScope<'_>,
+    plan: &mut restart::RestartPlan,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let attempts = plan.restarts.iter().map(async |next| match may_restart(scope, next).await {
+    let attempts = plan.restarts.iter().map(async |next| match acquire_permit(scope, next).await {
         Ok(permit) => {
-            take_restart(scope, next, permit, context).await?;
+            restart_pod(scope, next, permit, context).await?;
             let planned = plan
-                .to_come
+                .remaining
                 .iter()
                 .flat_map(|pending| &pending.nodes)
                 .find(|entry| entry.node == next.node.0);
             let changes = planned.map(|entry| entry.changes.as_slice()).unwrap_or_default();
             context.clusters.update(&scope.cluster.key(), |state| {
-                state.rolls.began(next.node.0, &next.uid, changes, clock::now())
+                state.rolls.record_restart(next.node.0, &next.uid, changes, clock::now())
             });
             Ok(None)
         }
@@ -90,15 +95,15 @@ pub async fn carry_out(
     // Run all to completion, so that every granted permit is either used or released.
     let denied: Result<Vec<_>, WriteError> = futures::future::join_all(attempts).await.into_iter().collect();
     // In reverse, so that the first node's reason is the one reported for the rollout.
-    denied?.into_iter().rev().flatten().for_each(|(node, why)| plan.refuse(node, &why));
+    denied?.into_iter().rev().flatten().for_each(|(node, why)| plan.defer_restart(node, &why));
     Ok(())
 }
 
 /// Records which restarted nodes are ready again or have left the cluster.
-pub fn note_returns(cluster: &KafkaCluster, observed: &Observed, context: &Context) {
+pub fn record_completed_restarts(cluster: &KafkaCluster, observed: &Observed, context: &Context) {
     let Some(status) = &cluster.status else { return };
 
-    let is_over = |absence: &Absence| {
+    let is_over = |absence: &NodeDowntime| {
         let Some(node) = status.nodes.iter().find(|node| node.id == absence.node) else { return true };
         let pod = observed.pods.iter().find(|pod| pod.name_any() == names::pod(&node.name));
         pod.is_some_and(|pod| pod.metadata.uid.as_ref() != Some(&absence.uid) && pod::is_ready(pod))
@@ -109,8 +114,8 @@ pub fn note_returns(cluster: &KafkaCluster, observed: &Observed, context: &Conte
     });
 }
 
-async fn take_restart(
-    scope: &Asking<'_>,
+async fn restart_pod(
+    scope: &ActionScope<'_>,
     next: &restart::Restart,
     permit: StopPermit,
     context: &Context,
@@ -119,8 +124,10 @@ async fn take_restart(
     let pod = next.pod.as_str();
     tracing::info!(cluster = cluster.name, pod, "restarting pod to apply its new template");
 
-    if let Err(error) = endpoints::set(&cluster.namespace, pod, &next.uid, false, &context.writer).await {
-        permit.give_back().await;
+    if let Err(error) =
+        endpoints::set_in_service(&cluster.namespace, pod, &next.uid, false, &context.writer).await
+    {
+        permit.release().await;
         return Err(error);
     }
     if let Some(node) = cluster.nodes.iter().find(|node| node.id == next.node && next.is_running) {
@@ -128,23 +135,23 @@ async fn take_restart(
     }
 
     stop::<Pod>(scope, pod, next.uid.clone(), permit, context).await?;
-    context.metrics.restarts();
+    context.metrics.count_restart();
     Ok(())
 }
 
-async fn may_restart(scope: &Asking<'_>, next: &restart::Restart) -> Result<StopPermit, String> {
+async fn acquire_permit(scope: &ActionScope<'_>, next: &restart::Restart) -> Result<StopPermit, String> {
     if !next.is_running || Bug::UncheckedRestart.is_injected() {
         return Ok(StopPermit::default());
     }
     if !next.is_ready {
-        permit::has_its_logs(scope.cluster, scope.own, next, scope.observed.at).await?;
+        permit::check_logs_loaded(scope.cluster, scope.identity, next, scope.observed.at).await?;
     }
 
     let permit = scope.permit(next.node).await?;
     match permit.cost().filter(|_| scope.cluster.rollout.unprotected == Unprotected::Wait) {
         None => Ok(permit),
         Some(cost) => {
-            permit.give_back().await;
+            permit.release().await;
             Err(format!("{cost}, and spec.rollout.unprotected is set to wait"))
         }
     }
@@ -155,7 +162,7 @@ async fn may_restart(scope: &Asking<'_>, next: &restart::Restart) -> Result<Stop
 /// # Errors
 /// The API server rejects the deletion.
 pub async fn stop<K>(
-    scope: &Asking<'_>,
+    scope: &ActionScope<'_>,
     name: &str,
     uid: String,
     permit: StopPermit,
@@ -169,7 +176,7 @@ where
 {
     let result = context.writer.delete::<K>(&scope.cluster.namespace, name, uid).await;
     if result.is_err() {
-        permit.give_back().await;
+        permit.release().await;
     }
     result
 }

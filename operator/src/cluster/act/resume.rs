@@ -28,7 +28,7 @@ use ottla_api::{
 ///
 /// # Errors
 /// The cluster's Secrets cannot be read.
-pub async fn carry_out(
+pub async fn restore_connections(
     cluster: &KafkaCluster,
     observed: &Observed,
     context: &Context,
@@ -39,10 +39,10 @@ pub async fn carry_out(
 
     let key = ClusterKey::of(cluster);
     let exists = !observed.claims.is_empty() || observed.pods.iter().any(pod::is_ephemeral);
-    if context.kafka.identities.of(&key).is_none() && exists {
+    if context.kafka.identities.get(&key).is_none() && exists {
         let secrets = stored::read(context.writer.client(), &key).await?;
         if let Some(identity) = stored::identity(&secrets, &key.name, clock::now())
-            && let Err(error) = context.kafka.identities.know(&key, &identity, requires_tls(cluster))
+            && let Err(error) = context.kafka.identities.set(&key, &identity, requires_tls(cluster))
         {
             tracing::warn!(
                 cluster = key.name, %error,
@@ -78,8 +78,8 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
     let key = ClusterKey::of(cluster);
     let error = match stored::renew(&key, observed, context).await {
         Ok(identity) => {
-            let loaded = identity
-                .map(|identity| context.kafka.identities.know(&key, &identity, requires_tls(cluster)));
+            let loaded =
+                identity.map(|identity| context.kafka.identities.set(&key, &identity, requires_tls(cluster)));
             loaded.and_then(Result::err).map(|error| error.to_string())
         }
         Err(error) => Some(error.to_string()),
@@ -98,8 +98,8 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
 /// Whether the last complete pass found that all nodes refuse plaintext on their internal listeners.
 fn requires_tls(cluster: &KafkaCluster) -> bool {
     let conditions = cluster.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
-    protections::before(cluster).get(protections::NODES) == Some(&Stage::Enforced)
-        && !conditions::lacks(ConditionType::ConfigurationApplied, NOT_IN_FORCE, conditions)
+    protections::previous_stages(cluster).get(protections::NODES) == Some(&Stage::Enforced)
+        && !conditions::is_false_with_reason(ConditionType::ConfigurationApplied, NOT_IN_FORCE, conditions)
 }
 
 /// Never replaces a running observer: that one has the validated cluster id, and the status may be stale.
@@ -108,10 +108,10 @@ fn follow_metadata(cluster: &KafkaCluster, observed: &Observed, context: &Contex
     let key = ClusterKey::of(cluster);
     let id = cluster.status.as_ref().and_then(|status| status.cluster_id.as_deref());
     if let Some(id) =
-        id.filter(|_| !context.metadata.is_followed(&key) && context.kafka.identities.of(&key).is_some())
+        id.filter(|_| !context.metadata.is_followed(&key) && context.kafka.identities.get(&key).is_some())
     {
         context.kafka.identities.expect_id(&key, id);
-        let controllers = brokers::controllers(&key.namespace, observed);
+        let controllers = brokers::controller_addresses(&key.namespace, observed);
         context.metadata.follow(&key, id, controllers, context.kafka.identities.security(&key));
     }
 }
@@ -131,17 +131,17 @@ mod tests {
         let store = fixtures::SecretStore::default();
         let cluster = with_status(json!({"clusterId": "id"}));
         let context = store.context(Vec::new());
-        let observed = fixtures::volumes_there(&cluster);
+        let observed = fixtures::observed_running(&cluster);
 
-        carry_out(&cluster, &observed, &context).await.unwrap();
+        restore_connections(&cluster, &observed, &context).await.unwrap();
         assert!(!context.metadata.is_followed(&ClusterKey::of(&cluster)), "there is no CA");
 
         let wanted = fixtures::validated(&fixtures::cluster(|_| {}), &Observed::default()).unwrap();
         apply::foundation(&wanted, &Observed::default(), None, &context).await.unwrap();
         // Nothing yields from here on, so the observer's task never connects.
-        carry_out(&cluster, &observed, &context).await.unwrap();
+        restore_connections(&cluster, &observed, &context).await.unwrap();
         assert!(context.metadata.is_followed(&ClusterKey::of(&cluster)));
-        context.metadata.forget(&ClusterKey::of(&cluster));
+        context.metadata.unfollow(&ClusterKey::of(&cluster));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use ottla_api::{
 ///
 /// # Errors
 /// The API server does not respond.
-pub async fn carry_out(
+pub async fn reconcile(
     cluster: &ValidatedCluster,
     observed: &Observed,
     status: Option<&KafkaClusterStatus>,
@@ -89,7 +89,7 @@ fn lasting_problem(error: &WriteError) -> Option<RouteProblem> {
             "RouteForbidden",
             "the operator may not manage TLSRoutes; set the Helm value gatewayRoutes: true".to_owned(),
         ),
-        _ => ("RouteRejected", error.refusal()?),
+        _ => ("RouteRejected", error.rejection_message()?),
     };
     Some(RouteProblem { reason, route: None, cause, is_accepted: false })
 }

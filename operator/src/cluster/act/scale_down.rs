@@ -1,6 +1,6 @@
 //! Stops and unregisters nodes that were removed from the spec.
 
-use super::restart::{Asking, stop};
+use super::restart::{ActionScope, stop};
 use crate::{cluster::plan::scale_down, context::Context, write::WriteError};
 use k8s_openapi::api::apps::v1::StatefulSet;
 
@@ -8,15 +8,15 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 ///
 /// # Errors
 /// The API server rejects the deletion.
-pub async fn carry_out(
-    scope: &Asking<'_>,
-    scale_down: &mut scale_down::Plan,
+pub async fn execute_step(
+    scope: &ActionScope<'_>,
+    scale_down: &mut scale_down::ScaleDownPlan,
     context: &Context,
 ) -> Result<(), WriteError> {
     let cluster = scope.cluster;
     match scale_down.step.clone() {
         None => {}
-        Some(scale_down::Step::Stop { name, uid, id }) => match scope.permit(id).await {
+        Some(scale_down::ScaleDownStep::Stop { name, uid, id }) => match scope.permit(id).await {
             Ok(permit) => {
                 tracing::info!(
                     cluster = cluster.name,
@@ -26,23 +26,25 @@ pub async fn carry_out(
                 stop::<StatefulSet>(scope, &name, uid, permit, context).await?;
             }
             Err(why) => {
-                scale_down.held.insert(id, format!("is being removed; waiting: {why}"));
+                scale_down.pending.insert(id, format!("is being removed; waiting: {why}"));
             }
         },
-        Some(scale_down::Step::Forget { id, is_broker }) => {
+        Some(scale_down::ScaleDownStep::Unregister { id, is_broker }) => {
             let unregistered = match is_broker {
                 true => context.kafka.any_broker(&cluster.key()).unregister(id.0).await,
                 false => Ok(()),
             };
             match unregistered {
-                Ok(()) => drop(scale_down.held.remove(&id)),
+                Ok(()) => drop(scale_down.pending.remove(&id)),
                 Err(error) => {
                     tracing::warn!(
                         cluster = cluster.name, node = id.0, %error,
                         "failed to unregister a broker that is being removed; retrying at the next \
                          reconciliation"
                     );
-                    scale_down.held.insert(id, format!("is being removed; failed to unregister it: {error}"));
+                    scale_down
+                        .pending
+                        .insert(id, format!("is being removed; failed to unregister it: {error}"));
                 }
             }
         }

@@ -12,24 +12,24 @@ use std::time::Duration;
 pub const NOT_IN_FORCE: &str = "SecurityNotInForce";
 
 /// The interval at which nodes reload their files.
-const SOON: i64 = 2;
+const RELOAD_SECONDS: i64 = 2;
 /// The interval for checking permissive mode and user-provided Secrets.
-const POLLED: i64 = 30;
+const POLL_SECONDS: i64 = 30;
 
 /// The progress of the cluster's security settings.
 #[derive(Debug, Default)]
-pub struct Secured {
+pub struct SecurityOutcome {
     /// For the status.
     pub status: SecurityStatus,
     /// The reason and message if a setting is not in effect.
-    pub lacks: Option<(&'static str, String)>,
+    pub not_in_effect: Option<(&'static str, String)>,
     /// For `status.warnings`.
     pub warnings: Vec<String>,
     /// When to reconcile again, to detect changes that no watch reports.
-    pub again: Option<Duration>,
+    pub requeue_after: Option<Duration>,
 }
 
-impl Secured {
+impl SecurityOutcome {
     /// Derives the outcome from the written Secrets and the nodes' reports.
     pub(super) fn of(
         cluster: &ValidatedCluster,
@@ -42,26 +42,27 @@ impl Secured {
         let is_polled =
             certificates.is_polled || status.authorities.iter().any(|ca| ca.next_signs_at.is_some());
         let waits = [
-            (!status.pending_nodes.is_empty() || certificates.is_revoking).then_some(SOON),
-            (!status.waiting.is_empty())
-                .then(|| (security_enforcement::quiet_seconds(cluster) / 4).clamp(SOON, POLLED)),
-            is_polled.then_some(POLLED),
+            (!status.pending_nodes.is_empty() || certificates.is_revoking).then_some(RELOAD_SECONDS),
+            (!status.waiting.is_empty()).then(|| {
+                (security_enforcement::quiet_seconds(cluster) / 4).clamp(RELOAD_SECONDS, POLL_SECONDS)
+            }),
+            is_polled.then_some(POLL_SECONDS),
         ];
         let requeue_after =
             waits.into_iter().flatten().min().map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
 
         Self {
-            lacks: lacks(&status, certificates),
+            not_in_effect: not_in_effect(&status, certificates),
             status,
             warnings: certificates.warnings.iter().cloned().collect(),
-            again: requeue_after,
+            requeue_after,
         }
     }
 }
 
-fn lacks(status: &SecurityStatus, certificates: &Certificates) -> Option<(&'static str, String)> {
-    if !certificates.reports.refusals.is_empty() {
-        return Some((NOT_IN_FORCE, certificates.reports.refusals.join("; ")));
+fn not_in_effect(status: &SecurityStatus, certificates: &Certificates) -> Option<(&'static str, String)> {
+    if !certificates.reports.rejections.is_empty() {
+        return Some((NOT_IN_FORCE, certificates.reports.rejections.join("; ")));
     }
     if !certificates.unusable.is_empty() {
         let all = Vec::from_iter(certificates.unusable.iter().cloned()).join("; ");

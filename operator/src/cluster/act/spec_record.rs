@@ -30,7 +30,7 @@ pub async fn write(
     let digest = last_valid::digest(&data);
     let known = last_valid::digests(resource);
     let set_digests = async |digests: &[&str]| {
-        context.writer.amend_status(resource, &json!({"lastValidSpecDigests": digests})).await
+        context.writer.patch_status(resource, &json!({"lastValidSpecDigests": digests})).await
     };
 
     let is_replaced = present != Some(&data);
@@ -45,7 +45,7 @@ pub async fn write(
         let record = ConfigMap { metadata, data: Some(data), ..ConfigMap::default() };
         match context.writer.apply(&cluster.namespace, &[record], observed.last_valid_spec.as_slice()).await {
             // A quota on ConfigMaps must not stop the cluster.
-            Err(error) if present.is_none() && error.refusal().is_some() => {
+            Err(error) if present.is_none() && error.rejection_message().is_some() => {
                 tracing::warn!(
                     cluster = cluster.name, %error,
                     "failed to record the last valid spec in a ConfigMap, so the operator cannot fall back \

@@ -12,48 +12,51 @@ use crate::{
 use ottla_api::names;
 
 /// Adds or removes at most one voter.
-pub async fn carry_out(
+pub async fn reconcile(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    scale_down: &scale_down::Plan,
+    scale_down: &scale_down::ScaleDownPlan,
     kafka_state: &KafkaState,
     context: &Context,
-) -> Option<quorum::Plan> {
+) -> Option<quorum::QuorumPlan> {
     let wanted = cluster.controllers().map(|n| n.id.0);
     let state = kafka_state.quorum.as_ref()?;
     // A node that cannot be removed yet stays a voter, so that it is never half removed.
     let is_voter = |id: &i32| state.voters.iter().any(|v| v.id == *id);
-    let wanted =
-        wanted.chain(scale_down.blocked.union(&scale_down.full).map(|id| id.0).filter(is_voter)).collect();
+    let wanted = wanted
+        .chain(scale_down.blocked.union(&scale_down.with_replicas).map(|id| id.0).filter(is_voter))
+        .collect();
 
-    let plan = quorum::plan(&wanted, &roles::of_controllers(state, observed));
-    let quorum::Plan::Step(step) = plan else { return Some(plan) };
+    let plan = quorum::plan(&wanted, &roles::without_broker_observers(state, observed));
+    let quorum::QuorumPlan::Step(step) = plan else { return Some(plan) };
 
     tracing::info!(
         cluster = cluster.name, change = ?step,
         "changing the controller quorum's voters"
     );
-    match take_step(cluster, step, context).await {
+    match change_voters(cluster, step, context).await {
         Ok(()) => Some(plan),
         Err(error) => {
             tracing::warn!(
                 cluster = cluster.name, change = ?step, %error,
                 "failed to change the controller quorum's voters; retrying at the next reconciliation"
             );
-            Some(quorum::Plan::Waits(error.to_string()))
+            Some(quorum::QuorumPlan::Blocked(error.to_string()))
         }
     }
 }
 
-async fn take_step(
+async fn change_voters(
     cluster: &ValidatedCluster,
-    step: quorum::Step,
+    step: quorum::VoterChange,
     context: &Context,
 ) -> Result<(), KafkaError> {
     let admin = context.kafka.any_broker(&cluster.key());
     match step {
-        quorum::Step::Remove { id, directory } => admin.remove_voter(cluster.cluster_id, id, directory).await,
-        quorum::Step::Add { id, directory } => {
+        quorum::VoterChange::Remove { id, directory } => {
+            admin.remove_voter(cluster.cluster_id, id, directory).await
+        }
+        quorum::VoterChange::Add { id, directory } => {
             let Some(node) = cluster.nodes.iter().find(|n| n.id.0 == id) else { return Ok(()) };
             let endpoint = Endpoint {
                 listener: cluster.controller_listener().to_owned(),

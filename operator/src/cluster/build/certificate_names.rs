@@ -2,7 +2,7 @@
 //! advertised.
 
 use super::{
-    address::{Addresses, When},
+    address::{Addresses, BrokerPhase},
     names,
 };
 use crate::cluster::{
@@ -21,7 +21,7 @@ const REPLICATION: &str = "replication";
 
 /// The names of the node's own Service and of the replication bootstrap Service, which other nodes and the
 /// operator use, plus the names for each TLS listener.
-pub fn of(
+pub fn for_node(
     cluster: &ValidatedCluster,
     node: &Node,
     addresses: &Addresses,
@@ -32,7 +32,7 @@ pub fn of(
     let bootstrap_names = bootstrap_names.into_iter().filter(|_| node.is_broker());
     let with_tls = cluster.listeners.iter().filter(|listener| listener.tls && node.is_broker());
     let listener_names =
-        with_tls.flat_map(|listener| of_listener(cluster, listener, node, addresses, observed));
+        with_tls.flat_map(|listener| names_for_listener(cluster, listener, node, addresses, observed));
 
     node_names
         .into_iter()
@@ -46,7 +46,7 @@ fn names_of_service(service: &str, namespace: &str) -> [String; 3] {
     [service.to_owned(), format!("{service}.{namespace}"), names::service_host(service, namespace)]
 }
 
-fn of_listener(
+fn names_for_listener(
     cluster: &ValidatedCluster,
     listener: &Listener,
     node: &Node,
@@ -78,13 +78,16 @@ fn of_listener(
 
     let brokers = || observed.pods.iter().filter(|pod| pod.labels().contains_key(names::BROKER));
     let is_own = |pod: &&Pod| pod.name_any() == names::pod(&node.name);
-    let advertised_host = |phase| addresses.told(cluster, listener, node, phase).map(|address| address.host);
+    let advertised_host =
+        |phase| addresses.advertised(cluster, listener, node, phase).map(|address| address.host);
     // The hosts that the broker advertises at startup and while it runs in its current pod.
-    all.extend(advertised_host(When::Start(brokers().find(is_own))));
-    all.extend(brokers().find(is_own).and_then(|pod| advertised_host(When::Now(pod))));
+    all.extend(advertised_host(BrokerPhase::Starting(brokers().find(is_own))));
+    all.extend(brokers().find(is_own).and_then(|pod| advertised_host(BrokerPhase::Running(pod))));
     if listener.type_ == ListenerType::Nodeport {
         // The bootstrap Service forwards from any Kubernetes node to any broker.
-        all.extend(brokers().filter_map(|pod| addresses.machine(listener, When::Now(pod))));
+        all.extend(
+            brokers().filter_map(|pod| addresses.kube_node_address(listener, BrokerPhase::Running(pod))),
+        );
     }
 
     all.retain(|name| !name.contains('$'));
@@ -101,13 +104,13 @@ mod tests {
     use k8s_openapi::api::core::v1::Service;
     use serde_json::{Value, json};
 
-    fn of_listener(listener: &Value) -> ValidatedCluster {
+    fn cluster_with_listener(listener: &Value) -> ValidatedCluster {
         let listeners = |spec: &mut Value| spec["listeners"] = json!([listener]);
         validated(&cluster(listeners), &Observed::default()).unwrap()
     }
 
     /// Every Service with an address, as Kubernetes would assign them.
-    fn assigned(cluster: &ValidatedCluster) -> Addresses {
+    fn assign_addresses(cluster: &ValidatedCluster) -> Addresses {
         let number = |service: &mut Service, index: usize| {
             let spec = service.spec.as_mut().unwrap();
             spec.cluster_ip = Some(format!("10.96.0.{index}"));
@@ -133,9 +136,9 @@ mod tests {
     }
 
     /// The certificate's names other than Service names.
-    fn others(listener: &Value, observed: &Observed) -> Vec<String> {
-        let cluster = of_listener(listener);
-        let all = of(&cluster, &cluster.nodes[0], &assigned(&cluster), observed);
+    fn non_service_names(listener: &Value, observed: &Observed) -> Vec<String> {
+        let cluster = cluster_with_listener(listener);
+        let all = for_node(&cluster, &cluster.nodes[0], &assign_addresses(&cluster), observed);
         all.into_iter().filter(|name| !name.starts_with("demo-")).collect()
     }
 
@@ -150,32 +153,33 @@ mod tests {
             ("nodeport", &["10.0.0.7", "10.96.0.2"]),
             ("pod-ip", &["10.244.0.9", "10.96.0.2"]),
         ] {
-            assert_eq!(others(&listener(type_), &pod()), expected, "{type_}");
+            assert_eq!(non_service_names(&listener(type_), &pod()), expected, "{type_}");
         }
 
         let mut named = listener("loadbalancer");
         named["advertised"] = json!([{"node": 0, "host": "kafka-0.example.org"}]);
         named["alternativeNames"] = json!(["kafka.example.org"]);
-        let found = others(&named, &pod());
+        let found = non_service_names(&named, &pod());
         assert_eq!(found, ["10.96.0.2", "192.0.2.2", "kafka-0.example.org", "kafka.example.org"]);
     }
 
     #[test]
     fn includes_short_and_qualified_service_names() {
-        let cluster = of_listener(&json!({"name": "out", "port": 9094, "type": "internal", "tls": true}));
-        let all = of(&cluster, &cluster.nodes[0], &Addresses::default(), &Observed::default());
+        let cluster =
+            cluster_with_listener(&json!({"name": "out", "port": 9094, "type": "internal", "tls": true}));
+        let all = for_node(&cluster, &cluster.nodes[0], &Addresses::default(), &Observed::default());
         for service in ["demo-main-0", "demo-out-bootstrap"] {
             for suffix in ["", ".shop", ".shop.svc", ".shop.svc.cluster.local"] {
                 assert!(all.contains(&format!("{service}{suffix}")), "{service}{suffix}");
             }
         }
 
-        let plain = of_listener(&json!({"name": "out", "port": 9094, "type": "nodeport"}));
+        let plain = cluster_with_listener(&json!({"name": "out", "port": 9094, "type": "nodeport"}));
         let internal_names = ["", ".shop", ".shop.svc"]
             .map(|suffix| [format!("demo-main-0{suffix}"), format!("demo-replication-bootstrap{suffix}")])
             .concat();
         assert_eq!(
-            of(&plain, &plain.nodes[0], &assigned(&plain), &pod()),
+            for_node(&plain, &plain.nodes[0], &assign_addresses(&plain), &pod()),
             internal_names.into_iter().collect::<BTreeSet<_>>()
         );
     }
@@ -183,9 +187,14 @@ mod tests {
     #[test]
     fn a_starting_broker_advertises_no_address_that_its_certificate_may_lack() {
         let advertised = |type_: &str, tls: bool, observed: &Observed| {
-            let cluster = of_listener(&json!({"name": "out", "port": 9094, "type": type_, "tls": tls}));
-            let text =
-                advertised_listeners(&cluster, &cluster.nodes[0], &assigned(&cluster), observed.pods.first());
+            let cluster =
+                cluster_with_listener(&json!({"name": "out", "port": 9094, "type": type_, "tls": tls}));
+            let text = advertised_listeners(
+                &cluster,
+                &cluster.nodes[0],
+                &assign_addresses(&cluster),
+                observed.pods.first(),
+            );
             text.split(',').find_map(|entry| entry.strip_prefix("OUT://")).map(str::to_owned)
         };
 

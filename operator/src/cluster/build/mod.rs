@@ -67,13 +67,13 @@ pub struct NodeWorkload {
     /// Its pod.
     pub stateful_set: StatefulSet,
     /// Pod template fields that are newer than the operator's Kubernetes types.
-    pub newer: Option<serde_json::Value>,
+    pub unknown_fields: Option<serde_json::Value>,
 }
 
 impl NodeWorkload {
     /// The StatefulSet as JSON, if it has fields that its type cannot represent.
-    pub fn sent(&self) -> Option<serde_json::Value> {
-        self.newer.as_ref().map(|newer| unknown_fields::whole(&self.stateful_set, newer))
+    pub fn raw_json(&self) -> Option<serde_json::Value> {
+        self.unknown_fields.as_ref().map(|newer| unknown_fields::merged_json(&self.stateful_set, newer))
     }
 }
 
@@ -90,14 +90,19 @@ pub fn foundation(cluster: &ValidatedCluster, observed: &Observed) -> Foundation
 pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Addresses) -> Workload {
     let node = |node: &Node| {
         let properties = properties::build(cluster, node);
-        let deployed = pinned::present(&node.name, observed);
+        let deployed = pinned::deployed_set(&node.name, observed);
         let stateful_set = stateful_set::build(cluster, node, &properties, observed.pod_ids, deployed);
         let properties = with_former_controllers(&properties, cluster, observed);
         let addresses = start_addresses(cluster, node, observed, addresses);
         let config_map = config_map(cluster, node, properties, addresses);
 
-        let mut rendered = NodeWorkload { id: node.id, config_map, stateful_set, newer: node.newer.clone() };
-        if let Some(annotations) = pinned::note(&rendered, observed) {
+        let mut rendered = NodeWorkload {
+            id: node.id,
+            config_map,
+            stateful_set,
+            unknown_fields: node.unknown_fields.clone(),
+        };
+        if let Some(annotations) = pinned::next_last_served_annotations(&rendered, observed) {
             rendered.config_map.annotations_mut().extend(annotations.clone());
             rendered.stateful_set.annotations_mut().extend(annotations);
         }
@@ -113,7 +118,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
 /// Whether nothing but the replication defaults of another cluster size sets a node's StatefulSet apart from
 /// the rendered one.
 pub fn differs_only_in_size(cluster: &ValidatedCluster, node: &Node, observed: &Observed) -> bool {
-    let Some(set) = pinned::present(&node.name, observed) else { return false };
+    let Some(set) = pinned::deployed_set(&node.name, observed) else { return false };
     properties::for_all_sizes(cluster, node).any(|properties| {
         let rendered = stateful_set::build(cluster, node, &properties, observed.pod_ids, Some(set));
         rendered.annotations().get(names::TEMPLATE) == set.annotations().get(names::TEMPLATE)
@@ -132,7 +137,7 @@ impl Workload {
     ) {
         let cluster = ValidatedCluster { image: image.to_owned(), ..cluster.clone() };
         for (node, other) in self.nodes.iter_mut().zip(workload(&cluster, observed, addresses).nodes) {
-            if pinned::present(&node.stateful_set.name_any(), observed).is_none() {
+            if pinned::deployed_set(&node.stateful_set.name_any(), observed).is_none() {
                 *node = other;
                 if is_requested {
                     node.stateful_set.annotations_mut().remove(names::REQUEST);
@@ -146,7 +151,7 @@ impl Workload {
 /// reach the quorum through them. They are not part of any pod's digest.
 fn with_former_controllers(properties: &str, cluster: &ValidatedCluster, observed: &Observed) -> String {
     let stays = |name: &str| cluster.controllers().any(|node| node.name == name);
-    let sets = observed.stateful_sets.iter().filter(|set| pod::starts(set, names::CONTROLLER));
+    let sets = observed.stateful_sets.iter().filter(|set| pod::template_has_role(set, names::CONTROLLER));
     let former = sets.map(ResourceExt::name_any).filter(|name| !stays(name));
     let former: String =
         former.map(|name| format!(",{}", names::voter_address(&name, &cluster.namespace))).collect();
@@ -188,7 +193,7 @@ fn config_map(cluster: &ValidatedCluster, node: &Node, properties: String, addre
     let data = [
         (names::CONFIG_FILE, properties),
         (names::ADDRESSES, addresses),
-        (names::FIRST_CONTROLLERS, stateful_set::first_controllers(cluster, node)),
+        (names::FIRST_CONTROLLERS, stateful_set::initial_controllers_option(cluster, node)),
     ];
     ConfigMap {
         metadata: node_metadata(cluster, node),

@@ -30,13 +30,13 @@ pub fn build(cluster: &ValidatedCluster, operator: Option<&str>) -> Vec<NetworkP
         return Vec::new();
     }
 
-    let listeners = cluster.listeners.iter().map(|listener| clients(cluster, listener));
-    [nodes(cluster, operator)].into_iter().chain(listeners).collect()
+    let listeners = cluster.listeners.iter().map(|listener| clients_policy(cluster, listener));
+    [nodes_policy(cluster, operator)].into_iter().chain(listeners).collect()
 }
 
 /// Opens the internal ports to the cluster's own pods and to the operator, and the HTTP and sidecar ports to
 /// all sources.
-fn nodes(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
+fn nodes_policy(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
     let members = [(names::CLUSTER.to_owned(), cluster.name.clone())];
     let cluster_pods =
         NetworkPolicyPeer { pod_selector: Some(labels(members.clone())), ..NetworkPolicyPeer::default() };
@@ -50,7 +50,7 @@ fn nodes(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
         }]
     });
 
-    let open = [("TCP".to_owned(), names::HTTP_PORT)].into_iter().chain(sidecars(cluster));
+    let open = [("TCP".to_owned(), names::HTTP_PORT)].into_iter().chain(sidecar_ports(cluster));
     let rules = vec![
         rule([names::CONTROLLER_PORT, names::REPLICATION_PORT, MESH_PORT].map(tcp), Some(vec![cluster_pods])),
         rule(
@@ -63,7 +63,7 @@ fn nodes(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
 }
 
 /// The ports of user-added containers. They stay open, because the user did not ask to restrict them.
-fn sidecars(cluster: &ValidatedCluster) -> BTreeSet<(String, i32)> {
+fn sidecar_ports(cluster: &ValidatedCluster) -> BTreeSet<(String, i32)> {
     let specs = cluster.nodes.iter().filter_map(|n| n.overrides.as_ref()?.spec.as_ref());
     let containers = specs.flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
     let ports = containers.flat_map(|c| c.ports.iter().flatten());
@@ -75,7 +75,7 @@ fn sidecars(cluster: &ValidatedCluster) -> BTreeSet<(String, i32)> {
     declared.filter(|(_, port)| !reserved.contains(port)).collect()
 }
 
-fn clients(cluster: &ValidatedCluster, listener: &Listener) -> NetworkPolicy {
+fn clients_policy(cluster: &ValidatedCluster, listener: &Listener) -> NetworkPolicy {
     let brokers = BTreeMap::from([
         (names::CLUSTER.to_owned(), cluster.name.clone()),
         (names::BROKER.to_owned(), "true".to_owned()),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     /// The peers that the policies together allow on `port`. `None` denies all, and an empty list allows all.
-    fn may(policies: &[NetworkPolicy], port: i32) -> Option<Vec<NetworkPolicyPeer>> {
+    fn allowed_peers(policies: &[NetworkPolicy], port: i32) -> Option<Vec<NetworkPolicyPeer>> {
         let rules = policies.iter().flat_map(|p| p.spec.as_ref().unwrap().ingress.as_ref().unwrap());
         let covers_port = |r: &&NetworkPolicyIngressRule| {
             r.ports.iter().flatten().any(|p| p.port == Some(IntOrString::Int(port)))
@@ -190,12 +190,12 @@ mod tests {
     #[test]
     fn internal_ports_are_closed_to_clients() {
         let policies = built(|_| {}, Some("ottla-system"));
-        let peers = |port| may(&policies, port).unwrap().len();
+        let peers = |port| allowed_peers(&policies, port).unwrap().len();
         assert_eq!((peers(9090), peers(9091), peers(9405)), (2, 2, 1));
         for open in [9404, 9092, 9094] {
-            assert_eq!(may(&policies, open), Some(Vec::new()), "{open}");
+            assert_eq!(allowed_peers(&policies, open), Some(Vec::new()), "{open}");
         }
-        assert_eq!(may(&policies, 9999), None);
+        assert_eq!(allowed_peers(&policies, 9999), None);
     }
 
     #[test]
@@ -207,16 +207,16 @@ mod tests {
         };
 
         let policies = built(guarded, Some("ottla-system"));
-        let peers = may(&policies, MESH_PORT).unwrap();
+        let peers = allowed_peers(&policies, MESH_PORT).unwrap();
         assert_eq!(peers.len(), 3, "the cluster's own pods, the operator, and the shop: {peers:?}");
-        assert_eq!(may(&built(|_| {}, Some("ottla-system")), MESH_PORT), Some(Vec::new()));
+        assert_eq!(allowed_peers(&built(|_| {}, Some("ottla-system")), MESH_PORT), Some(Vec::new()));
     }
 
     #[test]
     fn operator_ports_are_open_if_its_namespace_is_unknown() {
         let policies = built(|_| {}, None);
         for port in [9090, 9091, 9405] {
-            assert_eq!(may(&policies, port), Some(Vec::new()), "{port}");
+            assert_eq!(allowed_peers(&policies, port), Some(Vec::new()), "{port}");
         }
     }
 
@@ -227,8 +227,11 @@ mod tests {
             {"name": "exporter", "ports": [{"containerPort": 5556}, {"containerPort": 53, "protocol": "UDP"}]},
         ]}});
         let policies = built(|s| s["nodePools"][0]["podOverrides"] = sidecar, Some("ottla-system"));
-        assert_eq!((may(&policies, 5556), may(&policies, 53)), (Some(Vec::new()), Some(Vec::new())));
-        assert_eq!(may(&policies, 9090).unwrap().len(), 2, "an override opens no internal port");
+        assert_eq!(
+            (allowed_peers(&policies, 5556), allowed_peers(&policies, 53)),
+            (Some(Vec::new()), Some(Vec::new()))
+        );
+        assert_eq!(allowed_peers(&policies, 9090).unwrap().len(), 2, "an override opens no internal port");
     }
 
     #[test]

@@ -48,7 +48,7 @@ fn secret_volume(name: String, secret_name: &str, mode: i32) -> Volume {
 fn ca_volume(purpose: StorePurpose) -> Volume {
     let field_path = format!("metadata.annotations['{}']", purpose.ca_annotation());
     let file = DownwardAPIVolumeFile {
-        path: names::AUTHORITIES_FILE.to_owned(),
+        path: names::CA_FILE.to_owned(),
         field_ref: Some(ObjectFieldSelector { field_path, api_version: Some("v1".to_owned()) }),
         ..DownwardAPIVolumeFile::default()
     };

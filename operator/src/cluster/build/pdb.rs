@@ -35,7 +35,7 @@ pub fn build(
     if observed.kube_nodes.is_none() {
         // An ephemeral pod is ready before it is rebuilt.
         let is_rebuilding = cluster.has_ephemeral_brokers() && nodes.len() > 1 && evictable.is_empty();
-        return vec![over_all(cluster, observed, nodes.len(), is_rebuilding)];
+        return vec![cluster_wide_pdb(cluster, observed, nodes.len(), is_rebuilding)];
     }
 
     let node_pdb = |(id, name): (&NodeId, &String)| {
@@ -47,20 +47,20 @@ pub fn build(
         // A crashed pod with ephemeral storage may still have the last copy of its data.
         let holds_data =
             is_blocked && cluster.nodes.iter().any(|node| node.id == *id && node.ephemeral.is_some());
-        budget(cluster, name, Some(node), usize::from(is_blocked), is_recovering || holds_data)
+        build_pdb(cluster, name, Some(node), usize::from(is_blocked), is_recovering || holds_data)
     };
     nodes.iter().map(node_pdb).collect()
 }
 
 /// Whether the PDB allows its node to be evicted.
-pub fn is_open(budget: &PodDisruptionBudget) -> bool {
+pub fn allows_eviction(budget: &PodDisruptionBudget) -> bool {
     budget.spec.as_ref().and_then(|spec| spec.min_available.as_ref()) == Some(&IntOrString::Int(0))
 }
 
 /// One PDB for the whole cluster. It allows the eviction of any one node, or of none while a broker recovers.
 /// `minAvailable` is based on the node count, not on existing pods, so a pod that is being recreated counts
 /// as unavailable.
-fn over_all(
+fn cluster_wide_pdb(
     cluster: &ValidatedCluster,
     observed: &Observed,
     nodes: usize,
@@ -72,13 +72,13 @@ fn over_all(
         // A paused cluster has no pods to protect.
         Mode::Paused => 0,
     };
-    budget(cluster, &cluster.name, None, available, is_blocked)
+    build_pdb(cluster, &cluster.name, None, available, is_blocked)
 }
 
 /// Builds a PDB for the cluster's pods that have `label`. A crashed broker provides no availability and must
 /// not block a drain. A broker in log recovery needs `protects_unready`, because an interrupted recovery
 /// starts over.
-fn budget(
+fn build_pdb(
     cluster: &ValidatedCluster,
     name: &str,
     label: Option<(String, String)>,
@@ -106,7 +106,7 @@ fn budget(
 }
 
 fn is_recovering(pod: &Pod) -> bool {
-    pod::runs(pod) && pod::container(pod).is_some_and(|container| !container.ready)
+    pod::is_container_running(pod) && pod::container(pod).is_some_and(|container| !container.ready)
 }
 
 #[cfg(test)]
@@ -138,7 +138,7 @@ mod tests {
         build(&cluster, &observed, &BTreeSet::from([NodeId(1)]))
     }
 
-    fn needed(budgets: &[PodDisruptionBudget]) -> Vec<IntOrString> {
+    fn min_available(budgets: &[PodDisruptionBudget]) -> Vec<IntOrString> {
         budgets.iter().map(|pdb| pdb.spec.clone().unwrap().min_available.unwrap()).collect()
     }
 
@@ -146,17 +146,17 @@ mod tests {
     fn each_node_has_its_own_which_is_open_when_it_may_go() {
         let pdbs = |nodes, state, ready| built(nodes, state, ready, Some(KubeNodes::default()));
         let budgets = pdbs(3, json!({"running": {}}), true);
-        assert_eq!(budgets.iter().map(is_open).collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(budgets.iter().map(allows_eviction).collect::<Vec<_>>(), [false, true, false]);
         insta::assert_yaml_snapshot!("budgets", budgets[..2]);
 
-        assert!(is_open(&pdbs(1, json!({"running": {}}), true)[0]), "no other node depends on it");
-        assert!(!is_open(&pdbs(1, json!({"running": {}}), false)[0]), "it recovers its log");
+        assert!(allows_eviction(&pdbs(1, json!({"running": {}}), true)[0]), "no other node depends on it");
+        assert!(!allows_eviction(&pdbs(1, json!({"running": {}}), false)[0]), "it recovers its log");
     }
 
     #[test]
     fn the_cluster_wide_pdb_allows_one_eviction_except_during_log_recovery() {
         use IntOrString::Int;
-        let minimum = |nodes, state, ready| needed(&built(nodes, state, ready, None));
+        let minimum = |nodes, state, ready| min_available(&built(nodes, state, ready, None));
         assert_eq!(minimum(1, json!({"running": {}}), false), [Int(1)]);
         assert_eq!(minimum(1, json!({"running": {}}), true), [Int(0)]);
         assert_eq!(minimum(1, json!({"waiting": {"reason": "CrashLoopBackOff"}}), false), [Int(0)]);

@@ -2,7 +2,7 @@
 //! while the node runs. Like `broker.rack`, it reaches the broker through the pod's environment.
 
 use super::{
-    address::{Addresses, When},
+    address::{Addresses, BrokerPhase},
     names, security,
 };
 use crate::cluster::spec::{Node, ValidatedCluster, configuration, tiering};
@@ -50,15 +50,15 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         ("ottla.admin.listener", format!(":{}", names::ADMIN_PORT)),
         ("ottla.admin.tls.certificate.path", security::path(names::CERTIFICATE_FILE)),
         ("ottla.admin.tls.key.path", security::path(names::KEY_FILE)),
-        ("ottla.admin.tls.ca.path", security::path(names::AUTHORITIES_FILE)),
+        ("ottla.admin.tls.ca.path", security::path(names::CA_FILE)),
     ];
     let managed = managed
         .into_iter()
         .chain(super::adoption::properties(cluster, node))
         .map(|(key, value)| line(key, &value));
 
-    let user_config = configuration::fixed(cluster, node);
-    let latch = security::LATCH.into_iter().filter(|_| cluster.is_protected()).map(str::to_owned);
+    let user_config = configuration::static_properties(cluster, node);
+    let latch = security::FAIL_CLOSED_LINES.into_iter().filter(|_| cluster.is_secured()).map(str::to_owned);
     let defaults = defaults(brokers).into_iter().filter(|(key, _)| !user_config.contains_key(*key));
     let defaults = defaults.map(|(key, value)| line(key, &value.to_string()));
     let needs_selector =
@@ -88,7 +88,7 @@ fn tiered_storage(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> Ve
 
     let mut lines = vec![line(tiering::ENABLE, "true")];
     if node.is_broker() {
-        let user_config = configuration::fixed(cluster, node);
+        let user_config = configuration::static_properties(cluster, node);
         let replicas = user_config.get(tiering::REPLICAS).and_then(|value| value.parse().ok());
         let replicas = replicas.unwrap_or(brokers.clamp(1, REPLICAS));
         let defaults = [(tiering::REPLICAS, replicas), (tiering::MIN_ISR, min_insync_of(replicas))];
@@ -111,27 +111,27 @@ fn min_insync_of(brokers: usize) -> usize {
 
 /// The desired replication factor of the consumer offsets topic.
 pub fn offsets_replicas(cluster: &ValidatedCluster) -> usize {
-    replicas_by(OFFSETS_REPLICAS, cluster)
+    replication_factor(OFFSETS_REPLICAS, cluster)
 }
 
 /// The desired replication factor of the transaction state topic.
 pub fn transactions_replicas(cluster: &ValidatedCluster) -> usize {
-    replicas_by(TRANSACTIONS_REPLICAS, cluster)
+    replication_factor(TRANSACTIONS_REPLICAS, cluster)
 }
 
 /// The desired replication factor of the share group state topic. If its property is unset, brokers use the
 /// value of the transaction state topic, so the file needs no default for it.
 pub fn share_state_replicas(cluster: &ValidatedCluster) -> usize {
     let has_own = cluster.config.contains_key(SHARE_STATE_REPLICAS);
-    replicas_by(if has_own { SHARE_STATE_REPLICAS } else { TRANSACTIONS_REPLICAS }, cluster)
+    replication_factor(if has_own { SHARE_STATE_REPLICAS } else { TRANSACTIONS_REPLICAS }, cluster)
 }
 
 /// The replication factor of the internal topics of tiered storage.
 pub fn tiering_replicas(cluster: &ValidatedCluster) -> usize {
-    replicas_by(tiering::REPLICAS, cluster)
+    replication_factor(tiering::REPLICAS, cluster)
 }
 
-fn replicas_by(key: &str, cluster: &ValidatedCluster) -> usize {
+fn replication_factor(key: &str, cluster: &ValidatedCluster) -> usize {
     let configured = cluster.config.get(key).and_then(|value| value.parse().ok());
     configured.unwrap_or_else(|| cluster.brokers().count().clamp(1, REPLICAS))
 }
@@ -140,7 +140,7 @@ fn replicas_by(key: &str, cluster: &ValidatedCluster) -> usize {
 /// them.
 pub fn transaction_defaults(cluster: &ValidatedCluster, node: &Node) -> Vec<String> {
     let brokers = cluster.brokers().count().max(1);
-    let user_config = configuration::fixed(cluster, node);
+    let user_config = configuration::static_properties(cluster, node);
     let defaults =
         [("transaction.state.log.min.isr", min_insync_replicas(cluster)), (TRANSACTIONS_REPLICAS, brokers)];
     let needed =
@@ -187,7 +187,7 @@ pub fn advertised_listeners(
     pod: Option<&Pod>,
 ) -> String {
     let client_listeners = cluster.listeners.iter().filter(|_| node.is_broker()).filter_map(|listener| {
-        let address = at_start(cluster, listener, node, addresses, pod)?;
+        let address = startup_address(cluster, listener, node, addresses, pod)?;
         Some(format!("{}://{address}", names::kafka_listener(&listener.name)))
     });
 
@@ -205,17 +205,17 @@ pub fn advertised_listeners(
 /// them yet. Hostname verification would fail, which is fatal for most clients. A TLS listener therefore
 /// starts with a previously known address or none, and `act::addresses` updates it once the broker has the
 /// certificate.
-fn at_start(
+fn startup_address(
     cluster: &ValidatedCluster,
     listener: &Listener,
     node: &Node,
     addresses: &Addresses,
     pod: Option<&Pod>,
 ) -> Option<Address> {
-    let address = addresses.told(cluster, listener, node, When::Start(pod))?;
+    let address = addresses.advertised(cluster, listener, node, BrokerPhase::Starting(pod))?;
     match listener.type_ {
         _ if !listener.tls || !address.host.contains('$') => Some(address),
-        ListenerType::Nodeport => addresses.told(cluster, listener, node, When::Now(pod?)),
+        ListenerType::Nodeport => addresses.advertised(cluster, listener, node, BrokerPhase::Running(pod?)),
         _ => None,
     }
 }

@@ -18,12 +18,12 @@ pub fn build(cluster: &ValidatedCluster, node: &Node) -> Vec<PersistentVolumeCla
     node.volumes
         .iter()
         .filter(|_| node.ephemeral.is_none())
-        .map(|volume| claim(cluster, node, volume))
+        .map(|volume| build_pvc(cluster, node, volume))
         .collect()
 }
 
-fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> PersistentVolumeClaim {
-    let mut annotations = pvc::marks();
+fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> PersistentVolumeClaim {
+    let mut annotations = pvc::keep_annotations();
     annotations.extend(node.claim_metadata.annotations.clone());
     annotations.extend([
         (names::CLUSTER_ID.to_owned(), cluster.cluster_id.to_string()),
@@ -31,7 +31,7 @@ fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Persis
         (names::VOLUME.to_owned(), volume.id.to_string()),
     ]);
     if volume.sub_path.is_some() {
-        annotations.insert(names::ADOPTED_AS.to_owned(), names::claim(&node.name, volume.id));
+        annotations.insert(names::ADOPTED_AS.to_owned(), names::pvc(&node.name, volume.id));
     }
     if volume.directory.formatted {
         annotations.insert(names::FORMATTED.to_owned(), "true".to_owned());
@@ -48,7 +48,7 @@ fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Persis
     annotations.insert(names::FIRST_VOTER.to_owned(), node.first_voter.to_string());
 
     let mut labels = node.claim_metadata.labels.clone();
-    labels.extend(names::claim_labels(&cluster.name, &node.pool, node.id));
+    labels.extend(names::pvc_labels(&cluster.name, &node.pool, node.id));
     let owner = match node.deletion_policy {
         DeletionPolicy::Delete => Some(vec![cluster.owner.clone()]),
         DeletionPolicy::Retain => None,
@@ -78,7 +78,7 @@ fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Persis
 
 /// Argo CD (on sync, application deletion and diff), Flux and Helm read these from the live object,
 /// regardless of its manifest. Argo CD also honors the Helm annotation.
-const MARKS: [(&str, &str); 4] = [
+const KEEP_ANNOTATIONS: [(&str, &str); 4] = [
     ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
     ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
     ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
@@ -86,6 +86,6 @@ const MARKS: [(&str, &str); 4] = [
 ];
 
 /// The annotations that keep deployment tools from pruning a PVC.
-pub fn marks() -> BTreeMap<String, String> {
-    MARKS.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+pub fn keep_annotations() -> BTreeMap<String, String> {
+    KEEP_ANNOTATIONS.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }

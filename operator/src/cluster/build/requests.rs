@@ -9,7 +9,7 @@ use k8s_openapi::{
 };
 
 /// The resources that the spec sets for this node.
-pub fn given(node: &Node) -> Option<ResourceRequirements> {
+pub fn from_spec(node: &Node) -> Option<ResourceRequirements> {
     node.resources.as_ref().map(|r| ResourceRequirements {
         requests: Some(r.requests.clone()).filter(|m| !m.is_empty()),
         limits: Some(r.limits.clone()).filter(|m| !m.is_empty()),
@@ -18,25 +18,25 @@ pub fn given(node: &Node) -> Option<ResourceRequirements> {
 }
 
 /// Ensures that the broker and format containers request both CPU and memory.
-pub fn complete(template: &mut PodTemplateSpec) {
+pub fn fill_defaults(template: &mut PodTemplateSpec) {
     let Some(spec) = &mut template.spec else { return };
     let Some(broker) = spec.containers.iter_mut().find(|container| container.name == names::BROKER_CONTAINER)
     else {
         return;
     };
 
-    let resources = ask_for_the_least(broker);
+    let resources = add_minimum_requests(broker);
     let formats = spec
         .init_containers
         .iter_mut()
         .flatten()
         .filter(|container| container.name == names::FORMAT_CONTAINER);
-    formats.for_each(|container| ask_as_well(container, resources));
+    formats.for_each(|container| inherit_resources(container, resources));
 }
 
 /// A container without a CPU request is starved under contention, and one without a memory request is evicted
 /// first under memory pressure.
-fn ask_for_the_least(broker: &mut Container) -> &ResourceRequirements {
+fn add_minimum_requests(broker: &mut Container) -> &ResourceRequirements {
     let resources = broker.resources.get_or_insert_default();
     for (name, minimum) in [("cpu", "100m"), ("memory", "128Mi")] {
         // Kubernetes defaults a missing request to the limit.
@@ -51,7 +51,7 @@ fn ask_for_the_least(broker: &mut Container) -> &ResourceRequirements {
 
 /// A ResourceQuota rejects a pod if any container lacks requests. The format container runs before the
 /// broker, so giving it the same requests does not raise the pod's effective requests.
-fn ask_as_well(format: &mut Container, broker: &ResourceRequirements) {
+fn inherit_resources(format: &mut Container, broker: &ResourceRequirements) {
     let overrides = format.resources.take().unwrap_or_default();
     let is_overridden = |name: &String| {
         [&overrides.requests, &overrides.limits]

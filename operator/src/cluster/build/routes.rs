@@ -247,7 +247,7 @@ impl RouteStates {
                 // While the listener works for no broker, it must not keep the cluster from starting or
                 // growing.
                 let is_in_use = cluster.brokers().any(|other| address(other).is_some());
-                if is_in_use && pinned::present(&node.name, observed).is_none() {
+                if is_in_use && pinned::deployed_set(&node.name, observed).is_none() {
                     states.held.insert(node.id, problem.clone());
                 }
             }

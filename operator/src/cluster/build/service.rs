@@ -9,7 +9,7 @@
 use super::adoption;
 use super::names;
 use crate::cluster::{
-    observe::{Observed, pod::is_served},
+    observe::{Observed, pod::any_broker_ready},
     spec::{Node, ValidatedCluster},
 };
 use k8s_openapi::{
@@ -25,7 +25,7 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
 
     // With a single broker, filtering by readiness gains nothing and would rewrite the Service at each
     // restart.
-    let publishes_unready = cluster.brokers().count() == 1 || !is_served(&observed.pods);
+    let publishes_unready = cluster.brokers().count() == 1 || !any_broker_ready(&observed.pods);
     let is_inherited = |listener: &Listener| {
         cluster.brokers().any(|node| adoption::has_load_balancer(cluster, listener, node))
     };
@@ -34,7 +34,7 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
         .iter()
         .filter(|listener| !is_inherited(listener))
         .map(|listener| bootstrap(cluster, listener));
-    let bootstraps = [replication(cluster)].into_iter().chain(bootstraps).map(|mut service| {
+    let bootstraps = [replication_bootstrap(cluster)].into_iter().chain(bootstraps).map(|mut service| {
         service.spec.get_or_insert_default().publish_not_ready_addresses = Some(publishes_unready);
         service
     });
@@ -73,7 +73,7 @@ fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
 }
 
 /// The bootstrap Service that the operator uses.
-fn replication(cluster: &ValidatedCluster) -> Service {
+fn replication_bootstrap(cluster: &ValidatedCluster) -> Service {
     let metadata = super::metadata(
         cluster,
         names::bootstrap(&cluster.name, "replication"),
@@ -93,21 +93,22 @@ fn broker_selector(cluster: &ValidatedCluster) -> BTreeMap<String, String> {
 
 fn bootstrap(cluster: &ValidatedCluster, listener: &Listener) -> Service {
     let name = names::bootstrap(&cluster.name, &listener.name);
-    let metadata = told(super::metadata(cluster, name, names::labels(&cluster.name)), listener, None);
+    let metadata =
+        with_user_metadata(super::metadata(cluster, name, names::labels(&cluster.name)), listener, None);
     let ports = vec![port(&listener.name, listener.port, listener.node_port)];
-    of_listener(listener, metadata, broker_selector(cluster), ports)
+    listener_service(listener, metadata, broker_selector(cluster), ports)
 }
 
 fn node_listener(cluster: &ValidatedCluster, node: &Node, listener: &Listener) -> Service {
     let labels = names::node_labels(&cluster.name, &node.pool, node.id);
     let name = names::node_listener(&node.name, &listener.name);
     let advertised = listener.advertised_by(node.id);
-    let metadata = told(super::metadata(cluster, name, labels), listener, advertised);
+    let metadata = with_user_metadata(super::metadata(cluster, name, labels), listener, advertised);
     let ports = vec![port(&listener.name, listener.port, advertised.and_then(|a| a.node_port))];
-    of_listener(listener, metadata, node_selector(cluster, node), ports)
+    listener_service(listener, metadata, node_selector(cluster, node), ports)
 }
 
-fn of_listener(
+fn listener_service(
     listener: &Listener,
     metadata: ObjectMeta,
     selector: BTreeMap<String, String>,
@@ -140,7 +141,11 @@ fn node_selector(cluster: &ValidatedCluster, node: &Node) -> BTreeMap<String, St
 }
 
 /// Adds the listener's labels and annotations. Per-node annotations take precedence.
-fn told(mut metadata: ObjectMeta, listener: &Listener, node: Option<&Advertised>) -> ObjectMeta {
+fn with_user_metadata(
+    mut metadata: ObjectMeta,
+    listener: &Listener,
+    node: Option<&Advertised>,
+) -> ObjectMeta {
     let mut annotations = listener.metadata.annotations.clone();
     annotations.extend(node.map(|advertised| advertised.annotations.clone()).unwrap_or_default());
     metadata.labels.get_or_insert_default().extend(listener.metadata.labels.clone());

@@ -39,7 +39,8 @@ pub const PRE_STOP_SECONDS: i64 = 2;
 /// How long the node's pod may take to stop.
 fn grace_seconds(node: &Node) -> i64 {
     let overrides = node.overrides.as_ref().and_then(|template| template.spec.as_ref());
-    let configured = overrides.and_then(|spec| spec.termination_grace_period_seconds).or(node.pods.grace);
+    let configured =
+        overrides.and_then(|spec| spec.termination_grace_period_seconds).or(node.pods.grace_period_seconds);
     configured.unwrap_or(TERMINATION_GRACE_SECONDS)
 }
 
@@ -63,7 +64,7 @@ pub fn build(
         replace_spread(&mut template, &overrides);
         template.merge_from(overrides);
     }
-    requests::complete(&mut template);
+    requests::fill_defaults(&mut template);
 
     if let Some(spec) = template.spec.as_mut().filter(|_| cluster.has_ephemeral_quorum()) {
         let gate = PodSchedulingGate { name: names::FORMAT_GATE.to_owned() };
@@ -74,12 +75,12 @@ pub fn build(
     }
 
     let properties = &without_transaction_defaults(cluster, node, properties);
-    let content = rendered(&template, node.newer.as_ref(), &needing_restart(properties));
-    let legacy_digest = || rendered(&template, node.newer.as_ref(), properties);
-    let digest = deployed.and_then(|set| unchanged(set, &content, legacy_digest));
+    let content = pod_digest(&template, node.unknown_fields.as_ref(), &lines_requiring_restart(properties));
+    let legacy_digest = || pod_digest(&template, node.unknown_fields.as_ref(), properties);
+    let digest = deployed.and_then(|set| reusable_digest(set, &content, legacy_digest));
     let digest = digest.unwrap_or_else(|| content.clone());
     annotate(&mut template.metadata, names::TEMPLATE, &digest);
-    if let Some(ids) = to_format(node) {
+    if let Some(ids) = unformatted_directories(node) {
         annotate(&mut template.metadata, names::FORMATS, &ids);
     }
 
@@ -115,7 +116,11 @@ fn annotate(metadata: &mut Option<ObjectMeta>, key: &str, value: &str) {
 /// The template digest of `set` and its pod, if the newly rendered `content` is equivalent. A StatefulSet
 /// without a content annotation is from an older release, whose `legacy_digest` also covered the controller
 /// addresses.
-fn unchanged(set: &StatefulSet, content: &String, legacy_digest: impl Fn() -> String) -> Option<String> {
+fn reusable_digest(
+    set: &StatefulSet,
+    content: &String,
+    legacy_digest: impl Fn() -> String,
+) -> Option<String> {
     let digest = set.annotations().get(names::TEMPLATE)?;
     let is_same = match set.annotations().get(names::CONTENT) {
         Some(before) => before == content,
@@ -134,16 +139,16 @@ fn without_transaction_defaults(cluster: &ValidatedCluster, node: &Node, propert
 
 /// The properties whose change requires a restart. A running node learns the controllers from the quorum, and
 /// reloads its security settings from its Secret.
-fn needing_restart(properties: &str) -> String {
+fn lines_requiring_restart(properties: &str) -> String {
     let lines = properties
         .lines()
-        .filter(|line| !line.starts_with(super::CONTROLLERS) && !security::LATCH.contains(line));
+        .filter(|line| !line.starts_with(super::CONTROLLERS) && !security::FAIL_CLOSED_LINES.contains(line));
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
 /// Digest of everything that defines a running pod. The format container is excluded, because it runs once
 /// and has no later effect.
-pub(super) fn rendered(
+pub(super) fn pod_digest(
     template: &PodTemplateSpec,
     unknown_fields: Option<&Value>,
     properties: &str,
@@ -195,8 +200,8 @@ fn template(cluster: &ValidatedCluster, node: &Node, ids: PodIds) -> PodTemplate
             // A Service named `kafka` would put `KAFKA_PORT` into the environment, which the broker reads as
             // configuration.
             enable_service_links: Some(false),
-            affinity: Some(apart(cluster, node)),
-            topology_spread_constraints: Some(spread(cluster, node)),
+            affinity: Some(zone_anti_affinity(cluster, node)),
+            topology_spread_constraints: Some(host_spread(cluster, node)),
             ..PodSpec::default()
         }),
     }
@@ -204,12 +209,12 @@ fn template(cluster: &ValidatedCluster, node: &Node, ids: PodIds) -> PodTemplate
 
 /// Spreads pods across Kubernetes nodes. The constraint is soft, so that there may be fewer Kubernetes nodes
 /// than Kafka nodes.
-fn spread(cluster: &ValidatedCluster, node: &Node) -> Vec<TopologySpreadConstraint> {
+fn host_spread(cluster: &ValidatedCluster, node: &Node) -> Vec<TopologySpreadConstraint> {
     vec![TopologySpreadConstraint {
         max_skew: 1,
         topology_key: "kubernetes.io/hostname".to_owned(),
         when_unsatisfiable: "ScheduleAnyway".to_owned(),
-        label_selector: Some(alike(cluster, node)),
+        label_selector: Some(same_role_selector(cluster, node)),
         ..TopologySpreadConstraint::default()
     }]
 }
@@ -217,10 +222,10 @@ fn spread(cluster: &ValidatedCluster, node: &Node) -> Vec<TopologySpreadConstrai
 /// Spreads pods across zones. This is not a second spread constraint, because the scheduler ignores
 /// Kubernetes nodes that lack the topology label of any constraint. Without zone labels, pods would not be
 /// spread at all.
-fn apart(cluster: &ValidatedCluster, node: &Node) -> Affinity {
+fn zone_anti_affinity(cluster: &ValidatedCluster, node: &Node) -> Affinity {
     let term = PodAffinityTerm {
         topology_key: "topology.kubernetes.io/zone".to_owned(),
-        label_selector: Some(alike(cluster, node)),
+        label_selector: Some(same_role_selector(cluster, node)),
         ..PodAffinityTerm::default()
     };
     let preferred = vec![WeightedPodAffinityTerm { weight: 100, pod_affinity_term: term }];
@@ -232,7 +237,7 @@ fn apart(cluster: &ValidatedCluster, node: &Node) -> Affinity {
 }
 
 /// Selects the pods to spread against: brokers for a broker, and controllers for a dedicated controller.
-pub(super) fn alike(cluster: &ValidatedCluster, node: &Node) -> LabelSelector {
+pub(super) fn same_role_selector(cluster: &ValidatedCluster, node: &Node) -> LabelSelector {
     let role = if node.is_broker() { names::BROKER } else { names::CONTROLLER };
     let labels = BTreeMap::from([
         (names::CLUSTER.to_owned(), cluster.name.clone()),
@@ -254,14 +259,14 @@ fn replace_spread(template: &mut PodTemplateSpec, overrides: &PodTemplateSpec) {
 }
 
 /// The comma-separated IDs of the directories that are not formatted yet.
-fn to_format(node: &Node) -> Option<String> {
+fn unformatted_directories(node: &Node) -> Option<String> {
     let ids = node.volumes.iter().filter(|v| !v.directory.formatted).map(|v| v.directory.id.to_string());
     Some(ids.collect::<Vec<_>>().join(",")).filter(|ids| !ids.is_empty())
 }
 
 /// The quorum option of the format container. It lists all initial voters with their operator-assigned
 /// directory IDs only if this node is one of them and its metadata log is not formatted yet.
-pub fn first_controllers(cluster: &ValidatedCluster, node: &Node) -> String {
+pub fn initial_controllers_option(cluster: &ValidatedCluster, node: &Node) -> String {
     let bootstraps_quorum = node.first_voter && node.volumes.first().is_some_and(|v| !v.directory.formatted);
     match bootstraps_quorum {
         true => format!("--initial-controllers={}", cluster.first_voters),
@@ -272,17 +277,17 @@ pub fn first_controllers(cluster: &ValidatedCluster, node: &Node) -> String {
 /// The init container that formats new volumes, if the node needs one.
 pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Option<Container> {
     if node.ephemeral.is_none() {
-        to_format(node)?;
+        unformatted_directories(node)?;
     }
 
     let (cluster_id, env) = match cluster.has_ephemeral_quorum() {
         true => (
             format!("$({})", names::OWN_CLUSTER_ID),
-            vec![cluster_id(cluster), of_annotation(names::FIRST_CONTROLLERS, names::FORMAT_OPTION)],
+            vec![cluster_id(cluster), env_from_annotation(names::FIRST_CONTROLLERS, names::FORMAT_OPTION)],
         ),
         false => (
             cluster.cluster_id.to_string(),
-            vec![of_config_map(node, names::FIRST_CONTROLLERS, names::FIRST_CONTROLLERS)],
+            vec![env_from_config_map(node, names::FIRST_CONTROLLERS, names::FIRST_CONTROLLERS)],
         ),
     };
 
@@ -304,7 +309,7 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
         env: Some(env),
         volume_mounts: Some(mounts(node)),
         security_context: Some(container_security()),
-        resources: requests::given(node),
+        resources: requests::from_spec(node),
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         ..Container::default()
     })
@@ -323,8 +328,8 @@ fn broker_container(cluster: &ValidatedCluster, node: &Node) -> Container {
         readiness_probe: Some(probe("/readyz", 1, 5)),
         volume_mounts: Some(mounts(node).into_iter().chain([admin_mount()]).collect()),
         security_context: Some(container_security()),
-        resources: requests::given(node),
-        lifecycle: Some(Lifecycle { pre_stop: Some(out_of_reach_first()), ..Lifecycle::default() }),
+        resources: requests::from_spec(node),
+        lifecycle: Some(Lifecycle { pre_stop: Some(pre_stop_sleep()), ..Lifecycle::default() }),
         // If the broker fails to start, the last lines of its log become the condition's message.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         ..Container::default()
@@ -332,7 +337,7 @@ fn broker_container(cluster: &ValidatedCluster, node: &Node) -> Container {
 }
 
 /// Keeps the broker serving until Services no longer route to it.
-fn out_of_reach_first() -> LifecycleHandler {
+fn pre_stop_sleep() -> LifecycleHandler {
     LifecycleHandler { sleep: Some(SleepAction { seconds: PRE_STOP_SECONDS }), ..LifecycleHandler::default() }
 }
 
@@ -341,7 +346,7 @@ fn config_path() -> String {
 }
 
 /// A variable from the node's ConfigMap, so that its value can change between starts.
-fn of_config_map(node: &Node, name: &str, key: &str) -> EnvVar {
+fn env_from_config_map(node: &Node, name: &str, key: &str) -> EnvVar {
     let source = ConfigMapKeySelector { name: node.name.clone(), key: key.to_owned(), optional: None };
     EnvVar {
         name: name.to_owned(),
@@ -350,7 +355,7 @@ fn of_config_map(node: &Node, name: &str, key: &str) -> EnvVar {
     }
 }
 
-fn field(name: &str, path: String) -> EnvVar {
+fn env_from_field(name: &str, path: String) -> EnvVar {
     EnvVar {
         name: name.to_owned(),
         value_from: Some(EnvVarSource {
@@ -361,14 +366,14 @@ fn field(name: &str, path: String) -> EnvVar {
     }
 }
 
-fn of_annotation(name: &str, key: &str) -> EnvVar {
-    field(name, format!("metadata.annotations['{key}']"))
+fn env_from_annotation(name: &str, key: &str) -> EnvVar {
+    env_from_field(name, format!("metadata.annotations['{key}']"))
 }
 
 /// An ephemeral quorum gets a new ID whenever it starts empty, so the ID is not in its templates.
 fn cluster_id(cluster: &ValidatedCluster) -> EnvVar {
     if cluster.has_ephemeral_quorum() {
-        return of_annotation(names::OWN_CLUSTER_ID, names::CLUSTER_ID);
+        return env_from_annotation(names::OWN_CLUSTER_ID, names::CLUSTER_ID);
     }
     EnvVar {
         name: names::OWN_CLUSTER_ID.to_owned(),
@@ -378,20 +383,20 @@ fn cluster_id(cluster: &ValidatedCluster) -> EnvVar {
 }
 
 fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
-    let host_ip = field(names::HOST_IP, "status.hostIP".to_owned());
+    let host_ip = env_from_field(names::HOST_IP, "status.hostIP".to_owned());
     let advertises_pod_ip =
         node.is_broker() && cluster.listeners.iter().any(|l| l.type_ == ListenerType::PodIp);
-    let pod_ip = advertises_pod_ip.then(|| field(names::POD_IP, "status.podIP".to_owned()));
+    let pod_ip = advertises_pod_ip.then(|| env_from_field(names::POD_IP, "status.podIP".to_owned()));
     let security = EnvVar {
         name: names::SECURITY_PATH.to_owned(),
         value: Some(security::path(names::SECURITY_FILE)),
         ..EnvVar::default()
     };
-    let advertised = of_config_map(node, names::ADVERTISED_LISTENERS, names::ADDRESSES);
+    let advertised = env_from_config_map(node, names::ADVERTISED_LISTENERS, names::ADDRESSES);
 
     // Half of the grace period is for waiting while other nodes still need this broker, and half for closing
     // its logs. It is set through a variable, which releases without this property ignore.
-    let is_configured = configuration::all(cluster, node).contains_key("ottla.stop.patience.ms");
+    let is_configured = configuration::all_properties(cluster, node).contains_key("ottla.stop.patience.ms");
     let shutdown_delay = (node.is_broker() && !is_configured).then(|| EnvVar {
         name: names::SHUTDOWN_DELAY_TIMEOUT.to_owned(),
         value: Some((grace_seconds(node) * 500).to_string()),
@@ -401,7 +406,8 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
     // Kubernetes copies the topology label from the Kubernetes node to the pod at scheduling, so no
     // permission to read Nodes is needed.
     let rack = cluster.rack.filter(|_| node.is_broker());
-    let rack = rack.map(|label| field(names::RACK, format!("metadata.labels['{}']", label.as_str())));
+    let rack =
+        rack.map(|label| env_from_field(names::RACK, format!("metadata.labels['{}']", label.as_str())));
 
     [host_ip]
         .into_iter()

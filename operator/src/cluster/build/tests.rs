@@ -18,7 +18,7 @@ pub(super) fn built(change: impl FnOnce(&mut serde_json::Value)) -> (Foundation,
 }
 
 /// Changes the spec to 3 brokers and 3 dedicated controllers.
-pub(super) fn apart(spec: &mut serde_json::Value) {
+pub(super) fn dedicated_controllers(spec: &mut serde_json::Value) {
     let mut controllers = spec["nodePools"][0].clone();
     spec["nodePools"][0]["roles"] = json!(["broker"]);
     spec["nodePools"][0]["replicas"] = json!(3);
@@ -63,7 +63,7 @@ fn everything_of_a_cluster_of_one_node() {
 #[test]
 fn a_broker_and_a_controller_of_three_each() {
     let (foundation, workload) = built(|s| {
-        apart(s);
+        dedicated_controllers(s);
         s["rack"] = json!({});
     });
 
@@ -244,7 +244,7 @@ fn advertises_the_override_or_the_assigned_node_port() {
 
 /// The advertised listeners of node 0 at startup, in a cluster that prefers external IPs. Its pod is
 /// scheduled on `kube_node`, and its ConfigMap has the addresses `before`.
-fn told_with(kube_node: Option<&str>, before: Option<&str>) -> String {
+fn advertised_on(kube_node: Option<&str>, before: Option<&str>) -> String {
     let resource = cluster(|s| s["listeners"][1]["preferredAddressTypes"] = json!(["ExternalIP"]));
     let cluster = validated(&resource, &Observed::default()).unwrap();
     let pod =
@@ -268,10 +268,10 @@ fn told_with(kube_node: Option<&str>, before: Option<&str>) -> String {
 
 #[test]
 fn a_pod_starts_with_the_address_of_its_likely_kubernetes_node() {
-    assert!(told_with(Some("m0"), None).contains("EXTERNAL://203.0.113.2:31001"));
-    assert!(told_with(None, None).contains("EXTERNAL://[${env:HOST_IP}]:31001"));
-    assert_eq!(told_with(None, Some("EXTERNAL://198.51.100.9:31001")), "EXTERNAL://198.51.100.9:31001");
-    assert!(told_with(Some("m0"), Some("EXTERNAL://198.51.100.9:31001")).contains("203.0.113.2"));
+    assert!(advertised_on(Some("m0"), None).contains("EXTERNAL://203.0.113.2:31001"));
+    assert!(advertised_on(None, None).contains("EXTERNAL://[${env:HOST_IP}]:31001"));
+    assert_eq!(advertised_on(None, Some("EXTERNAL://198.51.100.9:31001")), "EXTERNAL://198.51.100.9:31001");
+    assert!(advertised_on(Some("m0"), Some("EXTERNAL://198.51.100.9:31001")).contains("203.0.113.2"));
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_change_of_address_changes_no_pod() {
 #[test]
 fn new_controllers_bootstrap_from_the_controllers_they_replace() {
     let (_, before) = built(|s| s["nodePools"][0]["name"] = json!("old"));
-    let after = validated(&cluster(apart), &Observed::default()).unwrap();
+    let after = validated(&cluster(dedicated_controllers), &Observed::default()).unwrap();
     let observed = Observed { stateful_sets: stateful_sets(&before), ..Observed::default() };
     let [with, without] =
         [observed, Observed::default()].map(|observed| workload(&after, &observed, &ports()));
@@ -460,7 +460,7 @@ fn keeps_the_digest_of_a_pod_from_an_early_release() {
     let mut old = build(None);
     let mut template = old.spec.clone().unwrap().template;
     template.metadata.as_mut().unwrap().annotations = None;
-    let digest = stateful_set::rendered(&template, None, &properties);
+    let digest = stateful_set::pod_digest(&template, None, &properties);
     old.annotations_mut().remove(names::CONTENT);
     assert_ne!(old.annotations()[names::TEMPLATE], digest);
     old.annotations_mut().insert(names::TEMPLATE.into(), digest.clone());

@@ -17,14 +17,14 @@ use crate::{
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use ottla_api::names;
-use ottla_config::{Config, ConfigError, ConfigErrors, Nothing, Origin, Sources, keys, passes_through};
+use ottla_config::{Config, ConfigError, ConfigErrors, NoConfigs, Origin, Sources, keys, passes_through};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Validates every node's startup configuration, as the broker would.
 ///
 /// # Errors
 /// The first error that the broker would report.
-pub fn judge(cluster: &ValidatedCluster) -> Result<(), Invalid> {
+pub fn validate(cluster: &ValidatedCluster) -> Result<(), Invalid> {
     let is_valid = |node: &Node| {
         let (sources, security) = files(cluster, node);
         let input = (&sources.text, &sources.environment, &sources.host_name, &security);
@@ -32,8 +32,8 @@ pub fn judge(cluster: &ValidatedCluster) -> Result<(), Invalid> {
     };
 
     cluster.nodes.iter().filter(|node| !is_valid(node)).try_for_each(|node| {
-        let errors = of_node(cluster, node).err().map(|errors| errors.0).unwrap_or_default();
-        errors.into_iter().next().map_or(Ok(()), |error| Err(told(error, node)))
+        let errors = load_node_config(cluster, node).err().map(|errors| errors.0).unwrap_or_default();
+        errors.into_iter().next().map_or(Ok(()), |error| Err(to_spec_error(error, node)))
     })
 }
 
@@ -41,19 +41,19 @@ pub fn judge(cluster: &ValidatedCluster) -> Result<(), Invalid> {
 ///
 /// # Errors
 /// All errors that the broker would report.
-pub fn of_node(cluster: &ValidatedCluster, node: &Node) -> Result<Config, ConfigErrors> {
+pub fn load_node_config(cluster: &ValidatedCluster, node: &Node) -> Result<Config, ConfigErrors> {
     let (sources, security) = files(cluster, node);
     load(&sources, &security)
 }
 
 fn load(sources: &Sources, security: &str) -> Result<Config, ConfigErrors> {
-    Config::load(sources)?.config.with_security(security.as_bytes(), &Nothing)
+    Config::load(sources)?.config.with_security(security.as_bytes(), &NoConfigs)
 }
 
 /// A node's configuration and its security file.
 fn files(cluster: &ValidatedCluster, node: &Node) -> (Sources, String) {
     let sources = Sources {
-        text: Some(text(cluster, node)),
+        text: Some(properties_text(cluster, node)),
         environment: environment(cluster, node),
         host_name: node.name.clone(),
         ..Sources::default()
@@ -63,18 +63,18 @@ fn files(cluster: &ValidatedCluster, node: &Node) -> (Sources, String) {
 
 /// The node's properties file followed by its dynamic properties, so that both are validated together. With a
 /// custom image, omits unknown properties, because another release may support them.
-fn text(cluster: &ValidatedCluster, node: &Node) -> String {
+fn properties_text(cluster: &ValidatedCluster, node: &Node) -> String {
     let mut known = cluster.clone();
     let mut node = node.clone();
-    if cluster.image_is_chosen {
+    if cluster.has_custom_image {
         let is_known =
             |key: &str| keys::broker(key).is_some() || keys::removed(key).is_some() || passes_through(key);
         known.config.retain(|key, _| is_known(key));
         node.config.retain(|key, _| is_known(key));
     }
 
-    let all = configuration::all(&known, &node);
-    let dynamic = all.iter().filter(|(key, value)| configuration::is_live(key, value));
+    let all = configuration::all_properties(&known, &node);
+    let dynamic = all.iter().filter(|(key, value)| configuration::is_applied_dynamically(key, value));
     let dynamic = dynamic.map(|(key, value)| build::properties::line(key, value) + "\n");
     build::properties::build(&known, &node) + &dynamic.collect::<String>()
 }
@@ -91,7 +91,7 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<(String, String)>
     [own].into_iter().chain(known).chain(from_spec).collect()
 }
 
-fn told(error: ConfigError, node: &Node) -> Invalid {
+fn to_spec_error(error: ConfigError, node: &Node) -> Invalid {
     let field = |origin: &Origin, key: &str| match origin {
         Origin::Environment(name) if name == names::ADVERTISED_LISTENERS => "spec.listeners".to_owned(),
         Origin::Environment(name) if node.pods.env.iter().any(|v| v.name == *name) => {
@@ -119,7 +119,7 @@ fn told(error: ConfigError, node: &Node) -> Invalid {
 
 /// A static property that no node has yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct News {
+pub struct NewProperty {
     field: String,
     key: String,
     value: String,
@@ -127,7 +127,7 @@ pub struct News {
 
 /// The static properties in the spec that no running pod has yet. Empty before the first start, when there is
 /// no broker to query and no availability to lose.
-pub fn news(cluster: &ValidatedCluster, observed: &Observed) -> BTreeSet<News> {
+pub fn new_properties(cluster: &ValidatedCluster, observed: &Observed) -> BTreeSet<NewProperty> {
     if !observed.pods.iter().any(pod::is_ready) {
         return BTreeSet::new();
     }
@@ -143,10 +143,13 @@ pub fn news(cluster: &ValidatedCluster, observed: &Observed) -> BTreeSet<News> {
         known.contains(&line.as_str())
     };
 
-    let entries =
-        |node| configuration::fixed(cluster, node).into_iter().map(move |(key, value)| (node, key, value));
+    let entries = |node| {
+        configuration::static_properties(cluster, node)
+            .into_iter()
+            .map(move |(key, value)| (node, key, value))
+    };
     let added = cluster.nodes.iter().flat_map(entries).filter(|(_, key, value)| !is_known(key, value));
-    let added = added.map(|(node, key, value)| News {
+    let added = added.map(|(node, key, value)| NewProperty {
         field: configuration::field(node, key),
         key: key.to_owned(),
         value: value.to_owned(),
@@ -159,7 +162,7 @@ pub fn news(cluster: &ValidatedCluster, observed: &Observed) -> BTreeSet<News> {
 ///
 /// # Errors
 /// The request fails.
-pub async fn ask(
+pub async fn fetch_property_types(
     cluster: &ValidatedCluster,
     observed: &Observed,
     kafka: &Pool,
@@ -170,18 +173,20 @@ pub async fn ask(
     let Some(node) = cluster.brokers().find(|n| ready(&n.name)) else { return Ok(BTreeMap::new()) };
 
     let address = names::replication_address(&node.name, &cluster.namespace);
-    kafka.admin(&cluster.key(), &address).broker_keys(node.id.0).await
+    kafka.admin(&cluster.key(), &address).broker_config_types(node.id.0).await
 }
 
 /// Validates new properties against those that the broker supports.
 ///
 /// # Errors
 /// The first property that is unknown or has a value of the wrong type.
-pub fn judge_by_kinds(
-    properties: &BTreeSet<News>,
+pub fn validate_types(
+    properties: &BTreeSet<NewProperty>,
     keys: &BTreeMap<String, ConfigKind>,
 ) -> Result<(), Invalid> {
-    for News { field, key, value } in properties.iter().filter(|property| !passes_through(&property.key)) {
+    for NewProperty { field, key, value } in
+        properties.iter().filter(|property| !passes_through(&property.key))
+    {
         let invalid = |reason: String| Invalid::Spec { field: field.clone(), reason };
         match keys.get(key) {
             None => return Err(invalid("unknown broker property".to_owned())),
@@ -200,34 +205,36 @@ mod tests {
     use crate::fixtures::{cluster, validated};
     use serde_json::{Value, json};
 
-    fn verdict(change: impl FnOnce(&mut Value)) -> Result<(), String> {
-        judge(&validated(&cluster(change), &Observed::default()).unwrap()).map_err(|e| e.to_string())
+    fn validate_spec(change: impl FnOnce(&mut Value)) -> Result<(), String> {
+        validate(&validated(&cluster(change), &Observed::default()).unwrap()).map_err(|e| e.to_string())
     }
 
-    fn with(entries: Value) -> Result<(), String> {
-        verdict(|spec| spec["config"] = entries)
+    fn validate_config(entries: Value) -> Result<(), String> {
+        validate_spec(|spec| spec["config"] = entries)
     }
 
     #[test]
     fn accepts_valid_configurations() {
-        assert_eq!(verdict(|_| {}), Ok(()));
+        assert_eq!(validate_spec(|_| {}), Ok(()));
         assert_eq!(
-            with(json!({"num.partitions": 3, "log.retention.ms": -1, "compression.type": "zstd"})),
+            validate_config(json!({"num.partitions": 3, "log.retention.ms": -1, "compression.type": "zstd"})),
             Ok(())
         );
         assert_eq!(
-            with(json!({"listener.name.internal.max.connections": 5, "log.message.format.version": "3.0"})),
+            validate_config(
+                json!({"listener.name.internal.max.connections": 5, "log.message.format.version": "3.0"})
+            ),
             Ok(())
         );
 
         let hosts = |s: &mut Value| {
             s["listeners"][1]["advertised"] = json!([{"node": 0, "host": "[fd00::1]", "port": 1}]);
         };
-        assert_eq!(verdict(hosts), Ok(()));
+        assert_eq!(validate_spec(hosts), Ok(()));
 
         for type_ in ["internal", "cluster-ip", "nodeport", "pod-ip"] {
             let listener = json!([{"name": "clients", "port": 9092, "type": type_}]);
-            assert_eq!(verdict(|s| s["listeners"] = listener), Ok(()), "{type_}");
+            assert_eq!(validate_spec(|s| s["listeners"] = listener), Ok(()), "{type_}");
         }
     }
 
@@ -248,7 +255,7 @@ mod tests {
 
             example.metadata.uid = Some("uid".to_owned());
             let example = validated(&example, &Observed::default()).unwrap();
-            assert_eq!(judge(&example).map_err(|e| e.to_string()), Ok(()));
+            assert_eq!(validate(&example).map_err(|e| e.to_string()), Ok(()));
         }
     }
 
@@ -273,7 +280,7 @@ mod tests {
                 "spec.config: broker.heartbeat.interval.ms must be at most half",
             ),
         ] {
-            let error = with(entries).unwrap_err();
+            let error = validate_config(entries).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
     }
@@ -282,7 +289,9 @@ mod tests {
     fn validates_environment_variables_unless_they_reference_others() {
         let variable = |name: &str, value: &str| {
             let container = json!({"name": "broker", "env": [{"name": name, "value": value}]});
-            verdict(|s| s["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}}))
+            validate_spec(|s| {
+                s["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}})
+            })
         };
 
         let error = variable("KAFKA_NUM_PARTITIONS", "0").unwrap_err();
@@ -297,7 +306,7 @@ mod tests {
     #[test]
     fn a_custom_image_allows_unknown_properties_but_not_invalid_values() {
         let with_custom_image = |entries: Value| {
-            verdict(|s| {
+            validate_spec(|s| {
                 s["image"] = json!("registry.example/ottla-broker:9");
                 s["config"] = entries;
             })
@@ -306,7 +315,7 @@ mod tests {
         assert!(with_custom_image(json!({"num.partitions": 0})).is_err());
     }
 
-    fn judged(key: &str, value: &str) -> Result<(), String> {
+    fn validate_property(key: &str, value: &str) -> Result<(), String> {
         let keys = BTreeMap::from([
             ("num.partitions".to_owned(), ConfigKind::Int),
             ("log.retention.ms".to_owned(), ConfigKind::Long),
@@ -314,8 +323,8 @@ mod tests {
             ("log.cleaner.min.cleanable.ratio".to_owned(), ConfigKind::Double),
             ("log.cleanup.policy".to_owned(), ConfigKind::Other),
         ]);
-        judge_by_kinds(
-            &BTreeSet::from([News {
+        validate_types(
+            &BTreeSet::from([NewProperty {
                 field: format!("spec.config[{key}]"),
                 key: key.to_owned(),
                 value: value.to_owned(),
@@ -335,7 +344,7 @@ mod tests {
             ("log.cleanup.policy", "anything"),
             ("listener.name.internal.max.connections", "5"),
         ] {
-            assert_eq!(judged(key, value), Ok(()), "{key}");
+            assert_eq!(validate_property(key, value), Ok(()), "{key}");
         }
     }
 
@@ -355,7 +364,7 @@ mod tests {
                 "spec.config[auto.create.topics.enable]: \"1\" is not true or false",
             ),
         ] {
-            assert_eq!(judged(key, value), Err(expected.to_owned()));
+            assert_eq!(validate_property(key, value), Err(expected.to_owned()));
         }
     }
 }

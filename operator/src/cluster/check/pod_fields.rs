@@ -17,7 +17,7 @@ use ottla_api::names;
 ///
 /// # Errors
 /// The dry run fails for another reason than an unknown field.
-pub async fn judge(
+pub async fn validate(
     cluster: &ValidatedCluster,
     workload: &Workload,
     observed: &Observed,
@@ -25,7 +25,7 @@ pub async fn judge(
 ) -> Result<Result<(), Invalid>, WriteError> {
     let mut checked_pools: Vec<&str> = Vec::new();
     for (node, rendered) in cluster.nodes.iter().zip(&workload.nodes) {
-        let Some(newer) = &rendered.newer else { continue };
+        let Some(newer) = &rendered.unknown_fields else { continue };
         let set = &rendered.stateful_set;
         let name = rendered.stateful_set.name_any();
         let present = observed.stateful_sets.iter().find(|existing| existing.name_any() == name);
@@ -38,12 +38,12 @@ pub async fn judge(
 
         checked_pools.push(&node.pool);
         let dry_run = writer
-            .try_out::<StatefulSet>(&cluster.namespace, &name, &unknown_fields::whole(set, newer))
+            .dry_run::<StatefulSet>(&cluster.namespace, &name, &unknown_fields::merged_json(set, newer))
             .await;
         let Err(error) = dry_run else { continue };
 
         let field = format!("spec.nodePools[{}].podOverrides", node.pool);
-        return match undeclared(&error.to_string()) {
+        return match undeclared_field(&error.to_string()) {
             Some(path) => {
                 let reason = "is not a field of a pod template".to_owned();
                 Ok(Err(Invalid::Spec { field: format!("{field}{path}"), reason }))
@@ -56,7 +56,7 @@ pub async fn judge(
 }
 
 /// Extracts the unknown field's path within the pod template from the API server's error message.
-fn undeclared(message: &str) -> Option<&str> {
+fn undeclared_field(message: &str) -> Option<&str> {
     let (before, _) = message.split_once(": field not declared in schema")?;
     before.rsplit_once(".spec.template").map(|(_, path)| path)
 }

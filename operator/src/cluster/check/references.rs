@@ -23,7 +23,7 @@ use std::{collections::BTreeSet, fmt::Debug};
 ///
 /// # Errors
 /// A request to the API server fails.
-async fn missing(
+async fn find_missing(
     client: &Client,
     namespace: &str,
     workload: &Workload,
@@ -34,10 +34,12 @@ async fn missing(
         let name = reference.name.as_str();
         let found = match reference.kind {
             Kind::PriorityClass => exists(&Api::<PriorityClass>::all(client.clone()), name).await,
-            Kind::ServiceAccount => within::<ServiceAccount>(client, namespace, name).await,
-            Kind::Secret => within::<Secret>(client, namespace, name).await,
-            Kind::ConfigMap => within::<ConfigMap>(client, namespace, name).await,
-            Kind::PersistentVolumeClaim => within::<PersistentVolumeClaim>(client, namespace, name).await,
+            Kind::ServiceAccount => exists_in_namespace::<ServiceAccount>(client, namespace, name).await,
+            Kind::Secret => exists_in_namespace::<Secret>(client, namespace, name).await,
+            Kind::ConfigMap => exists_in_namespace::<ConfigMap>(client, namespace, name).await,
+            Kind::PersistentVolumeClaim => {
+                exists_in_namespace::<PersistentVolumeClaim>(client, namespace, name).await
+            }
         };
         if !found? {
             missing.insert(reference);
@@ -46,7 +48,7 @@ async fn missing(
     Ok(missing)
 }
 
-async fn within<K>(client: &Client, namespace: &str, name: &str) -> Result<bool, kube::Error>
+async fn exists_in_namespace<K>(client: &Client, namespace: &str, name: &str) -> Result<bool, kube::Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
 {
@@ -65,7 +67,7 @@ where
 ///
 /// # Errors
 /// The first missing reference of a node that is about to be created or changed.
-fn judge(
+fn evaluate_missing(
     cluster: &ValidatedCluster,
     workload: &Workload,
     observed: &Observed,
@@ -102,8 +104,8 @@ pub async fn check(
     observed: &Observed,
     client: &Client,
 ) -> Result<Result<Vec<String>, Invalid>, kube::Error> {
-    let missing = missing(client, &cluster.namespace, workload).await?;
-    Ok(judge(cluster, workload, observed, &missing))
+    let missing = find_missing(client, &cluster.namespace, workload).await?;
+    Ok(evaluate_missing(cluster, workload, observed, &missing))
 }
 
 #[cfg(test)]
@@ -127,15 +129,15 @@ mod tests {
         let missing =
             |name: &str| BTreeSet::from([Reference { kind: Kind::ServiceAccount, name: name.into() }]);
 
-        let error = judge(&old, &render(&old), &Observed::default(), &missing("old")).unwrap_err();
+        let error = evaluate_missing(&old, &render(&old), &Observed::default(), &missing("old")).unwrap_err();
         assert_eq!(error.reason(), "ReferenceNotFound");
         assert!(error.to_string().contains("ServiceAccount old does not exist"), "{error}");
 
         let sets = render(&old).nodes.into_iter().map(|n| n.stateful_set).collect();
         let running = Observed { stateful_sets: sets, ..Observed::default() };
-        let warnings = judge(&old, &render(&old), &running, &missing("old")).unwrap();
+        let warnings = evaluate_missing(&old, &render(&old), &running, &missing("old")).unwrap();
         assert_eq!(warnings.len(), 1);
-        assert!(judge(&new, &render(&new), &running, &missing("new")).is_err());
-        assert_eq!(judge(&new, &render(&new), &running, &BTreeSet::new()), Ok(Vec::new()));
+        assert!(evaluate_missing(&new, &render(&new), &running, &missing("new")).is_err());
+        assert_eq!(evaluate_missing(&new, &render(&new), &running, &BTreeSet::new()), Ok(Vec::new()));
     }
 }

@@ -8,7 +8,7 @@ use super::{
     spec::{self, Invalid, ValidatedCluster},
     status::{
         self, Findings, Rejection,
-        reporting::{self, Interruption, ReconcileError, key},
+        reporting::{self, Interruption, ReconcileError, backoff_key},
     },
     volumes,
 };
@@ -16,7 +16,7 @@ use crate::{
     context::{Context, RECONCILE_DEADLINE, report},
     fault_injection::Bug,
     ids,
-    lease::HOLD,
+    lease::RENEW_DEADLINE,
     triggers::ClusterKey,
 };
 use futures::{Stream, StreamExt, TryStreamExt, future, stream::BoxStream};
@@ -61,7 +61,7 @@ pub fn run(
 
     let (store, writer) = reflector::store();
     let clusters = watcher(api::<Guarded>(&client, namespace), watcher::Config::default().page_size(100));
-    let clusters = retried(clusters.reflect(writer).applied_objects());
+    let clusters = with_backoff(clusters.reflect(writer).applied_objects());
 
     let children = Controller::for_stream(clusters, store.clone())
         .with_config(Config::default().debounce(Duration::from_millis(50)).concurrency(16))
@@ -79,7 +79,7 @@ pub fn run(
     let run = children.run(reconcile, on_error, Arc::clone(&context)).for_each(move |result| {
         if let Err(error) = result {
             tracing::debug!(%error, "controller");
-            forget_gone(&error, &context);
+            clean_up_deleted_cluster(&error, &context);
         }
         future::ready(())
     });
@@ -92,12 +92,12 @@ where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Send + 'static,
 {
     let config = watcher::Config::default().labels(&names::any_cluster_selector()).page_size(100);
-    retried(watcher(api::<PartialObjectMeta<K>>(client, namespace), config).touched_objects())
+    with_backoff(watcher(api::<PartialObjectMeta<K>>(client, namespace), config).touched_objects())
 }
 
 /// Gives a watch its own backoff, and hides its errors from the controller. The controller has one backoff
 /// for all triggers: when all watches expire at once, it would ignore every change for minutes.
-fn retried<K>(watch: impl Stream<Item = watcher::Result<K>> + Send + 'static) -> Watched<K>
+fn with_backoff<K>(watch: impl Stream<Item = watcher::Result<K>> + Send + 'static) -> Watched<K>
 where
     K: Resource<DynamicType = ()> + Send + 'static,
 {
@@ -112,13 +112,13 @@ where
 
 /// Drops the state of a deleted cluster. Each of its garbage-collected children triggers a reconciliation,
 /// which fails with `ObjectNotFound`.
-fn forget_gone<R, Q>(error: &controller::Error<R, Q>, context: &Context) {
+fn clean_up_deleted_cluster<R, Q>(error: &controller::Error<R, Q>, context: &Context) {
     let controller::Error::ObjectNotFound(gone) = error else { return };
     if let Some(namespace) = gone.namespace.clone() {
         let key = ClusterKey { namespace, name: gone.name.clone() };
         context.remove_cluster(&key);
         // Its topics must report that the cluster is gone.
-        context.triggers.call(key, Duration::ZERO);
+        context.triggers.schedule(key, Duration::ZERO);
     }
 }
 
@@ -136,7 +136,7 @@ async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action
     if context.writer.is_leading().is_err() {
         context.metrics.certificates.forget(&object.namespace().unwrap_or_default(), &object.name_any());
         // Acquiring leadership reconciles everything, but renewing an expired lease does not, so requeue.
-        return Ok(Action::requeue(HOLD));
+        return Ok(Action::requeue(RENEW_DEADLINE));
     }
 
     let start = Instant::now();
@@ -144,9 +144,9 @@ async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action
         match &object.0 {
             Ok(cluster) => {
                 context.clusters.clear_substitute(&ClusterKey::of(cluster));
-                pass_and_report(cluster.clone(), None, &context).await
+                reconcile_and_report(cluster.clone(), None, &context).await
             }
-            Err(invalid) => Box::pin(unparsed(&ClusterKey::of(&*object), invalid, &context)).await,
+            Err(invalid) => Box::pin(reconcile_unparsed(&ClusterKey::of(&*object), invalid, &context)).await,
         }
     });
     let result = result.await.unwrap_or(Err(ReconcileError::Deadline));
@@ -154,42 +154,42 @@ async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action
     let label = result.as_ref().map_or_else(ReconcileError::label, |_| "ok");
     context.metrics.reconciled("KafkaCluster", label, start.elapsed());
     if result.is_ok() {
-        context.backoff.succeeded(&key(&*object));
+        context.backoff.succeeded(&backoff_key(&*object));
     }
     result
 }
 
 fn on_error(object: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>) -> Action {
-    let delay = context.backoff.failed(&key(&*object));
+    let delay = context.backoff.failed(&backoff_key(&*object));
     tracing::warn!(
-        cluster = key(&*object), %error, retry_in = ?delay,
+        cluster = backoff_key(&*object), %error, retry_in = ?delay,
         "failed to reconcile a KafkaCluster; will retry"
     );
     Action::requeue(delay)
 }
 
-async fn pass_and_report(
+async fn reconcile_and_report(
     mut cluster: KafkaCluster,
     rejected: Option<Invalid>,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
     let mut observed = Observed::default();
-    match pass(&mut cluster, rejected, &mut observed, context).await {
+    match reconcile_cluster(&mut cluster, rejected, &mut observed, context).await {
         Ok(requeue_after) => Ok(Action::requeue(requeue_after)),
-        Err(cause) => reporting::interrupted(&cluster, &observed, cause, context).await,
+        Err(cause) => reporting::report_interruption(&cluster, &observed, cause, context).await,
     }
 }
 
 /// Reconciles a cluster that does not parse, as after a rollback of the operator, like one with an invalid
 /// spec.
-async fn unparsed(
+async fn reconcile_unparsed(
     key: &ClusterKey,
     invalid: &InvalidObject,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
     let found = observe::resource::unparsed(key, invalid.metadata.generation, context.writer.client()).await;
     let Some(Unparsed { mut cluster, has_valid_status }) = found.map_err(Box::new)? else {
-        return Ok(Action::requeue(reporting::UNDER_WAY));
+        return Ok(Action::requeue(reporting::IN_PROGRESS_REQUEUE));
     };
 
     let observed = observe::observe(&cluster, context).await.map_err(Box::new)?;
@@ -198,19 +198,19 @@ async fn unparsed(
     {
         cluster.spec = last.spec;
         context.clusters.set_substitute(cluster.clone());
-        return pass_and_report(cluster, Some(Invalid::Unparsed(invalid.error.clone())), context).await;
+        return reconcile_and_report(cluster, Some(Invalid::Unparsed(invalid.error.clone())), context).await;
     }
 
     context.clusters.clear_substitute(key);
     act::resume::renew_certificates(&cluster, &observed, context).await;
     report::invalid::<KafkaCluster>(invalid, context).await?;
-    act::apply::close_budgets(&key.namespace, &observed, context).await?;
-    Ok(Action::requeue(reporting::UNDER_WAY))
+    act::apply::block_evictions(&key.namespace, &observed, context).await?;
+    Ok(Action::requeue(reporting::IN_PROGRESS_REQUEUE))
 }
 
 /// Reconciles one cluster and returns the requeue delay. `cluster` has the most recently written status.
 /// `rejected` is set if its spec is already known to be invalid.
-async fn pass(
+async fn reconcile_cluster(
     cluster: &mut KafkaCluster,
     rejected: Option<Invalid>,
     observed: &mut Observed,
@@ -227,22 +227,22 @@ async fn pass(
 
     // A running cluster needs these even if its spec is rejected.
     act::keep_serving(cluster, observed, context).await?;
-    act::resume::carry_out(cluster, observed, context).await?;
-    let volumes = volumes::look_after(cluster, observed, context).await;
+    act::resume::restore_connections(cluster, observed, context).await?;
+    let volumes = volumes::reconcile(cluster, observed, context).await;
 
     let (wanted, rejected) = choose_spec(cluster, rejected, observed, context).await?;
     let (rejection, cause) = rejected.unzip();
 
-    dynamic_config::note(cluster, &wanted, context).await.map_err(ReconcileError::from)?;
-    let done = act::carry_out(&wanted, observed, cluster, context).await?;
+    dynamic_config::record_intent(cluster, &wanted, context).await.map_err(ReconcileError::from)?;
+    let done = act::execute(&wanted, observed, cluster, context).await?;
 
     let findings = Findings { rejection, ..Findings::new(cluster, &wanted, observed, &done) };
-    let requeue_after = status::tell(findings, volumes, context).await.map_err(ReconcileError::from)?;
+    let requeue_after = status::publish(findings, volumes, context).await.map_err(ReconcileError::from)?;
     match cause {
         None => Ok(requeue_after),
         Some(Interruption::Unchecked(error)) => Err(ReconcileError::from(error).into()),
         // A missing Secret may appear, and no watch reports that.
-        Some(_) => Ok(requeue_after.min(reporting::UNDER_WAY)),
+        Some(_) => Ok(requeue_after.min(reporting::IN_PROGRESS_REQUEUE)),
     }
 }
 
@@ -330,11 +330,14 @@ async fn accept_spec(
     let wanted = &candidate.wanted;
 
     // Only a running broker can check settings that are new to it, and the operator has to reach it first.
-    let new_settings = check::configuration::news(wanted, observed);
+    let new_settings = check::configuration::new_properties(wanted, observed);
     if !new_settings.is_empty() && wanted.mode == Mode::Running {
         apply_network_policies(cluster, wanted, observed, context).await?;
-        match check::configuration::ask(wanted, observed, &context.kafka).await.map_err(Interruption::from) {
-            Ok(keys) => check::configuration::judge_by_kinds(&new_settings, &keys)?,
+        match check::configuration::fetch_property_types(wanted, observed, &context.kafka)
+            .await
+            .map_err(Interruption::from)
+        {
+            Ok(keys) => check::configuration::validate_types(&new_settings, &keys)?,
             // It has passed this check before, and applying it may be what makes the broker reachable again.
             Err(Interruption::Unchecked(_)) if source == SpecSource::LastValid => {}
             Err(cause) => return Err(cause),
@@ -359,7 +362,7 @@ async fn resolve_spec(
     let is_new_store = act::object_store::resolve(&mut wanted, cluster, observed, context).await??;
     let is_new_backup = Box::pin(act::backup::resolve(&mut wanted, cluster, observed, context)).await??;
 
-    check::configuration::judge(&wanted)?;
+    check::configuration::validate(&wanted)?;
     Ok(Candidate { wanted, is_new_store, is_new_backup })
 }
 
@@ -373,7 +376,7 @@ async fn check_workload(
     let addresses = Addresses::of(&observed.services, observed.kube_nodes.clone());
     let workload = build::workload(wanted, observed, &addresses);
     let missing = check::references::check(wanted, &workload, observed, context.writer.client()).await??;
-    check::pod_fields::judge(wanted, &workload, observed, &context.writer).await??;
+    check::pod_fields::validate(wanted, &workload, observed, &context.writer).await??;
 
     wanted.warnings.extend(volumes::expansion::warnings(cluster, observed));
     let address_warnings = addresses.warnings(wanted, observed);

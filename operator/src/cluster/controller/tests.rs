@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    certificates::{CertificateAuthority, DAY, Facts, Wanted, bytes, later, text},
+    certificates::{CertificateAuthority, CertificateInfo, DAY, DesiredCertificate, bytes, later, text},
     clock,
     fixtures::{self, SecretStore},
 };
@@ -19,9 +19,9 @@ async fn a_restarted_operator_loads_its_certificate_and_retains_the_cas_before_i
 
     let restarted = restarted(&store);
     let mut cluster = fixtures::cluster(|spec| spec["config"]["num.partition"] = json!(3));
-    let result = pass(&mut cluster, None, &mut Observed::default(), &restarted).await;
+    let result = reconcile_cluster(&mut cluster, None, &mut Observed::default(), &restarted).await;
     assert!(matches!(result, Err(Interruption::Invalid(_))), "{result:?}");
-    assert!(own.is_some() && restarted.kafka.identities.of(&wanted.key()) == own);
+    assert!(own.is_some() && restarted.kafka.identities.get(&wanted.key()) == own);
     assert!(store.get("demo-admin-ca").owner_references().is_empty());
 }
 
@@ -33,7 +33,7 @@ const STATUS: &str = "kafkaclusters/demo/status";
 /// One pass of an operator that has just started. Returns its metrics.
 async fn after_restart(store: &SecretStore, cluster: KafkaCluster) -> String {
     let context = restarted(store);
-    pass_and_report(cluster, None, &context).await.unwrap();
+    reconcile_and_report(cluster, None, &context).await.unwrap();
     context.metrics.text()
 }
 
@@ -50,8 +50,8 @@ fn with_typo() -> KafkaCluster {
     cluster
 }
 
-fn node_certificate(store: &SecretStore) -> Facts {
-    Facts::read(text(&store.get(NODE), "tls.crt").unwrap()).unwrap()
+fn node_certificate(store: &SecretStore) -> CertificateInfo {
+    CertificateInfo::read(text(&store.get(NODE), "tls.crt").unwrap()).unwrap()
 }
 
 /// A cluster whose node certificate has ten days left.
@@ -60,12 +60,12 @@ async fn due_for_renewal() -> SecretStore {
     after_restart(&store, fixtures::cluster(|_| {})).await;
 
     let names = node_certificate(&store).names;
-    let purpose = ottla_client::admin::Purpose::Both;
-    let wanted = Wanted {
+    let purpose = ottla_client::admin::CertificatePurpose::Both;
+    let wanted = DesiredCertificate {
         subject: "demo-main-0".to_owned(),
         names,
         purpose,
-        life: 90 * DAY,
+        validity: 90 * DAY,
         organization: None,
         renewal: None,
     };
@@ -120,7 +120,7 @@ async fn the_last_valid_spec_is_not_reconciled_against_the_operators_policy() {
     let store = due_for_renewal().await;
     store.take(SERVICE).unwrap();
     let context = Context { requires_authentication: true, ..restarted(&store) };
-    pass_and_report(fixtures::cluster(|_| {}), None, &context).await.unwrap();
+    reconcile_and_report(fixtures::cluster(|_| {}), None, &context).await.unwrap();
     assert!(store.take(SERVICE).is_none(), "the unauthenticated listener gets no Service");
     assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
 }
@@ -175,7 +175,7 @@ async fn certificates_are_renewed_even_if_neither_spec_nor_status_parses() {
 async fn node_certificates_are_renewed_while_the_clients_ca_is_damaged() {
     let store = due_for_renewal().await;
     store.patch("demo-clients-ca", &json!({"data": {"ca.crt": bytes("nonsense")}}));
-    let bundle = || text(&store.get(NODE), names::CLIENTS_AUTHORITIES_FILE).unwrap().to_owned();
+    let bundle = || text(&store.get(NODE), names::CLIENTS_CA_FILE).unwrap().to_owned();
     let before = (store.get("demo-clients-ca").data, bundle());
     after_restart(&store, fixtures::cluster(|_| {})).await;
     assert_eq!((store.get("demo-clients-ca").data, bundle()), before);

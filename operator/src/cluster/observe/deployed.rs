@@ -34,13 +34,13 @@ fn node(metadata: &ObjectMeta, spec: &PodSpec) -> DeployedNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{cluster, volumes_there};
+    use crate::fixtures::{cluster, observed_running};
     use serde_json::json;
 
     #[test]
     fn a_pod_takes_precedence_over_its_stateful_set() {
-        let mut observed = volumes_there(&cluster(|spec| spec["image"] = json!("broker:new")));
-        observed.pods = volumes_there(&cluster(|spec| spec["image"] = json!("broker:old"))).pods;
+        let mut observed = observed_running(&cluster(|spec| spec["image"] = json!("broker:new")));
+        observed.pods = observed_running(&cluster(|spec| spec["image"] = json!("broker:old"))).pods;
         observed.pods[0].metadata.labels.as_mut().unwrap().remove(names::CONTROLLER);
         let expected = |image: &str, roles| [(0, DeployedNode { image: Some(image.into()), roles })].into();
         let running: BTreeMap<_, _> = expected("broker:old", vec![Role::Broker]);

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 
 /// An object's annotations are limited to 256 KiB in total. A node with a larger record is recreated from the
 /// current spec instead.
-pub const LONGEST: usize = 128 << 10;
+pub const MAX_SNAPSHOT_BYTES: usize = 128 << 10;
 /// The annotations that identify the inputs from which a StatefulSet was rendered.
-const MARKS: [&str; 3] = [names::TEMPLATE, names::CONTENT, names::REQUEST];
+const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE, names::CONTENT, names::REQUEST];
 
 /// A snapshot of a node's StatefulSet and ConfigMap.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -40,11 +40,11 @@ impl LastServed {
     pub fn of(set: &StatefulSet, config: &BTreeMap<String, String>) -> Option<Self> {
         let mark = |key: &str| Some((key.to_owned(), set.annotations().get(key)?.clone()));
         let mut spec = set.spec.clone()?;
-        unformatted(&mut spec.template);
+        remove_format_step(&mut spec.template);
         spec.replicas = Some(1);
 
         Some(Self {
-            marks: MARKS.into_iter().filter_map(mark).collect(),
+            marks: INPUT_ANNOTATIONS.into_iter().filter_map(mark).collect(),
             set: spec,
             newer: None,
             config: config.clone(),
@@ -57,7 +57,7 @@ impl LastServed {
     }
 
     /// Reads the snapshot from an object's annotations.
-    pub fn noted(annotations: &BTreeMap<String, String>) -> Option<Self> {
+    pub fn from_annotations(annotations: &BTreeMap<String, String>) -> Option<Self> {
         serde_json::from_str(annotations.get(names::FORMER)?).ok()
     }
 
@@ -74,19 +74,23 @@ impl LastServed {
     /// Rebuilds the StatefulSet, with name, labels and owner from the `metadata` of another object of the
     /// node.
     pub fn stateful_set(&self, metadata: &ObjectMeta) -> StatefulSet {
-        let mut metadata = alike(metadata);
+        let mut metadata = sibling_metadata(metadata);
         metadata.annotations.get_or_insert_default().extend(self.marks.clone());
         StatefulSet { metadata, spec: Some(self.set.clone()), status: None }
     }
 
     fn config_map(&self, metadata: &ObjectMeta) -> ConfigMap {
-        ConfigMap { metadata: alike(metadata), data: Some(self.config.clone()), ..ConfigMap::default() }
+        ConfigMap {
+            metadata: sibling_metadata(metadata),
+            data: Some(self.config.clone()),
+            ..ConfigMap::default()
+        }
     }
 }
 
 /// Removes the format init container and its annotation. Ephemeral pods keep them, because they always start
 /// with an empty volume.
-pub fn unformatted(template: &mut PodTemplateSpec) {
+pub fn remove_format_step(template: &mut PodTemplateSpec) {
     if template
         .metadata
         .iter()
@@ -108,19 +112,19 @@ pub fn unformatted(template: &mut PodTemplateSpec) {
 }
 
 /// Copies the metadata that the objects of one node share.
-fn alike(metadata: &ObjectMeta) -> ObjectMeta {
+fn sibling_metadata(metadata: &ObjectMeta) -> ObjectMeta {
     ObjectMeta {
         name: metadata.name.clone(),
         namespace: metadata.namespace.clone(),
         labels: metadata.labels.clone(),
         owner_references: metadata.owner_references.clone(),
-        annotations: metadata.annotations.as_ref().and_then(noted),
+        annotations: metadata.annotations.as_ref().and_then(snapshot_annotations),
         ..ObjectMeta::default()
     }
 }
 
 /// Extracts the annotations that store the snapshot.
-pub fn noted(annotations: &BTreeMap<String, String>) -> Option<BTreeMap<String, String>> {
+pub fn snapshot_annotations(annotations: &BTreeMap<String, String>) -> Option<BTreeMap<String, String>> {
     let entry = |key: &str| Some((key.to_owned(), annotations.get(key)?.clone()));
     Some([entry(names::SERVED)?, entry(names::FORMER)?].into())
 }
@@ -150,7 +154,8 @@ pub fn named<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
 pub fn lost_sets(owner: &str, maps: &[ConfigMap], sets: &[StatefulSet]) -> Vec<StatefulSet> {
     let own = maps.iter().filter(|map| map.owner_references().iter().any(|reference| reference.uid == owner));
     let lost = own.filter(|map| named(sets, &map.name_any()).is_none());
-    lost.filter_map(|map| Some(LastServed::noted(map.annotations())?.stateful_set(&map.metadata))).collect()
+    lost.filter_map(|map| Some(LastServed::from_annotations(map.annotations())?.stateful_set(&map.metadata)))
+        .collect()
 }
 
 /// Rebuilds the ConfigMaps that were deleted while their nodes' StatefulSets still exist.
@@ -162,7 +167,7 @@ pub fn lost_maps(owner: &str, sets: &[StatefulSet], maps: &[ConfigMap]) -> Vec<C
         // another template, and the node would not start with it.
         let annotations = set.annotations();
         let is_current = annotations.get(names::SERVED) == annotations.get(names::TEMPLATE);
-        let snapshot = LastServed::noted(annotations).filter(|_| is_current)?;
+        let snapshot = LastServed::from_annotations(annotations).filter(|_| is_current)?;
         Some(snapshot.config_map(&set.metadata))
     })
     .collect()

@@ -89,7 +89,7 @@ pub struct StorageClasses {
 /// The first request that fails.
 pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observed, kube::Error> {
     let client = context.writer.client();
-    let kube_nodes = context.kube_nodes.now().await;
+    let kube_nodes = context.kube_nodes.current().await;
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
     let name = cluster.metadata.name.as_deref().unwrap_or_default();
 
@@ -158,7 +158,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
 /// A clone of an adopted PVC has its annotations, so the spec must confirm the name.
 fn is_claim_of(cluster: &KafkaCluster, claim: &PersistentVolumeClaim) -> bool {
     let name = names::standard_name(claim);
-    let Some((volume, pool, id)) = names::claimed(&cluster.name_any(), &name) else { return false };
+    let Some((volume, pool, id)) = names::parse_pvc_name(&cluster.name_any(), &name) else { return false };
     cluster.spec.adoption.as_ref().is_none_or(|adoption| {
         let adopted = adoption.node(&pool, id.0).and_then(|node| node.volume(volume));
         *adopted.map_or(&name, |volume| &volume.claim) == claim.name_any()

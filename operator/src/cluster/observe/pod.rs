@@ -16,7 +16,7 @@ pub fn container(pod: &Pod) -> Option<&ContainerStatus> {
 
 /// A container that is failing to start, and the reason, such as `CrashLoopBackOff`.
 pub fn failing(pod: &Pod) -> Option<(&ContainerStatus, &str)> {
-    const HOPELESS: [&str; 8] = [
+    const FAILURE_REASONS: [&str; 8] = [
         "CrashLoopBackOff",
         "ImagePullBackOff",
         "ErrImagePull",
@@ -35,18 +35,18 @@ pub fn failing(pod: &Pod) -> Option<(&ContainerStatus, &str)> {
         let waiting_reason = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
         let failed =
             state.terminated.as_ref().filter(|terminated| terminated.exit_code != 0).map(|_| "Failed");
-        Some((container, waiting_reason.filter(|reason| HOPELESS.contains(reason)).or(failed)?))
+        Some((container, waiting_reason.filter(|reason| FAILURE_REASONS.contains(reason)).or(failed)?))
     })
 }
 
 /// Whether the broker container is running right now.
-pub fn runs(pod: &Pod) -> bool {
+pub fn is_container_running(pod: &Pod) -> bool {
     running(pod).is_some()
 }
 
 /// The readiness gate that keeps the pod unready although its containers are ready, for example that of a
 /// load balancer that does not route to it yet.
-pub fn closed_gate(pod: &Pod) -> Option<&str> {
+pub fn pending_readiness_gate(pod: &Pod) -> Option<&str> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
     let is_true =
         |kind: &str| conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True");
@@ -107,19 +107,19 @@ pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
 }
 
 /// Whether the pod has been deleted but still exists.
-pub fn is_leaving(pod: &Pod) -> bool {
+pub fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
 /// Whether any broker is ready and selected by its Services.
-pub fn is_served(pods: &[Pod]) -> bool {
+pub fn any_broker_ready(pods: &[Pod]) -> bool {
     let is_in_service =
         |pod: &Pod| [names::BROKER, names::REACHED].iter().all(|key| pod.labels().contains_key(*key));
     pods.iter().any(|pod| is_in_service(pod) && is_ready(pod))
 }
 
 /// Whether the pod template of `set` has this role label.
-pub fn starts(set: &StatefulSet, role: &str) -> bool {
+pub fn template_has_role(set: &StatefulSet, role: &str) -> bool {
     let labels = set.spec.as_ref().and_then(|s| s.template.metadata.as_ref()?.labels.as_ref());
     labels.is_some_and(|labels| labels.contains_key(role))
 }

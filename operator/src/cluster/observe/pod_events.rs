@@ -14,13 +14,13 @@ use ottla_api::names;
 use std::collections::BTreeMap;
 
 /// A pod's events are read if none of its containers has started after this long.
-const SOON: SignedDuration = SignedDuration::from_secs(5);
+const STUCK_AFTER: SignedDuration = SignedDuration::from_secs(5);
 /// Older events on a StatefulSet refer to an earlier pod. They still count after the operator has triggered a
 /// retry, because Kubernetes does not emit an event for every failure.
-const OLD: SignedDuration = SignedDuration::from_secs(60);
+const MAX_EVENT_AGE: SignedDuration = SignedDuration::from_secs(60);
 /// How often the operator triggers a retry. Kubernetes itself backs off for up to 15 minutes, but reconciles
 /// a changed StatefulSet immediately.
-pub const AGAIN: SignedDuration = SignedDuration::from_secs(8);
+pub const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(8);
 
 /// By pod name, why the pod is missing or stuck before its first container starts.
 ///
@@ -34,31 +34,31 @@ pub async fn read(
     at: Timestamp,
 ) -> Result<BTreeMap<String, String>, kube::Error> {
     let events = Api::namespaced(client.clone(), namespace);
-    let queries = sets.iter().filter_map(|set| question(set, pods, at));
+    let queries = sets.iter().filter_map(|set| event_query(set, pods, at));
     let failures = queries.map(async |query| {
-        let message = last_failure(&events, &query.about, query.since).await;
+        let message = last_failure(&events, &query.selector, query.since).await;
         message.map(|message| Some((query.pod, message?)))
     });
     Ok(try_join_all(failures).await?.into_iter().flatten().collect())
 }
 
 /// When the operator last triggered a retry.
-pub fn tried(set: &StatefulSet) -> Option<Timestamp> {
+pub fn last_retry(set: &StatefulSet) -> Option<Timestamp> {
     set.annotations().get(names::TRIED)?.parse().ok()
 }
 
 /// A query for the events that explain why a pod is blocked.
 #[derive(Debug)]
-struct Question {
+struct EventQuery {
     pod: String,
     /// The field selector for the events.
-    about: String,
+    selector: String,
     /// Older events are ignored.
     since: Option<Timestamp>,
 }
 
 /// The query for a StatefulSet's pod, if that pod is missing or stuck.
-fn question(set: &StatefulSet, pods: &[Pod], at: Timestamp) -> Option<Question> {
+fn event_query(set: &StatefulSet, pods: &[Pod], at: Timestamp) -> Option<EventQuery> {
     let name = names::pod(&set.name_any());
     if set.spec.as_ref()?.replicas == Some(0) {
         return None;
@@ -66,12 +66,12 @@ fn question(set: &StatefulSet, pods: &[Pod], at: Timestamp) -> Option<Question> 
 
     if is_missing(&name, pods) {
         let selector = format!("regarding.kind=StatefulSet,regarding.name={}", set.name_any());
-        let is_retrying = tried(set).is_some_and(|tried| at.duration_since(tried) < AGAIN * 3);
-        return Some(Question { pod: name, about: selector, since: (!is_retrying).then(|| at - OLD) });
+        let is_retrying = last_retry(set).is_some_and(|tried| at.duration_since(tried) < RETRY_INTERVAL * 3);
+        return Some(EventQuery { pod: name, selector, since: (!is_retrying).then(|| at - MAX_EVENT_AGE) });
     }
 
-    let pod = pods.iter().find(|pod| pod.name_any() == name && hangs(pod, at))?;
-    Some(Question { pod: name, about: format!("regarding.uid={}", pod.uid()?), since: None })
+    let pod = pods.iter().find(|pod| pod.name_any() == name && is_stuck(pod, at))?;
+    Some(EventQuery { pod: name, selector: format!("regarding.uid={}", pod.uid()?), since: None })
 }
 
 /// Whether there is no pod with this name.
@@ -80,7 +80,7 @@ pub fn is_missing(name: &str, pods: &[Pod]) -> bool {
 }
 
 /// Whether the pod was scheduled a while ago, but none of its containers has started.
-fn hangs(pod: &Pod, at: Timestamp) -> bool {
+fn is_stuck(pod: &Pod, at: Timestamp) -> bool {
     let Some(status) = &pod.status else { return false };
     let since = status.start_time.as_ref().map(|time| time.0);
     let mut all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
@@ -88,7 +88,7 @@ fn hangs(pod: &Pod, at: Timestamp) -> bool {
         |container: &ContainerStatus| container.state.as_ref().is_none_or(|state| state.waiting.is_some());
 
     !pod::is_ready(pod)
-        && since.is_some_and(|since| at.duration_since(since) >= SOON)
+        && since.is_some_and(|since| at.duration_since(since) >= STUCK_AFTER)
         && all.all(|container| container.restart_count == 0 && is_waiting(container))
 }
 
@@ -119,19 +119,19 @@ fn is_failure(event: &Event) -> bool {
 mod tests {
     use super::*;
     use crate::cluster::observe::Observed;
-    use crate::fixtures::{cluster, volumes_there};
+    use crate::fixtures::{cluster, observed_running};
     use serde_json::Value;
     use serde_json::json;
 
-    fn asked(change: impl FnOnce(&mut Observed)) -> Option<String> {
-        let mut observed = volumes_there(&cluster(|_| {}));
+    fn selector_after(change: impl FnOnce(&mut Observed)) -> Option<String> {
+        let mut observed = observed_running(&cluster(|_| {}));
         change(&mut observed);
         let at = Timestamp::from_second(100).unwrap();
-        question(&observed.stateful_sets[0], &observed.pods, at).map(|query| query.about)
+        event_query(&observed.stateful_sets[0], &observed.pods, at).map(|query| query.selector)
     }
 
     fn with_status(status: Value) -> Option<String> {
-        asked(|observed| {
+        selector_after(|observed| {
             observed.pods[0].metadata.uid = Some("u".to_owned());
             observed.pods[0].status = Some(serde_json::from_value(status).unwrap());
         })
@@ -139,15 +139,15 @@ mod tests {
 
     #[test]
     fn queries_events_only_for_missing_or_stuck_pods() {
-        assert_eq!(asked(|_| {}), None, "it is ready");
+        assert_eq!(selector_after(|_| {}), None, "it is ready");
         let of_set = "regarding.kind=StatefulSet,regarding.name=demo-main-0";
-        assert_eq!(asked(|observed| observed.pods.clear()).as_deref(), Some(of_set));
+        assert_eq!(selector_after(|observed| observed.pods.clear()).as_deref(), Some(of_set));
 
         let stopped = |observed: &mut Observed| {
             observed.pods.clear();
             observed.stateful_sets[0].spec.as_mut().unwrap().replicas = Some(0);
         };
-        assert_eq!(asked(stopped), None);
+        assert_eq!(selector_after(stopped), None);
 
         let container = |state: &str| json!({"name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": {state: {}}});
         let since = |second: u32, state: &str| {

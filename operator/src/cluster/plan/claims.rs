@@ -11,19 +11,20 @@ use kube::ResourceExt;
 use ottla_api::names;
 
 /// The PVCs to delete.
-pub fn of_gone_nodes<'a>(
+pub fn pvcs_to_delete<'a>(
     cluster: &'a ValidatedCluster,
     observed: &'a Observed,
-    scale_down: &'a scale_down::Plan,
+    scale_down: &'a scale_down::ScaleDownPlan,
     kafka_state: &'a KafkaState,
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
     let has_left = move |claim: &&PersistentVolumeClaim| {
         // Use the name, because the labels may have been edited.
-        let Some((_, _, id)) = names::claimed(&cluster.name, &names::standard_name(*claim)) else {
+        let Some((_, _, id)) = names::parse_pvc_name(&cluster.name, &names::standard_name(*claim)) else {
             return false;
         };
-        let is_member = cluster.nodes.iter().any(|node| node.id == id) || scale_down.held.contains_key(&id);
-        !is_member && is_unknown(cluster, kafka_state, id.0)
+        let is_member =
+            cluster.nodes.iter().any(|node| node.id == id) || scale_down.pending.contains_key(&id);
+        !is_member && is_unreferenced(cluster, kafka_state, id.0)
     };
     let is_owned = |claim: &&PersistentVolumeClaim| {
         claim.owner_references().iter().any(|owner| owner.uid == cluster.owner.uid)
@@ -34,7 +35,7 @@ pub fn of_gone_nodes<'a>(
 
 /// Whether the node is not a registered broker, hosts no replica and is not a voter. Returns false if any of
 /// this is unknown, so that the PVCs are kept.
-fn is_unknown(cluster: &ValidatedCluster, kafka_state: &KafkaState, id: i32) -> bool {
+fn is_unreferenced(cluster: &ValidatedCluster, kafka_state: &KafkaState, id: i32) -> bool {
     let Some(image) = &kafka_state.image else { return false };
     let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
     // The quorum of a single-node cluster is not queried, because that node is the only voter.
@@ -50,7 +51,7 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::{cluster, validated},
-        kafka::{Quorum, quorum::Replica},
+        kafka::{Quorum, quorum::QuorumReplica},
     };
     use ottla_api::ids::NodeId;
     use ottla_quorum::{MetadataImage, MetadataRecord};
@@ -69,21 +70,21 @@ mod tests {
             };
             let observed = Observed { claims: crate::fixtures::claims(&sized(3)), ..Observed::default() };
             let two = validated(&sized(2), &observed).unwrap();
-            let deleted = |scale_down: &scale_down::Plan, kafka_state: &KafkaState| -> Vec<String> {
-                of_gone_nodes(&two, &observed, scale_down, kafka_state).map(ResourceExt::name_any).collect()
+            let deleted = |scale_down: &scale_down::ScaleDownPlan, kafka_state: &KafkaState| -> Vec<String> {
+                pvcs_to_delete(&two, &observed, scale_down, kafka_state).map(ResourceExt::name_any).collect()
             };
 
             let mut state = KafkaState::default();
-            let mut scale_down = scale_down::Plan::default();
+            let mut scale_down = scale_down::ScaleDownPlan::default();
             assert!(deleted(&scale_down, &state).is_empty(), "nothing is known");
             state.quorum = Some(Quorum::default());
             state.image = Some(Arc::new(MetadataImage::default()));
             assert_eq!(deleted(&scale_down, &state), expected);
 
-            scale_down.held.insert(NodeId(2), "leaves".to_owned());
+            scale_down.pending.insert(NodeId(2), "leaves".to_owned());
             assert!(deleted(&scale_down, &state).is_empty());
 
-            scale_down.held.clear();
+            scale_down.pending.clear();
             let mut image = MetadataImage::default();
             let record = RegisterBrokerRecord { broker_id: 2, ..RegisterBrokerRecord::default() };
             image.apply(&MetadataRecord::RegisterBroker(record)).unwrap();
@@ -93,7 +94,7 @@ mod tests {
             );
 
             let directory = ottla_api::ids::Uuid::from_bytes([1; 16]);
-            let voters = vec![Replica { id: 2, directory, caught_up_ms: 0, fetched_ms: 0 }];
+            let voters = vec![QuorumReplica { id: 2, directory, caught_up_ms: 0, fetched_ms: 0 }];
             state.quorum = Some(Quorum { voters, ..Quorum::default() });
             assert!(deleted(&scale_down, &state).is_empty());
         }

@@ -27,7 +27,7 @@ const JOIN: &str = "--no-initial-controllers";
 
 /// Changes to pods.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct EphemeralStartPlan {
     /// Whether they start an empty cluster.
     pub starts_empty: bool,
     /// Pod names and merge patches.
@@ -35,7 +35,11 @@ pub struct Plan {
 }
 
 /// The gated pods, without those that are about to be replaced for another template.
-pub fn waiting<'a>(observed: &'a Observed, workload: &Workload, restart: &restart::Plan) -> Vec<&'a Pod> {
+pub fn waiting<'a>(
+    observed: &'a Observed,
+    workload: &Workload,
+    restart: &restart::RestartPlan,
+) -> Vec<&'a Pod> {
     let stays = |pod: &Pod| {
         let id = names::pool_and_id(pod).map(|(_, id)| id);
         // A node that is being removed may still have to hand over partitions.
@@ -46,11 +50,11 @@ pub fn waiting<'a>(observed: &'a Observed, workload: &Workload, restart: &restar
         };
         set.is_some_and(|set| {
             set.annotations().get(names::TEMPLATE) == pod.annotations().get(names::TEMPLATE)
-        }) && !restart.mend.contains_key(&node.id)
+        }) && !restart.repair.contains_key(&node.id)
             && restart.restarts.iter().all(|planned| planned.node != node.id)
     };
 
-    observed.pods.iter().filter(|pod| pod::is_gated(pod) && !pod::is_leaving(pod) && stays(pod)).collect()
+    observed.pods.iter().filter(|pod| pod::is_gated(pod) && !pod::is_terminating(pod) && stays(pod)).collect()
 }
 
 /// Plans for the `waiting` ones among all `pods`. `voters` is empty unless there is an active controller.
@@ -60,14 +64,14 @@ pub fn plan(
     waiting: &[&Pod],
     voters: &[i32],
     new_id: impl FnOnce() -> Uuid,
-) -> Plan {
+) -> EphemeralStartPlan {
     let started = || pods.iter().filter(|pod| pod::may_hold_data(pod));
     let starts_empty = started().next().is_none();
     let (cluster_id, initial) = if starts_empty {
-        let Some(initial) = initial_voters(cluster, waiting) else { return Plan::default() };
+        let Some(initial) = initial_voters(cluster, waiting) else { return EphemeralStartPlan::default() };
         (new_id().into(), Some(initial))
     } else {
-        let mut staying = started().filter(|pod| !pod::is_leaving(pod));
+        let mut staying = started().filter(|pod| !pod::is_terminating(pod));
         (cluster.cluster_id, staying.find_map(|pod| pod.annotations().get(names::INITIAL_VOTERS).cloned()))
     };
 
@@ -76,12 +80,15 @@ pub fn plan(
         let initial = initial.as_deref().filter(|list| list.contains(&directory_id(pod).to_string()));
         (initial.is_some() || can_join).then(|| (pod.name_any(), release(pod, cluster_id, initial)))
     });
-    Plan { starts_empty, patches: released.chain(started().filter_map(end_bootstrap)).collect() }
+    EphemeralStartPlan {
+        starts_empty,
+        patches: released.chain(started().filter_map(end_bootstrap)).collect(),
+    }
 }
 
 /// Whether a majority of `voters` has pods that are past the gate and not being deleted.
 pub fn has_majority(pods: &[Pod], voters: &[i32]) -> bool {
-    let staying = pods.iter().filter(|pod| pod::may_hold_data(pod) && !pod::is_leaving(pod));
+    let staying = pods.iter().filter(|pod| pod::may_hold_data(pod) && !pod::is_terminating(pod));
     staying.filter_map(names::pool_and_id).filter(|(_, id)| voters.contains(&id.0)).count() > voters.len() / 2
 }
 
@@ -123,5 +130,5 @@ fn end_bootstrap(pod: &Pod) -> Option<(String, Value)> {
     let is_due = identity::has_formatted(pod) && pod.annotations().get(names::FORMAT_OPTION)? != JOIN;
     let metadata =
         json!({"resourceVersion": pod.resource_version(), "annotations": {names::FORMAT_OPTION: JOIN}});
-    (is_due && !pod::is_leaving(pod)).then(|| (pod.name_any(), json!({"metadata": metadata})))
+    (is_due && !pod::is_terminating(pod)).then(|| (pod.name_any(), json!({"metadata": metadata})))
 }

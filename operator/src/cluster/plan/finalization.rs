@@ -54,7 +54,7 @@ pub const FEATURES: [Feature; 4] = [
 
 /// The feature levels that a cluster can be upgraded to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Levels {
+pub struct TargetLevels {
     /// The target `metadata.version`.
     pub metadata: MetadataVersion,
     /// Whether the target is above the current version.
@@ -63,14 +63,14 @@ pub struct Levels {
     features: [Option<i16>; FEATURES.len()],
 }
 
-impl Levels {
+impl TargetLevels {
     /// The features to upgrade, with their target levels.
     pub fn raised(self) -> impl Iterator<Item = (Feature, i16)> {
         FEATURES.into_iter().zip(self.features).filter_map(|(feature, level)| Some((feature, level?)))
     }
 
     /// Whether the status has announced all these levels. It may also list features that were upgraded since.
-    fn are_in(self, mut status: FinalizationStatus) -> bool {
+    fn are_announced_in(self, mut status: FinalizationStatus) -> bool {
         status.metadata_version == self.metadata.to_string()
             && self.raised().all(|(feature, level)| *(feature.field)(&mut status) >= Some(level.into()))
     }
@@ -78,20 +78,21 @@ impl Levels {
 
 /// The highest levels supported by every node and by this operator, which also reads the metadata log.
 /// Returns `None` if they are already finalized.
-pub fn possible(image: &MetadataImage) -> Option<Levels> {
+pub fn available_upgrade(image: &MetadataImage) -> Option<TargetLevels> {
     let current = image.features.metadata_version()?;
-    let metadata = known_to_all(image, MetadataVersion::FEATURE).min(MetadataVersion::LATEST.level());
+    let metadata = max_common_level(image, MetadataVersion::FEATURE).min(MetadataVersion::LATEST.level());
     let newer = MetadataVersion::from_level(metadata).filter(|level| *level > current);
     let features = FEATURES.map(|Feature { name, newest, .. }| {
-        Some(known_to_all(image, name).min(newest)).filter(|level| *level > image.features.level(name))
+        Some(max_common_level(image, name).min(newest)).filter(|level| *level > image.features.level(name))
     });
 
-    let levels = Levels { metadata: newer.unwrap_or(current), is_metadata_newer: newer.is_some(), features };
+    let levels =
+        TargetLevels { metadata: newer.unwrap_or(current), is_metadata_newer: newer.is_some(), features };
     (newer.is_some() || features.iter().any(Option::is_some)).then_some(levels)
 }
 
 /// A node that does not list a feature supports only level 0.
-fn known_to_all(image: &MetadataImage, feature: &str) -> i16 {
+fn max_common_level(image: &MetadataImage, feature: &str) -> i16 {
     let newest = |features: &[FeatureRange]| {
         features.iter().find(|range| &*range.name == feature).map_or(0, |range| range.max)
     };
@@ -103,12 +104,14 @@ fn known_to_all(image: &MetadataImage, feature: &str) -> i16 {
 /// Returns the status, which says since when the upgrade has been possible and when it is due, and the time
 /// remaining. That is `None` if the user has disabled finalization.
 pub fn plan(
-    levels: Levels,
+    levels: TargetLevels,
     rollout: &Rollout,
     previous: Option<&FinalizationStatus>,
     now: Timestamp,
 ) -> (FinalizationStatus, Option<Duration>) {
-    let since = previous.filter(|&status| levels.are_in(status.clone())).map_or(now, |status| status.since.0);
+    let since = previous
+        .filter(|&status| levels.are_announced_in(status.clone()))
+        .map_or(now, |status| status.since.0);
     let at = rollout.finalize_after().and_then(|after| since.checked_add(after).ok());
     let wait = at.map(|at| Duration::try_from(at.duration_since(now)).unwrap_or_default());
 
@@ -138,16 +141,16 @@ mod tests {
     use serde_json::json;
 
     fn image(brokers: &[i16], controllers: &[i16], finalized: i16) -> MetadataImage {
-        with(MetadataImage::default(), MetadataVersion::FEATURE, brokers, controllers, finalized)
+        with_feature(MetadataImage::default(), MetadataVersion::FEATURE, brokers, controllers, finalized)
     }
 
-    fn of_metadata(metadata: MetadataVersion) -> Levels {
-        Levels { metadata, is_metadata_newer: true, features: Default::default() }
+    fn of_metadata(metadata: MetadataVersion) -> TargetLevels {
+        TargetLevels { metadata, is_metadata_newer: true, features: Default::default() }
     }
 
     /// Registers brokers and controllers with these maximum levels of a feature, and sets its finalized
     /// level.
-    fn with(
+    fn with_feature(
         image: MetadataImage,
         feature: &'static str,
         brokers: &[i16],
@@ -190,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_level_is_available_once_every_node_supports_it() {
-        let level = |image| possible(&image).map(|levels| levels.metadata.level());
+        let level = |image| available_upgrade(&image).map(|levels| levels.metadata.level());
         assert_eq!(level(image(&[30, 30], &[30], 29)), Some(30));
         assert_eq!(level(image(&[30, 28], &[30], 27)), Some(28));
         assert_eq!(level(image(&[30, 30], &[29], 29)), None);
@@ -208,7 +211,7 @@ mod tests {
             (STREAMS_VERSION, "streamsVersion", 1),
         ] {
             let levels = |brokers: &[i16], controllers: &[i16], finalized| {
-                possible(&with(image(&[], &[], 30), name, brokers, controllers, finalized))
+                available_upgrade(&with_feature(image(&[], &[], 30), name, brokers, controllers, finalized))
             };
 
             let found = levels(&[newest, newest], &[newest], newest - 1).unwrap();
@@ -230,7 +233,11 @@ mod tests {
             assert_eq!(levels(&[newest], &[newest], newest), None);
         }
 
-        assert_eq!(possible(&image(&[30], &[30], 30)), None, "an older release does not name the features");
+        assert_eq!(
+            available_upgrade(&image(&[30], &[30], 30)),
+            None,
+            "an older release does not name the features"
+        );
     }
 
     #[test]
@@ -239,12 +246,12 @@ mod tests {
         let later = now + jiff::SignedDuration::from_hours(23);
         let wait = |levels, previous| plan(levels, &Rollout::default(), Some(previous), later).1;
         let before =
-            Levels { features: [Some(2), Some(1), None, None], ..of_metadata(MetadataVersion::LATEST) };
-        let all = Levels { features: [Some(2), Some(1), Some(2), Some(1)], ..before };
+            TargetLevels { features: [Some(2), Some(1), None, None], ..of_metadata(MetadataVersion::LATEST) };
+        let all = TargetLevels { features: [Some(2), Some(1), Some(2), Some(1)], ..before };
         let [without, with] = [before, all].map(|levels| plan(levels, &Rollout::default(), None, now).0);
 
         assert_eq!(wait(all, &without), Some(Duration::from_hours(24)));
-        let rest = Levels { is_metadata_newer: false, features: [None, None, None, Some(1)], ..all };
+        let rest = TargetLevels { is_metadata_newer: false, features: [None, None, None, Some(1)], ..all };
         assert_eq!(wait(rest, &with), Some(Duration::from_hours(1)), "the earlier features are finalized");
     }
 

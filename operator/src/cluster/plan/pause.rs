@@ -63,7 +63,7 @@ pub fn has_begun(observed: &Observed) -> bool {
 
 fn next_to_stop(observed: &Observed) -> Vec<&StatefulSet> {
     let (brokers, controllers): (Vec<_>, Vec<_>) =
-        observed.stateful_sets.iter().partition(|set| pod::starts(set, names::BROKER));
+        observed.stateful_sets.iter().partition(|set| pod::template_has_role(set, names::BROKER));
     let running = |sets: &[&'_ StatefulSet]| sets.iter().any(|set| replicas(set) != 0);
     let is_stopping = |set: &&StatefulSet| replicas(set) == 0 && has_pod(set, observed);
 
@@ -93,7 +93,7 @@ mod tests {
     use serde_json::{Value, json};
 
     /// A cluster with these (roles, replicas) pools and this `spec.mode`, whose nodes are all running.
-    fn world(pools: &[(&[&str], i32)], mode: &str) -> (ValidatedCluster, Observed) {
+    fn running_cluster(pools: &[(&[&str], i32)], mode: &str) -> (ValidatedCluster, Observed) {
         let pool = |(index, (roles, replicas)): (usize, &(&[&str], i32))| {
             let volumes = json!({"volumes": [{"id": 0, "size": "1Gi"}]});
             json!({"name": format!("p{index}"), "roles": roles, "replicas": replicas, "storage": volumes})
@@ -120,8 +120,8 @@ mod tests {
     }
 
     /// Pauses the cluster step by step, and returns the StatefulSets that were stopped in each step.
-    fn stopped_in_order(pools: &[(&[&str], i32)]) -> Vec<Vec<String>> {
-        let (cluster, mut observed) = world(pools, "paused");
+    fn stop_order(pools: &[(&[&str], i32)]) -> Vec<Vec<String>> {
+        let (cluster, mut observed) = running_cluster(pools, "paused");
         let mut order = Vec::new();
         while order.len() < 9 {
             let steps = plan(&cluster, &observed, &BTreeSet::new());
@@ -166,13 +166,13 @@ mod tests {
                 vec![vec!["demo-p1-3", "demo-p1-4"], vec!["demo-p0-0", "demo-p0-1", "demo-p0-2"]],
             ),
         ] {
-            assert_eq!(stopped_in_order(pools), expected);
+            assert_eq!(stop_order(pools), expected);
         }
     }
 
     #[test]
     fn does_not_wait_for_a_pod_on_an_unresponsive_kubernetes_node() {
-        let (cluster, mut observed) = world(&[(&["controller"], 1), (&["broker"], 1)], "paused");
+        let (cluster, mut observed) = running_cluster(&[(&["controller"], 1), (&["broker"], 1)], "paused");
         observed.stateful_sets[1].spec.as_mut().unwrap().replicas = Some(0);
         let steps = |observed: &Observed| plan(&cluster, observed, &BTreeSet::new()).len();
         let deadline: k8s_openapi::apimachinery::pkg::apis::meta::v1::Time =
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn resuming_scales_up_the_sets_that_are_not_written_anyway() {
-        let (cluster, mut observed) = world(&[(&["broker", "controller"], 3)], "running");
+        let (cluster, mut observed) = running_cluster(&[(&["broker", "controller"], 3)], "running");
         assert_eq!(plan(&cluster, &observed, &BTreeSet::new()), []);
 
         for (set, replicas) in observed.stateful_sets.iter_mut().zip([0, 0, 2]) {

@@ -39,20 +39,20 @@ pub struct LeavingNode {
 
 /// The scale-down actions of one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct ScaleDownPlan {
     /// The nodes that are not fully removed yet, each with its status message.
-    pub held: BTreeMap<NodeId, String>,
+    pub pending: BTreeMap<NodeId, String>,
     /// The nodes that cannot be removed at present. They keep their replicas and remain voters.
     pub blocked: BTreeSet<NodeId>,
     /// The nodes that still have replicas. They remain voters until they have none.
-    pub full: BTreeSet<NodeId>,
+    pub with_replicas: BTreeSet<NodeId>,
     /// The next step.
-    pub step: Option<Step>,
+    pub step: Option<ScaleDownStep>,
 }
 
 /// A step in the removal of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ScaleDownStep {
     /// Delete the StatefulSet with this name and uid.
     Stop {
         /// The node.
@@ -63,7 +63,7 @@ pub enum Step {
         uid: String,
     },
     /// The process has exited. Unregister the node if it is a broker, and then delete its remaining objects.
-    Forget {
+    Unregister {
         /// The node.
         id: NodeId,
         /// It was registered as a broker.
@@ -83,7 +83,7 @@ pub fn leaving(cluster: &ValidatedCluster, observed: &Observed) -> Vec<LeavingNo
 
 /// The registered brokers that are not in the spec and of which only PVCs are left, because the cluster was
 /// deleted before their removal finished.
-pub fn left_registered(
+pub fn orphaned_brokers(
     cluster: &ValidatedCluster,
     observed: &Observed,
     leaving: &[LeavingNode],
@@ -92,8 +92,10 @@ pub fn left_registered(
     let is_known = |id: NodeId| {
         cluster.nodes.iter().any(|node| node.id == id) || leaving.iter().any(|node| node.id == id)
     };
-    let claimed =
-        observed.claims.iter().filter_map(|pvc| names::claimed(&cluster.name, &names::standard_name(pvc)));
+    let claimed = observed
+        .claims
+        .iter()
+        .filter_map(|pvc| names::parse_pvc_name(&cluster.name, &names::standard_name(pvc)));
     let left =
         claimed.filter(|(.., id)| !is_known(*id) && image.broker(id.0).is_some_and(|broker| broker.fenced));
     let left: BTreeMap<NodeId, String> = left.map(|(_, pool, id)| (id, pool)).collect();
@@ -122,54 +124,63 @@ fn node(cluster: &ValidatedCluster, observed: &Observed, id: NodeId, pool: Strin
 }
 
 /// Plans the next scale-down step.
-pub fn plan(leaving: &[LeavingNode], kafka_state: &KafkaState, moves: &reassignment::Plan) -> Plan {
-    let mut plan = Plan::default();
-    let states = leaving.iter().rev().map(|node| (node, judge(node, kafka_state, moves)));
+pub fn plan(
+    leaving: &[LeavingNode],
+    kafka_state: &KafkaState,
+    moves: &reassignment::ReassignmentPlan,
+) -> ScaleDownPlan {
+    let mut plan = ScaleDownPlan::default();
+    let states = leaving.iter().rev().map(|node| (node, removal_state(node, kafka_state, moves)));
     let mut states: Vec<_> = states.collect();
     // Stopped nodes come first. Until they are unregistered, the controller counts them as down and lets no
     // other node stop.
-    let is_last = |state: &Verdict| !matches!(state, Verdict::Step(Step::Forget { .. }));
+    let is_last =
+        |state: &RemovalState| !matches!(state, RemovalState::Step(ScaleDownStep::Unregister { .. }));
     states.sort_by_key(|(node, state)| (is_last(state), node.is_running));
 
     for (node, state) in states {
         match state {
-            Verdict::Step(step) if plan.step.is_none() => {
-                plan.held.insert(node.id, "is being removed".to_owned());
+            RemovalState::Step(step) if plan.step.is_none() => {
+                plan.pending.insert(node.id, "is being removed".to_owned());
                 plan.step = Some(step);
             }
-            Verdict::Step(_) => {
-                plan.held.insert(node.id, "is waiting for its turn to be removed".to_owned());
+            RemovalState::Step(_) => {
+                plan.pending.insert(node.id, "is waiting for its turn to be removed".to_owned());
             }
-            Verdict::Waits(why) => {
-                plan.held.insert(node.id, format!("is being removed; {why}"));
+            RemovalState::Waiting(why) => {
+                plan.pending.insert(node.id, format!("is being removed; {why}"));
             }
-            Verdict::Full(why) => {
-                plan.full.insert(node.id);
-                plan.held.insert(node.id, format!("is being removed; {why}"));
+            RemovalState::HasReplicas(why) => {
+                plan.with_replicas.insert(node.id);
+                plan.pending.insert(node.id, format!("is being removed; {why}"));
             }
-            Verdict::Blocked(why) => {
+            RemovalState::Blocked(why) => {
                 plan.blocked.insert(node.id);
-                plan.held.insert(node.id, format!("cannot be removed: {why}"));
+                plan.pending.insert(node.id, format!("cannot be removed: {why}"));
             }
         }
     }
     plan
 }
 
-enum Verdict {
-    Step(Step),
-    Waits(String),
-    Full(String),
+enum RemovalState {
+    Step(ScaleDownStep),
+    Waiting(String),
+    HasReplicas(String),
     Blocked(String),
 }
 
 /// The reason why a broker's replicas prevent its removal, if they do.
-fn replicas(node: &LeavingNode, kafka_state: &KafkaState, moves: &reassignment::Plan) -> Option<Verdict> {
-    if let Some(why) = &moves.refused {
-        return Some(Verdict::Blocked(why.clone()));
+fn check_replicas(
+    node: &LeavingNode,
+    kafka_state: &KafkaState,
+    moves: &reassignment::ReassignmentPlan,
+) -> Option<RemovalState> {
+    if let Some(why) = &moves.rejection {
+        return Some(RemovalState::Blocked(why.clone()));
     }
     let Some(placement) = &kafka_state.placement else {
-        return Some(Verdict::Full("waiting for the controllers to respond".to_owned()));
+        return Some(RemovalState::HasReplicas("waiting for the controllers to respond".to_owned()));
     };
 
     let message = match placement.on(node.id.0).count() {
@@ -177,35 +188,39 @@ fn replicas(node: &LeavingNode, kafka_state: &KafkaState, moves: &reassignment::
         1 => "1 partition still has a replica on it".to_owned(),
         count => format!("{count} partitions still have replicas on it"),
     };
-    let waits = moves.waits.as_ref().map(|why| format!("; the reassignment is waiting: {why}"));
-    Some(Verdict::Full(message + &waits.unwrap_or_default()))
+    let waits = moves.wait_reason.as_ref().map(|why| format!("; the reassignment is waiting: {why}"));
+    Some(RemovalState::HasReplicas(message + &waits.unwrap_or_default()))
 }
 
-fn judge(node: &LeavingNode, kafka_state: &KafkaState, moves: &reassignment::Plan) -> Verdict {
+fn removal_state(
+    node: &LeavingNode,
+    kafka_state: &KafkaState,
+    moves: &reassignment::ReassignmentPlan,
+) -> RemovalState {
     if node.is_broker
-        && let Some(state) = replicas(node, kafka_state, moves)
+        && let Some(state) = check_replicas(node, kafka_state, moves)
     {
         return state;
     }
 
     let Some(uid) = &node.set else {
         return match node.has_pod {
-            true => Verdict::Waits("its pod is stopping".to_owned()),
-            false if moves.holds(node.id.0) => {
-                Verdict::Waits("reverting the broker settings that were used to move its replicas".to_owned())
-            }
-            false => Verdict::Step(Step::Forget { id: node.id, is_broker: node.is_broker }),
+            true => RemovalState::Waiting("its pod is stopping".to_owned()),
+            false if moves.has_settings_on(node.id.0) => RemovalState::Waiting(
+                "reverting the broker settings that were used to move its replicas".to_owned(),
+            ),
+            false => RemovalState::Step(ScaleDownStep::Unregister { id: node.id, is_broker: node.is_broker }),
         };
     };
 
     let Some(quorum) = &kafka_state.quorum else {
-        return Verdict::Waits("waiting until the active controller is known".to_owned());
+        return RemovalState::Waiting("waiting until the active controller is known".to_owned());
     };
     if quorum.voters.iter().any(|v| v.id == node.id.0) {
-        return Verdict::Waits("waiting for it to be removed from the voters".to_owned());
+        return RemovalState::Waiting("waiting for it to be removed from the voters".to_owned());
     }
 
-    Verdict::Step(Step::Stop { id: node.id, name: node.name.clone(), uid: uid.clone() })
+    RemovalState::Step(ScaleDownStep::Stop { id: node.id, name: node.name.clone(), uid: uid.clone() })
 }
 
 #[cfg(test)]
@@ -214,17 +229,25 @@ mod tests {
     use crate::{
         cluster::build::workload,
         fixtures::{cluster, validated},
-        kafka::{Partition, Placement, Quorum, quorum::Replica},
+        kafka::{PartitionPlacement, Placement, Quorum, quorum::QuorumReplica},
     };
     use serde_json::json;
 
-    fn replica(id: i32) -> Replica {
-        Replica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
+    fn replica(id: i32) -> QuorumReplica {
+        QuorumReplica {
+            id,
+            directory: ottla_api::ids::Uuid::from_bytes([1; 16]),
+            caught_up_ms: 0,
+            fetched_ms: 0,
+        }
     }
 
-    fn answers(voters: &[i32], replicas: &[i32]) -> KafkaState {
-        let partition =
-            Partition { name: "orders-0".into(), replicas: replicas.to_vec(), isr: replicas.to_vec() };
+    fn kafka_state(voters: &[i32], replicas: &[i32]) -> KafkaState {
+        let partition = PartitionPlacement {
+            name: "orders-0".into(),
+            replicas: replicas.to_vec(),
+            isr: replicas.to_vec(),
+        };
         KafkaState {
             quorum: Some(Quorum {
                 leader: Some(0),
@@ -238,7 +261,7 @@ mod tests {
 
     /// The leaving nodes after scaling from three nodes to one. If `stopped`, the last one has no
     /// StatefulSet.
-    fn two_leave(stopped: bool) -> Vec<LeavingNode> {
+    fn two_leaving_nodes(stopped: bool) -> Vec<LeavingNode> {
         let three =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(3)), &Observed::default()).unwrap();
         let rendered =
@@ -261,79 +284,102 @@ mod tests {
 
     #[test]
     fn the_highest_ids_leave() {
-        let found = two_leave(false);
+        let found = two_leaving_nodes(false);
         assert_eq!(found.iter().map(|n| (n.id.0, n.is_broker)).collect::<Vec<_>>(), [(1, true), (2, true)]);
     }
 
     #[test]
     fn a_broker_with_partitions_stays_until_they_are_moved_and_keeps_its_vote() {
-        let moves =
-            reassignment::Plan { waits: Some("pod a is not ready".into()), ..reassignment::Plan::default() };
-        let plan = plan(&two_leave(false), &answers(&[0, 1, 2], &[0, 2]), &moves);
+        let moves = reassignment::ReassignmentPlan {
+            wait_reason: Some("pod a is not ready".into()),
+            ..reassignment::ReassignmentPlan::default()
+        };
+        let plan = plan(&two_leaving_nodes(false), &kafka_state(&[0, 1, 2], &[0, 2]), &moves);
 
-        assert_eq!((plan.full, plan.blocked), (BTreeSet::from([NodeId(2)]), BTreeSet::new()));
+        assert_eq!((plan.with_replicas, plan.blocked), (BTreeSet::from([NodeId(2)]), BTreeSet::new()));
         let expected = "is being removed; 1 partition still has a replica on it; the reassignment is waiting: \
             pod a is not ready";
-        assert_eq!(plan.held[&NodeId(2)], expected);
-        assert!(plan.held[&NodeId(1)].contains("removed from the voters"), "{:?}", plan.held);
+        assert_eq!(plan.pending[&NodeId(2)], expected);
+        assert!(plan.pending[&NodeId(1)].contains("removed from the voters"), "{:?}", plan.pending);
         assert_eq!(plan.step, None);
     }
 
     #[test]
     fn removes_no_broker_if_the_replicas_do_not_fit() {
-        let moves =
-            reassignment::Plan { refused: Some("topic orders".into()), ..reassignment::Plan::default() };
-        let plan = plan(&two_leave(false), &answers(&[0], &[0]), &moves);
+        let moves = reassignment::ReassignmentPlan {
+            rejection: Some("topic orders".into()),
+            ..reassignment::ReassignmentPlan::default()
+        };
+        let plan = plan(&two_leaving_nodes(false), &kafka_state(&[0], &[0]), &moves);
         assert_eq!((plan.blocked.len(), plan.step), (2, None));
-        assert_eq!(plan.held[&NodeId(1)], "cannot be removed: topic orders");
+        assert_eq!(plan.pending[&NodeId(1)], "cannot be removed: topic orders");
     }
 
     #[test]
     fn stops_one_node_at_a_time_once_it_is_empty_and_not_a_voter() {
-        let found = plan(&two_leave(false), &answers(&[0], &[0]), &reassignment::Plan::default());
-        let stop = Step::Stop { id: NodeId(2), name: "demo-main-2".into(), uid: "uid-demo-main-2".into() };
+        let found = plan(
+            &two_leaving_nodes(false),
+            &kafka_state(&[0], &[0]),
+            &reassignment::ReassignmentPlan::default(),
+        );
+        let stop =
+            ScaleDownStep::Stop { id: NodeId(2), name: "demo-main-2".into(), uid: "uid-demo-main-2".into() };
         assert_eq!(found.step, Some(stop));
-        assert_eq!(found.held.len(), 2);
+        assert_eq!(found.pending.len(), 2);
     }
 
     #[test]
     fn unregisters_a_stopped_broker_unless_it_has_replicas_again() {
-        let unregister = Step::Forget { id: NodeId(2), is_broker: true };
-        let mut moves = reassignment::Plan::default();
-        assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[0]), &moves).step, Some(unregister));
-        assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[2]), &moves).full, BTreeSet::from([NodeId(2)]));
+        let unregister = ScaleDownStep::Unregister { id: NodeId(2), is_broker: true };
+        let mut moves = reassignment::ReassignmentPlan::default();
+        assert_eq!(
+            plan(&two_leaving_nodes(true), &kafka_state(&[0, 1], &[0]), &moves).step,
+            Some(unregister)
+        );
+        assert_eq!(
+            plan(&two_leaving_nodes(true), &kafka_state(&[0, 1], &[2]), &moves).with_replicas,
+            BTreeSet::from([NodeId(2)])
+        );
 
         moves.record.cordoned.push(2);
-        assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[0]), &moves).step, None, "still cordoned");
+        assert_eq!(
+            plan(&two_leaving_nodes(true), &kafka_state(&[0, 1], &[0]), &moves).step,
+            None,
+            "still cordoned"
+        );
     }
 
     #[test]
     fn unregisters_a_stopped_broker_before_stopping_another() {
-        let mut leaving = two_leave(false);
+        let mut leaving = two_leaving_nodes(false);
         leaving[0].set = None;
-        let found = plan(&leaving, &answers(&[0], &[0]), &reassignment::Plan::default());
+        let found = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
         assert_eq!(
             found.step,
-            Some(Step::Forget { id: NodeId(1), is_broker: true }),
+            Some(ScaleDownStep::Unregister { id: NodeId(1), is_broker: true }),
             "not the highest first"
         );
 
         leaving[0].has_pod = true;
-        let found = plan(&leaving, &answers(&[0], &[0]), &reassignment::Plan::default());
-        assert!(matches!(found.step, Some(Step::Stop { id: NodeId(2), .. })), "{found:?}");
+        let found = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
+        assert!(matches!(found.step, Some(ScaleDownStep::Stop { id: NodeId(2), .. })), "{found:?}");
     }
 
     #[test]
     fn removes_a_node_that_is_down_before_a_running_one() {
-        let mut leaving = two_leave(false);
+        let mut leaving = two_leaving_nodes(false);
         leaving[1].is_running = true;
-        let found = plan(&leaving, &answers(&[0], &[0]), &reassignment::Plan::default());
-        assert!(matches!(found.step, Some(Step::Stop { id: NodeId(1), .. })), "{found:?}");
+        let found = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
+        assert!(matches!(found.step, Some(ScaleDownStep::Stop { id: NodeId(1), .. })), "{found:?}");
     }
 
     #[test]
     fn does_nothing_while_the_kafka_state_is_unknown() {
-        let plan = plan(&two_leave(false), &KafkaState::default(), &reassignment::Plan::default());
-        assert_eq!((plan.step, plan.held.len()), (None, 2));
+        let plan = plan(
+            &two_leaving_nodes(false),
+            &KafkaState::default(),
+            &reassignment::ReassignmentPlan::default(),
+        );
+        assert_eq!((plan.step, plan.pending.len()), (None, 2));
     }
 }

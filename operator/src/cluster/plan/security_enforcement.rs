@@ -11,10 +11,10 @@ use crate::{
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ottla_api::cluster::{ProposedAcl, ProposedResource, SecurityStatus, Stage, Target};
-use ottla_client::admin::{AT_MOST, AccessReport, Denial, OpenClient};
+use ottla_client::admin::{AccessReport, Denial, InsecureClient, MAX_LIST_LEN};
 use std::collections::{BTreeMap, BTreeSet};
 
-const QUIET: i64 = 3600;
+const DEFAULT_QUIET_SECONDS: i64 = 3600;
 
 /// The security reports of the ready nodes.
 #[derive(Clone, Debug, Default)]
@@ -24,19 +24,19 @@ pub struct Reports {
     /// The nodes that have not loaded their latest Secret, or did not respond.
     pub pending: Vec<i32>,
     /// The reasons why nodes cannot apply their Secret.
-    pub refusals: Vec<String>,
+    pub rejections: Vec<String>,
 }
 
 impl Reports {
     /// Whether every node of the cluster has fully applied its Secret.
     pub fn are_complete(&self, cluster: &ValidatedCluster) -> bool {
-        self.all.len() == cluster.nodes.len() && self.pending.is_empty() && self.refusals.is_empty()
+        self.all.len() == cluster.nodes.len() && self.pending.is_empty() && self.rejections.is_empty()
     }
 }
 
 /// The observation period of permissive mode, in seconds.
 pub fn quiet_seconds(cluster: &ValidatedCluster) -> i64 {
-    cluster.security.quiet_seconds.unwrap_or(QUIET)
+    cluster.security.quiet_seconds.unwrap_or(DEFAULT_QUIET_SECONDS)
 }
 
 /// Builds the security status, except for the CAs. The next reconciliation applies its stages to the nodes.
@@ -46,7 +46,7 @@ pub fn plan(
     reports: &Reports,
     now: Timestamp,
 ) -> SecurityStatus {
-    let permissive = || cluster.protections.keys().filter(|name| cluster.has(name, Stage::Trial));
+    let permissive = || cluster.protections.keys().filter(|name| cluster.has_stage(name, Stage::Trial));
     let is_continued = |before: &&SecurityStatus| {
         permissive().all(|name| before.protections.get(name) == Some(&Stage::Trial))
     };
@@ -62,15 +62,17 @@ pub fn plan(
         open_clients: violations
             .clients
             .iter()
-            .take(AT_MOST)
-            .map(|client| format!("{}: {:?} at {}", protection(client), client.client_id, client.address))
+            .take(MAX_LIST_LEN)
+            .map(|client| format!("{}: {:?} at {}", setting_name(client), client.client_id, client.address))
             .collect(),
-        proposed_acls: proposed(&violations.denials),
+        proposed_acls: proposed_acls(&violations.denials),
         ..SecurityStatus::default()
     };
 
     for name in permissive() {
-        if let Some(why) = violations.against(name).or_else(|| unproven(cluster, reports, since, now)) {
+        if let Some(why) =
+            violations.blocker_for(name).or_else(|| general_blocker(cluster, reports, since, now))
+        {
             status.waiting.push(match name.rsplit_once('.') {
                 Some((listener, setting)) => format!("{setting} on listener {listener}: {why}"),
                 None => format!("{name}: {why}"),
@@ -84,7 +86,7 @@ pub fn plan(
 }
 
 /// The reason why no setting can be enforced yet, even one without violations.
-fn unproven(
+fn general_blocker(
     cluster: &ValidatedCluster,
     reports: &Reports,
     since: Option<Timestamp>,
@@ -109,21 +111,22 @@ fn unproven(
 /// The clients and requests that settings in permissive mode would have rejected during the observation
 /// period.
 struct Violations<'a> {
-    clients: BTreeSet<&'a OpenClient>,
+    clients: BTreeSet<&'a InsecureClient>,
     denials: BTreeSet<&'a Denial>,
 }
 
 impl<'a> Violations<'a> {
     fn of(cluster: &ValidatedCluster, reports: &'a Reports) -> Self {
         let counts = |protection: &str, ago_ms: u64| {
-            cluster.has(protection, Stage::Trial) && ago_ms / 1000 < quiet_seconds(cluster).unsigned_abs()
+            cluster.has_stage(protection, Stage::Trial)
+                && ago_ms / 1000 < quiet_seconds(cluster).unsigned_abs()
         };
         let clients = reports.all.iter().flat_map(|report| &report.open_clients);
         let denials = reports.all.iter().flat_map(|report| &report.denials);
 
         Self {
             clients: clients
-                .filter(|seen| counts(&protection(&seen.what), seen.ago_ms))
+                .filter(|seen| counts(&setting_name(&seen.what), seen.ago_ms))
                 .map(|seen| &seen.what)
                 .collect(),
             denials: denials
@@ -133,24 +136,24 @@ impl<'a> Violations<'a> {
         }
     }
 
-    fn against(&self, name: &str) -> Option<&'static str> {
+    fn blocker_for(&self, name: &str) -> Option<&'static str> {
         if name == protections::AUTHORIZATION && !self.denials.is_empty() {
             return Some("enforcing it would deny requests; add the ACLs in status.security.proposedAcls");
         }
-        self.clients.iter().any(|client| protection(client) == name).then_some(
+        self.clients.iter().any(|client| setting_name(client) == name).then_some(
             "enforcing it would reject the clients in status.security.openClients; migrate them first",
         )
     }
 }
 
-fn protection(client: &OpenClient) -> String {
+fn setting_name(client: &InsecureClient) -> String {
     protections::name(&client.listener, client.lacks)
 }
 
 /// By user, the ACLs that would allow the denied requests.
-fn proposed(denials: &BTreeSet<&Denial>) -> BTreeMap<String, Vec<ProposedAcl>> {
+fn proposed_acls(denials: &BTreeSet<&Denial>) -> BTreeMap<String, Vec<ProposedAcl>> {
     let mut all: BTreeMap<String, Vec<ProposedAcl>> = BTreeMap::new();
-    for denial in denials.iter().take(2 * AT_MOST) {
+    for denial in denials.iter().take(2 * MAX_LIST_LEN) {
         let mut type_ = denial.resource_type.clone();
         type_.get_mut(..1).into_iter().for_each(str::make_ascii_lowercase);
         let resource =
@@ -173,7 +176,7 @@ mod tests {
         cluster::observe::Observed,
         fixtures::{cluster, validated},
     };
-    use ottla_client::admin::{Lack, Seen};
+    use ottla_client::admin::{LastSeen, MissingSecurity};
     use serde_json::json;
 
     /// The status of two nodes that have had TLS and authorization in permissive mode for `seconds`.
@@ -218,13 +221,13 @@ mod tests {
     #[test]
     fn an_insecure_client_blocks_enforcement_on_its_listener_and_is_listed() {
         let seen = |ago_ms| {
-            let what = OpenClient {
+            let what = InsecureClient {
                 listener: "INTERNAL".into(),
-                lacks: Lack::Tls,
+                lacks: MissingSecurity::Tls,
                 address: "::1".into(),
                 client_id: "shop".into(),
             };
-            after(600, |_, reports| reports.all[1].open_clients.push(Seen { what, ago_ms }))
+            after(600, |_, reports| reports.all[1].open_clients.push(LastSeen { what, ago_ms }))
         };
 
         assert_eq!((enforced(&seen(59_000)), enforced(&seen(60_000))), ([false, true], [true; 2]));
@@ -238,7 +241,7 @@ mod tests {
             ("Cluster", "kafka-cluster", "Describe"),
             ("Topic", "orders", "Read"),
         ];
-        let denials = denied.map(|(type_, resource, operation)| Seen {
+        let denials = denied.map(|(type_, resource, operation)| LastSeen {
             what: Denial {
                 principal: "User:ada".into(),
                 resource_type: type_.into(),

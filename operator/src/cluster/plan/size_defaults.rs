@@ -6,7 +6,7 @@ use crate::{
         observe::{KafkaState, Observed},
         spec::{ValidatedCluster, tiering},
     },
-    kafka::Setting,
+    kafka::ConfigUpdate,
 };
 use kube::ResourceExt;
 use ottla_api::reassignment::Rebalance;
@@ -46,7 +46,11 @@ pub fn is_scaling_complete(
 }
 
 /// Changes `min.insync.replicas` between the operator's two defaults, 1 and 2, unless the spec sets it.
-pub fn min_isr(cluster: &ValidatedCluster, image: &MetadataImage, is_scaling_complete: bool) -> Vec<Setting> {
+pub fn min_isr(
+    cluster: &ValidatedCluster,
+    image: &MetadataImage,
+    is_scaling_complete: bool,
+) -> Vec<ConfigUpdate> {
     let size = cluster.replication_defaults;
     let (from, to) = match size.brokers {
         3 if is_scaling_complete => ("1", "2"),
@@ -80,7 +84,9 @@ pub fn min_isr(cluster: &ValidatedCluster, image: &MetadataImage, is_scaling_com
     due.retain(|resource| {
         image.configs.get(resource).and_then(|all| all.get(MIN_ISR)).is_some_and(|value| &**value == from)
     });
-    due.into_iter().map(|resource| Setting { resource, key: MIN_ISR, value: Some(to.to_owned()) }).collect()
+    due.into_iter()
+        .map(|resource| ConfigUpdate { resource, key: MIN_ISR, value: Some(to.to_owned()) })
+        .collect()
 }
 
 /// Whether three or more brokers have a cluster-wide `min.insync.replicas` of 1 that the spec does not set.
@@ -135,7 +141,7 @@ mod tests {
         assert_eq!(changes(&cluster, &world), ["__transaction_state=2", "=2"]);
         assert!(min_isr(&cluster, &world.image, false).is_empty());
         assert_eq!(changes(&scaled(3, 3, &json!({})), &world), ["__transaction_state=2"]);
-        world.in_sync(STATE, 0, &[0, 1]);
+        world.set_isr(STATE, 0, &[0, 1]);
         world.topic("pair", &[&[0, 1]]);
         assert!(changes(&cluster, &world).is_empty());
     }

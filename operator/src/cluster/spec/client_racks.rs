@@ -36,7 +36,7 @@ pub fn apply(
         cluster.warnings.push(format!("{FIELD}.fromNodes has no effect: {cause}; use {FIELD}.subnets"));
     }
 
-    let given = given(spec)?;
+    let given = configured_subnets(spec)?;
     subnets.retain(|subnet, _| !given.contains_key(subnet));
     let (value, omitted) = joined(given.iter().chain(&subnets));
     if omitted > 0 {
@@ -68,7 +68,7 @@ fn check(cluster: &ValidatedCluster, spec: &ClientRacksSpec) -> Result<(), Inval
     }
 }
 
-fn given(spec: &ClientRacksSpec) -> Result<BTreeMap<IpNet, String>, Invalid> {
+fn configured_subnets(spec: &ClientRacksSpec) -> Result<BTreeMap<IpNet, String>, Invalid> {
     let mut racks = BTreeMap::new();
     for (rack, subnets) in &spec.subnets {
         let invalid = |reason| invalid(&format!(".subnets[{rack}]"), reason);

@@ -5,7 +5,7 @@
 //! are *static*: they are written to the file and take effect with a restart. Each property is stored in only
 //! one place, so removing it from the spec resets it (docs/decisions/0013).
 
-use super::{Invalid, Node, ValidatedCluster, validate::rendered};
+use super::{Invalid, Node, ValidatedCluster, validate::render_config};
 use ottla_api::{ConfigMapping, KafkaCluster, cluster::NodePool, ids::NodeId};
 use ottla_config::{
     is_dynamic,
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 /// A broker property that the spec sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct NodeProperty {
     /// The value in Kafka's string format.
     pub value: String,
     /// The path of the spec field that sets it.
@@ -23,7 +23,7 @@ pub struct Entry {
 }
 
 /// Config entries by property name.
-pub type Entries = BTreeMap<String, Entry>;
+pub type NodeProperties = BTreeMap<String, NodeProperty>;
 
 /// Whether the operator applies a property dynamically. These are always static:
 /// - Properties that this release does not know.
@@ -31,7 +31,7 @@ pub type Entries = BTreeMap<String, Entry>;
 /// - Properties that Kafka updates only per broker. Listener security consists of files and secrets that must
 ///   change together, and the operator overrides the file's `cordoned.log.dirs` while it moves replicas away
 ///   or removes volumes.
-pub fn is_live(key: &str, value: &str) -> bool {
+pub fn is_applied_dynamically(key: &str, value: &str) -> bool {
     let known = keys::broker(key).filter(|k| k.visibility != Visibility::DynamicOnly);
     known.is_some_and(|k| is_dynamic(k) && k.mode == UpdateMode::ClusterWide) && !value.contains("${")
 }
@@ -40,22 +40,23 @@ pub fn is_live(key: &str, value: &str) -> bool {
 ///
 /// # Errors
 /// The first entry that is invalid, either in general or for this node.
-pub fn overrides(cluster: &KafkaCluster, pool: &NodePool, id: NodeId) -> Result<Entries, Invalid> {
+pub fn overrides(cluster: &KafkaCluster, pool: &NodePool, id: NodeId) -> Result<NodeProperties, Invalid> {
     let per_node = cluster.spec.node_config.iter().filter(|c| c.node == id.0);
     let per_node = per_node.map(|c| (format!("spec.nodeConfig[{id}].config"), &c.config));
     let sources =
         [(format!("spec.nodePools[{}].config", pool.name), &pool.config)].into_iter().chain(per_node);
 
-    let mut entries = Entries::new();
+    let mut entries = NodeProperties::new();
     for (field, config) in sources {
-        for (key, value) in rendered(&field, config)? {
+        for (key, value) in render_config(&field, config)? {
             let field = format!("{field}[{key}]");
-            if is_live(&key, &value) && !pool.roles.contains(&ottla_api::cluster::Role::Broker) {
+            if is_applied_dynamically(&key, &value) && !pool.roles.contains(&ottla_api::cluster::Role::Broker)
+            {
                 let reason = "is a dynamic property, which can be set per node only on brokers, and this \
                     pool has no broker role: set it in spec.config";
                 return Err(Invalid::Spec { field, reason: reason.to_owned() });
             }
-            entries.insert(key, Entry { value, field });
+            entries.insert(key, NodeProperty { value, field });
         }
     }
 
@@ -70,29 +71,29 @@ pub fn warnings(cluster: &KafkaCluster, nodes: &[Node]) -> Vec<String> {
 }
 
 /// The static properties that the spec sets for a node.
-pub fn fixed<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> BTreeMap<&'a str, &'a str> {
-    let mut all = all(cluster, node);
+pub fn static_properties<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> BTreeMap<&'a str, &'a str> {
+    let mut all = all_properties(cluster, node);
     // During an adoption, retention settings exist only in the files, until the commit writes them to the
     // metadata.
-    all.retain(|key, value| cluster.pending_adoption().is_some() || !is_live(key, value));
+    all.retain(|key, value| cluster.pending_adoption().is_some() || !is_applied_dynamically(key, value));
     all
 }
 
 /// All properties that the spec sets for a node.
-pub fn all<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> BTreeMap<&'a str, &'a str> {
+pub fn all_properties<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> BTreeMap<&'a str, &'a str> {
     let common = cluster.config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     common.chain(node.config.iter().map(|(key, entry)| (key.as_str(), entry.value.as_str()))).collect()
 }
 
 /// The cluster-wide dynamic properties.
-pub fn live(cluster: &ValidatedCluster) -> BTreeMap<String, String> {
-    let common = cluster.config.iter().filter(|(key, value)| is_live(key, value));
+pub fn dynamic_properties(cluster: &ValidatedCluster) -> BTreeMap<String, String> {
+    let common = cluster.config.iter().filter(|(key, value)| is_applied_dynamically(key, value));
     common.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 /// The dynamic properties of one broker.
-pub fn live_of(node: &Node) -> BTreeMap<String, String> {
-    let own = node.config.iter().filter(|(key, entry)| is_live(key, &entry.value));
+pub fn node_dynamic_properties(node: &Node) -> BTreeMap<String, String> {
+    let own = node.config.iter().filter(|(key, entry)| is_applied_dynamically(key, &entry.value));
     own.map(|(key, entry)| (key.clone(), entry.value.clone())).collect()
 }
 
@@ -102,9 +103,10 @@ pub fn field(node: &Node, key: &str) -> String {
 }
 
 /// The static part of `spec.config`, with its values unrendered.
-pub fn asked_at_start(config: &ConfigMapping) -> ConfigMapping {
+pub fn static_part(config: &ConfigMapping) -> ConfigMapping {
     let rendered = config.rendered().unwrap_or_default();
-    let is_dynamic_key = |key: &String| rendered.get(key).is_some_and(|value| is_live(key, value));
+    let is_dynamic_key =
+        |key: &String| rendered.get(key).is_some_and(|value| is_applied_dynamically(key, value));
     let static_entries = config.0.iter().filter(|(key, _)| !is_dynamic_key(key));
     ConfigMapping(static_entries.map(|(key, value)| (key.clone(), value.clone())).collect())
 }
@@ -118,7 +120,7 @@ mod tests {
     };
     use serde_json::{Value, json};
 
-    fn of(change: impl FnOnce(&mut Value)) -> ValidatedCluster {
+    fn validated_with(change: impl FnOnce(&mut Value)) -> ValidatedCluster {
         validated(&cluster(change), &Observed::default()).unwrap()
     }
 
@@ -141,53 +143,54 @@ mod tests {
             ("leader.replication.throttled.rate", "5", false),
             ("key.of.another.release", "5", false),
         ] {
-            assert_eq!(is_live(key, value), expected, "{key}={value}");
+            assert_eq!(is_applied_dynamically(key, value), expected, "{key}={value}");
         }
     }
 
     #[test]
     fn a_dynamic_property_is_not_in_the_file_and_causes_no_restart() {
-        let before = of(|_| {});
-        let with_dynamic = of(|s| s["config"]["log.retention.ms"] = json!(5));
+        let before = validated_with(|_| {});
+        let with_dynamic = validated_with(|s| s["config"]["log.retention.ms"] = json!(5));
         assert_eq!(file(&with_dynamic, 0), file(&before, 0));
         assert_eq!(with_dynamic.nodes[0].request, before.nodes[0].request);
         assert_eq!(
-            super::live(&with_dynamic),
+            super::dynamic_properties(&with_dynamic),
             BTreeMap::from([("log.retention.ms".to_owned(), "5".to_owned())])
         );
 
-        let with_static = of(|s| s["config"]["num.partitions"] = json!(5));
+        let with_static = validated_with(|s| s["config"]["num.partitions"] = json!(5));
         assert!(file(&with_static, 0).contains("num.partitions=5\n"));
         assert_ne!(with_static.nodes[0].request, before.nodes[0].request);
     }
 
     #[test]
     fn replication_defaults_stay_in_the_file_when_overridden_dynamically() {
-        let overridden = of(|s| s["config"]["min.insync.replicas"] = json!(1));
-        assert_eq!(file(&overridden, 0), file(&of(|_| {}), 0));
+        let overridden = validated_with(|s| s["config"]["min.insync.replicas"] = json!(1));
+        assert_eq!(file(&overridden, 0), file(&validated_with(|_| {}), 0));
     }
 
     #[test]
     fn node_config_overrides_pool_config_which_overrides_cluster_config() {
-        let cluster = of(|s| {
+        let cluster = validated_with(|s| {
             s["nodePools"][0]["replicas"] = json!(3);
             s["config"] = json!({"num.partitions": 1, "log.retention.ms": 1});
             s["nodePools"][0]["config"] = json!({"num.partitions": 2, "log.retention.ms": 2});
             s["nodeConfig"] = json!([{"node": 1, "config": {"num.partitions": 3, "log.roll.ms": 9}}]);
         });
 
-        let partitions = |node| fixed(&cluster, &cluster.nodes[node])["num.partitions"].to_owned();
+        let partitions =
+            |node| static_properties(&cluster, &cluster.nodes[node])["num.partitions"].to_owned();
         assert_eq!([0, 1, 2].map(partitions), ["2", "3", "2"]);
         assert_ne!(cluster.nodes[0].request, cluster.nodes[1].request, "only node 1 restarts");
         assert_eq!(cluster.nodes[0].request, cluster.nodes[2].request);
 
-        let dynamic = |node| live_of(&cluster.nodes[node]);
+        let dynamic = |node| node_dynamic_properties(&cluster.nodes[node]);
         let pairs = |pairs: &[(&str, &str)]| -> BTreeMap<_, _> {
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
         };
         assert_eq!(dynamic(0), pairs(&[("log.retention.ms", "2")]));
         assert_eq!(dynamic(1), pairs(&[("log.retention.ms", "2"), ("log.roll.ms", "9")]));
-        assert_eq!(live(&cluster).into_keys().collect::<Vec<_>>(), ["log.retention.ms"]);
+        assert_eq!(dynamic_properties(&cluster).into_keys().collect::<Vec<_>>(), ["log.retention.ms"]);
 
         assert_eq!(field(&cluster.nodes[1], "num.partitions"), "spec.nodeConfig[1].config[num.partitions]");
         assert_eq!(field(&cluster.nodes[0], "num.partitions"), "spec.nodePools[main].config[num.partitions]");
@@ -196,7 +199,9 @@ mod tests {
 
     #[test]
     fn dynamic_properties_are_validated_too() {
-        let check = |change: fn(&mut Value)| configuration::judge(&of(change)).map_err(|e| e.to_string());
+        let check = |change: fn(&mut Value)| {
+            configuration::validate(&validated_with(change)).map_err(|e| e.to_string())
+        };
         let error = check(|s| s["config"] = json!({"min.insync.replicas": 0})).unwrap_err();
         assert!(error.starts_with("spec.config[min.insync.replicas]: \"0\" is not valid"), "{error}");
 

@@ -97,7 +97,7 @@ fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) ->
         cluster.spec.node_pools.iter().any(|pool| pool.name == name && !pool.storage.is_ephemeral())
     };
     for claim in &observed.claims {
-        let owner = names::claimed(&cluster.name_any(), &names::standard_name(claim));
+        let owner = names::parse_pvc_name(&cluster.name_any(), &names::standard_name(claim));
         if !owner.is_some_and(|(_, name, _)| is_persistent(&name)) {
             let reason = format!(
                 "is ephemeral, but PVC {} has persistent data of this cluster: restore its pool, give the \
@@ -113,8 +113,9 @@ fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) ->
 
 /// A pool can be replaced by another in two edits, of which the operator has rejected the first.
 fn check_running_nodes(cluster: &KafkaCluster, observed: &Observed) -> Result<(), Invalid> {
-    for set in observed.stateful_sets.iter().filter(|set| pod::starts(set, names::EPHEMERAL)) {
-        let role = if pod::starts(set, names::CONTROLLER) { Role::Controller } else { Role::Broker };
+    for set in observed.stateful_sets.iter().filter(|set| pod::template_has_role(set, names::EPHEMERAL)) {
+        let role =
+            if pod::template_has_role(set, names::CONTROLLER) { Role::Controller } else { Role::Broker };
         if !has_ephemeral(&cluster.spec, role) {
             let pool = set.labels().get(names::POOL).map_or("", String::as_str);
             let reason = format!(
@@ -132,7 +133,7 @@ fn check_running_nodes(cluster: &KafkaCluster, observed: &Observed) -> Result<()
 /// The StatefulSets that record node IDs. An ephemeral node has no PVC, so its deleted set counts too.
 pub(super) fn known_sets(observed: &Observed) -> Cow<'_, [StatefulSet]> {
     let mut sets = Cow::from(&observed.stateful_sets);
-    for set in observed.lost_sets.iter().filter(|set| pod::starts(set, names::EPHEMERAL)) {
+    for set in observed.lost_sets.iter().filter(|set| pod::template_has_role(set, names::EPHEMERAL)) {
         sets.to_mut().push(set.clone());
     }
     sets
@@ -168,7 +169,7 @@ pub(super) fn volume() -> NodeVolume {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{claims, cluster, ephemeral_cluster, validated, volumes_there};
+    use crate::fixtures::{claims, cluster, ephemeral_cluster, observed_running, validated};
 
     #[test]
     fn the_type_of_existing_nodes_cannot_change() {
@@ -177,13 +178,13 @@ mod tests {
         let retained = Observed { claims: claims(&persistent), ..Observed::default() };
         let error = validated(&ephemeral, &retained).unwrap_err().to_string();
         assert!(error.contains("PVC data-0-demo-main-0 has persistent data"), "{error}");
-        let error = validated(&persistent, &volumes_there(&ephemeral)).unwrap_err().to_string();
+        let error = validated(&persistent, &observed_running(&ephemeral)).unwrap_err().to_string();
         assert!(error.contains("node demo-main-0 is ephemeral"), "{error}");
     }
 
     #[test]
     fn a_node_keeps_its_id_when_its_stateful_set_is_deleted() {
-        let lost_sets = volumes_there(&ephemeral_cluster(3)).stateful_sets.split_off(2);
+        let lost_sets = observed_running(&ephemeral_cluster(3)).stateful_sets.split_off(2);
         let observed = Observed { lost_sets, ..Observed::default() };
         assert_eq!(validated(&ephemeral_cluster(1), &observed).unwrap().nodes[0].id.0, 2);
     }
@@ -191,9 +192,9 @@ mod tests {
     #[test]
     fn a_new_size_limit_is_a_requested_change() {
         let mut cluster = ephemeral_cluster(1);
-        let before = volumes_there(&cluster);
+        let before = observed_running(&cluster);
         cluster.spec.node_pools[0].storage.size = Some("2Gi".to_owned());
-        let after = volumes_there(&cluster);
+        let after = observed_running(&cluster);
         let volume = serde_json::json!(after.pods[0])["spec"]["volumes"][0].clone();
         assert_eq!(volume, serde_json::json!({"name": "data-0", "emptyDir": {"sizeLimit": "2Gi"}}));
         let request = |observed: &Observed| observed.stateful_sets[0].annotations()[names::REQUEST].clone();

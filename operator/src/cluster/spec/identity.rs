@@ -26,7 +26,7 @@ pub struct Identity {
     /// The nodes, by ID.
     pub nodes: BTreeMap<NodeId, NodeIdentity>,
     /// The initial voters, sorted by ID. They may no longer be in `nodes`.
-    pub first_voters: Vec<FirstVoter>,
+    pub first_voters: Vec<InitialVoter>,
 }
 
 /// The IDs of one node.
@@ -40,7 +40,7 @@ pub struct NodeIdentity {
 
 /// A member of the initial quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FirstVoter {
+pub struct InitialVoter {
     /// Its node ID.
     pub id: NodeId,
     /// Its pool.
@@ -103,7 +103,7 @@ impl Removal {
 
 /// The IDs recorded on one PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Recorded {
+struct PvcRecord {
     claim: String,
     node: NodeId,
     pool: String,
@@ -209,7 +209,7 @@ impl Directory {
 impl Identity {
     /// Marks directories as formatted if the pod that was created to format them has completed
     /// [`names::FORMAT_CONTAINER`].
-    pub fn note_formatted(&mut self, pods: &[Pod]) {
+    pub fn mark_formatted(&mut self, pods: &[Pod]) {
         for pod in pods.iter().filter(|p| has_formatted(p)) {
             let id = pod.labels().get(names::NODE).and_then(|v| v.parse().ok()).map(NodeId);
             let Some(node) = id.and_then(|id| self.nodes.get_mut(&id)) else { continue };
@@ -225,9 +225,9 @@ impl Identity {
 fn first_voters(
     cluster: &KafkaCluster,
     nodes: &BTreeMap<NodeId, NodeIdentity>,
-    recorded: &[Recorded],
+    recorded: &[PvcRecord],
     has_sets: bool,
-) -> Vec<FirstVoter> {
+) -> Vec<InitialVoter> {
     let pool = |name: &str| cluster.spec.node_pools.iter().find(|p| p.name == name);
     let is_controller = |name: &str| pool(name).is_some_and(|p| p.roles.contains(&Role::Controller));
     let metadata_volume = |name: &str| pool(name)?.storage.volumes.first().map(|v| v.id);
@@ -236,17 +236,17 @@ fn first_voters(
     if !is_final {
         let voter = |(id, node): (&NodeId, &NodeIdentity)| {
             let directory = node.directories.get(&metadata_volume(&node.pool)?)?.id;
-            Some(FirstVoter { id: *id, pool: node.pool.clone(), directory })
+            Some(InitialVoter { id: *id, pool: node.pool.clone(), directory })
         };
         return nodes.iter().filter(|(_, node)| is_controller(&node.pool)).filter_map(voter).collect();
     }
 
     let marked = recorded.iter().filter(|r| r.first_voter);
-    let lowest = |r: &Recorded| recorded.iter().filter(|o| o.node == r.node).map(|o| o.volume).min();
-    let has_metadata = |r: &&Recorded| metadata_volume(&r.pool).or_else(|| lowest(r)) == Some(r.volume);
+    let lowest = |r: &PvcRecord| recorded.iter().filter(|o| o.node == r.node).map(|o| o.volume).min();
+    let has_metadata = |r: &&PvcRecord| metadata_volume(&r.pool).or_else(|| lowest(r)) == Some(r.volume);
     let voters = marked.filter(has_metadata);
-    let voters =
-        voters.map(|r| (r.node, FirstVoter { id: r.node, pool: r.pool.clone(), directory: r.directory.id }));
+    let voters = voters
+        .map(|r| (r.node, InitialVoter { id: r.node, pool: r.pool.clone(), directory: r.directory.id }));
     voters.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
@@ -263,7 +263,7 @@ pub fn has_formatted(pod: &Pod) -> bool {
 /// keeps its ID if its volumes are lost, and does not assume the ID on another cluster's volumes.
 fn cluster_id(
     cluster: &KafkaCluster,
-    recorded: &[Recorded],
+    recorded: &[PvcRecord],
     new_uuid: &mut impl FnMut() -> Uuid,
 ) -> Result<ClusterId, IdentityError> {
     let from_status =
@@ -288,14 +288,14 @@ fn lowest_free(taken: &mut BTreeSet<NodeId>) -> NodeId {
 }
 
 /// The node, pool and volume are derived from the PVC's name, which is immutable.
-fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<Recorded, IdentityError> {
+fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<PvcRecord, IdentityError> {
     let unreadable = |key| IdentityError::Unreadable { claim: claim.name_any(), key };
     let text = |key| claim.annotations().get(key).map_or("", String::as_str);
     let is_true = |key: &str| claim.annotations().get(key).is_some_and(|v| v == "true");
-    let (volume, pool, node) =
-        names::claimed(cluster, &names::standard_name(claim)).ok_or_else(|| unreadable(names::VOLUME))?;
+    let (volume, pool, node) = names::parse_pvc_name(cluster, &names::standard_name(claim))
+        .ok_or_else(|| unreadable(names::VOLUME))?;
 
-    Ok(Recorded {
+    Ok(PvcRecord {
         claim: claim.name_any(),
         node,
         pool,
@@ -324,7 +324,13 @@ mod tests {
 
     /// The node IDs of a pool with these `replicas` and `leaving` fields. `before` are the IDs in the status,
     /// and `sets` and `claims` the IDs that have a StatefulSet and a PVC.
-    fn stay(replicas: i32, leaving: &[i32], before: &[i32], sets: &[i32], claims: &[i32]) -> Vec<i32> {
+    fn assigned_ids(
+        replicas: i32,
+        leaving: &[i32],
+        before: &[i32],
+        sets: &[i32],
+        claims: &[i32],
+    ) -> Vec<i32> {
         let all =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(6)), &Default::default()).unwrap();
         let objects = crate::cluster::build::foundation(&all, &Observed::default()).claims;
@@ -346,32 +352,32 @@ mod tests {
     #[test]
     fn scale_down_removes_the_highest_ids_unless_others_are_listed() {
         let three = [0, 1, 2];
-        assert_eq!(stay(2, &[], &three, &three, &three), [0, 1]);
-        assert_eq!(stay(2, &[0], &three, &three, &three), [1, 2]);
-        assert_eq!(stay(3, &[1], &three, &three, &three), [0, 2, 3], "a new node replaces it");
-        assert_eq!(stay(3, &[1, 3], &three, &three, &three), [0, 2, 4], "3 is excluded too");
+        assert_eq!(assigned_ids(2, &[], &three, &three, &three), [0, 1]);
+        assert_eq!(assigned_ids(2, &[0], &three, &three, &three), [1, 2]);
+        assert_eq!(assigned_ids(3, &[1], &three, &three, &three), [0, 2, 3], "a new node replaces it");
+        assert_eq!(assigned_ids(3, &[1, 3], &three, &three, &three), [0, 2, 4], "3 is excluded too");
     }
 
     #[test]
     fn a_removed_node_returns_only_on_scale_up() {
         let claims = [0, 1, 2, 3];
         assert_eq!(
-            stay(3, &[], &[0, 2, 3], &[0, 2, 3], &claims),
+            assigned_ids(3, &[], &[0, 2, 3], &[0, 2, 3], &claims),
             [0, 2, 3],
             "the ID was removed from leaving"
         );
         assert_eq!(
-            stay(3, &[], &[0, 2, 3], &[0, 2], &claims),
+            assigned_ids(3, &[], &[0, 2, 3], &[0, 2], &claims),
             [0, 2, 3],
             "a node whose StatefulSet was deleted is recreated"
         );
-        assert_eq!(stay(3, &[], &[], &[0, 2, 3], &claims), [0, 2, 3], "without a status");
-        assert_eq!(stay(4, &[], &[0, 2, 3], &[0, 2, 3], &claims), [0, 1, 2, 3]);
-        assert_eq!(stay(2, &[], &[], &[], &[4, 5]), [4, 5], "a new cluster adopts retained PVCs");
+        assert_eq!(assigned_ids(3, &[], &[], &[0, 2, 3], &claims), [0, 2, 3], "without a status");
+        assert_eq!(assigned_ids(4, &[], &[0, 2, 3], &[0, 2, 3], &claims), [0, 1, 2, 3]);
+        assert_eq!(assigned_ids(2, &[], &[], &[], &[4, 5]), [4, 5], "a new cluster adopts retained PVCs");
     }
 
     #[test]
     fn scale_up_keeps_a_node_that_is_still_being_removed() {
-        assert_eq!(stay(3, &[], &[1, 2], &[0, 1, 2], &[0, 1, 2, 3]), [0, 1, 2]);
+        assert_eq!(assigned_ids(3, &[], &[1, 2], &[0, 1, 2], &[0, 1, 2, 3]), [0, 1, 2]);
     }
 }

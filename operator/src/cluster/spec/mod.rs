@@ -24,7 +24,7 @@ pub mod validate;
 mod warnings;
 
 use crate::triggers::ClusterKey;
-use configuration::Entries;
+use configuration::NodeProperties;
 use identity::{Directory, IdentityError};
 use k8s_openapi::{
     api::core::v1::{Container, EmptyDirVolumeSource, Pod, PodTemplateSpec},
@@ -86,7 +86,7 @@ pub struct ValidatedCluster {
     /// Image of the broker.
     pub image: String,
     /// Whether the user chose the image, in which case its release may differ from the operator's.
-    pub image_is_chosen: bool,
+    pub has_custom_image: bool,
     /// The settings and state of partition reassignment.
     pub reassignment: reassignment::Reassignment,
     /// The size that defaults derive from, and whether the user has changed it.
@@ -129,7 +129,7 @@ pub struct Node {
     /// Whether its PVCs are deleted or retained.
     pub deletion_policy: DeletionPolicy,
     /// The properties that override the cluster-wide config on this node.
-    pub config: Entries,
+    pub config: NodeProperties,
     /// CPU and memory.
     pub resources: Option<Resources>,
     /// Labels and annotations of its PVCs.
@@ -139,7 +139,7 @@ pub struct Node {
     /// Merged into the pod template.
     pub overrides: Option<PodTemplateSpec>,
     /// The fields of `podOverrides` that are newer than the operator's Kubernetes types.
-    pub newer: Option<serde_json::Value>,
+    pub unknown_fields: Option<serde_json::Value>,
     /// The latest manual restart request. It is part of the pod template, so a new value restarts the pod.
     pub restart: Option<String>,
     /// Whether it is an initial voter.
@@ -261,12 +261,12 @@ impl ValidatedCluster {
     }
 
     /// Whether a security setting is at this enforcement stage.
-    pub fn has(&self, protection: &str, stage: Stage) -> bool {
+    pub fn has_stage(&self, protection: &str, stage: Stage) -> bool {
         self.protections.get(protection) == Some(&stage)
     }
 
     /// Whether the spec enables any security setting.
-    pub fn is_protected(&self) -> bool {
+    pub fn is_secured(&self) -> bool {
         self.protections.values().any(|stage| *stage != Stage::Absent)
     }
 

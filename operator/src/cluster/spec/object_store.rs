@@ -133,7 +133,7 @@ impl AppliedStore {
             settings
                 .push(("workload.identity.endpoint.url", self.spec.gcs.as_ref().map(|_| GKE_TOKEN_SERVER)));
         }
-        let ca_file = format!("/etc/{}/{}", purpose.ca_volume(), names::AUTHORITIES_FILE);
+        let ca_file = format!("/etc/{}/{}", purpose.ca_volume(), names::CA_FILE);
         settings.push(("ca.file", self.ca_certificates.as_ref().map(|_| ca_file.as_str())));
         settings.push(("proxy.url", self.spec.proxy.as_ref().map(|proxy| proxy.url.as_str())));
 

@@ -6,7 +6,7 @@ use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
     cluster::{Stage, Target},
 };
-use ottla_client::admin::Lack;
+use ottla_client::admin::MissingSecurity;
 use std::collections::BTreeMap;
 
 /// The setting for ACL authorization.
@@ -15,21 +15,21 @@ pub const AUTHORIZATION: &str = "authorization";
 pub const NODES: &str = "nodes";
 
 /// The name of the setting that makes a listener require TLS or authentication.
-pub fn name(listener: &str, kind: Lack) -> String {
-    let suffix = if kind == Lack::Tls { "tls" } else { "authentication" };
+pub fn name(listener: &str, kind: MissingSecurity) -> String {
+    let suffix = if kind == MissingSecurity::Tls { "tls" } else { "authentication" };
     format!("{}.{suffix}", listener.to_lowercase())
 }
 
 /// The desired stage of each security setting.
-pub fn of(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> BTreeMap<String, Stage> {
+pub fn desired_stages(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> BTreeMap<String, Stage> {
     let spec = &cluster.spec;
     let target = spec.security.as_ref().and_then(|security| security.target);
-    let before = before(cluster);
+    let before = previous_stages(cluster);
 
     let of_listeners = spec.listeners.iter().flat_map(|listener| {
         [
-            (name(&listener.name, Lack::Tls), listener.tls),
-            (name(&listener.name, Lack::Authentication), listener.authentication.is_some()),
+            (name(&listener.name, MissingSecurity::Tls), listener.tls),
+            (name(&listener.name, MissingSecurity::Authentication), listener.authentication.is_some()),
         ]
     });
     let settings = of_listeners.chain([(AUTHORIZATION.to_owned(), spec.authorization.is_some())]);
@@ -50,18 +50,18 @@ pub fn of(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> BTreeMap<Str
 }
 
 /// The stages that the previous reconciliation recorded in the status.
-pub fn before(cluster: &KafkaCluster) -> BTreeMap<String, Stage> {
+pub fn previous_stages(cluster: &KafkaCluster) -> BTreeMap<String, Stage> {
     let Some(status) = &cluster.status else { return BTreeMap::new() };
-    status.security.as_ref().map_or_else(|| of_open_release(status), |security| security.protections.clone())
+    status.security.as_ref().map_or_else(|| legacy_stages(status), |security| security.protections.clone())
 }
 
 /// A status without security protocols is from a release that had no security settings.
-fn of_open_release(status: &KafkaClusterStatus) -> BTreeMap<String, Stage> {
+fn legacy_stages(status: &KafkaClusterStatus) -> BTreeMap<String, Stage> {
     let unsecured = status.listeners.iter().filter(|listener| listener.security_protocol.is_none());
     let names = unsecured.flat_map(|listener| {
         [
-            name(&listener.name, Lack::Tls),
-            name(&listener.name, Lack::Authentication),
+            name(&listener.name, MissingSecurity::Tls),
+            name(&listener.name, MissingSecurity::Authentication),
             AUTHORIZATION.to_owned(),
         ]
     });
@@ -82,7 +82,7 @@ mod tests {
         });
         cluster.status = serde_json::from_value(status).unwrap();
 
-        let all = of(&cluster, false);
+        let all = desired_stages(&cluster, false);
         ["internal.tls", "external.tls", AUTHORIZATION].map(|name| all[name])
     }
 

@@ -91,12 +91,12 @@ impl Reassignment {
             ..Self::default()
         };
 
-        reassignment.recall(cluster.status.as_ref().unwrap_or(&KafkaClusterStatus::default()));
+        reassignment.load_status(cluster.status.as_ref().unwrap_or(&KafkaClusterStatus::default()));
         Ok(reassignment)
     }
 
     /// Reloads the recorded state from a newer status.
-    pub fn recall(&mut self, status: &KafkaClusterStatus) {
+    pub fn load_status(&mut self, status: &KafkaClusterStatus) {
         self.record = status.reassignment.clone();
         self.balance_status = status.balance.clone();
         self.known = status.node_ids.iter().copied().collect();
@@ -105,7 +105,7 @@ impl Reassignment {
     /// Marks the brokers that need replicas: those added since the previous reconciliation or not registered
     /// yet, and those whose removal was canceled. A new cluster has no replicas to move, so none of its
     /// brokers is marked.
-    pub fn note_added(&mut self, brokers: &BTreeSet<i32>, image: &MetadataImage) {
+    pub fn mark_added_brokers(&mut self, brokers: &BTreeSet<i32>, image: &MetadataImage) {
         let is_new = |id: &i32| {
             (!self.known.is_empty() && !self.known.contains(id))
                 || (!image.topics.is_empty() && image.broker(*id).is_none())

@@ -3,7 +3,7 @@
 
 use super::{
     NodeVolume,
-    configuration::{self, Entries},
+    configuration::{self, NodeProperties},
     pods, validate,
 };
 use crate::digest::digest;
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 pub fn digest_of(
     cluster: &KafkaCluster,
     pool: &NodePool,
-    node_config: &Entries,
+    node_config: &NodeProperties,
     volumes: &[NodeVolume],
 ) -> String {
     let desired: Vec<_> = pool.storage.volumes.iter().map(|v| v.id).collect();
@@ -29,12 +29,12 @@ pub fn digest_of(
     let resources = pool.resources.as_ref().or(cluster.spec.resources.as_ref());
     let size_limit = pool.storage.size.as_ref();
     let pool = serde_json::json!([pool.name, pool.roles, resources, pool.pod_overrides, volumes]);
-    let restart = validate::wish_to_restart(cluster);
+    let restart = validate::requested_restart(cluster);
     let spec = &cluster.spec;
     let mut parts = vec![
         serde_json::json!([pool]),
-        serde_json::json!(spec.listeners.iter().map(told_to_pods).collect::<Vec<_>>()),
-        serde_json::json!(configuration::asked_at_start(&spec.config)),
+        serde_json::json!(spec.listeners.iter().map(pod_relevant_fields).collect::<Vec<_>>()),
+        serde_json::json!(configuration::static_part(&spec.config)),
         serde_json::json!(spec.image),
         serde_json::json!(restart),
     ];
@@ -54,8 +54,10 @@ pub fn digest_of(
     parts.extend((!pods.is_empty()).then(|| serde_json::json!({ "pods": pods })));
 
     let node_config: BTreeMap<_, _> = node_config.iter().map(|(key, entry)| (key, &entry.value)).collect();
-    let node_config: BTreeMap<_, _> =
-        node_config.into_iter().filter(|(key, value)| !configuration::is_live(key, value)).collect();
+    let node_config: BTreeMap<_, _> = node_config
+        .into_iter()
+        .filter(|(key, value)| !configuration::is_applied_dynamically(key, value))
+        .collect();
     parts.extend((!node_config.is_empty()).then(|| serde_json::json!({ "config": node_config })));
 
     digest(&serde_json::Value::Array(parts))
@@ -64,7 +66,7 @@ pub fn digest_of(
 /// Clears the listener fields that affect only Services and policies. Some dynamically updated fields remain,
 /// to keep the digest equal to that of older releases, which restarted brokers for them. A changed digest
 /// alone restarts no pod whose rendered template is unchanged.
-fn told_to_pods(listener: &Listener) -> Listener {
+fn pod_relevant_fields(listener: &Listener) -> Listener {
     let mut stripped = listener.clone();
     stripped.advertised.iter_mut().for_each(|a| a.annotations.clear());
     stripped.advertised.retain(|a| a.host.is_some() || a.port.is_some() || a.node_port.is_some());

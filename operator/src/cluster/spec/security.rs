@@ -35,7 +35,12 @@ pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
 /// Whether nodes accept only TLS connections from each other. This applies to clusters with authentication or
 /// authorization. Nodes of an earlier release only support plaintext, so it takes effect once all nodes run
 /// the desired image, and then stays in effect.
-pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observed: &Observed) -> bool {
+pub fn requires_inter_node_tls(
+    cluster: &KafkaCluster,
+    image: &str,
+    nodes: &[Node],
+    observed: &Observed,
+) -> bool {
     if let Some(adoption) = &cluster.spec.adoption {
         return !adoption.is_pending() || adoption.sasl_secret.is_none();
     }
@@ -62,7 +67,8 @@ pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observe
         has_image(set) && pod.is_none_or(|pod| pod.annotations().get(names::TEMPLATE) == template)
     };
 
-    let was_enforced = protections::before(cluster).get(protections::NODES) == Some(&Stage::Enforced)
+    let was_enforced = protections::previous_stages(cluster).get(protections::NODES)
+        == Some(&Stage::Enforced)
         || observed.config_maps.iter().any(disables_plaintext);
     let spec = &cluster.spec;
     let is_secured = spec.authorization.is_some()
@@ -97,10 +103,10 @@ pub fn warnings(spec: &KafkaClusterSpec, overrides: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{cluster, validated, volumes_there};
+    use crate::fixtures::{cluster, observed_running, validated};
     use serde_json::{Value, json};
 
-    fn closed(spec: &mut Value) {
+    fn secured(spec: &mut Value) {
         spec["listeners"][1]["tls"] = json!(true);
         spec["listeners"][1]["authentication"] = json!({"type": "scram-sha-512"});
         spec["authorization"] = json!({"type": "simple", "superUsers": ["ada"]});
@@ -117,7 +123,7 @@ mod tests {
         };
 
         assert_eq!(rejection(&|_| {}), None, "harmless without authorization");
-        assert!(rejection(&closed).unwrap().contains("set spec.authorization.superUsers"));
+        assert!(rejection(&secured).unwrap().contains("set spec.authorization.superUsers"));
     }
 
     #[test]
@@ -126,34 +132,34 @@ mod tests {
             require_authentication(&cluster(change).spec).err().map(|error| error.to_string())
         };
         let all = |spec: &mut Value| {
-            closed(spec);
+            secured(spec);
             spec["listeners"][0]["authentication"] = json!({"type": "scram-sha-512"});
         };
 
         assert_eq!(rejection(&all), None);
-        let message = rejection(&closed).unwrap();
+        let message = rejection(&secured).unwrap();
         assert!(message.contains("spec.listeners[internal].authentication"), "{message}");
     }
 
     #[test]
     fn requires_inter_node_tls_once_all_nodes_support_it() {
         let requires_tls = |change: &dyn Fn(&mut Value), observed: &Observed| {
-            validated(&cluster(change), observed).unwrap().has(protections::NODES, Stage::Enforced)
+            validated(&cluster(change), observed).unwrap().has_stage(protections::NODES, Stage::Enforced)
         };
 
         let none = Observed::default();
         assert!(!requires_tls(&|_| {}, &none));
-        assert!(requires_tls(&closed, &none), "a new cluster requires it from the start");
+        assert!(requires_tls(&secured, &none), "a new cluster requires it from the start");
         let authentication_only =
             |spec: &mut Value| spec["listeners"][1]["authentication"] = json!({"type": "scram-sha-256"});
         assert!(requires_tls(&authentication_only, &none));
 
         let upgraded = |spec: &mut Value| {
-            closed(spec);
+            secured(spec);
             spec["image"] = json!("ottla-broker:2");
         };
-        let mut observed = volumes_there(&cluster(|_| {}));
-        assert!(requires_tls(&closed, &observed));
+        let mut observed = observed_running(&cluster(|_| {}));
+        assert!(requires_tls(&secured, &observed));
         assert!(!requires_tls(&upgraded, &observed), "the previous release may not support TLS");
 
         let already_enforced = json!({
@@ -170,7 +176,7 @@ mod tests {
             |change: &dyn Fn(&mut Value)| validated(&cluster(change), &Observed::default()).unwrap().warnings;
         assert_eq!(warnings_for(&|_| {}), Vec::<String>::new());
 
-        let [anonymous] = warnings_for(&closed).try_into().unwrap();
+        let [anonymous] = warnings_for(&secured).try_into().unwrap();
         assert!(
             anonymous.starts_with(
                 "spec.listeners[internal]: authorization is enabled, but this listener has no authentication"

@@ -45,7 +45,8 @@ fn stopped_nodes(cluster: &str, wanted: &[NodeId], observed: &Observed) -> BTree
     let mut excluded: BTreeSet<_> = observed.stateful_sets.iter().filter_map(names::pool_and_id).collect();
     let mut nodes = BTreeSet::new();
     for claim in &observed.claims {
-        let node = names::claimed(cluster, &names::standard_name(claim)).map(|(_, pool, id)| (pool, id));
+        let node =
+            names::parse_pvc_name(cluster, &names::standard_name(claim)).map(|(_, pool, id)| (pool, id));
         let is_lost = claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost"));
         match is_lost || claim.metadata.deletion_timestamp.is_some() {
             true => excluded.extend(node),

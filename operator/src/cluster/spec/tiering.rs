@@ -105,7 +105,7 @@ pub fn resolve(
     resource: &KafkaCluster,
     choice: StoreChoice,
 ) -> Result<(), Invalid> {
-    let store = match (accepted(cluster, resource, &choice), choice.applied) {
+    let store = match (accepted_store(cluster, resource, &choice), choice.applied) {
         (Ok(store), _) => store,
         (Err(problem), None) => return Err(problem.into()),
         (Err(problem), applied) => {
@@ -126,12 +126,12 @@ pub fn resolve(
         node.request = digest(&json!([node.request, node.is_broker().then_some(&store)]));
     }
 
-    take_over(cluster, resource);
+    apply_takeover_annotation(cluster, resource);
     cluster.store = Some(store);
     Ok(())
 }
 
-fn accepted(
+fn accepted_store(
     cluster: &ValidatedCluster,
     resource: &KafkaCluster,
     choice: &StoreChoice,
@@ -242,7 +242,8 @@ pub(super) fn check_tuning(key: &str, value: Option<&str>) -> Option<Result<(), 
 /// A broker that expects another number of partitions cannot find its remote segments.
 fn check_partitions(cluster: &ValidatedCluster, count: usize) -> Result<(), Invalid> {
     let differs = |node: &&Node| {
-        let value = configuration::all(cluster, node).remove(PARTITIONS).unwrap_or(DEFAULT_PARTITIONS);
+        let value =
+            configuration::all_properties(cluster, node).remove(PARTITIONS).unwrap_or(DEFAULT_PARTITIONS);
         value.trim().parse() != Ok(count)
     };
     let Some(node) = cluster.brokers().find(differs) else { return Ok(()) };
@@ -251,7 +252,7 @@ fn check_partitions(cluster: &ValidatedCluster, count: usize) -> Result<(), Inva
 }
 
 /// The property is dynamic, so it is reset when the annotation is removed.
-fn take_over(cluster: &mut ValidatedCluster, resource: &KafkaCluster) {
+fn apply_takeover_annotation(cluster: &mut ValidatedCluster, resource: &KafkaCluster) {
     let Some(value) = resource.annotations().get(names::STORE_TAKEOVER) else { return };
 
     let advice = match value.parse::<u64>() {

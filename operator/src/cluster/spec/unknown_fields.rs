@@ -6,18 +6,18 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::{Map, Value, json};
 
 /// The keys by which the API server identifies list items.
-const IDENTITY: [&str; 7] =
+const MERGE_KEYS: [&str; 7] =
     ["name", "mountPath", "devicePath", "containerPort", "protocol", "topologyKey", "ip"];
 
 /// The part of `input` that is missing from `recognized`, as a tree of the same shape. List items keep their
 /// positions and merge keys.
-pub fn unknown(input: &Value, recognized: &Value) -> Option<Value> {
+pub fn extract(input: &Value, recognized: &Value) -> Option<Value> {
     match (input, recognized) {
         (Value::Object(input), Value::Object(recognized)) => {
             let rest = input.iter().filter(|(_, value)| !value.is_null()).filter_map(|(key, value)| {
                 let rest = match recognized.get(key) {
                     None => value.clone(),
-                    Some(recognized) => unknown(value, recognized)?,
+                    Some(recognized) => extract(value, recognized)?,
                 };
                 Some((key.clone(), rest))
             });
@@ -26,9 +26,9 @@ pub fn unknown(input: &Value, recognized: &Value) -> Option<Value> {
         }
         (Value::Array(input), Value::Array(recognized)) => {
             let item = |(input, recognized): (&Value, &Value)| {
-                let mut rest = unknown(input, recognized).unwrap_or_default();
+                let mut rest = extract(input, recognized).unwrap_or_default();
                 if let Value::Object(rest) = &mut rest {
-                    rest.extend(identity(input).map(|(key, value)| (key.to_owned(), value.clone())));
+                    rest.extend(merge_keys(input).map(|(key, value)| (key.to_owned(), value.clone())));
                 }
                 rest
             };
@@ -39,23 +39,23 @@ pub fn unknown(input: &Value, recognized: &Value) -> Option<Value> {
     }
 }
 
-fn identity(item: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
-    IDENTITY.into_iter().filter_map(|key| Some((key, item.get(key)?)))
+fn merge_keys(item: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
+    MERGE_KEYS.into_iter().filter_map(|key| Some((key, item.get(key)?)))
 }
 
 /// Merges previously extracted unknown fields into `target`.
-pub fn add(target: &mut Value, rest: &Value) {
+pub fn merge(target: &mut Value, rest: &Value) {
     match (target, rest) {
         (Value::Object(target), Value::Object(rest)) => {
-            rest.iter().for_each(|(key, rest)| add(target.entry(key.clone()).or_insert(Value::Null), rest));
+            rest.iter().for_each(|(key, rest)| merge(target.entry(key.clone()).or_insert(Value::Null), rest));
         }
         (Value::Array(target), Value::Array(rest)) => {
             for (index, rest) in rest.iter().enumerate().filter(|(_, rest)| !rest.is_null()) {
-                let has_merge_key = identity(rest).next().is_some();
-                let same = |item: &Value| identity(rest).all(|(key, value)| item.get(key) == Some(value));
+                let has_merge_key = merge_keys(rest).next().is_some();
+                let same = |item: &Value| merge_keys(rest).all(|(key, value)| item.get(key) == Some(value));
                 let slot = if has_merge_key { target.iter().position(same) } else { Some(index) };
                 if let Some(item) = slot.and_then(|slot| target.get_mut(slot)) {
-                    add(item, rest);
+                    merge(item, rest);
                 }
             }
         }
@@ -64,10 +64,10 @@ pub fn add(target: &mut Value, rest: &Value) {
 }
 
 /// The StatefulSet as JSON, with the unknown fields merged into its pod template.
-pub fn whole(set: &StatefulSet, unknown_fields: &Value) -> Value {
+pub fn merged_json(set: &StatefulSet, unknown_fields: &Value) -> Value {
     let mut body = json!(set);
     if let Some(template) = body.pointer_mut("/spec/template") {
-        add(template, unknown_fields);
+        merge(template, unknown_fields);
     }
     body
 }
@@ -78,7 +78,7 @@ mod tests {
     use crate::{
         cluster::{
             build::{self, Workload, address::Addresses},
-            check::pod_fields::judge,
+            check::pod_fields::validate,
             observe::Observed,
             spec::ValidatedCluster,
         },
@@ -114,7 +114,7 @@ mod tests {
             }
         }));
 
-        let body = workload.nodes[0].sent().unwrap();
+        let body = workload.nodes[0].raw_json().unwrap();
         let spec = &body["spec"]["template"]["spec"];
         let known = &workload.nodes[0].stateful_set;
         assert_eq!(
@@ -153,7 +153,7 @@ mod tests {
         assert_ne!(template(json!({"spec": {"newField": 1}})), plain);
         assert_ne!(template(json!({"spec": {"newField": 1}})), template(json!({"spec": {"newField": 2}})));
         assert_eq!(template(json!({"spec": {"newField": null}})), plain);
-        assert!(rendered(&json!({"spec": {"priorityClassName": "high"}})).1.nodes[0].sent().is_none());
+        assert!(rendered(&json!({"spec": {"priorityClassName": "high"}})).1.nodes[0].raw_json().is_none());
     }
 
     #[tokio::test]
@@ -174,14 +174,14 @@ mod tests {
                 }
             });
 
-            let found = judge(&cluster, &workload, &Observed::default(), &writer).await.unwrap();
+            let found = validate(&cluster, &workload, &Observed::default(), &writer).await.unwrap();
             assert_eq!(found.map_err(|error| error.to_string()), expected.map_err(str::to_owned));
             assert_eq!(steps(&requests).len(), 1);
             assert!(steps(&requests)[0].contains("dryRun=All"), "{:?}", steps(&requests));
 
             let stateful_sets = workload.nodes.iter().map(|node| node.stateful_set.clone()).collect();
             let deployed = Observed { stateful_sets, ..Observed::default() };
-            judge(&cluster, &workload, &deployed, &writer).await.unwrap().unwrap();
+            validate(&cluster, &workload, &deployed, &writer).await.unwrap().unwrap();
             assert_eq!(steps(&requests).len(), 1, "deployed templates are not validated again");
         }
     }

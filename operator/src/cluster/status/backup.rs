@@ -86,7 +86,7 @@ pub async fn report(
             verdicts.push((ConditionType::BackupCurrent, health.problem));
             // After a rollback of the brokers, an earlier problem must not stay forever.
             let type_ = ConditionType::BackupHealthy;
-            if health.reports_maintenance || conditions::of(type_, findings.conditions()).is_some() {
+            if health.reports_maintenance || conditions::find(type_, findings.conditions()).is_some() {
                 verdicts.push((type_, health.maintenance_problem));
             }
         }
@@ -97,14 +97,14 @@ pub async fn report(
 
         let drilled = match scheduled {
             Ok(()) => drill::result(findings, backup, context).await,
-            Err(error) => error.refusal().map(|message| Err((drill::NOT_SCHEDULED, message))),
+            Err(error) => error.rejection_message().map(|message| Err((drill::NOT_SCHEDULED, message))),
         };
         verdicts.extend(drilled.map(|result| (ConditionType::DrillSucceeded, result.err())));
     }
 
     let mut all = Vec::new();
     for (type_, problem) in verdicts {
-        all.push(reporting::about(findings.resource, type_, problem, context).await);
+        all.push(reporting::report_condition(findings.resource, type_, problem, context).await);
     }
     all
 }

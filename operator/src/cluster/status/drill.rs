@@ -33,12 +33,12 @@ pub async fn result(
     let drills =
         observe::drill::read(findings.resource, &selector, context.writer.client(), now).await.ok()?;
 
-    let old = conditions::of(ConditionType::DrillSucceeded, findings.conditions());
-    judge(drills, old.map(|condition| condition.reason.as_str()), backup, now)
+    let old = conditions::find(ConditionType::DrillSucceeded, findings.conditions());
+    evaluate_drills(drills, old.map(|condition| condition.reason.as_str()), backup, now)
 }
 
 /// Deleting a Job that failed or did not start must not bring back an earlier success.
-fn judge(
+fn evaluate_drills(
     drills: ObservedDrills,
     old_reason: Option<&str>,
     backup: &mut ClusterBackupStatus,
@@ -87,7 +87,7 @@ mod tests {
         let mut reason: Option<&'static str> = None;
 
         observations.map(|drills| {
-            if let Some(verdict) = judge(drills, reason, &mut backup, now) {
+            if let Some(verdict) = evaluate_drills(drills, reason, &mut backup, now) {
                 reason = Some(verdict.err().map_or("AsExpected", |problem| problem.0));
             }
             reason.unwrap()

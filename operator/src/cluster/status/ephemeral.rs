@@ -19,7 +19,7 @@ pub fn quorum_lost(findings: &Findings<'_>) -> Option<Outcome> {
 
     let pods = &findings.observed.pods;
     // Not while the initial voters start one after the other, or while all pods are being deleted.
-    let has_survivor = pods.iter().any(|it| pod::is_running(it) && !pod::is_leaving(it));
+    let has_survivor = pods.iter().any(|it| pod::is_running(it) && !pod::is_terminating(it));
     let is_lost = !findings.voters.is_empty() && !ephemeral::has_majority(pods, &findings.voters);
 
     let message = format!(

@@ -1,8 +1,8 @@
 //! Collects the results of a reconciliation, and builds the cluster's status from them.
 
-use super::health::Trouble;
+use super::health::HealthProblem;
 use crate::cluster::{
-    act::Done,
+    act::ActionOutcome,
     build::address::Addresses,
     observe::{Observed, pod},
     spec::ValidatedCluster,
@@ -27,13 +27,13 @@ pub struct Findings<'a> {
     /// The objects observed at the start of the reconciliation.
     pub observed: &'a Observed,
     /// The results of the actions taken.
-    pub done: &'a Done,
+    pub done: &'a ActionOutcome,
     /// The desired nodes and the nodes being removed, sorted by ID.
     pub nodes: Vec<NodeStatus>,
     /// The voter IDs. If the quorum did not report them in this reconciliation, the last known IDs.
     pub voters: Vec<i32>,
     /// A problem that the metadata shows although all pods are ready.
-    pub trouble: Option<Trouble>,
+    pub health_problem: Option<HealthProblem>,
     /// Why `cluster` is the last valid spec, and not the current one.
     pub rejection: Option<Rejection>,
 }
@@ -70,14 +70,14 @@ impl<'a> Findings<'a> {
         resource: &'a KafkaCluster,
         cluster: &'a ValidatedCluster,
         observed: &'a Observed,
-        done: &'a Done,
+        done: &'a ActionOutcome,
     ) -> Self {
         let reported: BTreeSet<i32> = done.voters.iter().flatten().copied().collect();
         let known = || resource.status.as_ref().map(|status| status.voters.clone()).unwrap_or_default();
         let voters = if reported.is_empty() { known() } else { reported.into_iter().collect() };
 
         let nodes = nodes(cluster, observed, done);
-        Self { resource, cluster, observed, done, nodes, voters, trouble: None, rejection: None }
+        Self { resource, cluster, observed, done, nodes, voters, health_problem: None, rejection: None }
     }
 
     /// If too few voters are ready, returns the ready count and the required majority. The quorum may still
@@ -100,12 +100,12 @@ impl<'a> Findings<'a> {
         let mut warnings = cluster.warnings.clone();
         warnings.extend(rack_warning(cluster, &observed.pods));
         warnings.extend(quorum_warning(&self.voters, &observed.pods));
-        warnings.extend(done.secured.warnings.iter().cloned());
+        warnings.extend(done.security.warnings.iter().cloned());
 
         let listener = |spec| listener(cluster, spec, observed, &done.addresses);
         let size = cluster.replication_defaults;
         let is_deferred =
-            cluster.mode == Mode::Paused || done.restart.awaits_scaling || done.restart.to_come.is_some();
+            cluster.mode == Mode::Paused || done.restart.awaits_scaling || done.restart.remaining.is_some();
 
         KafkaClusterStatus {
             replication_defaults: Some(ReplicationDefaults { pending: size.pending && is_deferred, ..size }),
@@ -123,11 +123,11 @@ impl<'a> Findings<'a> {
             voters: self.voters.clone(),
             reassignment: done.moves.record.clone(),
             balance: done.moves.balance.clone(),
-            plan: done.restart.to_come.clone(),
+            plan: done.restart.remaining.clone(),
             rollout: done.restart.rollout.clone(),
             finalization: None,
-            live: done.configured.record.clone(),
-            security: Some(done.secured.status.clone()),
+            live: done.dynamic_config.record.clone(),
+            security: Some(done.security.status.clone()),
             last_valid_spec_digests: Vec::new(),
             tiered_storage: None,
             applied_store: None,
@@ -140,7 +140,7 @@ impl<'a> Findings<'a> {
     }
 }
 
-fn nodes(cluster: &ValidatedCluster, observed: &Observed, done: &Done) -> Vec<NodeStatus> {
+fn nodes(cluster: &ValidatedCluster, observed: &Observed, done: &ActionOutcome) -> Vec<NodeStatus> {
     let status = |id: NodeId, name: &str, pool: &str, pending: Option<&String>| {
         let pod = observed.pods.iter().find(|p| p.name_any() == names::pod(name));
         NodeStatus {
@@ -155,7 +155,7 @@ fn nodes(cluster: &ValidatedCluster, observed: &Observed, done: &Done) -> Vec<No
 
     let desired =
         cluster.nodes.iter().map(|n| status(n.id, &n.name, &n.pool, done.restart.pending.get(&n.id)));
-    let blocked = done.leaving.iter().filter_map(|n| Some((n, done.scale_down.held.get(&n.id)?)));
+    let blocked = done.leaving.iter().filter_map(|n| Some((n, done.scale_down.pending.get(&n.id)?)));
     let leaving = blocked.map(|(n, reason)| status(n.id, &n.name, &n.pool, Some(reason)));
 
     let mut all: Vec<_> = desired.chain(leaving).collect();

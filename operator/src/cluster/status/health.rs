@@ -13,48 +13,49 @@ use tokio::time::Instant;
 
 /// A problem that affects a cluster although all its pods are ready.
 #[derive(Clone, Debug)]
-pub enum Trouble {
+pub enum HealthProblem {
     /// The problem has lasted long enough to be reported.
-    Lasting(Outcome),
+    Persistent(Outcome),
     /// The problem may resolve by itself.
-    Passing {
+    Transient {
         /// The previously reported problem. A newly started operator keeps reporting it until it knows that
         /// the problem is gone.
-        told_before: Option<Outcome>,
+        last_reported: Option<Outcome>,
     },
 }
 
 /// Checks the metadata of an otherwise ready cluster, and tracks how long a problem has lasted.
-pub fn trouble(findings: &Findings<'_>, context: &Context) -> Option<Trouble> {
+pub fn check(findings: &Findings<'_>, context: &Context) -> Option<HealthProblem> {
     let key = findings.cluster.key();
     let is_ready = outcome(findings).state == State::Ready;
-    let worst = is_ready.then(|| worst(findings.cluster, context.metadata.image(&key).as_deref())).flatten();
+    let worst =
+        is_ready.then(|| worst_problem(findings.cluster, context.metadata.image(&key).as_deref())).flatten();
     let Some(worst) = worst else {
         context.clusters.update(&key, |state| state.troubles.clear(ConditionType::Ready));
         return None;
     };
 
-    let is_persistent = context
-        .clusters
-        .update(&key, |state| state.troubles.lasts((ConditionType::Ready, worst.reason), Instant::now()));
+    let is_persistent = context.clusters.update(&key, |state| {
+        state.troubles.should_report((ConditionType::Ready, worst.reason), Instant::now())
+    });
     Some(match is_persistent {
-        true => Trouble::Lasting(worst),
-        false => Trouble::Passing { told_before: told(findings.conditions()) },
+        true => HealthProblem::Persistent(worst),
+        false => HealthProblem::Transient { last_reported: reported_problem(findings.conditions()) },
     })
 }
 
 const REASONS: [&str; 3] = ["ControllersUnreachable", "BrokerFenced", "PartitionsOffline"];
 
 /// The health problem that these conditions report.
-fn told(conditions: &[Condition]) -> Option<Outcome> {
+fn reported_problem(conditions: &[Condition]) -> Option<Outcome> {
     // `Degraded` may list other outages too.
-    let ready = conditions::of(ConditionType::Ready, conditions)?;
+    let ready = conditions::find(ConditionType::Ready, conditions)?;
     let reason = REASONS.into_iter().find(|reason| *reason == ready.reason)?;
     Some(Outcome::degraded(reason, ready.message.clone(), true))
 }
 
 /// The most severe problem. `image` is the cluster's metadata, if available.
-fn worst(cluster: &ValidatedCluster, image: Option<&MetadataImage>) -> Option<Outcome> {
+fn worst_problem(cluster: &ValidatedCluster, image: Option<&MetadataImage>) -> Option<Outcome> {
     match image {
         None => Some(unreachable(cluster)),
         Some(image) => fenced(cluster, image).or_else(|| leaderless(cluster, image)),
@@ -135,14 +136,15 @@ mod tests {
     #[test]
     fn reports_problems_that_pod_readiness_does_not_show() {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
-        let reason = |image: Option<&MetadataImage>| worst(&cluster, image).map(|outcome| outcome.reason);
+        let reason =
+            |image: Option<&MetadataImage>| worst_problem(&cluster, image).map(|outcome| outcome.reason);
 
         assert_eq!(reason(Some(&image(0, false))), None);
         assert_eq!(reason(None), Some("ControllersUnreachable"));
         assert_eq!(reason(Some(&image(0, true))), Some("BrokerFenced"));
         assert_eq!(reason(Some(&image(-1, false))), Some("PartitionsOffline"));
 
-        let offline = worst(&cluster, Some(&image(-1, false))).unwrap();
+        let offline = worst_problem(&cluster, Some(&image(-1, false))).unwrap();
         assert!(
             offline.message.contains("1 partition(s) have no leader; for orders-0, only nodes [0]"),
             "{offline:?}"
@@ -155,9 +157,9 @@ mod tests {
         let conditions = |outcome: &Outcome| outcome.conditions(&[], None, jiff::Timestamp::UNIX_EPOCH);
 
         for image in [None, Some(image(0, true)), Some(image(-1, false))] {
-            let problem = worst(&cluster, image.as_ref()).unwrap();
-            assert_eq!(told(&conditions(&problem)), Some(problem));
+            let problem = worst_problem(&cluster, image.as_ref()).unwrap();
+            assert_eq!(reported_problem(&conditions(&problem)), Some(problem));
         }
-        assert_eq!(told(&conditions(&Outcome::degraded("PodFailing", "x", true))), None);
+        assert_eq!(reported_problem(&conditions(&Outcome::degraded("PodFailing", "x", true))), None);
     }
 }

@@ -18,12 +18,14 @@ pub mod unwatched;
 pub use findings::{Findings, Rejection};
 pub use outcome::outcome;
 
-use super::{act::finalization, observe::pod, plan::restart::gate::Held, spec::protections, volumes};
+use super::{
+    act::finalization, observe::pod, plan::restart::gate::RolloutBlocker, spec::protections, volumes,
+};
 use crate::{
     context::{Context, report},
     write::WriteError,
 };
-use health::Trouble;
+use health::HealthProblem;
 use kube::{Resource, runtime::events::EventType};
 use ottla_api::{
     KafkaClusterStatus,
@@ -39,38 +41,48 @@ const RESYNC: Duration = Duration::from_secs(300);
 const RESYNC_PER_CLUSTER: Duration = Duration::from_secs(12);
 const MAX_RESYNC: Duration = Duration::from_secs(3600);
 /// The requeue delay during a rollout, which also waits for state that is not in the API server.
-const ROLLING: Duration = Duration::from_secs(2);
+const ROLLOUT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval of polling for manual config changes, when the operator is not notified of them.
-const CONFIGURED: Duration = Duration::from_secs(8);
+const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(8);
 /// The delay before topics are reconciled, so that their watch sees the new status first.
-const TOPICS_AFTER: Duration = Duration::from_millis(500);
+const TOPIC_TRIGGER_DELAY: Duration = Duration::from_millis(500);
 
 /// Writes the status and events of a reconciliation, and returns the requeue delay.
 ///
 /// # Errors
 /// When the status cannot be written.
-pub async fn tell(
+pub async fn publish(
     mut findings: Findings<'_>,
-    volumes: volumes::Report,
+    volumes: volumes::VolumesOutcome,
     context: &Context,
 ) -> Result<Duration, WriteError> {
-    tell_news(&findings, context).await;
+    publish_events(&findings, context).await;
 
-    findings.trouble = health::trouble(&findings, context);
+    findings.health_problem = health::check(&findings, context);
     let outcome = outcome(&findings);
     let mut status = findings.status();
     let reported =
         findings.rejection.as_ref().map_or_else(|| outcome.clone(), |rejection| rejection.outcome(&outcome));
-    let is_settled = reported.state == State::Ready && findings.done.restart.to_come.is_none();
-    let until_finalization = raise_features(&findings, &mut status, is_settled, context).await;
+    let is_settled = reported.state == State::Ready && findings.done.restart.remaining.is_none();
+    let until_finalization = finalize_features(&findings, &mut status, is_settled, context).await;
 
-    let unreachable = unreachable(&status, &findings);
+    let unreachable = listener_problem(&status, &findings);
     let config_problem = findings.done.not_in_effect();
     let mut extra_conditions = vec![
-        reporting::about(findings.resource, ConditionType::ListenersReady, unreachable.clone(), context)
-            .await,
-        reporting::about(findings.resource, ConditionType::ConfigurationApplied, config_problem, context)
-            .await,
+        reporting::report_condition(
+            findings.resource,
+            ConditionType::ListenersReady,
+            unreachable.clone(),
+            context,
+        )
+        .await,
+        reporting::report_condition(
+            findings.resource,
+            ConditionType::ConfigurationApplied,
+            config_problem,
+            context,
+        )
+        .await,
     ];
     if let Some(rejection) = &findings.rejection {
         extra_conditions
@@ -96,35 +108,39 @@ pub async fn tell(
 
     reporting::write(findings.resource, status, &reported, extra_conditions, context).await?;
     if outcome.state != State::Progressing {
-        context.triggers.call(findings.cluster.key(), TOPICS_AFTER);
+        context.triggers.schedule(findings.cluster.key(), TOPIC_TRIGGER_DELAY);
     }
 
-    let until_window = match &findings.done.restart.held {
-        Some(Held::Closed { wait, .. }) => Some(*wait),
+    let until_window = match &findings.done.restart.blocker {
+        Some(RolloutBlocker::OutsideWindow { wait, .. }) => Some(*wait),
         _ => None,
     };
     let due = volumes
-        .again
+        .requeue_after
         .into_iter()
         .chain(until_window)
         .chain(until_finalization)
-        .chain(findings.done.secured.again);
-    Ok(due.chain(grace_left).fold(again(&findings, &outcome, resync(context)), Duration::min))
+        .chain(findings.done.security.requeue_after);
+    Ok(due.chain(grace_left).fold(requeue_delay(&findings, &outcome, resync(context)), Duration::min))
 }
 
 /// Publishes events for the changes that were made.
-async fn tell_news(findings: &Findings<'_>, context: &Context) {
+async fn publish_events(findings: &Findings<'_>, context: &Context) {
     let object = findings.resource.object_ref(&());
     let done = findings.done;
     let ca_replaced =
-        done.authority.iter().map(|message| (EventType::Warning, "AdminAuthorityReplaced", message));
-    let addresses = done.told.news.iter().map(|message| (EventType::Normal, "AddressChanged", message));
-    let configured =
-        done.configured.news.iter().map(|message| (EventType::Normal, "ConfigurationChanged", message));
+        done.ca_notices.iter().map(|message| (EventType::Warning, "AdminAuthorityReplaced", message));
+    let addresses =
+        done.address_updates.changes.iter().map(|message| (EventType::Normal, "AddressChanged", message));
+    let configured = done
+        .dynamic_config
+        .changes
+        .iter()
+        .map(|message| (EventType::Normal, "ConfigurationChanged", message));
 
-    let before = protections::before(findings.resource);
+    let before = protections::previous_stages(findings.resource);
     let staged = done
-        .secured
+        .security
         .status
         .protections
         .iter()
@@ -150,43 +166,49 @@ fn resync(context: &Context) -> Duration {
 }
 
 /// The delay until the next reconciliation, unless a watch triggers one earlier.
-fn again(findings: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration {
+fn requeue_delay(findings: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration {
     let done = findings.done;
     match outcome.state {
-        _ if matches!(findings.trouble, Some(Trouble::Passing { .. })) => ROLLING,
+        _ if matches!(findings.health_problem, Some(HealthProblem::Transient { .. })) => {
+            ROLLOUT_POLL_INTERVAL
+        }
         State::Stopped => resync,
-        _ if done.moves.is_under_way || done.restart.is_asked || done.restart.is_settling => ROLLING,
-        _ if !done.told.news.is_empty()
-            || !done.told.uncertified.is_empty()
-            || findings.observed.pods.iter().any(pod::is_leaving) =>
+        _ if done.moves.is_in_progress || done.restart.is_requested || done.restart.is_settling => {
+            ROLLOUT_POLL_INTERVAL
+        }
+        _ if !done.address_updates.changes.is_empty()
+            || !done.address_updates.uncertified.is_empty()
+            || findings.observed.pods.iter().any(pod::is_terminating) =>
         {
-            ROLLING
+            ROLLOUT_POLL_INTERVAL
         }
         // The controllers have not noticed yet that they lost the majority.
-        _ if done.voters.is_some() && findings.minority().is_some() => ROLLING,
+        _ if done.voters.is_some() && findings.minority().is_some() => ROLLOUT_POLL_INTERVAL,
         // The voters could not be queried, so a quorum change may still be pending.
-        _ if done.voters.is_none() && findings.cluster.nodes.len() > 1 => reporting::UNDER_WAY,
+        _ if done.voters.is_none() && findings.cluster.nodes.len() > 1 => reporting::IN_PROGRESS_REQUEUE,
         // No watch reports a new permission or CRD.
         _ if matches!(done.addresses.routes.reason(), Some("RouteForbidden" | "GatewayApiMissing")) => {
-            reporting::UNDER_WAY
+            reporting::IN_PROGRESS_REQUEUE
         }
-        State::Ready if done.configured.is_polled => CONFIGURED,
-        State::Ready if done.told.unreached.is_empty() && done.not_in_effect().is_none() => resync,
-        _ => reporting::UNDER_WAY,
+        State::Ready if done.dynamic_config.is_polled => CONFIG_POLL_INTERVAL,
+        State::Ready if done.address_updates.unreachable.is_empty() && done.not_in_effect().is_none() => {
+            resync
+        }
+        _ => reporting::IN_PROGRESS_REQUEUE,
     }
 }
 
 /// Finalizes the feature levels when that is due, which rules out a rollback to an older release. Otherwise
 /// returns the remaining wait.
-async fn raise_features(
+async fn finalize_features(
     findings: &Findings<'_>,
     status: &mut KafkaClusterStatus,
     is_settled: bool,
     context: &Context,
 ) -> Option<Duration> {
     let before = findings.resource.status.as_ref().and_then(|status| status.finalization.as_ref());
-    let result = finalization::carry_out(findings.cluster, before, is_settled, context).await;
-    for (reason, message) in result.news {
+    let result = finalization::reconcile(findings.cluster, before, is_settled, context).await;
+    for (reason, message) in result.events {
         let object = findings.resource.object_ref(&());
         report::event(context, &object, EventType::Normal, reason, message).await;
     }
@@ -196,7 +218,7 @@ async fn raise_features(
 }
 
 /// The reason and message if clients cannot reach every broker on every listener.
-fn unreachable(status: &KafkaClusterStatus, findings: &Findings<'_>) -> Option<(&'static str, String)> {
+fn listener_problem(status: &KafkaClusterStatus, findings: &Findings<'_>) -> Option<(&'static str, String)> {
     let pending = status.listeners.iter().filter(|listener| !listener.pending.is_empty());
     let pending: Vec<_> = pending
         .map(|listener| format!("listener {}: {}", listener.name, listener.pending.join(", ")))
@@ -211,12 +233,12 @@ fn unreachable(status: &KafkaClusterStatus, findings: &Findings<'_>) -> Option<(
     let failures = |(id, error): (&NodeId, &String)| {
         format!("failed to update the advertised listeners of node {id}: {error}; will retry")
     };
-    let failures: Vec<_> = findings.done.told.unreached.iter().map(failures).collect();
+    let failures: Vec<_> = findings.done.address_updates.unreachable.iter().map(failures).collect();
     if !failures.is_empty() {
         return Some(("BrokerUnreached", failures.join("; ")));
     }
 
-    if let Some(id) = findings.done.told.ending.first() {
+    if let Some(id) = findings.done.address_updates.expiring.first() {
         let message = format!(
             "node {id} presents a certificate that expires within two weeks, and has not loaded the \
              renewed one from its Secret; check the node's log for the error"
@@ -225,7 +247,7 @@ fn unreachable(status: &KafkaClusterStatus, findings: &Findings<'_>) -> Option<(
     }
 
     let uncertified = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
-    let uncertified: Vec<_> = findings.done.told.uncertified.iter().map(uncertified).collect();
+    let uncertified: Vec<_> = findings.done.address_updates.uncertified.iter().map(uncertified).collect();
     (!uncertified.is_empty()).then(|| ("CertificatePending", uncertified.join("; ")))
 }
 

@@ -15,13 +15,13 @@ pub const UNSCHEDULABLE: &str = "PodUnschedulable";
 /// Reports the first unbound PVC that will not become bound without intervention.
 pub fn volume_not_bound(findings: &Findings<'_>) -> Option<Outcome> {
     let Observed { claims, storage_classes, .. } = findings.observed;
-    started(findings).find_map(|node| claim_problem(node, claims, storage_classes.as_ref()))
+    started(findings).find_map(|node| pvc_problem(node, claims, storage_classes.as_ref()))
 }
 
 /// Reports the first node that is not ready, and how many others are not. Nodes that are down for a rolling
 /// restart are skipped, because the others keep serving.
 pub fn pod_not_ready(findings: &Findings<'_>) -> Option<Outcome> {
-    let restarting = &findings.done.restart.away;
+    let restarting = &findings.done.restart.restarting;
     let others = started(findings).filter(|node| !restarting.contains(&node.id));
     let mut problems = others.filter_map(|node| pod_problem(node, findings.observed));
 
@@ -39,7 +39,7 @@ fn started<'a>(findings: &'a Findings<'_>) -> impl Iterator<Item = &'a Node> {
     findings.cluster.nodes.iter().filter(|node| !findings.done.addresses.routes.held.contains_key(&node.id))
 }
 
-fn claim_problem(
+fn pvc_problem(
     node: &Node,
     claims: &[PersistentVolumeClaim],
     classes: Option<&StorageClasses>,
@@ -108,7 +108,7 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
 
     let kube_node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
     if let Some(kube_node) =
-        kube_node.filter(|name| observed.kube_nodes.as_ref().is_some_and(|all| all.is_away(name)))
+        kube_node.filter(|name| observed.kube_nodes.as_ref().is_some_and(|all| all.is_not_ready(name)))
     {
         let message = format!(
             "pod {name}: Kubernetes node {kube_node} is not ready. If it is permanently lost, first make \
@@ -125,7 +125,7 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
         let message = format!("pod {name} has ephemeral storage and is waiting for the controller quorum");
         return Some(Outcome::progressing("PodStarting", message));
     }
-    if let Some(gate) = pod::closed_gate(pod) {
+    if let Some(gate) = pod::pending_readiness_gate(pod) {
         let message = format!("pod {name} is running and waiting for its readiness gate {gate}");
         return Some(Outcome::progressing("PodStarting", message));
     }
@@ -134,7 +134,7 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
         failure(pod)
             .or_else(|| unscheduled(pod, node, &observed.claims))
             .or_else(|| unbound(pod, node, &observed.claims))
-            .or_else(|| held_up(&name, observed))
+            .or_else(|| stuck_in_creation(&name, observed))
             .unwrap_or_else(|| Outcome::progressing("PodStarting", format!("pod {name} is not ready yet"))),
     )
 }
@@ -143,17 +143,17 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
 fn failure(pod: &Pod) -> Option<Outcome> {
     let (container, reason) = pod::failing(pod)?;
     let waiting_message = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.message.clone());
-    let cause = last_words(container).or(waiting_message).unwrap_or_default();
+    let cause = termination_message(container).or(waiting_message).unwrap_or_default();
     let cause = last_lines(&cause);
 
     let name = pod.name_any();
-    let claims = claims_in(&cause, pod);
+    let claims = mentioned_pvcs(&cause, pod);
     let message = format!("pod {name}, container {}: {reason}: {cause}{claims}", container.name);
     Some(Outcome::degraded("PodFailing", message, false))
 }
 
 /// Names the PVCs behind the directories that the broker's error `text` mentions.
-fn claims_in(text: &str, pod: &Pod) -> String {
+fn mentioned_pvcs(text: &str, pod: &Pod) -> String {
     let volumes = pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
     let claims = volumes.filter_map(|volume| {
         let path = names::mount_path(volume.name.strip_prefix("data-")?.parse().ok()?);
@@ -164,7 +164,7 @@ fn claims_in(text: &str, pod: &Pod) -> String {
 }
 
 /// The termination message of the container's current or previous run.
-fn last_words(container: &ContainerStatus) -> Option<String> {
+fn termination_message(container: &ContainerStatus) -> Option<String> {
     let now = container.state.as_ref().and_then(|s| s.terminated.as_ref());
     let before = container.last_state.as_ref().and_then(|s| s.terminated.as_ref());
     let ended = now.or(before)?;
@@ -189,25 +189,25 @@ fn unscheduled(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Opti
     let cause = scheduled.message.clone().unwrap_or_default();
 
     // The scheduler's message does not name the PVC.
-    let claim = waiting(node, claims).filter(|_| cause.contains("PersistentVolumeClaim"));
+    let claim = pending_pvc(node, claims).filter(|_| cause.contains("PersistentVolumeClaim"));
     let claim = claim.map(|claim| format!(": {claim}")).unwrap_or_default();
     Some(Outcome::progressing(UNSCHEDULABLE, format!("pod {}: {cause}{claim}", pod.name_any())))
 }
 
 /// Reports a scheduled pod that waits for its volume.
 fn unbound(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
-    let claim = waiting(node, claims)?;
+    let claim = pending_pvc(node, claims)?;
     Some(Outcome::progressing("ClaimPending", format!("pod {}: {claim}", pod.name_any())))
 }
 
 /// Reports a pod that the kubelet cannot start.
-fn held_up(pod: &str, observed: &Observed) -> Option<Outcome> {
+fn stuck_in_creation(pod: &str, observed: &Observed) -> Option<Outcome> {
     let cause = observed.pod_failures.get(pod)?;
     Some(Outcome::progressing("PodHeldUp", format!("pod {pod}: {cause}")))
 }
 
 /// A message about the node's first pending PVC.
-fn waiting(node: &Node, claims: &[PersistentVolumeClaim]) -> Option<String> {
+fn pending_pvc(node: &Node, claims: &[PersistentVolumeClaim]) -> Option<String> {
     let is_waiting = |claim: &PersistentVolumeClaim| {
         claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending") == "Pending"
     };

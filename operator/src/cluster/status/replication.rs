@@ -19,12 +19,12 @@ pub fn condition(findings: &Findings<'_>, image: &MetadataImage) -> Option<Condi
     let before = findings.conditions();
     let problem = message(image).filter(|_| findings.cluster.brokers().count() > 1);
     if problem.is_none() {
-        conditions::of(type_, before)?;
+        conditions::find(type_, before)?;
     }
 
     let is_replicated = problem.is_none();
     let cause = problem.map(|message| ("SingleReplica", message));
-    Some(conditions::about(
+    Some(conditions::build(
         type_,
         is_replicated,
         cause,

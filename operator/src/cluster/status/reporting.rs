@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The requeue delay while a change is in progress.
-pub const UNDER_WAY: Duration = Duration::from_secs(10);
+pub const IN_PROGRESS_REQUEUE: Duration = Duration::from_secs(10);
 const UNCHECKED: &str = "ConfigurationUnchecked";
 
 /// An error that fails a reconciliation, which is then retried.
@@ -43,7 +43,7 @@ pub enum ReconcileError {
     Write(#[from] WriteError),
     /// A request to the brokers failed.
     #[error("failed to validate the changed configuration with a broker: {0}")]
-    Ask(#[from] KafkaError),
+    Broker(#[from] KafkaError),
     /// Reporting an unparsable resource failed.
     #[error(transparent)]
     Report(#[from] ReportError),
@@ -59,7 +59,7 @@ impl ReconcileError {
             Self::Observe(_) => "observe_failed",
             Self::Write(WriteError::NotLeader) => "not_leader",
             Self::Write(_) | Self::Report(_) => "write_failed",
-            Self::Ask(_) => "brokers_silent",
+            Self::Broker(_) => "brokers_silent",
             Self::Deadline => "deadline",
         }
     }
@@ -75,7 +75,7 @@ pub enum Interruption {
     /// No broker was able to validate a changed configuration.
     Unchecked(KafkaError),
     /// The API server rejected a write.
-    Refused(WriteError),
+    WriteRejected(WriteError),
     /// Any other error. It is retried, and not reported in the status.
     Failed(ReconcileError),
 }
@@ -128,7 +128,7 @@ impl From<KafkaError> for Interruption {
 
 impl From<WriteError> for Interruption {
     fn from(error: WriteError) -> Self {
-        Self::Refused(error)
+        Self::WriteRejected(error)
     }
 }
 
@@ -142,28 +142,28 @@ impl From<ReconcileError> for Interruption {
 ///
 /// # Errors
 /// The cause may be transient, so the reconciliation should be retried.
-pub async fn interrupted(
+pub async fn report_interruption(
     cluster: &KafkaCluster,
     observed: &Observed,
     cause: Interruption,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
     match cause {
-        Interruption::Forbidden(message) => missing_right(cluster, &message, context).await,
-        Interruption::Invalid(cause) => invalid(cluster, observed, &cause, context).await,
-        Interruption::Unchecked(error) => unchecked(cluster, observed, error, context).await,
-        Interruption::Refused(error) => refusal(cluster, observed, error, context).await,
+        Interruption::Forbidden(message) => report_forbidden(cluster, &message, context).await,
+        Interruption::Invalid(cause) => report_invalid_spec(cluster, observed, &cause, context).await,
+        Interruption::Unchecked(error) => report_unchecked_config(cluster, observed, error, context).await,
+        Interruption::WriteRejected(error) => report_rejected_write(cluster, observed, error, context).await,
         Interruption::Failed(error) => Err(error),
     }
 }
 
 /// The key under which the backoff counts this object's failures.
-pub fn key<K: Resource<DynamicType = ()>>(object: &K) -> String {
+pub fn backoff_key<K: Resource<DynamicType = ()>>(object: &K) -> String {
     format!("KafkaCluster/{}/{}", object.namespace().unwrap_or_default(), object.name_any())
 }
 
 /// Reports a spec that cannot be applied.
-async fn invalid(
+async fn report_invalid_spec(
     cluster: &KafkaCluster,
     observed: &Observed,
     invalid: &Invalid,
@@ -171,40 +171,40 @@ async fn invalid(
 ) -> Result<Action, ReconcileError> {
     let outcome = match invalid {
         Invalid::ClaimTerminating(_) => Outcome::progressing(invalid.reason(), invalid.to_string()),
-        _ => Outcome::degraded(invalid.reason(), invalid.to_string(), serving(observed)),
+        _ => Outcome::degraded(invalid.reason(), invalid.to_string(), all_nodes_ready(observed)),
     };
-    write_and_close_budgets(cluster, observed, &outcome, context).await?;
-    Ok(Action::requeue(UNDER_WAY))
+    report_and_block_evictions(cluster, observed, &outcome, context).await?;
+    Ok(Action::requeue(IN_PROGRESS_REQUEUE))
 }
 
 /// Writes the status and keeps the running cluster safe: renews certificates, blocks evictions, and recreates
 /// deleted node objects unchanged.
-async fn write_and_close_budgets(
+async fn report_and_block_evictions(
     cluster: &KafkaCluster,
     observed: &Observed,
     outcome: &Outcome,
     context: &Context,
 ) -> Result<(), WriteError> {
     act::resume::renew_certificates(cluster, observed, context).await;
-    write(cluster, as_seen(cluster, observed), outcome, Vec::new(), context).await?;
-    act::apply::close_budgets(&cluster.namespace().unwrap_or_default(), observed, context).await?;
+    write(cluster, with_observed_readiness(cluster, observed), outcome, Vec::new(), context).await?;
+    act::apply::block_evictions(&cluster.namespace().unwrap_or_default(), observed, context).await?;
     act::apply::restore_lost(cluster, observed, context).await
 }
 
 /// Reports that no broker could validate a changed configuration. Returns the error to trigger a retry.
-async fn unchecked(
+async fn report_unchecked_config(
     cluster: &KafkaCluster,
     observed: &Observed,
     error: KafkaError,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
-    let outcome = Outcome::degraded(UNCHECKED, unchecked_message(&error), serving(observed));
-    write_and_close_budgets(cluster, observed, &outcome, context).await?;
+    let outcome = Outcome::degraded(UNCHECKED, unchecked_message(&error), all_nodes_ready(observed));
+    report_and_block_evictions(cluster, observed, &outcome, context).await?;
     Err(error.into())
 }
 
 /// Reports a missing RBAC permission.
-async fn missing_right(
+async fn report_forbidden(
     cluster: &KafkaCluster,
     message: &str,
     context: &Context,
@@ -215,56 +215,58 @@ async fn missing_right(
     let outcome = Outcome::degraded("Forbidden", message, was_serving);
 
     write(cluster, cluster.status.clone().unwrap_or_default(), &outcome, Vec::new(), context).await?;
-    Ok(Action::requeue(UNDER_WAY))
+    Ok(Action::requeue(IN_PROGRESS_REQUEUE))
 }
 
 /// Reports a rejected write in a condition, and schedules a retry.
-async fn refusal(
+async fn report_rejected_write(
     cluster: &KafkaCluster,
     observed: &Observed,
     error: WriteError,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
-    let failing_for = context.backoff.failing_for(&key(cluster));
-    let Some(message) = error.told(failing_for) else { return Err(error.into()) };
+    let failing_for = context.backoff.failing_for(&backoff_key(cluster));
+    let Some(message) = error.user_message(failing_for) else { return Err(error.into()) };
 
     let reason = match error {
-        WriteError::NameTaken { .. } | WriteError::ForeignAuthority { .. } => "NameTaken",
+        WriteError::NameTaken { .. } | WriteError::ForeignCa { .. } => "NameTaken",
         WriteError::SecretUnusable(_) => "SecretUnusable",
         _ => "ApplyRefused",
     };
-    let outcome = Outcome::degraded(reason, message, serving(observed));
-    write_and_close_budgets(cluster, observed, &outcome, context).await?;
+    let outcome = Outcome::degraded(reason, message, all_nodes_ready(observed));
+    report_and_block_evictions(cluster, observed, &outcome, context).await?;
 
     match error {
         // Secrets are not watched, so a backoff would delay the recovery.
-        WriteError::SecretUnusable(_) | WriteError::ForeignAuthority { .. } => Ok(Action::requeue(UNDER_WAY)),
+        WriteError::SecretUnusable(_) | WriteError::ForeignCa { .. } => {
+            Ok(Action::requeue(IN_PROGRESS_REQUEUE))
+        }
         error => Err(error.into()),
     }
 }
 
 /// Whether there are nodes and all of them are ready.
-fn serving(observed: &Observed) -> bool {
+fn all_nodes_ready(observed: &Observed) -> bool {
     let mut nodes = observed.stateful_sets.iter().map(ResourceExt::name_any).peekable();
-    nodes.peek().is_some() && nodes.all(|node| serves(&node, observed))
+    nodes.peek().is_some() && nodes.all(|node| is_node_ready(&node, observed))
 }
 
-fn serves(node: &str, observed: &Observed) -> bool {
+fn is_node_ready(node: &str, observed: &Observed) -> bool {
     observed.pods.iter().any(|pod| pod.name_any() == names::pod(node) && pod::is_ready(pod))
 }
 
 /// The status after an interrupted reconciliation: unchanged except for node readiness.
-fn as_seen(cluster: &KafkaCluster, observed: &Observed) -> KafkaClusterStatus {
+fn with_observed_readiness(cluster: &KafkaCluster, observed: &Observed) -> KafkaClusterStatus {
     let mut status = cluster.status.clone().unwrap_or_default();
     for node in &mut status.nodes {
-        node.ready = serves(&node.name, observed);
+        node.ready = is_node_ready(&node.name, observed);
     }
     status
 }
 
 /// Builds the condition `type_`, and publishes an event if there is a `problem`. The event is a warning once
 /// the problem persists.
-pub async fn about(
+pub async fn report_condition(
     cluster: &KafkaCluster,
     type_: ConditionType,
     problem: Option<(&'static str, String)>,
@@ -277,15 +279,16 @@ pub async fn about(
         context.clusters.update(&key, |state| state.troubles.clear(type_));
     }
 
-    let is_persistent =
-        |reason| context.clusters.update(&key, |state| state.troubles.lasts((type_, reason), Instant::now()));
+    let is_persistent = |reason| {
+        context.clusters.update(&key, |state| state.troubles.should_report((type_, reason), Instant::now()))
+    };
     // A newly started operator keeps reporting a problem that is already in the status.
-    let was_reported = |reason| conditions::lacks(type_, reason, previous);
+    let was_reported = |reason| conditions::is_false_with_reason(type_, reason, previous);
     let (problem, severity) = match problem {
-        Some((dynamic_config::UNREACHED, message))
-            if !is_persistent(dynamic_config::UNREACHED) && !was_reported(dynamic_config::UNREACHED) =>
+        Some((dynamic_config::UNREACHABLE, message))
+            if !is_persistent(dynamic_config::UNREACHABLE) && !was_reported(dynamic_config::UNREACHABLE) =>
         {
-            (passing(type_, message), None)
+            (transient_problem(type_, message), None)
         }
         // Pending states are normal while a cluster starts, so they get no event.
         Some((reason @ (dynamic_config::PENDING | "BackupPending" | "RestorePending"), message)) => {
@@ -303,12 +306,12 @@ pub async fn about(
     }
 
     let generation = cluster.metadata.generation;
-    conditions::about(type_, problem.is_none(), problem, previous, generation, clock::now())
+    conditions::build(type_, problem.is_none(), problem, previous, generation, clock::now())
 }
 
 /// The problem to report while brokers are briefly unreachable: their config is shown as pending, and the
 /// listener condition shows no problem.
-fn passing(type_: ConditionType, message: String) -> Option<(&'static str, String)> {
+fn transient_problem(type_: ConditionType, message: String) -> Option<(&'static str, String)> {
     (type_ == ConditionType::ConfigurationApplied).then_some((dynamic_config::PENDING, message))
 }
 
@@ -335,8 +338,8 @@ pub async fn write(
             None => status.conditions.push(condition),
         }
     }
-    conditions::keep(&mut status.conditions, &failing_backup(cluster, &previous.conditions, context));
-    conditions::keep(&mut status.conditions, &previous.conditions);
+    conditions::carry_over(&mut status.conditions, &failing_backup(cluster, &previous.conditions, context));
+    conditions::carry_over(&mut status.conditions, &previous.conditions);
     drop_unused_conditions(&mut status);
 
     if status == previous {
@@ -345,7 +348,7 @@ pub async fn write(
 
     let namespace = cluster.namespace().unwrap_or_default();
     context.writer.status::<KafkaCluster>(&namespace, &cluster.name_any(), &status).await?;
-    context.tell(&cluster.object_ref(&()), &previous.conditions, outcome).await;
+    context.publish_outcome(&cluster.object_ref(&()), &previous.conditions, outcome).await;
     Ok(())
 }
 
@@ -364,7 +367,7 @@ fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Cont
     ]
     .into_iter()
     .filter(|(_, problem)| problem.is_some())
-    .map(|(type_, problem)| conditions::about(type_, false, problem, previous, generation, clock::now()))
+    .map(|(type_, problem)| conditions::build(type_, false, problem, previous, generation, clock::now()))
     .collect()
 }
 

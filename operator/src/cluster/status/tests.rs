@@ -1,7 +1,7 @@
 use super::{nodes::last_lines, *};
 use crate::{
     cluster::{
-        act::Done,
+        act::ActionOutcome,
         build::{address::Addresses, foundation, workload},
         observe::{Observed, StorageClasses},
         plan::{quorum, restart, scale_down},
@@ -18,7 +18,11 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// The status and outcome of reconciling a cluster that has no status yet.
-pub fn fold(cluster: &ValidatedCluster, observed: &Observed, done: &Done) -> (KafkaClusterStatus, Outcome) {
+pub fn status_and_outcome(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    done: &ActionOutcome,
+) -> (KafkaClusterStatus, Outcome) {
     let resource = crate::fixtures::cluster(|_| {});
     let findings = Findings::new(&resource, cluster, observed, done);
     (findings.status(), outcome(&findings))
@@ -55,20 +59,20 @@ pub fn observed(cluster: &ValidatedCluster, phase: &str, status: Option<Value>, 
 }
 
 /// The results of a reconciliation that sent no requests to the brokers.
-pub fn done(cluster: &ValidatedCluster, observed: &Observed) -> Done {
+pub fn done(cluster: &ValidatedCluster, observed: &Observed) -> ActionOutcome {
     let workload = workload(cluster, observed, &ports());
-    Done {
-        secured: Default::default(),
+    ActionOutcome {
+        security: Default::default(),
         addresses: ports(),
-        told: Default::default(),
-        configured: Default::default(),
+        address_updates: Default::default(),
+        dynamic_config: Default::default(),
         restart: restart::plan(cluster, &workload, observed, &Default::default()),
         leaving: Vec::new(),
-        scale_down: scale_down::Plan::default(),
+        scale_down: scale_down::ScaleDownPlan::default(),
         moves: Default::default(),
         quorum: None,
         voters: None,
-        authority: Vec::new(),
+        ca_notices: Vec::new(),
     }
 }
 
@@ -76,7 +80,7 @@ pub fn ready() -> Value {
     json!({"hostIP": "10.0.0.7", "conditions": [{"type": "Ready", "status": "True"}]})
 }
 
-fn folded(
+fn status_for(
     change: impl FnOnce(&mut Value),
     phase: &str,
     status: Option<Value>,
@@ -84,7 +88,7 @@ fn folded(
 ) -> (KafkaClusterStatus, Outcome) {
     let cluster = validated(&cluster(change), &Observed::default()).unwrap();
     let observed = observed(&cluster, phase, status, current);
-    fold(&cluster, &observed, &done(&cluster, &observed))
+    status_and_outcome(&cluster, &observed, &done(&cluster, &observed))
 }
 
 #[test]
@@ -94,10 +98,10 @@ fn names_the_unready_kubernetes_node_of_a_pod() {
     let mut observed = observed(&cluster, "Bound", Some(unready), true);
     observed.pods[0].spec =
         Some(serde_json::from_value(json!({"nodeName": "m1", "containers": []})).unwrap());
-    let outcome = |observed: &Observed| fold(&cluster, observed, &done(&cluster, observed)).1;
+    let outcome = |observed: &Observed| status_and_outcome(&cluster, observed, &done(&cluster, observed)).1;
     assert_eq!(outcome(&observed).reason, "PodStarting");
 
-    observed.kube_nodes = Some(crate::kube_nodes::KubeNodes::away(&["m1"]));
+    observed.kube_nodes = Some(crate::kube_nodes::KubeNodes::not_ready(&["m1"]));
     let outcome = outcome(&observed);
     assert_eq!((outcome.reason, outcome.state), ("MachineAway", State::Degraded));
     assert!(outcome.message.contains("Kubernetes node m1 is not ready"), "{}", outcome.message);
@@ -105,7 +109,7 @@ fn names_the_unready_kubernetes_node_of_a_pod() {
 
 #[test]
 fn the_cluster_is_ready_when_its_pod_is_ready() {
-    let (status, outcome) = folded(|_| {}, "Bound", Some(ready()), true);
+    let (status, outcome) = status_for(|_| {}, "Bound", Some(ready()), true);
     assert_eq!(outcome.state, State::Ready);
     assert_eq!(status.node_ids, [0]);
     let addresses: Vec<_> = status.listeners.iter().map(|l| l.bootstrap_servers.as_deref()).collect();
@@ -115,13 +119,13 @@ fn the_cluster_is_ready_when_its_pod_is_ready() {
 #[test]
 fn an_overridden_host_is_the_bootstrap_address_too() {
     let change = |s: &mut Value| s["listeners"][1]["advertised"] = json!([{"node": 0, "host": "127.0.0.1"}]);
-    let (status, _) = folded(change, "Bound", Some(ready()), true);
+    let (status, _) = status_for(change, "Bound", Some(ready()), true);
     assert_eq!(status.listeners[1].bootstrap_servers.as_deref(), Some("127.0.0.1:31001"));
 }
 
 #[test]
 fn a_nodeport_listener_has_no_bootstrap_address_without_a_pod() {
-    let (status, outcome) = folded(|_| {}, "Pending", None, true);
+    let (status, outcome) = status_for(|_| {}, "Pending", None, true);
     assert_eq!((outcome.reason, outcome.state), ("PodMissing", State::Progressing));
     assert_eq!(status.listeners[1].bootstrap_servers, None);
 }
@@ -129,7 +133,7 @@ fn a_nodeport_listener_has_no_bootstrap_address_without_a_pod() {
 #[test]
 fn reports_a_missing_storage_class() {
     let change = |s: &mut Value| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast");
-    let (_, outcome) = folded(change, "Pending", None, true);
+    let (_, outcome) = status_for(change, "Pending", None, true);
     assert_eq!((outcome.reason, outcome.state), ("StorageClassNotFound", State::Degraded));
     assert!(
         outcome.message.starts_with("spec.nodePools[main].storage.volumes[0].class:"),
@@ -139,7 +143,7 @@ fn reports_a_missing_storage_class() {
     assert!(outcome.message.contains("fast"));
 
     // A manually provisioned volume needs no StorageClass.
-    assert_eq!(folded(change, "Bound", Some(ready()), true).1.state, State::Ready);
+    assert_eq!(status_for(change, "Bound", Some(ready()), true).1.state, State::Ready);
 }
 
 #[test]
@@ -149,7 +153,7 @@ fn reports_a_missing_default_storage_class() {
     observed.storage_classes = Some(StorageClasses::default());
 
     let done = done(&cluster, &observed);
-    assert_eq!(fold(&cluster, &observed, &done).1.reason, "NoDefaultStorageClass");
+    assert_eq!(status_and_outcome(&cluster, &observed, &done).1.reason, "NoDefaultStorageClass");
 }
 
 #[test]
@@ -160,7 +164,7 @@ fn reports_the_termination_message_of_a_crashing_broker() {
         "lastState": {"terminated": {"exitCode": 1, "message": "error: num.partitions: 0 is below 1\n"}},
     }]});
 
-    let (_, outcome) = folded(|_| {}, "Bound", Some(status), true);
+    let (_, outcome) = status_for(|_| {}, "Bound", Some(status), true);
     assert_eq!((outcome.reason, outcome.state), ("PodFailing", State::Degraded));
     assert_eq!(
         outcome.message,
@@ -176,7 +180,7 @@ fn reports_an_oom_kill_instead_of_the_last_log_lines() {
         "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled", "message": "INFO serves\n"}},
     }]});
 
-    let (_, outcome) = folded(|_| {}, "Bound", Some(status), true);
+    let (_, outcome) = status_for(|_| {}, "Bound", Some(status), true);
     assert!(outcome.message.ends_with("exceeded resources.limits.memory"), "{}", outcome.message);
 }
 
@@ -191,7 +195,7 @@ fn names_the_pvc_of_a_log_directory_that_the_broker_rejects() {
     let mut observed = observed(&cluster, "Bound", Some(status), true);
     observed.pods[0].spec = observed.stateful_sets[0].spec.as_ref().unwrap().template.spec.clone();
 
-    let (_, outcome) = fold(&cluster, &observed, &done(&cluster, &observed));
+    let (_, outcome) = status_and_outcome(&cluster, &observed, &done(&cluster, &observed));
     assert_eq!((outcome.reason, outcome.state), ("PodFailing", State::Degraded));
     let expected = format!("Failed: {error}; /var/lib/ottla/0 is on PVC data-0-demo-main-0");
     assert!(outcome.message.ends_with(&expected), "{}", outcome.message);
@@ -203,7 +207,7 @@ fn a_foreign_pvc_degrades_the_cluster_but_leaves_it_ready() {
     let mut observed = observed(&cluster, "Bound", Some(ready()), true);
     observed.foreign_claims = vec!["data-0-other-main-0".to_owned()];
 
-    let (_, outcome) = fold(&cluster, &observed, &done(&cluster, &observed));
+    let (_, outcome) = status_and_outcome(&cluster, &observed, &done(&cluster, &observed));
     assert_eq!((outcome.reason, outcome.state), ("ClaimConflict", State::ReadyDegraded));
     assert!(outcome.message.contains("PVC data-0-other-main-0"), "{}", outcome.message);
 }
@@ -211,13 +215,13 @@ fn a_foreign_pvc_degrades_the_cluster_but_leaves_it_ready() {
 #[test]
 fn a_paused_cluster_is_neither_ready_nor_degraded() {
     let paused = |s: &mut Value| s["mode"] = json!("paused");
-    let (_, outcome) = folded(paused, "Bound", Some(ready()), true);
+    let (_, outcome) = status_for(paused, "Bound", Some(ready()), true);
     assert_eq!((outcome.reason, outcome.state), ("Pausing", State::Progressing));
 
     let cluster = validated(&cluster(paused), &Observed::default()).unwrap();
     let mut stopped = observed(&cluster, "Bound", None, true);
     stopped.stateful_sets[0].spec.as_mut().unwrap().replicas = Some(0);
-    let (_, outcome) = fold(&cluster, &stopped, &done(&cluster, &stopped));
+    let (_, outcome) = status_and_outcome(&cluster, &stopped, &done(&cluster, &stopped));
     assert_eq!((outcome.reason, outcome.state), ("Paused", State::Stopped));
 }
 
@@ -228,7 +232,7 @@ fn reports_an_image_pull_failure() {
         "state": {"waiting": {"reason": "ImagePullBackOff", "message": "no such host"}},
     }]});
 
-    let (_, outcome) = folded(|_| {}, "Bound", Some(status), true);
+    let (_, outcome) = status_for(|_| {}, "Bound", Some(status), true);
     assert!(outcome.message.ends_with("ImagePullBackOff: no such host"), "{}", outcome.message);
 }
 
@@ -238,7 +242,7 @@ fn reports_pod_failures_that_appear_only_in_events() {
     let outcome_for = |pod: Option<Value>| {
         let mut observed = observed(&cluster, "Bound", pod, true);
         observed.pod_failures.insert("demo-main-0-0".to_owned(), "exceeded quota".to_owned());
-        fold(&cluster, &observed, &done(&cluster, &observed)).1
+        status_and_outcome(&cluster, &observed, &done(&cluster, &observed)).1
     };
 
     let rejected = outcome_for(None);
@@ -252,7 +256,7 @@ fn reports_pod_failures_that_appear_only_in_events() {
 #[test]
 fn reports_the_scheduler_message() {
     let status = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"}]});
-    let (_, outcome) = folded(|_| {}, "Bound", Some(status), true);
+    let (_, outcome) = status_for(|_| {}, "Bound", Some(status), true);
     assert_eq!(outcome.reason, "PodUnschedulable");
     assert!(outcome.message.contains("0/3 nodes"));
 }
@@ -263,7 +267,7 @@ fn reports_a_lost_quorum_with_its_cause() {
     let failing = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "no room"}]});
     let outcome_for = |pod: Option<&Value>, voters: &[i32], reported: Option<Vec<i32>>| {
         let observed = observed(&cluster, "Bound", pod.cloned(), true);
-        let done = Done { voters: reported, ..done(&cluster, &observed) };
+        let done = ActionOutcome { voters: reported, ..done(&cluster, &observed) };
         let mut resource = crate::fixtures::cluster(|_| {});
         resource.status = Some(KafkaClusterStatus { voters: voters.to_vec(), ..Default::default() });
         outcome(&Findings::new(&resource, &cluster, &observed, &done))
@@ -287,20 +291,20 @@ fn reports_a_lost_quorum_with_its_cause() {
 
 #[test]
 fn a_pod_with_an_old_template_serves_until_it_restarts() {
-    let (_, outcome) = folded(|_| {}, "Bound", Some(ready()), false);
+    let (_, outcome) = status_for(|_| {}, "Bound", Some(ready()), false);
     assert_eq!((outcome.reason, outcome.state), ("Restarting", State::ReadyProgressing));
 }
 
 /// The status and outcome of a ready single-node cluster, after `change` to the reconciliation's results.
-fn after(change: impl FnOnce(&mut Done)) -> (KafkaClusterStatus, Outcome) {
+fn status_after(change: impl FnOnce(&mut ActionOutcome)) -> (KafkaClusterStatus, Outcome) {
     let cluster = validated(&cluster(|s| s["rack"] = json!({})), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
     let mut done = done(&cluster, &observed);
     change(&mut done);
-    fold(&cluster, &observed, &done)
+    status_and_outcome(&cluster, &observed, &done)
 }
 
-fn leaving(done: &mut Done, reason: &str) {
+fn add_leaving_node(done: &mut ActionOutcome, reason: &str) {
     let id = NodeId(3);
     done.leaving = vec![scale_down::LeavingNode {
         id,
@@ -311,13 +315,13 @@ fn leaving(done: &mut Done, reason: &str) {
         has_pod: true,
         is_running: true,
     }];
-    done.scale_down.held.insert(id, reason.to_owned());
+    done.scale_down.pending.insert(id, reason.to_owned());
 }
 
 #[test]
 fn a_blocked_scale_down_names_the_field_and_keeps_the_broker() {
-    let (status, outcome) = after(|done| {
-        leaving(
+    let (status, outcome) = status_after(|done| {
+        add_leaving_node(
             done,
             "cannot be removed: topic orders has replication factor 4, but only 3 eligible brokers would \
              remain",
@@ -338,12 +342,12 @@ fn a_blocked_scale_down_names_the_field_and_keeps_the_broker() {
 
 #[test]
 fn scale_down_and_voter_changes_are_reported_as_progressing() {
-    let (_, outcome) = after(|done| leaving(done, "leaves"));
+    let (_, outcome) = status_after(|done| add_leaving_node(done, "leaves"));
     assert_eq!((outcome.reason, outcome.state), ("ScalingDown", State::ReadyProgressing));
 
-    let (status, outcome) = after(|done| {
+    let (status, outcome) = status_after(|done| {
         done.quorum =
-            Some(quorum::Plan::Waits("controller 1 has not caught up with the metadata yet".into()));
+            Some(quorum::QuorumPlan::Blocked("controller 1 has not caught up with the metadata yet".into()));
         done.voters = Some(vec![2, 0]);
     });
     assert_eq!((outcome.reason, outcome.state), ("QuorumChanging", State::ReadyProgressing));
@@ -354,14 +358,14 @@ fn scale_down_and_voter_changes_are_reported_as_progressing() {
 #[test]
 fn names_a_pending_pvc() {
     let scheduled = json!({"conditions": [{"type": "PodScheduled", "status": "True"}]});
-    let (_, outcome) = folded(|_| {}, "Pending", Some(scheduled.clone()), true);
+    let (_, outcome) = status_for(|_| {}, "Pending", Some(scheduled.clone()), true);
     assert_eq!((outcome.reason, outcome.state), ("ClaimPending", State::Progressing));
     assert!(outcome.message.starts_with("pod demo-main-0-0: PVC data-0-demo-main-0 is not bound"));
-    assert_eq!(folded(|_| {}, "Bound", Some(scheduled), true).1.reason, "PodStarting");
+    assert_eq!(status_for(|_| {}, "Bound", Some(scheduled), true).1.reason, "PodStarting");
 
     let message_for = |cause: &str| {
         let status = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": cause}]});
-        folded(|_| {}, "Pending", Some(status), true).1.message
+        status_for(|_| {}, "Pending", Some(status), true).1.message
     };
     assert!(
         message_for("pod has unbound immediate PersistentVolumeClaims").contains("PVC data-0-demo-main-0")
@@ -377,7 +381,7 @@ fn names_a_pending_pvc() {
 fn reports_a_node_whose_restart_is_blocked() {
     let blocker =
         "is not being restarted: partition audit-0 would drop below min.insync.replicas without this node";
-    let (_, outcome) = after(|done| {
+    let (_, outcome) = status_after(|done| {
         done.restart.pending = [(NodeId(0), blocker.to_owned())].into();
         let reason = Some(blocker.to_owned());
         done.restart.rollout = Some(RolloutStatus { state: RolloutState::Held, node: Some(0), reason });
@@ -389,15 +393,15 @@ fn reports_a_node_whose_restart_is_blocked() {
 
 #[test]
 fn rebalancing_is_reported_with_lower_priority_than_scale_down() {
-    let fill = |done: &mut Done| done.moves.record.filling = vec![3, 4];
-    let (status, outcome) = after(fill);
+    let fill = |done: &mut ActionOutcome| done.moves.record.filling = vec![3, 4];
+    let (status, outcome) = status_after(fill);
     assert_eq!((outcome.reason, outcome.state), ("Rebalancing", State::ReadyProgressing));
     assert_eq!(outcome.message, "rebalancing partitions onto new brokers (3, 4)");
     assert_eq!(status.reassignment.filling, [3, 4]);
 
-    let (_, outcome) = after(|done| {
+    let (_, outcome) = status_after(|done| {
         fill(done);
-        leaving(done, "leaves");
+        add_leaving_node(done, "leaves");
     });
     assert_eq!(outcome.reason, "ScalingDown");
 }
@@ -405,7 +409,7 @@ fn rebalancing_is_reported_with_lower_priority_than_scale_down() {
 #[test]
 fn counts_further_unready_pods() {
     let three = |s: &mut Value| s["nodePools"][0]["replicas"] = json!(3);
-    let (status, outcome) = folded(three, "Bound", Some(ready()), true);
+    let (status, outcome) = status_for(three, "Bound", Some(ready()), true);
     assert_eq!(outcome.state, State::Progressing);
     assert!(outcome.message.ends_with("; 1 other pod is not ready"), "{}", outcome.message);
     assert_eq!(status.nodes.iter().map(|n| n.ready).collect::<Vec<_>>(), [true, false, false]);
@@ -413,7 +417,7 @@ fn counts_further_unready_pods() {
 
 #[test]
 fn warns_about_inadvisable_controller_counts() {
-    let warnings = |change: &dyn Fn(&mut Value)| folded(change, "Bound", Some(ready()), true).0.warnings;
+    let warnings = |change: &dyn Fn(&mut Value)| status_for(change, "Bound", Some(ready()), true).0.warnings;
     let replicas = |n: i32| move |s: &mut Value| s["nodePools"][0]["replicas"] = json!(n);
 
     assert_eq!(warnings(&replicas(1)).len(), 0);
@@ -432,11 +436,11 @@ fn warns_about_a_pod_without_its_rack_label() {
     observed.pods[0].spec =
         Some(serde_json::from_value(json!({"nodeName": "machine", "containers": []})).unwrap());
 
-    let (status, _) = fold(&cluster, &observed, &done(&cluster, &observed));
+    let (status, _) = status_and_outcome(&cluster, &observed, &done(&cluster, &observed));
     assert!(status.warnings[0].starts_with("spec.rack: pod demo-main-0-0"), "{:?}", status.warnings);
 
     observed.pods[0].labels_mut().insert("topology.kubernetes.io/zone".into(), "a".into());
-    let (status, _) = fold(&cluster, &observed, &done(&cluster, &observed));
+    let (status, _) = status_and_outcome(&cluster, &observed, &done(&cluster, &observed));
     assert_eq!((status.warnings.len(), status.nodes[0].rack.as_deref()), (0, Some("a")));
 }
 
@@ -454,13 +458,13 @@ fn a_pending_listener_address_does_not_block_readiness() {
     let observed = observed(&cluster, "Bound", Some(ready()), true);
     let mut done = done(&cluster, &observed);
 
-    let (mut status, outcome) = fold(&cluster, &observed, &done);
+    let (mut status, outcome) = status_and_outcome(&cluster, &observed, &done);
     assert_eq!(outcome.state, State::Ready);
     assert_eq!((&status.listeners[1].bootstrap_servers, status.listeners[1].pending.len()), (&None, 2));
 
     let resource = crate::fixtures::cluster(|_| {});
-    let problem = |status: &KafkaClusterStatus, done: &Done| {
-        unreachable(status, &Findings::new(&resource, &cluster, &observed, done))
+    let problem = |status: &KafkaClusterStatus, done: &ActionOutcome| {
+        listener_problem(status, &Findings::new(&resource, &cluster, &observed, done))
     };
     let (reason, message) = problem(&status, &done).unwrap();
     assert_eq!(reason, "AddressPending");
@@ -471,7 +475,7 @@ fn a_pending_listener_address_does_not_block_readiness() {
 
     status.listeners[1].pending.clear();
     assert_eq!(problem(&status, &done), None);
-    done.told.unreached.insert(NodeId(0), "no route".to_owned());
+    done.address_updates.unreachable.insert(NodeId(0), "no route".to_owned());
     let (reason, message) = problem(&status, &done).unwrap();
     assert_eq!(
         (reason, &*message),

@@ -29,7 +29,13 @@ pub fn status(findings: &Findings<'_>, context: &Context) -> Option<TieredStorag
 pub async fn conditions(findings: &Findings<'_>, context: &Context) -> Vec<Condition> {
     let Some(health) = health(findings, context) else { return Vec::new() };
     let mut all = vec![
-        reporting::about(findings.resource, ConditionType::StoreReachable, health.unreachable, context).await,
+        reporting::report_condition(
+            findings.resource,
+            ConditionType::StoreReachable,
+            health.unreachable,
+            context,
+        )
+        .await,
     ];
 
     let fenced = health.fenced.map(|message| ("PrefixNotOwned", message));
@@ -47,7 +53,7 @@ pub async fn conditions(findings: &Findings<'_>, context: &Context) -> Vec<Condi
     if health.is_owner_known {
         let type_ = ConditionType::StoreFenced;
         let generation = findings.resource.metadata.generation;
-        all.push(conditions::about(
+        all.push(conditions::build(
             type_,
             fenced.is_some(),
             fenced,
@@ -64,7 +70,7 @@ pub async fn conditions(findings: &Findings<'_>, context: &Context) -> Vec<Condi
 pub fn missing_store_warning(findings: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
     let cluster = findings.cluster;
     let topic = metadata::tiered_topics(image.filter(|_| cluster.store.is_none())?).next()?;
-    cluster.brokers().all(|node| !configuration::all(cluster, node).contains_key(ENABLE)).then(|| {
+    cluster.brokers().all(|node| !configuration::all_properties(cluster, node).contains_key(ENABLE)).then(|| {
         format!(
             "spec.tieredStorage: topic {topic} is tiered, but the cluster has no object store; set this field"
         )

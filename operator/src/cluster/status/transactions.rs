@@ -13,11 +13,11 @@ pub async fn condition(findings: &Findings<'_>, context: &Context) -> Option<Con
     let type_ = ConditionType::TransactionsEnding;
     let hanging = context.clusters.reading(&findings.cluster.key(), |reading| reading.hanging.clone())??;
     if hanging.is_empty() {
-        conditions::of(type_, findings.conditions())?;
+        conditions::find(type_, findings.conditions())?;
     }
 
     let problem = message(&hanging).map(|message| ("TransactionHangs", message));
-    Some(reporting::about(findings.resource, type_, problem, context).await)
+    Some(reporting::report_condition(findings.resource, type_, problem, context).await)
 }
 
 fn message(hanging: &BTreeSet<LateTransaction>) -> Option<String> {

@@ -19,7 +19,7 @@ use ottla_api::{
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Marks the clusters outside of `namespaces` whenever this operator acquires the Lease, until `stop` is
 /// canceled. `None` stands for all namespaces.
@@ -35,13 +35,13 @@ pub async fn run(
         loop {
             leadership.acquired().await;
             while context.writer.is_leading().is_ok()
-                && let Err(error) = tell(&context, &watched).await
+                && let Err(error) = mark_unmanaged(&context, &watched).await
             {
                 tracing::warn!(
                     %error,
                     "failed to mark KafkaClusters in unwatched namespaces as unmanaged; will retry"
                 );
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             leadership.lost().await;
         }
@@ -50,7 +50,7 @@ pub async fn run(
     stop.run_until_cancelled(run).await;
 }
 
-async fn tell(context: &Context, watched: &[String]) -> Result<(), ReportError> {
+async fn mark_unmanaged(context: &Context, watched: &[String]) -> Result<(), ReportError> {
     let all = Api::<Guarded>::all(context.writer.client().clone());
     let clusters = match all.list(&ListParams::default()).await {
         Err(kube::Error::Api(status)) if status.code == 403 => {
@@ -69,7 +69,7 @@ async fn tell(context: &Context, watched: &[String]) -> Result<(), ReportError> 
         if watched.contains(&namespace) {
             continue;
         }
-        if let Some(status) = unwatched(&cluster, &context.operator, clock::now()) {
+        if let Some(status) = unmanaged_status(&cluster, &context.operator, clock::now()) {
             tracing::info!(
                 namespace,
                 cluster = cluster.name_any(),
@@ -83,7 +83,7 @@ async fn tell(context: &Context, watched: &[String]) -> Result<(), ReportError> 
 }
 
 /// The new status of a cluster that `operator` used to manage, or `None` if it was not managed by `operator`.
-fn unwatched(cluster: &KafkaCluster, operator: &str, now: Timestamp) -> Option<KafkaClusterStatus> {
+fn unmanaged_status(cluster: &KafkaCluster, operator: &str, now: Timestamp) -> Option<KafkaClusterStatus> {
     let before = cluster.status.as_ref().filter(|status| status.operator.as_deref() == Some(operator))?;
 
     let message = format!(
@@ -102,7 +102,7 @@ fn unwatched(cluster: &KafkaCluster, operator: &str, now: Timestamp) -> Option<K
     };
 
     let mut status = KafkaClusterStatus { operator: None, conditions: vec![ready], ..before.clone() };
-    conditions::keep(&mut status.conditions, &before.conditions);
+    conditions::carry_over(&mut status.conditions, &before.conditions);
     Some(status)
 }
 
@@ -116,7 +116,7 @@ mod tests {
     fn readiness_becomes_unknown_for_a_cluster_that_is_no_longer_managed() {
         let mut cluster = fixtures::cluster(|_| {});
         let now = Timestamp::UNIX_EPOCH;
-        assert_eq!(unwatched(&cluster, "a/b", now), None, "it was never managed");
+        assert_eq!(unmanaged_status(&cluster, "a/b", now), None, "it was never managed");
 
         cluster.status = Some(KafkaClusterStatus {
             operator: Some("a/b".to_owned()),
@@ -124,15 +124,15 @@ mod tests {
             conditions: Outcome::ready("x").conditions(&[], Some(1), now),
             ..KafkaClusterStatus::default()
         });
-        assert_eq!(unwatched(&cluster, "a/c", now), None, "another operator's");
+        assert_eq!(unmanaged_status(&cluster, "a/c", now), None, "another operator's");
 
-        let status = unwatched(&cluster, "a/b", now).unwrap();
-        let ready = conditions::of(ConditionType::Ready, &status.conditions).unwrap();
+        let status = unmanaged_status(&cluster, "a/b", now).unwrap();
+        let ready = conditions::find(ConditionType::Ready, &status.conditions).unwrap();
         assert_eq!((&*ready.status, &*ready.reason), ("Unknown", "NotLookedAfter"));
         assert!(ready.message.contains("namespace shop"), "{ready:?}");
         assert_eq!((status.conditions.len(), status.cluster_id.as_deref()), (3, Some("id")));
 
         cluster.status = Some(status);
-        assert_eq!(unwatched(&cluster, "a/b", now), None, "it is marked only once");
+        assert_eq!(unmanaged_status(&cluster, "a/b", now), None, "it is marked only once");
     }
 }

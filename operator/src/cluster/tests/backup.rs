@@ -96,7 +96,8 @@ fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bo
 #[test]
 fn brokers_and_the_drill_read_the_same_stores() {
     let cluster = initial();
-    let Config { backup, restore, .. } = check::configuration::of_node(&cluster, &cluster.nodes[0]).unwrap();
+    let Config { backup, restore, .. } =
+        check::configuration::load_node_config(&cluster, &cluster.nodes[0]).unwrap();
     assert_eq!((backup.is_enabled, backup.retention_ms, backup.interval_ms), (true, 172_800_000, 60_000));
     let excluded = JavaRegex::new(&backup.excluded_topics.unwrap()).unwrap();
     assert_eq!(["a-1", "b", "bb"].map(|topic| excluded.is_match(topic)), [true, true, false]);
@@ -232,7 +233,7 @@ fn consent_and_the_hold_reach_the_brokers_only_if_they_are_set() {
         spec["restore"]["retentionHold"] = json!("2h");
     };
     let cluster = resolved(with_both, |_| {}).unwrap();
-    let restore = check::configuration::of_node(&cluster, &cluster.nodes[0]).unwrap().restore;
+    let restore = check::configuration::load_node_config(&cluster, &cluster.nodes[0]).unwrap().restore;
     assert!(restore.allows_damaged);
     assert_eq!(restore.hold_retention_ms, 7_200_000);
 

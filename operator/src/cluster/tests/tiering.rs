@@ -48,7 +48,7 @@ fn tiered(store: AppliedStore, change: impl FnOnce(&mut Value)) -> Result<Valida
 }
 
 fn config(cluster: &ValidatedCluster, node: usize) -> RemoteStorageConfig {
-    check::configuration::of_node(cluster, &cluster.nodes[node]).unwrap().remote_storage
+    check::configuration::load_node_config(cluster, &cluster.nodes[node]).unwrap().remote_storage
 }
 
 fn template(cluster: &ValidatedCluster, node: usize) -> PodTemplateSpec {

@@ -1,6 +1,6 @@
 //! Reports failed and full log directories, which brokers cannot write to although they are ready.
 
-use super::{Note, PresentVolume, present};
+use super::{PresentVolume, VolumeNotice, present};
 use crate::{
     cluster::observe::{Observed, pod},
     context::Context,
@@ -14,23 +14,28 @@ use std::collections::BTreeMap;
 const FAILED: &str = "DirectoryFailed";
 
 /// The problems with the log directories of ready brokers.
-pub(super) fn troubles(cluster: &KafkaCluster, observed: &Observed, context: &Context) -> Vec<Note> {
+pub(super) fn find_problems(
+    cluster: &KafkaCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Vec<VolumeNotice> {
     let key = ClusterKey::of(cluster);
     let volumes = present(cluster, observed);
     let mut problems = match context.metadata.image(&key) {
         Some(image) => failed(&volumes, &image),
-        None => told_before(cluster),
+        None => previous_failures(cluster),
     };
 
     let full = context.clusters.full_volumes(&key);
-    let is_full = |volume: &&PresentVolume<'_>| volume.asked.is_some() && full.contains(&volume.claim_name());
-    problems.extend(volumes.iter().filter(is_full).map(told_full));
+    let is_full =
+        |volume: &&PresentVolume<'_>| volume.desired.is_some() && full.contains(&volume.claim_name());
+    problems.extend(volumes.iter().filter(is_full).map(full_volume_problem));
     problems
 }
 
 /// Finds brokers that have fewer online directories in the metadata than they have volumes. Only a broker's
 /// log shows which one has failed, because the operator knows only the first directory's ID.
-fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<Note> {
+fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<VolumeNotice> {
     let mut mounted: BTreeMap<NodeId, Vec<&PresentVolume<'_>>> = BTreeMap::new();
     for volume in volumes.iter().filter(|volume| volume.is_mounted() && volume.pod.is_some_and(pod::is_ready))
     {
@@ -52,32 +57,36 @@ fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<Note> {
              {pod}",
             claims.join(", ")
         );
-        Some(Note::wrong(FAILED, message))
+        Some(VolumeNotice::warning(FAILED, message))
     };
     mounted.into_iter().filter_map(to_problem).collect()
 }
 
 /// Repeats the last reported failure while the metadata is unavailable.
-fn told_before(cluster: &KafkaCluster) -> Vec<Note> {
+fn previous_failures(cluster: &KafkaCluster) -> Vec<VolumeNotice> {
     let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
     let mut failed =
         conditions.filter(|condition| condition.type_ == "VolumesReady" && condition.reason == FAILED);
-    failed.next().map(|condition| Note::lacking(FAILED, condition.message.clone())).into_iter().collect()
+    failed
+        .next()
+        .map(|condition| VolumeNotice::not_ready(FAILED, condition.message.clone()))
+        .into_iter()
+        .collect()
 }
 
-fn told_full(volume: &PresentVolume<'_>) -> Note {
+fn full_volume_problem(volume: &PresentVolume<'_>) -> VolumeNotice {
     let message = format!(
         "PVC {} is full, so the broker rejects produce requests; raise its size, shorten the retention, or \
          delete topics",
         volume.claim_name()
     );
-    Note::wrong("VolumeFull", message)
+    VolumeNotice::warning("VolumeFull", message)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{cluster, volumes_there};
+    use crate::fixtures::{cluster, observed_running};
     use ottla_wire::{Uuid, records::metadata::RegisterBrokerRecord};
 
     #[test]
@@ -86,7 +95,7 @@ mod tests {
             let volumes = serde_json::json!([{"id": 0, "size": "5Gi"}, {"id": 1, "size": "5Gi"}]);
             spec["nodePools"][0]["storage"]["volumes"] = volumes;
         });
-        let observed = volumes_there(&cluster);
+        let observed = observed_running(&cluster);
         let message = |directories: u8, fenced| {
             let mut image = MetadataImage::empty("cluster".into());
             let log_dirs = (1..=directories).map(|id| Uuid::from_bytes([id; 16])).collect();

@@ -28,23 +28,23 @@ use tokio_util::sync::CancellationToken;
 
 /// How often to check which brokers are due for a poll.
 const TICK: Duration = Duration::from_millis(500);
-const DEADLINE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The bounds of the interval between two polls of a broker.
-const SOONEST: Duration = Duration::from_secs(1);
-const LATEST: Duration = Duration::from_secs(30);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// An upper estimate of how fast a disk fills, in bytes per second.
-const RATE: u64 = 400_000_000;
+const MAX_FILL_RATE: u64 = 400_000_000;
 const MIB: u64 = 1 << 20;
 
 /// The action for a volume whose usage is above the `autoGrow` threshold.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Verdict {
+pub enum AutoGrowAction {
     /// Request this size.
     Grow(Quantity),
     /// The volume has reached `autoGrow.max`.
     AtMaximum,
     /// An expansion was requested, but the file system has not grown yet.
-    Waits,
+    ResizePending,
 }
 
 /// Polls the disk usage of all brokers and expands volumes with `autoGrow`, until `stop` is canceled.
@@ -71,9 +71,9 @@ pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: Can
             }
         }
 
-        let polls = due
-            .into_iter()
-            .map(async |(key, (cluster, pool, node))| (key, look(&context, cluster, pool, node).await));
+        let polls = due.into_iter().map(async |(key, (cluster, pool, node))| {
+            (key, poll_broker(&context, cluster, pool, node).await)
+        });
         known.extend(join_all(polls).await.into_iter().map(|(key, wait)| (key, Instant::now() + wait)));
         next = known;
     }
@@ -89,21 +89,26 @@ fn brokers(cluster: &KafkaCluster) -> impl Iterator<Item = (&KafkaCluster, &Node
 }
 
 /// Polls one broker, and returns the delay until its next poll.
-async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: &NodeStatus) -> Duration {
+async fn poll_broker(
+    context: &Context,
+    cluster: &KafkaCluster,
+    pool: &NodePool,
+    node: &NodeStatus,
+) -> Duration {
     let key = ClusterKey::of(cluster);
     let admin = context.kafka.admin(&key, &names::replication_address(&node.name, &key.namespace));
-    let directories = match tokio::time::timeout(DEADLINE, admin.log_directories(false)).await {
+    let directories = match tokio::time::timeout(REQUEST_TIMEOUT, admin.log_directories(false)).await {
         Ok(Ok(directories)) => directories,
         Ok(Err(error)) => {
             tracing::debug!(node = node.name, %error, "failed to get a broker's disk usage");
-            return SOONEST * 3;
+            return MIN_INTERVAL * 3;
         }
-        Err(_) => return SOONEST * 3,
+        Err(_) => return MIN_INTERVAL * 3,
     };
 
     let key = ClusterKey::of(cluster);
     let reserve = reserve(cluster, pool, node);
-    let mut next_poll = LATEST;
+    let mut next_poll = MAX_INTERVAL;
     context
         .clusters
         .update_reading(&key, |reading| reading.disks.insert(node.id, disks(&directories, reserve)));
@@ -117,18 +122,18 @@ async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: 
             .as_ref()
             .and_then(|adoption| adoption.node(&pool.name, node.id)?.volume(volume.id));
         let claim =
-            adopted.map_or_else(|| names::claim(&node.name, volume.id), |adopted| adopted.claim.clone());
+            adopted.map_or_else(|| names::pvc(&node.name, volume.id), |adopted| adopted.claim.clone());
         if context.clusters.set_volume_full(&key, &claim, is_full(directory, reserve)) {
-            context.metadata.call(&key);
+            context.metadata.trigger_reconcile(&key);
         }
 
         let Some(grow) = &volume.auto_grow else {
-            next_poll = next_poll.min(pace(directory).max(SOONEST * 5));
+            next_poll = next_poll.min(poll_interval(directory).max(MIN_INTERVAL * 5));
             continue;
         };
-        next_poll = next_poll.min(pace(directory));
-        if is_above(grow, directory) {
-            act(context, cluster, grow, directory, &claim).await;
+        next_poll = next_poll.min(poll_interval(directory));
+        if is_above_threshold(grow, directory) {
+            expand(context, cluster, grow, directory, &claim).await;
         }
     }
     next_poll
@@ -164,17 +169,17 @@ fn is_full(directory: &LogDirectory, reserve: Option<u64>) -> bool {
 }
 
 /// Long enough to be cheap, but short enough that at most half of the free space can fill in between.
-fn pace(directory: &LogDirectory) -> Duration {
-    Duration::from_millis(directory.usable / (RATE / 1000) / 2).clamp(SOONEST, LATEST)
+fn poll_interval(directory: &LogDirectory) -> Duration {
+    Duration::from_millis(directory.usable / (MAX_FILL_RATE / 1000) / 2).clamp(MIN_INTERVAL, MAX_INTERVAL)
 }
 
-fn is_above(grow: &AutoGrow, directory: &LogDirectory) -> bool {
+fn is_above_threshold(grow: &AutoGrow, directory: &LogDirectory) -> bool {
     let used = u128::from(directory.total.saturating_sub(directory.usable));
     let at = u128::try_from(grow.at).unwrap_or(100);
     directory.total > 0 && used * 100 >= u128::from(directory.total) * at
 }
 
-async fn act(
+async fn expand(
     context: &Context,
     cluster: &KafkaCluster,
     grow: &AutoGrow,
@@ -184,7 +189,7 @@ async fn act(
     let namespace = cluster.namespace().unwrap_or_default();
     let object = cluster.object_ref(&());
     let api: Api<PersistentVolumeClaim> = Api::namespaced(context.writer.client().clone(), &namespace);
-    let claim = match tokio::time::timeout(DEADLINE, api.get(name)).await {
+    let claim = match tokio::time::timeout(REQUEST_TIMEOUT, api.get(name)).await {
         Ok(Ok(claim)) => claim,
         Ok(Err(error)) => {
             return tracing::warn!(
@@ -197,9 +202,9 @@ async fn act(
         }
     };
 
-    match judge(grow, &claim, directory) {
-        None | Some(Verdict::Waits) => {}
-        Some(Verdict::AtMaximum) => {
+    match plan_expansion(grow, &claim, directory) {
+        None | Some(AutoGrowAction::ResizePending) => {}
+        Some(AutoGrowAction::AtMaximum) => {
             let note = format!(
                 "PVC {name} is more than {}% full and has reached autoGrow.max ({}): raise \
                  spec.nodePools[].storage.volumes[].autoGrow.max, shorten the retention, or move \
@@ -208,13 +213,13 @@ async fn act(
             );
             report::event(context, &object, EventType::Warning, "VolumeAtMaximum", note).await;
         }
-        Some(Verdict::Grow(size)) => {
+        Some(AutoGrowAction::Grow(size)) => {
             let from = requested(&claim).map(|q| q.0.clone()).unwrap_or_default();
             let change = json!({
                 "metadata": {"annotations": {names::GROWN_FROM: directory.total.to_string()}},
                 "spec": {"resources": {"requests": {"storage": size.0}}},
             });
-            match context.writer.amend::<PersistentVolumeClaim>(&namespace, name, &change).await {
+            match context.writer.patch::<PersistentVolumeClaim>(&namespace, name, &change).await {
                 Ok(_) => {
                     let note = format!(
                         "automatically expanding PVC {name} from {from} to {}: it is more than {}% full",
@@ -229,8 +234,8 @@ async fn act(
                         "failed to expand a PVC automatically, so it may fill up; the KafkaCluster's events \
                          have the fix"
                     );
-                    let why = error.refusal().unwrap_or_else(|| error.to_string());
-                    let note = expansion::refused(name, &size.0, &why);
+                    let why = error.rejection_message().unwrap_or_else(|| error.to_string());
+                    let note = expansion::rejection_problem(name, &size.0, &why);
                     report::event(context, &object, EventType::Warning, note.reason, note.message).await;
                 }
             }
@@ -239,16 +244,20 @@ async fn act(
 }
 
 /// Decides how to expand a volume that is above its threshold. Returns `None` if the PVC has no size.
-pub fn judge(grow: &AutoGrow, claim: &PersistentVolumeClaim, directory: &LogDirectory) -> Option<Verdict> {
+pub fn plan_expansion(
+    grow: &AutoGrow,
+    claim: &PersistentVolumeClaim,
+    directory: &LogDirectory,
+) -> Option<AutoGrowAction> {
     let current = quantity::bytes(requested(claim)?)?;
     let max = quantity::bytes(&Quantity(grow.max.clone()))?;
     if current >= max {
-        return Some(Verdict::AtMaximum);
+        return Some(AutoGrowAction::AtMaximum);
     }
     // This also covers volumes that share a disk. They have the disk's size regardless of their PVCs, so
     // another step would not help.
     if claim.annotations().get(names::GROWN_FROM).is_some_and(|total| *total == directory.total.to_string()) {
-        return Some(Verdict::Waits);
+        return Some(AutoGrowAction::ResizePending);
     }
 
     let step = match grow.by.strip_suffix('%') {
@@ -256,7 +265,7 @@ pub fn judge(grow: &AutoGrow, claim: &PersistentVolumeClaim, directory: &LogDire
         None => quantity::bytes(&Quantity(grow.by.clone()))?,
     };
     let next = current.saturating_add(step.max(MIB)).div_ceil(MIB).saturating_mul(MIB);
-    Some(Verdict::Grow(match next >= max {
+    Some(AutoGrowAction::Grow(match next >= max {
         true => Quantity(grow.max.clone()),
         false => Quantity(format!("{}Mi", next / MIB)),
     }))
@@ -286,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_volume_grows_by_its_step_up_to_its_maximum() {
-        let sized = |size: &str| Some(Verdict::Grow(Quantity(size.to_owned())));
+        let sized = |size: &str| Some(AutoGrowAction::Grow(Quantity(size.to_owned())));
         for (by, current, expected) in [
             ("25%", "4Gi", sized("5120Mi")),
             ("25%", "4G", sized("4769Mi")),
@@ -295,11 +304,11 @@ mod tests {
             ("300%", "4Gi", sized("10Gi")),
             ("0", "4Gi", sized("4097Mi")),
             ("25%", "9Gi", sized("10Gi")),
-            ("25%", "10Gi", Some(Verdict::AtMaximum)),
-            ("25%", "20Gi", Some(Verdict::AtMaximum)),
+            ("25%", "10Gi", Some(AutoGrowAction::AtMaximum)),
+            ("25%", "20Gi", Some(AutoGrowAction::AtMaximum)),
         ] {
             assert_eq!(
-                judge(&grow(by), &claim(current, None), &directory(100, 10)),
+                plan_expansion(&grow(by), &claim(current, None), &directory(100, 10)),
                 expected,
                 "{current} by {by}"
             );
@@ -333,22 +342,26 @@ mod tests {
 
     #[test]
     fn does_not_expand_again_before_the_file_system_has_grown() {
-        assert_eq!(judge(&grow("25%"), &claim("4Gi", Some("100")), &directory(100, 1)), Some(Verdict::Waits));
-        let grown = judge(&grow("25%"), &claim("4Gi", Some("100")), &directory(130, 1));
-        assert!(matches!(grown, Some(Verdict::Grow(_))));
+        assert_eq!(
+            plan_expansion(&grow("25%"), &claim("4Gi", Some("100")), &directory(100, 1)),
+            Some(AutoGrowAction::ResizePending)
+        );
+        let grown = plan_expansion(&grow("25%"), &claim("4Gi", Some("100")), &directory(130, 1));
+        assert!(matches!(grown, Some(AutoGrowAction::Grow(_))));
     }
 
     #[test]
     fn the_threshold_is_a_percentage_of_the_file_system() {
-        assert!(is_above(&grow("1Gi"), &directory(100, 20)));
-        assert!(!is_above(&grow("1Gi"), &directory(100, 21)));
-        assert!(!is_above(&grow("1Gi"), &directory(0, 0)), "the size is unknown");
+        assert!(is_above_threshold(&grow("1Gi"), &directory(100, 20)));
+        assert!(!is_above_threshold(&grow("1Gi"), &directory(100, 21)));
+        assert!(!is_above_threshold(&grow("1Gi"), &directory(0, 0)), "the size is unknown");
     }
 
     #[test]
     fn a_fuller_volume_is_polled_sooner() {
-        let intervals = [1 << 40, 8 << 30, 4 << 30, 1 << 20].map(|usable| pace(&directory(1 << 41, usable)));
+        let intervals =
+            [1 << 40, 8 << 30, 4 << 30, 1 << 20].map(|usable| poll_interval(&directory(1 << 41, usable)));
         assert!(intervals.is_sorted_by(|a, b| a > b), "{intervals:?}");
-        assert_eq!((intervals[0], intervals[3]), (LATEST, SOONEST));
+        assert_eq!((intervals[0], intervals[3]), (MAX_INTERVAL, MIN_INTERVAL));
     }
 }

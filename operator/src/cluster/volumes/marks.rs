@@ -20,21 +20,21 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The patch for a PVC that lacks any of the annotations. If an annotated PVC has the instance label, a user
 /// added it deliberately, so it stays.
-fn lacking(annotations: &BTreeMap<String, String>) -> Option<Value> {
-    let mut missing = pvc::marks();
+fn protection_patch(annotations: &BTreeMap<String, String>) -> Option<Value> {
+    let mut missing = pvc::keep_annotations();
     missing.retain(|key, _| !annotations.contains_key(key));
     let change = json!({"metadata": {"labels": {names::INSTANCE: null}, "annotations": missing}});
     (!missing.is_empty()).then_some(change)
 }
 
 /// Patches a cluster's PVCs. Failures are retried in the next reconciliation.
-pub(super) async fn carry_out(observed: &mut Observed, context: &Context) {
+pub(super) async fn reconcile(observed: &mut Observed, context: &Context) {
     for claim in &mut observed.claims {
-        if let Some(patched) = mend(&context.writer, claim).await {
+        if let Some(patched) = protect(&context.writer, claim).await {
             *claim = patched;
         }
     }
@@ -52,9 +52,9 @@ pub async fn run(
         loop {
             leadership.acquired().await;
             while context.writer.is_leading().is_ok()
-                && !mend_all(&context.writer, namespace.as_deref()).await
+                && !protect_all(&context.writer, namespace.as_deref()).await
             {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             leadership.lost().await;
         }
@@ -63,7 +63,7 @@ pub async fn run(
 }
 
 /// Returns whether all necessary patches succeeded.
-async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
+async fn protect_all(writer: &Writer, namespace: Option<&str>) -> bool {
     let claims = api::<PersistentVolumeClaim>(writer.client(), namespace);
     let selector = format!("{},{}", names::any_cluster_selector(), names::INSTANCE);
     let mut page = ListParams::default().labels(&selector).limit(100);
@@ -81,8 +81,8 @@ async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
             }
         };
 
-        for claim in found.items.iter().filter(|claim| lacking(claim.annotations()).is_some()) {
-            is_done &= mend(writer, claim).await.is_some();
+        for claim in found.items.iter().filter(|claim| protection_patch(claim.annotations()).is_some()) {
+            is_done &= protect(writer, claim).await.is_some();
         }
 
         match found.metadata.continue_.filter(|token| !token.is_empty()) {
@@ -93,12 +93,12 @@ async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
 }
 
 /// Returns the patched PVC, or `None` if it needed no patch or the patch failed.
-async fn mend(writer: &Writer, claim: &impl ResourceExt) -> Option<PersistentVolumeClaim> {
-    let change = lacking(claim.annotations())?;
+async fn protect(writer: &Writer, claim: &impl ResourceExt) -> Option<PersistentVolumeClaim> {
+    let change = protection_patch(claim.annotations())?;
     let namespace = claim.namespace().unwrap_or_default();
     let name = claim.name_any();
 
-    match writer.amend::<PersistentVolumeClaim>(&namespace, &name, &change).await {
+    match writer.patch::<PersistentVolumeClaim>(&namespace, &name, &change).await {
         Ok(patched) => Some(patched),
         Err(error) => {
             tracing::warn!(
@@ -121,7 +121,7 @@ mod tests {
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
     /// A PVC as created by the release of commit 7d90623.
-    fn of_old() -> PersistentVolumeClaim {
+    fn legacy_pvc() -> PersistentVolumeClaim {
         let mut claim = fixtures::claims(&fixtures::cluster(|_| {})).remove(0);
         claim.annotations_mut().retain(|key, _| key.starts_with("ottla.dev/"));
         claim.labels_mut().insert(names::INSTANCE.to_owned(), "demo".to_owned());
@@ -139,7 +139,7 @@ mod tests {
                     claim.annotations()["argocd.argoproj.io/sync-options"],
                     "Prune=false,Delete=false"
                 );
-                assert_eq!(lacking(claim.annotations()), None);
+                assert_eq!(protection_patch(claim.annotations()), None);
             }
         }
     }
@@ -177,12 +177,12 @@ mod tests {
         });
         let claim = fixtures::claims(&resource).remove(0);
         assert_eq!(claim.annotations()["argocd.argoproj.io/sync-options"], "Prune=confirm");
-        assert_eq!(lacking(claim.annotations()), None);
+        assert_eq!(protection_patch(claim.annotations()), None);
     }
 
     #[tokio::test]
     async fn patches_the_pvcs_of_an_older_release_once_even_without_their_cluster() {
-        let old = of_old();
+        let old = legacy_pvc();
         let new = fixtures::claims(&fixtures::cluster(|_| {})).remove(0);
         let mut by_hand = new.clone();
         by_hand.labels_mut().insert(names::INSTANCE.to_owned(), "somebody".to_owned());
@@ -195,7 +195,7 @@ mod tests {
             _ => (200, serde_json::to_value(&new).unwrap()),
         });
 
-        assert!(mend_all(&writer, None).await);
+        assert!(protect_all(&writer, None).await);
 
         let claim = "/api/v1/namespaces/shop/persistentvolumeclaims/data-0-demo-main-0";
         let found = steps(&requests);

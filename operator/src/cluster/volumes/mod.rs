@@ -31,9 +31,9 @@ use ottla_api::{
 use std::time::Duration;
 
 /// The requeue interval during a rebuild or removal, whose progress no watch reports.
-const UNDER_WAY: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 /// A rejected expansion is retried, because the cause may have been fixed.
-const REFUSED: Duration = Duration::from_secs(60);
+const EXPANSION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A volume of an existing node.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,7 @@ pub struct PresentVolume<'a> {
     /// The node's pool.
     pub pool: &'a NodePool,
     /// The volume's spec, or `None` if it was removed from the spec.
-    pub asked: Option<&'a Volume>,
+    pub desired: Option<&'a Volume>,
     /// The progress of its removal.
     pub removal: Removal,
     /// The node's pod.
@@ -56,76 +56,80 @@ pub struct PresentVolume<'a> {
 
 /// A problem or progress message for the `VolumesReady` condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Note {
+pub struct VolumeNotice {
     /// The condition's reason, in CamelCase.
     pub reason: &'static str,
     /// Names the PVC and, if there is one, the fix.
     pub message: String,
     /// Determines the condition's status, and whether an event is emitted.
-    pub weight: Weight,
+    pub severity: NoticeSeverity,
 }
 
 /// The severity of a volume notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Weight {
+pub enum NoticeSeverity {
     /// The user must intervene. Also emits a warning event.
-    Wrong,
+    Warning,
     /// A volume has not reached its desired state yet.
-    Lacking,
+    NotReady,
     /// An operation is in progress, and the volumes still count as ready.
-    Harmless,
+    Info,
 }
 
-impl Note {
+impl VolumeNotice {
     /// A problem that needs intervention and is also reported as an event.
-    pub fn wrong(reason: &'static str, message: String) -> Self {
-        Self { reason, message, weight: Weight::Wrong }
+    pub fn warning(reason: &'static str, message: String) -> Self {
+        Self { reason, message, severity: NoticeSeverity::Warning }
     }
 
     /// A state in which the volumes are not ready yet.
-    pub fn lacking(reason: &'static str, message: String) -> Self {
-        Self { reason, message, weight: Weight::Lacking }
+    pub fn not_ready(reason: &'static str, message: String) -> Self {
+        Self { reason, message, severity: NoticeSeverity::NotReady }
     }
 
     /// Progress that does not affect readiness.
-    pub fn harmless(reason: &'static str, message: String) -> Self {
-        Self { reason, message, weight: Weight::Harmless }
+    pub fn info(reason: &'static str, message: String) -> Self {
+        Self { reason, message, severity: NoticeSeverity::Info }
     }
 }
 
 /// The result of reconciling the volumes.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct VolumesOutcome {
     /// The `VolumesReady` condition.
     pub condition: Condition,
     /// The longest delay until the next reconciliation.
-    pub again: Option<Duration>,
+    pub requeue_after: Option<Duration>,
 }
 
 /// Reconciles the volumes of `cluster`. Updates the PVCs in `observed` to reflect the writes, and stores the
 /// `VolumesReady` condition in the status if it has changed.
-pub async fn look_after(cluster: &mut KafkaCluster, observed: &mut Observed, context: &Context) -> Report {
-    marks::carry_out(observed, context).await;
+pub async fn reconcile(
+    cluster: &mut KafkaCluster,
+    observed: &mut Observed,
+    context: &Context,
+) -> VolumesOutcome {
+    marks::reconcile(observed, context).await;
 
-    let mut notices = expansion::carry_out(cluster, observed, context).await;
-    let mut requeue_after = (!notices.is_empty()).then_some(REFUSED);
+    let mut notices = expansion::reconcile(cluster, observed, context).await;
+    let mut requeue_after = (!notices.is_empty()).then_some(EXPANSION_RETRY_INTERVAL);
 
-    let mut in_progress = loss::carry_out(cluster, observed, context).await;
-    in_progress.extend(removal::carry_out(cluster, observed, context).await);
+    let mut in_progress = loss::reconcile(cluster, observed, context).await;
+    in_progress.extend(removal::reconcile(cluster, observed, context).await);
     if !in_progress.is_empty() {
-        requeue_after = Some(UNDER_WAY);
+        requeue_after = Some(PROGRESS_INTERVAL);
     }
     notices.extend(in_progress);
 
-    notices.extend(directories::troubles(cluster, observed, context));
-    Report { condition: tell(cluster, &notices, context).await, again: requeue_after }
+    notices.extend(directories::find_problems(cluster, observed, context));
+    VolumesOutcome { condition: publish_notices(cluster, &notices, context).await, requeue_after }
 }
 
 /// The volumes of the nodes that have a StatefulSet. Skips PVCs that cannot be parsed, which
 /// [`super::spec::identity`] reports.
 pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<PresentVolume<'a>> {
     let to_volume = |claim: &'a PersistentVolumeClaim| {
-        let (id, pool, node) = names::claimed(&cluster.name_any(), &names::standard_name(claim))?;
+        let (id, pool, node) = names::parse_pvc_name(&cluster.name_any(), &names::standard_name(claim))?;
         let pool = cluster.spec.node_pools.iter().find(|p| p.name == pool)?;
         let name = names::node(&cluster.name_any(), &pool.name, node);
         observed.stateful_sets.iter().find(|s| s.name_any() == name)?;
@@ -134,7 +138,7 @@ pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<Pre
             id,
             node,
             pool,
-            asked: pool.storage.volumes.iter().find(|v| v.id == id),
+            desired: pool.storage.volumes.iter().find(|v| v.id == id),
             removal: Removal::of(claim),
             pod: observed.pods.iter().find(|p| p.name_any() == names::pod(&name)),
         })
@@ -184,20 +188,24 @@ fn replace(observed: &mut Observed, claim: PersistentVolumeClaim) {
 
 /// Emits the events, and writes the condition if it has changed. It is written immediately, because later
 /// steps may fail.
-async fn tell(cluster: &mut KafkaCluster, notices: &[Note], context: &Context) -> Condition {
-    for notice in notices.iter().filter(|n| n.weight == Weight::Wrong) {
+async fn publish_notices(
+    cluster: &mut KafkaCluster,
+    notices: &[VolumeNotice],
+    context: &Context,
+) -> Condition {
+    for notice in notices.iter().filter(|n| n.severity == NoticeSeverity::Warning) {
         let object = cluster.object_ref(&());
         report::event(context, &object, EventType::Warning, notice.reason, notice.message.clone()).await;
     }
 
     let messages: Vec<_> = notices.iter().map(|n| n.message.as_str()).collect();
-    let not_ready = notices.iter().find(|n| n.weight != Weight::Harmless);
+    let not_ready = notices.iter().find(|n| n.severity != NoticeSeverity::Info);
     let why = not_ready.or(notices.first()).map(|n| (n.reason, messages.join("; ")));
     let mut status = cluster.status.clone().unwrap_or_default();
     let type_ = ConditionType::VolumesReady;
     let generation = cluster.metadata.generation;
     let condition =
-        conditions::about(type_, not_ready.is_none(), why, &status.conditions, generation, clock::now());
+        conditions::build(type_, not_ready.is_none(), why, &status.conditions, generation, clock::now());
 
     let before = status.conditions.iter().find(|c| c.type_ == condition.type_);
     let has_changed = match before {

@@ -12,20 +12,20 @@ fn schema<K: CustomResourceExt>() -> Value {
 }
 
 /// The messages of the rules that `new` violates, on creation or as an update of `old`.
-fn judge<K: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Vec<String> {
+fn violations<K: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Vec<String> {
     match Validator::new().validate(&schema::<K>(), new, old) {
         Ok(()) => Vec::new(),
         Err(errors) => errors.iter().map(|e| e.message.clone()).collect(),
     }
 }
 
-fn refuses_new(change: impl FnOnce(&mut Value), field: &str) {
-    let found = judge::<KafkaCluster>(&cluster_json(change), None);
+fn assert_rejects_create(change: impl FnOnce(&mut Value), field: &str) {
+    let found = violations::<KafkaCluster>(&cluster_json(change), None);
     assert!(found.iter().any(|m| m.contains(field)), "{field} in {found:?}");
 }
 
-fn refuses_change(change: impl FnOnce(&mut Value), field: &str) {
-    let found = judge::<KafkaCluster>(&cluster_json(change), Some(&cluster_json(|_| {})));
+fn assert_rejects_update(change: impl FnOnce(&mut Value), field: &str) {
+    let found = violations::<KafkaCluster>(&cluster_json(change), Some(&cluster_json(|_| {})));
     assert!(found.iter().any(|m| m.contains(field)), "{field} in {found:?}");
 }
 
@@ -36,8 +36,8 @@ fn topic(spec: &Value) -> Value {
 #[test]
 fn accepts_creating_and_reapplying_a_basic_cluster() {
     let plain = cluster_json(|_| {});
-    assert_eq!(judge::<KafkaCluster>(&plain, None), Vec::<String>::new());
-    assert_eq!(judge::<KafkaCluster>(&plain, Some(&plain)), Vec::<String>::new());
+    assert_eq!(violations::<KafkaCluster>(&plain, None), Vec::<String>::new());
+    assert_eq!(violations::<KafkaCluster>(&plain, Some(&plain)), Vec::<String>::new());
 }
 
 /// A second pool, with these roles and replicas.
@@ -56,27 +56,33 @@ fn with_pool(roles: &Value, replicas: i32) -> impl FnOnce(&mut Value) {
 fn accepts_any_number_of_nodes_and_pools() {
     for replicas in [2, 3, 100] {
         let many = cluster_json(|s| s["nodePools"][0]["replicas"] = json!(replicas));
-        assert_eq!(judge::<KafkaCluster>(&many, Some(&cluster_json(|_| {}))), Vec::<String>::new());
-        assert_eq!(judge::<KafkaCluster>(&cluster_json(|_| {}), Some(&many)), Vec::<String>::new());
+        assert_eq!(violations::<KafkaCluster>(&many, Some(&cluster_json(|_| {}))), Vec::<String>::new());
+        assert_eq!(violations::<KafkaCluster>(&cluster_json(|_| {}), Some(&many)), Vec::<String>::new());
     }
 
     for roles in [json!(["broker"]), json!(["controller"]), json!(["controller", "broker"])] {
         let two = cluster_json(with_pool(&roles, 3));
-        assert_eq!(judge::<KafkaCluster>(&two, Some(&cluster_json(|_| {}))), Vec::<String>::new());
+        assert_eq!(violations::<KafkaCluster>(&two, Some(&cluster_json(|_| {}))), Vec::<String>::new());
     }
 }
 
 #[test]
 fn requires_a_controller_and_a_broker() {
-    refuses_new(|s| s["nodePools"][0]["roles"] = json!(["broker"]), "one pool with the controller role");
-    refuses_new(|s| s["nodePools"][0]["roles"] = json!(["controller"]), "one pool with the broker role");
-    refuses_new(|s| s["nodePools"][0]["replicas"] = json!(0), "one pool with the controller role");
+    assert_rejects_create(
+        |s| s["nodePools"][0]["roles"] = json!(["broker"]),
+        "one pool with the controller role",
+    );
+    assert_rejects_create(
+        |s| s["nodePools"][0]["roles"] = json!(["controller"]),
+        "one pool with the broker role",
+    );
+    assert_rejects_create(|s| s["nodePools"][0]["replicas"] = json!(0), "one pool with the controller role");
 
     let empty = |s: &mut Value| {
         s["nodePools"][0]["roles"] = json!(["broker"]);
         with_pool(&json!(["controller"]), 0)(s);
     };
-    refuses_new(empty, "one pool with the controller role");
+    assert_rejects_create(empty, "one pool with the controller role");
 }
 
 #[test]
@@ -94,38 +100,41 @@ fn rejects_removing_the_broker_role_or_a_nonempty_pool() {
     let controller = with_roles(&json!(["controller"]));
 
     for (from, to) in [(&both, &broker), (&broker, &both), (&controller, &both)] {
-        assert_eq!(judge::<KafkaCluster>(to, Some(from)), Vec::<String>::new());
+        assert_eq!(violations::<KafkaCluster>(to, Some(from)), Vec::<String>::new());
     }
 
     for from in [&both, &broker] {
-        let found = judge::<KafkaCluster>(&controller, Some(from));
+        let found = violations::<KafkaCluster>(&controller, Some(from));
         assert!(found.iter().any(|m| m.contains("the broker role cannot be removed")), "{found:?}");
     }
 
     let full = cluster_json(with_pool(&json!(["broker"]), 1));
-    let found = judge::<KafkaCluster>(&plain, Some(&full));
+    let found = violations::<KafkaCluster>(&plain, Some(&full));
     assert!(found.iter().any(|m| m.contains("set its replicas to 0 first")), "{found:?}");
 
     let emptied = cluster_json(with_pool(&json!(["broker"]), 0));
-    assert_eq!(judge::<KafkaCluster>(&emptied, Some(&full)), Vec::<String>::new());
-    assert_eq!(judge::<KafkaCluster>(&plain, Some(&emptied)), Vec::<String>::new());
+    assert_eq!(violations::<KafkaCluster>(&emptied, Some(&full)), Vec::<String>::new());
+    assert_eq!(violations::<KafkaCluster>(&plain, Some(&emptied)), Vec::<String>::new());
 }
 
 #[test]
 fn rejects_conflicting_listeners() {
-    refuses_new(|s| s["listeners"][1]["port"] = json!(9092), "two listeners have the same port");
-    refuses_new(|s| s["listeners"][0]["port"] = json!(9091), "9090, 9091, 9404 and 9405");
-    refuses_new(|s| s["listeners"][0]["name"] = json!("controller"), "spec.listeners[].name");
-    refuses_new(|s| s["listeners"][0]["nodePort"] = json!(31000), "is only allowed for type nodeport");
-    refuses_new(
+    assert_rejects_create(|s| s["listeners"][1]["port"] = json!(9092), "two listeners have the same port");
+    assert_rejects_create(|s| s["listeners"][0]["port"] = json!(9091), "9090, 9091, 9404 and 9405");
+    assert_rejects_create(|s| s["listeners"][0]["name"] = json!("controller"), "spec.listeners[].name");
+    assert_rejects_create(
+        |s| s["listeners"][0]["nodePort"] = json!(31000),
+        "is only allowed for type nodeport",
+    );
+    assert_rejects_create(
         |s| s["listeners"][0]["advertised"] = json!([{"node": 0, "nodePort": 31000}]),
         "is only allowed for type nodeport",
     );
-    refuses_new(
+    assert_rejects_create(
         |s| s["listeners"][1]["advertised"] = json!([{"node": 0}]),
         "at least one of host, port, nodePort",
     );
-    refuses_new(
+    assert_rejects_create(
         |s| {
             s["listeners"][1]["nodePort"] = json!(31000);
             s["listeners"][1]["advertised"] = json!([{"node": 0, "nodePort": 31000}]);
@@ -137,7 +146,7 @@ fn rejects_conflicting_listeners() {
 #[test]
 fn rejects_and_names_operator_owned_properties() {
     for (key, _) in ottla_api::properties::OPERATOR_OWNED_KEYS {
-        refuses_new(
+        assert_rejects_create(
             |s| s["config"][*key] = json!("x"),
             &format!("spec.config[{key}] is set by the operator"),
         );
@@ -146,15 +155,15 @@ fn rejects_and_names_operator_owned_properties() {
 
 #[test]
 fn rejects_changes_that_would_move_or_lose_storage() {
-    refuses_change(
+    assert_rejects_update(
         |s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast"),
         "class cannot be changed",
     );
-    refuses_change(
+    assert_rejects_update(
         |s| s["nodePools"][0]["storage"]["volumes"][0]["id"] = json!(1),
         "the first volume holds the metadata log",
     );
-    refuses_change(|s| s["nodePools"][0]["name"] = json!("other"), "a pool cannot be renamed");
+    assert_rejects_update(|s| s["nodePools"][0]["name"] = json!("other"), "a pool cannot be renamed");
 
     let plain = cluster_json(|_| {});
     let grown = cluster_json(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("5.5Gi"));
@@ -162,7 +171,7 @@ fn rejects_changes_that_would_move_or_lose_storage() {
         s["nodePools"][0]["storage"]["volumes"] = json!([{"id": 0, "size": "5Gi"}, {"id": 4, "size": "1Gi"}]);
     });
     for (before, after) in [(&plain, &grown), (&grown, &plain), (&plain, &more), (&more, &plain)] {
-        assert_eq!(judge::<KafkaCluster>(after, Some(before)), Vec::<String>::new());
+        assert_eq!(violations::<KafkaCluster>(after, Some(before)), Vec::<String>::new());
     }
 }
 
@@ -171,18 +180,18 @@ fn cluster_name_must_be_valid_in_service_names() {
     let mut cluster = cluster_json(|_| {});
     for name in ["1st", "a.b", "abcdefghijklmnopqrstuvwxyzabc", "a-"] {
         cluster["metadata"]["name"] = json!(name);
-        assert_eq!(judge::<KafkaCluster>(&cluster, None).len(), 1, "{name}");
+        assert_eq!(violations::<KafkaCluster>(&cluster, None).len(), 1, "{name}");
     }
 
     cluster["metadata"]["name"] = json!("abcdefghijklmnopqrstuvwxyz12");
-    assert!(judge::<KafkaCluster>(&cluster, None).is_empty());
+    assert!(violations::<KafkaCluster>(&cluster, None).is_empty());
 }
 
 #[test]
 fn rejects_changing_a_topics_cluster_or_name_or_reducing_its_partitions() {
     let old = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 3, "replicas": 1}));
     let rejects = |spec: Value, field: &str| {
-        let found = judge::<KafkaTopic>(&topic(&spec), Some(&old));
+        let found = violations::<KafkaTopic>(&topic(&spec), Some(&old));
         assert!(found.iter().any(|m| m.starts_with(field)), "{field} in {found:?}");
     };
 
@@ -202,14 +211,15 @@ fn rejects_changing_a_topics_cluster_or_name_or_reducing_its_partitions() {
     rejects(json!({"cluster": "demo", "topicName": "Orders", "replicas": 1}), "spec.partitions");
 
     let more = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 4, "replicas": 2}));
-    assert!(judge::<KafkaTopic>(&more, Some(&old)).is_empty());
+    assert!(violations::<KafkaTopic>(&more, Some(&old)).is_empty());
 }
 
 #[test]
 fn rejects_internal_and_reserved_topic_names() {
     for name in ["__consumer_offsets", ".", ".."] {
         assert!(
-            !judge::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None).is_empty(),
+            !violations::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None)
+                .is_empty(),
             "{name}"
         );
     }
@@ -220,7 +230,7 @@ fn a_store_has_one_cloud_and_one_source_of_credentials() {
     let s3 = json!({"bucket": "b", "region": "r"});
     let secret = json!({"secret": "keys"});
     let with_s3 = |s3: Value| json!({"s3": s3, "credentials": secret});
-    let messages = |spec: Value| judge::<KafkaObjectStore>(&json!({"spec": spec}), None).concat();
+    let messages = |spec: Value| violations::<KafkaObjectStore>(&json!({"spec": spec}), None).concat();
 
     assert_eq!(messages(with_s3(s3.clone())), "");
     assert_eq!(messages(json!({"gcs": {"bucket": "b"}, "credentials": {"workloadIdentity": {}}})), "");
@@ -240,7 +250,7 @@ fn a_store_has_one_cloud_and_one_source_of_credentials() {
 #[test]
 fn no_resource_manages_the_internal_topics_of_tiered_storage() {
     for name in ["__remote_log_metadata", "__ottla_store_claims"] {
-        let found = judge::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None);
+        let found = violations::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None);
         assert!(found.concat().contains("reserved for internal topics"), "{found:?}");
     }
 }
@@ -251,7 +261,7 @@ fn the_restore_of_a_topic_can_only_be_removed_once_the_topic_exists() {
     let plain = || topic(&json!({"cluster": "demo"}));
     let accepts = |mut old: Value, status: Value, new: Value| {
         old["status"] = status;
-        judge::<KafkaTopic>(&new, Some(&old)).is_empty()
+        violations::<KafkaTopic>(&new, Some(&old)).is_empty()
     };
     let exists = || json!({"topicId": "id"});
 

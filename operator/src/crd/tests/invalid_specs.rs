@@ -48,7 +48,7 @@ fn table() -> Table {
 
 impl Row {
     /// The valid resource that this row modifies, and its schema.
-    fn about(&self, table: &Table) -> (Value, Value) {
+    fn base_and_schema(&self, table: &Table) -> (Value, Value) {
         match self.kind.as_deref() {
             Some("topic") => (table.topic.clone(), schema::<KafkaTopic>()),
             Some("user") => (table.user.clone(), schema::<KafkaUser>()),
@@ -84,16 +84,16 @@ fn schema<K: CustomResourceExt>() -> Value {
 }
 
 /// The errors that an API server would return. CEL rules run only if schema validation passes.
-fn admission(schema: &Value, object: &mut Value, before: Option<&mut Value>) -> Vec<String> {
-    defaults(schema, object);
+fn admission_errors(schema: &Value, object: &mut Value, before: Option<&mut Value>) -> Vec<String> {
+    apply_defaults(schema, object);
     let mut errors = Vec::new();
-    structure(schema, object, "", &mut errors);
+    check_schema(schema, object, "", &mut errors);
     if !errors.is_empty() {
         return errors;
     }
 
     let before = before.map(|before| {
-        defaults(schema, before);
+        apply_defaults(schema, before);
         &*before
     });
     let found = Validator::new().validate(schema, object, before);
@@ -101,7 +101,7 @@ fn admission(schema: &Value, object: &mut Value, before: Option<&mut Value>) -> 
 }
 
 /// Fills in the schema's defaults, as the API server does.
-fn defaults(schema: &Value, value: &mut Value) {
+fn apply_defaults(schema: &Value, value: &mut Value) {
     match value {
         Value::Object(map) => {
             for (key, inner) in schema["properties"].as_object().into_iter().flatten() {
@@ -109,17 +109,17 @@ fn defaults(schema: &Value, value: &mut Value) {
                     map.insert(key.clone(), default.clone());
                 }
                 if let Some(value) = map.get_mut(key) {
-                    defaults(inner, value);
+                    apply_defaults(inner, value);
                 }
             }
         }
-        Value::Array(list) => list.iter_mut().for_each(|item| defaults(&schema["items"], item)),
+        Value::Array(list) => list.iter_mut().for_each(|item| apply_defaults(&schema["items"], item)),
         _ => {}
     }
 }
 
 /// Validates the subset of structural schemas that our CRDs use.
-fn structure(schema: &Value, value: &Value, path: &str, errors: &mut Vec<String>) {
+fn check_schema(schema: &Value, value: &Value, path: &str, errors: &mut Vec<String>) {
     let mut report = |reason: &str| errors.push(format!("{path}: {reason}"));
     if value.is_null() && schema["nullable"] == true {
         return;
@@ -151,39 +151,41 @@ fn structure(schema: &Value, value: &Value, path: &str, errors: &mut Vec<String>
     }
     if let Some(text) = value.as_str() {
         let pattern = schema["pattern"].as_str().map(|p| regex::Regex::new(p).unwrap());
-        if pattern.is_some_and(|p| !p.is_match(text)) || !fits(schema, "Length", text.chars().count()) {
+        if pattern.is_some_and(|p| !p.is_match(text))
+            || !is_within_bounds(schema, "Length", text.chars().count())
+        {
             report("does not have the form");
         }
     }
 
     match value {
-        Value::Object(map) => object(schema, map, path, errors),
-        Value::Array(list) => array(schema, list, path, errors),
+        Value::Object(map) => check_object(schema, map, path, errors),
+        Value::Array(list) => check_array(schema, list, path, errors),
         _ => {}
     }
 }
 
-fn fits(schema: &Value, suffix: &str, count: usize) -> bool {
+fn is_within_bounds(schema: &Value, suffix: &str, count: usize) -> bool {
     let bound = |prefix: &str| schema[format!("{prefix}{suffix}")].as_u64();
     let count = count as u64;
     bound("min").is_none_or(|min| count >= min) && bound("max").is_none_or(|max| count <= max)
 }
 
-fn object(schema: &Value, map: &Map<String, Value>, path: &str, errors: &mut Vec<String>) {
+fn check_object(schema: &Value, map: &Map<String, Value>, path: &str, errors: &mut Vec<String>) {
     let at = |key: &str| format!("{path}.{key}").trim_start_matches('.').to_owned();
     for key in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         if !map.contains_key(key) {
             errors.push(format!("{}: is required", at(key)));
         }
     }
-    if !fits(schema, "Properties", map.len()) {
+    if !is_within_bounds(schema, "Properties", map.len()) {
         errors.push(format!("{path}: too many"));
     }
 
     for (key, value) in map {
         let inner = schema["properties"].get(key).or_else(|| schema.get("additionalProperties"));
         match inner {
-            Some(inner) => structure(inner, value, &at(key), errors),
+            Some(inner) => check_schema(inner, value, &at(key), errors),
             None if schema["x-kubernetes-preserve-unknown-fields"] == true => {}
             None if path.is_empty() || path == "metadata" => {}
             None => errors.push(format!("{}: unknown field", at(key))),
@@ -191,8 +193,8 @@ fn object(schema: &Value, map: &Map<String, Value>, path: &str, errors: &mut Vec
     }
 }
 
-fn array(schema: &Value, list: &[Value], path: &str, errors: &mut Vec<String>) {
-    if !fits(schema, "Items", list.len()) {
+fn check_array(schema: &Value, list: &[Value], path: &str, errors: &mut Vec<String>) {
+    if !is_within_bounds(schema, "Items", list.len()) {
         errors.push(format!("{path}: too few or too many"));
     }
 
@@ -204,7 +206,7 @@ fn array(schema: &Value, list: &[Value], path: &str, errors: &mut Vec<String>) {
     };
     for (index, item) in list.iter().enumerate() {
         let at = format!("{path}[{index}]");
-        structure(&schema["items"], item, &at, errors);
+        check_schema(&schema["items"], item, &at, errors);
         let is_duplicate = list.iter().take(index).any(|earlier| key(earlier) == key(item));
         if (keys.is_some() || is_set) && is_duplicate {
             errors.push(format!("{at}: is there twice"));
@@ -213,10 +215,10 @@ fn array(schema: &Value, list: &[Value], path: &str, errors: &mut Vec<String>) {
 }
 
 /// Runs the operator's validation on an admitted cluster. Returns the warnings or the error.
-fn judged(object: Value) -> Result<Vec<String>, String> {
+fn validate_cluster(object: Value) -> Result<Vec<String>, String> {
     let cluster: KafkaCluster = serde_json::from_value(object).map_err(|e| e.to_string())?;
     let validated = validated(&cluster, &Observed::default()).map_err(|e| e.to_string())?;
-    configuration::judge(&validated).map_err(|e| e.to_string())?;
+    configuration::validate(&validated).map_err(|e| e.to_string())?;
     Ok(validated.warnings)
 }
 
@@ -225,14 +227,14 @@ fn every_invalid_spec_is_rejected_or_reported() {
     let table = table();
     let mut failures = Vec::new();
     for row in &table.rows {
-        let (before, schema) = row.about(&table);
+        let (before, schema) = row.base_and_schema(&table);
         let (mut object, mut before) = row.objects(before);
-        let errors = admission(&schema, &mut object, before.as_mut());
+        let errors = admission_errors(&schema, &mut object, before.as_mut());
         let failure = match &row.refused {
             Some(expected) if errors.iter().any(|s| s.contains(expected)) => None,
             Some(expected) => Some(format!("{expected:?} not in {errors:?}")),
             None if !errors.is_empty() => Some(format!("not admitted: {errors:?}")),
-            None => told(row, object),
+            None => operator_mismatch(row, object),
         };
         failures.extend(failure.map(|failure| format!("{}: {failure}", row.name)));
     }
@@ -241,14 +243,14 @@ fn every_invalid_spec_is_rejected_or_reported() {
 }
 
 /// Describes how the operator's result for an admitted row differs from the expected one.
-fn told(row: &Row, object: Value) -> Option<String> {
+fn operator_mismatch(row: &Row, object: Value) -> Option<String> {
     match row.kind.as_deref() {
         Some("topic") => return serde_json::from_value::<KafkaTopic>(object).err().map(|e| e.to_string()),
         Some("user") => return serde_json::from_value::<KafkaUser>(object).err().map(|e| e.to_string()),
         _ => {}
     }
 
-    match judged(object) {
+    match validate_cluster(object) {
         Ok(_) if row.by.is_some() => None,
         Ok(warnings) => {
             let is_reported =
@@ -272,7 +274,7 @@ fn the_test_table_is_well_formed() {
         ("user", table.user.clone(), schema::<KafkaUser>()),
     ] {
         let mut same = object.clone();
-        assert_eq!(admission(&schema, &mut object, Some(&mut same)), Vec::<String>::new(), "{name}");
+        assert_eq!(admission_errors(&schema, &mut object, Some(&mut same)), Vec::<String>::new(), "{name}");
     }
 
     for row in &table.rows {

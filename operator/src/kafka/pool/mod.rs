@@ -3,22 +3,22 @@
 
 use super::{admin::Admin, error::KafkaError, identities::Identities, topic_restores::TopicRestores};
 use crate::{
-    lease::{Leadership, WRITE},
+    lease::{KAFKA_WRITE_TIMEOUT, Leadership},
     telemetry::Metrics,
     triggers::ClusterKey,
 };
 use ottla_api::names;
-use ottla_client::{CallError, Connection, Options, Security};
+use ottla_client::{CallError, Connection, ConnectionOptions, ConnectionSecurity};
 use ottla_wire::{Request, Str, messages::DescribeClusterRequest};
 use parking_lot::{Mutex, MutexGuard};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The timeout for connecting and for each request.
-const DEADLINE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection that is unused for this long is closed. Ready clusters are reconciled more often than this.
-const KEPT: Duration = Duration::from_mins(10);
-const LONGEST_ANSWER: usize = 16 << 20;
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// All connections of the operator. Cheap to clone.
 #[derive(Clone)]
@@ -57,13 +57,13 @@ impl Pool {
         let mut slots = self.slots.lock();
         let now = Instant::now();
         // Evict idle slots, such as those of deleted clusters.
-        slots.retain(|_, (last_used, _)| now.duration_since(*last_used) < KEPT);
+        slots.retain(|_, (last_used, _)| now.duration_since(*last_used) < IDLE_TIMEOUT);
 
         let unused = || (now, Arc::default());
         let (used_at, slot) = slots.entry(bootstrap.to_owned()).or_insert_with(unused);
         *used_at = now;
 
-        Admin::new(Link {
+        Admin::new(PooledConnection {
             address: bootstrap.to_owned(),
             slot: Arc::clone(slot),
             security: self.identities.security(cluster),
@@ -76,16 +76,16 @@ impl Pool {
 
 /// A handle to a pooled connection.
 #[derive(Clone)]
-pub struct Link {
+pub struct PooledConnection {
     address: String,
     slot: Arc<Slot>,
-    security: Security,
+    security: ConnectionSecurity,
     cluster_id: Option<String>,
     leadership: Leadership,
     metrics: Arc<Metrics>,
 }
 
-impl Link {
+impl PooledConnection {
     /// Sends a mutating request. It starts only while the Lease is held, and times out after
     /// [`KAFKA_WRITE_TIMEOUT`].
     ///
@@ -93,22 +93,22 @@ impl Link {
     /// Fails like [`Self::send`], or if the Lease is not held.
     pub async fn change<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
         self.leadership.check().map_err(|_| KafkaError::NotLeader)?;
-        self.metrics.changes_kafka();
+        self.metrics.count_kafka_change();
         let timed_out = |_| CallError::Deadline(self.address.clone());
-        tokio::time::timeout(WRITE, self.send(request)).await.map_err(timed_out)?
+        tokio::time::timeout(KAFKA_WRITE_TIMEOUT, self.send(request)).await.map_err(timed_out)?
     }
 
     /// Sends a change over a connection of its own, so that it delays no other request.
-    pub(super) async fn change_slowly<R: Request>(
+    pub(super) async fn change_on_new_connection<R: Request>(
         &self,
         request: &R,
         deadline: Duration,
     ) -> Result<R::Response, KafkaError> {
         let timed_out = |_| CallError::Deadline(self.address.clone());
         let mut connection =
-            tokio::time::timeout(DEADLINE, self.open(deadline)).await.map_err(timed_out)??;
+            tokio::time::timeout(REQUEST_TIMEOUT, self.open(deadline)).await.map_err(timed_out)??;
         self.leadership.check().map_err(|_| KafkaError::NotLeader)?;
-        self.metrics.changes_kafka();
+        self.metrics.count_kafka_change();
         Ok(connection.send(request).await?)
     }
 
@@ -142,10 +142,10 @@ impl Link {
         // pool.
         let mut connection = match slot.take() {
             Some(connection) => connection,
-            None => self.open(DEADLINE).await?,
+            None => self.open(REQUEST_TIMEOUT).await?,
         };
 
-        self.metrics.asked_kafka();
+        self.metrics.count_kafka_request();
         let result = connection.send(request).await;
 
         let is_usable =
@@ -179,11 +179,11 @@ impl Link {
         Ok(connection)
     }
 
-    fn options(&self, deadline: Duration) -> Options {
-        Options {
+    fn options(&self, deadline: Duration) -> ConnectionOptions {
+        ConnectionOptions {
             client_id: Str::from_static("ottla-operator"),
             deadline,
-            longest_answer: LONGEST_ANSWER,
+            max_response_bytes: MAX_RESPONSE_BYTES,
             security: self.security.clone(),
         }
     }

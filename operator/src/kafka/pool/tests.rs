@@ -56,7 +56,7 @@ async fn evicts_idle_connections() {
     for _ in 0..2 {
         pool.admin(&key(), other);
         assert_eq!(pooled().len(), 2);
-        tokio::time::advance(KEPT / 2).await;
+        tokio::time::advance(IDLE_TIMEOUT / 2).await;
     }
 
     pool.admin(&key(), other);
@@ -97,7 +97,7 @@ async fn configs_returns_only_topic_overrides() {
     let found = admin.configs(&topic(), None).await.unwrap();
     assert_eq!(found[&topic()[0]].keys().collect::<Vec<_>>(), ["retention.ms"]);
 
-    let keys = admin.broker_keys(0).await.unwrap();
+    let keys = admin.broker_config_types(0).await.unwrap();
     assert_eq!((keys["retention.ms"], keys["preallocate"]), (ConfigKind::Long, ConfigKind::Boolean));
 }
 
@@ -166,7 +166,7 @@ async fn sends_no_mutating_request_without_the_lease() {
 
     let results = [
         admin.create_topics(&[]).await.map(drop),
-        admin.grow_topics(&[("a", 2)]).await.map(drop),
+        admin.create_partitions(&[("a", 2)]).await.map(drop),
         admin.alter_configs(&ConfigResource::topic("a".into()), &[]).await,
         admin.delete_topics(&[ID]).await.map(drop),
         admin.add_voter(ID.into(), 1, ID, &endpoint()).await,

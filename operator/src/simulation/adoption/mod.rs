@@ -14,7 +14,7 @@ use super::{
     on_large_stack,
     world::{Shared, World},
 };
-use crate::certificates::{self, Facts};
+use crate::certificates::{self, CertificateInfo};
 use ottla_adoption::{
     AdoptionError, AdoptionPlan, Platform, Procedure, SourceCluster, SourceKind, Timing, preflight,
 };
@@ -145,7 +145,7 @@ impl AdoptionRun {
             let has_sasl = config.sasl.listeners.contains_key(listener);
             let is_old = config.admin.listener.is_none();
             require(
-                is_old || has_sasl || !config.takes_plain_text_from_nodes,
+                is_old || has_sasl || !config.allows_plaintext_from_nodes,
                 "a node admits anonymous nodes",
             )?;
         }
@@ -309,7 +309,7 @@ fn a_node_that_does_not_start_is_given_back() {
 fn an_adopted_cluster_keeps_its_users_scales_and_renews_its_ca_with_the_same_key() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Strimzi, 3);
-        let ca = || Facts::read(&run.secret_value("old-cluster-ca-cert", "ca.crt")).unwrap();
+        let ca = || CertificateInfo::read(&run.secret_value("old-cluster-ca-cert", "ca.crt")).unwrap();
         let before = ca();
         run.complete(Command::Adopt, usize::MAX);
         run.complete(Command::Commit, usize::MAX);

@@ -68,7 +68,7 @@ impl AdoptionRun {
     }
 
     fn alter(&self, broker: &NodeEndpoint, change: impl FnOnce(&mut Kafka)) -> Result<()> {
-        self.ask(broker, |kafka, _| kafka.leader)?;
+        self.query_node(broker, |kafka, _| kafka.leader)?;
         change(self.world.lock().clusters.get_mut(source::CLUSTER_ID).unwrap());
         self.count_write()
     }
@@ -90,7 +90,11 @@ impl AdoptionRun {
             .collect()
     }
 
-    fn ask<T>(&self, target: &NodeEndpoint, answer: impl FnOnce(&Kafka, i32) -> Option<T>) -> Result<T> {
+    fn query_node<T>(
+        &self,
+        target: &NodeEndpoint,
+        answer: impl FnOnce(&Kafka, i32) -> Option<T>,
+    ) -> Result<T> {
         let world = self.world.lock();
         let node = world
             .sandboxes
@@ -186,14 +190,14 @@ impl Platform for AdoptionRun {
     }
 
     fn voters(&self, controller: &NodeEndpoint) -> Result<BTreeMap<i32, bool>> {
-        self.ask(controller, |kafka, id| {
+        self.query_node(controller, |kafka, id| {
             let voters = kafka.voters.as_ref().filter(|_| kafka.leader == Some(id))?;
             Some(voters.iter().map(|voter| (voter.id, kafka.live_voters().contains(&voter.id))).collect())
         })
     }
 
     fn metadata(&self, broker: &NodeEndpoint) -> Result<ClusterMetadata> {
-        self.ask(broker, |kafka, _| {
+        self.query_node(broker, |kafka, _| {
             let brokers = kafka
                 .image
                 .cluster
@@ -216,7 +220,7 @@ impl Platform for AdoptionRun {
     }
 
     fn broker_config(&self, broker: &NodeEndpoint, _: i32) -> Result<EffectiveConfig> {
-        self.ask(broker, |kafka, id| {
+        self.query_node(broker, |kafka, id| {
             let mut dynamic = properties(&kafka.image.configs.default_broker());
             dynamic.extend(properties(&kafka.image.configs.broker(id)));
             // Apache Kafka normalizes lists, and Ottla returns them as they are stored.
@@ -236,7 +240,7 @@ impl Platform for AdoptionRun {
         broker: &NodeEndpoint,
         topics: &[String],
     ) -> Result<BTreeMap<String, EffectiveConfig>> {
-        self.ask(broker, |kafka, _| {
+        self.query_node(broker, |kafka, _| {
             let config = |name: &str| EffectiveConfig {
                 own: properties(&kafka.image.configs.topic(name)),
                 ..EffectiveConfig::default()
@@ -246,7 +250,7 @@ impl Platform for AdoptionRun {
     }
 
     fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>> {
-        self.ask(broker, |kafka, _| {
+        self.query_node(broker, |kafka, _| {
             let name = |code: i8| if code == SHA_512 { "SCRAM-SHA-512" } else { "SCRAM-SHA-256" };
             let credentials = kafka.image.security.scram.keys();
             Some(credentials.map(|(code, user)| (user.to_string(), name(*code).to_owned())).collect())
@@ -260,7 +264,7 @@ impl Platform for AdoptionRun {
     }
 
     fn acls(&self, broker: &NodeEndpoint) -> Result<Vec<AclBinding>> {
-        self.ask(broker, |kafka, _| Some(kafka.image.security.acls.values().map(binding).collect()))
+        self.query_node(broker, |kafka, _| Some(kafka.image.security.acls.values().map(binding).collect()))
     }
 
     fn delete_acl(&self, broker: &NodeEndpoint, acl: &AclBinding) -> Result<()> {
@@ -279,15 +283,17 @@ impl Platform for AdoptionRun {
             (MetadataVersion::FEATURE, MetadataVersion::LATEST.level()),
             ("kraft.version", self.kraft_version.get()),
         ];
-        self.ask(node, |_, _| Some(levels.map(|(name, level)| (name.to_owned(), level)).into()))
+        self.query_node(node, |_, _| Some(levels.map(|(name, level)| (name.to_owned(), level)).into()))
     }
 
     fn may_upgrade_features(&self, controller: &NodeEndpoint) -> Result<bool> {
-        self.ask(controller, |_, _| Some(true))
+        self.query_node(controller, |_, _| Some(true))
     }
 
     fn upgrade_feature(&self, controller: &NodeEndpoint, _: &str, level: i16) -> Result<()> {
-        self.ask(controller, |kafka, id| (kafka.leader == Some(id)).then(|| self.kraft_version.set(level)))
+        self.query_node(controller, |kafka, id| {
+            (kafka.leader == Some(id)).then(|| self.kraft_version.set(level))
+        })
     }
 
     fn now(&self) -> i64 {

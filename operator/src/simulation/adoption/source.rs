@@ -2,7 +2,7 @@
 //! That controller ignores the admission policy, so the order of the steps alone must protect the volumes.
 
 use crate::{
-    certificates::{CertificateAuthority, DAY, Wanted, authority::Signer, bytes},
+    certificates::{CertificateAuthority, DAY, DesiredCertificate, authority::Signer, bytes},
     clock, ids,
     simulation::{
         api::{Actor, CLAIMS, CONFIG_MAPS, PODS, SECRETS, SERVICES, SETS, items, text},
@@ -15,7 +15,7 @@ use crate::{
 };
 use aws_lc_rs::{digest, hmac};
 use ottla_adoption::SourceKind;
-use ottla_client::admin::Purpose;
+use ottla_client::admin::CertificatePurpose;
 use ottla_quorum::image::ConfigResource;
 use ottla_wire::records::metadata::{AccessControlEntryRecord, UserScramCredentialRecord};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
@@ -159,7 +159,7 @@ fn authority(name: &str) -> CertificateAuthority {
         time::OffsetDateTime::from_unix_timestamp(clock::now().as_second() + days * DAY).unwrap()
     });
 
-    CertificateAuthority::lone(
+    CertificateAuthority::new(
         Signer::read(&params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap(),
     )
 }
@@ -256,12 +256,12 @@ impl World {
             let file = properties(kind, layout, id).replace(":SSL", ":PLAINTEXT");
             self.add(CONFIG_MAPS, &name, json!({"data": {"server.properties": file}}));
 
-            let wanted = Wanted {
+            let wanted = DesiredCertificate {
                 subject: name.clone(),
                 organization: None,
                 names: [host(id)].into(),
-                purpose: Purpose::Both,
-                life: 365 * DAY,
+                purpose: CertificatePurpose::Both,
+                validity: 365 * DAY,
                 renewal: None,
             };
             let signed = wanted.issue(&ca, clock::now(), &KeyPair::generate().unwrap()).unwrap();

@@ -16,7 +16,8 @@ use tower::BoxError;
 /// A client of the simulated API server.
 pub fn client(world: &Shared) -> kube::Client {
     let world = world.clone();
-    let service = tower::service_fn(move |request| crate::run::in_time(serve(world.clone(), request)));
+    let service =
+        tower::service_fn(move |request| crate::run::with_request_timeout(serve(world.clone(), request)));
     kube::Client::new(service, "ottla-system")
 }
 
@@ -27,7 +28,7 @@ async fn serve(world: Shared, request: Request<kube::client::Body>) -> Result<Re
     let latency = world.lock().api_latency();
     tokio::time::sleep(Duration::from_millis(latency)).await;
     world.while_operator_runs().await;
-    let response = world.lock().answer(&Call::parse(&parts), &body);
+    let response = world.lock().respond(&Call::parse(&parts), &body);
     world.while_operator_runs().await;
 
     Ok(response.unwrap_or_else(|rejection| {
@@ -185,7 +186,7 @@ impl World {
         self.random(1, if is_slow { 1500 } else { 8 })
     }
 
-    fn answer(&mut self, call: &Call, body: &Value) -> Result<Response<Body>, Rejection> {
+    fn respond(&mut self, call: &Call, body: &Value) -> Result<Response<Body>, Rejection> {
         let verb = if call.parameter("watch") == "true" { "WATCH" } else { call.method.as_str() };
         *self.requests.entry(format!("{verb} {}", call.key.kind)).or_default() += 1;
 

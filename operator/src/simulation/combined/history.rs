@@ -123,7 +123,7 @@ impl CombinedHistory {
         loop {
             let length = self.actions.len();
             for index in (0..length).rev() {
-                simplify(&mut self, &|history: &mut Self| _ = it.actions.remove(index));
+                simplify(&mut self, &|history: &mut Self| _ = history.actions.remove(index));
             }
             if self.actions.len() == length {
                 return self;

@@ -18,7 +18,7 @@ const BUG_SEEDS: u64 = 5000;
 const BUG_ATTEMPTS: usize = 40;
 
 fn requested_histories() -> Vec<CombinedHistory> {
-    let first = seeds::asked("OTTLA_COMBINED_FIRST_SEED").unwrap_or(0);
+    let first = seeds::env_number("OTTLA_COMBINED_FIRST_SEED").unwrap_or(0);
     let seeds = seeds::from_environment("OTTLA_COMBINED", first, HISTORIES);
     seeds.into_iter().map(CombinedHistory::generate).collect()
 }

@@ -172,7 +172,7 @@ fn check_password(world: &World, kafka: &Kafka, user: Resource) -> Verdict {
         return Ok(());
     };
     let password = secret_text(world, &user.key().sibling(SECRETS, user.name()), "password");
-    let can_log_in = password.is_some_and(|password| Mechanism::Sha512.is_of(stored, &password));
+    let can_log_in = password.is_some_and(|password| Mechanism::Sha512.matches(stored, &password));
     ensure(can_log_in, format!("{} cannot log in with its Secret", user.name()))
 }
 

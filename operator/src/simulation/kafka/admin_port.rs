@@ -3,7 +3,10 @@
 use super::{Kafka, network::Peer};
 use crate::simulation::world::Ms;
 use ottla_client::{
-    admin::{self, AccessReport, Activity, CaughtUp, Logs, NodeState, NotActive, PermitRequest, QuorumState},
+    admin::{
+        self, AccessReport, ActivityReport, CaughtUp, LogRecoveryCounts, NodeState, NotActive, PermitRequest,
+        QuorumState,
+    },
     environment::Stream,
 };
 use serde_json::{Value, json};
@@ -21,7 +24,7 @@ pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
 
     peer.transmit().await;
     let now = peer.world.lock().now;
-    let (status, json) = peer.with(|kafka| kafka.answer_admin(peer.id, (method, path), &body, now));
+    let (status, json) = peer.with(|kafka| kafka.handle_admin(peer.id, (method, path), &body, now));
     if method != "GET" {
         peer.world
             .lock()
@@ -36,14 +39,14 @@ pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
 }
 
 impl Kafka {
-    fn answer_admin(&mut self, id: i32, request: (&str, &str), body: &[u8], now: Ms) -> (u16, Value) {
+    fn handle_admin(&mut self, id: i32, request: (&str, &str), body: &[u8], now: Ms) -> (u16, Value) {
         let node = &self.nodes[&id];
         let response = match request {
             (_, path) if path.starts_with(admin::PERMIT) && self.leader != Some(id) => {
                 return (421, json!(NotActive { active_controller: self.leader }));
             }
             ("POST", admin::PERMIT) => {
-                json!(self.ask_permit(serde_json::from_slice::<PermitRequest>(body).unwrap().node, now))
+                json!(self.request_permit(serde_json::from_slice::<PermitRequest>(body).unwrap().node, now))
             }
             ("DELETE", path) => {
                 self.permits.give_back(path.rsplit_once('/').unwrap().1.parse().unwrap());
@@ -55,7 +58,7 @@ impl Kafka {
             ("GET", admin::CAUGHT_UP) => json!(self.caught_up(id, now)),
             ("GET", admin::STATE) => json!(self.state(id)),
             _ if !node.config.roles.broker => return (404, Value::Null),
-            ("GET", admin::ACTIVITY) => json!(Activity::default()),
+            ("GET", admin::ACTIVITY) => json!(ActivityReport::default()),
             ("GET", admin::LOAD) => json!(self.load(id)),
             ("GET", admin::TIERING) => json!(self.store_report(node)),
             ("GET", admin::ADDRESSES) => json!(node.addresses),
@@ -83,7 +86,7 @@ impl Kafka {
                 .config
                 .roles
                 .broker
-                .then_some(Logs { found, opened: usize::from(open_for_ms.is_some()) }),
+                .then_some(LogRecoveryCounts { found, opened: usize::from(open_for_ms.is_some()) }),
             open_for_ms,
             coordinators_loaded: node.is_ready,
             lagging_count: lagging.len(),

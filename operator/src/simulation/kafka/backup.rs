@@ -69,7 +69,7 @@ impl World {
         Some((kafka.image.cluster_id.to_string(), point.clone()))
     }
 
-    pub(super) fn answer_backup(
+    pub(super) fn handle_backup(
         &mut self,
         peer: &Peer,
         request: &DescribeClusterRequest,

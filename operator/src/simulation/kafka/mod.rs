@@ -96,7 +96,7 @@ impl Kafka {
         };
 
         let mut all = list.split(',').map(voter);
-        let first = VoterSet::of_one(all.next().unwrap());
+        let first = VoterSet::single(all.next().unwrap());
         let voters = all.fold(first, VoterSet::with);
         let directory = voters.get(id).unwrap().directory_id;
 
@@ -167,7 +167,7 @@ impl Kafka {
     pub fn setting(&self, key: &'static str) -> Option<String> {
         let cluster = self.image.configs.default_broker();
         let fixed = &self.controller()?.settings;
-        let layers = BrokerLayers { cluster: &*cluster, ..BrokerLayers::fixed(fixed) };
+        let layers = BrokerLayers { cluster: &*cluster, ..BrokerLayers::static_only(fixed) };
         layers.synonyms(&[key]).into_iter().next().map(|synonym| synonym.value)
     }
 

@@ -2,7 +2,7 @@
 
 use super::network::Handshake;
 use crate::{
-    certificates::{Facts, text},
+    certificates::{CertificateInfo, text},
     clock,
     simulation::{
         api::{Object, store::timestamp},
@@ -12,10 +12,10 @@ use crate::{
 use jiff::Timestamp;
 use ottla_api::names;
 use ottla_client::admin::{
-    AccessReport, Address, Addresses, Identity, Purpose, REVOCATION_FILE, RevocationList, UnixTime,
-    fingerprint,
+    AccessReport, Address, Addresses, CertificatePurpose, Identity, REVOCATION_FILE, RevocationList,
+    UnixTime, fingerprint,
 };
-use ottla_config::{Config, ListenerName, Nothing};
+use ottla_config::{Config, ListenerName, NoConfigs};
 use ottla_testkit::Rng;
 use ottla_wire::Uuid;
 use serde_json::Value;
@@ -100,11 +100,11 @@ impl Node {
         let secret = mounted.secret();
         let file = |name| text(&secret, name).unwrap_or_default();
         let [certificate, key, trusted] =
-            [names::CERTIFICATE_FILE, names::KEY_FILE, names::AUTHORITIES_FILE].map(file);
+            [names::CERTIFICATE_FILE, names::KEY_FILE, names::CA_FILE].map(file);
         if let Ok(identity) = Identity::read(certificate.as_bytes(), key.as_bytes(), trusted.as_bytes())
-            && identity.check(Purpose::Both, unix_time()).is_ok()
+            && identity.check(CertificatePurpose::Both, unix_time()).is_ok()
         {
-            self.identity = Some((identity, Facts::read(certificate).unwrap().not_after));
+            self.identity = Some((identity, CertificateInfo::read(certificate).unwrap().not_after));
         }
 
         let mut revocations = self.access.revocations.clone().unwrap_or_default();
@@ -113,7 +113,7 @@ impl Node {
         }
 
         let security = file(names::SECURITY_FILE).as_bytes();
-        match self.initial.with_security(security, &Nothing) {
+        match self.initial.with_security(security, &NoConfigs) {
             Ok(config) => {
                 self.config = config;
                 self.access =
@@ -128,7 +128,7 @@ impl Node {
     pub fn accepts(&self, certificate: &str) -> bool {
         let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()).unwrap();
         let issuer = fingerprint(pem.parse_x509().unwrap().issuer().as_raw());
-        let facts = Facts::of(&pem.contents).unwrap();
+        let facts = CertificateInfo::from_der(&pem.contents).unwrap();
         clock::now() < facts.not_after
             && !self.revoked.revokes(&issuer, &facts.subject, facts.not_before.as_second())
     }
@@ -138,20 +138,20 @@ impl Node {
         let config = &self.config;
         let Some((listener, setting)) = protection.split_once('.') else {
             return match protection {
-                "nodes" => !config.takes_plain_text_from_nodes,
+                "nodes" => !config.allows_plaintext_from_nodes,
                 _ => config
                     .authorizer
                     .as_ref()
-                    .is_some_and(|authorizer| !authorizer.is_trial && !authorizer.allows_without_acls),
+                    .is_some_and(|authorizer| !authorizer.is_permissive && !authorizer.allows_without_acls),
             };
         };
 
         let name = ListenerName::new(listener);
         match setting {
             _ if config.listeners.iter().all(|bound| bound.name != name) => true,
-            "tls" => config.tls.get(&name).is_some_and(|tls| !tls.takes_plain_text),
+            "tls" => config.tls.get(&name).is_some_and(|tls| !tls.allows_plaintext),
             _ => match config.sasl.listeners.get(&name) {
-                Some(sasl) => !sasl.takes_anonymous,
+                Some(sasl) => !sasl.allows_anonymous,
                 None => config
                     .tls
                     .get(&name)

@@ -2,7 +2,7 @@
 
 use super::Kafka;
 use crate::simulation::world::Ms;
-use ottla_client::admin::{Blocker, Cost, Permit};
+use ottla_client::admin::{Blocker, Permit, StopImpact};
 use std::collections::{BTreeMap, BTreeSet};
 
 const LEASE: Ms = 30_000;
@@ -25,7 +25,7 @@ impl Permits {
 }
 
 impl Kafka {
-    pub(super) fn ask_permit(&mut self, node: i32, now: Ms) -> Permit {
+    pub(super) fn request_permit(&mut self, node: i32, now: Ms) -> Permit {
         if self.image.active_broker(node).is_none() && !self.live_voters().contains(&node) {
             return Permit::NotNeeded;
         }
@@ -38,7 +38,7 @@ impl Kafka {
         if now < self.permits.silent_until && (brokers.len() > 1 || self.voter_count() > 1) {
             blockers.push(Blocker::NewController { for_ms: self.permits.silent_until - now });
         }
-        let (harm, cost) = self.without(node, &unavailable);
+        let (harm, cost) = self.impact_of_stopping(node, &unavailable);
         blockers.extend(harm);
         if !blockers.is_empty() {
             return Permit::Refused { count: blockers.len(), blockers };
@@ -50,11 +50,11 @@ impl Kafka {
         Permit::Granted { for_ms: LEASE, cost }
     }
 
-    /// What breaks if `node` stops while the nodes in `unavailable` are missing. Harm that no waiting avoids is a
-    /// cost, not a blocker.
-    fn without(&self, node: i32, unavailable: &BTreeSet<i32>) -> (Vec<Blocker>, Cost) {
+    /// What breaks if `node` stops while the nodes in `unavailable` are missing. Harm that no waiting avoids
+    /// is a cost, not a blocker.
+    fn impact_of_stopping(&self, node: i32, unavailable: &BTreeSet<i32>) -> (Vec<Blocker>, StopImpact) {
         let mut blockers = Vec::new();
-        let mut cost = Cost::default();
+        let mut cost = StopImpact::default();
         let stays = |id: &i32| *id != node && !unavailable.contains(id);
         let serves = self.image.active_broker(node).is_some();
 

@@ -44,7 +44,7 @@ impl Frame {
         R::decode(&mut self.body.clone(), self.version).unwrap()
     }
 
-    fn answer<R: Request>(&self, handle: impl FnOnce(R) -> R::Response) -> Bytes {
+    fn respond<R: Request>(&self, handle: impl FnOnce(R) -> R::Response) -> Bytes {
         framed(&handle(self.decode()), R::KEY, self.version, self.correlation_id)
     }
 }
@@ -93,7 +93,7 @@ async fn await_records(peer: &Peer, request: &FetchRequest) {
 impl World {
     fn handle(&mut self, peer: &Peer, key: ApiKey, frame: &Frame) -> Option<Bytes> {
         if key == ApiKey::DescribeCluster && BackupRequest::is_in(&frame.decode()) {
-            return Some(frame.answer(|request: DescribeClusterRequest| self.answer_backup(peer, &request)));
+            return Some(frame.respond(|request: DescribeClusterRequest| self.handle_backup(peer, &request)));
         }
 
         let kafka = self.clusters.get_mut(&peer.cluster).unwrap();
@@ -101,24 +101,24 @@ impl World {
         // The next tick notices that the leader has exited.
         let is_led = kafka.leader.is_some_and(|id| kafka.nodes.contains_key(&id));
         let read = match key {
-            ApiKey::ApiVersions => frame.answer(versions),
-            ApiKey::Fetch => frame.answer(|request| kafka.fetch(peer.id, &request)),
-            ApiKey::Metadata => frame.answer(|_: MetadataRequest| {
+            ApiKey::ApiVersions => frame.respond(versions),
+            ApiKey::Fetch => frame.respond(|request| kafka.fetch(peer.id, &request)),
+            ApiKey::Metadata => frame.respond(|_: MetadataRequest| {
                 message!(MetadataResponse { cluster_id: Some(kafka.image.cluster_id.clone()) })
             }),
-            ApiKey::DescribeCluster => frame.answer(|_: DescribeClusterRequest| {
+            ApiKey::DescribeCluster => frame.respond(|_: DescribeClusterRequest| {
                 let id = kafka.described_id.map_or_else(|| kafka.image.cluster_id.clone(), Into::into);
                 message!(DescribeClusterResponse { cluster_id: id })
             }),
-            ApiKey::DescribeConfigs => frame.answer(|request| kafka.describe_configs(request)),
-            ApiKey::DescribeLogDirs => frame.answer(log_directories),
-            ApiKey::DescribeAcls => frame.answer(|request| kafka.describe_acls(&request)),
+            ApiKey::DescribeConfigs => frame.respond(|request| kafka.describe_configs(request)),
+            ApiKey::DescribeLogDirs => frame.respond(log_directories),
+            ApiKey::DescribeAcls => frame.respond(|request| kafka.describe_acls(&request)),
             ApiKey::DescribeUserScramCredentials => {
-                frame.answer(|request| kafka.describe_credentials(request))
+                frame.respond(|request| kafka.describe_credentials(request))
             }
-            ApiKey::DescribeDelegationToken => frame.answer(|request| kafka.describe_tokens(&request)),
+            ApiKey::DescribeDelegationToken => frame.respond(|request| kafka.describe_tokens(&request)),
             _ if !is_led => return None,
-            ApiKey::DescribeQuorum => frame.answer(|_: DescribeQuorumRequest| kafka.describe_quorum()),
+            ApiKey::DescribeQuorum => frame.respond(|_: DescribeQuorumRequest| kafka.describe_quorum()),
             _ => {
                 let before = kafka.image.clone();
                 let voters = kafka.voters.clone();
@@ -154,18 +154,18 @@ fn log_directories(_: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
 impl Kafka {
     fn change(&mut self, key: ApiKey, frame: &Frame, rng: &mut Rng) -> Bytes {
         match key {
-            ApiKey::CreateTopics => frame.answer(|request| self.create_topics(request, rng)),
-            ApiKey::CreatePartitions => frame.answer(|request| self.create_partitions(request, rng)),
-            ApiKey::DeleteTopics => frame.answer(|request| self.delete_topics(request)),
-            ApiKey::IncrementalAlterConfigs => frame.answer(|request| self.alter_configs(request)),
-            ApiKey::AlterPartitionReassignments => frame.answer(|request| self.alter_reassignments(request)),
-            ApiKey::ElectLeaders => frame.answer(|request: ElectLeadersRequest| {
+            ApiKey::CreateTopics => frame.respond(|request| self.create_topics(request, rng)),
+            ApiKey::CreatePartitions => frame.respond(|request| self.create_partitions(request, rng)),
+            ApiKey::DeleteTopics => frame.respond(|request| self.delete_topics(request)),
+            ApiKey::IncrementalAlterConfigs => frame.respond(|request| self.alter_configs(request)),
+            ApiKey::AlterPartitionReassignments => frame.respond(|request| self.alter_reassignments(request)),
+            ApiKey::ElectLeaders => frame.respond(|request: ElectLeadersRequest| {
                 for topic in request.topic_partitions.unwrap() {
                     topic.partitions.iter().for_each(|index| self.elect_preferred(&topic.topic, *index));
                 }
                 ElectLeadersResponse::default()
             }),
-            ApiKey::AssignReplicasToDirs => frame.answer(|request: AssignReplicasToDirsRequest| {
+            ApiKey::AssignReplicasToDirs => frame.respond(|request: AssignReplicasToDirsRequest| {
                 let broker = self.image.broker(request.broker_id).unwrap();
                 assert_eq!(
                     (broker.epoch, broker.log_dirs[0]),
@@ -178,19 +178,19 @@ impl Kafka {
                 }
                 AssignReplicasToDirsResponse::default()
             }),
-            ApiKey::AddRaftVoter => frame.answer(|request: AddRaftVoterRequest| {
+            ApiKey::AddRaftVoter => frame.respond(|request: AddRaftVoterRequest| {
                 message!(AddRaftVoterResponse { error_code: code(self.add_voter(&request)) })
             }),
-            ApiKey::RemoveRaftVoter => frame.answer(|request: RemoveRaftVoterRequest| {
+            ApiKey::RemoveRaftVoter => frame.respond(|request: RemoveRaftVoterRequest| {
                 message!(RemoveRaftVoterResponse { error_code: code(self.remove_voter(&request)) })
             }),
-            ApiKey::UnregisterBroker => frame.answer(|request: UnregisterBrokerRequest| {
+            ApiKey::UnregisterBroker => frame.respond(|request: UnregisterBrokerRequest| {
                 message!(UnregisterBrokerResponse { error_code: code(self.unregister(request.broker_id)) })
             }),
-            ApiKey::CreateAcls => frame.answer(|request| self.create_acls(request)),
-            ApiKey::DeleteAcls => frame.answer(|request| self.delete_acls(&request)),
-            ApiKey::AlterUserScramCredentials => frame.answer(|request| self.alter_credentials(request)),
-            ApiKey::ExpireDelegationToken => frame.answer(|request| self.expire_token(&request)),
+            ApiKey::CreateAcls => frame.respond(|request| self.create_acls(request)),
+            ApiKey::DeleteAcls => frame.respond(|request| self.delete_acls(&request)),
+            ApiKey::AlterUserScramCredentials => frame.respond(|request| self.alter_credentials(request)),
+            ApiKey::ExpireDelegationToken => frame.respond(|request| self.expire_token(&request)),
             _ => panic!("{key:?} is not modeled"),
         }
     }

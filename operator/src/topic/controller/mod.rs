@@ -5,19 +5,19 @@
 
 use super::{
     deletion::final_policies::FinalPolicies,
-    reconcile::{Input, Memory},
-    resource::Sighted,
+    reconcile::{TopicInput, TopicState},
+    resource::WatchedTopic,
     status,
-    store::{News, Topics},
+    store::{StoreChange, TopicStore},
     watch::Watches,
-    work::{Ended, REPORT_DEADLINE, work},
+    work::{REPORT_DEADLINE, TopicReconcileResult, run_reconcile},
 };
 use crate::{
     batch::{BatchController, BatchLoop, Sources},
     context::{Context, report},
     lease::Leadership,
     ownership,
-    telemetry::Usage,
+    telemetry::MemoryUsage,
     tenant::{grants::Grants, withdrawals},
     triggers::ClusterKey,
 };
@@ -48,12 +48,12 @@ use tokio_util::sync::CancellationToken;
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Limit on concurrent status updates for invalid `KafkaTopic`s. Watch events are not consumed while it is
 /// reached.
-const REPORTS: usize = 4;
+const MAX_CONCURRENT_REPORTS: usize = 4;
 /// Memory usage is checked at this interval, and also after every `MEMORY_CHECK_EVENTS` watch events.
-const LOOK: Duration = Duration::from_secs(1);
-const LOOK_EVENTS: usize = 100;
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const MEMORY_CHECK_EVENTS: usize = 100;
 /// How long topic reconciliation stays suspended after memory ran low.
-const GIVEN_UP_FOR: Duration = Duration::from_secs(300);
+const SUSPENSION_PERIOD: Duration = Duration::from_secs(300);
 
 /// Reconciles until `stop` is canceled, then waits for running reconciliations. Sets `is_warm` once the
 /// caches have synced.
@@ -76,7 +76,7 @@ pub async fn run(
 
     let metadata = context.metadata.changes(None).boxed();
     let mut controller = Controller::new(context, clusters, watches, is_warm);
-    controller.begin();
+    controller.start_watches();
 
     BatchLoop { triggers, metadata, leadership: Some(leadership), stop }.run(controller, synced).await;
 }
@@ -84,16 +84,16 @@ pub async fn run(
 struct Controller {
     context: Arc<Context>,
     clusters: Vec<Store<Guarded>>,
-    clusters_are_read: bool,
-    topics: Topics,
+    clusters_synced: bool,
+    topics: TopicStore,
     watches: Watches,
     /// Scopes whose initial list is incomplete. A counter would not do, because one scope can relist before
     /// another has finished its first list.
-    unread: BTreeSet<Option<String>>,
+    unsynced_scopes: BTreeSet<Option<String>>,
     /// Set while topic reconciliation is suspended because of low memory.
-    given_up: Option<Instant>,
+    suspended_since: Option<Instant>,
     events: usize,
-    memories: HashMap<ClusterKey, Memory>,
+    states: HashMap<ClusterKey, TopicState>,
     writes: Arc<Semaphore>,
     reports: FuturesUnordered<BoxFuture<'static, ()>>,
     is_warm: Arc<AtomicBool>,
@@ -109,34 +109,34 @@ impl Controller {
         Self {
             context,
             clusters,
-            clusters_are_read: false,
-            topics: Topics::default(),
+            clusters_synced: false,
+            topics: TopicStore::default(),
             watches,
-            unread: BTreeSet::new(),
-            given_up: None,
+            unsynced_scopes: BTreeSet::new(),
+            suspended_since: None,
             events: 0,
-            memories: HashMap::new(),
-            writes: Arc::new(Semaphore::new(status::AT_ONCE)),
+            states: HashMap::new(),
+            writes: Arc::new(Semaphore::new(status::MAX_CONCURRENT_WRITES)),
             reports: FuturesUnordered::new(),
             is_warm,
         }
     }
 
-    fn begin(&mut self) {
-        self.given_up = None;
-        self.context.metrics.topics.given_up(false);
-        self.unread = self.watches.scopes();
-        self.watches.begin();
+    fn start_watches(&mut self) {
+        self.suspended_since = None;
+        self.context.metrics.topics.set_suspended(false);
+        self.unsynced_scopes = self.watches.scopes();
+        self.watches.start();
     }
 
     fn update_warm(&self) {
         // An operator that has suspended topics still manages clusters, so it counts as ready.
-        if self.clusters_are_read && (self.unread.is_empty() || self.given_up.is_some()) {
+        if self.clusters_synced && (self.unsynced_scopes.is_empty() || self.suspended_since.is_some()) {
             self.is_warm.store(true, Ordering::Release);
         }
     }
 
-    fn input(&mut self, key: &ClusterKey) -> Input {
+    fn input(&mut self, key: &ClusterKey) -> TopicInput {
         let is_leading = self.context.writer.is_leading().is_ok();
         let deleted = if is_leading { self.topics.deletions.take(key) } else { FinalPolicies::new() };
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
@@ -152,7 +152,7 @@ impl Controller {
             Some(Grants::new(cluster, tenants, image))
         });
 
-        Input {
+        TopicInput {
             key: key.clone(),
             image,
             grants,
@@ -165,38 +165,38 @@ impl Controller {
         }
     }
 
-    fn hear(&mut self, scope: &Option<String>, event: Event<Sighted>) {
+    fn handle_watch_event(&mut self, scope: &Option<String>, event: Event<WatchedTopic>) {
         if matches!(event, Event::InitDone) {
-            self.unread.remove(scope);
+            self.unsynced_scopes.remove(scope);
         }
 
-        match self.topics.take(scope.as_deref(), event) {
-            News::Nothing => {}
-            News::Topics(key) => self.context.triggers.call(key, DEBOUNCE),
-            News::Complete(keys) => {
-                keys.into_iter().for_each(|key| self.context.triggers.call(key, Duration::ZERO));
+        match self.topics.apply_event(scope.as_deref(), event) {
+            StoreChange::Nothing => {}
+            StoreChange::Topics(key) => self.context.triggers.schedule(key, DEBOUNCE),
+            StoreChange::Relisted(keys) => {
+                keys.into_iter().for_each(|key| self.context.triggers.schedule(key, Duration::ZERO));
             }
-            News::Unreadable(invalid) => {
+            StoreChange::Unreadable(invalid) => {
                 self.reports.push(report_invalid(*invalid, Arc::clone(&self.context)).boxed());
             }
         }
 
         self.events += 1;
-        if self.events.is_multiple_of(LOOK_EVENTS) {
-            self.look_at_memory(Usage::now());
+        if self.events.is_multiple_of(MEMORY_CHECK_EVENTS) {
+            self.check_memory(MemoryUsage::now());
         }
     }
 
     /// Suspends topic reconciliation before low memory can affect clusters, and resumes it later.
-    fn look_at_memory(&mut self, usage: Usage) {
-        match self.given_up {
-            None if usage.is_short() && !self.topics.is_empty() => self.give_up(usage),
-            Some(since) if since.elapsed() >= GIVEN_UP_FOR => self.begin(),
+    fn check_memory(&mut self, usage: MemoryUsage) {
+        match self.suspended_since {
+            None if usage.is_near_limit() && !self.topics.is_empty() => self.suspend(usage),
+            Some(since) if since.elapsed() >= SUSPENSION_PERIOD => self.start_watches(),
             _ => {}
         }
     }
 
-    fn give_up(&mut self, usage: Usage) {
+    fn suspend(&mut self, usage: MemoryUsage) {
         let keys: Vec<_> = self.topics.keys().cloned().collect();
         let topics = self.topics.len();
         let mib = |bytes: u64| bytes >> 20;
@@ -209,10 +209,10 @@ impl Controller {
         );
         tracing::error!("{note}");
 
-        self.watches.end();
-        (self.topics, self.memories) = (Topics::default(), HashMap::new());
-        self.given_up = Some(Instant::now());
-        self.context.metrics.topics.given_up(true);
+        self.watches.stop();
+        (self.topics, self.states) = (TopicStore::default(), HashMap::new());
+        self.suspended_since = Some(Instant::now());
+        self.context.metrics.topics.set_suspended(true);
 
         let references = keys.iter().map(|key| ObjectRef::new(&key.name).within(&key.namespace));
         let clusters: Vec<_> = references
@@ -231,12 +231,12 @@ impl Controller {
 }
 
 impl BatchController for Controller {
-    type Event = (Option<String>, Event<Sighted>);
-    type Outcome = Ended;
+    type Event = (Option<String>, Event<WatchedTopic>);
+    type Outcome = TopicReconcileResult;
 
     const CONCURRENCY: usize = 8;
     const METADATA_DEBOUNCE: Duration = Duration::from_secs(1);
-    const TICK: Option<Duration> = Some(LOOK);
+    const TICK: Option<Duration> = Some(MEMORY_CHECK_INTERVAL);
 
     fn all_keys(&self) -> BTreeSet<ClusterKey> {
         let all = self.clusters.iter().flat_map(Store::state);
@@ -247,44 +247,46 @@ impl BatchController for Controller {
     }
 
     fn is_ready(&self) -> bool {
-        self.clusters_are_read && self.unread.is_empty() && self.given_up.is_none()
+        self.clusters_synced && self.unsynced_scopes.is_empty() && self.suspended_since.is_none()
     }
 
-    fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, Ended> {
-        let state = self.memories.remove(&key).unwrap_or_default();
+    fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, TopicReconcileResult> {
+        let state = self.states.remove(&key).unwrap_or_default();
         let input = self.input(&key);
-        work(input, state, Arc::clone(&self.context)).boxed()
+        run_reconcile(input, state, Arc::clone(&self.context)).boxed()
     }
 
-    fn finish(&mut self, finished: Ended) {
-        let Ended { key, memory: state, seen, done: progress, again: requeue_after } = finished;
-        for (topic, uid, status_digest) in progress.told {
+    fn finish(&mut self, finished: TopicReconcileResult) {
+        let TopicReconcileResult { key, state, seen, progress, requeue_after } = finished;
+        for (topic, uid, status_digest) in progress.written {
             self.topics.set_status_digest(&key, &topic, &uid, status_digest);
         }
 
         let count = self.topics.count(&key);
-        self.context.metrics.topics.counted(&key, count, progress.pending + count.saturating_sub(seen));
+        self.context.metrics.topics.set_counts(&key, count, progress.pending + count.saturating_sub(seen));
 
         if let Some(delay) = requeue_after {
-            self.context.triggers.call(key.clone(), delay);
+            self.context.triggers.schedule(key.clone(), delay);
         }
-        if let Some(state) = state.filter(|state| self.given_up.is_none() && *state != Memory::default()) {
-            self.memories.insert(key, state);
+        if let Some(state) =
+            state.filter(|state| self.suspended_since.is_none() && *state != TopicState::default())
+        {
+            self.states.insert(key, state);
         }
     }
 
     fn sources(&mut self) -> Sources<'_, Self::Event> {
-        let events = (self.reports.len() < REPORTS).then_some(self.watches.events());
+        let events = (self.reports.len() < MAX_CONCURRENT_REPORTS).then_some(self.watches.events());
         Sources { reports: Some(&mut self.reports), events }
     }
 
     async fn on_event(&mut self, (scope, event): Self::Event) {
-        self.hear(&scope, event);
+        self.handle_watch_event(&scope, event);
         self.update_warm();
     }
 
     fn on_synced(&mut self) {
-        self.clusters_are_read = true;
+        self.clusters_synced = true;
         self.update_warm();
     }
 
@@ -295,7 +297,7 @@ impl BatchController for Controller {
     }
 
     fn on_tick(&mut self) {
-        self.look_at_memory(Usage::now());
+        self.check_memory(MemoryUsage::now());
         self.update_warm();
     }
 }

@@ -13,23 +13,27 @@ async fn low_memory_suspends_topics_but_the_operator_stays_ready() {
     let watches = Watches::new(client.clone(), vec![None]);
     let mut controller =
         Controller::new(Arc::new(fixtures::context(client)), vec![store().0], watches, Arc::default());
-    controller.begin();
+    controller.start_watches();
     let object = json!({"metadata": {"name": "a", "namespace": "shop"}, "spec": {"cluster": "demo"}});
     for event in [Event::Init, Event::InitApply(serde_json::from_value(object).unwrap())] {
-        controller.hear(&None, event);
+        controller.handle_watch_event(&None, event);
     }
 
-    controller.look_at_memory(Usage { used: 60, limit: Some(100) });
+    controller.check_memory(MemoryUsage { used: 60, limit: Some(100) });
     assert_eq!(controller.topics.len(), 1);
 
-    controller.look_at_memory(Usage { used: 90, limit: Some(100) });
+    controller.check_memory(MemoryUsage { used: 90, limit: Some(100) });
     assert!(controller.topics.is_empty() && !controller.is_ready());
     controller.on_synced();
     assert!(controller.is_warm.load(Ordering::Acquire), "readiness depends only on the cluster watch");
 
-    controller.given_up = Instant::now().checked_sub(GIVEN_UP_FOR);
-    controller.look_at_memory(Usage { used: 60, limit: Some(100) });
-    assert_eq!((controller.given_up, controller.unread), (None, [None].into()), "topics are read again");
+    controller.suspended_since = Instant::now().checked_sub(SUSPENSION_PERIOD);
+    controller.check_memory(MemoryUsage { used: 60, limit: Some(100) });
+    assert_eq!(
+        (controller.suspended_since, controller.unsynced_scopes),
+        (None, [None].into()),
+        "topics are read again"
+    );
 }
 
 #[tokio::test]
@@ -40,14 +44,14 @@ async fn relisting_one_namespace_does_not_mark_another_as_synced() {
     let watches = Watches::new(client.clone(), vec![shop.clone(), billing.clone()]);
     let mut controller =
         Controller::new(Arc::new(fixtures::context(client)), vec![store().0], watches, Arc::default());
-    controller.begin();
-    controller.clusters_are_read = true;
+    controller.start_watches();
+    controller.clusters_synced = true;
 
     for event in [Event::Init, Event::InitDone, Event::Init, Event::InitDone] {
-        controller.hear(&shop, event);
+        controller.handle_watch_event(&shop, event);
     }
     assert!(!controller.is_ready(), "billing has not synced yet");
 
-    controller.hear(&billing, Event::InitDone);
+    controller.handle_watch_event(&billing, Event::InitDone);
     assert!(controller.is_ready());
 }

@@ -1,12 +1,12 @@
 //! What the API server itself must confirm before a topic is deleted, because watches can lag.
 
 use super::{
-    plan::{self, Surroundings},
-    record::Record,
+    plan::{self, DeletionContext},
+    record::DeletionRecord,
 };
 use crate::{
     cluster::observe::permitted,
-    topic::{reconcile::Pass, resource::Sighted, tenancy},
+    topic::{reconcile::TopicReconciler, resource::WatchedTopic, tenancy},
 };
 use k8s_openapi::{
     api::core::v1::Namespace, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
@@ -19,11 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 const PAGE: u32 = 500;
 
 /// The state of the CRD, the namespaces and the cluster.
-pub async fn surroundings(
-    reconciler: &Pass<'_>,
+pub async fn deletion_context(
+    reconciler: &TopicReconciler<'_>,
     tenant_namespace: Option<&str>,
-) -> Result<Surroundings, kube::Error> {
-    let Pass { input, cluster, context, .. } = *reconciler;
+) -> Result<DeletionContext, kube::Error> {
+    let TopicReconciler { input, cluster, context, .. } = *reconciler;
     let client = context.writer.client();
     let crds: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
@@ -53,16 +53,16 @@ pub async fn surroundings(
     let current = active_uid(clusters.get_opt(&input.key.name).await?);
     let limit = cluster.spec.topic_deletion.as_ref().and_then(|deletion| deletion.max_unconfirmed);
 
-    Ok(Surroundings {
-        leaving: current != cluster.uid() || namespace == Some(None) || crd == Some(None),
+    Ok(DeletionContext {
+        terminating: current != cluster.uid() || namespace == Some(None) || crd == Some(None),
         is_forbidden: crd.is_none() || namespace.is_none() || tenant_namespace.is_some() != tenant.is_some(),
         cluster: cluster.uid(),
-        definition: crd.flatten(),
+        crd: crd.flatten(),
         is_namespace_gone: tenant == Some(None),
         namespace: tenant.flatten(),
         confirmed: cluster.annotations().get(plan::CONFIRM).cloned(),
         max_unconfirmed: limit.map(|max| usize::try_from(max).unwrap_or_default()),
-        ..Surroundings::default()
+        ..DeletionContext::default()
     })
 }
 
@@ -74,9 +74,9 @@ fn active_uid<K>(object: Option<PartialObjectMeta<K>>) -> Option<String> {
 /// Whether no resource is about the `topics` that are to be deleted, and the watch has missed no deletion.
 /// A lagging watch can make a mass deletion look like a small one, or miss that a grant was removed first.
 pub async fn are_gone(
-    reconciler: &Pass<'_>,
+    reconciler: &TopicReconciler<'_>,
     tenant_namespace: Option<&str>,
-    record: &Record,
+    record: &DeletionRecord,
     topics: &BTreeSet<&str>,
 ) -> Result<bool, kube::Error> {
     let cluster = &reconciler.input.key;
@@ -114,13 +114,13 @@ pub async fn are_gone(
 /// The topics that resources in a namespace claim. `None` if one does not parse, or if the resources in
 /// `source`, whose topics are to be deleted, cannot be read.
 async fn claimed_in(
-    reconciler: &Pass<'_>,
+    reconciler: &TopicReconciler<'_>,
     namespace: &str,
     source: Option<&str>,
 ) -> Result<Option<Vec<String>>, kube::Error> {
     let cluster = &reconciler.input.key;
     let grants = reconciler.input.grants.as_ref();
-    let api: Api<Sighted> = Api::namespaced(reconciler.context.writer.client().clone(), namespace);
+    let api: Api<WatchedTopic> = Api::namespaced(reconciler.context.writer.client().clone(), namespace);
     let mut page = ListParams::default().fields(&format!("spec.cluster={}", cluster.name)).limit(PAGE);
 
     let mut names = Vec::new();

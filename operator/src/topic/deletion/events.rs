@@ -1,6 +1,6 @@
 //! Events on the `KafkaCluster` about topics whose resources were deleted.
 
-use super::plan::{self, Surroundings};
+use super::plan::{self, DeletionContext};
 use crate::{
     context::{Context, report},
     kafka::KafkaError,
@@ -26,11 +26,11 @@ pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, 
     report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicsRetained", note).await;
 }
 
-pub async fn tell_held(
+pub async fn report_held(
     cluster: &KafkaCluster,
     topics: &BTreeSet<String>,
     value: &str,
-    deletion_context: &Surroundings,
+    deletion_context: &DeletionContext,
     context: &Context,
 ) {
     let count = topics.len();
@@ -76,7 +76,7 @@ fn abbreviate(topics: &BTreeSet<String>) -> String {
     }
 }
 
-pub async fn tell_deleted(cluster: &KafkaCluster, topics: &[&str], context: &Context) {
+pub async fn report_deleted(cluster: &KafkaCluster, topics: &[&str], context: &Context) {
     let note = match topics {
         [topic] => format!("deleted topic {topic}, because its KafkaTopic was deleted"),
         _ => {
@@ -90,7 +90,12 @@ pub async fn tell_deleted(cluster: &KafkaCluster, topics: &[&str], context: &Con
     report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicDeleted", note).await;
 }
 
-pub async fn tell_kept(cluster: &KafkaCluster, topic: &str, error: &KafkaError, context: &Context) {
+pub async fn report_deletion_rejected(
+    cluster: &KafkaCluster,
+    topic: &str,
+    error: &KafkaError,
+    context: &Context,
+) {
     let note = format!(
         "failed to delete topic {topic} after its KafkaTopic was deleted: {error}; the topic and its \
          records still exist"

@@ -10,16 +10,16 @@ pub mod record;
 mod record_maps;
 
 use self::{
-    events::{report_retained, tell_deleted, tell_held, tell_kept},
+    events::{report_deleted, report_deletion_rejected, report_held, report_retained},
     final_policies::FinalPolicies,
-    plan::{Confirmed, Decision, GoneSince, SETTLE, Surroundings},
-    record::Record,
+    plan::{Confirmed, DeletionContext, DeletionPlan, GoneSince, SETTLE},
+    record::DeletionRecord,
     record_maps::RecordMaps,
 };
 use super::{
     adoption,
-    due::Situation,
-    reconcile::{Memory, Pass, PassError},
+    due::TopicSnapshot,
+    reconcile::{TopicReconcileError, TopicReconciler, TopicState},
     resource::Topic,
 };
 use crate::{fault_injection::Bug, kafka::KafkaError};
@@ -30,14 +30,14 @@ use std::{
     time::Duration,
 };
 
-const AT_ONCE: usize = 1_000;
-const IN_REQUEST: usize = 200;
+const MAX_DELETIONS_PER_RECONCILE: usize = 1_000;
+const MAX_DELETIONS_PER_REQUEST: usize = 200;
 /// Delay before retrying a deletion that the brokers rejected.
-const REFUSED_FOR: Duration = Duration::from_secs(60);
+const REJECTION_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Deletion state of one namespace's resources, kept between reconciliations.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct DeletionMemory {
+pub struct DeletionState {
     /// The last policy of the topics whose resource's deletion was observed.
     pub final_policies: FinalPolicies,
     /// Topics whose resources are gone.
@@ -45,9 +45,9 @@ pub struct DeletionMemory {
     /// The remainder of a confirmed deletion.
     confirmed: Confirmed,
     /// Topics whose deletion the brokers rejected, with the time of the attempt.
-    undeleted: BTreeMap<String, Duration>,
+    rejected_at: BTreeMap<String, Duration>,
     /// The record as last written.
-    record: Option<Record>,
+    record: Option<DeletionRecord>,
 }
 
 /// Updates the records, and deletes the topics whose resources were deleted. Returns the requeue delay if
@@ -55,14 +55,19 @@ pub struct DeletionMemory {
 ///
 /// # Errors
 /// Fails if a request to the API server or to Kafka fails.
-pub async fn keep_records(
-    reconciler: &Pass<'_>,
+pub async fn reconcile_records(
+    reconciler: &TopicReconciler<'_>,
     image: &MetadataImage,
-    state: &mut Memory,
-) -> Result<Option<Duration>, PassError> {
-    let Pass { input, claims, .. } = *reconciler;
-    let snapshot =
-        Situation { claims, image, grants: input.grants.as_ref(), tried: &state.tried, now: input.now };
+    state: &mut TopicState,
+) -> Result<Option<Duration>, TopicReconcileError> {
+    let TopicReconciler { input, claims, .. } = *reconciler;
+    let snapshot = TopicSnapshot {
+        claims,
+        image,
+        grants: input.grants.as_ref(),
+        attempts: &state.attempts,
+        now: input.now,
+    };
 
     let granted =
         input.grants.iter().flat_map(|grants| grants.tenants()).flat_map(|tenant| &tenant.spec.namespaces);
@@ -81,12 +86,12 @@ pub async fn keep_records(
         let tenant_namespace = namespace.as_deref();
         let maps = RecordMaps { cluster: reconciler.cluster, tenant_namespace, context: reconciler.context };
         let owners = owners.get(&tenant_namespace).map_or(&[][..], Vec::as_slice);
-        let records = Source { pass: reconciler, situation: snapshot, maps, owners };
-        requeue_after = records.keep_record(state).await?.into_iter().chain(requeue_after).min();
+        let records = RecordReconciler { reconciler, snapshot, maps, owners };
+        requeue_after = records.reconcile_record(state).await?.into_iter().chain(requeue_after).min();
     }
 
     let is_done =
-        |deletion: &DeletionMemory| deletion.record.as_ref().is_some_and(|record| record.topics.is_empty());
+        |deletion: &DeletionState| deletion.record.as_ref().is_some_and(|record| record.topics.is_empty());
     state
         .deletions
         .retain(|namespace, deletion| owners.contains_key(&namespace.as_deref()) || !is_done(deletion));
@@ -94,9 +99,9 @@ pub async fn keep_records(
 }
 
 /// Maintains the record of one namespace.
-struct Source<'a> {
-    pass: &'a Pass<'a>,
-    situation: Situation<'a, 'a>,
+struct RecordReconciler<'a> {
+    reconciler: &'a TopicReconciler<'a>,
+    snapshot: TopicSnapshot<'a, 'a>,
     maps: RecordMaps<'a>,
     /// The namespace's resources that own their topic.
     owners: &'a [&'a Topic],
@@ -104,7 +109,7 @@ struct Source<'a> {
 
 /// Updates to the record that follow from the current resources.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Changes {
+struct RecordChanges {
     /// Existing topics whose resources have `deletionPolicy: Delete`.
     add: Vec<(String, Uuid)>,
     /// Topics that must no longer be deleted through this record.
@@ -113,12 +118,12 @@ struct Changes {
     is_missing: bool,
 }
 
-impl Source<'_> {
+impl RecordReconciler<'_> {
     /// The resource that controls the deletion of a recorded topic. A resource that has not taken effect does
     /// not qualify. The topic is then treated as an unobserved deletion, and held until a resource is
     /// applied.
-    fn manager(&self, name: &str, record: &Record) -> Option<&Topic> {
-        let Situation { claims, image, .. } = self.situation;
+    fn manager(&self, name: &str, record: &DeletionRecord) -> Option<&Topic> {
+        let TopicSnapshot { claims, image, .. } = self.snapshot;
         let claim = claims.get(name)?;
         let id = record.topics.get(name)?;
         if image.topics.by_id(id).is_none() || Bug::AnyClaimLiftsHold.is_injected() {
@@ -126,20 +131,20 @@ impl Source<'_> {
         }
 
         let was_in_effect = !record.held.contains(name) && adoption::is_managed(claim.owner, *id);
-        let is_in_effect = was_in_effect || self.situation.is_applied(name, claim.owner);
+        let is_in_effect = was_in_effect || self.snapshot.is_applied(name, claim.owner);
         (is_in_effect && claim.has_manager(image)).then_some(claim.owner)
     }
 
-    fn changes(&self, record: &Record, deleted: &FinalPolicies) -> Changes {
-        let image = self.situation.image;
+    fn changes(&self, record: &DeletionRecord, deleted: &FinalPolicies) -> RecordChanges {
+        let image = self.snapshot.image;
         let namespace = self.maps.tenant_namespace;
-        let mut changes = Changes::default();
+        let mut changes = RecordChanges::default();
 
         for name in record.topics.keys() {
             let owner = self.manager(name, record);
             let policy = owner.map(|owner| owner.deletion_policy).or_else(|| deleted.get(name).copied());
             let is_granted = |namespace| {
-                self.pass.input.grants.iter().any(|grants| grants.find(namespace, name).is_some())
+                self.reconciler.input.grants.iter().any(|grants| grants.find(namespace, name).is_some())
             };
             let has_moved = owner.is_some_and(|owner| owner.tenant_namespace() != namespace);
             if policy == Some(DeletionPolicy::Retain) || has_moved || !namespace.is_none_or(is_granted) {
@@ -152,7 +157,7 @@ impl Source<'_> {
             let name = owner.topic_name();
             let new = image.topics.by_name(name).filter(|topic| record.topics.get(name) != Some(&topic.id));
             // Deleting a resource that never took effect must not delete the topic that it failed to adopt.
-            if let Some(topic) = new.filter(|_| self.situation.is_applied(name, owner)) {
+            if let Some(topic) = new.filter(|_| self.snapshot.is_applied(name, owner)) {
                 changes.add.push((name.to_owned(), topic.id));
             }
         }
@@ -160,8 +165,11 @@ impl Source<'_> {
         changes
     }
 
-    async fn keep_record(&self, state: &mut DeletionMemory) -> Result<Option<Duration>, PassError> {
-        let Pass { input, cluster, claims, context, .. } = *self.pass;
+    async fn reconcile_record(
+        &self,
+        state: &mut DeletionState,
+    ) -> Result<Option<Duration>, TopicReconcileError> {
+        let TopicReconciler { input, cluster, claims, context, .. } = *self.reconciler;
         state.confirmed.topics.retain(|name| !claims.contains_key(name.as_str()));
         let may_have_new_namespace = state.record.is_none() && self.maps.tenant_namespace.is_some();
         let before = match state.record.take() {
@@ -179,14 +187,14 @@ impl Source<'_> {
         // A restored record gets the current UIDs right away, so that later deletions count.
         let is_restored =
             !before.topics.is_empty() && (before.cluster != cluster.metadata.uid || may_have_new_namespace);
-        if changes == Changes::default() && before.held.is_empty() && !is_restored {
+        if changes == RecordChanges::default() && before.held.is_empty() && !is_restored {
             state.record = Some(before);
             return Ok(None);
         }
 
         let mut record = before.clone();
         changes.remove.iter().for_each(|name| _ = record.topics.remove(name));
-        let deletion_context = self.surroundings(&record, state).await?;
+        let deletion_context = self.deletion_context(&record, state).await?;
         let live =
             record.topics.keys().filter(|name| self.manager(name, &record).is_some()).cloned().collect();
         let mut decision = plan::decide(&record, &live, &deletion_context, &mut state.gone, input.now);
@@ -204,16 +212,21 @@ impl Source<'_> {
             report_retained(cluster, &decision.forget, context).await;
         }
         if let Some(value) = &decision.confirmation {
-            tell_held(cluster, &decision.hold, value, &deletion_context, context).await;
+            report_held(cluster, &decision.hold, value, &deletion_context, context).await;
         }
 
         let requeue_after = self.delete(&mut record, &decision, state).await?;
         state.record = Some(record);
-        Ok(requeue_after.or_else(|| decision.look_again.then_some(SETTLE)))
+        Ok(requeue_after.or_else(|| decision.requeue.then_some(SETTLE)))
     }
 
-    async fn surroundings(&self, record: &Record, state: &DeletionMemory) -> Result<Surroundings, PassError> {
-        let mut deletion_context = checks::surroundings(self.pass, self.maps.tenant_namespace).await?;
+    async fn deletion_context(
+        &self,
+        record: &DeletionRecord,
+        state: &DeletionState,
+    ) -> Result<DeletionContext, TopicReconcileError> {
+        let mut deletion_context =
+            checks::deletion_context(self.reconciler, self.maps.tenant_namespace).await?;
         if state.confirmed.value == deletion_context.confirmed {
             deletion_context.already_confirmed.clone_from(&state.confirmed.topics);
         }
@@ -228,20 +241,20 @@ impl Source<'_> {
     /// Deletes the selected topics from Kafka, and removes the deleted ones from the record.
     async fn delete(
         &self,
-        record: &mut Record,
-        decision: &Decision,
-        state: &mut DeletionMemory,
-    ) -> Result<Option<Duration>, PassError> {
-        let reconciler = self.pass;
-        let input = self.pass.input;
+        record: &mut DeletionRecord,
+        decision: &DeletionPlan,
+        state: &mut DeletionState,
+    ) -> Result<Option<Duration>, TopicReconcileError> {
+        let reconciler = self.reconciler;
+        let input = self.reconciler.input;
 
-        state.undeleted.retain(|name, at| {
-            decision.delete.contains_key(name) && input.now.saturating_sub(*at) < REFUSED_FOR
+        state.rejected_at.retain(|name, at| {
+            decision.delete.contains_key(name) && input.now.saturating_sub(*at) < REJECTION_BACKOFF
         });
-        let due = decision.delete.iter().filter(|(name, _)| !state.undeleted.contains_key(*name));
-        let due: Vec<_> = due.take(AT_ONCE).collect();
+        let due = decision.delete.iter().filter(|(name, _)| !state.rejected_at.contains_key(*name));
+        let due: Vec<_> = due.take(MAX_DELETIONS_PER_RECONCILE).collect();
         if due.is_empty() {
-            return Ok((!decision.delete.is_empty()).then_some(REFUSED_FOR));
+            return Ok((!decision.delete.is_empty()).then_some(REJECTION_BACKOFF));
         }
 
         let names: BTreeSet<_> = due.iter().map(|(name, _)| name.as_str()).collect();
@@ -257,7 +270,7 @@ impl Source<'_> {
 
         let before = record.clone();
         let mut result = Ok(());
-        for batch in due.chunks(IN_REQUEST) {
+        for batch in due.chunks(MAX_DELETIONS_PER_REQUEST) {
             result = delete_batch(reconciler, batch, record, state).await;
             if result.is_err() {
                 break;
@@ -272,13 +285,13 @@ impl Source<'_> {
 
 /// Applies a decision to the record, and adds new topics.
 fn update(
-    record: &mut Record,
+    record: &mut DeletionRecord,
     new: Vec<(String, Uuid)>,
-    deletion_context: &Surroundings,
-    decision: &Decision,
+    deletion_context: &DeletionContext,
+    decision: &DeletionPlan,
 ) {
     record.cluster.clone_from(&deletion_context.cluster);
-    record.definition = deletion_context.definition.clone().or(record.definition.take());
+    record.crd = deletion_context.crd.clone().or(record.crd.take());
     record.namespace = deletion_context.namespace.clone().or(record.namespace.take());
     record.topics.retain(|name, _| !decision.forget.contains(name));
     record.topics.extend(new);
@@ -287,10 +300,10 @@ fn update(
 
 /// Sends one DeleteTopics request, then records and reports each topic's result.
 async fn delete_batch(
-    reconciler: &Pass<'_>,
+    reconciler: &TopicReconciler<'_>,
     batch: &[(&String, &Uuid)],
-    record: &mut Record,
-    state: &mut DeletionMemory,
+    record: &mut DeletionRecord,
+    state: &mut DeletionState,
 ) -> Result<(), KafkaError> {
     let ids: Vec<_> = batch.iter().map(|(_, id)| **id).collect();
     let mut results = reconciler.admin.delete_topics(&ids).await?;
@@ -305,9 +318,9 @@ async fn delete_batch(
                 state.gone.remove(*name);
                 deleted.push(name.as_str());
             }
-            Some(Err(error)) if error.is_final() => {
-                state.undeleted.insert((*name).clone(), reconciler.input.now);
-                tell_kept(reconciler.cluster, name, &error, reconciler.context).await;
+            Some(Err(error)) if error.is_permanent() => {
+                state.rejected_at.insert((*name).clone(), reconciler.input.now);
+                report_deletion_rejected(reconciler.cluster, name, &error, reconciler.context).await;
             }
             Some(Err(error)) => failed = Err(error),
             None => {}
@@ -315,7 +328,7 @@ async fn delete_batch(
     }
 
     if !deleted.is_empty() {
-        tell_deleted(reconciler.cluster, &deleted, reconciler.context).await;
+        report_deleted(reconciler.cluster, &deleted, reconciler.context).await;
     }
     failed
 }

@@ -8,7 +8,7 @@
 //! A record from another `KafkaCluster` UID, as after a restore, deletes nothing.
 //! A deletion that the watch did not show needs confirmation too: the policy may have become `Retain` first.
 
-use super::record::Record;
+use super::record::DeletionRecord;
 use crate::{digest::digest, fault_injection::Bug};
 use ottla_api::ids::Uuid;
 use std::{
@@ -20,24 +20,24 @@ use std::{
 pub const SETTLE: Duration = Duration::from_secs(3);
 /// A topic whose resource has been gone this long is deleted even if other resources keep disappearing. A
 /// mass deletion of thousands of resources finishes sooner.
-const LONGEST: Duration = Duration::from_secs(900);
+const MAX_SETTLE_WAIT: Duration = Duration::from_secs(900);
 
 /// Annotation of a `KafkaCluster` that confirms the deletion of the topics that an event names.
 pub const CONFIRM: &str = "ottla.dev/delete-topics";
 
 /// The Kubernetes state that a deletion decision depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Surroundings {
+pub struct DeletionContext {
     /// UID of the `KafkaCluster`.
     pub cluster: Option<String>,
     /// UID of the `KafkaTopic` CRD. `None` if it is missing, terminating or cannot be read.
-    pub definition: Option<String>,
+    pub crd: Option<String>,
     /// UID of the tenant's namespace that has the resources, if it can be read.
     pub namespace: Option<String>,
     /// That namespace is terminating or gone.
     pub is_namespace_gone: bool,
     /// The cluster's namespace, the cluster or the CRD is terminating or gone.
-    pub leaving: bool,
+    pub terminating: bool,
     /// The cluster's annotation [`CONFIRM`].
     pub confirmed: Option<String>,
     /// Topics that this same annotation confirmed in an earlier decision.
@@ -50,16 +50,16 @@ pub struct Surroundings {
     pub max_unconfirmed: Option<usize>,
 }
 
-impl Surroundings {
+impl DeletionContext {
     /// Whether the namespace, the cluster or the CRD is known to be terminating or gone.
     pub fn is_terminating(&self) -> bool {
-        self.leaving || (self.definition.is_none() && !self.is_forbidden)
+        self.terminating || (self.crd.is_none() && !self.is_forbidden)
     }
 
     /// Whether `record` was written under this cluster and, if they can be read, this CRD and namespace.
-    fn is_origin_of(&self, record: &Record) -> bool {
+    fn is_origin_of(&self, record: &DeletionRecord) -> bool {
         (record.cluster == self.cluster || Bug::RestoreDeletesTopic.is_injected())
-            && (self.definition.is_none() || record.definition == self.definition)
+            && (self.crd.is_none() || record.crd == self.crd)
             && (self.namespace.is_none() || record.namespace == self.namespace)
             && !self.is_namespace_gone
     }
@@ -67,7 +67,7 @@ impl Surroundings {
 
 /// The action to take for each recorded topic that has no resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Decision {
+pub struct DeletionPlan {
     /// Topics to delete from Kafka, and then from the record.
     pub delete: BTreeMap<String, Uuid>,
     /// The topics in [`Self::delete`] whose deletion was confirmed.
@@ -80,10 +80,10 @@ pub struct Decision {
     /// The value of [`CONFIRM`] that confirms the deletion of the held topics.
     pub confirmation: Option<String>,
     /// Whether resources may still be disappearing, so that the decision must be repeated.
-    pub look_again: bool,
+    pub requeue: bool,
 }
 
-impl Decision {
+impl DeletionPlan {
     /// Keeps holding the topics that a resource names without being in effect, even if they are confirmed.
     pub fn spare(&mut self, is_named: impl Fn(&str) -> bool) {
         self.hold.extend(self.delete.keys().filter(|name| is_named(name)).cloned());
@@ -114,12 +114,12 @@ type Topics = BTreeMap<String, Uuid>;
 /// Decides which topics to delete. `live` has the topics with a resource in effect. The caller keeps `gone`
 /// between calls.
 pub fn decide(
-    record: &Record,
+    record: &DeletionRecord,
     live: &BTreeSet<String>,
-    context: &Surroundings,
+    context: &DeletionContext,
     gone: &mut GoneSince,
     now: Duration,
-) -> Decision {
+) -> DeletionPlan {
     let missing = record.topics.iter().filter(|(name, _)| !live.contains(*name));
     let missing: Topics = missing.map(|(name, id)| (name.clone(), *id)).collect();
     gone.retain(|name, _| missing.contains_key(name));
@@ -128,10 +128,10 @@ pub fn decide(
     }
 
     if context.is_terminating() {
-        return Decision { hold: record.held.clone(), ..Decision::default() };
+        return DeletionPlan { hold: record.held.clone(), ..DeletionPlan::default() };
     }
     if !context.is_origin_of(record) {
-        return Decision { forget: missing.into_keys().collect(), ..Decision::default() };
+        return DeletionPlan { forget: missing.into_keys().collect(), ..DeletionPlan::default() };
     }
 
     let (confirmed, missing): (Topics, Topics) =
@@ -155,7 +155,7 @@ pub fn decide(
     // The confirmation changes with every resource that disappears, so it is offered once they have stopped.
     let is_recent = |name| gone.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE);
     if !is_all && (is_over_limit || context.is_forbidden) && decision.hold.iter().any(is_recent) {
-        (decision.confirmation, decision.look_again) = (None, true);
+        (decision.confirmation, decision.requeue) = (None, true);
     }
 
     decision.confirmed.extend(confirmed.keys().cloned());
@@ -164,28 +164,34 @@ pub fn decide(
 }
 
 /// Deletes the `fresh` topics once resources have stopped disappearing.
-fn settle(held: Topics, fresh: Topics, context: &Surroundings, gone: &GoneSince, now: Duration) -> Decision {
+fn settle(
+    held: Topics,
+    fresh: Topics,
+    context: &DeletionContext,
+    gone: &GoneSince,
+    now: Duration,
+) -> DeletionPlan {
     let since = || gone.iter().filter(|(name, _)| fresh.contains_key(*name)).map(|(_, since)| *since);
     let has_elapsed = |from: Option<Duration>, time| from.is_none_or(|from| now.saturating_sub(from) >= time);
-    if !has_elapsed(since().max(), SETTLE) && !has_elapsed(since().min(), LONGEST) {
-        return Decision { hold: held.into_keys().collect(), look_again: true, ..Decision::default() };
+    if !has_elapsed(since().max(), SETTLE) && !has_elapsed(since().min(), MAX_SETTLE_WAIT) {
+        return DeletionPlan { hold: held.into_keys().collect(), requeue: true, ..DeletionPlan::default() };
     }
 
     let is_settled = |name: &str| has_elapsed(gone.get(name).copied(), SETTLE);
     let (settled, others): (Topics, Topics) = fresh.into_iter().partition(|(name, _)| is_settled(name));
-    Decision { look_again: !others.is_empty(), ..release(held, settled, context) }
+    DeletionPlan { requeue: !others.is_empty(), ..release(held, settled, context) }
 }
 
 /// Deletes the `fresh` topics, and also the `held` ones if exactly that set is confirmed.
-fn release(held: Topics, mut fresh: Topics, context: &Surroundings) -> Decision {
+fn release(held: Topics, mut fresh: Topics, context: &DeletionContext) -> DeletionPlan {
     let confirmation = (!held.is_empty()).then(|| confirmation(&held));
     if confirmation.is_some() && context.confirmed == confirmation {
         let confirmed = held.keys().cloned().collect();
         fresh.extend(held);
-        return Decision { delete: fresh, confirmed, ..Decision::default() };
+        return DeletionPlan { delete: fresh, confirmed, ..DeletionPlan::default() };
     }
 
-    Decision { delete: fresh, hold: held.into_keys().collect(), confirmation, ..Decision::default() }
+    DeletionPlan { delete: fresh, hold: held.into_keys().collect(), confirmation, ..DeletionPlan::default() }
 }
 
 /// The confirmation value for exactly these topics, so that a leftover annotation cannot confirm a later
@@ -199,27 +205,27 @@ fn confirmation(topics: &BTreeMap<String, Uuid>) -> String {
 mod tests {
     use super::*;
 
-    const DEFINITION: &str = "definition-1";
+    const CRD_UID: &str = "definition-1";
 
-    fn record(names: &[&str]) -> Record {
+    fn record(names: &[&str]) -> DeletionRecord {
         let topics = names
             .iter()
             .zip((1..=u8::MAX).cycle())
             .map(|(n, i)| ((*n).to_owned(), Uuid::from_bytes([i; 16])))
             .collect();
-        Record { definition: Some(DEFINITION.into()), topics, ..Record::default() }
+        DeletionRecord { crd: Some(CRD_UID.into()), topics, ..DeletionRecord::default() }
     }
 
     fn live(names: &[&str]) -> BTreeSet<String> {
         names.iter().map(|n| (*n).to_owned()).collect()
     }
 
-    fn calm() -> Surroundings {
-        Surroundings { definition: Some(DEFINITION.into()), ..Surroundings::default() }
+    fn stable_context() -> DeletionContext {
+        DeletionContext { crd: Some(CRD_UID.into()), ..DeletionContext::default() }
     }
 
     /// Decides at second 0 and again long after the resources have settled.
-    fn settled(record: &Record, live: &BTreeSet<String>, context: &Surroundings) -> Decision {
+    fn settled(record: &DeletionRecord, live: &BTreeSet<String>, context: &DeletionContext) -> DeletionPlan {
         let mut gone = GoneSince::new();
         decide(record, live, context, &mut gone, Duration::ZERO);
         decide(record, live, context, &mut gone, SETTLE * 2)
@@ -231,10 +237,10 @@ mod tests {
         let live = live(&["b"]);
         let mut gone = GoneSince::new();
 
-        let first = decide(&record, &live, &calm(), &mut gone, Duration::from_secs(100));
-        assert!(first.look_again && first.delete.is_empty());
+        let first = decide(&record, &live, &stable_context(), &mut gone, Duration::from_secs(100));
+        assert!(first.requeue && first.delete.is_empty());
 
-        let second = decide(&record, &live, &calm(), &mut gone, Duration::from_secs(103));
+        let second = decide(&record, &live, &stable_context(), &mut gone, Duration::from_secs(103));
         assert_eq!(second.delete.keys().collect::<Vec<_>>(), ["a"]);
     }
 
@@ -242,56 +248,59 @@ mod tests {
     fn a_resource_recreated_in_time_keeps_its_topic() {
         let record = record(&["a", "b"]);
         let mut gone = GoneSince::new();
-        decide(&record, &live(&["b"]), &calm(), &mut gone, Duration::ZERO);
-        assert_eq!(decide(&record, &live(&["a", "b"]), &calm(), &mut gone, SETTLE * 9), Decision::default());
+        decide(&record, &live(&["b"]), &stable_context(), &mut gone, Duration::ZERO);
+        assert_eq!(
+            decide(&record, &live(&["a", "b"]), &stable_context(), &mut gone, SETTLE * 9),
+            DeletionPlan::default()
+        );
         assert!(gone.is_empty());
     }
 
     #[test]
     fn the_only_topic_can_be_deleted() {
-        assert_eq!(settled(&record(&["a"]), &live(&[]), &calm()).delete.len(), 1);
+        assert_eq!(settled(&record(&["a"]), &live(&[]), &stable_context()).delete.len(), 1);
     }
 
     #[test]
     fn a_topic_that_is_not_recorded_is_never_deleted() {
-        assert_eq!(settled(&record(&[]), &live(&["x"]), &calm()), Decision::default());
+        assert_eq!(settled(&record(&[]), &live(&["x"]), &stable_context()), DeletionPlan::default());
     }
 
     #[test]
     fn a_mass_deletion_is_held_until_exactly_that_set_is_confirmed() {
         let record = record(&["a", "b", "c"]);
-        let held = settled(&record, &live(&[]), &calm());
+        let held = settled(&record, &live(&[]), &stable_context());
         assert!(held.delete.is_empty());
 
-        let confirmed = Surroundings { confirmed: held.confirmation, ..calm() };
+        let confirmed = DeletionContext { confirmed: held.confirmation, ..stable_context() };
         assert_eq!(settled(&record, &live(&[]), &confirmed).delete.len(), 3);
 
-        let fewer = Record { topics: record.topics.clone().into_iter().take(2).collect(), ..record };
+        let fewer = DeletionRecord { topics: record.topics.clone().into_iter().take(2).collect(), ..record };
         assert!(settled(&fewer, &live(&[]), &confirmed).confirmation.is_some());
     }
 
     #[test]
     fn held_topics_stay_held_when_other_resources_change() {
         let mut record = record(&["a", "b", "c"]);
-        record.held = settled(&record, &live(&[]), &calm()).hold;
+        record.held = settled(&record, &live(&[]), &stable_context()).hold;
         assert_eq!(record.held, live(&["a", "b", "c"]));
 
-        let back = settled(&record, &live(&["a"]), &calm());
+        let back = settled(&record, &live(&["a"]), &stable_context());
         assert_eq!((back.delete.len(), back.hold), (0, live(&["b", "c"])), "one resource is recreated");
 
         record.topics.insert("new".into(), Uuid::from_bytes([9; 16]));
-        let with_new = settled(&record, &live(&["new"]), &calm());
+        let with_new = settled(&record, &live(&["new"]), &stable_context());
         assert_eq!(
             (with_new.delete.len(), with_new.hold),
             (0, live(&["a", "b", "c"])),
             "another resource is created"
         );
 
-        let decision = settled(&record, &live(&[]), &calm());
+        let decision = settled(&record, &live(&[]), &stable_context());
         assert_eq!(decision.delete.keys().collect::<Vec<_>>(), ["new"], "its own resource was deleted");
         assert_eq!(decision.hold, live(&["a", "b", "c"]));
 
-        let confirmed = Surroundings { confirmed: decision.confirmation, ..calm() };
+        let confirmed = DeletionContext { confirmed: decision.confirmation, ..stable_context() };
         assert_eq!(settled(&record, &live(&["new"]), &confirmed).delete.len(), 3);
     }
 
@@ -299,7 +308,7 @@ mod tests {
     fn a_second_mass_deletion_is_also_held() {
         let mut record = record(&["a", "b", "c", "d"]);
         record.held = live(&["a", "b"]);
-        assert_eq!(settled(&record, &live(&[]), &calm()).hold, live(&["a", "b", "c", "d"]));
+        assert_eq!(settled(&record, &live(&[]), &stable_context()).hold, live(&["a", "b", "c", "d"]));
     }
 
     #[test]
@@ -307,8 +316,8 @@ mod tests {
         let record = record(&["a", "b"]);
         let mut gone = GoneSince::new();
 
-        assert!(decide(&record, &live(&["b"]), &calm(), &mut gone, Duration::ZERO).look_again);
-        let both = decide(&record, &live(&[]), &calm(), &mut gone, Duration::from_secs(2));
+        assert!(decide(&record, &live(&["b"]), &stable_context(), &mut gone, Duration::ZERO).requeue);
+        let both = decide(&record, &live(&[]), &stable_context(), &mut gone, Duration::from_secs(2));
         assert_eq!(both.hold, live(&["a", "b"]));
     }
 
@@ -322,34 +331,34 @@ mod tests {
             decide(
                 &record,
                 &live,
-                &calm(),
+                &stable_context(),
                 &mut gone,
                 Duration::from_secs(2 * u64::try_from(vanished).unwrap()),
             )
         };
 
         let first = (1..).map(&mut at).find(|decision| !decision.delete.is_empty()).unwrap();
-        assert!(first.look_again && first.delete.contains_key("0"), "{first:?}");
+        assert!(first.requeue && first.delete.contains_key("0"), "{first:?}");
         assert_eq!(gone.len() - first.delete.len(), 2, "the latest deletions have not settled");
     }
 
     #[test]
     fn deleting_the_crd_namespace_or_cluster_retains_topics() {
         let record = record(&["a", "b"]);
-        let missing = Surroundings { definition: None, ..calm() };
-        let terminating = Surroundings { leaving: true, ..calm() };
+        let missing = DeletionContext { crd: None, ..stable_context() };
+        let terminating = DeletionContext { terminating: true, ..stable_context() };
 
         for context in [missing, terminating] {
-            assert_eq!(settled(&record, &live(&["b"]), &context), Decision::default());
+            assert_eq!(settled(&record, &live(&["b"]), &context), DeletionPlan::default());
         }
     }
 
     #[test]
     fn deletions_up_to_the_limit_need_no_confirmation() {
         let record = record(&["a", "b", "c", "d"]);
-        let limit = |max| Surroundings { max_unconfirmed: Some(max), ..calm() };
+        let limit = |max| DeletionContext { max_unconfirmed: Some(max), ..stable_context() };
 
-        assert_eq!(settled(&record, &live(&["d"]), &calm()).delete.len(), 3, "no limit by default");
+        assert_eq!(settled(&record, &live(&["d"]), &stable_context()).delete.len(), 3, "no limit by default");
         assert_eq!(settled(&record, &live(&["d"]), &limit(3)).delete.len(), 3);
         assert_eq!(settled(&record, &live(&["d"]), &limit(2)).hold, live(&["a", "b", "c"]));
         assert_eq!(settled(&record, &live(&["b", "c", "d"]), &limit(0)).hold, live(&["a"]));
@@ -360,29 +369,29 @@ mod tests {
     fn a_deletion_over_the_limit_is_held_at_once_and_reported_when_it_has_settled() {
         let record = record(&["a", "b", "c"]);
         let live = live(&["c"]);
-        let context = Surroundings { max_unconfirmed: Some(1), ..calm() };
+        let context = DeletionContext { max_unconfirmed: Some(1), ..stable_context() };
 
         let first = decide(&record, &live, &context, &mut GoneSince::new(), Duration::ZERO);
-        assert_eq!((first.hold.len(), first.confirmation, first.look_again), (2, None, true));
+        assert_eq!((first.hold.len(), first.confirmation, first.requeue), (2, None, true));
         assert!(settled(&record, &live, &context).confirmation.is_some());
     }
 
     #[test]
     fn deleting_a_tenants_namespace_retains_topics() {
-        let record = Record { namespace: Some("first".into()), ..record(&["a", "b"]) };
-        let at = |uid: &str| Surroundings { namespace: Some(uid.into()), ..calm() };
+        let record = DeletionRecord { namespace: Some("first".into()), ..record(&["a", "b"]) };
+        let at = |uid: &str| DeletionContext { namespace: Some(uid.into()), ..stable_context() };
         assert_eq!(settled(&record, &live(&["b"]), &at("first")).delete.len(), 1);
 
-        for context in [at("second"), Surroundings { is_namespace_gone: true, ..calm() }] {
-            let forgotten = Decision { forget: live(&["a"]), ..Decision::default() };
+        for context in [at("second"), DeletionContext { is_namespace_gone: true, ..stable_context() }] {
+            let forgotten = DeletionPlan { forget: live(&["a"]), ..DeletionPlan::default() };
             assert_eq!(settled(&record, &live(&["b"]), &context), forgotten);
         }
     }
 
     #[test]
     fn recreating_the_crd_retains_topics() {
-        let recreated = Surroundings { definition: Some("definition-2".into()), ..calm() };
+        let recreated = DeletionContext { crd: Some("definition-2".into()), ..stable_context() };
         let decision = settled(&record(&["a", "b"]), &live(&["b"]), &recreated);
-        assert_eq!(decision, Decision { forget: live(&["a"]), ..Decision::default() });
+        assert_eq!(decision, DeletionPlan { forget: live(&["a"]), ..DeletionPlan::default() });
     }
 }

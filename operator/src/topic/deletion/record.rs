@@ -11,25 +11,25 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const CLUSTER: &str = "cluster";
-const DEFINITION: &str = "definition";
+const CRD: &str = "definition";
 const NAMESPACE: &str = "namespace";
 const TOPICS: &str = "topics";
 const HELD: &str = "held";
-const SPREAD: &str = "parts";
+const PART_COUNT: &str = "parts";
 
 /// Number of ConfigMaps in a sharded record, in addition to the first.
 pub const PARTS: usize = 16;
 /// A record with more topics is sharded.
-const SHORT: usize = 500;
+const MAX_UNSHARDED_TOPICS: usize = 500;
 
 /// The recorded topics of one cluster, or of one of its tenant namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct DeletionRecord {
     /// UID of the `KafkaCluster` under which the topics were recorded. Every ConfigMap has it, because a
     /// restore brings them back one at a time. `None` if it is unknown or they disagree.
     pub cluster: Option<String>,
     /// UID of the `KafkaTopic` CRD under which the topics were recorded.
-    pub definition: Option<String>,
+    pub crd: Option<String>,
     /// UID of the tenant's namespace that has the resources. The cluster's own record has none.
     pub namespace: Option<String>,
     /// Names and IDs of the topics that are deleted with their resources.
@@ -38,7 +38,7 @@ pub struct Record {
     /// resources.
     pub held: BTreeSet<String>,
     /// Whether the record is sharded. It stays sharded even if it shrinks.
-    pub is_long: bool,
+    pub is_sharded: bool,
 }
 
 /// Data of a ConfigMap.
@@ -48,10 +48,10 @@ pub type Data = BTreeMap<String, String>;
 #[serde(transparent)]
 struct Topics(BTreeMap<String, String>);
 
-impl Record {
+impl DeletionRecord {
     /// Whether the first ConfigMap refers to further parts.
-    pub fn goes_on(first: &ConfigMap) -> bool {
-        first.data.as_ref().is_some_and(|data| data.contains_key(SPREAD))
+    pub fn has_parts(first: &ConfigMap) -> bool {
+        first.data.as_ref().is_some_and(|data| data.contains_key(PART_COUNT))
     }
 
     /// Parses a record from its ConfigMaps, starting with the first. Malformed entries are skipped, so their
@@ -60,8 +60,8 @@ impl Record {
         let mut record = Self::default();
         for (index, map) in maps.into_iter().enumerate() {
             if index == 0 {
-                record.is_long = Self::goes_on(map);
-                record.definition = map.data.as_ref().and_then(|data| data.get(DEFINITION)).cloned();
+                record.is_sharded = Self::has_parts(map);
+                record.crd = map.data.as_ref().and_then(|data| data.get(CRD)).cloned();
                 record.namespace = map.data.as_ref().and_then(|data| data.get(NAMESPACE)).cloned();
                 record.cluster = cluster_of(map);
             } else if record.cluster != cluster_of(map) {
@@ -86,13 +86,13 @@ impl Record {
     /// Serializes the record into the data of each ConfigMap. The topics are one JSON string instead of a key
     /// each, because the API server tracks every key in `managedFields`.
     pub fn data(&self) -> Vec<Data> {
-        let uids = [(DEFINITION, &self.definition), (NAMESPACE, &self.namespace)];
+        let uids = [(CRD, &self.crd), (NAMESPACE, &self.namespace)];
         let uids = uids.into_iter().filter_map(|(key, uid)| Some((key.to_owned(), uid.clone()?)));
-        if !self.is_long && self.topics.len() <= SHORT {
+        if !self.is_sharded && self.topics.len() <= MAX_UNSHARDED_TOPICS {
             return vec![uids.chain(self.part(None)).collect()];
         }
 
-        let part_count = (SPREAD.to_owned(), PARTS.to_string());
+        let part_count = (PART_COUNT.to_owned(), PARTS.to_string());
         let first = uids.chain([part_count]).chain(self.cluster_entry()).collect();
         std::iter::once(first).chain((0..PARTS).map(|part| self.part(Some(part)).collect())).collect()
     }
@@ -135,48 +135,51 @@ fn part_of(name: &str) -> usize {
 mod tests {
     use super::*;
 
-    fn maps(record: &Record) -> Vec<ConfigMap> {
+    fn maps(record: &DeletionRecord) -> Vec<ConfigMap> {
         let map = |data| ConfigMap { data: Some(data), ..ConfigMap::default() };
         record.data().into_iter().map(map).collect()
     }
 
-    fn of(count: usize) -> Record {
+    fn record_with_topics(count: usize) -> DeletionRecord {
         let topic =
             |i: usize| (format!("topic-{i:05}"), Uuid::from_bytes([u8::try_from(i % 251).unwrap(); 16]));
-        Record {
+        DeletionRecord {
             cluster: Some("cluster-uid".into()),
-            definition: Some("uid".into()),
+            crd: Some("uid".into()),
             namespace: Some("namespace-uid".into()),
             topics: (0..count).map(topic).collect(),
             held: BTreeSet::from(["topic-00000".into()]),
-            is_long: false,
+            is_sharded: false,
         }
     }
 
     #[test]
     fn round_trips_through_config_maps() {
-        let record = of(2);
+        let record = record_with_topics(2);
         assert_eq!(maps(&record).len(), 1);
-        assert_eq!(Record::read(&maps(&record)), record);
+        assert_eq!(DeletionRecord::read(&maps(&record)), record);
     }
 
     #[test]
     fn a_large_record_is_sharded_evenly_and_stays_sharded() {
-        let mut record = of(10_000);
-        let found = Record::read(&maps(&record));
-        assert_eq!(found, Record { is_long: true, ..record.clone() });
+        let mut record = record_with_topics(10_000);
+        let found = DeletionRecord::read(&maps(&record));
+        assert_eq!(found, DeletionRecord { is_sharded: true, ..record.clone() });
         let longest = maps(&record)[1..].iter().map(|map| map.data.as_ref().unwrap()["topics"].len()).max();
         assert!(longest < Some(10_000 * 43 / PARTS * 3 / 2), "{longest:?}");
 
-        record = Record { topics: BTreeMap::new(), ..found };
+        record = DeletionRecord { topics: BTreeMap::new(), ..found };
         assert_eq!(maps(&record).len(), PARTS + 1, "the parts are rewritten as empty");
-        assert!(Record::goes_on(&maps(&record)[0]) && !Record::goes_on(&maps(&of(1))[0]));
+        assert!(
+            DeletionRecord::has_parts(&maps(&record)[0])
+                && !DeletionRecord::has_parts(&maps(&record_with_topics(1))[0])
+        );
     }
 
     #[test]
     fn adding_a_topic_rewrites_only_one_part() {
-        let before = of(2_000);
-        let mut after = of(2_000);
+        let before = record_with_topics(2_000);
+        let mut after = record_with_topics(2_000);
         after.topics.insert("another".into(), Uuid::from_bytes([1; 16]));
 
         let changed =
@@ -186,16 +189,17 @@ mod tests {
 
     #[test]
     fn a_part_restored_from_another_cluster_makes_the_cluster_unknown() {
-        let mut all = maps(&of(2_000));
-        all[7] = maps(&Record { cluster: Some("other".into()), ..of(2_000) })[7].clone();
-        assert_eq!(Record::read(&all).cluster, None);
+        let mut all = maps(&record_with_topics(2_000));
+        all[7] =
+            maps(&DeletionRecord { cluster: Some("other".into()), ..record_with_topics(2_000) })[7].clone();
+        assert_eq!(DeletionRecord::read(&all).cluster, None);
     }
 
     #[test]
     fn malformed_data_yields_an_empty_record() {
         let data = BTreeMap::from([("topics".to_owned(), "{\"a\": 1".to_owned())]);
         let map = ConfigMap { data: Some(data), ..ConfigMap::default() };
-        assert_eq!(Record::read([&map]), Record::default());
-        assert_eq!(Record::read([]), Record::default());
+        assert_eq!(DeletionRecord::read([&map]), DeletionRecord::default());
+        assert_eq!(DeletionRecord::read([]), DeletionRecord::default());
     }
 }

@@ -1,6 +1,6 @@
-//! Reads and writes the ConfigMaps of a [`Record`].
+//! Reads and writes the ConfigMaps of a [`DeletionRecord`].
 
-use super::record::{Data, PARTS, Record};
+use super::record::{Data, DeletionRecord, PARTS};
 use crate::{context::Context, write::WriteError};
 use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::{Api, Resource, ResourceExt};
@@ -15,22 +15,22 @@ pub struct RecordMaps<'a> {
 }
 
 impl RecordMaps<'_> {
-    pub async fn read(&self) -> Result<Record, kube::Error> {
+    pub async fn read(&self) -> Result<DeletionRecord, kube::Error> {
         let namespace = self.cluster.namespace().unwrap_or_default();
         let api: Api<ConfigMap> = Api::namespaced(self.context.writer.client().clone(), &namespace);
 
         let mut maps = Vec::from_iter(api.get_opt(&self.name(0)).await?);
-        if maps.first().is_some_and(Record::goes_on) {
+        if maps.first().is_some_and(DeletionRecord::has_parts) {
             for index in 1..=PARTS {
                 maps.extend(api.get_opt(&self.name(index)).await?);
             }
         }
 
-        Ok(Record::read(&maps))
+        Ok(DeletionRecord::read(&maps))
     }
 
     /// Writes the ConfigMaps that differ. The first one comes last, because it refers to the others.
-    pub async fn save(&self, before: &Record, record: &Record) -> Result<(), WriteError> {
+    pub async fn save(&self, before: &DeletionRecord, record: &DeletionRecord) -> Result<(), WriteError> {
         if before == record {
             return Ok(());
         }

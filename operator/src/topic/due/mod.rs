@@ -4,9 +4,9 @@
 
 use super::{
     adoption,
-    plan::{self, Claims, Plan, Present, Step},
+    plan::{self, Claims, ExistingTopic, TopicPlan, TopicStep},
     resource::{Overrides, Topic},
-    status::update::{InKafka, StatusUpdate},
+    status::update::{ObservedTopic, StatusUpdate},
     tenancy::{self, UNKNOWN_READER},
 };
 use crate::tenant::grants::Grants;
@@ -17,85 +17,91 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// Delay before retrying a rejected change or status write, so that events for other topics do not cause
 /// retries. A different change is not delayed.
-pub const REFUSED_FOR: Duration = Duration::from_secs(8);
+pub const REJECTION_BACKOFF: Duration = Duration::from_secs(8);
 /// Delay before repeating a change that was accepted but had no effect, because the cluster considers the
 /// current value equivalent.
-const IDLE_FOR: Duration = Duration::from_secs(60);
+const NO_OP_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Recent changes that were rejected or had no effect, by topic. Repeating them now would have the same
 /// result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tried(BTreeMap<String, Vec<Attempt>>);
+pub struct RecentAttempts(BTreeMap<String, Vec<Attempt>>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Attempt {
-    step: Step,
+    step: TopicStep,
     /// The reason for the rejection. `None` if the change was accepted but had no effect.
-    refusal: Option<Outcome>,
+    rejection: Option<Outcome>,
     at: Duration,
 }
 
 impl Attempt {
-    fn lasts(&self, now: Duration) -> bool {
-        let backoff = if self.refusal.is_some() { REFUSED_FOR } else { IDLE_FOR };
+    fn is_in_backoff(&self, now: Duration) -> bool {
+        let backoff = if self.rejection.is_some() { REJECTION_BACKOFF } else { NO_OP_BACKOFF };
         now.saturating_sub(self.at) < backoff
     }
 }
 
-impl Tried {
+impl RecentAttempts {
     /// Records that the cluster rejected `step`. Returns whether this rejection is new.
-    pub fn refused(&mut self, name: &str, step: &Step, rejection: Outcome, now: Duration) -> bool {
+    pub fn record_rejection(
+        &mut self,
+        name: &str,
+        step: &TopicStep,
+        rejection: Outcome,
+        now: Duration,
+    ) -> bool {
         let attempts = self.0.get(name).into_iter().flatten();
         let is_known = attempts
             .into_iter()
-            .any(|attempt| attempt.step == *step && attempt.refusal.as_ref() == Some(&rejection));
-        self.note(name, step, Some(rejection), now);
+            .any(|attempt| attempt.step == *step && attempt.rejection.as_ref() == Some(&rejection));
+        self.record(name, step, Some(rejection), now);
         !is_known
     }
 
     /// Records that the cluster accepted `step`, but that nothing changed.
-    pub fn idle(&mut self, name: &str, step: &Step, now: Duration) {
-        self.note(name, step, None, now);
+    pub fn record_no_op(&mut self, name: &str, step: &TopicStep, now: Duration) {
+        self.record(name, step, None, now);
     }
 
-    fn note(&mut self, name: &str, step: &Step, rejection: Option<Outcome>, now: Duration) {
+    fn record(&mut self, name: &str, step: &TopicStep, rejection: Option<Outcome>, now: Duration) {
         let attempts = self.0.entry(name.to_owned()).or_default();
         attempts.retain(|attempt| attempt.step != *step);
-        attempts.push(Attempt { step: step.clone(), refusal: rejection, at: now });
+        attempts.push(Attempt { step: step.clone(), rejection, at: now });
     }
 
     /// Drops expired attempts, and the attempts of topics for which `is_managed` is false.
     pub fn retain(&mut self, is_managed: impl Fn(&str) -> bool, now: Duration) {
         self.0.retain(|name, attempts| {
-            attempts.retain(|attempt| now.saturating_sub(attempt.at) < IDLE_FOR);
+            attempts.retain(|attempt| now.saturating_sub(attempt.at) < NO_OP_BACKOFF);
             !attempts.is_empty() && is_managed(name)
         });
     }
 
     /// Whether any change was rejected, and so needs a retry later.
-    pub fn has_refusals(&self) -> bool {
-        self.0.values().flatten().any(|attempt| attempt.refusal.is_some())
+    pub fn has_rejections(&self) -> bool {
+        self.0.values().flatten().any(|attempt| attempt.rejection.is_some())
     }
 
-    fn recall(&self, name: &str, step: &Step, now: Duration) -> Option<&Attempt> {
-        self.0.get(name)?.iter().find(|attempt| attempt.step == *step && attempt.lasts(now))
+    fn find_in_backoff(&self, name: &str, step: &TopicStep, now: Duration) -> Option<&Attempt> {
+        self.0.get(name)?.iter().find(|attempt| attempt.step == *step && attempt.is_in_backoff(now))
     }
 }
 
 /// A resource that needs a change in Kafka or a status update.
 #[derive(Clone, Debug)]
-pub struct Due<'a> {
+pub struct DueTopic<'a> {
     /// The topic name in Kafka.
     pub name: &'a str,
     /// The `KafkaTopic`.
     pub topic: &'a Topic,
     /// The changes to apply. Empty if only the status is outdated.
-    pub steps: Vec<Step>,
+    pub steps: Vec<TopicStep>,
 }
 
 /// The desired and actual state of a cluster's topics, before or after changes are applied.
 #[derive(Clone, Copy)]
-pub struct Situation<'a, 'k> {
+pub struct TopicSnapshot<'a, 'k> {
     /// All resources of the cluster.
     pub claims: &'a Claims<'a>,
     /// The cluster's metadata.
@@ -103,18 +109,18 @@ pub struct Situation<'a, 'k> {
     /// The cluster's tenants, unless they are unknown.
     pub grants: Option<&'k Grants>,
     /// Recent attempts that must not be repeated yet.
-    pub tried: &'k Tried,
+    pub attempts: &'k RecentAttempts,
     /// Monotonic time.
     pub now: Duration,
 }
 
-impl<'a> Situation<'a, '_> {
+impl<'a> TopicSnapshot<'a, '_> {
     /// Returns the first `limit` due topics, and the total count. A resource for which `is_status_blocked` is
     /// true is not due for a status update alone.
-    pub fn due(&self, limit: usize, is_status_blocked: impl Fn(&str) -> bool) -> (Vec<Due<'a>>, usize) {
+    pub fn due(&self, limit: usize, is_status_blocked: impl Fn(&str) -> bool) -> (Vec<DueTopic<'a>>, usize) {
         let mut due = Vec::new();
         let mut count = 0;
-        let mut add = |entry: Due<'a>| {
+        let mut add = |entry: DueTopic<'a>| {
             count += 1;
             if due.len() < limit {
                 due.push(entry);
@@ -122,17 +128,17 @@ impl<'a> Situation<'a, '_> {
         };
 
         for (name, claim) in self.claims {
-            let (steps, outcome) = self.judge(name, claim.owner);
-            let needs_status = |entry: &Due<'a>, outcome| {
+            let (steps, outcome) = self.evaluate(name, claim.owner);
+            let needs_status = |entry: &DueTopic<'a>, outcome| {
                 !is_status_blocked(&entry.topic.name)
-                    && self.put(entry, outcome, Timestamp::UNIX_EPOCH).is_some()
+                    && self.update_with_outcome(entry, outcome, Timestamp::UNIX_EPOCH).is_some()
             };
-            let owner = Due { name, topic: claim.owner, steps };
+            let owner = DueTopic { name, topic: claim.owner, steps };
             if !owner.steps.is_empty() || needs_status(&owner, outcome) {
                 add(owner);
             }
 
-            let others = claim.others.iter().map(|topic| Due { name, topic, steps: Vec::new() });
+            let others = claim.others.iter().map(|topic| DueTopic { name, topic, steps: Vec::new() });
             others.filter(|other| needs_status(other, claim.conflict(other.topic))).for_each(&mut add);
         }
 
@@ -140,25 +146,25 @@ impl<'a> Situation<'a, '_> {
     }
 
     /// Returns the changes that a topic still needs, and the outcome to report once they are applied.
-    fn judge(&self, name: &str, owner: &Topic) -> (Vec<Step>, Outcome) {
-        if let Some(rejection) = self.claims.get(name).and_then(|claim| claim.refusal.as_ref()) {
+    fn evaluate(&self, name: &str, owner: &Topic) -> (Vec<TopicStep>, Outcome) {
+        if let Some(rejection) = self.claims.get(name).and_then(|claim| claim.rejection.as_ref()) {
             return (Vec::new(), Outcome::degraded(rejection.reason, &rejection.message, false));
         }
 
-        let present = Present::of(name, self.image);
-        let Plan { mut steps, refused: rejected } = plan::plan(owner, present.as_ref());
+        let present = ExistingTopic::of(name, self.image);
+        let TopicPlan { mut steps, rejected } = plan::plan(owner, present.as_ref());
         let mut failure =
             rejected.map(|rejection| Outcome::degraded(rejection.reason, rejection.message, false));
-        steps.retain(|step| match self.tried.recall(name, step, self.now) {
+        steps.retain(|step| match self.attempts.find_in_backoff(name, step, self.now) {
             Some(attempt) => {
-                failure = attempt.refusal.clone().or(failure.take());
+                failure = attempt.rejection.clone().or(failure.take());
                 false
             }
             None => true,
         });
 
         let outcome = failure
-            .or_else(|| plan::lacking(owner, self.image))
+            .or_else(|| plan::replication_mismatch(owner, self.image))
             .or_else(|| tenancy::unknown_reader(owner, self.grants?))
             .unwrap_or_else(|| ready(&adoption::adopted_config(owner, present.as_ref())));
         (steps, outcome)
@@ -166,13 +172,18 @@ impl<'a> Situation<'a, '_> {
 
     /// The status update to write after applying changes. Returns `None` if the status is current, or if the
     /// cluster has not responded to the topic's changes.
-    pub fn update(&self, due: &Due<'a>, has_response: bool, at: Timestamp) -> Option<StatusUpdate<'a>> {
+    pub fn status_update(
+        &self,
+        due: &DueTopic<'a>,
+        has_response: bool,
+        at: Timestamp,
+    ) -> Option<StatusUpdate<'a>> {
         let claim = self.claims.get(due.name)?;
         if claim.owner.name != due.topic.name {
-            return self.put(due, claim.conflict(due.topic), at);
+            return self.update_with_outcome(due, claim.conflict(due.topic), at);
         }
 
-        let (steps, outcome) = self.judge(due.name, due.topic);
+        let (steps, outcome) = self.evaluate(due.name, due.topic);
         // The topic was just created, and is not in the controller's metadata yet.
         let is_creating = !steps.is_empty() && self.image.topics.by_name(due.name).is_none();
         let outcome = match is_creating {
@@ -180,25 +191,30 @@ impl<'a> Situation<'a, '_> {
             false => outcome,
         };
 
-        (steps.is_empty() || has_response).then(|| self.put(due, outcome, at)).flatten()
+        (steps.is_empty() || has_response).then(|| self.update_with_outcome(due, outcome, at)).flatten()
     }
 
-    fn is_owner(&self, due: &Due<'_>) -> bool {
+    fn is_owner(&self, due: &DueTopic<'_>) -> bool {
         self.claims
             .get(due.name)
             .is_some_and(|claim| claim.owner.name == due.topic.name && claim.has_manager(self.image))
     }
 
-    fn put(&self, due: &Due<'a>, outcome: Outcome, at: Timestamp) -> Option<StatusUpdate<'a>> {
+    fn update_with_outcome(
+        &self,
+        due: &DueTopic<'a>,
+        outcome: Outcome,
+        at: Timestamp,
+    ) -> Option<StatusUpdate<'a>> {
         let is_owner = self.is_owner(due);
         let partitions = |topic: &TopicImage| i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let found = match self.image.topics.by_name(due.name) {
-            _ if !is_owner => InKafka::Unknown,
-            None => InKafka::Missing,
-            Some(topic) => InKafka::There(topic.id, partitions(topic)),
+            _ if !is_owner => ObservedTopic::Unknown,
+            None => ObservedTopic::Missing,
+            Some(topic) => ObservedTopic::Exists(topic.id, partitions(topic)),
         };
         let adopted = match is_owner {
-            true => adoption::adopted_config(due.topic, Present::of(due.name, self.image).as_ref()),
+            true => adoption::adopted_config(due.topic, ExistingTopic::of(due.name, self.image).as_ref()),
             false => Overrides::default(),
         };
 
@@ -207,22 +223,22 @@ impl<'a> Situation<'a, '_> {
 
     /// Whether the topic matches its resource, apart from replicas that are still being moved.
     pub fn is_applied(&self, name: &str, owner: &Topic) -> bool {
-        let (steps, outcome) = self.judge(name, owner);
+        let (steps, outcome) = self.evaluate(name, owner);
         let is_ready = matches!(outcome.state, State::Ready | State::ReadyProgressing);
         steps.is_empty() && (is_ready || outcome.reason == UNKNOWN_READER)
     }
 
     /// Whether the next status of `due` completes the adoption of an existing topic.
-    pub fn is_adopting(&self, due: &Due<'_>) -> bool {
+    pub fn is_adopting(&self, due: &DueTopic<'_>) -> bool {
         let is_owner = self.is_owner(due);
         let topic = self.image.topics.by_name(due.name);
         is_owner && topic.is_some_and(|topic| !adoption::is_managed(due.topic, topic.id))
     }
 
     /// The changes in `due` that an existing topic still needs although they were applied.
-    pub fn idle(&self, due: &Due<'_>) -> Vec<Step> {
+    pub fn no_op_steps(&self, due: &DueTopic<'_>) -> Vec<TopicStep> {
         let exists = !due.steps.is_empty() && self.image.topics.by_name(due.name).is_some();
-        let remaining = if exists { self.judge(due.name, due.topic).0 } else { Vec::new() };
+        let remaining = if exists { self.evaluate(due.name, due.topic).0 } else { Vec::new() };
         remaining.into_iter().filter(|step| due.steps.contains(step)).collect()
     }
 }

@@ -13,24 +13,28 @@ fn world() -> World {
     World::new(&[(0, None)])
 }
 
-fn situation<'a, 'k>(claims: &'a Claims<'a>, world: &'k World, attempts: &'k Tried) -> Situation<'a, 'k> {
-    Situation { claims, image: &world.image, grants: None, tried: attempts, now: NOW }
+fn snapshot_of<'a, 'k>(
+    claims: &'a Claims<'a>,
+    world: &'k World,
+    attempts: &'k RecentAttempts,
+) -> TopicSnapshot<'a, 'k> {
+    TopicSnapshot { claims, image: &world.image, grants: None, attempts, now: NOW }
 }
 
-fn names(due: &[Due<'_>]) -> Vec<String> {
+fn names(due: &[DueTopic<'_>]) -> Vec<String> {
     due.iter().map(|entry| entry.topic.name.to_string()).collect()
 }
 
 /// Returns `topic` with the status that `snapshot` would write.
-fn told(topic: &Topic, snapshot: &Situation<'_, '_>) -> Topic {
-    let due = Due { name: topic.topic_name(), topic, steps: Vec::new() };
-    let update = snapshot.update(&due, true, Timestamp::UNIX_EPOCH).unwrap();
+fn with_current_status(topic: &Topic, snapshot: &TopicSnapshot<'_, '_>) -> Topic {
+    let due = DueTopic { name: topic.topic_name(), topic, steps: Vec::new() };
+    let update = snapshot.status_update(&due, true, Timestamp::UNIX_EPOCH).unwrap();
     Topic { status_digest: StatusDigest::of(&update.status), ..topic.clone() }
 }
 
 /// The reason in the topic's status update, if it needs one.
-fn reason(snapshot: &Situation<'_, '_>, due: &Due<'_>, has_response: bool) -> Option<&'static str> {
-    snapshot.update(due, has_response, Timestamp::UNIX_EPOCH).map(|update| update.outcome.reason)
+fn reason(snapshot: &TopicSnapshot<'_, '_>, due: &DueTopic<'_>, has_response: bool) -> Option<&'static str> {
+    snapshot.status_update(due, has_response, Timestamp::UNIX_EPOCH).map(|update| update.outcome.reason)
 }
 
 #[test]
@@ -38,122 +42,129 @@ fn topics_beyond_the_limit_are_left_for_the_next_reconciliation() {
     let topics: Vec<_> = (0..9).map(|i| topic(&format!("topic-{i}"), 0, &json!({}))).collect();
     let claims = claimants(topics.iter());
     let mut world = world();
-    let attempts = Tried::default();
+    let attempts = RecentAttempts::default();
 
-    let (due, count) = situation(&claims, &world, &attempts).due(4, |_| false);
+    let (due, count) = snapshot_of(&claims, &world, &attempts).due(4, |_| false);
     assert_eq!(
         (names(&due), count),
         (vec!["topic-0".into(), "topic-1".into(), "topic-2".into(), "topic-3".into()], 9)
     );
 
     (0..4).for_each(|i| world.topic(&format!("topic-{i}"), &[&[0]]));
-    let after = situation(&claims, &world, &attempts);
-    let updated: Vec<_> = topics.iter().take(4).map(|resource| told(resource, &after)).collect();
+    let after = snapshot_of(&claims, &world, &attempts);
+    let updated: Vec<_> =
+        topics.iter().take(4).map(|resource| with_current_status(resource, &after)).collect();
     let all: Vec<_> = updated.iter().chain(&topics[4..]).collect();
     let claims = claimants(all.into_iter());
-    let (due, count) = situation(&claims, &world, &attempts).due(4, |_| false);
+    let (due, count) = snapshot_of(&claims, &world, &attempts).due(4, |_| false);
     assert_eq!((names(&due)[0].as_str(), count), ("topic-4", 5));
 }
 
 #[test]
 fn a_topic_in_sync_with_a_current_status_is_not_due() {
     let mut world = world();
-    let attempts = Tried::default();
+    let attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     let wanted = topic("a", 0, &json!({"partitions": 1}));
     let claims = claimants([&wanted].into_iter());
 
-    let before = situation(&claims, &world, &attempts);
+    let before = snapshot_of(&claims, &world, &attempts);
     let (due, _) = before.due(9, |_| false);
     assert!(due[0].steps.is_empty(), "only its status is missing");
     assert!(before.due(9, |name| name == "a").0.is_empty(), "its status writes are in backoff");
 
-    let topics = [told(&wanted, &before)];
-    assert!(topics[0].is_carried_out());
+    let topics = [with_current_status(&wanted, &before)];
+    assert!(topics[0].is_applied());
     let claims = claimants(topics.iter());
-    assert_eq!(situation(&claims, &world, &attempts).due(9, |_| false).1, 0);
+    assert_eq!(snapshot_of(&claims, &world, &attempts).due(9, |_| false).1, 0);
 
     world.set(ConfigResource::topic("a".into()), "retention.ms", Some("5"));
-    assert_eq!(situation(&claims, &world, &attempts).due(9, |_| false).1, 1, "a manual change makes it due");
+    assert_eq!(
+        snapshot_of(&claims, &world, &attempts).due(9, |_| false).1,
+        1,
+        "a manual change makes it due"
+    );
 }
 
 #[test]
 fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
     let mut world = world();
-    let mut attempts = Tried::default();
+    let mut attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     let wanted = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": "x"}}));
     let claims = claimants([&wanted].into_iter());
-    let steps = situation(&claims, &world, &attempts).due(9, |_| false).0[0].steps.clone();
-    let [Step::AddPartitions(3), alter @ Step::AlterConfig(_)] = &*steps else { panic!("{steps:?}") };
+    let steps = snapshot_of(&claims, &world, &attempts).due(9, |_| false).0[0].steps.clone();
+    let [TopicStep::AddPartitions(3), alter @ TopicStep::AlterConfig(_)] = &*steps else {
+        panic!("{steps:?}")
+    };
 
     let rejection = Outcome::degraded("InvalidConfig", "no", false);
-    assert!(attempts.refused("a", alter, rejection.clone(), NOW), "the first rejection is new");
-    assert!(!attempts.refused("a", alter, rejection, NOW));
-    let (due, _) = situation(&claims, &world, &attempts).due(9, |_| false);
-    assert_eq!(due[0].steps, [Step::AddPartitions(3)], "the other change is still applied");
+    assert!(attempts.record_rejection("a", alter, rejection.clone(), NOW), "the first rejection is new");
+    assert!(!attempts.record_rejection("a", alter, rejection, NOW));
+    let (due, _) = snapshot_of(&claims, &world, &attempts).due(9, |_| false);
+    assert_eq!(due[0].steps, [TopicStep::AddPartitions(3)], "the other change is still applied");
 
-    let entry = Due { name: "a", topic: &wanted, steps: vec![alter.clone()] };
-    let snapshot = situation(&claims, &world, &attempts);
+    let entry = DueTopic { name: "a", topic: &wanted, steps: vec![alter.clone()] };
+    let snapshot = snapshot_of(&claims, &world, &attempts);
     assert_eq!(reason(&snapshot, &entry, false), None, "adding partitions is pending");
     assert_eq!(reason(&snapshot, &entry, true), Some("InvalidConfig"));
 
-    let later = Situation { now: NOW + REFUSED_FOR, ..snapshot }.due(9, |_| false).0;
+    let later = TopicSnapshot { now: NOW + REJECTION_BACKOFF, ..snapshot }.due(9, |_| false).0;
     assert_eq!(later[0].steps.len(), 2);
 }
 
 #[test]
 fn a_change_without_effect_is_not_repeated() {
     let mut world = world();
-    let mut attempts = Tried::default();
+    let mut attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     world.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
     let wanted = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
     let claims = claimants([&wanted].into_iter());
 
-    let (due, _) = situation(&claims, &world, &attempts).due(9, |_| false);
+    let (due, _) = snapshot_of(&claims, &world, &attempts).due(9, |_| false);
     assert_eq!(due[0].steps.len(), 1);
 
-    let no_ops = situation(&claims, &world, &attempts).idle(&due[0]);
-    no_ops.iter().for_each(|step| attempts.idle("a", step, NOW));
-    let snapshot = situation(&claims, &world, &attempts);
+    let no_ops = snapshot_of(&claims, &world, &attempts).no_op_steps(&due[0]);
+    no_ops.iter().for_each(|step| attempts.record_no_op("a", step, NOW));
+    let snapshot = snapshot_of(&claims, &world, &attempts);
     assert!(snapshot.due(9, |_| false).0[0].steps.is_empty());
     assert_eq!(reason(&snapshot, &due[0], true), Some("Ready"));
-    assert!(!attempts.has_refusals());
+    assert!(!attempts.has_rejections());
 }
 
 #[test]
 fn a_new_topic_reports_creating_until_it_appears_in_the_metadata() {
     let world = world();
-    let attempts = Tried::default();
+    let attempts = RecentAttempts::default();
     let wanted = topic("a", 0, &json!({}));
     let claims = claimants([&wanted].into_iter());
-    let snapshot = situation(&claims, &world, &attempts);
+    let snapshot = snapshot_of(&claims, &world, &attempts);
 
     let (due, _) = snapshot.due(9, |_| false);
     assert_eq!(reason(&snapshot, &due[0], true), Some("Creating"));
     assert_eq!(reason(&snapshot, &due[0], false), None, "the request got no response");
-    assert!(snapshot.idle(&due[0]).is_empty(), "creation is retried if the topic never appears");
+    assert!(snapshot.no_op_steps(&due[0]).is_empty(), "creation is retried if the topic never appears");
 }
 
 #[test]
 fn a_conflict_is_reported_only_once() {
     let mut world = world();
-    let attempts = Tried::default();
+    let attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     let owner = topic("a", 9, &json!({}));
     let other = topic("b", 1, &json!({"topicName": "a"}));
     let claims = claimants([&owner, &other].into_iter());
 
-    let before = situation(&claims, &world, &attempts);
+    let before = snapshot_of(&claims, &world, &attempts);
     assert_eq!(names(&before.due(9, |_| false).0), ["a", "b"]);
 
-    let topics = [told(&owner, &before), told(&other, &before)];
+    let topics = [with_current_status(&owner, &before), with_current_status(&other, &before)];
     assert!(topics[0].status_digest.has_reason("Ready") && topics[1].status_digest.has_reason("Conflict"));
-    assert_eq!(topics[1].status_digest.found(), InKafka::Unknown, "it does not own the topic");
+    assert_eq!(topics[1].status_digest.observed_topic(), ObservedTopic::Unknown, "it does not own the topic");
 
     let claims = claimants(topics.iter());
-    assert_eq!(situation(&claims, &world, &attempts).due(9, |_| false).1, 0);
+    assert_eq!(snapshot_of(&claims, &world, &attempts).due(9, |_| false).1, 0);
 }
 
 #[test]
@@ -172,13 +183,13 @@ fn batches_respect_the_count_and_weight_limits() {
 fn a_reader_that_names_no_tenant_is_reported_and_the_topic_is_still_applied() {
     let mut world = world();
     world.topic("a", &[&[0]]);
-    let attempts = Tried::default();
+    let attempts = RecentAttempts::default();
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &world.image);
 
     for (reader, expected) in [("red", "Ready"), ("rde", UNKNOWN_READER)] {
         let wanted = topic("a", 0, &json!({"readers": [reader]}));
         let claims = claimants([&wanted].into_iter());
-        let snapshot = Situation { grants: Some(&grants), ..situation(&claims, &world, &attempts) };
+        let snapshot = TopicSnapshot { grants: Some(&grants), ..snapshot_of(&claims, &world, &attempts) };
         assert_eq!(reason(&snapshot, &snapshot.due(9, |_| false).0[0], true), Some(expected));
         assert!(snapshot.is_applied("a", &wanted));
     }

@@ -2,7 +2,7 @@
 
 use super::{adoption, resource::Topic, restore};
 use crate::{
-    cluster::plan::reassignment::{headed_for, settings::THROTTLED},
+    cluster::plan::reassignment::{settings::THROTTLED, target_replica_count},
     context::ReplicationFactors,
     kafka::{ConfigChange, configs},
     metadata::{REMOTE_STORAGE, is_tiered},
@@ -40,7 +40,7 @@ pub struct Claimants<'a> {
     /// The conflicting resources.
     pub others: Vec<&'a Topic>,
     /// Why `owner` may not change the topic.
-    pub refusal: Option<Box<Refusal>>,
+    pub rejection: Option<Box<SpecRejection>>,
 }
 
 impl<'a> Claimants<'a> {
@@ -52,7 +52,7 @@ impl<'a> Claimants<'a> {
     /// Whether `owner` manages the topic. Otherwise no field of its spec may have any effect.
     pub fn has_manager(&self, image: &MetadataImage) -> bool {
         let is_taken = self.owner.restore.is_some()
-            && Present::of(self.owner.topic_name(), image)
+            && ExistingTopic::of(self.owner.topic_name(), image)
                 .is_some_and(|existing| restore::is_name_taken(self.owner, &existing));
         self.unresolved().is_none() && !is_taken
     }
@@ -76,8 +76,8 @@ impl<'a> Claimants<'a> {
         Outcome::degraded(CONFLICT, message, false)
     }
 
-    fn unresolved(&self) -> Option<&Refusal> {
-        self.refusal.as_deref().filter(|rejection| rejection.reason == CONFLICT)
+    fn unresolved(&self) -> Option<&SpecRejection> {
+        self.rejection.as_deref().filter(|rejection| rejection.reason == CONFLICT)
     }
 }
 
@@ -87,7 +87,7 @@ pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
     for topic in topics {
         match claims.entry(topic.topic_name()) {
             Entry::Vacant(free) => {
-                free.insert(Claimants { owner: topic, others: Vec::new(), refusal: None });
+                free.insert(Claimants { owner: topic, others: Vec::new(), rejection: None });
             }
             Entry::Occupied(taken) => taken.into_mut().others.push(topic),
         }
@@ -97,7 +97,7 @@ pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
 
 /// One change to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum TopicStep {
     /// Create the missing topic.
     Create {
         /// The broker's default if absent.
@@ -117,16 +117,16 @@ pub enum Step {
 
 /// The changes that make a topic match its spec.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct TopicPlan {
     /// Changes, each independent of the others.
-    pub steps: Vec<Step>,
+    pub steps: Vec<TopicStep>,
     /// A part of the spec that cannot be applied. The steps are still applied.
-    pub refused: Option<Refusal>,
+    pub rejected: Option<SpecRejection>,
 }
 
 /// The reason why a field of the spec cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct SpecRejection {
     /// The condition's reason.
     pub reason: &'static str,
     /// The condition's message, which names the field.
@@ -135,7 +135,7 @@ pub struct Refusal {
 
 /// The current state of a topic in Kafka.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Present {
+pub struct ExistingTopic {
     /// The topic ID.
     pub id: Uuid,
     /// Number of partitions.
@@ -146,7 +146,7 @@ pub struct Present {
     pub is_restored: bool,
 }
 
-impl Present {
+impl ExistingTopic {
     /// The topic of this name, if there is one.
     pub fn of(name: &str, image: &MetadataImage) -> Option<Self> {
         let topic = image.topics.by_name(name)?;
@@ -158,50 +158,53 @@ impl Present {
 }
 
 /// Compares the spec of `topic` with its current state in Kafka.
-pub fn plan(topic: &Topic, existing: Option<&Present>) -> Plan {
+pub fn plan(topic: &Topic, existing: Option<&ExistingTopic>) -> TopicPlan {
     let config = match &topic.config {
         Ok(config) => config,
         Err(error) => {
-            return refuse("InvalidConfig", format!("spec.config[{}]: {}", error.key, error.reason));
+            return rejected_plan("InvalidConfig", format!("spec.config[{}]: {}", error.key, error.reason));
         }
     };
 
     let config = &adoption::desired_config(config, &adoption::adopted_config(topic, existing));
     let Some(existing) = existing else {
         let config = config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-        let step = Step::Create { partitions: topic.partitions, replicas: topic.replicas, config };
-        return Plan { steps: vec![topic.restore.clone().map_or(step, Step::Restore)], refused: None };
+        let step = TopicStep::Create { partitions: topic.partitions, replicas: topic.replicas, config };
+        return TopicPlan {
+            steps: vec![topic.restore.clone().map_or(step, TopicStep::Restore)],
+            rejected: None,
+        };
     };
     if restore::is_name_taken(topic, existing) {
         let message = "spec.restore: a topic with this name already exists, so nothing was restored. It was \
                        never deleted (a deletion can await confirmation), or it was created again. Restore \
                        under another name, or remove spec.restore to adopt that topic";
-        return refuse(TOPIC_EXISTS, message.to_owned());
+        return rejected_plan(TOPIC_EXISTS, message.to_owned());
     }
 
-    let mut plan = Plan::default();
+    let mut plan = TopicPlan::default();
     match topic.partitions {
-        Some(count) if count > existing.partitions => plan.steps.push(Step::AddPartitions(count)),
+        Some(count) if count > existing.partitions => plan.steps.push(TopicStep::AddPartitions(count)),
         Some(count) if count < existing.partitions => {
             let current = existing.partitions;
             let message = format!(
                 "spec.partitions: {count} is less than the topic's current {current}, and Kafka cannot \
                  remove partitions; set it to at least {current}"
             );
-            plan.refused = Some(Refusal { reason: "PartitionsCannotGoDown", message });
+            plan.rejected = Some(SpecRejection { reason: "PartitionsCannotGoDown", message });
         }
         _ => {}
     }
 
     if is_tiered(&existing.config) && config.iter().all(|(key, _)| &**key != REMOTE_STORAGE) {
-        return Plan { refused: Some(tiering_omitted()), ..plan };
+        return TopicPlan { rejected: Some(tiering_omitted()), ..plan };
     }
 
     // Replication throttles are managed by the tool or reconciler that runs the reassignment.
     let is_managed = |key: &str| !THROTTLED.contains(&key);
     let changes = configs::changes(config, &*existing.config, is_managed);
     if !changes.is_empty() {
-        plan.steps.push(Step::AlterConfig(changes));
+        plan.steps.push(TopicStep::AlterConfig(changes));
     }
 
     plan
@@ -209,13 +212,13 @@ pub fn plan(topic: &Topic, existing: Option<&Present>) -> Plan {
 
 /// Blocks all config changes, because a reverted manifest would also reset the retention of the remote
 /// records.
-fn tiering_omitted() -> Refusal {
+fn tiering_omitted() -> SpecRejection {
     let message = format!(
         "spec.config[{REMOTE_STORAGE}]: is missing although the topic is tiered, so spec.config is not \
          applied. Set it to true to keep the remote records. To delete them, set it to false and set \
          remote.log.delete.on.disable to true"
     );
-    Refusal { reason: "InvalidConfig", message }
+    SpecRejection { reason: "InvalidConfig", message }
 }
 
 /// The replication factors that the resources specify. The cluster reconciler applies them
@@ -227,17 +230,17 @@ pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> Replic
 
     claims
         .iter()
-        .filter(|(_, claim)| claim.refusal.is_none() && claim.has_manager(image))
+        .filter(|(_, claim)| claim.rejection.is_none() && claim.has_manager(image))
         .filter_map(size)
         .collect()
 }
 
 /// The outcome to report if the topic's replication factor differs from `spec.replicas`.
-pub fn lacking(topic: &Topic, image: &MetadataImage) -> Option<Outcome> {
+pub fn replication_mismatch(topic: &Topic, image: &MetadataImage) -> Option<Outcome> {
     let desired = topic.replicas.and_then(|replicas| usize::try_from(replicas).ok())?;
     let partitions = &image.topics.by_name(topic.topic_name())?.partitions;
     let differs = |partition: &PartitionImage| {
-        headed_for(partition) != desired
+        target_replica_count(partition) != desired
             || partition.adding_replicas.len() != partition.removing_replicas.len()
     };
     let differing = partitions.values().filter(|partition| differs(partition)).count();
@@ -262,12 +265,12 @@ pub fn lacking(topic: &Topic, image: &MetadataImage) -> Option<Outcome> {
     }
 }
 
-fn refuse(reason: &'static str, message: String) -> Plan {
-    Plan { steps: Vec::new(), refused: Some(Refusal { reason, message }) }
+fn rejected_plan(reason: &'static str, message: String) -> TopicPlan {
+    TopicPlan { steps: Vec::new(), rejected: Some(SpecRejection { reason, message }) }
 }
 
 /// The spec field that caused a broker to reject `step`.
-pub fn field(step: &Step, code: ottla_wire::ErrorCode, message: &str) -> String {
+pub fn rejected_field(step: &TopicStep, code: ottla_wire::ErrorCode, message: &str) -> String {
     use ottla_wire::ErrorCode as E;
     let config = |keys: Vec<&String>| {
         let named = keys.into_iter().find(|key| message.contains(key.as_str()));
@@ -275,12 +278,12 @@ pub fn field(step: &Step, code: ottla_wire::ErrorCode, message: &str) -> String 
     };
 
     match (step, code) {
-        (_, E::InvalidPartitions) | (Step::AddPartitions(_), _) => "spec.partitions".to_owned(),
+        (_, E::InvalidPartitions) | (TopicStep::AddPartitions(_), _) => "spec.partitions".to_owned(),
         (_, E::InvalidReplicationFactor) => "spec.replicas".to_owned(),
         (_, E::InvalidTopicException) => "spec.topicName".to_owned(),
-        (Step::Create { config: keys, .. }, E::InvalidConfig) => config(keys.keys().collect()),
-        (Step::AlterConfig(changes), _) => config(changes.iter().map(|(key, _)| key).collect()),
-        (Step::Create { .. } | Step::Restore(_), _) => "spec".to_owned(),
+        (TopicStep::Create { config: keys, .. }, E::InvalidConfig) => config(keys.keys().collect()),
+        (TopicStep::AlterConfig(changes), _) => config(changes.iter().map(|(key, _)| key).collect()),
+        (TopicStep::Create { .. } | TopicStep::Restore(_), _) => "spec".to_owned(),
     }
 }
 

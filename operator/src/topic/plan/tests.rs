@@ -3,9 +3,9 @@ use crate::{cluster::plan::reassignment::world::World, fixtures::topic};
 use ottla_wire::ErrorCode;
 use serde_json::json;
 
-fn present(partitions: i32, config: &[(&str, &str)]) -> Present {
+fn existing(partitions: i32, config: &[(&str, &str)]) -> ExistingTopic {
     let config = config.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
-    Present { partitions, config: Arc::new(config), ..Present::default() }
+    ExistingTopic { partitions, config: Arc::new(config), ..ExistingTopic::default() }
 }
 
 fn change(key: &str, value: Option<&str>) -> ConfigChange {
@@ -19,25 +19,25 @@ fn a_missing_topic_is_created_as_specified() {
         None,
     );
     let config = BTreeMap::from([("retention.ms".to_owned(), "1000".to_owned())]);
-    assert_eq!(plan.steps, [Step::Create { partitions: Some(3), replicas: Some(1), config }]);
+    assert_eq!(plan.steps, [TopicStep::Create { partitions: Some(3), replicas: Some(1), config }]);
 }
 
 #[test]
 fn a_topic_as_specified_is_left_alone() {
     let wanted = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": 1000}}));
-    assert_eq!(plan(&wanted, Some(&present(3, &[("retention.ms", "1000")]))), Plan::default());
+    assert_eq!(plan(&wanted, Some(&existing(3, &[("retention.ms", "1000")]))), TopicPlan::default());
     // Fields that the spec omits are not enforced.
-    assert_eq!(plan(&topic("a", 0, &json!({})), Some(&present(7, &[]))), Plan::default());
+    assert_eq!(plan(&topic("a", 0, &json!({})), Some(&existing(7, &[]))), TopicPlan::default());
 }
 
 #[test]
 fn partitions_can_increase_but_not_decrease() {
     let wanted = topic("a", 0, &json!({"partitions": 3}));
-    assert_eq!(plan(&wanted, Some(&present(1, &[]))).steps, [Step::AddPartitions(3)]);
+    assert_eq!(plan(&wanted, Some(&existing(1, &[]))).steps, [TopicStep::AddPartitions(3)]);
 
-    let down = plan(&wanted, Some(&present(6, &[])));
+    let down = plan(&wanted, Some(&existing(6, &[])));
     assert!(down.steps.is_empty());
-    let rejection = down.refused.unwrap();
+    let rejection = down.rejected.unwrap();
     assert_eq!(rejection.reason, "PartitionsCannotGoDown");
     assert!(
         rejection.message.starts_with("spec.partitions: 3 is less than the topic's current 6"),
@@ -49,60 +49,61 @@ fn partitions_can_increase_but_not_decrease() {
 #[test]
 fn configs_are_set_changed_and_reset_in_one_step() {
     let wanted = topic("a", 0, &json!({"config": {"same": "1", "changed": "new", "added": true}}));
-    let current = present(1, &[("same", "1"), ("changed", "old"), ("dropped", "x")]);
+    let current = existing(1, &[("same", "1"), ("changed", "old"), ("dropped", "x")]);
     let changes =
         vec![change("added", Some("true")), change("changed", Some("new")), change("dropped", None)];
-    assert_eq!(plan(&wanted, Some(&current)).steps, [Step::AlterConfig(changes)]);
+    assert_eq!(plan(&wanted, Some(&current)).steps, [TopicStep::AlterConfig(changes)]);
 }
 
 #[test]
 fn an_equivalent_config_value_is_not_changed() {
     let wanted =
         topic("a", 0, &json!({"config": {"cleanup.policy": "compact, delete", "preallocate": "TRUE"}}));
-    let current = present(1, &[("cleanup.policy", "compact,delete"), ("preallocate", "true")]);
-    assert_eq!(plan(&wanted, Some(&current)), Plan::default());
+    let current = existing(1, &[("cleanup.policy", "compact,delete"), ("preallocate", "true")]);
+    assert_eq!(plan(&wanted, Some(&current)), TopicPlan::default());
 
-    let current = present(1, &[("cleanup.policy", "delete,compact"), ("preallocate", "false")]);
+    let current = existing(1, &[("cleanup.policy", "delete,compact"), ("preallocate", "false")]);
     assert_eq!(plan(&wanted, Some(&current)).steps.len(), 1);
 }
 
 #[test]
 fn a_rejected_field_does_not_block_other_changes() {
     let wanted = topic("a", 0, &json!({"partitions": 1, "replicas": 3, "config": {"retention.ms": 5}}));
-    let plan = plan(&wanted, Some(&present(2, &[])));
-    assert_eq!(plan.steps, [Step::AlterConfig(vec![change("retention.ms", Some("5"))])]);
-    assert_eq!(plan.refused.unwrap().reason, "PartitionsCannotGoDown");
+    let plan = plan(&wanted, Some(&existing(2, &[])));
+    assert_eq!(plan.steps, [TopicStep::AlterConfig(vec![change("retention.ms", Some("5"))])]);
+    assert_eq!(plan.rejected.unwrap().reason, "PartitionsCannotGoDown");
 }
 
 #[test]
 fn reports_a_replication_factor_change_in_progress() {
     let mut world = World::new(&[(0, None), (1, None), (2, None)]);
     world.topic("a", &[&[0, 1], &[1]]);
-    let mismatch =
-        |world: &World, replicas| lacking(&topic("a", 0, &json!({"replicas": replicas})), &world.image);
+    let mismatch = |world: &World, replicas| {
+        replication_mismatch(&topic("a", 0, &json!({"replicas": replicas})), &world.image)
+    };
 
     let changing = mismatch(&world, 2).unwrap();
     assert_eq!((changing.reason, changing.state), ("ReplicasChanging", State::ReadyProgressing));
     assert_eq!(changing.message, "spec.replicas: 1 of 2 partitions do not have 2 replicas yet");
     assert_eq!(mismatch(&world, 4).unwrap().reason, "InvalidReplicationFactor");
 
-    world.asked = [("a".into(), 2)].into();
-    world.take(&world.plan());
+    world.requested = [("a".into(), 2)].into();
+    world.apply(&world.plan());
     assert_eq!(mismatch(&world, 2).as_ref(), Some(&changing), "the new replica is catching up");
 
-    world.settled();
+    world.converge();
     assert_eq!(mismatch(&world, 2), None);
-    assert_eq!(lacking(&topic("a", 0, &json!({})), &world.image), None);
+    assert_eq!(replication_mismatch(&topic("a", 0, &json!({})), &world.image), None);
 }
 
 #[test]
 fn a_non_scalar_config_value_blocks_all_changes() {
     let plan = plan(
         &topic("a", 0, &json!({"partitions": 9, "config": {"retention.ms": [1]}})),
-        Some(&present(1, &[])),
+        Some(&existing(1, &[])),
     );
     assert!(plan.steps.is_empty());
-    assert!(plan.refused.unwrap().message.starts_with("spec.config[retention.ms]:"));
+    assert!(plan.rejected.unwrap().message.starts_with("spec.config[retention.ms]:"));
 }
 
 #[test]
@@ -128,8 +129,8 @@ fn the_oldest_resource_owns_a_new_topic() {
 fn a_broker_rejection_names_the_spec_field() {
     let config =
         BTreeMap::from([("a.b".to_owned(), "1".to_owned()), ("retention.ms".to_owned(), "x".to_owned())]);
-    let create = Step::Create { partitions: None, replicas: None, config };
-    let alter = Step::AlterConfig(vec![change("flush.ms", Some("y")), change("no.such", Some("1"))]);
+    let create = TopicStep::Create { partitions: None, replicas: None, config };
+    let alter = TopicStep::AlterConfig(vec![change("flush.ms", Some("y")), change("no.such", Some("1"))]);
     let cases = [
         (
             &create,
@@ -143,10 +144,10 @@ fn a_broker_rejection_names_the_spec_field() {
         (&create, ErrorCode::PolicyViolation, "", "spec"),
         (&alter, ErrorCode::InvalidConfig, "Unknown topic config name: no.such", "spec.config[no.such]"),
         (&alter, ErrorCode::InvalidRequest, "something", "spec.config"),
-        (&Step::AddPartitions(3), ErrorCode::InvalidPartitions, "", "spec.partitions"),
+        (&TopicStep::AddPartitions(3), ErrorCode::InvalidPartitions, "", "spec.partitions"),
     ];
 
     for (step, code, message, expected) in cases {
-        assert_eq!(field(step, code, message), expected);
+        assert_eq!(rejected_field(step, code, message), expected);
     }
 }

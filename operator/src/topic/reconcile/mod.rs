@@ -3,15 +3,16 @@
 
 use super::{
     changes, config_events,
-    deletion::{DeletionMemory, final_policies::FinalPolicies, keep_records},
-    due::{Due, REFUSED_FOR, Situation, Tried},
+    deletion::{DeletionState, final_policies::FinalPolicies, reconcile_records},
+    due::{DueTopic, REJECTION_BACKOFF, RecentAttempts, TopicSnapshot},
     owners,
     plan::{self, Claims},
     resource::{Overrides, Topic},
     restore,
     status::{
-        Silent, Told, tell,
-        update::{InKafka, StatusUpdate},
+        StatusBackoff, WrittenStatus,
+        update::{ObservedTopic, StatusUpdate},
+        write_statuses,
     },
     tenancy,
 };
@@ -21,7 +22,7 @@ use crate::{
     kafka::{Admin, KafkaError},
     tenant::grants::{self, Grants},
     triggers::ClusterKey,
-    write::{TOLD_AFTER, WriteError},
+    write::{REPORT_AFTER, WriteError},
 };
 use kube::{Resource, runtime::events::EventType};
 use ottla_api::{
@@ -33,26 +34,26 @@ use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
-const AT_ONCE: usize = 500;
+const MAX_TOPICS_PER_RECONCILE: usize = 500;
 /// Rate limit for the status updates of waiting topics, so that they do not compete for the API server with
 /// the reconciliation of the cluster that they wait for.
-const WAITING: usize = 50;
-const WAITING_EVERY: Duration = Duration::from_secs(1);
+const WAITING_BATCH_SIZE: usize = 50;
+const WAITING_BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for acknowledged changes to appear in the cached metadata.
-const CONFIRMED: Duration = Duration::from_secs(2);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 /// A ready cluster that does not respond for this long is reported as unreachable. Elections and restarts
 /// finish sooner.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 
 /// An error that ends a reconciliation early.
 #[derive(Debug, thiserror::Error)]
-pub enum PassError {
+pub enum TopicReconcileError {
     /// A Kafka request failed.
     #[error(transparent)]
     Kafka(#[from] KafkaError),
     /// No current metadata is available from the controllers.
     #[error("the operator has not loaded the cluster's metadata")]
-    Unknown,
+    MetadataUnavailable,
     /// A read from the API server failed.
     #[error("failed to read from the Kubernetes API: {}", crate::api_error::describe(.0))]
     Read(#[from] kube::Error),
@@ -65,7 +66,7 @@ pub enum PassError {
 }
 
 /// The inputs of one reconciliation.
-pub struct Input {
+pub struct TopicInput {
     /// The cluster's name.
     pub key: ClusterKey,
     /// The cluster, if it exists and can be parsed.
@@ -87,9 +88,9 @@ pub struct Input {
 }
 
 /// A reconciliation of the topics of an existing cluster.
-pub struct Pass<'a> {
+pub struct TopicReconciler<'a> {
     /// The resources and metadata to reconcile.
-    pub input: &'a Input,
+    pub input: &'a TopicInput,
     /// The cluster.
     pub cluster: &'a KafkaCluster,
     /// Its resources by topic.
@@ -102,20 +103,20 @@ pub struct Pass<'a> {
 
 /// Per-cluster state that is kept between reconciliations.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct TopicState {
     /// UID of the cluster. The state is reset when it changes.
     cluster: Option<String>,
     /// By the namespace of the resources, where `None` is the cluster's own.
-    pub deletions: BTreeMap<Option<String>, DeletionMemory>,
+    pub deletions: BTreeMap<Option<String>, DeletionState>,
     /// Recent changes that must not be repeated yet.
-    pub tried: Tried,
+    pub attempts: RecentAttempts,
     /// Resources whose status writes were recently rejected.
-    pub silent: Silent,
+    pub status_backoff: StatusBackoff,
 }
 
-impl Memory {
+impl TopicState {
     /// Adds the deletions that the watch has shown, and drops those of topics that have a resource again.
-    fn note_deletions(&mut self, deleted: &FinalPolicies, claims: &Claims<'_>) {
+    fn record_deletions(&mut self, deleted: &FinalPolicies, claims: &Claims<'_>) {
         for (name, policy) in deleted {
             let (namespace, name) = unqualify(name);
             let state = self.deletions.entry(namespace.map(str::to_owned)).or_default();
@@ -130,31 +131,32 @@ impl Memory {
 
 /// The progress that a reconciliation made.
 #[derive(Debug, Default)]
-pub struct Done {
+pub struct TopicProgress {
     /// The statuses that were written.
-    pub told: Vec<Told>,
+    pub written: Vec<WrittenStatus>,
     /// Number of topics that still need a change or a status update.
     pub pending: usize,
     /// Delay until the next reconciliation, even if no event triggers one.
-    pub again: Option<Duration>,
+    pub requeue_after: Option<Duration>,
 }
 
 /// Reconciles a cluster's topics. `progress` is filled in even if the reconciliation fails partway.
 ///
 /// # Errors
 /// Fails if a request to Kafka or the API server fails. Earlier changes are not rolled back.
-pub async fn pass(
-    input: &Input,
-    state: &mut Memory,
-    progress: &mut Done,
+pub async fn reconcile_topics(
+    input: &TopicInput,
+    state: &mut TopicState,
+    progress: &mut TopicProgress,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), TopicReconcileError> {
     let Some(cluster) = &input.cluster else {
-        *state = Memory::default();
-        return tell_all(input, &input.key.not_found_for_member(), |_| true, state, progress, context).await;
+        *state = TopicState::default();
+        return report_outcome(input, &input.key.not_found_for_member(), |_| true, state, progress, context)
+            .await;
     };
     if state.cluster != cluster.metadata.uid {
-        *state = Memory { cluster: cluster.metadata.uid.clone(), ..Memory::default() };
+        *state = TopicState { cluster: cluster.metadata.uid.clone(), ..TopicState::default() };
     }
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(());
@@ -166,7 +168,7 @@ pub async fn pass(
     if let Some(image) = &image {
         share_requests(input, &claims, image, context);
     }
-    state.note_deletions(&input.deleted, &claims);
+    state.record_deletions(&input.deleted, &claims);
     if context.metadata.is_too_large(&input.key) {
         report_too_large(cluster, context).await;
     }
@@ -180,17 +182,17 @@ pub async fn pass(
         // Ready topics keep their status. A broker restart is reported on the cluster, not on every topic.
         let problem = if is_paused { "is hibernated" } else { "is not ready yet" };
         let outcome = input.key.not_ready(problem);
-        return tell_all(input, &outcome, is_waiting, state, progress, context).await;
+        return report_outcome(input, &outcome, is_waiting, state, progress, context).await;
     }
 
     let admin = context.kafka.any_broker(&input.key);
-    let reconciler = Pass { input, cluster, claims: &claims, admin, context };
-    reconciler.reconcile(image.ok_or(PassError::Unknown)?, state, progress).await?;
-    tell_each(input, |topic| rejection(topic, input), state, progress, context).await
+    let reconciler = TopicReconciler { input, cluster, claims: &claims, admin, context };
+    reconciler.reconcile(image.ok_or(TopicReconcileError::MetadataUnavailable)?, state, progress).await?;
+    write_status_batch(input, |topic| rejection(topic, input), state, progress, context).await
 }
 
 /// Passes the owners' `spec.readers` and `spec.replicas` on to the reconcilers that apply them.
-fn share_requests(input: &Input, claims: &Claims<'_>, image: &MetadataImage, context: &Context) {
+fn share_requests(input: &TopicInput, claims: &Claims<'_>, image: &MetadataImage, context: &Context) {
     if let Some(grants) = &input.grants {
         context.tenants.set_readers(&input.key, tenancy::readers(&input.topics, claims, grants, image));
     }
@@ -198,31 +200,31 @@ fn share_requests(input: &Input, claims: &Claims<'_>, image: &MetadataImage, con
     // Reassignments wait until the replication factors are known.
     let is_first = context.clusters.requested_replication(&input.key).is_none();
     if context.clusters.set_requested_replication(&input.key, plan::replication_factors(claims, image))
-        && (is_first || claims.values().any(|claim| plan::lacking(claim.owner, image).is_some()))
+        && (is_first || claims.values().any(|claim| plan::replication_mismatch(claim.owner, image).is_some()))
     {
-        context.metadata.call(&input.key);
+        context.metadata.trigger_reconcile(&input.key);
     }
 }
 
 /// Whether a resource should report that its cluster is unavailable. A rejected resource keeps its reason,
 /// because exports use that to exclude it.
 fn is_waiting(topic: &Topic) -> bool {
-    let is_rejected = topic.is_rejected() && topic.status_digest.is_of(topic.generation);
-    !is_rejected && !topic.is_carried_out()
+    let is_rejected = topic.is_rejected() && topic.status_digest.is_for_generation(topic.generation);
+    !is_rejected && !topic.is_applied()
 }
 
 /// The status of a resource without a grant. It loses its topic ID, so that a later grant starts with an
 /// adoption, which keeps the overrides that protect data.
-fn rejection<'a>(topic: &'a Topic, input: &Input) -> Option<StatusUpdate<'a>> {
+fn rejection<'a>(topic: &'a Topic, input: &TopicInput) -> Option<StatusUpdate<'a>> {
     let namespace =
         topic.tenant_namespace().filter(|_| !tenancy::is_granted(topic, input.grants.as_ref()))?;
     match &input.grants {
         Some(grants) => {
             let outcome = grants.rejection(namespace, topic.topic_name(), "spec.topicName");
-            StatusUpdate::new(topic, outcome, InKafka::Unknown, &Overrides::default(), clock::now())
+            StatusUpdate::new(topic, outcome, ObservedTopic::Unknown, &Overrides::default(), clock::now())
         }
-        None if topic.status_digest.is_of(topic.generation) => None,
-        None => StatusUpdate::about_the_rest(topic, grants::unknown(&input.key), clock::now()),
+        None if topic.status_digest.is_for_generation(topic.generation) => None,
+        None => StatusUpdate::conditions_only(topic, grants::unknown(&input.key), clock::now()),
     }
 }
 
@@ -238,7 +240,7 @@ fn is_ready(cluster: &KafkaCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| conditions::is_ready(&status.conditions))
 }
 
-impl Pass<'_> {
+impl TopicReconciler<'_> {
     /// Plans and applies changes, updates the deletion records, deletes topics, and writes statuses.
     ///
     /// # Errors
@@ -246,46 +248,55 @@ impl Pass<'_> {
     pub async fn reconcile(
         &self,
         image: Arc<MetadataImage>,
-        state: &mut Memory,
-        progress: &mut Done,
-    ) -> Result<(), PassError> {
+        state: &mut TopicState,
+        progress: &mut TopicProgress,
+    ) -> Result<(), TopicReconcileError> {
         self.record_owners(&image).await?;
 
         let claims = self.claims;
         let now = self.input.now;
         let grants = self.input.grants.as_ref();
-        state.tried.retain(|name| claims.contains_key(name), now);
-        let before = Situation { claims, image: &image, grants, tried: &state.tried, now };
-        let (due, count) = before.due(AT_ONCE, |name| state.silent.is(name, now));
+        state.attempts.retain(|name| claims.contains_key(name), now);
+        let before = TopicSnapshot { claims, image: &image, grants, attempts: &state.attempts, now };
+        let (due, count) =
+            before.due(MAX_TOPICS_PER_RECONCILE, |name| state.status_backoff.is_blocked(name, now));
         progress.pending = count;
         let is_adopting = due.iter().any(|entry| before.is_adopting(entry));
 
-        let results = changes::carry_out(&self.admin, &due, &mut state.tried, now).await;
-        let has_response = |entry: &Due<'_>| !results.open.contains(entry.name);
+        let results = changes::apply_changes(&self.admin, &due, &mut state.attempts, now).await;
+        let has_response = |entry: &DueTopic<'_>| !results.unresolved.contains(entry.name);
         let has_changed = due.iter().any(|entry| !entry.steps.is_empty());
-        let current = if has_changed || is_adopting { self.confirmed().await } else { None };
+        let current = if has_changed || is_adopting { self.latest_metadata().await } else { None };
         config_events::publish(self, &due, &results.altered, &image, current.as_deref()).await;
         restore::publish(self).await;
 
         // Stale metadata may lack an override, which would be reset as a manual change after the adoption.
         let postpones_adoption = is_adopting && current.is_none();
         let image = current.unwrap_or(image);
-        note_idle(claims, &image, due.iter().filter(|entry| has_response(entry)), &mut state.tried, now);
+        record_no_ops(
+            claims,
+            &image,
+            due.iter().filter(|entry| has_response(entry)),
+            &mut state.attempts,
+            now,
+        );
 
-        let deletion_delay = keep_records(self, &image, state).await?;
+        let deletion_delay = reconcile_records(self, &image, state).await?;
 
-        let after = Situation { claims, image: &image, grants, tried: &state.tried, now };
-        let reportable = due.iter().filter(|entry| !state.silent.is(&entry.topic.name, now));
+        let after = TopicSnapshot { claims, image: &image, grants, attempts: &state.attempts, now };
+        let reportable = due.iter().filter(|entry| !state.status_backoff.is_blocked(&entry.topic.name, now));
         let reportable = reportable.filter(|entry| !(postpones_adoption && after.is_adopting(entry)));
-        let updates =
-            reportable.filter_map(|entry| after.update(entry, has_response(entry), clock::now())).collect();
-        tell(self.input, updates, &mut state.silent, &mut progress.told, self.context).await?;
+        let updates = reportable
+            .filter_map(|entry| after.status_update(entry, has_response(entry), clock::now()))
+            .collect();
+        write_statuses(self.input, updates, &mut state.status_backoff, &mut progress.written, self.context)
+            .await?;
 
-        progress.pending = progress.pending.saturating_sub(progress.told.len());
-        progress.again = again(count > due.len(), deletion_delay, state);
+        progress.pending = progress.pending.saturating_sub(progress.written.len());
+        progress.requeue_after = requeue_delay(count > due.len(), deletion_delay, state);
         match results.failure {
             Some(error) => Err(error.into()),
-            None if postpones_adoption => Err(PassError::Unknown),
+            None if postpones_adoption => Err(TopicReconcileError::MetadataUnavailable),
             None => Ok(()),
         }
     }
@@ -300,35 +311,35 @@ impl Pass<'_> {
 
     /// Waits for metadata that includes all changes acknowledged so far. Returns `None` on an error or
     /// timeout.
-    async fn confirmed(&self) -> Option<Arc<MetadataImage>> {
+    async fn latest_metadata(&self) -> Option<Arc<MetadataImage>> {
         let catch_up = async {
             let end = self.admin.metadata_end().await.ok()?;
-            Some(self.context.metadata.reached(&self.input.key, end).await)
+            Some(self.context.metadata.wait_for_offset(&self.input.key, end).await)
         };
-        tokio::time::timeout(CONFIRMED, catch_up).await.ok().flatten()
+        tokio::time::timeout(METADATA_TIMEOUT, catch_up).await.ok().flatten()
     }
 }
 
 /// Records the changes that were accepted but had no effect, so that they are not repeated immediately.
-fn note_idle<'a>(
+fn record_no_ops<'a>(
     claims: &Claims<'_>,
     image: &MetadataImage,
-    applied: impl Iterator<Item = &'a Due<'a>>,
-    attempts: &mut Tried,
+    applied: impl Iterator<Item = &'a DueTopic<'a>>,
+    attempts: &mut RecentAttempts,
     now: Duration,
 ) {
-    let snapshot = Situation { claims, image, grants: None, tried: attempts, now };
-    let no_ops: Vec<_> = applied.map(|entry| (entry.name, snapshot.idle(entry))).collect();
+    let snapshot = TopicSnapshot { claims, image, grants: None, attempts, now };
+    let no_ops: Vec<_> = applied.map(|entry| (entry.name, snapshot.no_op_steps(entry))).collect();
     for (name, step) in no_ops.iter().flat_map(|(name, steps)| steps.iter().map(move |step| (name, step))) {
-        attempts.idle(name, step, now);
+        attempts.record_no_op(name, step, now);
     }
 }
 
 /// The delay until the next reconciliation. It is zero if more topics are due.
-fn again(has_more: bool, deletion_delay: Option<Duration>, state: &Memory) -> Option<Duration> {
+fn requeue_delay(has_more: bool, deletion_delay: Option<Duration>, state: &TopicState) -> Option<Duration> {
     // A rejected change may succeed later, for example once the cluster has another broker.
-    let has_rejections = state.tried.has_refusals() || !state.silent.is_empty();
-    let retry_delay = has_rejections.then_some(REFUSED_FOR + Duration::from_millis(100));
+    let has_rejections = state.attempts.has_rejections() || !state.status_backoff.is_empty();
+    let retry_delay = has_rejections.then_some(REJECTION_BACKOFF + Duration::from_millis(100));
     has_more.then_some(Duration::ZERO).into_iter().chain(deletion_delay).chain(retry_delay).min()
 }
 
@@ -337,30 +348,36 @@ fn again(has_more: bool, deletion_delay: Option<Duration>, state: &Memory) -> Op
 /// # Errors
 /// Fails if a status write fails.
 pub async fn report_failure(
-    input: &Input,
-    error: &PassError,
+    input: &TopicInput,
+    error: &TopicReconcileError,
     failing_for: Duration,
-    state: &mut Memory,
-    progress: &mut Done,
+    state: &mut TopicState,
+    progress: &mut TopicProgress,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), TopicReconcileError> {
     let outcome = match error {
-        PassError::Write(error) => {
-            error.told(failing_for).map(|why| Outcome::degraded("ApplyRefused", why, false))
+        TopicReconcileError::Write(error) => {
+            error.user_message(failing_for).map(|why| Outcome::degraded("ApplyRefused", why, false))
         }
-        PassError::Kafka(_) | PassError::Unknown => unanswered(input, error, failing_for),
+        TopicReconcileError::Kafka(_) | TopicReconcileError::MetadataUnavailable => {
+            unreachable_outcome(input, error, failing_for)
+        }
         _ => None,
     };
 
     match outcome {
-        Some(outcome) => tell_all(input, &outcome, is_waiting, state, progress, context).await,
+        Some(outcome) => report_outcome(input, &outcome, is_waiting, state, progress, context).await,
         None => Ok(()),
     }
 }
 
 /// The outcome to report when the cluster does not respond. Returns `None` while the failure may be
 /// transient.
-fn unanswered(input: &Input, error: &PassError, failing_for: Duration) -> Option<Outcome> {
+fn unreachable_outcome(
+    input: &TopicInput,
+    error: &TopicReconcileError,
+    failing_for: Duration,
+) -> Option<Outcome> {
     let name = &input.key.name;
     let is_ready = input.cluster.as_ref().is_some_and(is_ready);
     let unreachable = || {
@@ -374,40 +391,43 @@ fn unanswered(input: &Input, error: &PassError, failing_for: Duration) -> Option
 
     match is_ready {
         true => (failing_for >= UNREACHABLE_AFTER).then(unreachable),
-        false => (failing_for >= TOLD_AFTER).then(|| input.key.not_ready("is not ready yet")),
+        false => (failing_for >= REPORT_AFTER).then(|| input.key.not_ready("is not ready yet")),
     }
 }
 
 /// Reports the same outcome on all topics that match `is_affected`, at a limited rate.
-async fn tell_all(
-    input: &Input,
+async fn report_outcome(
+    input: &TopicInput,
     outcome: &Outcome,
     is_affected: impl Fn(&Topic) -> bool,
-    state: &mut Memory,
-    progress: &mut Done,
+    state: &mut TopicState,
+    progress: &mut TopicProgress,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), TopicReconcileError> {
     let update = |topic| {
-        is_affected(topic).then(|| StatusUpdate::about_the_rest(topic, outcome.clone(), clock::now()))?
+        is_affected(topic).then(|| StatusUpdate::conditions_only(topic, outcome.clone(), clock::now()))?
     };
-    tell_each(input, update, state, progress, context).await
+    write_status_batch(input, update, state, progress, context).await
 }
 
 /// Writes one batch of the statuses that `update` returns, and requeues if there are more.
-async fn tell_each<'a>(
-    input: &'a Input,
+async fn write_status_batch<'a>(
+    input: &'a TopicInput,
     update: impl Fn(&'a Topic) -> Option<StatusUpdate<'a>>,
-    state: &mut Memory,
-    progress: &mut Done,
+    state: &mut TopicState,
+    progress: &mut TopicProgress,
     context: &Context,
-) -> Result<(), PassError> {
-    let reportable = input.topics.iter().filter(|topic| !state.silent.is(&topic.name, input.now));
-    let mut updates: Vec<_> = reportable.filter_map(|topic| update(topic)).take(WAITING + 1).collect();
-    let has_more = updates.len() > WAITING;
-    updates.truncate(WAITING);
+) -> Result<(), TopicReconcileError> {
+    let reportable =
+        input.topics.iter().filter(|topic| !state.status_backoff.is_blocked(&topic.name, input.now));
+    let mut updates: Vec<_> =
+        reportable.filter_map(|topic| update(topic)).take(WAITING_BATCH_SIZE + 1).collect();
+    let has_more = updates.len() > WAITING_BATCH_SIZE;
+    updates.truncate(WAITING_BATCH_SIZE);
 
-    tell(input, updates, &mut state.silent, &mut progress.told, context).await?;
-    progress.again = progress.again.into_iter().chain(has_more.then_some(WAITING_EVERY)).min();
+    write_statuses(input, updates, &mut state.status_backoff, &mut progress.written, context).await?;
+    progress.requeue_after =
+        progress.requeue_after.into_iter().chain(has_more.then_some(WAITING_BATCH_INTERVAL)).min();
     Ok(())
 }
 

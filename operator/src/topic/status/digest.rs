@@ -1,7 +1,7 @@
 //! A compact digest of a `KafkaTopic` status. It is enough to detect whether a new status differs, and to
 //! keep the transition times of the conditions.
 
-use super::update::InKafka;
+use super::update::ObservedTopic;
 use crate::topic::resource::Overrides;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -24,7 +24,7 @@ pub struct StatusDigest {
     reason: u64,
     generation: Option<i64>,
     /// The generation of the last spec that was applied.
-    carried_out: Option<i64>,
+    applied_generation: Option<i64>,
     /// For each condition type, whether it is true, and its last transition time in Unix seconds.
     conditions: [Option<(bool, i64)>; 3],
     /// The ID and partition count of the topic in Kafka.
@@ -35,7 +35,7 @@ pub struct StatusDigest {
 impl StatusDigest {
     /// Computes the digest of `status`, ignoring conditions that other controllers own.
     pub fn of(status: &KafkaTopicStatus) -> Self {
-        let conditions = TYPES.map(|type_| conditions::of(type_, &status.conditions));
+        let conditions = TYPES.map(|type_| conditions::find(type_, &status.conditions));
         let mut digest = DefaultHasher::new();
         let KafkaTopicStatus {
             observed_generation, topic_name, topic_id, partitions, adopted_config, ..
@@ -54,7 +54,7 @@ impl StatusDigest {
             digest: Some(digest.finish()),
             reason: hash(ready.map_or("", |condition| &condition.reason)),
             generation: *observed_generation,
-            carried_out: conditions::carried_out(&status.conditions),
+            applied_generation: conditions::applied_generation(&status.conditions),
             conditions: conditions.map(|entry| {
                 entry.map(|condition| {
                     (condition.status == "True", condition.last_transition_time.0.as_second())
@@ -80,7 +80,7 @@ impl StatusDigest {
     }
 
     /// Whether it was written for this generation.
-    pub fn is_of(&self, generation: Option<i64>) -> bool {
+    pub fn is_for_generation(&self, generation: Option<i64>) -> bool {
         self.generation == generation
     }
 
@@ -90,8 +90,8 @@ impl StatusDigest {
     }
 
     /// The topic ID and partition count that the status reports.
-    pub fn found(&self) -> InKafka {
-        self.topic.map_or(InKafka::Unknown, |(id, partitions)| InKafka::There(id, partitions))
+    pub fn observed_topic(&self) -> ObservedTopic {
+        self.topic.map_or(ObservedTopic::Unknown, |(id, partitions)| ObservedTopic::Exists(id, partitions))
     }
 
     /// `status.adoptedConfig`.
@@ -109,7 +109,7 @@ impl StatusDigest {
                 last_transition_time: Time(Timestamp::from_second(since).ok()?),
                 reason: String::new(),
                 message: String::new(),
-                observed_generation: self.carried_out,
+                observed_generation: self.applied_generation,
             })
         };
 
@@ -158,7 +158,7 @@ mod tests {
         let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
         let rejected = Outcome::degraded("PartitionsCannotGoDown", "x", true);
         let conditions = rejected.conditions(&digest.conditions(), Some(2), Timestamp::UNIX_EPOCH);
-        assert_eq!(conditions::carried_out(&conditions), Some(1));
+        assert_eq!(conditions::applied_generation(&conditions), Some(1));
     }
 
     #[test]

@@ -4,7 +4,7 @@ pub mod digest;
 pub mod update;
 
 use self::{digest::StatusDigest, update::StatusUpdate};
-use super::{due::REFUSED_FOR, reconcile::Input};
+use super::{due::REJECTION_BACKOFF, reconcile::TopicInput};
 use crate::{
     context::{Context, report},
     write::WriteError,
@@ -17,18 +17,18 @@ use tokio::sync::Semaphore;
 
 /// Limit on concurrent topic status writes across all clusters. Writes for `KafkaCluster`s do not count
 /// toward it.
-pub const AT_ONCE: usize = 8;
+pub const MAX_CONCURRENT_WRITES: usize = 8;
 /// Limit on the events that one batch publishes. Further topics get only their condition.
-const EVENTS: usize = 10;
+const MAX_EVENTS: usize = 10;
 
 /// Resources whose last status write failed, with the time of the failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Silent(BTreeMap<Box<str>, Duration>);
+pub struct StatusBackoff(BTreeMap<Box<str>, Duration>);
 
-impl Silent {
+impl StatusBackoff {
     /// Whether status writes for this resource are still in backoff.
-    pub fn is(&self, name: &str, now: Duration) -> bool {
-        self.0.get(name).is_some_and(|at| now.saturating_sub(*at) < REFUSED_FOR)
+    pub fn is_blocked(&self, name: &str, now: Duration) -> bool {
+        self.0.get(name).is_some_and(|at| now.saturating_sub(*at) < REJECTION_BACKOFF)
     }
 
     /// Whether no write is waiting for a retry.
@@ -36,33 +36,33 @@ impl Silent {
         self.0.is_empty()
     }
 
-    fn forget_old(&mut self, now: Duration) {
-        self.0.retain(|_, at| now.saturating_sub(*at) < REFUSED_FOR);
+    fn remove_expired(&mut self, now: Duration) {
+        self.0.retain(|_, at| now.saturating_sub(*at) < REJECTION_BACKOFF);
     }
 }
 
 /// Name and UID of a resource whose status was written, and that status.
-pub type Told = (Box<str>, Box<str>, StatusDigest);
+pub type WrittenStatus = (Box<str>, Box<str>, StatusDigest);
 
 /// Writes the statuses. A failed write puts its resource into backoff, and does not block the others.
 ///
 /// # Errors
 /// Fails if this instance is no longer the leader.
-pub async fn tell(
-    input: &Input,
+pub async fn write_statuses(
+    input: &TopicInput,
     updates: Vec<StatusUpdate<'_>>,
-    backoff: &mut Silent,
-    written: &mut Vec<Told>,
+    backoff: &mut StatusBackoff,
+    written: &mut Vec<WrittenStatus>,
     context: &Context,
 ) -> Result<(), WriteError> {
-    backoff.forget_old(input.now);
+    backoff.remove_expired(input.now);
 
     let mut events = Vec::new();
     let mut failed = None;
     let mut updates = updates.into_iter();
     let mut writes = FuturesUnordered::new();
     loop {
-        let free_slots = AT_ONCE.saturating_sub(writes.len());
+        let free_slots = MAX_CONCURRENT_WRITES.saturating_sub(writes.len());
         writes.extend(
             updates
                 .by_ref()
@@ -78,7 +78,8 @@ pub async fn tell(
                     update.topic.uid.clone(),
                     StatusDigest::of(&update.status),
                 ));
-                if events.len() < EVENTS && !update.topic.status_digest.has_reason(update.outcome.reason) {
+                if events.len() < MAX_EVENTS && !update.topic.status_digest.has_reason(update.outcome.reason)
+                {
                     events.push(update);
                 }
             }

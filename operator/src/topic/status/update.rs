@@ -7,13 +7,13 @@ use ottla_api::{KafkaTopicStatus, conditions::Outcome, ids::Uuid};
 
 /// The observed state of a resource's topic in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InKafka {
+pub enum ObservedTopic {
     /// The topic was not observed, or belongs to another resource.
     Unknown,
     /// The topic does not exist.
     Missing,
     /// The topic exists, with this ID and partition count.
-    There(Uuid, i32),
+    Exists(Uuid, i32),
 }
 
 /// A status that differs from the resource's current one.
@@ -32,18 +32,18 @@ impl<'a> StatusUpdate<'a> {
     pub fn new(
         topic: &'a Topic,
         outcome: Outcome,
-        observed: InKafka,
+        observed: ObservedTopic,
         adopted: &Overrides,
         at: Timestamp,
     ) -> Option<Self> {
         let (id, partitions) = match observed {
-            InKafka::There(id, partitions) => (Some(id.to_string()), Some(partitions)),
+            ObservedTopic::Exists(id, partitions) => (Some(id.to_string()), Some(partitions)),
             _ => (None, None),
         };
         let status = KafkaTopicStatus {
             observed_generation: topic.generation,
             conditions: outcome.conditions(&topic.status_digest.conditions(), topic.generation, at),
-            topic_name: (observed != InKafka::Unknown).then(|| topic.topic_name().to_owned()),
+            topic_name: (observed != ObservedTopic::Unknown).then(|| topic.topic_name().to_owned()),
             topic_id: id,
             partitions,
             adopted_config: adopted.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
@@ -54,7 +54,13 @@ impl<'a> StatusUpdate<'a> {
     }
 
     /// Like `new`, but keeps the topic ID, partition count and adopted config of the current status.
-    pub fn about_the_rest(topic: &'a Topic, outcome: Outcome, at: Timestamp) -> Option<Self> {
-        Self::new(topic, outcome, topic.status_digest.found(), topic.status_digest.adopted_config(), at)
+    pub fn conditions_only(topic: &'a Topic, outcome: Outcome, at: Timestamp) -> Option<Self> {
+        Self::new(
+            topic,
+            outcome,
+            topic.status_digest.observed_topic(),
+            topic.status_digest.adopted_config(),
+            at,
+        )
     }
 }

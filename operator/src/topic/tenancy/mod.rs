@@ -5,7 +5,7 @@
 
 use super::{
     owners,
-    plan::{self, Claims, Refusal},
+    plan::{self, Claims, SpecRejection},
     resource::Topic,
 };
 use crate::{
@@ -51,7 +51,7 @@ pub fn claims<'a>(
     }
 
     let Some(grants) = grants else { return claims };
-    let resolved = claims.values_mut().filter(|claim| claim.refusal.is_none());
+    let resolved = claims.values_mut().filter(|claim| claim.rejection.is_none());
     let mut owned: Vec<_> =
         resolved.filter_map(|claim| Some((tenant_of(claim.owner, grants)?, claim))).collect();
     owned.sort_by_key(|(_, claim)| claim.owner.created);
@@ -60,10 +60,11 @@ pub fn claims<'a>(
     for (tenant, claim) in owned {
         let topic = claim.owner;
         let prefix = &tenant.spec.prefix;
-        let suspended = grants.suspension.clone().map(|message| Refusal { reason: NOT_ENFORCED, message });
+        let suspended =
+            grants.suspension.clone().map(|message| SpecRejection { reason: NOT_ENFORCED, message });
         let forbidden = || {
             let message = forbidden_restore(topic, tenant).or_else(|| forbidden_config(topic, tenant))?;
-            Some(Refusal { reason: NOT_PERMITTED, message })
+            Some(SpecRejection { reason: NOT_PERMITTED, message })
         };
         let exceeding = || {
             let image = image?;
@@ -74,10 +75,10 @@ pub fn claims<'a>(
                 *usage = reserved;
             }
             let message = result.err()?;
-            Some(Refusal { reason: LIMIT_EXCEEDED, message })
+            Some(SpecRejection { reason: LIMIT_EXCEEDED, message })
         };
 
-        claim.refusal = suspended.or_else(forbidden).or_else(exceeding).map(Box::new);
+        claim.rejection = suspended.or_else(forbidden).or_else(exceeding).map(Box::new);
     }
 
     claims

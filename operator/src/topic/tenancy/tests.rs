@@ -28,7 +28,7 @@ fn image(topics: &[(&str, i32)]) -> MetadataImage {
 fn reasons(spec: &Value, topics: &[Arc<Topic>], existing: &[(&str, i32)]) -> Vec<&'static str> {
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, spec)], &image(existing));
     let claims = claims(topics, Some(&grants), Some(&image(existing)), 1);
-    claims.values().map(|claim| claim.refusal.as_ref().map_or("", |rejection| rejection.reason)).collect()
+    claims.values().map(|claim| claim.rejection.as_ref().map_or("", |rejection| rejection.reason)).collect()
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
         };
         for (name, claim) in &claims {
             assert!(claim.others.iter().chain([&claim.owner]).all(|topic| owns(topic, name)), "seed {seed}");
-            if let Some(restore) = claim.owner.restore.as_ref().filter(|_| claim.refusal.is_none()) {
+            if let Some(restore) = claim.owner.restore.as_ref().filter(|_| claim.rejection.is_none()) {
                 applied += 1;
                 assert!(owns(claim.owner, restore.topic.as_deref().unwrap_or(name)), "seed {seed}");
                 assert!(!restore.group_offsets && restore.cluster_id.is_none(), "seed {seed}");

@@ -1,11 +1,14 @@
 //! A user's client certificate. It is signed by the clients CA, and renewed before it expires.
 
 use super::secret::text;
-use crate::certificates::{CertificateAuthority, DAY, Due, Facts, IssueError, Signed, Wanted, key_store};
+use crate::certificates::{
+    CertificateAuthority, CertificateInfo, CertificateWithKey, DAY, DesiredCertificate, IssueError,
+    IssueReason, key_store,
+};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use ottla_api::user::Authentication;
-use ottla_client::admin::Purpose;
+use ottla_client::admin::CertificatePurpose;
 use rcgen::KeyPair;
 use std::collections::BTreeSet;
 
@@ -19,57 +22,60 @@ pub const STORE: &str = "user.p12";
 pub const STORE_PASSWORD: &str = "user.password";
 
 /// Defaults of `validityDays` and `renewalDays`.
-const VALIDITY: i32 = 365;
-const RENEWAL: i32 = 30;
+const DEFAULT_VALIDITY_DAYS: i32 = 365;
+const DEFAULT_RENEWAL_DAYS: i32 = 30;
 
 /// A client certificate with its private key, key store and CA certificates.
-pub struct Certified {
+pub struct UserCertificate {
     /// The certificate and its key.
-    pub signed: Signed,
+    pub signed: CertificateWithKey,
     /// The certificate and its key as a PKCS#12 key store.
     pub store: Vec<u8>,
     /// The password of the key store.
     pub store_password: String,
     /// The trusted clients CA certificates, as PEM.
-    pub authorities: String,
+    pub ca_bundle: String,
 }
 
 /// The desired properties of the certificate of user `name`.
-pub fn wanted(name: &str, authentication: &Authentication) -> Wanted {
+pub fn desired_certificate(name: &str, authentication: &Authentication) -> DesiredCertificate {
     let days = |days: i32| i64::from(days) * DAY;
-    Wanted {
+    DesiredCertificate {
         subject: name.to_owned(),
         names: BTreeSet::new(),
-        purpose: Purpose::Client,
-        life: days(authentication.validity_days.unwrap_or(VALIDITY)),
+        purpose: CertificatePurpose::Client,
+        validity: days(authentication.validity_days.unwrap_or(DEFAULT_VALIDITY_DAYS)),
         organization: None,
-        renewal: Some(days(authentication.renewal_days.unwrap_or(RENEWAL))),
+        renewal: Some(days(authentication.renewal_days.unwrap_or(DEFAULT_RENEWAL_DAYS))),
     }
 }
 
-impl Certified {
+impl UserCertificate {
     /// Reads the certificate from the user's Secret.
     ///
     /// # Errors
     /// Returns the reason why a new certificate must be issued.
     pub fn read(
         secret: Option<&Secret>,
-        wanted: &Wanted,
+        wanted: &DesiredCertificate,
         ca: &CertificateAuthority,
         now: Timestamp,
-    ) -> Result<Self, Due> {
+    ) -> Result<Self, IssueReason> {
         let part = |key| secret.and_then(|secret| text(secret, key)).map(str::to_owned);
         let signed = part(CERTIFICATE).zip(part(KEY));
         let existing = signed.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
-        if let Some(due) = wanted.due(existing, ca, now) {
+        if let Some(due) = wanted.issue_reason(existing, ca, now) {
             return Err(due);
         }
 
         let store = secret.and_then(|secret| secret.data.as_ref()?.get(STORE)).map(|bytes| bytes.0.clone());
-        let ((certificate, key), store, store_password) =
-            signed.zip(store).zip(part(STORE_PASSWORD)).map(|((a, b), c)| (a, b, c)).ok_or(Due::Missing)?;
-        let signed = Signed { certificate, key };
-        Ok(Self { signed, store, store_password, authorities: ca.trusted() })
+        let ((certificate, key), store, store_password) = signed
+            .zip(store)
+            .zip(part(STORE_PASSWORD))
+            .map(|((a, b), c)| (a, b, c))
+            .ok_or(IssueReason::Missing)?;
+        let signed = CertificateWithKey { certificate, key };
+        Ok(Self { signed, store, store_password, ca_bundle: ca.trusted() })
     }
 
     /// Issues a certificate with a new private key.
@@ -77,7 +83,7 @@ impl Certified {
     /// # Errors
     /// Fails if key generation, signing or building the key store fails.
     pub fn issue(
-        wanted: &Wanted,
+        wanted: &DesiredCertificate,
         ca: &CertificateAuthority,
         now: Timestamp,
         store_password: String,
@@ -85,12 +91,12 @@ impl Certified {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let signed = wanted.issue(ca, now, &key)?;
         let store = key_store(&signed, &wanted.subject, &store_password)?;
-        Ok(Self { signed, store, store_password, authorities: ca.trusted() })
+        Ok(Self { signed, store, store_password, ca_bundle: ca.trusted() })
     }
 
     /// The expiry time.
     pub fn not_after(&self) -> Option<Timestamp> {
-        Some(Facts::read(&self.signed.certificate)?.not_after)
+        Some(CertificateInfo::read(&self.signed.certificate)?.not_after)
     }
 }
 
@@ -98,11 +104,11 @@ impl Certified {
 mod tests {
     use super::*;
     use crate::{
-        certificates::authority::{DesiredCa, take},
+        certificates::authority::{DesiredCa, apply_ca_step},
         fixtures::user,
         user::credentials::{
             client_listeners::ClientListeners,
-            secret::{self, Proof},
+            secret::{self, UserCredential},
         },
     };
     use serde_json::json;
@@ -113,9 +119,9 @@ mod tests {
         Timestamp::from_second(NOW + days * DAY).unwrap()
     }
 
-    fn authority() -> CertificateAuthority {
+    fn new_ca() -> CertificateAuthority {
         let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        take(None, &DesiredCa::default(), ("Clients", "demo"), at(0), &mut key).unwrap()
+        apply_ca_step(None, &DesiredCa::default(), ("Clients", "demo"), at(0), &mut key).unwrap()
     }
 
     #[test]
@@ -125,26 +131,26 @@ mod tests {
             0,
             &json!({"authentication": {"type": "tls", "validityDays": 90, "renewalDays": 20}}),
         );
-        let wanted = wanted("ada", ada.spec.authentication.as_ref().unwrap());
-        let ca = authority();
+        let wanted = desired_certificate("ada", ada.spec.authentication.as_ref().unwrap());
+        let ca = new_ca();
 
-        let first = Certified::issue(&wanted, &ca, at(0), "p".to_owned()).unwrap();
+        let first = UserCertificate::issue(&wanted, &ca, at(0), "p".to_owned()).unwrap();
         assert_eq!(first.not_after(), Some(at(90)));
         let mut stored = secret::secret(
             &ada,
-            secret::data("ada", &Proof::Certificate(&first), &ClientListeners::default()),
+            secret::data("ada", &UserCredential::Certificate(&first), &ClientListeners::default()),
         );
 
         let read = |secret: &Secret, day, issuer: &CertificateAuthority| {
-            Certified::read(Some(secret), &wanted, issuer, at(day))
+            UserCertificate::read(Some(secret), &wanted, issuer, at(day))
         };
         let reused = read(&stored, 69, &ca).ok().unwrap();
         assert!(reused.signed == first.signed && reused.store == first.store);
-        assert_eq!(read(&stored, 70, &ca).err(), Some(Due::Old));
-        assert!(matches!(read(&stored, 1, &self::authority()).err(), Some(Due::Invalid(_))));
-        assert_eq!(Certified::read(None, &wanted, &ca, at(1)).err(), Some(Due::Missing));
+        assert_eq!(read(&stored, 70, &ca).err(), Some(IssueReason::Expiring));
+        assert!(matches!(read(&stored, 1, &self::new_ca()).err(), Some(IssueReason::Invalid(_))));
+        assert_eq!(UserCertificate::read(None, &wanted, &ca, at(1)).err(), Some(IssueReason::Missing));
 
         stored.data.as_mut().unwrap().remove(STORE);
-        assert_eq!(read(&stored, 1, &ca).err(), Some(Due::Missing));
+        assert_eq!(read(&stored, 1, &ca).err(), Some(IssueReason::Missing));
     }
 }

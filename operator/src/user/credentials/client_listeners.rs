@@ -19,11 +19,11 @@ pub struct ClientListener {
     /// Whether the listener uses TLS.
     pub is_encrypted: bool,
     /// The type of `KafkaUser` that can authenticate here. `None` unless there is exactly one.
-    pub asks_for: Option<AuthenticationType>,
+    pub user_type: Option<AuthenticationType>,
     /// The mechanisms of a listener of type `sasl`, which accepts every user with a password.
     pub mechanisms: Vec<SaslMechanism>,
     /// Whether the listener is internal to the Kubernetes cluster.
-    pub is_inside: bool,
+    pub is_internal: bool,
 }
 
 /// The listeners of a cluster that have an address, and the CAs that their clients must trust.
@@ -35,7 +35,7 @@ pub struct ClientListeners {
     /// those have an address or not.
     pub credentials: Vec<AuthenticationType>,
     /// The CAs that sign the nodes' certificates, as PEM. Empty if no listener uses TLS.
-    pub authorities: String,
+    pub ca_bundle: String,
     /// Whether some brokers may not have applied these listener settings yet.
     pub is_changing: bool,
 }
@@ -52,15 +52,15 @@ impl ClientListener {
 impl ClientListeners {
     /// The listener for users of this type, preferring internal ones. On a tie, a listener of type `sasl`
     /// comes last, so that adding one does not move existing clients.
-    pub fn of(&self, type_: AuthenticationType) -> Option<&ClientListener> {
+    pub fn for_user_type(&self, type_: AuthenticationType) -> Option<&ClientListener> {
         let type_ = if type_ == AuthenticationType::TlsExternal { AuthenticationType::Tls } else { type_ };
         let accepts = |listener: &&ClientListener| {
-            listener.asks_for == Some(type_) || is_accepted(type_, &listener.mechanisms)
+            listener.user_type == Some(type_) || is_accepted(type_, &listener.mechanisms)
         };
         self.listeners
             .iter()
             .filter(accepts)
-            .min_by_key(|listener| (!listener.is_inside, listener.asks_for.is_none()))
+            .min_by_key(|listener| (!listener.is_internal, listener.user_type.is_none()))
     }
 }
 
@@ -79,14 +79,14 @@ pub async fn read(
         let namespace = cluster.namespace().unwrap_or_default();
         let name = names::trust_secret(&cluster.name_any());
         context.secret_versions.refresh(secret, context.writer.client(), &namespace, &name).await?;
-        let trusted = secret.as_ref().and_then(|secret| text(secret, names::AUTHORITIES_FILE));
+        let trusted = secret.as_ref().and_then(|secret| text(secret, names::CA_FILE));
         ca_bundle.push_str(trusted.unwrap_or_default());
     }
 
     Ok(ClientListeners {
         listeners,
         credentials: credentials(cluster),
-        authorities: ca_bundle,
+        ca_bundle,
         is_changing: is_changing(cluster),
     })
 }
@@ -133,9 +133,9 @@ fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
         Some(ClientListener {
             bootstrap: bootstrap_servers(listener)?,
             is_encrypted: listener.tls,
-            asks_for: listener.authentication.as_ref().and_then(|auth| type_of(auth.type_)),
+            user_type: listener.authentication.as_ref().and_then(|auth| type_of(auth.type_)),
             mechanisms: listener.authentication.iter().flat_map(|auth| &auth.mechanisms).copied().collect(),
-            is_inside: listener.type_ == ListenerType::Internal,
+            is_internal: listener.type_ == ListenerType::Internal,
         })
     };
 
@@ -162,9 +162,9 @@ mod tests {
         let client_listener = |bootstrap: &str, user_type, is_internal| ClientListener {
             bootstrap: bootstrap.to_owned(),
             is_encrypted: true,
-            asks_for: user_type,
+            user_type,
             mechanisms: Vec::new(),
-            is_inside: is_internal,
+            is_internal,
         };
         let listeners = vec![
             client_listener("open", None, true),
@@ -174,7 +174,7 @@ mod tests {
         ];
         let client_listeners = ClientListeners { listeners, ..ClientListeners::default() };
 
-        let found = |type_| client_listeners.of(type_).map(|listener| &*listener.bootstrap);
+        let found = |type_| client_listeners.for_user_type(type_).map(|listener| &*listener.bootstrap);
         assert_eq!(found(ScramSha512), Some("inside"));
         assert_eq!((found(Tls), found(TlsExternal)), (Some("certified"), Some("certified")));
         assert_eq!(found(AuthenticationType::ScramSha256), None);
@@ -205,9 +205,9 @@ mod tests {
         let expected = ClientListener {
             bootstrap: "demo:9092".to_owned(),
             is_encrypted: true,
-            asks_for: Some(Tls),
+            user_type: Some(Tls),
             mechanisms: Vec::new(),
-            is_inside: true,
+            is_internal: true,
         };
         assert_eq!(listeners(&cluster), [expected]);
     }

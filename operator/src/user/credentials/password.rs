@@ -1,7 +1,7 @@
 //! Selects a user's password. In order of precedence, it comes from the user-provided Secret, from the user's
 //! own Secret, or is generated. A generated password never replaces an existing one.
 
-use super::secret::{PASSWORD, USER_OF, is_ours, text};
+use super::secret::{PASSWORD, USER_OF, is_managed_secret, text};
 use crate::ids;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
@@ -9,7 +9,7 @@ use ottla_api::{KafkaUser, conditions::Outcome, names};
 
 /// Length of a generated password, in characters.
 const LENGTH: usize = 32;
-const KINDS: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
 /// The current Secrets of a user.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub struct Secrets {
     /// The Secret with the resource's name. The operator may not be its owner.
     pub own: Option<Secret>,
     /// The Secret that `spec.authentication.password` refers to.
-    pub given: Option<Secret>,
+    pub provided: Option<Secret>,
 }
 
 impl Secrets {
@@ -31,12 +31,12 @@ impl Secrets {
             Some((name, _)) => api.get_opt(name).await?,
             None => None,
         };
-        Ok(Self { own: api.get_opt(&user.name_any()).await?, given: provided })
+        Ok(Self { own: api.get_opt(&user.name_any()).await?, provided })
     }
 
     /// The `resourceVersion` of each Secret.
     pub fn versions(&self) -> [Option<String>; 2] {
-        [&self.own, &self.given].map(|secret| secret.as_ref().and_then(Secret::resource_version))
+        [&self.own, &self.provided].map(|secret| secret.as_ref().and_then(Secret::resource_version))
     }
 }
 
@@ -44,8 +44,8 @@ impl Secrets {
 ///
 /// # Errors
 /// Returns the outcome to report if the Secret exists and is not managed by the operator.
-pub fn refuse_foreign(user: &KafkaUser, secrets: &Secrets) -> Result<(), Outcome> {
-    if secrets.own.as_ref().is_none_or(|secret| is_ours(secret, &user.spec.cluster)) {
+pub fn check_secret_ownership(user: &KafkaUser, secrets: &Secrets) -> Result<(), Outcome> {
+    if secrets.own.as_ref().is_none_or(|secret| is_managed_secret(secret, &user.spec.cluster)) {
         return Ok(());
     }
 
@@ -76,7 +76,7 @@ pub fn find<'a>(
     let reject = |reason, message| Err(Outcome::degraded(reason, message, false));
     if let Some((name, key)) = source(user) {
         let field = "spec.authentication.password";
-        let Some(secret) = &secrets.given else {
+        let Some(secret) = &secrets.provided else {
             return reject("SecretNotFound", format!("{field}: Secret {name} does not exist"));
         };
         if is_reserved(secret, key, &user.spec.cluster) {
@@ -123,12 +123,8 @@ fn is_reserved(secret: &Secret, key: &str, cluster: &str) -> bool {
     }
 
     // A restore can lose labels.
-    let shared = [
-        names::authority_secret,
-        names::clients_authority_secret,
-        names::trust_secret,
-        names::operator_secret,
-    ];
+    let shared =
+        [names::cluster_ca_secret, names::clients_ca_secret, names::trust_secret, names::operator_secret];
     labels.get("app.kubernetes.io/managed-by").is_some_and(|manager| manager == names::FIELD_MANAGER)
         || shared.iter().any(|name| name(cluster) == secret.name_any())
 }
@@ -138,22 +134,22 @@ fn is_usable(password: &str) -> bool {
 }
 
 /// Generates a password from the bytes that `random` supplies.
-pub fn made_up(mut random: impl FnMut(&mut [u8])) -> String {
+pub fn generate_with(mut random: impl FnMut(&mut [u8])) -> String {
     let mut password = String::new();
     while password.len() < LENGTH {
         let mut byte = [0];
         random(&mut byte);
         // Discard the highest values to avoid modulo bias.
-        let unbiased = byte.first().filter(|value| usize::from(**value) < 4 * KINDS.len());
-        let character = unbiased.and_then(|value| KINDS.get(usize::from(*value) % KINDS.len()));
+        let unbiased = byte.first().filter(|value| usize::from(**value) < 4 * ALPHABET.len());
+        let character = unbiased.and_then(|value| ALPHABET.get(usize::from(*value) % ALPHABET.len()));
         password.extend(character.map(|ascii| char::from(*ascii)));
     }
     password
 }
 
 /// Generates a random password.
-pub fn fresh() -> String {
-    made_up(ids::fill)
+pub fn generate() -> String {
+    generate_with(ids::fill)
 }
 
 #[cfg(test)]
@@ -163,14 +159,14 @@ mod tests {
     use k8s_openapi::ByteString;
     use serde_json::json;
 
-    fn given() -> KafkaUser {
+    fn user_with_provided_password() -> KafkaUser {
         let reference = json!({"valueFrom": {"secretKeyRef": {"name": "chosen", "key": "word"}}});
         user("ada", 0, &json!({"authentication": {"type": "scram-sha-512", "password": reference}}))
     }
 
-    fn holding(key: &str, value: &str) -> Option<Secret> {
+    fn secret_with(key: &str, value: &str) -> Option<Secret> {
         let data = secret::Data::from([(key.to_owned(), ByteString(value.as_bytes().to_vec()))]);
-        let mut secret = secret::secret(&given(), data);
+        let mut secret = secret::secret(&user_with_provided_password(), data);
         secret.metadata.labels.take_if(|_| key != PASSWORD);
         Some(secret)
     }
@@ -181,18 +177,21 @@ mod tests {
 
     #[test]
     fn a_provided_password_takes_precedence_and_is_validated() {
-        let own = || holding("password", "old");
-        let secrets = Secrets { own: own(), given: holding("word", "chosen") };
-        assert_eq!(find(&given(), &secrets, true), Ok(Some("chosen")));
-        assert_eq!(reason(&given(), &Secrets { own: own(), given: None }, false), "SecretNotFound");
+        let own = || secret_with("password", "old");
+        let secrets = Secrets { own: own(), provided: secret_with("word", "chosen") };
+        assert_eq!(find(&user_with_provided_password(), &secrets, true), Ok(Some("chosen")));
+        assert_eq!(
+            reason(&user_with_provided_password(), &Secrets { own: own(), provided: None }, false),
+            "SecretNotFound"
+        );
 
         for (key, value, expected) in [
             ("another", "chosen", "SecretNotFound"),
             ("word", "chosen\n", "InvalidPassword"),
             ("word", "", "InvalidPassword"),
         ] {
-            let secrets = Secrets { own: own(), given: holding(key, value) };
-            let outcome = find(&given(), &secrets, false).unwrap_err();
+            let secrets = Secrets { own: own(), provided: secret_with(key, value) };
+            let outcome = find(&user_with_provided_password(), &secrets, false).unwrap_err();
             assert_eq!(outcome.reason, expected);
             assert!(!outcome.message.contains("chosen\n"), "no password in a message");
         }
@@ -200,55 +199,58 @@ mod tests {
 
     #[test]
     fn rejects_the_operators_secrets_as_a_password_source() {
-        let user_labels = holding(PASSWORD, "").unwrap().metadata.labels;
+        let user_labels = secret_with(PASSWORD, "").unwrap().metadata.labels;
         for (name, labels) in [
             ("other-cluster-ca-cert", Some(names::labels("other"))),
             ("demo-admin-ca", None),
             ("bob", user_labels),
         ] {
-            let mut secret = holding("word", "private").unwrap();
+            let mut secret = secret_with("word", "private").unwrap();
             (secret.metadata.name, secret.metadata.labels) = (Some(name.to_owned()), labels);
             assert_eq!(
-                reason(&given(), &Secrets { own: None, given: Some(secret) }, false),
+                reason(&user_with_provided_password(), &Secrets { own: None, provided: Some(secret) }, false),
                 "InvalidPassword"
             );
         }
 
-        assert!(!is_reserved(&holding(PASSWORD, "shared").unwrap(), PASSWORD, "demo"));
+        assert!(!is_reserved(&secret_with(PASSWORD, "shared").unwrap(), PASSWORD, "demo"));
     }
 
     #[test]
     fn never_replaces_an_existing_password_with_a_generated_one() {
         let user = user("ada", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
-        let existing = Secrets { own: holding("password", "old"), given: None };
+        let existing = Secrets { own: secret_with("password", "old"), provided: None };
         assert_eq!(find(&user, &existing, true), Ok(Some("old")));
         assert_eq!(find(&user, &Secrets::default(), false), Ok(None), "a new user gets a generated password");
         assert_eq!(reason(&user, &Secrets::default(), true), "PasswordExists");
 
-        let emptied = Secrets { own: holding("password", ""), given: None };
+        let emptied = Secrets { own: secret_with("password", ""), provided: None };
         assert_eq!(find(&user, &emptied, false), Ok(None));
     }
 
     #[test]
     fn does_not_overwrite_an_unmanaged_secret() {
-        let mut foreign = holding("password", "theirs");
+        let mut foreign = secret_with("password", "theirs");
         foreign.as_mut().unwrap().metadata.labels = None;
-        let secrets = Secrets { own: foreign, given: None };
+        let secrets = Secrets { own: foreign, provided: None };
 
-        assert_eq!(refuse_foreign(&given(), &secrets).unwrap_err().reason, "NameTaken");
-        assert_eq!(refuse_foreign(&given(), &Secrets::default()), Ok(()));
+        assert_eq!(
+            check_secret_ownership(&user_with_provided_password(), &secrets).unwrap_err().reason,
+            "NameTaken"
+        );
+        assert_eq!(check_secret_ownership(&user_with_provided_password(), &Secrets::default()), Ok(()));
     }
 
     #[test]
     fn generated_passwords_are_long_and_alphanumeric() {
         let mut next = 0_u8;
-        let password = made_up(|bytes| {
+        let password = generate_with(|bytes| {
             next = next.wrapping_add(97);
             bytes.fill(next);
         });
 
         assert_eq!(password.len(), LENGTH);
         assert!(password.bytes().all(|byte| byte.is_ascii_alphanumeric()), "{password}");
-        assert_ne!(fresh(), fresh());
+        assert_ne!(generate(), generate());
     }
 }

@@ -3,7 +3,7 @@
 //! To avoid rewriting an unchanged credential, the password is hashed with the stored salt and compared. With
 //! a new salt, the hashes would always differ.
 
-use crate::{kafka::Salted, memo};
+use crate::{kafka::SaltedPassword, memo};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use ottla_api::user::AuthenticationType;
 use ottla_client::ScramHash;
@@ -13,7 +13,7 @@ use std::num::NonZeroU32;
 /// Kafka's minimum, and the default of its tools. It is enough for generated passwords, which cannot be
 /// guessed.
 const ITERATIONS: i32 = 4096;
-const SALT: usize = 24;
+const SALT_BYTES: usize = 24;
 
 /// A SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,21 +43,21 @@ impl Mechanism {
     }
 
     /// Hashes a password. `random` fills in the salt.
-    pub fn salted(self, password: &str, random: impl FnOnce(&mut [u8])) -> Salted {
-        let mut salt = vec![0; SALT];
+    pub fn salted(self, password: &str, random: impl FnOnce(&mut [u8])) -> SaltedPassword {
+        let mut salt = vec![0; SALT_BYTES];
         random(&mut salt);
         let hashed = self.hash(password, &salt, ITERATIONS);
-        Salted { salt, iterations: ITERATIONS, password: hashed }
+        SaltedPassword { salt, iterations: ITERATIONS, password: hashed }
     }
 
     /// Whether the stored credential was derived from this password.
-    pub fn is_of(self, stored: &UserScramCredentialRecord, password: &str) -> bool {
+    pub fn matches(self, stored: &UserScramCredentialRecord, password: &str) -> bool {
         let hashed = self.hash(password, &stored.salt, stored.iterations);
-        let stored_key = self.by().stored_key(&self.by().client_key(&hashed));
+        let stored_key = self.algorithm().stored_key(&self.algorithm().client_key(&hashed));
         verify_slices_are_equal(&stored_key, &stored.stored_key).is_ok()
     }
 
-    fn by(self) -> ScramHash {
+    fn algorithm(self) -> ScramHash {
         match self {
             Self::Sha256 => ScramHash::Sha256,
             Self::Sha512 => ScramHash::Sha512,
@@ -66,7 +66,9 @@ impl Mechanism {
 
     fn hash(self, password: &str, salt: &[u8], iterations: i32) -> Vec<u8> {
         let iterations = u32::try_from(iterations).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN);
-        memo::of((self.code(), password, salt, iterations), || self.by().salted(password, salt, iterations))
+        memo::of((self.code(), password, salt, iterations), || {
+            self.algorithm().salted_password(password, salt, iterations)
+        })
     }
 }
 
@@ -90,9 +92,9 @@ mod tests {
             ..Default::default()
         };
 
-        assert!(Mechanism::Sha256.is_of(&stored, "pencil"));
-        assert!(!Mechanism::Sha256.is_of(&stored, "Pencil"));
-        assert!(!Mechanism::Sha512.is_of(&stored, "pencil"));
+        assert!(Mechanism::Sha256.matches(&stored, "pencil"));
+        assert!(!Mechanism::Sha256.matches(&stored, "Pencil"));
+        assert!(!Mechanism::Sha512.matches(&stored, "pencil"));
     }
 
     #[test]
@@ -105,15 +107,15 @@ mod tests {
             iterations: 8192,
             ..Default::default()
         };
-        assert!(Mechanism::Sha512.is_of(&stored, "pencil"));
+        assert!(Mechanism::Sha512.matches(&stored, "pencil"));
 
         let invalid = UserScramCredentialRecord { iterations: -1, ..stored };
-        assert!(!Mechanism::Sha512.is_of(&invalid, "pencil"));
+        assert!(!Mechanism::Sha512.matches(&invalid, "pencil"));
     }
 
     #[test]
     fn hashes_a_password_with_the_supplied_salt() {
         let salted = Mechanism::Sha512.salted("pencil", |salt| salt.fill(7));
-        assert_eq!((salted.salt, salted.iterations, salted.password.len()), (vec![7; SALT], 4096, 64));
+        assert_eq!((salted.salt, salted.iterations, salted.password.len()), (vec![7; SALT_BYTES], 4096, 64));
     }
 }

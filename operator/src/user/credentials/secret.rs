@@ -4,11 +4,11 @@
 //! The Secret has no owner reference, so that users keep their passwords if the CRD is deleted.
 
 use super::{
-    certificate::{self, Certified},
+    certificate::{self, UserCertificate},
     client_listeners::{ClientListener, ClientListeners},
 };
 pub use crate::certificates::text;
-use crate::certificates::{Signed, bytes};
+use crate::certificates::{CertificateWithKey, bytes};
 use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::ResourceExt;
 use ottla_api::{KafkaUser, cluster::SaslMechanism, names::FIELD_MANAGER, user::AuthenticationType};
@@ -21,18 +21,18 @@ pub const USER_OF: &str = "ottla.dev/user-of";
 pub const PASSWORD: &str = "password";
 
 /// The credential with which a user authenticates.
-pub enum Proof<'a> {
+pub enum UserCredential<'a> {
     /// A password.
     Password(AuthenticationType, &'a str),
     /// A certificate.
-    Certificate(&'a Certified),
+    Certificate(&'a UserCertificate),
 }
 
 /// The `data` of a Secret.
 pub type Data = BTreeMap<String, ByteString>;
 
 /// Whether the operator created the Secret for a user of this cluster.
-pub fn is_ours(secret: &Secret, cluster: &str) -> bool {
+pub fn is_managed_secret(secret: &Secret, cluster: &str) -> bool {
     secret.labels().get(USER_OF).is_some_and(|label| label == cluster)
         && secret.labels().get("app.kubernetes.io/managed-by").is_some_and(|label| label == FIELD_MANAGER)
 }
@@ -62,7 +62,7 @@ pub fn secret(user: &KafkaUser, data: Data) -> Secret {
 }
 
 /// Whether `present` has the data of `wanted`, and at least its labels and annotations.
-pub fn is_as(present: &Secret, wanted: &Secret) -> bool {
+pub fn is_up_to_date(present: &Secret, wanted: &Secret) -> bool {
     let has = |present: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
         wanted.iter().all(|(key, value)| present.get(key) == Some(value))
     };
@@ -72,29 +72,29 @@ pub fn is_as(present: &Secret, wanted: &Secret) -> bool {
 }
 
 /// Builds the data of a user's Secret. Connection settings are omitted if no listener accepts the credential.
-pub fn data(username: &str, credential: &Proof<'_>, client_listeners: &ClientListeners) -> Data {
+pub fn data(username: &str, credential: &UserCredential<'_>, client_listeners: &ClientListeners) -> Data {
     let (type_, mut data, settings) = match credential {
-        Proof::Password(type_, password) => {
-            let listener = client_listeners.of(*type_);
+        UserCredential::Password(type_, password) => {
+            let listener = client_listeners.for_user_type(*type_);
             let mechanism =
                 listener.map_or(SaslMechanism::ScramSha512, |listener| listener.mechanism(*type_));
             let jaas = jaas(mechanism, username, password);
             (*type_, with_password(password, &jaas), login(mechanism, jaas))
         }
-        Proof::Certificate(issued) => {
+        UserCredential::Certificate(issued) => {
             (AuthenticationType::Tls, with_certificate(issued), key_store(&issued.signed))
         }
     };
 
-    if let Some(client_listener) = client_listeners.of(type_) {
+    if let Some(client_listener) = client_listeners.for_user_type(type_) {
         let mut all = vec![
             ("bootstrap.servers", client_listener.bootstrap.clone()),
             ("security.protocol", protocol(credential, client_listener)),
         ];
         all.extend(settings);
         if client_listener.is_encrypted {
-            all.extend(trust(&client_listeners.authorities));
-            data.insert("cluster-ca.crt".to_owned(), bytes(&client_listeners.authorities));
+            all.extend(trust(&client_listeners.ca_bundle));
+            data.insert("cluster-ca.crt".to_owned(), bytes(&client_listeners.ca_bundle));
         }
 
         data.insert("bootstrap.servers".to_owned(), bytes(&client_listener.bootstrap));
@@ -108,9 +108,9 @@ fn with_password(password: &str, jaas: &str) -> Data {
     Data::from([(PASSWORD.to_owned(), bytes(password)), ("sasl.jaas.config".to_owned(), bytes(jaas))])
 }
 
-fn with_certificate(issued: &Certified) -> Data {
+fn with_certificate(issued: &UserCertificate) -> Data {
     Data::from([
-        ("ca.crt".to_owned(), bytes(&issued.authorities)),
+        ("ca.crt".to_owned(), bytes(&issued.ca_bundle)),
         (certificate::CERTIFICATE.to_owned(), bytes(&issued.signed.certificate)),
         (certificate::KEY.to_owned(), bytes(&issued.signed.key)),
         (certificate::STORE.to_owned(), ByteString(issued.store.clone())),
@@ -118,11 +118,11 @@ fn with_certificate(issued: &Certified) -> Data {
     ])
 }
 
-fn protocol(credential: &Proof<'_>, client_listener: &ClientListener) -> String {
+fn protocol(credential: &UserCredential<'_>, client_listener: &ClientListener) -> String {
     let protocol = match credential {
-        Proof::Certificate(_) => "SSL",
-        Proof::Password(..) if client_listener.is_encrypted => "SASL_SSL",
-        Proof::Password(..) => "SASL_PLAINTEXT",
+        UserCredential::Certificate(_) => "SSL",
+        UserCredential::Password(..) if client_listener.is_encrypted => "SASL_SSL",
+        UserCredential::Password(..) => "SASL_PLAINTEXT",
     };
     protocol.to_owned()
 }
@@ -134,7 +134,7 @@ fn login(mechanism: SaslMechanism, jaas: String) -> Settings {
     vec![("sasl.mechanism", mechanism.as_str().to_owned()), ("sasl.jaas.config", jaas)]
 }
 
-fn key_store(signed: &Signed) -> Settings {
+fn key_store(signed: &CertificateWithKey) -> Settings {
     vec![
         ("ssl.keystore.type", "PEM".to_owned()),
         ("ssl.keystore.certificate.chain", signed.certificate.clone()),
@@ -184,26 +184,29 @@ mod tests {
         let client_listener = ClientListener {
             bootstrap: "demo:9094".to_owned(),
             is_encrypted,
-            asks_for: Some(AuthenticationType::ScramSha512),
+            user_type: Some(AuthenticationType::ScramSha512),
             mechanisms: Vec::new(),
-            is_inside: true,
+            is_internal: true,
         };
         ClientListeners {
             is_changing: false,
             credentials: Vec::new(),
             listeners: vec![client_listener],
-            authorities: "-----BEGIN\nAAAA\n".to_owned(),
+            ca_bundle: "-----BEGIN\nAAAA\n".to_owned(),
         }
     }
 
-    fn texts(credential: &Proof<'_>, client_listeners: &ClientListeners) -> BTreeMap<String, String> {
+    fn texts(
+        credential: &UserCredential<'_>,
+        client_listeners: &ClientListeners,
+    ) -> BTreeMap<String, String> {
         let data = data("ada", credential, client_listeners);
         data.into_iter().map(|(key, value)| (key, String::from_utf8(value.0).unwrap())).collect()
     }
 
     #[test]
     fn a_password_secret_has_a_complete_client_configuration() {
-        let credential = Proof::Password(AuthenticationType::ScramSha512, r#"p"\ä"#);
+        let credential = UserCredential::Password(AuthenticationType::ScramSha512, r#"p"\ä"#);
         let texts = texts(&credential, &client_listeners(true));
 
         assert_eq!(texts["password"], r#"p"\ä"#);
@@ -234,9 +237,9 @@ mod tests {
             (vec![Plain], "PLAIN", ".plain.PlainLoginModule"),
         ] {
             let mut all = client_listeners(false);
-            (all.listeners[0].asks_for, all.listeners[0].mechanisms) = (None, mechanisms);
+            (all.listeners[0].user_type, all.listeners[0].mechanisms) = (None, mechanisms);
 
-            let texts = texts(&Proof::Password(AuthenticationType::ScramSha256, "p"), &all);
+            let texts = texts(&UserCredential::Password(AuthenticationType::ScramSha256, "p"), &all);
             assert!(texts["client.properties"].contains(&format!("sasl.mechanism={name}\n")), "{name}");
             assert!(
                 texts["client.properties"].contains(module) && texts["sasl.jaas.config"].contains(module)
@@ -246,7 +249,7 @@ mod tests {
 
     #[test]
     fn omits_the_trust_store_without_tls_and_connection_settings_without_a_listener() {
-        let credential = Proof::Password(AuthenticationType::ScramSha512, "p");
+        let credential = UserCredential::Password(AuthenticationType::ScramSha512, "p");
         let plain = texts(&credential, &client_listeners(false));
         assert!(plain["client.properties"].contains("security.protocol=SASL_PLAINTEXT\n"));
         assert!(!plain["client.properties"].contains("truststore") && !plain.contains_key("cluster-ca.crt"));
@@ -261,17 +264,19 @@ mod tests {
         let wanted =
             secret(&user("ada", 0, &spec), Data::from([("password".to_owned(), ByteString(vec![1]))]));
         assert!(
-            is_ours(&wanted, "demo") && !is_ours(&wanted, "other") && !is_ours(&Secret::default(), "demo")
+            is_managed_secret(&wanted, "demo")
+                && !is_managed_secret(&wanted, "other")
+                && !is_managed_secret(&Secret::default(), "demo")
         );
 
         let mut present = wanted.clone();
         present.labels_mut().insert("more".to_owned(), "of others".to_owned());
-        assert!(is_as(&present, &wanted));
+        assert!(is_up_to_date(&present, &wanted));
 
         present.labels_mut().remove("team");
-        assert!(!is_as(&present, &wanted));
+        assert!(!is_up_to_date(&present, &wanted));
 
         let changed = Secret { data: None, ..wanted.clone() };
-        assert!(!is_as(&changed, &wanted));
+        assert!(!is_up_to_date(&changed, &wanted));
     }
 }

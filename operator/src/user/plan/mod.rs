@@ -5,13 +5,13 @@
 //! manages, and only those are ever deleted. An existing entry that matches the spec is adopted.
 
 use super::{
-    acl::{self, Entries},
+    acl::{self, AclSet},
     credentials::scram::Mechanism,
 };
 use crate::kafka::{AclEntry, QuotaChange};
 use ottla_api::{
     KafkaUser,
-    user::{AuthenticationType, Made, Quotas},
+    user::{AuthenticationType, ManagedEntries, Quotas},
 };
 use ottla_quorum::{MetadataImage, image::QuotaEntity};
 use ottla_wire::{Str, records::metadata::UserScramCredentialRecord};
@@ -25,16 +25,16 @@ const REQUEST_PERCENTAGE: &str = "request_percentage";
 const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 
 /// A view of the users' ACLs, credentials and quotas in the cluster's metadata.
-pub struct Present<'a> {
+pub struct ExistingUsers<'a> {
     image: &'a MetadataImage,
-    acls: BTreeMap<&'a str, Entries>,
+    acls: BTreeMap<&'a str, AclSet>,
 }
 
 /// The ACLs, credential types and quotas of one user, either desired or actual.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Wanted {
+pub struct UserSettings {
     /// The user's ACLs.
-    pub acls: Entries,
+    pub acls: AclSet,
     /// The SCRAM credentials of the password.
     pub passwords: Vec<AuthenticationType>,
     /// Quota values by Kafka quota name.
@@ -43,25 +43,25 @@ pub struct Wanted {
 
 /// Changes to one user.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Changes {
+pub struct UserChanges {
     /// ACLs to create.
-    pub create: Entries,
+    pub create: AclSet,
     /// ACLs to delete.
-    pub delete: Entries,
+    pub delete: AclSet,
     /// Quotas to set or remove.
     pub quotas: Vec<QuotaChange>,
     /// SCRAM credentials to delete.
     pub remove_passwords: Vec<AuthenticationType>,
 }
 
-impl Changes {
+impl UserChanges {
     /// Whether there is nothing to change.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// Whether `others` includes all of these changes.
-    pub fn are_among(&self, others: &Self) -> bool {
+    pub fn is_subset_of(&self, others: &Self) -> bool {
         self.create.is_subset(&others.create)
             && self.delete.is_subset(&others.delete)
             && self.quotas.iter().all(|change| others.quotas.contains(change))
@@ -71,13 +71,13 @@ impl Changes {
 
 /// The plan for one user.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Plan {
+pub struct UserPlan {
     /// The changes that make the user match its spec.
-    pub changes: Changes,
+    pub changes: UserChanges,
     /// The value of `status.made` once the changes are applied.
-    pub made: Made,
+    pub managed: ManagedEntries,
     /// The user's ACLs that this resource does not manage.
-    pub others: Entries,
+    pub unmanaged_acls: AclSet,
 }
 
 /// The ACL principal of a user, such as `User:ada`.
@@ -90,7 +90,7 @@ pub fn plain_name(username: &str) -> &str {
     username.strip_prefix("CN=").unwrap_or(username)
 }
 
-impl<'a> Present<'a> {
+impl<'a> ExistingUsers<'a> {
     /// Indexes the ACLs of `image` by principal.
     pub fn new(image: &'a MetadataImage) -> Self {
         Self { image, acls: acl::by_principal(&image.security.acls) }
@@ -102,10 +102,10 @@ impl<'a> Present<'a> {
     }
 
     /// The user's current ACLs, credentials and quotas, including unmanaged ones.
-    pub fn held(&self, username: &str) -> Wanted {
+    pub fn settings_of(&self, username: &str) -> UserSettings {
         let passwords = [AuthenticationType::ScramSha512, AuthenticationType::ScramSha256];
         let quotas = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE];
-        Wanted {
+        UserSettings {
             acls: self.acls.get(principal(username).as_str()).cloned().unwrap_or_default(),
             passwords: passwords
                 .into_iter()
@@ -122,7 +122,7 @@ impl<'a> Present<'a> {
 
     /// Whether a user has a password or an allow ACL.
     pub fn has_access(&self, username: &str) -> bool {
-        let current = self.held(username);
+        let current = self.settings_of(username);
         !current.passwords.is_empty() || allows_any(&current.acls)
     }
 
@@ -146,11 +146,11 @@ impl<'a> Present<'a> {
     }
 }
 
-fn allows_any(acls: &Entries) -> bool {
+fn allows_any(acls: &AclSet) -> bool {
     acls.iter().any(|entry| entry.permission != acl::DENY)
 }
 
-impl Wanted {
+impl UserSettings {
     /// The desired state from the resource's spec.
     pub fn of(user: &KafkaUser) -> Self {
         let type_ = user.spec.authentication.as_ref().map(|auth| auth.type_);
@@ -159,7 +159,7 @@ impl Wanted {
                 .spec
                 .authorization
                 .as_ref()
-                .map(|authorization| acl::wanted(&authorization.acls))
+                .map(|authorization| acl::from_rules(&authorization.acls))
                 .unwrap_or_default(),
             passwords: type_.filter(|type_| Mechanism::of(*type_).is_some()).into_iter().collect(),
             quotas: quotas(&user.spec.quotas),
@@ -167,8 +167,8 @@ impl Wanted {
     }
 
     /// Converts to the form used in `status.made`.
-    pub fn made(&self) -> Made {
-        Made {
+    pub fn to_managed(&self) -> ManagedEntries {
+        ManagedEntries {
             acls: self.acls.iter().map(acl::text).collect(),
             passwords: self.passwords.clone(),
             quotas: self.quotas.keys().map(|key| (*key).to_owned()).collect(),
@@ -188,10 +188,15 @@ fn quotas(quotas: &Quotas) -> BTreeMap<&'static str, f64> {
 }
 
 /// Compares the desired and actual state of a user. `managed` is the resource's current `status.made`.
-pub fn plan(username: &str, wanted: &Wanted, managed: &Made, present: &Present<'_>) -> Plan {
-    let none = Entries::new();
+pub fn plan(
+    username: &str,
+    wanted: &UserSettings,
+    managed: &ManagedEntries,
+    present: &ExistingUsers<'_>,
+) -> UserPlan {
+    let none = AclSet::new();
     let current = present.acls.get(principal(username).as_str()).unwrap_or(&none);
-    let own: Entries = managed.acls.iter().filter_map(|text| acl::parse(text)).collect();
+    let own: AclSet = managed.acls.iter().filter_map(|text| acl::parse(text)).collect();
 
     let differs = |(key, value): &(&&'static str, &f64)| present.quota(username, key) != Some(**value);
     let set = wanted.quotas.iter().filter(differs).map(|(key, value)| ((*key).to_owned(), Some(*value)));
@@ -203,8 +208,8 @@ pub fn plan(username: &str, wanted: &Wanted, managed: &Made, present: &Present<'
         !wanted.passwords.contains(type_) && present.password(username, **type_).is_some()
     };
 
-    Plan {
-        changes: Changes {
+    UserPlan {
+        changes: UserChanges {
             create: wanted.acls.difference(current).cloned().collect(),
             delete: current
                 .iter()
@@ -214,8 +219,8 @@ pub fn plan(username: &str, wanted: &Wanted, managed: &Made, present: &Present<'
             quotas: set.chain(unset).collect(),
             remove_passwords: managed.passwords.iter().filter(is_unwanted).copied().collect(),
         },
-        made: wanted.made(),
-        others: current
+        managed: wanted.to_managed(),
+        unmanaged_acls: current
             .iter()
             .filter(|entry| !own.contains(entry) && !wanted.acls.contains(entry))
             .cloned()
@@ -236,8 +241,8 @@ fn union<T: Clone + Ord>(left: &[T], right: &[T]) -> Vec<T> {
 }
 
 /// The union of both. While changes are in progress, any of these entries may exist.
-pub fn either(before: &Made, after: &Made) -> Made {
-    Made {
+pub fn merge_managed(before: &ManagedEntries, after: &ManagedEntries) -> ManagedEntries {
+    ManagedEntries {
         acls: union(&before.acls, &after.acls),
         passwords: union(&before.passwords, &after.passwords),
         quotas: union(&before.quotas, &after.quotas),

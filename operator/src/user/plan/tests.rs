@@ -11,7 +11,7 @@ use serde_json::json;
 #[derive(Default)]
 struct World {
     image: MetadataImage,
-    last: u8,
+    last_acl_id: u8,
 }
 
 impl World {
@@ -19,11 +19,11 @@ impl World {
         self.image.apply(&record).unwrap();
     }
 
-    fn add(&mut self, username: &str, entry: &str) {
+    fn add_acl(&mut self, username: &str, entry: &str) {
         let entry = acl::parse(entry).unwrap();
-        self.last += 1;
+        self.last_acl_id += 1;
         let record = AccessControlEntryRecord {
-            id: Uuid::from_bytes([self.last; 16]),
+            id: Uuid::from_bytes([self.last_acl_id; 16]),
             principal: principal(username).into(),
             resource_type: entry.resource_type,
             resource_name: entry.name.into(),
@@ -51,22 +51,22 @@ impl World {
         self.apply(MetadataRecord::UserScramCredential(record));
     }
 
-    fn plan(&self, username: &str, wanted: &Wanted, managed: &Made) -> Plan {
-        plan(username, wanted, managed, &Present::new(&self.image))
+    fn plan(&self, username: &str, wanted: &UserSettings, managed: &ManagedEntries) -> UserPlan {
+        plan(username, wanted, managed, &ExistingUsers::new(&self.image))
     }
 }
 
-fn texts(entries: &Entries) -> Vec<String> {
+fn texts(entries: &AclSet) -> Vec<String> {
     entries.iter().map(acl::text).collect()
 }
 
 const READ: &str = "allow Read topic literal * orders";
 const WRITE: &str = "allow Write topic literal * orders";
-const BY_HAND: &str = "deny Delete topic literal * orders";
+const UNMANAGED: &str = "deny Delete topic literal * orders";
 
-fn reader() -> Wanted {
+fn reader() -> UserSettings {
     let rules = json!([{"resource": {"type": "topic", "name": "orders"}, "operations": ["Read"]}]);
-    Wanted::of(&user(
+    UserSettings::of(&user(
         "ada",
         0,
         &json!({
@@ -80,52 +80,52 @@ fn reader() -> Wanted {
 #[test]
 fn plans_everything_for_a_new_user_and_nothing_once_applied() {
     let mut world = World::default();
-    let first = world.plan("ada", &reader(), &Made::default());
+    let first = world.plan("ada", &reader(), &ManagedEntries::default());
     assert_eq!(texts(&first.changes.create), [READ]);
     assert_eq!(first.changes.quotas, [("producer_byte_rate".to_owned(), Some(1024.0))]);
     assert_eq!(
-        (&*first.made.acls, &*first.made.quotas),
+        (&*first.managed.acls, &*first.managed.quotas),
         (&[READ.to_owned()][..], &["producer_byte_rate".to_owned()][..])
     );
 
-    world.add("ada", READ);
+    world.add_acl("ada", READ);
     world.set_quota("ada", "producer_byte_rate", 1024.0);
-    let second = world.plan("ada", &reader(), &first.made);
-    assert_eq!(second, Plan { made: first.made, ..Plan::default() });
+    let second = world.plan("ada", &reader(), &first.managed);
+    assert_eq!(second, UserPlan { managed: first.managed, ..UserPlan::default() });
 }
 
 #[test]
 fn deletes_only_managed_acls_and_quotas() {
     let mut world = World::default();
-    for entry in [READ, WRITE, BY_HAND] {
-        world.add("ada", entry);
+    for entry in [READ, WRITE, UNMANAGED] {
+        world.add_acl("ada", entry);
     }
-    world.add("eve", WRITE);
+    world.add_acl("eve", WRITE);
     world.set_quota("ada", "producer_byte_rate", 1024.0);
     world.set_quota("ada", "consumer_byte_rate", 1.0);
-    let managed = Made {
+    let managed = ManagedEntries {
         acls: vec![READ.to_owned(), WRITE.to_owned(), "nonsense".to_owned()],
         quotas: vec!["producer_byte_rate".to_owned(), "request_percentage".to_owned()],
-        ..Made::default()
+        ..ManagedEntries::default()
     };
 
-    let reduced = world.plan("ada", &Wanted { quotas: BTreeMap::new(), ..reader() }, &managed);
+    let reduced = world.plan("ada", &UserSettings { quotas: BTreeMap::new(), ..reader() }, &managed);
     assert_eq!(texts(&reduced.changes.delete), [WRITE]);
-    assert_eq!(texts(&reduced.others), [BY_HAND]);
+    assert_eq!(texts(&reduced.unmanaged_acls), [UNMANAGED]);
     assert_eq!(reduced.changes.quotas, [("producer_byte_rate".to_owned(), None)]);
 
-    let deleted = world.plan("ada", &Wanted::default(), &managed).changes;
+    let deleted = world.plan("ada", &UserSettings::default(), &managed).changes;
     assert_eq!(texts(&deleted.delete), [READ, WRITE]);
 }
 
 #[test]
 fn adopts_an_existing_acl_that_matches_the_spec() {
     let mut world = World::default();
-    world.add("ada", READ);
+    world.add_acl("ada", READ);
 
-    let plan = world.plan("ada", &reader(), &Made::default());
-    assert!(plan.changes.create.is_empty() && plan.others.is_empty());
-    assert_eq!(plan.made.acls, [READ]);
+    let plan = world.plan("ada", &reader(), &ManagedEntries::default());
+    assert!(plan.changes.create.is_empty() && plan.unmanaged_acls.is_empty());
+    assert_eq!(plan.managed.acls, [READ]);
 }
 
 #[test]
@@ -134,10 +134,10 @@ fn changing_the_mechanism_removes_the_previous_credential() {
     let mut world = World::default();
     world.set_password("ada", 1);
 
-    let unmanaged = world.plan("ada", &reader(), &Made::default());
+    let unmanaged = world.plan("ada", &reader(), &ManagedEntries::default());
     assert_eq!(unmanaged.changes.remove_passwords, [], "the credential is unmanaged");
 
-    let managed = Made { passwords: vec![ScramSha256, ScramSha512], ..Made::default() };
+    let managed = ManagedEntries { passwords: vec![ScramSha256, ScramSha512], ..ManagedEntries::default() };
     assert_eq!(world.plan("ada", &reader(), &managed).changes.remove_passwords, [ScramSha256]);
-    assert_eq!(world.plan("ada", &Wanted::default(), &managed).changes.remove_passwords, [ScramSha256]);
+    assert_eq!(world.plan("ada", &UserSettings::default(), &managed).changes.remove_passwords, [ScramSha256]);
 }

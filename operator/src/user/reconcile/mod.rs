@@ -4,17 +4,17 @@
 
 use super::{
     changes,
-    confirm::confirm,
+    confirm::wait_for_propagation,
     credentials::client_listeners::{self, ClientListeners},
     finalizer, look, outdated,
     owners::{self, UserClaims},
-    plan::{Present, Wanted},
+    plan::{ExistingUsers, UserSettings},
     removed::Removed,
     revocation,
-    status::{self, tell_all},
+    status::{self, report_outcome},
     tenants::TenantUsers,
     tombstone,
-    work::{Known, REFUSED_FOR, UserAction, Work},
+    work::{CachedUser, REJECTION_BACKOFF, UserAction, UserTask},
 };
 use crate::{
     certificates::{self, CertificateAuthority},
@@ -23,7 +23,7 @@ use crate::{
     ownership::{self, OwnedKind, OwnerRecords},
     telemetry::Expiries,
     triggers::ClusterKey,
-    write::{TOLD_AFTER, WriteError},
+    write::{REPORT_AFTER, WriteError},
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -42,26 +42,26 @@ use std::{
 };
 
 /// Limit on the users that one reconciliation changes, or whose Secrets it checks.
-const AT_ONCE: usize = 250;
+const MAX_USERS_PER_RECONCILE: usize = 250;
 /// A ready cluster that does not respond for this long is reported as unreachable. Elections and restarts
 /// finish sooner.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 
 /// Requeue delay while brokers apply new security settings. No watch event signals that they have finished.
-const CHANGING: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// An error that ends a reconciliation early.
 #[derive(Debug, thiserror::Error)]
-pub enum PassError {
+pub enum UserReconcileError {
     /// A Kafka request failed.
     #[error(transparent)]
     Kafka(#[from] KafkaError),
     /// A batched Kafka request for several users failed.
     #[error("{0}")]
-    Unanswered(String),
+    BatchFailed(String),
     /// No current metadata is available from the controllers.
     #[error("the operator has not loaded the cluster's metadata")]
-    Unknown,
+    MetadataUnavailable,
     /// A read from the API server failed.
     #[error("failed to read from the Kubernetes API: {}", crate::api_error::describe(.0))]
     Read(#[from] kube::Error),
@@ -83,7 +83,7 @@ pub enum PassError {
 }
 
 /// The inputs of one reconciliation.
-pub struct Input {
+pub struct UserInput {
     /// The cluster's name.
     pub key: ClusterKey,
     /// The cluster, if it exists and can be parsed.
@@ -94,7 +94,7 @@ pub struct Input {
     pub now: Duration,
 }
 
-impl Input {
+impl UserInput {
     /// The cluster, unless it is gone or terminating.
     pub fn live_cluster(&self) -> Option<&KafkaCluster> {
         self.cluster.as_ref().filter(|cluster| cluster.metadata.deletion_timestamp.is_none())
@@ -108,8 +108,8 @@ impl Input {
 
 /// Per-cluster state that is kept between reconciliations.
 #[derive(Default)]
-pub struct Memory {
-    users: KnownUsers,
+pub struct UserCache {
+    users: CachedUsers,
     /// The users of other namespaces.
     tenants: TenantUsers,
     /// Resources that were deleted without their finalizer, and have no tombstone yet.
@@ -124,7 +124,7 @@ pub struct Memory {
     clients_ca: Option<Secret>,
 }
 
-impl Memory {
+impl UserCache {
     /// Whether nothing is cached.
     pub fn is_empty(&self) -> bool {
         self.users.0.is_empty()
@@ -135,7 +135,7 @@ impl Memory {
 
     /// When each user's certificate expires, for the metric.
     pub fn expiries(&self) -> Expiries {
-        let expiry = |(name, cached): (&String, &Known)| {
+        let expiry = |(name, cached): (&String, &CachedUser)| {
             let at: jiff::Timestamp = cached.status.certificate_not_after.as_ref()?.parse().ok()?;
             Some((("user", name.clone()), at.as_second()))
         };
@@ -153,14 +153,22 @@ impl Memory {
         Ok(self.tombstones.get_or_insert_default())
     }
 
-    async fn revoke(&mut self, input: &Input, context: &Context) -> Result<Option<Duration>, PassError> {
+    async fn revoke(
+        &mut self,
+        input: &UserInput,
+        context: &Context,
+    ) -> Result<Option<Duration>, UserReconcileError> {
         let mut ca = self.clients_ca.take();
-        let recorded = revocation::record(input, self.users.of(&input.users), &mut ca, context).await;
+        let recorded = revocation::record(input, self.users.refresh(&input.users), &mut ca, context).await;
         self.clients_ca = ca;
         recorded
     }
 
-    async fn record_removed(&mut self, input: &Input, context: &Context) -> Result<(), PassError> {
+    async fn record_removed(
+        &mut self,
+        input: &UserInput,
+        context: &Context,
+    ) -> Result<(), UserReconcileError> {
         if self.removed.is_empty() {
             return Ok(());
         }
@@ -172,20 +180,20 @@ impl Memory {
 
 /// The cached state of each resource, by qualified name.
 #[derive(Default)]
-struct KnownUsers(HashMap<String, Known>);
+struct CachedUsers(HashMap<String, CachedUser>);
 
-impl KnownUsers {
+impl CachedUsers {
     fn keep_only(&mut self, users: &[Arc<KafkaUser>]) {
         let existing: BTreeSet<_> = users.iter().map(|user| user.qualified_name()).collect();
         self.0.retain(|name, _| existing.contains(name));
     }
 
     /// Refreshes the entries of `users`, and returns all entries.
-    fn of(&mut self, users: &[Arc<KafkaUser>]) -> HashMap<String, &mut Known> {
+    fn refresh(&mut self, users: &[Arc<KafkaUser>]) -> HashMap<String, &mut CachedUser> {
         for user in users {
-            let cached = self.0.entry(user.qualified_name()).or_insert_with(|| Known::of(user));
+            let cached = self.0.entry(user.qualified_name()).or_insert_with(|| CachedUser::of(user));
             if cached.uid != user.metadata.uid {
-                *cached = Known::of(user);
+                *cached = CachedUser::of(user);
             }
             cached.observe_finalizer(user);
             cached.recover_status(user);
@@ -199,11 +207,11 @@ impl KnownUsers {
 ///
 /// # Errors
 /// Fails if a request to Kafka or the API server fails. Earlier changes are not rolled back.
-pub async fn pass(
-    input: &Input,
-    cache: &mut Memory,
+pub async fn reconcile_cluster(
+    input: &UserInput,
+    cache: &mut UserCache,
     context: &Context,
-) -> Result<Option<Duration>, PassError> {
+) -> Result<Option<Duration>, UserReconcileError> {
     cache.users.0.values_mut().for_each(|entry| entry.is_reported = false);
 
     // A failure in these steps blocks only its own users.
@@ -212,29 +220,30 @@ pub async fn pass(
     let input = &input.with_users(users.cloned().collect());
     cache.users.keep_only(&input.users);
 
-    let cached = cache.users.of(&input.users);
+    let cached = cache.users.refresh(&input.users);
     let (users, admitted) = cache.tenants.admit(input, cached, &mut cache.clients_ca, context).await;
     let input = &input.with_users(users);
 
-    let restored = finalizer::restore_finalizers(&input.users, cache.users.of(&input.users), context).await;
+    let restored =
+        finalizer::restore_finalizers(&input.users, cache.users.refresh(&input.users), context).await;
     let revoked = cache.revoke(input, context).await;
     let requeue_after = reconcile_users(input, cache, context).await?;
 
     recorded.and(admitted).and(restored)?;
-    let remaining = (!cache.removed.is_empty()).then_some(CHANGING);
+    let remaining = (!cache.removed.is_empty()).then_some(POLL_INTERVAL);
     Ok(requeue_after.into_iter().chain(revoked?).chain(remaining).min())
 }
 
 async fn reconcile_users(
-    input: &Input,
-    cache: &mut Memory,
+    input: &UserInput,
+    cache: &mut UserCache,
     context: &Context,
-) -> Result<Option<Duration>, PassError> {
+) -> Result<Option<Duration>, UserReconcileError> {
     let Some(cluster) = input.live_cluster() else {
         cache.tombstones = None;
-        let mut cached = cache.users.of(&input.users);
-        finalizer::without_cluster(input, &mut cached, context).await?;
-        return tell_all(input, &input.key.not_found_for_member(), |_| true, cached, context)
+        let mut cached = cache.users.refresh(&input.users);
+        finalizer::finalize_without_cluster(input, &mut cached, context).await?;
+        return report_outcome(input, &input.key.not_found_for_member(), |_| true, cached, context)
             .await
             .map(|()| None);
     };
@@ -258,23 +267,25 @@ async fn reconcile_users(
     if is_paused || is_restoring || !(is_ready(cluster) || is_in_use) {
         let problem = if is_paused { "is hibernated" } else { "is not ready yet" };
         let outcome = input.key.not_ready(problem);
-        status::tell_deleted(input, &outcome, cache.users.of(&input.users), context).await?;
-        return tell_all(input, &outcome, is_new, cache.users.of(&input.users), context).await.map(|()| None);
+        status::report_blocked_deletions(input, &outcome, cache.users.refresh(&input.users), context).await?;
+        return report_outcome(input, &outcome, is_not_ready, cache.users.refresh(&input.users), context)
+            .await
+            .map(|()| None);
     }
 
     let admin = context.kafka.any_broker(&input.key);
     let client_listeners = client_listeners::read(cluster, &mut cache.trust, context).await?;
     let signer = signer(input, &mut cache.clients_ca, context).await?;
     let revoked = certificates::revocation::read(cache.clients_ca.as_ref());
-    let image = image.ok_or(PassError::Unknown)?;
+    let image = image.ok_or(UserReconcileError::MetadataUnavailable)?;
 
-    let reconciler = Pass { input, admin, client_listeners, signer, revoked, image, context };
-    let changing = reconciler.client_listeners.is_changing.then_some(CHANGING);
+    let reconciler = UserReconciler { input, admin, client_listeners, signer, revoked, image, context };
+    let changing = reconciler.client_listeners.is_changing.then_some(POLL_INTERVAL);
     Ok(reconciler.reconcile(cache).await?.into_iter().chain(changing).min())
 }
 
 async fn signer(
-    input: &Input,
+    input: &UserInput,
     secret: &mut Option<Secret>,
     context: &Context,
 ) -> Result<Option<CertificateAuthority>, kube::Error> {
@@ -283,9 +294,9 @@ async fn signer(
         return Ok(None);
     }
 
-    let name = names::clients_authority_secret(&input.key.name);
+    let name = names::clients_ca_secret(&input.key.name);
     context.secret_versions.refresh(secret, context.writer.client(), &input.key.namespace, &name).await?;
-    Ok(certificates::of_clients(secret.as_ref(), &input.key.name))
+    Ok(certificates::read_clients_ca(secret.as_ref(), &input.key.name))
 }
 
 fn is_ready(cluster: &KafkaCluster) -> bool {
@@ -293,14 +304,14 @@ fn is_ready(cluster: &KafkaCluster) -> bool {
 }
 
 /// Ready users keep their status. A broker restart is reported on the cluster, not on every user.
-fn is_new(cached: &Known) -> bool {
+fn is_not_ready(cached: &CachedUser) -> bool {
     !conditions::is_ready(&cached.status.conditions)
 }
 
 /// A reconciliation of the users of an existing cluster.
-pub struct Pass<'a> {
+pub struct UserReconciler<'a> {
     /// The resources to reconcile.
-    pub input: &'a Input,
+    pub input: &'a UserInput,
     /// The admin client that applies changes.
     pub admin: Admin,
     /// The listeners that users connect to.
@@ -315,13 +326,13 @@ pub struct Pass<'a> {
     pub context: &'a Context,
 }
 
-impl Pass<'_> {
+impl UserReconciler<'_> {
     /// Reconciles one batch of users. Returns the requeue delay, if any.
     ///
     /// # Errors
     /// See `reconcile_cluster`.
-    pub async fn reconcile(&self, cache: &mut Memory) -> Result<Option<Duration>, PassError> {
-        let present = Present::new(&self.image);
+    pub async fn reconcile(&self, cache: &mut UserCache) -> Result<Option<Duration>, UserReconcileError> {
+        let present = ExistingUsers::new(&self.image);
         let tombstones = cache.tombstones(&self.input.key, self.context).await?;
         let count = tombstones.len();
         tombstone::revoke(self, tombstones, &present).await?;
@@ -337,38 +348,39 @@ impl Pass<'_> {
         }
         unrevoked.extend(cache.tenants.unrevoked().cloned());
 
-        let mut cached = cache.users.of(&self.input.users);
+        let mut cached = cache.users.refresh(&self.input.users);
         let is_terminating = |user: &&Arc<KafkaUser>| user.metadata.deletion_timestamp.is_some();
         let (terminating, live): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_terminating);
         if !terminating.is_empty()
-            && finalizer::go_with_others(&self.input.key.namespace, self.context).await?
+            && finalizer::is_crd_or_namespace_terminating(&self.input.key.namespace, self.context).await?
         {
-            finalizer::let_go(&self.input.users, &mut cached, self.context).await?;
+            finalizer::release_without_cleanup(&self.input.users, &mut cached, self.context).await?;
             return Ok(None);
         }
 
         let claims = self.record_owners(live, &mut cache.tenants, &present).await?;
         self.spare_owners(&terminating, &claims.owners, &mut cached);
-        let (mut tasks, has_more) = self.works(&terminating, &claims.owners, &mut cached, &present);
-        let waits =
-            |task: &Work<'_>| unrevoked.contains(&task.username) || revocation::is_due(task.user, task.known);
-        tasks.retain(|task| task.action != UserAction::Settle || !waits(task));
+        let (mut tasks, has_more) = self.plan_tasks(&terminating, &claims.owners, &mut cached, &present);
+        let waits = |task: &UserTask<'_>| {
+            unrevoked.contains(&task.username) || revocation::is_due(task.user, task.cached)
+        };
+        tasks.retain(|task| task.action != UserAction::Apply || !waits(task));
 
-        look::carry_out(self, &mut tasks).await;
+        look::check_secrets(self, &mut tasks).await;
         revocation::record_replaced(self, &mut tasks).await;
         cache.tenants.enroll(self, &mut tasks).await;
-        status::announce(self, &mut tasks).await;
+        status::record_intents(self, &mut tasks).await;
 
-        changes::carry_out(&self.admin, &mut tasks, self.input.now).await;
-        confirm(self, &tasks).await;
-        look::hand_out(self, &mut tasks).await;
+        changes::apply_changes(&self.admin, &mut tasks, self.input.now).await;
+        wait_for_propagation(self, &tasks).await;
+        look::write_secrets(self, &mut tasks).await;
 
         finalizer::finish(self, &mut tasks).await;
         outdated::finish(self, &mut tasks).await;
-        status::tell(self, &mut tasks).await;
-        status::tell_conflicts(self, &claims.rejected, cached).await?;
+        status::report_results(self, &mut tasks).await;
+        status::report_conflicts(self, &claims.rejected, cached).await?;
 
-        let requeue_after = again(&tasks, has_more, self.input.now);
+        let requeue_after = requeue_delay(&tasks, has_more, self.input.now);
         tasks.into_iter().find_map(|task| task.failure).or(revoked.err()).map_or(Ok(requeue_after), Err)
     }
 
@@ -377,7 +389,7 @@ impl Pass<'_> {
         &self,
         users: Vec<&'a Arc<KafkaUser>>,
         tenants: &mut TenantUsers,
-        present: &Present<'_>,
+        present: &ExistingUsers<'_>,
     ) -> Result<UserClaims<'a>, KafkaError> {
         if let Some(prefixes) = tenants.prefix_owners.take() {
             prefixes.save(&self.admin).await?;
@@ -400,7 +412,7 @@ impl Pass<'_> {
         &self,
         terminating: &[&Arc<KafkaUser>],
         owners: &[&Arc<KafkaUser>],
-        cached: &mut HashMap<String, &mut Known>,
+        cached: &mut HashMap<String, &mut CachedUser>,
     ) {
         let records = OwnerRecords::read(OwnedKind::User, &self.image);
         for user in terminating {
@@ -410,7 +422,7 @@ impl Pass<'_> {
             };
             let Some(cached) = cached.get_mut(&user.qualified_name()) else { continue };
 
-            let needed = Wanted::of(owner).made();
+            let needed = UserSettings::of(owner).to_managed();
             let managed = &mut cached.status.made;
             managed.acls.retain(|acl| !needed.acls.contains(acl));
             managed.quotas.retain(|quota| !needed.quotas.contains(quota));
@@ -422,18 +434,18 @@ impl Pass<'_> {
 
     /// Creates the users' tasks, limiting the number that have work to do. Also returns whether any were
     /// deferred.
-    fn works<'a>(
+    fn plan_tasks<'a>(
         &self,
         terminating: &[&'a Arc<KafkaUser>],
         owners: &[&'a Arc<KafkaUser>],
-        cached: &mut HashMap<String, &'a mut Known>,
-        present: &Present<'_>,
-    ) -> (Vec<Work<'a>>, bool) {
+        cached: &mut HashMap<String, &'a mut CachedUser>,
+        present: &ExistingUsers<'_>,
+    ) -> (Vec<UserTask<'a>>, bool) {
         let now = self.input.now;
         let all = terminating.iter().chain(owners).copied();
         let mut tasks: Vec<_> = all
             .filter_map(|user| {
-                Some(Work::new(
+                Some(UserTask::new(
                     user,
                     cached.remove(&user.qualified_name())?,
                     present,
@@ -446,18 +458,18 @@ impl Pass<'_> {
 
         let being_removed: BTreeSet<_> = tasks
             .iter()
-            .filter(|task| task.action != UserAction::Settle)
+            .filter(|task| task.action != UserAction::Apply)
             .map(|task| task.username.clone())
             .collect();
         let mut due = 0;
         let mut has_more = false;
         tasks.retain(|task| {
             // A resource that takes over a username waits until the previous owner is cleaned up.
-            let waits = task.action == UserAction::Settle && being_removed.contains(&task.username);
+            let waits = task.action == UserAction::Apply && being_removed.contains(&task.username);
             let is_due =
-                task.action != UserAction::Settle || task.changes_kafka() || task.is_due_for_a_look(now);
+                task.action != UserAction::Apply || task.changes_kafka() || task.is_secret_check_due(now);
             due += usize::from(is_due);
-            let is_selected = !waits && (!is_due || due <= AT_ONCE);
+            let is_selected = !waits && (!is_due || due <= MAX_USERS_PER_RECONCILE);
             has_more |= !is_selected;
             is_selected
         });
@@ -466,16 +478,16 @@ impl Pass<'_> {
 }
 
 /// The delay until the next reconciliation. It is zero if work was deferred.
-fn again(tasks: &[Work<'_>], has_more: bool, now: Duration) -> Option<Duration> {
+fn requeue_delay(tasks: &[UserTask<'_>], has_more: bool, now: Duration) -> Option<Duration> {
     if has_more || tasks.iter().any(|task| task.action == UserAction::Rename) {
         return Some(Duration::ZERO);
     }
 
-    let has_problems = tasks.iter().any(|task| task.problem.is_some() || task.flaw.is_some());
+    let has_problems = tasks.iter().any(|task| task.problem.is_some() || task.warning.is_some());
     // Ignore zero delays. A Secret that was just checked only appears due because its new password is not in
     // the metadata yet.
-    let checks = tasks.iter().filter_map(|task| task.next_look(now)).filter(|delay| !delay.is_zero());
-    checks.chain(has_problems.then_some(REFUSED_FOR)).min()
+    let checks = tasks.iter().filter_map(|task| task.next_secret_check(now)).filter(|delay| !delay.is_zero());
+    checks.chain(has_problems.then_some(REJECTION_BACKOFF)).min()
 }
 
 /// Reports `error` in the status of waiting users, if reconciliation has been failing for long enough.
@@ -483,18 +495,20 @@ fn again(tasks: &[Work<'_>], has_more: bool, now: Duration) -> Option<Duration> 
 /// # Errors
 /// Fails if a status write fails.
 pub async fn report_failure(
-    input: &Input,
-    error: &PassError,
+    input: &UserInput,
+    error: &UserReconcileError,
     failing_for: Duration,
-    cache: &mut Memory,
+    cache: &mut UserCache,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     let name = &input.key.name;
     let outcome = match error {
-        PassError::Write(error) => {
-            error.told(failing_for).map(|why| Outcome::degraded("ApplyRefused", why, false))
+        UserReconcileError::Write(error) => {
+            error.user_message(failing_for).map(|why| Outcome::degraded("ApplyRefused", why, false))
         }
-        PassError::Kafka(_) | PassError::Unanswered(_) | PassError::Unknown => {
+        UserReconcileError::Kafka(_)
+        | UserReconcileError::BatchFailed(_)
+        | UserReconcileError::MetadataUnavailable => {
             let message = format!(
                 "failed to reach KafkaCluster {name} to reconcile its users: {error}. The operator \
                  retries; if this persists, check the cluster's conditions and that the operator can \
@@ -503,20 +517,22 @@ pub async fn report_failure(
             let unreachable = Outcome::degraded("ClusterUnreachable", message, false);
             match input.cluster.as_ref().is_some_and(is_ready) {
                 true => (failing_for >= UNREACHABLE_AFTER).then_some(unreachable),
-                false => (failing_for >= TOLD_AFTER).then(|| input.key.not_ready("is not ready yet")),
+                false => (failing_for >= REPORT_AFTER).then(|| input.key.not_ready("is not ready yet")),
             }
         }
-        PassError::Read(_)
-        | PassError::NoClientsCa
-        | PassError::RevocationList(_)
-        | PassError::TenantRecord(_)
-        | PassError::Deadline => None,
+        UserReconcileError::Read(_)
+        | UserReconcileError::NoClientsCa
+        | UserReconcileError::RevocationList(_)
+        | UserReconcileError::TenantRecord(_)
+        | UserReconcileError::Deadline => None,
     };
 
     // Overwriting a user's own outcome would flip its status in every reconciliation, and trigger the next.
-    let is_waiting = |cached: &Known| is_new(cached) && !cached.is_reported;
+    let is_waiting = |cached: &CachedUser| is_not_ready(cached) && !cached.is_reported;
     match outcome {
-        Some(outcome) => tell_all(input, &outcome, is_waiting, cache.users.of(&input.users), context).await,
+        Some(outcome) => {
+            report_outcome(input, &outcome, is_waiting, cache.users.refresh(&input.users), context).await
+        }
         None => Ok(()),
     }
 }

@@ -20,10 +20,10 @@ use self::{
 };
 use super::{
     acl, finalizer,
-    plan::{Present, principal},
-    reconcile::{Input, Pass, PassError},
+    plan::{ExistingUsers, principal},
+    reconcile::{UserInput, UserReconcileError, UserReconciler},
     revocation, status, tokens, tombstone,
-    work::{Known, UserAction, Work, has_credentials},
+    work::{CachedUser, UserAction, UserTask, has_credentials},
 };
 use crate::{
     context::{Context, report},
@@ -94,20 +94,20 @@ impl TenantUsers {
     /// the cluster's own namespace.
     pub async fn admit(
         &mut self,
-        input: &Input,
-        mut cached: HashMap<String, &mut Known>,
+        input: &UserInput,
+        mut cached: HashMap<String, &mut CachedUser>,
         clients_ca: &mut Option<Secret>,
         context: &Context,
-    ) -> (Vec<Arc<KafkaUser>>, Result<(), PassError>) {
+    ) -> (Vec<Arc<KafkaUser>>, Result<(), UserReconcileError>) {
         let (tenants, mut admitted): (Vec<_>, Vec<_>) =
-            input.users.iter().cloned().partition(|user| user.is_of_tenant());
+            input.users.iter().cloned().partition(|user| user.belongs_to_tenant());
         // A restore brings another record, and no reconciliation may have seen the cluster absent.
         let cluster_uid = input.live_cluster().and_then(ResourceExt::uid);
         let record = self.record.take().filter(|_| cluster_uid.is_some() && cluster_uid == self.cluster_uid);
         let claimed = tenants.iter().map(|user| user.username()).collect();
         *self = Self { record, cluster_uid, claimed, ..Self::default() };
 
-        let verdicts = match self.judge(input, clients_ca, context).await {
+        let verdicts = match self.evaluate_admission(input, clients_ca, context).await {
             Ok(verdicts) => verdicts,
             Err(error) => return (admitted, Err(error)),
         };
@@ -148,12 +148,12 @@ impl TenantUsers {
         (admitted, result)
     }
 
-    async fn judge(
+    async fn evaluate_admission(
         &mut self,
-        input: &Input,
+        input: &UserInput,
         clients_ca: &mut Option<Secret>,
         context: &Context,
-    ) -> Result<Verdicts, PassError> {
+    ) -> Result<Verdicts, UserReconcileError> {
         let key = &input.key;
         let Some(cluster) = input.live_cluster() else { return Ok(Err(key.not_found_for_member())) };
         let Some(tenants) = context.tenants.of(key) else { return Ok(Err(grants::unknown(key))) };
@@ -173,7 +173,7 @@ impl TenantUsers {
             Ok(None) => {}
             Ok(Some(waiting)) => return Ok(Err(waiting)),
             // A full record must not block the revocations that shorten it.
-            Err(PassError::Write(error)) if error.refusal().is_some() => {
+            Err(UserReconcileError::Write(error)) if error.rejection_message().is_some() => {
                 tracing::warn!(cluster = key.name, %error, "failed to record tenant grants; will retry");
             }
             Err(error) => return Err(error),
@@ -189,7 +189,7 @@ impl TenantUsers {
         &mut self,
         view: &TenantView<'_>,
         context: &Context,
-    ) -> Result<Option<Outcome>, PassError> {
+    ) -> Result<Option<Outcome>, UserReconcileError> {
         // `restore cluster` can change the record while the KafkaCluster waits for its CAs.
         self.record.take_if(|record| !record.is_empty() && record.grants.cluster != view.cluster_uid);
 
@@ -203,7 +203,7 @@ impl TenantUsers {
         let is_new_cluster =
             grants.cluster != record.grants.cluster || grants.cluster_id != record.grants.cluster_id;
         if is_new_cluster || !grants.withdrawn.is_empty() {
-            if finalizer::go_with_others(&key.namespace, context).await? {
+            if finalizer::is_crd_or_namespace_terminating(&key.namespace, context).await? {
                 return Ok(Some(key.not_ready("is being deleted")));
             }
             // Users without a resource cannot be brought back, so a stale watch must not end their grant.
@@ -245,7 +245,7 @@ impl TenantUsers {
         let staying: Vec<_> =
             view.users.iter().copied().filter(|user| user.metadata.deletion_timestamp.is_none()).collect();
         let mut owners = OwnerRecords::read(OwnedKind::User, view.image);
-        let (verdicts, counts) = admission.judge(&staying, &mut owners);
+        let (verdicts, counts) = admission.evaluate(&staying, &mut owners);
 
         let survey = TenantSurvey {
             admission: &admission,
@@ -270,16 +270,17 @@ impl TenantUsers {
     async fn release(
         &mut self,
         user: &KafkaUser,
-        cached: &mut Known,
-        input: &Input,
+        cached: &mut CachedUser,
+        input: &UserInput,
         waiting: Option<&Outcome>,
         context: &Context,
-    ) -> Result<(), PassError> {
-        if !cached.is_held {
+    ) -> Result<(), UserReconcileError> {
+        if !cached.has_finalizer {
             return Ok(());
         }
         let name = user.qualified_name();
-        if input.live_cluster().is_none() && !finalizer::go_with_others(&input.key.namespace, context).await?
+        if input.live_cluster().is_none()
+            && !finalizer::is_crd_or_namespace_terminating(&input.key.namespace, context).await?
         {
             let mark = |record: &mut TenantRecord| {
                 record
@@ -291,8 +292,8 @@ impl TenantUsers {
             };
             self.update(&input.key, mark, context).await?;
         }
-        if finalizer::go_with_others(&user.namespace().unwrap_or_default(), context).await? {
-            return finalizer::release(user, cached, context).await;
+        if finalizer::is_crd_or_namespace_terminating(&user.namespace().unwrap_or_default(), context).await? {
+            return finalizer::remove_finalizer(user, cached, context).await;
         }
 
         let is_unrecorded = self
@@ -304,26 +305,27 @@ impl TenantUsers {
                 recovery::note_deleted(user, &cached.status, &input.key, context).await?;
             }
             finalizer::delete_secret(user, context).await?;
-            return finalizer::release(user, cached, context).await;
+            return finalizer::remove_finalizer(user, cached, context).await;
         }
 
         let Some(waiting) = waiting else { return Ok(()) };
         let alone = input.with_users(vec![Arc::new(user.clone())]);
-        status::tell_deleted(&alone, waiting, [(name, cached)].into(), context).await
+        status::report_blocked_deletions(&alone, waiting, [(name, cached)].into(), context).await
     }
 
     /// Whether a deleted resource's user may have access although the record cannot revoke it.
-    fn may_keep_access(&self, resource: &str, cached: &Known) -> bool {
+    fn may_keep_access(&self, resource: &str, cached: &CachedUser) -> bool {
         has_credentials(&cached.status)
             && self.plan.as_ref().is_none_or(|plan| plan.unrecorded.contains(resource))
     }
 
     /// Records the users that are about to get access or a certificate. If that fails, they get nothing.
-    pub async fn enroll(&mut self, reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
+    pub async fn enroll(&mut self, reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
         let cluster = reconciler.input.cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
         let mut changed = BTreeMap::new();
         let mut lost = Vec::new();
-        for task in tasks.iter().filter(|task| task.user.is_of_tenant() && task.action == UserAction::Settle)
+        for task in
+            tasks.iter().filter(|task| task.user.belongs_to_tenant() && task.action == UserAction::Apply)
         {
             let old = self.record.as_ref().and_then(|record| record.users.0.get(&task.username));
             if old.is_none_or(|entry| entry.cluster != cluster) {
@@ -355,7 +357,7 @@ impl TenantUsers {
         }
         if let Err(error) = recorded {
             for task in tasks.iter_mut().filter(|task| changed.contains_key(&task.username)) {
-                task.failed(PassError::TenantRecord(error.to_string()));
+                task.record_failure(UserReconcileError::TenantRecord(error.to_string()));
             }
         }
     }
@@ -364,7 +366,11 @@ impl TenantUsers {
     ///
     /// # Errors
     /// Kafka or the API server does not respond.
-    pub async fn revoke(&mut self, reconciler: &Pass<'_>, present: &Present<'_>) -> Result<bool, PassError> {
+    pub async fn revoke(
+        &mut self,
+        reconciler: &UserReconciler<'_>,
+        present: &ExistingUsers<'_>,
+    ) -> Result<bool, UserReconcileError> {
         let key = &reconciler.input.key;
         let context = reconciler.context;
         let Some((plan, record)) = self.plan.as_ref().zip(self.record.as_ref()) else { return Ok(false) };
@@ -374,14 +380,15 @@ impl TenantUsers {
 
         // Grants and resources also disappear with the cluster's namespace or the CRD.
         if (plan.stale.is_empty() && record.grants.withdrawn.is_empty())
-            || finalizer::go_with_others(&key.namespace, context).await?
+            || finalizer::is_crd_or_namespace_terminating(&key.namespace, context).await?
             || finalizer::is_crd_deleted(finalizer::CRD, context).await?
             || finalizer::is_crd_deleted("kafkatenants.ottla.dev", context).await?
         {
             return Ok(false);
         }
 
-        withdrawals::note(&record.grants.withdrawn, &reconciler.image, &reconciler.admin).await?;
+        withdrawals::record_withdrawals(&record.grants.withdrawn, &reconciler.image, &reconciler.admin)
+            .await?;
         if !plan.stale.is_empty() {
             let batch = plan.stale.iter().take(BATCH).cloned().collect();
             return self.revoke_users(batch, reconciler, present).await;
@@ -401,9 +408,9 @@ impl TenantUsers {
     async fn revoke_users(
         &mut self,
         batch: Vec<String>,
-        reconciler: &Pass<'_>,
-        present: &Present<'_>,
-    ) -> Result<bool, PassError> {
+        reconciler: &UserReconciler<'_>,
+        present: &ExistingUsers<'_>,
+    ) -> Result<bool, UserReconcileError> {
         let key = &reconciler.input.key;
         let record = &self.record(key, reconciler.context).await?.users;
         // Nothing would show these subjects once their ACLs are gone, and their expiry is unknown.
@@ -443,7 +450,7 @@ impl TenantUsers {
         key: &ClusterKey,
         change: impl FnOnce(&mut TenantRecord),
         context: &Context,
-    ) -> Result<(), PassError> {
+    ) -> Result<(), UserReconcileError> {
         let mut record = self.record(key, context).await?.clone();
         change(&mut record);
         // A write can succeed without a response, so the record is read again after a failure.
@@ -466,18 +473,21 @@ fn stand_in(
     key: &ClusterKey,
     name: &str,
     record: &TenantUserRecord,
-    present: &Present<'_>,
+    present: &ExistingUsers<'_>,
 ) -> Arc<KafkaUser> {
-    let mut held = present.held(name);
+    let mut held = present.settings_of(name);
     // A user that was set up by hand may still authenticate in another way, so its restrictions stay.
     if !record.0.contains_key(name) {
         held.acls.retain(|entry| entry.permission != acl::DENY);
         held.quotas.clear();
     }
-    Arc::new(tombstone::deleted_user(&key.name, name, held.made()))
+    Arc::new(tombstone::deleted_user(&key.name, name, held.to_managed()))
 }
 
-async fn delete_forbidden(reconciler: &Pass<'_>, forbidden: &[ForbiddenAcls]) -> Result<(), PassError> {
+async fn delete_forbidden(
+    reconciler: &UserReconciler<'_>,
+    forbidden: &[ForbiddenAcls],
+) -> Result<(), UserReconcileError> {
     let principals: Vec<_> = forbidden.iter().map(|user| principal(&user.username)).collect();
     let mut acls = Vec::new();
     for (user, principal) in forbidden.iter().zip(&principals) {

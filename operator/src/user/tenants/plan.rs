@@ -8,7 +8,7 @@ use super::{
 use crate::{
     fault_injection::Bug,
     kafka::AclEntry,
-    user::plan::{Wanted, plain_name},
+    user::plan::{UserSettings, plain_name},
 };
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{Resource, ResourceExt};
@@ -131,7 +131,7 @@ impl TenantSurvey<'_> {
         }
 
         let mut forbidden = self.forbidden(user)?;
-        let wanted = Wanted::of(user).acls;
+        let wanted = UserSettings::of(user).acls;
         forbidden.entries.retain(|entry| is_read(entry) && wanted.contains(entry));
         (!forbidden.entries.is_empty()).then_some(forbidden)
     }

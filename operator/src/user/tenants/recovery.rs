@@ -15,8 +15,8 @@ use crate::{
     tenant::withdrawals::NamespaceGrant,
     triggers::ClusterKey,
     user::{
-        plan::{Present, plain_name},
-        reconcile::PassError,
+        plan::{ExistingUsers, plain_name},
+        reconcile::UserReconcileError,
         work::has_credentials,
     },
 };
@@ -40,7 +40,7 @@ pub struct UserRecovery<'a> {
     /// Names, without `CN=`, that never belong to a tenant.
     pub protected: &'a BTreeSet<String>,
     /// What Kafka has.
-    pub present: &'a Present<'a>,
+    pub present: &'a ExistingUsers<'a>,
 }
 
 impl UserRecovery<'_> {
@@ -119,7 +119,7 @@ pub async fn note_deleted(
     status: &KafkaUserStatus,
     cluster: &ClusterKey,
     context: &Context,
-) -> Result<(), PassError> {
+) -> Result<(), UserReconcileError> {
     let location = RecordLocation::of_team(cluster, &user.namespace().unwrap_or_default());
     let mut note = TenantRecord::read(&location, context).await?;
 
@@ -178,7 +178,7 @@ mod tests {
             cluster_uid: "restored",
             users: &[&successor],
             protected: &["red.root".to_owned()].into(),
-            present: &Present::new(&image),
+            present: &ExistingUsers::new(&image),
         };
         let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "red".to_owned() };
         let note = TenantUserRecord(names.map(|name| (name.to_owned(), RecordedUser::default())).into());

@@ -7,8 +7,8 @@ use crate::{
     tenant::{grants::Grants, withdrawals},
     triggers::ClusterKey,
     user::{
-        plan::{Present, plain_name},
-        reconcile::Input,
+        plan::{ExistingUsers, plain_name},
+        reconcile::UserInput,
         revocation,
     },
 };
@@ -28,7 +28,7 @@ pub struct TenantView<'a> {
     cluster: &'a KafkaCluster,
     pub cluster_uid: String,
     pub image: &'a MetadataImage,
-    pub present: Present<'a>,
+    pub present: ExistingUsers<'a>,
     pub grants: Grants,
     /// The `KafkaTenant`s that the watch shows.
     versions: TenantVersions,
@@ -43,7 +43,7 @@ type TenantVersions = BTreeMap<Option<String>, Option<i64>>;
 
 impl<'a> TenantView<'a> {
     pub fn new(
-        input: &'a Input,
+        input: &'a UserInput,
         cluster: &'a KafkaCluster,
         mut tenants: Vec<KafkaTenant>,
         image: &'a MetadataImage,
@@ -53,12 +53,12 @@ impl<'a> TenantView<'a> {
         let grants = Grants::new(cluster, tenants, image);
 
         let (users, own): (Vec<&KafkaUser>, Vec<_>) =
-            input.users.iter().map(Arc::as_ref).partition(|user| user.is_of_tenant());
+            input.users.iter().map(Arc::as_ref).partition(|user| user.belongs_to_tenant());
         let super_users = grants.super_users.iter().map(|name| plain_name(name).to_owned());
         let protected = own.into_iter().map(KafkaUser::common_name).chain(super_users).collect();
 
         let cluster_uid = cluster.uid().unwrap_or_default();
-        let present = Present::new(image);
+        let present = ExistingUsers::new(image);
         Self { key: &input.key, cluster, cluster_uid, image, present, grants, versions, users, protected }
     }
 
@@ -122,7 +122,7 @@ impl<'a> TenantView<'a> {
             return Ok(RevocationList::default());
         }
 
-        let name = names::clients_authority_secret(&self.key.name);
+        let name = names::clients_ca_secret(&self.key.name);
         context
             .secret_versions
             .refresh(clients_ca, context.writer.client(), &self.key.namespace, &name)

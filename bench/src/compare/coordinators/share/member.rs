@@ -15,8 +15,8 @@ use ottla_wire::messages::share_fetch_response::PartitionData;
 use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::super::{Target, insist};
-use super::label;
+use super::super::{Target, call_with_retry};
+use super::value_prefix;
 use crate::connection::Connection;
 
 /// The API version of `ShareFetch` and `ShareAcknowledge`.
@@ -46,7 +46,7 @@ pub(super) struct Member {
     unacknowledged: Offsets,
     /// When the unacknowledged records were requested. Their acquisition locks expire if the broker is too
     /// slow.
-    asked: Instant,
+    last_fetch_sent: Instant,
     /// All offsets delivered to this member.
     pub(super) received: Offsets,
 }
@@ -66,7 +66,7 @@ impl Member {
             session_epoch: 0,
             in_session: BTreeSet::new(),
             unacknowledged: Offsets::new(),
-            asked: Instant::now(),
+            last_fetch_sent: Instant::now(),
             received: Offsets::new(),
         })
     }
@@ -79,7 +79,7 @@ impl Member {
             subscribed_topic_names: (self.epoch == 0).then(|| self.topics.clone()),
             ..Default::default()
         };
-        let response = insist(&mut self.coordinator, &request, 1, |reply| reply.error_code)?;
+        let response = call_with_retry(&mut self.coordinator, &request, 1, |reply| reply.error_code)?;
 
         let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
         (self.epoch, self.next_heartbeat) = (response.member_epoch, Instant::now() + interval);
@@ -92,32 +92,32 @@ impl Member {
         Ok(())
     }
 
-    pub(super) fn stay(&mut self) -> anyhow::Result<()> {
+    pub(super) fn heartbeat_if_due(&mut self) -> anyhow::Result<()> {
         if Instant::now() < self.next_heartbeat { Ok(()) } else { self.heartbeat() }
     }
 
     /// Fetches once, which also acknowledges the previous fetch's records. Returns the number of records
     /// acquired.
     pub(super) fn poll(&mut self) -> anyhow::Result<i64> {
-        self.stay()?;
+        self.heartbeat_if_due()?;
 
         let request = self.next_fetch();
-        let previous_fetch_sent = std::mem::replace(&mut self.asked, Instant::now());
+        let previous_fetch_sent = std::mem::replace(&mut self.last_fetch_sent, Instant::now());
         let response = self.leader.call(&request, VERSION)?;
-        succeeded("fetch", response.error_code)?;
+        check_error_code("fetch", response.error_code)?;
 
         let mut count = 0;
         for topic in response.responses {
             for data in topic.partitions {
-                succeeded("acknowledgement", data.acknowledge_error_code).with_context(|| {
+                check_error_code("acknowledgement", data.acknowledge_error_code).with_context(|| {
                     format!("records that were asked for {:.1?} ago", previous_fetch_sent.elapsed())
                 })?;
                 if !ErrorCode::try_from(data.error_code).is_ok_and(|code| code.is_retriable()) {
-                    succeeded("fetch of a partition", data.error_code)?;
+                    check_error_code("fetch of a partition", data.error_code)?;
                 }
 
                 let partition = (topic.topic_id, data.partition_index);
-                for run in acquired(data)? {
+                for run in acquired_ranges(data)? {
                     count += run.end - run.start;
                     self.received.entry(partition).or_default().push(run.clone());
                     self.unacknowledged.entry(partition).or_default().push(run);
@@ -219,13 +219,13 @@ impl Member {
         let response = self.leader.call(&request, VERSION)?;
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let mut codes = partitions.map(|partition| partition.error_code).chain([response.error_code]);
-        codes.try_for_each(|code| succeeded("acknowledgement", code))
+        codes.try_for_each(|code| check_error_code("acknowledgement", code))
     }
 }
 
 /// Returns the acquired offsets, with adjacent ranges merged. Checks that the response has the expected
 /// record at each of them. Batches may also contain other records.
-fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
+fn acquired_ranges(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
     let mut runs = Vec::<Range<i64>>::new();
     for range in &data.acquired_records {
         match runs.last_mut().filter(|run| run.end == range.first_offset) {
@@ -243,7 +243,7 @@ fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
             if let Some(offset) = expected_offsets.next_if_eq(&record.offset) {
                 let value = record.value.context("a record without a value")?;
                 anyhow::ensure!(
-                    value.starts_with(&label(index, offset)),
+                    value.starts_with(&value_prefix(index, offset)),
                     "partition {index}: a foreign record at {offset}"
                 );
             }
@@ -267,7 +267,7 @@ fn by_topic<T, P>(
     topics
 }
 
-fn succeeded(operation: &str, code: i16) -> anyhow::Result<()> {
+fn check_error_code(operation: &str, code: i16) -> anyhow::Result<()> {
     anyhow::ensure!(
         code == 0,
         "{operation}: {}",

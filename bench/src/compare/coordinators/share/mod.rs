@@ -14,7 +14,7 @@ use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResour
 use ottla_wire::messages::{IncrementalAlterConfigsRequest, InitProducerIdRequest};
 
 use self::member::{Member, Offsets};
-use super::{Figures, RETRY_TIMEOUT, Target, create, insist, produce};
+use super::{Measurements, RETRY_TIMEOUT, Target, call_with_retry, create_topic, produce};
 use crate::compare::GIB;
 use crate::usage;
 
@@ -25,27 +25,27 @@ const BATCH_RECORDS: i32 = 15;
 const PARTITIONS: i32 = 8;
 const MEMBERS: usize = 16;
 /// Batches per partition for each second of `--seconds`: 300,000 records across all partitions.
-const BATCHES_A_SECOND: u64 = 2_500;
+const BATCHES_PER_SECOND: u64 = 2_500;
 const GROUPS: usize = 100;
 /// The number of topics in `many_groups`. Each has `TOPIC_PARTITIONS` partitions.
 pub(super) const TOPICS: u16 = 100;
 const TOPIC_PARTITIONS: i32 = 10;
 /// The heartbeat interval while a group is forming.
-const JOIN_PACE: Duration = Duration::from_secs(1);
+const JOIN_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The config resource type of a group.
 const GROUP_RESOURCE: i8 = 32;
 
 /// A new group drains a topic that was filled in the first round.
-pub(super) fn queue(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn queue(target: &Target) -> anyhow::Result<Measurements> {
     let topics = [Str::from("queue")];
-    let batches = i32::try_from(target.time.as_secs() * BATCHES_A_SECOND)?;
+    let batches = i32::try_from(target.time.as_secs() * BATCHES_PER_SECOND)?;
     if target.round == 0 {
         fill(target, &topics, PARTITIONS, batches)?;
     }
 
     let name = format!("workers-{}", target.round);
     let mut groups = [Group::new(target, name, MEMBERS, &topics, PARTITIONS, batches)?];
-    form(&mut groups)?;
+    wait_until_stable(&mut groups)?;
 
     let client_cpu = || usage::cpu_seconds(std::process::id());
     let records = groups.iter().map(Group::records).sum::<i64>() as f64;
@@ -64,7 +64,7 @@ pub(super) fn queue(target: &Target) -> anyhow::Result<Figures> {
 
 /// Measures memory usage with many groups. Each has one member, which fetches one batch per partition and
 /// keeps its session open.
-pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
+pub(super) fn many_groups(target: &Target) -> anyhow::Result<Measurements> {
     let topics: Vec<Str> = (0..TOPICS).map(|index| format!("jobs-{index}").into()).collect();
     fill(target, &topics, TOPIC_PARTITIONS, 1)?;
 
@@ -74,7 +74,7 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
         Group::new(target, format!("team-{index}"), 1, &subscribed, TOPIC_PARTITIONS, 1)
     };
     let mut groups = (0..GROUPS).map(group).collect::<Result<Vec<_>, _>>()?;
-    form(&mut groups)?;
+    wait_until_stable(&mut groups)?;
     drain(target, &mut groups)?;
 
     let total = i32::from(TOPICS) * TOPIC_PARTITIONS;
@@ -89,7 +89,7 @@ struct Group {
     /// The total partition count of the subscribed topics.
     partitions: usize,
     /// The end offset of every partition.
-    end: i64,
+    end_offset: i64,
 }
 
 impl Group {
@@ -116,7 +116,7 @@ impl Group {
             ..Default::default()
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        insist(&mut target.connect()?, &request, 1, |response| {
+        call_with_retry(&mut target.connect()?, &request, 1, |response| {
             response.responses.first().map_or(-1, |result| result.error_code)
         })?;
 
@@ -127,12 +127,12 @@ impl Group {
                 .collect::<Result<_, _>>()?,
             name,
             partitions: topics.len() * usize::try_from(partitions)?,
-            end: i64::from(batches) * i64::from(BATCH_RECORDS),
+            end_offset: i64::from(batches) * i64::from(BATCH_RECORDS),
         })
     }
 
     fn records(&self) -> i64 {
-        self.partitions as i64 * self.end
+        self.partitions as i64 * self.end_offset
     }
 
     /// Whether all members have the same epoch and at least one partition, and every partition is assigned.
@@ -156,26 +156,26 @@ impl Group {
             self.partitions
         );
         all.into_iter().try_for_each(|((_, index), runs)| {
-            each_once(runs, self.end).with_context(|| format!("partition {index}"))
+            check_exactly_once(runs, self.end_offset).with_context(|| format!("partition {index}"))
         })
     }
 }
 
 /// Creates the topics, and writes `batches` batches to each partition.
 fn fill(target: &Target, topics: &[Str], partitions: i32, batches: i32) -> anyhow::Result<()> {
-    topics.iter().try_for_each(|topic| create(target.address, topic, partitions))?;
+    topics.iter().try_for_each(|topic| create_topic(target.address, topic, partitions))?;
 
     let mut connection = target.connect()?;
     // The producer is idempotent, so a retry cannot shift records away from the offsets encoded in their
     // values.
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    let producer = insist(&mut connection, &request, 5, |response| response.error_code)?;
+    let producer = call_with_retry(&mut connection, &request, 5, |response| response.error_code)?;
 
     let timestamp = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
     let batch = |partition, first| {
         let mut batch = BatchBuilder::new(0).producer(producer.producer_id, producer.producer_epoch, first);
         for offset in first..first + BATCH_RECORDS {
-            let mut value = label(partition, offset.into()).to_vec();
+            let mut value = value_prefix(partition, offset.into()).to_vec();
             value.resize(VALUE_BYTES, 0);
             batch.push(Record { timestamp, value: Some(value.into()), ..Record::default() });
         }
@@ -191,19 +191,19 @@ fn fill(target: &Target, topics: &[Str], partitions: i32, batches: i32) -> anyho
 }
 
 /// The expected value prefix of the record at this partition and offset.
-fn label(partition: i32, offset: i64) -> [u8; 16] {
+fn value_prefix(partition: i32, offset: i64) -> [u8; 16] {
     ((i128::from(partition) << 64) | i128::from(offset)).to_be_bytes()
 }
 
 /// Waits until all groups are stable. Heartbeats early, so that no round waits for the broker's heartbeat
 /// interval.
-fn form(groups: &mut [Group]) -> anyhow::Result<()> {
+fn wait_until_stable(groups: &mut [Group]) -> anyhow::Result<()> {
     let deadline = Instant::now() + 2 * RETRY_TIMEOUT;
     while let Some(group) = groups.iter().find(|group| !group.is_stable()) {
         anyhow::ensure!(Instant::now() < deadline, "group {} did not become stable", group.name);
-        std::thread::sleep(JOIN_PACE);
+        std::thread::sleep(JOIN_HEARTBEAT_INTERVAL);
         for group in groups.iter_mut() {
-            let beat = if group.is_stable() { Member::stay } else { Member::heartbeat };
+            let beat = if group.is_stable() { Member::heartbeat_if_due } else { Member::heartbeat };
             group.members.iter_mut().try_for_each(beat)?;
         }
     }
@@ -230,15 +230,16 @@ fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
 
     let members = groups.iter_mut().flat_map(|group| &mut group.members).collect();
     // If a member fails, stop the others instead of letting them wait for its records.
-    let (last_deliveries, _, cpu) = target
-        .together(members, |member| consume(member).inspect_err(|_| remaining.store(0, Ordering::Relaxed)))?;
+    let (last_deliveries, _, cpu) = target.run_concurrently(members, |member| {
+        consume(member).inspect_err(|_| remaining.store(0, Ordering::Relaxed))
+    })?;
 
     groups.iter().try_for_each(|group| group.check().with_context(|| format!("group {}", group.name)))?;
     Ok((last_deliveries.into_iter().max().unwrap_or_default().as_secs_f64(), cpu))
 }
 
 /// Fails unless the ranges cover exactly `0..end`, without overlaps.
-fn each_once(mut runs: Vec<Range<i64>>, end: i64) -> anyhow::Result<()> {
+fn check_exactly_once(mut runs: Vec<Range<i64>>, end: i64) -> anyhow::Result<()> {
     runs.sort_by_key(|run| run.start);
     let mut next = 0;
     for run in runs {
@@ -258,7 +259,7 @@ mod tests {
     #[test]
     fn a_missing_or_duplicate_record_fails_the_load() {
         let error_for =
-            |runs: [Range<i64>; 2]| each_once(runs.into(), 9).err().map(|error| error.to_string());
+            |runs: [Range<i64>; 2]| check_exactly_once(runs.into(), 9).err().map(|error| error.to_string());
         assert_eq!(error_for([4..9, 0..4]), None);
         assert_eq!(error_for([0..4, 5..9]).as_deref(), Some("offset 4 was not delivered"));
         assert_eq!(error_for([0..5, 4..8]).as_deref(), Some("offset 4 was delivered twice"));

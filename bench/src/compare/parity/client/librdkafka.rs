@@ -18,7 +18,7 @@ use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{ClientConfig, ClientContext};
 
 use super::protocol::{ClientEvent, ClientJob, ClientProperties, FlushOutcome, PlacedRecord, RUN};
-use crate::client::{Complaints, assign};
+use crate::client::{ClientErrorLogger, assign};
 use crate::record::{self, RecordId};
 
 /// The default of `max.block.ms` in Java.
@@ -250,14 +250,14 @@ impl NumberedProducer {
     }
 }
 
-fn consumer(job: &ClientJob, name: &str, reports_end: bool) -> KafkaResult<BaseConsumer<Complaints>> {
+fn consumer(job: &ClientJob, name: &str, reports_end: bool) -> KafkaResult<BaseConsumer<ClientErrorLogger>> {
     config(&job.consumer_properties)
         .set("group.id", format!("{}-{name}", job.topic))
         .set("enable.partition.eof", reports_end.to_string())
-        .create_with_context(Complaints::of(format!("consumer {name}")))
+        .create_with_context(ClientErrorLogger::new(format!("consumer {name}")))
 }
 
-fn consume(job: &ClientJob, consumer: &BaseConsumer<Complaints>, group: u32) {
+fn consume(job: &ClientJob, consumer: &BaseConsumer<ClientErrorLogger>, group: u32) {
     let mut last_commit = Instant::now();
     let mut has_uncommitted = false;
     loop {

@@ -18,7 +18,7 @@ use self::protocol::{ClientEvent, ClientJob};
 use super::case::ClientLibrary;
 use super::machine::execute;
 use super::tally::ClientTally;
-use crate::compare::prepared;
+use crate::compare::child_command;
 
 /// How to start the client of each library.
 pub(super) struct ClientPrograms {
@@ -66,7 +66,7 @@ impl ClientProcess {
         logs: &Path,
     ) -> anyhow::Result<Self> {
         let log = logs.join(format!("{}.log", job.topic));
-        let mut child = prepared(&programs.command(library)?, None)?
+        let mut child = child_command(&programs.command(library)?, None)?
             .arg(serde_json::to_string(&job)?)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

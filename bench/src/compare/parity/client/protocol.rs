@@ -7,9 +7,9 @@
 //! |---|---|
 //! | `produce INTERVAL COUNT` | Each producer sends COUNT records, one per INTERVAL nanoseconds. |
 //! | `stop` | The producers send no further records. |
-//! | `read` | A new consumer reads the whole topic. |
+//! | `parse` | A new consumer reads the whole topic. |
 //!
-//! `produce` and `read` end with [`ClientEvent::Done`].
+//! `produce` and `parse` end with [`ClientEvent::Done`].
 
 use std::collections::BTreeMap;
 use std::fmt;

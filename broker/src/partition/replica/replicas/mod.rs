@@ -19,8 +19,8 @@ use ottla_log::Offset;
 use ottla_quorum::image::ClusterImage;
 
 use super::Leadership;
-use super::follower::{Follower, LastFetchTime};
-use crate::partition::{Answer, Proposal};
+use super::follower::{FollowerProgress, LastFetchTime};
+use crate::partition::{IsrProposal, ProposalOutcome};
 
 /// The broker epoch of a replica that has not reported one.
 pub const NO_BROKER_EPOCH: i64 = -1;
@@ -46,7 +46,7 @@ pub struct LeaderEnd {
     /// Offset of the next record.
     pub log: Offset,
     /// The end offset that the leader acknowledges: the log end, or the end of the flushed data.
-    pub safe: Offset,
+    pub acked: Offset,
 }
 
 /// The reason for rejecting a follower's fetch.
@@ -59,7 +59,7 @@ pub enum FollowerError {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Pending {
+struct PendingProposal {
     version: u64,
     added: Option<i32>,
     isr: Vec<i32>,
@@ -77,9 +77,9 @@ pub struct Replicas {
     isr: Vec<i32>,
     /// Replicas that the controller has removed from the ISR, until the metadata shows it.
     leaving: Vec<i32>,
-    pending: Option<Pending>,
-    versions: u64,
-    followers: BTreeMap<i32, Follower>,
+    pending: Option<PendingProposal>,
+    last_version: u64,
+    followers: BTreeMap<i32, FollowerProgress>,
 }
 
 impl Replicas {
@@ -95,7 +95,7 @@ impl Replicas {
             leaving: Vec::new(),
             pending: None,
             // Versions are unique across leader epochs, so a late response from an earlier epoch is ignored.
-            versions: u64::try_from(leadership.epoch).unwrap_or(0) << 32,
+            last_version: u64::try_from(leadership.epoch).unwrap_or(0) << 32,
             followers: BTreeMap::new(),
         };
         replicas.assign(leadership, now);
@@ -120,7 +120,7 @@ impl Replicas {
 
     fn set_isr(&mut self, isr: Vec<i32>) {
         for removed in self.isr.iter().filter(|id| !isr.contains(id)) {
-            self.followers.entry(*removed).and_modify(Follower::is_left_behind);
+            self.followers.entry(*removed).and_modify(FollowerProgress::mark_out_of_sync);
         }
         self.isr = isr;
     }
@@ -132,7 +132,7 @@ impl Replicas {
         self.followers.retain(|id, _| leadership.replicas.contains(id));
         for id in others() {
             let in_sync = self.isr.contains(&id);
-            self.followers.entry(id).or_insert_with(|| Follower::new(in_sync, now));
+            self.followers.entry(id).or_insert_with(|| FollowerProgress::new(in_sync, now));
         }
     }
 
@@ -182,19 +182,19 @@ impl Replicas {
     ///
     /// # Errors
     /// As [`Replicas::check`].
-    pub fn fetched(
+    pub fn record_fetch(
         &mut self,
         fetch: &FollowerFetch,
         leader_end: Offset,
         high_watermark: Offset,
         cluster: &ClusterImage,
-    ) -> Result<Option<Proposal>, FollowerError> {
+    ) -> Result<Option<IsrProposal>, FollowerError> {
         self.check(fetch.replica, fetch.broker_epoch)?;
         let follower = self.followers.get_mut(&fetch.replica).ok_or(FollowerError::Unknown)?;
-        follower.fetched(fetch, leader_end);
+        follower.record_fetch(fetch, leader_end);
 
-        if follower.is_refusing(fetch.at) {
-            follower.caught_up = None;
+        if follower.is_stuck(fetch.at) {
+            follower.caught_up_at = None;
             let leaves = self.pending.is_none() && self.isr.contains(&fetch.replica);
             let others = self.isr.iter().copied().filter(|id| *id != fetch.replica).collect();
             return Ok(leaves.then(|| self.propose(others, None)));
@@ -203,9 +203,9 @@ impl Replicas {
         if self.isr.contains(&fetch.replica) {
             return Ok(None);
         }
-        if !may_join(cluster, fetch.replica, fetch.broker_epoch) {
+        if !is_isr_eligible(cluster, fetch.replica, fetch.broker_epoch) {
             // It may be shutting down, and its log may be different after a restart.
-            follower.is_left_behind();
+            follower.mark_out_of_sync();
             return Ok(None);
         }
 
@@ -235,16 +235,16 @@ impl Replicas {
     }
 
     /// The leader has appended, so no follower is idle any more.
-    pub fn appended(&mut self) {
-        self.followers.values_mut().for_each(Follower::end_idleness);
+    pub fn on_append(&mut self) {
+        self.followers.values_mut().for_each(FollowerProgress::end_idleness);
     }
 
     /// Stops counting the requests of `session` as fetches of this partition.
-    pub fn forgotten_by(&mut self, session: &LastFetchTime) {
+    pub fn detach_session(&mut self, session: &LastFetchTime) {
         self.followers
             .values_mut()
             .filter(|follower| follower.is_idle_in(session))
-            .for_each(Follower::end_idleness);
+            .for_each(FollowerProgress::end_idleness);
     }
 
     /// Whether a follower lacks records. If none does, time changes neither the ISR nor the high watermark.
@@ -253,15 +253,15 @@ impl Replicas {
     }
 
     /// Whether the follower's latest fetch repeated its previous offset although records were available.
-    pub fn asks_again(&self, replica: i32) -> bool {
-        self.followers.get(&replica).is_some_and(|follower| follower.asks_again.is_some())
+    pub fn is_repeating_fetch(&self, replica: i32) -> bool {
+        self.followers.get(&replica).is_some_and(|follower| follower.repeated_fetch.is_some())
     }
 
     /// Counts a resend in response to a [repeated fetch](Self::is_repeating_fetch).
-    pub fn sent_again(&mut self, replica: i32) {
+    pub fn record_resend(&mut self, replica: i32) {
         let follower = self.followers.get_mut(&replica);
-        if let Some(repeated) = follower.and_then(|follower| follower.asks_again.as_mut()) {
-            repeated.sent += 1;
+        if let Some(repeated) = follower.and_then(|follower| follower.repeated_fetch.as_mut()) {
+            repeated.resends += 1;
         }
     }
 
@@ -274,14 +274,14 @@ impl Replicas {
     }
 
     /// Records the high watermark in a response to the follower.
-    pub fn sent_high_watermark(&mut self, replica: i32, high_watermark: Offset) {
+    pub fn record_sent_high_watermark(&mut self, replica: i32, high_watermark: Offset) {
         if let Some(follower) = self.followers.get_mut(&replica) {
             follower.sent_high_watermark = Some(high_watermark);
         }
     }
 
     /// Proposes removing the followers that have not been caught up for more than `max_lag` ms.
-    pub fn shrink(&mut self, leader_end: Offset, now: Millis, max_lag: i64) -> Option<Proposal> {
+    pub fn shrink(&mut self, leader_end: Offset, now: Millis, max_lag: i64) -> Option<IsrProposal> {
         if self.pending.is_some() {
             return None;
         }
@@ -295,33 +295,33 @@ impl Replicas {
         (isr.len() < self.isr.len()).then(|| self.propose(isr, None))
     }
 
-    fn propose(&mut self, isr: Vec<i32>, added: Option<i32>) -> Proposal {
-        self.versions += 1;
-        let pending = Pending { version: self.versions, added, isr };
+    fn propose(&mut self, isr: Vec<i32>, added: Option<i32>) -> IsrProposal {
+        self.last_version += 1;
+        let pending = PendingProposal { version: self.last_version, added, isr };
         let proposal = self.proposal(&pending);
         self.pending = Some(pending);
         proposal
     }
 
-    fn proposal(&self, pending: &Pending) -> Proposal {
+    fn proposal(&self, pending: &PendingProposal) -> IsrProposal {
         let epoch =
             |id: &i32| self.followers.get(id).map_or(NO_BROKER_EPOCH, |follower| follower.broker_epoch);
-        Proposal {
+        IsrProposal {
             version: pending.version,
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
             isr: pending.isr.iter().map(|id| (*id, epoch(id))).collect(),
-            grows: pending.added.is_some(),
+            is_expansion: pending.added.is_some(),
         }
     }
 
     /// Applies the controller's response to proposal `version`, and ignores it unless that proposal is
     /// pending. Returns the proposal if it must be resent.
-    pub fn answered(&mut self, version: u64, outcome: Answer) -> Option<Proposal> {
+    pub fn complete_proposal(&mut self, version: u64, outcome: ProposalOutcome) -> Option<IsrProposal> {
         let pending = self.pending.clone().filter(|pending| pending.version == version)?;
 
         match outcome {
-            Answer::Accepted { leader_epoch, partition_epoch, isr } => {
+            ProposalOutcome::Accepted { leader_epoch, partition_epoch, isr } => {
                 // If the leader epoch differs or the state is stale, wait for the metadata update instead.
                 if leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch {
                     self.leaving.extend(self.isr.iter().filter(|id| !isr.contains(id)));
@@ -331,12 +331,12 @@ impl Replicas {
                 }
                 None
             }
-            Answer::Refused => {
+            ProposalOutcome::Rejected => {
                 self.pending = None;
                 None
             }
-            Answer::Overtaken => None,
-            Answer::Again => Some(self.proposal(&pending)),
+            ProposalOutcome::Stale => None,
+            ProposalOutcome::Retry => Some(self.proposal(&pending)),
         }
     }
 
@@ -353,12 +353,12 @@ impl Replicas {
         }
 
         let added = self.pending.as_ref().and_then(|pending| pending.added);
-        let is_required = |(id, follower): &(&i32, &Follower)| {
+        let is_required = |(id, follower): &(&i32, &FollowerProgress)| {
             self.isr.contains(id)
                 || self.leaving.contains(id)
                 || added == Some(**id)
                 || (follower.is_caught_up(leader_end.log, now, max_lag)
-                    && may_join(cluster, **id, follower.broker_epoch))
+                    && is_isr_eligible(cluster, **id, follower.broker_epoch))
         };
 
         let ends = self
@@ -366,7 +366,7 @@ impl Replicas {
             .iter()
             .filter(is_required)
             .map(|(_, follower)| follower.end.unwrap_or(Offset::ZERO));
-        Some(ends.fold(leader_end.safe, Offset::min))
+        Some(ends.fold(leader_end.acked, Offset::min))
     }
 
     /// The lowest log start offset of all live replicas. `None` until all of them have fetched.
@@ -378,14 +378,14 @@ impl Replicas {
 
     /// Whether the high watermark has reached this epoch's start offset. Until then, it may be below one that
     /// an earlier leader returned to clients.
-    pub fn is_settled(&self, high_watermark: Offset) -> bool {
+    pub fn is_high_watermark_current(&self, high_watermark: Offset) -> bool {
         high_watermark >= self.epoch_start
     }
 
     /// The in-sync followers that can serve `offset` to a consumer (KIP-392), each with its log end offset
     /// and the milliseconds since it was last caught up.
     pub fn readable_at(&self, offset: Offset, now: Millis) -> Vec<(i32, Offset, i64)> {
-        let readable = |(id, follower): (&i32, &Follower)| {
+        let readable = |(id, follower): (&i32, &FollowerProgress)| {
             let end = follower.end?;
             let start = follower.start?;
             let readable = self.isr.contains(id) && start <= offset && offset <= end;
@@ -398,7 +398,7 @@ impl Replicas {
 
 /// Whether the controller would admit the broker to an ISR: it is unfenced, is not shutting down, and is
 /// registered with the broker epoch in its fetch.
-fn may_join(cluster: &ClusterImage, id: i32, broker_epoch: i64) -> bool {
+fn is_isr_eligible(cluster: &ClusterImage, id: i32, broker_epoch: i64) -> bool {
     let matches_epoch = |epoch: i64| broker_epoch == NO_BROKER_EPOCH || broker_epoch == epoch;
     cluster.brokers.get(&id).is_some_and(|broker| broker.is_active() && matches_epoch(broker.epoch))
 }

@@ -14,14 +14,14 @@ const LAG: i64 = 30_000;
 fn leadership(isr: &[i32], min_isr: usize, partition_epoch: i32) -> Leadership {
     Leadership {
         leader: 1,
-        here: true,
+        is_leader: true,
         epoch: 5,
         partition_epoch,
         isr: isr.to_vec(),
         elr: Vec::new(),
         replicas: vec![1, 2, 3],
         min_isr,
-        flushed: false,
+        durable_acks: false,
         throttled: crate::partition::Throttled::default(),
     }
 }
@@ -74,7 +74,7 @@ impl World {
         Self { image: cluster(), replicas, high_watermark: Offset(95), now: Millis(0), end: Offset(110) }
     }
 
-    fn fetch(&mut self, replica: i32, offset: i64) -> Result<Option<Proposal>, FollowerError> {
+    fn fetch(&mut self, replica: i32, offset: i64) -> Result<Option<IsrProposal>, FollowerError> {
         self.fetch_as(replica, i64::from(replica) * 100, offset)
     }
 
@@ -83,11 +83,11 @@ impl World {
         replica: i32,
         broker_epoch: i64,
         offset: i64,
-    ) -> Result<Option<Proposal>, FollowerError> {
+    ) -> Result<Option<IsrProposal>, FollowerError> {
         let offset = Offset(offset);
         let log_start = Offset(i64::from(replica));
         let fetch = FollowerFetch { replica, broker_epoch, offset, log_start, at: self.now };
-        self.replicas.fetched(&fetch, self.end, self.high_watermark, &self.image.cluster)
+        self.replicas.record_fetch(&fetch, self.end, self.high_watermark, &self.image.cluster)
     }
 
     fn try_idle(&mut self, replica: i32, offset: i64, session: &LastFetchTime) -> bool {
@@ -100,18 +100,18 @@ impl World {
 
     /// Advances the high watermark as far as possible, and returns it.
     fn high_watermark(&mut self) -> i64 {
-        let own = LeaderEnd { log: self.end, safe: self.end };
+        let own = LeaderEnd { log: self.end, acked: self.end };
         let at = self.replicas.high_watermark(own, self.now, LAG, &self.image.cluster);
         self.high_watermark = self.high_watermark.max(at.unwrap_or(Offset::ZERO));
         self.high_watermark.0
     }
 
-    fn shrink(&mut self) -> Option<Proposal> {
+    fn shrink(&mut self) -> Option<IsrProposal> {
         self.replicas.shrink(self.end, self.now, LAG)
     }
 }
 
-fn members(proposal: &Proposal) -> Vec<i32> {
+fn members(proposal: &IsrProposal) -> Vec<i32> {
     proposal.isr.iter().map(|(id, _)| *id).collect()
 }
 
@@ -153,9 +153,9 @@ fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_
         (world.end, world.now) = (Offset(120), Millis(lags_from));
         assert!(world.shrink().is_none(), "between the write and its announcement");
 
-        world.replicas.appended();
+        world.replicas.on_append();
         session.set(Millis(lags_from + 50));
-        world.replicas.appended();
+        world.replicas.on_append();
         world.now = Millis(lags_from + LAG);
         assert!(world.shrink().is_none());
 
@@ -182,9 +182,9 @@ fn a_stuck_follower_is_removed_from_the_isr() {
             world.now = world.now.plus(600);
             assert_eq!(proposal, None);
             proposal = world.fetch(2, 110 + round * progress).unwrap();
-            assert_eq!(world.replicas.asks_again(2), progress == 0);
+            assert_eq!(world.replicas.is_repeating_fetch(2), progress == 0);
             if sent {
-                world.replicas.sent_again(2);
+                world.replicas.record_resend(2);
             }
         }
 
@@ -192,8 +192,8 @@ fn a_stuck_follower_is_removed_from_the_isr() {
         assert_eq!(world.high_watermark(), 110 + 3 * progress, "it still counts");
 
         let Some(proposal) = proposal else { continue };
-        let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 3] };
-        assert_eq!(world.replicas.answered(proposal.version, accepted), None);
+        let accepted = ProposalOutcome::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 3] };
+        assert_eq!(world.replicas.complete_proposal(proposal.version, accepted), None);
         world.replicas.update(&leadership(&[1, 3], 2, 8), world.now);
         assert_eq!(world.high_watermark(), 120);
 
@@ -207,7 +207,7 @@ fn a_stuck_follower_is_removed_from_the_isr() {
 fn the_leaders_flushed_offset_limits_the_high_watermark() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
-    let own = LeaderEnd { log: Offset(110), safe: Offset(101) };
+    let own = LeaderEnd { log: Offset(110), acked: Offset(101) };
     let at = world.replicas.high_watermark(own, world.now, LAG, &world.image.cluster);
     assert_eq!(at, Some(Offset(101)));
 }
@@ -220,8 +220,8 @@ fn the_high_watermark_does_not_advance_below_min_isr() {
     let proposal = world.fetch(2, 110).unwrap().expect("it has caught up");
     assert_eq!(world.high_watermark(), 95, "a pending member does not count toward the minimum");
 
-    let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2] };
-    assert_eq!(world.replicas.answered(proposal.version, accepted), None);
+    let accepted = ProposalOutcome::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2] };
+    assert_eq!(world.replicas.complete_proposal(proposal.version, accepted), None);
     assert_eq!(world.high_watermark(), 110);
 }
 
@@ -247,13 +247,13 @@ fn a_pending_isr_member_limits_the_high_watermark() {
 fn a_rejected_expansion_is_rolled_back_and_proposed_again() {
     let mut world = World::new(&[1, 2], 1);
     let first = world.fetch(3, 110).unwrap().expect("a proposal");
-    assert_eq!(world.replicas.answered(first.version, Answer::Refused), None);
+    assert_eq!(world.replicas.complete_proposal(first.version, ProposalOutcome::Rejected), None);
     assert_eq!(world.replicas.maximal_isr_len(), 2);
 
     let second = world.fetch(3, 110).unwrap().expect("again");
     assert!(second.version > first.version);
 
-    assert_eq!(world.replicas.answered(first.version, Answer::Refused), None);
+    assert_eq!(world.replicas.complete_proposal(first.version, ProposalOutcome::Rejected), None);
     assert_eq!(world.replicas.maximal_isr_len(), 3, "a response to an older proposal is ignored");
 }
 
@@ -267,7 +267,7 @@ fn ignores_a_response_from_an_earlier_leader_epoch() {
     let current = world.fetch(3, 110).unwrap().expect("a proposal");
     assert_ne!(earlier.version, current.version);
 
-    assert_eq!(world.replicas.answered(earlier.version, Answer::Refused), None);
+    assert_eq!(world.replicas.complete_proposal(earlier.version, ProposalOutcome::Rejected), None);
     assert_eq!(world.replicas.maximal_isr_len(), 3, "it may be accepted yet");
 }
 
@@ -275,8 +275,11 @@ fn ignores_a_response_from_an_earlier_leader_epoch() {
 fn a_retriable_proposal_is_resent_and_a_stale_one_waits_for_metadata() {
     let mut world = World::new(&[1, 2], 1);
     let proposal = world.fetch(3, 110).unwrap().expect("a proposal");
-    assert_eq!(world.replicas.answered(proposal.version, Answer::Again), Some(proposal.clone()));
-    assert_eq!(world.replicas.answered(proposal.version, Answer::Overtaken), None);
+    assert_eq!(
+        world.replicas.complete_proposal(proposal.version, ProposalOutcome::Retry),
+        Some(proposal.clone())
+    );
+    assert_eq!(world.replicas.complete_proposal(proposal.version, ProposalOutcome::Stale), None);
     assert_eq!(world.fetch(3, 110).unwrap(), None, "still pending");
     assert_eq!(world.replicas.maximal_isr_len(), 3);
 
@@ -291,8 +294,8 @@ fn a_retriable_proposal_is_resent_and_a_stale_one_waits_for_metadata() {
 fn stale_metadata_does_not_revert_an_accepted_isr() {
     let mut world = World::new(&[1, 2], 1);
     let proposal = world.fetch(3, 110).unwrap().expect("a proposal");
-    let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2, 3] };
-    world.replicas.answered(proposal.version, accepted);
+    let accepted = ProposalOutcome::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2, 3] };
+    world.replicas.complete_proposal(proposal.version, accepted);
 
     world.replicas.update(&leadership(&[1, 2], 1, 7), world.now);
     assert_eq!(world.replicas.isr(), [1, 2, 3]);
@@ -380,7 +383,7 @@ fn two_followers_stuck_at_the_same_offset_both_leave_the_isr() {
         world.now = Millis(round * 250);
         for replica in [2, 3] {
             let proposed = world.fetch(replica, 105).unwrap();
-            world.replicas.sent_again(replica);
+            world.replicas.record_resend(replica);
             // The controller accepts every proposal.
             if let Some(proposal) = proposed {
                 epoch += 1;
@@ -408,8 +411,8 @@ fn shrinking_removes_only_lagging_followers() {
     assert_eq!(members(&proposal), [1, 2]);
     assert_eq!(world.high_watermark(), 105, "it counts until the controller has agreed");
 
-    let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2] };
-    world.replicas.answered(proposal.version, accepted);
+    let accepted = ProposalOutcome::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2] };
+    world.replicas.complete_proposal(proposal.version, accepted);
     assert_eq!(world.high_watermark(), 105, "the metadata may bring another minimum with it");
 
     world.replicas.update(&leadership(&[1, 2], 1, 8), world.now);
@@ -424,8 +427,8 @@ fn a_removed_replica_limits_the_high_watermark_until_the_metadata_arrives() {
     world.now = Millis(LAG + 1);
     let proposal = world.shrink().expect("it is behind");
 
-    let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1] };
-    world.replicas.answered(proposal.version, accepted);
+    let accepted = ProposalOutcome::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1] };
+    world.replicas.complete_proposal(proposal.version, accepted);
     assert_eq!(world.high_watermark(), 105);
 
     world.replicas.update(&leadership(&[1], 2, 8), world.now);
@@ -505,9 +508,9 @@ fn a_session_that_has_forgotten_the_partition_keeps_no_follower_in_sync() {
         assert!(world.try_idle(*replica, 110, session));
     }
 
-    world.replicas.forgotten_by(&sessions[0].1);
+    world.replicas.detach_session(&sessions[0].1);
     (world.end, world.now) = (Offset(120), Millis(2 * LAG));
     sessions.iter().for_each(|(_, session)| session.set(world.now));
-    world.replicas.appended();
+    world.replicas.on_append();
     assert_eq!(members(&world.shrink().unwrap()), [1, 3]);
 }

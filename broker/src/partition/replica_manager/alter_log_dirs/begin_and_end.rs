@@ -4,18 +4,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_log::{Offset, Opening, TimestampMs};
+use ottla_log::{LogOpenOptions, Offset, TimestampMs};
 use ottla_quorum::image::MetadataImage;
 use tracing::info;
 
-use super::{FutureReplica, Move, MoveError, is_noted};
+use super::{FutureReplica, Move, MoveError, is_assigned_to};
 use crate::partition::directory::partition_dir::{self, FUTURE};
 use crate::partition::{LogDirectory, Partition, ReplicaManager, TopicPartition};
 
 /// Maximum length of a directory name, in bytes.
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_LEN: usize = 255;
 /// Maximum number of preferred directories remembered for partitions that this broker does not host.
-const MOST_PREFERRED: usize = 10_000;
+const MAX_PREFERRED_DIRS: usize = 10_000;
 
 impl ReplicaManager {
     /// Starts moving a partition to the log directory at `path`, and cancels any move to another one. If this
@@ -31,7 +31,7 @@ impl ReplicaManager {
         now: TimestampMs,
     ) -> Result<(), MoveError> {
         let _one_at_a_time = self.moves.altering.lock();
-        if future_name(name, &"0".repeat(32)).len() > LONGEST_NAME {
+        if future_name(name, &"0".repeat(32)).len() > MAX_NAME_LEN {
             return Err(MoveError::NameTooLong);
         }
 
@@ -47,8 +47,10 @@ impl ReplicaManager {
             return Err(MoveError::Cordoned);
         }
 
-        let Some(partition) = self.get(name) else { return Err(self.prefer(image, name, target)) };
-        if ottla_backup::state::is_downloading(image, &name.topic) && !partition.lies_in(target) {
+        let Some(partition) = self.get(name) else {
+            return Err(self.record_preferred_dir(image, name, target));
+        };
+        if ottla_backup::state::is_downloading(image, &name.topic) && !partition.is_stored_in(target) {
             return Err(MoveError::Storage("the topic is being restored; move it after its download".into()));
         }
         if partition.directory().is_offline() {
@@ -57,7 +59,7 @@ impl ReplicaManager {
 
         match self.moves.get(name) {
             Some(moving) if Arc::ptr_eq(&moving.target, target) => return Ok(()),
-            Some(_) => self.end_move(name, now).iter().for_each(|directory| directory.sync_entries()),
+            Some(_) => self.cancel_move(name, now).iter().for_each(|directory| directory.sync_entries()),
             None => {}
         }
 
@@ -68,7 +70,12 @@ impl ReplicaManager {
     }
 
     /// Records the preferred directory of a partition that is not hosted here. Returns the client's error.
-    fn prefer(&self, image: &MetadataImage, name: &TopicPartition, target: &Arc<LogDirectory>) -> MoveError {
+    fn record_preferred_dir(
+        &self,
+        image: &MetadataImage,
+        name: &TopicPartition,
+        target: &Arc<LogDirectory>,
+    ) -> MoveError {
         let state = image.partition(&name.topic, name.partition);
         let is_replica = state.is_some_and(|state| state.replicas.contains(&self.config.node_id));
         if is_replica && self.directories().iter().any(|directory| directory.is_offline()) {
@@ -76,11 +83,11 @@ impl ReplicaManager {
         }
 
         let mut preferred = self.moves.preferred.lock();
-        if preferred.len() < MOST_PREFERRED || preferred.contains_key(name) {
+        if preferred.len() < MAX_PREFERRED_DIRS || preferred.contains_key(name) {
             preferred.insert(name.clone(), Arc::clone(target));
         }
 
-        if state.is_some() { MoveError::NotHere } else { MoveError::UnknownPartition }
+        if state.is_some() { MoveError::NotHosted } else { MoveError::UnknownPartition }
     }
 
     fn begin_move(
@@ -91,22 +98,23 @@ impl ReplicaManager {
         now: TimestampMs,
     ) -> Result<(), MoveError> {
         let name = partition.name();
-        if !self.forget_older(target, name) {
+        if !self.remove_stale_checkpoints(target, name) {
             return Err(MoveError::Storage("failed to write checkpoint files".into()));
         }
 
-        let config = partition.look(|log| log.config().clone()).ok_or(MoveError::NotHere)?;
-        let opening = Opening { log_start_offset: partition.log_start_offset(), ..Opening::default() };
-        let path = target.path().join(future_name(name, &partition_dir::unique()));
+        let config = partition.read_log(|log| log.config().clone()).ok_or(MoveError::NotHosted)?;
+        let opening =
+            LogOpenOptions { log_start_offset: partition.log_start_offset(), ..LogOpenOptions::default() };
+        let path = target.path().join(future_name(name, &partition_dir::unique_suffix()));
         let copy = partition_dir::open_at(target, path, partition.topic_id(), config, opening, now);
         let copy = copy.map_err(|error| {
-            target.judge(name, &error);
+            target.handle_log_error(name, &error);
             MoveError::Storage(error.to_string())
         })?;
         info!(partition = %name, from = %partition.directory().path().display(), to = %target.path().display(), "started moving partition to another log directory");
 
-        let is_confirmed = is_noted(image, self.config.node_id, partition, target);
-        target.took();
+        let is_confirmed = is_assigned_to(image, self.config.node_id, partition, target);
+        target.increment_hosted();
         partition.pause_cleaning(true);
         let cleaned_up_to = partition.cleaned_up_to();
         let moving = Move::new(Arc::clone(partition), Arc::clone(target), copy, cleaned_up_to, is_confirmed);
@@ -114,8 +122,8 @@ impl ReplicaManager {
 
         // The partition may have been deleted concurrently.
         if self.get(name).is_none_or(|hosted| !Arc::ptr_eq(&hosted, partition)) {
-            self.end_move(name, now);
-            return Err(MoveError::NotHere);
+            self.cancel_move(name, now);
+            return Err(MoveError::NotHosted);
         }
 
         self.moves.wake();
@@ -124,7 +132,7 @@ impl ReplicaManager {
 
     /// Cancels a partition's move and schedules its copy for deletion. Returns the directory that must be
     /// synced to make the copy's rename durable.
-    pub(in crate::partition::replica_manager) fn end_move(
+    pub(in crate::partition::replica_manager) fn cancel_move(
         &self,
         name: &TopicPartition,
         now: TimestampMs,
@@ -133,10 +141,10 @@ impl ReplicaManager {
         let copy = moving.take_copy()?;
         info!(partition = %name, to = %moving.target.path().display(), "canceled log directory move");
 
-        moving.target.gave();
+        moving.target.decrement_hosted();
         moving.partition.pause_cleaning(false);
         // The target may already have been reported to the controller.
-        self.moves.placements.notify_one();
+        self.moves.assignments_changed.notify_one();
 
         if moving.target.is_offline() {
             return None;
@@ -145,12 +153,12 @@ impl ReplicaManager {
     }
 
     /// Drops the moves whose target directory has failed, until the next restart.
-    pub(in crate::partition::replica_manager) fn forget_impossible_moves(&self) {
+    pub(in crate::partition::replica_manager) fn cancel_moves_to_offline_dirs(&self) {
         for moving in self.moves.all().iter().filter(|moving| moving.target.is_offline()) {
-            drop(self.end_move(moving.partition.name(), TimestampMs::default()));
-            self.moves.counts.failed();
+            drop(self.cancel_move(moving.partition.name(), TimestampMs::default()));
+            self.moves.counts.record_failed();
         }
-        self.moves.placements.notify_one();
+        self.moves.assignments_changed.notify_one();
     }
 
     /// The future replicas of all running moves.
@@ -165,8 +173,8 @@ impl ReplicaManager {
     }
 
     /// Waits until directory assignments may need reporting to the controller without a metadata change.
-    pub async fn places_changed(&self) {
-        self.moves.placements.notified().await;
+    pub async fn assignments_changed(&self) {
+        self.moves.assignments_changed.notified().await;
     }
 }
 

@@ -19,7 +19,7 @@ pub enum MoveError {
     Storage(String),
     /// The partition exists, but not on this broker. The target is remembered as its preferred directory.
     #[error("this broker has no replica of the partition")]
-    NotHere,
+    NotHosted,
     /// The partition does not exist. The target is remembered as its preferred directory.
     #[error("no such partition")]
     UnknownPartition,
@@ -33,7 +33,7 @@ impl MoveError {
             Self::NoSuchDirectory => ErrorCode::LogDirNotFound,
             Self::Cordoned => ErrorCode::InvalidReplicaAssignment,
             Self::Storage(_) => ErrorCode::KafkaStorageError,
-            Self::NotHere => ErrorCode::ReplicaNotAvailable,
+            Self::NotHosted => ErrorCode::ReplicaNotAvailable,
             Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         }
     }

@@ -8,22 +8,22 @@ use crate::partition::ReplicaManager;
 
 /// Cumulative counters since the node started.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct MoveCounters {
     pub(super) copied: AtomicU64,
     pub(super) completed: AtomicU64,
     pub(super) failed: AtomicU64,
 }
 
-impl Counts {
-    pub(super) fn copied(&self, bytes: usize) {
+impl MoveCounters {
+    pub(super) fn record_copied(&self, bytes: usize) {
         self.copied.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn completed(&self) {
+    pub(super) fn record_completed(&self) {
         self.completed.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn failed(&self) {
+    pub(super) fn record_failed(&self) {
         self.failed.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -36,9 +36,9 @@ pub struct MoveMetrics {
     /// Moves that are paused because the target directory is full.
     pub waiting: usize,
     /// Moves that have stalled because the log cannot be copied, until a restart or a cancellation.
-    pub standing: usize,
+    pub stalled: usize,
     /// Bytes that remain to be copied.
-    pub left_bytes: u64,
+    pub remaining_bytes: u64,
     /// The largest lag of any copy, in records.
     pub max_lag: i64,
     /// Bytes copied.
@@ -65,9 +65,9 @@ impl ReplicaManager {
         let counts = &self.moves.counts;
         MoveMetrics {
             partitions: all.len(),
-            waiting: count(|moving| moving.waits_for_room.load(Ordering::Acquire)),
-            standing: count(|moving| moving.failed.load(Ordering::Acquire)),
-            left_bytes: all.iter().map(remaining).sum(),
+            waiting: count(|moving| moving.is_waiting_for_space.load(Ordering::Acquire)),
+            stalled: count(|moving| moving.failed.load(Ordering::Acquire)),
+            remaining_bytes: all.iter().map(remaining).sum(),
             max_lag: all.iter().map(lag).max().unwrap_or_default().max(0),
             copied_bytes: counts.copied.load(Ordering::Relaxed),
             completed: counts.completed.load(Ordering::Relaxed),

@@ -63,7 +63,7 @@ use progress::MoveProgress;
 
 pub use error::MoveError;
 pub use metrics::MoveMetrics;
-pub(super) use restart::{Resumed, current, resumed};
+pub(super) use restart::{ResumableCopy, claim_current_log, claim_resumable_copy};
 
 /// A future replica, as reported by DescribeLogDirs.
 #[derive(Debug)]
@@ -84,14 +84,14 @@ pub(super) struct Moves {
     all: Mutex<BTreeMap<TopicPartition, Arc<Move>>>,
     preferred: Mutex<HashMap<TopicPartition, Arc<LogDirectory>>>,
     /// Partitions whose copy was found at startup and left untouched.
-    left: HashSet<TopicPartition>,
+    preserved: HashSet<TopicPartition>,
     /// Serializes requests to start or cancel moves.
     altering: Mutex<()>,
     /// Signals that a move may be able to make progress.
     pub(super) changed: watch::Sender<()>,
     /// Signals that directory assignments need reporting to the controller.
-    pub(super) placements: Notify,
-    counts: metrics::Counts,
+    pub(super) assignments_changed: Notify,
+    counts: metrics::MoveCounters,
 }
 
 /// One running move.
@@ -102,19 +102,19 @@ pub(super) struct Move {
     /// The original's cleaner offset before the first batch was copied. No cleaning begins during a move.
     clean_before: Option<Offset>,
     /// Whether the metadata assigns the partition to the target.
-    noted: AtomicBool,
+    is_confirmed: AtomicBool,
     /// Whether the target should be reported to the controller.
-    asked: AtomicBool,
+    is_requested: AtomicBool,
     /// The original cannot be copied.
     failed: AtomicBool,
     /// The target is full.
-    waits_for_room: AtomicBool,
+    is_waiting_for_space: AtomicBool,
     /// Whether a worker is running a step.
-    taken: AtomicBool,
+    is_claimed: AtomicBool,
     /// In ms of the monotonic clock.
-    rests_until: AtomicI64,
+    backoff_until: AtomicI64,
     metrics: CopyMetrics,
-    work: Mutex<Work>,
+    state: Mutex<MoveState>,
 }
 
 /// The offsets and size of the copy after the last step.
@@ -126,12 +126,12 @@ struct CopyMetrics {
 }
 
 #[derive(Debug)]
-struct Work {
+struct MoveState {
     /// Taken out when the move is over.
     copy: Option<Log>,
     progress: MoveProgress,
     /// The copy's last truncation has not been checkpointed yet.
-    unnoted_cut: bool,
+    needs_checkpoint: bool,
 }
 
 impl Move {
@@ -143,23 +143,23 @@ impl Move {
         is_confirmed: bool,
     ) -> Arc<Self> {
         let metrics = CopyMetrics::default();
-        metrics.note(&copy);
+        metrics.update(&copy);
 
         Arc::new(Self {
             partition,
             target,
             clean_before,
-            noted: is_confirmed.into(),
-            asked: AtomicBool::new(false),
+            is_confirmed: is_confirmed.into(),
+            is_requested: AtomicBool::new(false),
             failed: AtomicBool::new(false),
-            waits_for_room: AtomicBool::new(false),
-            taken: AtomicBool::new(false),
-            rests_until: AtomicI64::new(i64::MIN),
+            is_waiting_for_space: AtomicBool::new(false),
+            is_claimed: AtomicBool::new(false),
+            backoff_until: AtomicI64::new(i64::MIN),
             metrics,
-            work: Mutex::new(Work {
+            state: Mutex::new(MoveState {
                 copy: Some(copy),
                 progress: MoveProgress::default(),
-                unnoted_cut: false,
+                needs_checkpoint: false,
             }),
         })
     }
@@ -184,17 +184,17 @@ impl Move {
 
     /// Detaches the copy, which stops all further steps.
     pub(super) fn take_copy(&self) -> Option<Log> {
-        self.work.lock().copy.take()
+        self.state.lock().copy.take()
     }
 
     /// Whether neither directory has failed.
-    fn is_possible(&self) -> bool {
+    fn are_dirs_online(&self) -> bool {
         !self.target.is_offline() && !self.partition.directory().is_offline()
     }
 }
 
 impl CopyMetrics {
-    fn note(&self, copy: &Log) {
+    fn update(&self, copy: &Log) {
         self.end.store(copy.end_offset().0, Ordering::Release);
         self.size.store(copy.size(), Ordering::Release);
         self.recovery_point.store(copy.recovery_checkpoint().0, Ordering::Release);
@@ -204,14 +204,14 @@ impl CopyMetrics {
 impl Moves {
     /// Creates an empty registry. `preserved` lists the partitions whose copies were left untouched at
     /// startup.
-    pub(super) fn leaving(preserved: HashSet<TopicPartition>) -> Self {
-        Self { left: preserved, ..Self::default() }
+    pub(super) fn with_preserved(preserved: HashSet<TopicPartition>) -> Self {
+        Self { preserved, ..Self::default() }
     }
 
     /// Whether startup left a copy of the partition untouched, because the original may be in an unreadable
     /// directory.
-    pub(super) fn is_left(&self, name: &TopicPartition) -> bool {
-        self.left.contains(name)
+    pub(super) fn has_preserved_copy(&self, name: &TopicPartition) -> bool {
+        self.preserved.contains(name)
     }
 
     /// All moves, ordered by partition name.
@@ -221,13 +221,13 @@ impl Moves {
 
     /// Claims the first move that is neither claimed nor backing off. If there is none, returns the time at
     /// which the earliest backoff ends.
-    pub(super) fn take_one(&self, now: Millis) -> Result<Arc<Move>, Option<Millis>> {
+    pub(super) fn claim_next(&self, now: Millis) -> Result<Arc<Move>, Option<Millis>> {
         let mut soonest: Option<Millis> = None;
         for moving in self.all.lock().values() {
-            let until = Millis(moving.rests_until.load(Ordering::Acquire));
+            let until = Millis(moving.backoff_until.load(Ordering::Acquire));
             if until > now {
                 soonest = Some(soonest.map_or(until, |soonest| soonest.min(until)));
-            } else if !moving.taken.swap(true, Ordering::AcqRel) {
+            } else if !moving.is_claimed.swap(true, Ordering::AcqRel) {
                 return Ok(Arc::clone(moving));
             }
         }
@@ -239,10 +239,10 @@ impl Moves {
     }
 
     /// The directory to report to the controller, for a partition that the metadata has in `assigned`.
-    pub(super) fn place_of(&self, partition: &Partition, assigned: Uuid) -> Uuid {
+    pub(super) fn directory_to_report(&self, partition: &Partition, assigned: Uuid) -> Uuid {
         let target = self.get(partition.name()).filter(|moving| {
             let accepted = moving.target.id() == assigned;
-            moving.is_possible() && (accepted || moving.asked.load(Ordering::Acquire))
+            moving.are_dirs_online() && (accepted || moving.is_requested.load(Ordering::Acquire))
         });
         target.map_or_else(|| partition.directory().id(), |moving| moving.target.id())
     }
@@ -257,12 +257,12 @@ impl Moves {
     }
 
     /// Applies the directory assignments of a new metadata image.
-    pub(super) fn note_places(&self, image: &MetadataImage, node_id: i32) {
+    pub(super) fn apply_assignments(&self, image: &MetadataImage, node_id: i32) {
         let all = self.all();
         for moving in &all {
-            let is_confirmed = is_noted(image, node_id, &moving.partition, &moving.target);
-            if moving.noted.swap(is_confirmed, Ordering::AcqRel) != is_confirmed {
-                moving.rests_until.store(i64::MIN, Ordering::Release);
+            let is_confirmed = is_assigned_to(image, node_id, &moving.partition, &moving.target);
+            if moving.is_confirmed.swap(is_confirmed, Ordering::AcqRel) != is_confirmed {
+                moving.backoff_until.store(i64::MIN, Ordering::Release);
             }
         }
 
@@ -280,8 +280,8 @@ impl Moves {
         (target, copy): (Arc<LogDirectory>, Box<Log>),
     ) {
         info!(partition = %partition.name(), to = %target.path().display(), "resumed log directory move");
-        let is_confirmed = is_noted(image, node_id, partition, &target);
-        target.took();
+        let is_confirmed = is_assigned_to(image, node_id, partition, &target);
+        target.increment_hosted();
         partition.pause_cleaning(true);
 
         // The original's cleaner offset from the start of the move is no longer known.
@@ -295,7 +295,7 @@ impl Moves {
 }
 
 /// Whether the metadata assigns the partition to `target`, or does not track its directory.
-fn is_noted(image: &MetadataImage, node_id: i32, partition: &Partition, target: &LogDirectory) -> bool {
+fn is_assigned_to(image: &MetadataImage, node_id: i32, partition: &Partition, target: &LogDirectory) -> bool {
     let name = partition.name();
     let state = image.partition(&name.topic, name.partition);
     state.is_some_and(|state| state.directory_of(node_id).is_none_or(|assigned| assigned == target.id()))

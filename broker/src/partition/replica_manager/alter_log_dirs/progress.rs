@@ -3,44 +3,44 @@
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct MoveProgress {
     /// The copy is a prefix of the original, unless the original was truncated since.
-    fits: bool,
+    is_aligned: bool,
     /// The last chunk reached the original's end, so little is left to copy.
     is_close: bool,
     /// The new directory assignment has been requested.
-    asked: bool,
-    rests: u32,
+    is_requested: bool,
+    backoffs: u32,
 }
 
 /// The observed state from which the next step is chosen.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Facts {
+pub(super) struct MoveConditions {
     /// The original was truncated since the copy was last aligned.
-    pub(super) cut: bool,
+    pub(super) truncated: bool,
     /// The copy ends before the original.
     pub(super) behind: bool,
     /// The I/O quota is exceeded.
     pub(super) throttled: bool,
     /// The metadata assigns the partition to the target.
-    pub(super) noted: bool,
+    pub(super) confirmed: bool,
     /// The original is being cleaned.
-    pub(super) cleaned: bool,
+    pub(super) cleaning: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum MoveAction {
     /// Truncate the copy to its common prefix with the original.
-    Fit,
+    Align,
     /// Copy one chunk.
     Copy,
     /// Report the new directory to the controller.
-    Ask,
+    Assign,
     /// Replace the original with the copy.
     Swap,
-    Rest(Why),
+    Wait(WaitReason),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum WaitReason {
     /// The I/O quota is exceeded.
     Throttled,
     /// The metadata has not confirmed the assignment yet.
@@ -50,52 +50,56 @@ pub(super) enum Why {
 }
 
 /// Maximum backoff while waiting for the controller.
-const LONGEST_MS: i64 = 1_000;
+const MAX_BACKOFF_MS: i64 = 1_000;
 
 impl MoveProgress {
-    pub(super) fn next(&self, conditions: &Facts) -> Next {
-        if !self.fits || conditions.cut {
-            return Next::Fit;
+    pub(super) fn next(&self, conditions: &MoveConditions) -> MoveAction {
+        if !self.is_aligned || conditions.truncated {
+            return MoveAction::Align;
         }
         if conditions.behind && !self.is_close {
-            return if conditions.throttled { Next::Rest(Why::Throttled) } else { Next::Copy };
+            return if conditions.throttled {
+                MoveAction::Wait(WaitReason::Throttled)
+            } else {
+                MoveAction::Copy
+            };
         }
 
-        match (conditions.noted, self.asked) {
-            (true, _) if conditions.cleaned => Next::Rest(Why::Cleaning),
-            (true, _) => Next::Swap,
-            (false, false) => Next::Ask,
-            (false, true) if conditions.behind && !conditions.throttled => Next::Copy,
-            (false, true) => Next::Rest(Why::Controller),
+        match (conditions.confirmed, self.is_requested) {
+            (true, _) if conditions.cleaning => MoveAction::Wait(WaitReason::Cleaning),
+            (true, _) => MoveAction::Swap,
+            (false, false) => MoveAction::Assign,
+            (false, true) if conditions.behind && !conditions.throttled => MoveAction::Copy,
+            (false, true) => MoveAction::Wait(WaitReason::Controller),
         }
     }
 
     /// Records whether the copy is known to be a prefix of the original.
-    pub(super) fn fitted(&mut self, is_aligned: bool) {
-        self.fits = is_aligned;
+    pub(super) fn set_aligned(&mut self, is_aligned: bool) {
+        self.is_aligned = is_aligned;
         self.is_close &= is_aligned;
     }
 
     /// Records a copied chunk. Returns whether to continue immediately.
-    pub(super) fn copied(&mut self, reached_end: bool) -> bool {
+    pub(super) fn record_chunk(&mut self, reached_end: bool) -> bool {
         self.is_close = reached_end;
-        !(reached_end && self.asked)
+        !(reached_end && self.is_requested)
     }
 
     /// Records that the assignment was requested, and resets the backoff.
-    pub(super) fn ask(&mut self) {
-        (self.asked, self.rests) = (true, 0);
+    pub(super) fn mark_requested(&mut self) {
+        (self.is_requested, self.backoffs) = (true, 0);
     }
 
     /// Returns the backoff in ms, and whether to resend the assignment request.
-    pub(super) fn rest(&mut self, reason: Why) -> (i64, bool) {
-        if reason != Why::Controller {
+    pub(super) fn next_backoff(&mut self, reason: WaitReason) -> (i64, bool) {
+        if reason != WaitReason::Controller {
             return (50, false);
         }
 
-        let backoff_ms = (10_i64 << self.rests.min(10)).min(LONGEST_MS);
-        self.rests = self.rests.saturating_add(1);
-        (backoff_ms, backoff_ms == LONGEST_MS)
+        let backoff_ms = (10_i64 << self.backoffs.min(10)).min(MAX_BACKOFF_MS);
+        self.backoffs = self.backoffs.saturating_add(1);
+        (backoff_ms, backoff_ms == MAX_BACKOFF_MS)
     }
 }
 
@@ -108,38 +112,39 @@ mod tests {
     #[test]
     fn a_move_aligns_copies_assigns_and_swaps() {
         let mut progress = MoveProgress::default();
-        let mut conditions = Facts { behind: true, ..Facts::default() };
-        assert_eq!(progress.next(&conditions), Next::Fit);
+        let mut conditions = MoveConditions { behind: true, ..MoveConditions::default() };
+        assert_eq!(progress.next(&conditions), MoveAction::Align);
 
-        progress.fitted(true);
-        assert_eq!(progress.next(&conditions), Next::Copy);
-        assert!(progress.copied(false));
+        progress.set_aligned(true);
+        assert_eq!(progress.next(&conditions), MoveAction::Copy);
+        assert!(progress.record_chunk(false));
         conditions.throttled = true;
-        assert_eq!(progress.next(&conditions), Next::Rest(Why::Throttled));
+        assert_eq!(progress.next(&conditions), MoveAction::Wait(WaitReason::Throttled));
 
-        conditions = Facts { behind: false, ..Facts::default() };
-        assert_eq!(progress.next(&conditions), Next::Ask);
-        progress.ask();
-        assert_eq!(progress.next(&conditions), Next::Rest(Why::Controller));
+        conditions = MoveConditions { behind: false, ..MoveConditions::default() };
+        assert_eq!(progress.next(&conditions), MoveAction::Assign);
+        progress.mark_requested();
+        assert_eq!(progress.next(&conditions), MoveAction::Wait(WaitReason::Controller));
         conditions.behind = true;
-        assert_eq!(progress.next(&conditions), Next::Copy, "new records are still copied");
-        assert!(!progress.copied(true), "the move backs off once it has caught up");
+        assert_eq!(progress.next(&conditions), MoveAction::Copy, "new records are still copied");
+        assert!(!progress.record_chunk(true), "the move backs off once it has caught up");
 
-        conditions = Facts { noted: true, cleaned: true, behind: true, ..Facts::default() };
-        assert_eq!(progress.next(&conditions), Next::Rest(Why::Cleaning));
-        conditions.cleaned = false;
-        assert_eq!(progress.next(&conditions), Next::Swap, "the swap copies the remainder");
-        progress.copied(false);
-        assert_eq!(progress.next(&conditions), Next::Copy, "the remainder exceeded one chunk");
+        conditions =
+            MoveConditions { confirmed: true, cleaning: true, behind: true, ..MoveConditions::default() };
+        assert_eq!(progress.next(&conditions), MoveAction::Wait(WaitReason::Cleaning));
+        conditions.cleaning = false;
+        assert_eq!(progress.next(&conditions), MoveAction::Swap, "the swap copies the remainder");
+        progress.record_chunk(false);
+        assert_eq!(progress.next(&conditions), MoveAction::Copy, "the remainder exceeded one chunk");
     }
 
     #[test]
     fn resends_an_unconfirmed_assignment() {
         let mut progress = MoveProgress::default();
-        progress.ask();
-        let backoffs: Vec<_> = (0..9).map(|_| progress.rest(Why::Controller)).collect();
+        progress.mark_requested();
+        let backoffs: Vec<_> = (0..9).map(|_| progress.next_backoff(WaitReason::Controller)).collect();
         assert_eq!(backoffs.first(), Some(&(10, false)));
-        assert_eq!(backoffs.last(), Some(&(LONGEST_MS, true)));
+        assert_eq!(backoffs.last(), Some(&(MAX_BACKOFF_MS, true)));
     }
 
     proptest! {
@@ -148,16 +153,16 @@ mod tests {
         #[test]
         fn every_action_meets_its_preconditions(bits in any::<[bool; 8]>()) {
             let [is_aligned, is_close, is_requested, truncated, behind, throttled, confirmed, cleaning] = bits;
-            let progress = MoveProgress { fits: is_aligned, is_close, asked: is_requested, rests: 0 };
-            let next = progress.next(&Facts { cut: truncated, behind, throttled, noted: confirmed, cleaned: cleaning });
-            prop_assert_eq!(next == Next::Fit, !is_aligned || truncated);
-            if next == Next::Swap {
+            let progress = MoveProgress { is_aligned, is_close, is_requested, backoffs: 0 };
+            let next = progress.next(&MoveConditions { truncated, behind, throttled, confirmed, cleaning });
+            prop_assert_eq!(next == MoveAction::Align, !is_aligned || truncated);
+            if next == MoveAction::Swap {
                 prop_assert!(confirmed && !cleaning && (is_close || !behind));
             }
-            if next == Next::Copy {
+            if next == MoveAction::Copy {
                 prop_assert!(behind && !throttled);
             }
-            if next == Next::Ask {
+            if next == MoveAction::Assign {
                 prop_assert!(!confirmed && !is_requested && (is_close || !behind));
             }
         }

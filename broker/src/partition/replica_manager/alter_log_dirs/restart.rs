@@ -7,14 +7,14 @@ use ottla_log::{Log, LogConfig, LogError, TimestampMs};
 use ottla_wire::Uuid;
 use tracing::{error, info, warn};
 
-use crate::partition::directory::found::{Found, Noted};
+use crate::partition::directory::found::{CheckpointedState, DirectoryScan};
 use crate::partition::directory::partition_dir;
 use crate::partition::{LogDirectory, TopicPartition};
 
 /// Claims the partition's log and returns the index of its directory, preferring the one in the metadata. A
 /// copy without an original is promoted if all directories are readable.
-pub(in crate::partition::replica_manager) fn current(
-    scans: &mut [Found],
+pub(in crate::partition::replica_manager) fn claim_current_log(
+    scans: &mut [DirectoryScan],
     name: &TopicPartition,
     topic_id: Uuid,
     assigned: Option<Uuid>,
@@ -22,12 +22,12 @@ pub(in crate::partition::replica_manager) fn current(
 ) -> Option<usize> {
     let assigned_index = scans.iter().position(|scan| Some(scan.directory.id()) == assigned);
     if let Some(index) = assigned_index
-        && scans.get_mut(index).is_some_and(|scan| scan.take(name, topic_id))
+        && scans.get_mut(index).is_some_and(|scan| scan.claim(name, topic_id))
     {
         return Some(index);
     }
 
-    let other = scans.iter_mut().position(|scan| scan.take(name, topic_id));
+    let other = scans.iter_mut().position(|scan| scan.claim(name, topic_id));
     if other.is_some() || !all_readable {
         return other;
     }
@@ -45,27 +45,30 @@ pub(in crate::partition::replica_manager) fn current(
 
 /// The copy of an interrupted move that will be resumed.
 #[derive(Debug)]
-pub(in crate::partition::replica_manager) struct Resumed {
+pub(in crate::partition::replica_manager) struct ResumableCopy {
     directory: Arc<LogDirectory>,
     path: PathBuf,
-    noted: Noted,
+    checkpointed: CheckpointedState,
 }
 
 /// Claims the copy of a partition whose original is in the directory with index `current`. Prefers the copy
 /// in the assigned directory, and removes all others.
-pub(in crate::partition::replica_manager) fn resumed(
-    found: &mut [Found],
+pub(in crate::partition::replica_manager) fn claim_resumable_copy(
+    found: &mut [DirectoryScan],
     name: &TopicPartition,
     topic_id: Uuid,
     current: usize,
     assigned: Option<Uuid>,
-) -> Option<Resumed> {
+) -> Option<ResumableCopy> {
     let mut copies = Vec::new();
     for (index, found) in found.iter_mut().enumerate() {
-        let Some(path) = found.take_copy(name, topic_id) else { continue };
+        let Some(path) = found.claim_copy(name, topic_id) else { continue };
         let directory = Arc::clone(&found.directory);
         let rank = (index == current, Some(directory.id()) != assigned);
-        copies.push((rank, Resumed { noted: found.noted(name, false), directory, path }));
+        copies.push((
+            rank,
+            ResumableCopy { checkpointed: found.checkpointed_state(name, false), directory, path },
+        ));
     }
 
     copies.sort_by_key(|(rank, _)| *rank);
@@ -82,10 +85,10 @@ pub(in crate::partition::replica_manager) fn resumed(
     best
 }
 
-impl Found {
+impl DirectoryScan {
     /// Renames a copy to the partition's name. Returns whether that succeeded.
     fn promote(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
-        let Some(from) = self.take_copy(name, topic_id) else { return false };
+        let Some(from) = self.claim_copy(name, topic_id) else { return false };
         let disk = self.directory.disk();
         let to = self.directory.path().join(name.to_string());
 
@@ -107,7 +110,7 @@ impl Found {
     }
 }
 
-impl Resumed {
+impl ResumableCopy {
     /// Opens the copy. On failure, logs a full disk or takes the directory offline, and returns `None`.
     pub(in crate::partition::replica_manager) fn open(
         self,
@@ -116,7 +119,7 @@ impl Resumed {
         config: LogConfig,
         now: TimestampMs,
     ) -> Option<(Arc<LogDirectory>, Box<Log>)> {
-        let Self { directory, path, noted: checkpointed } = self;
+        let Self { directory, path, checkpointed } = self;
         if directory.is_offline() {
             return None;
         }

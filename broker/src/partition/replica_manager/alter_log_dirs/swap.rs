@@ -7,62 +7,70 @@ use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{Log, LogError, Offset, TimestampMs};
 use tracing::{error, info};
 
-use super::copy::{Fault, Step, append, source};
-use super::{Move, Work};
+use super::copy::{MoveOutcome, StepError, append, source_error};
+use super::{Move, MoveState};
 use crate::partition::directory::partition_dir;
-use crate::partition::replica_manager::checkpoints::Kind;
+use crate::partition::replica_manager::checkpoints::CheckpointKind;
 use crate::partition::{LogDirectory, ReplicaManager};
 
 impl ReplicaManager {
     /// Replaces the original with the copy, unless the copy is more than one chunk behind, or the original
     /// was truncated or starts after the copy's end.
-    pub(super) fn swap(&self, moving: &Arc<Move>, state: &mut Work, now: TimestampMs) -> Result<Step, Fault> {
-        let Some(copy) = state.copy.as_mut() else { return Ok(Step::Done) };
+    pub(super) fn swap(
+        &self,
+        moving: &Arc<Move>,
+        state: &mut MoveState,
+        now: TimestampMs,
+    ) -> Result<MoveOutcome, StepError> {
+        let Some(copy) = state.copy.as_mut() else { return Ok(MoveOutcome::Done) };
         // Flush before locking the partition, so that little is left to flush under the lock.
-        copy.flush(now).map_err(Fault::Target)?;
-        moving.metrics.note(copy);
+        copy.flush(now).map_err(StepError::Target)?;
+        moving.metrics.update(copy);
 
         // Clients may have seen the log start offset, so it must survive the loss of the original's
         // directory.
         if moving.partition.log_start_offset() > Offset::ZERO {
-            self.checkpoint_in(&moving.target, Kind::LogStart).map_err(|_| Fault::Unnoted)?;
+            self.checkpoint_in(&moving.target, CheckpointKind::LogStart)
+                .map_err(|_| StepError::CheckpointFailed)?;
         }
 
         let source = moving.partition.directory();
-        let chunk_bytes = self.context().piece;
-        let Some(original) = exchange(moving, state, chunk_bytes, now)? else { return Ok(Step::Goes) };
+        let chunk_bytes = self.context().copy_chunk_bytes;
+        let Some(original) = exchange(moving, state, chunk_bytes, now)? else {
+            return Ok(MoveOutcome::Continue);
+        };
 
         let partition = &moving.partition;
         moving.target.sync_entries();
-        source.gave();
+        source.decrement_hosted();
         self.moves.all.lock().remove(partition.name());
         partition.pause_cleaning(false);
         self.remove_later(original, now);
-        self.moves.counts.completed();
+        self.moves.counts.record_completed();
         info!(partition = %partition.name(), to = %moving.target.path().display(), "moved");
 
         // A pending checkpoint retry for the source directory would no longer find the partition.
-        self.note_cuts_of([Arc::clone(partition)]);
+        self.checkpoint_truncations_of([Arc::clone(partition)]);
         // Best effort: these writes only drop the original's checkpoint entries a little earlier.
-        for kind in [Kind::RecoveryPoint, Kind::HighWatermark, Kind::Cleaner] {
+        for kind in [CheckpointKind::RecoveryPoint, CheckpointKind::HighWatermark, CheckpointKind::Cleaner] {
             drop(self.checkpoint_in(&moving.target, kind));
             drop(self.checkpoint_in(&source, kind));
         }
-        Ok(Step::Done)
+        Ok(MoveOutcome::Done)
     }
 }
 
 /// Exchanges the two logs while appends are blocked. Returns the original if they were exchanged.
 fn exchange(
     moving: &Move,
-    state: &mut Work,
+    state: &mut MoveState,
     chunk_bytes: usize,
     now: TimestampMs,
-) -> Result<Option<Log>, Fault> {
+) -> Result<Option<Log>, StepError> {
     let Some(copy) = state.copy.take() else { return Ok(None) };
     let partition = &moving.partition;
     let (unused, exchanged) = partition.exchange_log(copy, &moving.target, |copy, original| {
-        if partition.outdates_copy() && is_enforced(Invariant::Fit) {
+        if partition.is_copy_stale() && is_enforced(Invariant::TruncateFutureLog) {
             return Ok(false);
         }
 
@@ -78,7 +86,7 @@ fn exchange(
     }
 
     state.copy = Some(unused);
-    state.progress.copied(false);
+    state.progress.record_chunk(false);
     exchanged.map(|_| None)
 }
 
@@ -90,15 +98,16 @@ fn prepare(
     original: &Log,
     chunk_bytes: usize,
     now: TimestampMs,
-) -> Result<bool, Fault> {
+) -> Result<bool, StepError> {
     // Records beyond the copy's end were deleted since the last chunk, so the copy must be aligned first.
     if copy.end_offset() < original.local_start_offset() {
         return Ok(false);
     }
 
     if copy.end_offset() < original.end_offset() && is_enforced(Invariant::CatchUp) {
-        let slice =
-            original.read(copy.end_offset(), chunk_bytes, original.end_offset(), true).map_err(source)?;
+        let slice = original
+            .read(copy.end_offset(), chunk_bytes, original.end_offset(), true)
+            .map_err(source_error)?;
         append(copy, &moving.target, slice, now)?;
     }
     if copy.end_offset() != original.end_offset() && is_enforced(Invariant::CatchUp) {
@@ -106,9 +115,9 @@ fn prepare(
     }
 
     if copy.recovery_point() < original.recovery_point() {
-        copy.flush(now).map_err(Fault::Target)?;
+        copy.flush(now).map_err(StepError::Target)?;
     }
-    copy.succeed(original).map_err(Fault::Target)?;
+    copy.inherit_state_from(original).map_err(StepError::Target)?;
     // A cleaning that finished during the move did not compact the records that were already copied.
     copy.set_cleaned_up_to(moving.clean_before.min(original.cleaned_up_to()));
     Ok(true)
@@ -116,16 +125,16 @@ fn prepare(
 
 /// Durably renames the original for deletion, and gives its name to the copy. On failure, restores the
 /// original's name, or takes its directory offline if that fails too.
-fn rename(moving: &Move, copy: &mut Log, original: &mut Log) -> Result<(), Fault> {
+fn rename(moving: &Move, copy: &mut Log, original: &mut Log) -> Result<(), StepError> {
     let name = moving.partition.name().to_string();
     let source = moving.partition.directory();
     let old = original.dir().to_owned();
-    let deleted = partition_dir::deleted_path(&old, &partition_dir::unique());
+    let deleted = partition_dir::deleted_path(&old, &partition_dir::unique_suffix());
 
-    original.rename(&deleted).map_err(Fault::Source)?;
+    original.rename(&deleted).map_err(StepError::Source)?;
     let moved = sync(&source)
-        .map_err(Fault::Source)
-        .and_then(|()| copy.rename(&moving.target.path().join(&name)).map_err(Fault::Target));
+        .map_err(StepError::Source)
+        .and_then(|()| copy.rename(&moving.target.path().join(&name)).map_err(StepError::Target));
 
     if moved.is_err()
         && let Err(error) = original.rename(&old).and_then(|()| sync(&source))

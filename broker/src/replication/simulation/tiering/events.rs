@@ -5,19 +5,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_common::transaction::Marker;
 use ottla_log::disk::Disk as _;
-use ottla_log::{Offset, Origin};
+use ottla_log::{AppendOrigin, Offset};
 use ottla_testkit::FaultyDisk;
 use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::records::metadata::PartitionChangeRecord;
 
-use super::super::{Failure, Pending, TOPIC};
+use super::super::{Failure, PendingAck, TOPIC};
 use super::TieredWorld;
 use crate::partition::{Isolation, Partition, PartitionError, RequiredAcks};
 
 impl TieredWorld {
     pub(super) fn event(&mut self) -> Result<(), Failure> {
-        let Some(id) = self.world.one_up() else {
-            self.world.bring_back();
+        let Some(id) = self.world.random_running_broker() else {
+            self.world.restart_broker();
             return Ok(());
         };
 
@@ -39,8 +39,8 @@ impl TieredWorld {
             160..=171 => self.world.propose(id, true),
             172..=173 => partitions.shrink_isrs(),
             174..=183 => self.world.pass_time(3_000),
-            184..=187 => self.world.notice(),
-            188..=192 => self.world.bring_back(),
+            184..=187 => self.world.fence_dead_brokers(),
+            188..=192 => self.world.restart_broker(),
             193 => drop(partitions.checkpoint_all()),
             194 => self.land_late_writes(),
             _ => self.disturb(id, &replica),
@@ -68,7 +68,7 @@ impl TieredWorld {
             6..=7 if self.is_unclean && world.active(id) => {
                 let topic_id = TOPIC;
                 let isr = Some(vec![id]);
-                world.decide(PartitionChangeRecord {
+                world.commit_record(PartitionChangeRecord {
                     partition_id,
                     topic_id,
                     isr,
@@ -105,13 +105,13 @@ impl TieredWorld {
             batch.push(Record { timestamp: now.0, value: Some(value.clone()), ..Record::default() });
         }
 
-        let Ok(appended) = leader.append(batch.build(), Origin::Client, RequiredAcks::All, now) else {
+        let Ok(appended) = leader.append(batch.build(), AppendOrigin::Client, RequiredAcks::All, now) else {
             return;
         };
 
         let partition = leader.name().partition;
         let epoch = appended.leader_epoch;
-        world.pending.push(Pending { node, partition, epoch, end: appended.last_offset.plus(1), value });
+        world.pending.push(PendingAck { node, partition, epoch, end: appended.last_offset.plus(1), value });
         self.ledger(leader).add(leader, &appended, false);
     }
 

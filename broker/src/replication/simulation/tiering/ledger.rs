@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_log::{Appended, LeaderEpoch, Offset};
+use ottla_log::{LeaderEpoch, LogAppendInfo, Offset};
 use ottla_tiering::{RemoteLog, SegmentKeys};
 use ottla_wire::batch::{Batch, batches};
 
 use super::super::Failure;
-use crate::partition::{Partition, Read};
+use crate::partition::{LogRead, Partition};
 use crate::replication::test_support::content;
 
 /// The offset after a batch, and its leader epoch.
@@ -32,7 +32,7 @@ fn ending_at(partition: &Partition, end: Offset) -> Option<BatchId> {
 }
 
 impl Ledger {
-    pub(super) fn add(&mut self, leader: &Partition, appended: &Appended, is_abort: bool) {
+    pub(super) fn add(&mut self, leader: &Partition, appended: &LogAppendInfo, is_abort: bool) {
         let base = appended.base_offset;
         let end = appended.last_offset.plus(1);
         let batch = Batch::parse(&content(leader, base, end)[0]).unwrap();
@@ -103,7 +103,7 @@ impl Ledger {
         &self,
         replica: &Partition,
         mut offset: Offset,
-        read: &Read,
+        read: &LogRead,
     ) -> Result<Offset, Failure> {
         let log = self.log_of(replica);
         for batch in batches(&read.records.clone().read().unwrap()).map(Result::unwrap) {

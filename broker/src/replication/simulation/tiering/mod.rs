@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_common::fault_injection::{Invariant, breaking};
+use ottla_common::fault_injection::{Invariant, with_disabled};
 use ottla_log::Offset;
 use ottla_quorum::image::resource_type;
 use ottla_testkit::Rng;
-use ottla_testkit::seeds::{Told, asked, from_environment};
+use ottla_testkit::seeds::{SeedGuard, env_number, from_environment};
 use ottla_tiering::SegmentKeys;
 use ottla_tiering::plan::LATE_WRITES_MS;
 use ottla_wire::records::metadata::{ConfigRecord, RemoveTopicRecord};
@@ -31,7 +31,7 @@ use self::services::Services;
 use super::{Failure, NODES, TOPIC, World};
 use crate::config::{Config, RemoteStorageConfig};
 use crate::partition::Partition;
-use crate::simulation::Broken;
+use crate::simulation::Scenario;
 use crate::tiering::TieringCounter;
 
 const EVENTS: usize = 1000;
@@ -51,7 +51,7 @@ struct TieredWorld {
 
 impl TieredWorld {
     fn new(seed: u64) -> Self {
-        let mut world = World::new(seed, Broken::Nothing);
+        let mut world = World::new(seed, Scenario::Baseline);
         let mut rng = Rng::new(!seed);
         let is_unclean = rng.one_in(2);
         let retention_ms = [15_000, 40_000, i64::MAX][rng.below(3)];
@@ -66,7 +66,7 @@ impl TieredWorld {
             let resource_type = resource_type::TOPIC;
             let name = name.into();
             let value = Some(value.into());
-            world.decide(ConfigRecord {
+            world.commit_record(ConfigRecord {
                 resource_type,
                 resource_name: "t".into(),
                 name,
@@ -115,7 +115,7 @@ impl TieredWorld {
             self.brokers.entry(id).or_insert_with(start);
         }
         let mut state = self.services.state.lock();
-        state.image = Arc::new(self.world.truth.clone());
+        state.image = Arc::new(self.world.controller_image.clone());
         state.brokers =
             self.brokers.iter().map(|(id, broker)| (*id, Arc::clone(&broker.partitions))).collect();
     }
@@ -146,8 +146,8 @@ impl TieredWorld {
                 return self.check();
             }
 
-            if self.world.truth.topics.by_name("t").is_some() {
-                self.world.bring_back();
+            if self.world.controller_image.topics.by_name("t").is_some() {
+                self.world.restart_broker();
             }
             self.follow_world();
             for (id, broker) in &self.brokers {
@@ -166,7 +166,9 @@ impl TieredWorld {
         let state = self.services.state.lock();
         let logs: Vec<_> = replicas
             .iter()
-            .map(|(id, replica)| (id, replica.name().partition, replica.leadership().here, replica.lineage()))
+            .map(|(id, replica)| {
+                (id, replica.name().partition, replica.leadership().is_leader, replica.lineage())
+            })
             .collect();
         let remote = state.remote.values().flat_map(|log| log.all());
         let remote: Vec<_> = remote
@@ -234,11 +236,11 @@ impl TieredWorld {
 
         self.services.state.lock().faults = None;
         self.services.state.lock().is_store_down = false;
-        self.settle("in sync", |this| Ok(this.world.is_whole()))?;
+        self.settle("in sync", |this| Ok(this.world.is_fully_replicated()))?;
         self.replicas().iter().try_for_each(|(id, replica)| self.read_everything(*id, replica))?;
 
         self.land_late_writes();
-        self.collect_garbage("free of orphans", |this| this.world.is_whole())?;
+        self.collect_garbage("free of orphans", |this| this.world.is_fully_replicated())?;
         for stats in self
             .brokers
             .values()
@@ -250,7 +252,7 @@ impl TieredWorld {
             self.count("bootstraps", stats.count(TieringCounter::BootstrapRequests));
         }
 
-        self.world.decide(RemoveTopicRecord { topic_id: TOPIC, ..Default::default() });
+        self.world.commit_record(RemoveTopicRecord { topic_id: TOPIC, ..Default::default() });
         self.collect_garbage("empty", |this| {
             this.services.state.lock().remote.values().all(|log| log.all().len() == 0)
         })
@@ -260,8 +262,8 @@ impl TieredWorld {
 #[test]
 fn tiered_records_survive_faults_and_leave_no_orphans() {
     let mut all = BTreeMap::<_, u64>::new();
-    for seed in from_environment("OTTLA_TIERING", asked("OTTLA_TIERING_FIRST_SEED").unwrap_or(0), 60) {
-        let _seed_guard = Told("OTTLA_TIERING_SEED", seed);
+    for seed in from_environment("OTTLA_TIERING", env_number("OTTLA_TIERING_FIRST_SEED").unwrap_or(0), 60) {
+        let _seed_guard = SeedGuard("OTTLA_TIERING_SEED", seed);
         let mut world = TieredWorld::new(seed);
         if let Err(failure) = world.run() {
             panic!("OTTLA_TIERING_SEED={seed}: {failure}");
@@ -277,7 +279,7 @@ fn tiered_records_survive_faults_and_leave_no_orphans() {
 #[test]
 fn broken_rules_of_tiered_storage_are_found() {
     for invariant in [Invariant::AwaitUpload, Invariant::ConfirmTopicDeletion] {
-        let found = (0..50).find_map(|seed| breaking(invariant, || TieredWorld::new(seed).run().err()));
+        let found = (0..50).find_map(|seed| with_disabled(invariant, || TieredWorld::new(seed).run().err()));
         println!("{invariant:?}: {}", found.expect("the bug is not found within 50 seeds"));
     }
 }
@@ -287,8 +289,8 @@ fn a_replica_that_starts_at_the_leaders_log_start_claims_no_remote_records_after
     let TieredWorld { mut world, .. } = TieredWorld::new(0);
     world.apply(2);
     let partitions = Arc::clone(&world.up(2).unwrap().partitions);
-    partitions.find("t", 0).unwrap().fit_into_leader(0, Offset(10), Offset(20), super::NOW).unwrap();
-    assert!(partitions.note_cuts());
+    partitions.find("t", 0).unwrap().reset_to_leader_range(0, Offset(10), Offset(20), super::NOW).unwrap();
+    assert!(partitions.checkpoint_truncations());
     world.kill(2, true);
     world.load(2);
     assert_eq!(world.up(2).unwrap().partitions.find("t", 0).unwrap().log_start_offset(), Offset(10));

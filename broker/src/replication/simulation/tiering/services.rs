@@ -19,7 +19,7 @@ use ottla_wire::batch::{Batch, patch_base_offset};
 use parking_lot::Mutex;
 
 use super::super::NOW;
-use crate::partition::{Partition, ReplicaManager, TopicPartition, Work};
+use crate::partition::{BlockingWork, Partition, ReplicaManager, TopicPartition};
 use crate::tiering::{Environment, StateLog, StateView, TaskError, TaskFuture};
 
 #[derive(Debug, Clone)]
@@ -199,7 +199,7 @@ impl Environment for SimulatedProcess {
         self.tasks.lock().push(task);
     }
 
-    fn spawn_blocking(&self, work: Work) {
+    fn spawn_blocking(&self, work: BlockingWork) {
         self.spawn(Box::pin(async move { work() }));
     }
 

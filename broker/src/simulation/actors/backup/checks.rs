@@ -15,13 +15,13 @@ use ottla_wire::Uuid;
 use ottla_wire::batch::{Batch, batches, crc32c};
 
 use super::super::Wire;
-use super::super::ledger::{Ledger, is_void};
+use super::super::ledger::{Ledger, are_transactions_exempt};
 use super::downloads::{check_faulty_downloads, read_all};
 use super::environment::DAY_MS;
 use super::losses::check_damaged_restore;
 use super::{Backups, INTERVAL_MS, READERS, RETENTION_MS};
 use crate::partition::{Isolation, Partition};
-use crate::simulation::checker::{Books, PartitionId, Violation, ensure};
+use crate::simulation::checker::{Checker, PartitionId, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, KEYED, TOPIC};
 
 /// The offset and the leader epoch of each key's last record.
@@ -65,7 +65,7 @@ impl Backups {
         id: PointId,
         expectation: &Expectation,
         ledger: &Ledger,
-        checker: &mut Books,
+        checker: &mut Checker,
     ) -> Result<(), Violation> {
         let unknown = Expectation::default();
         let mut expectation = expectation;
@@ -172,10 +172,12 @@ impl Restored {
         expectation: &Expectation,
         keyed: &[(i64, KeyedView)],
         ledger: &Ledger,
-        checker: &Books,
+        checker: &Checker,
     ) -> Result<(), Violation> {
-        for (id, (log, all)) in
-            self.logs.iter().filter(|(id, _)| &*id.0 != OFFSETS_TOPIC && !checker.is_part_void(&id.0, id.1))
+        for (id, (log, all)) in self
+            .logs
+            .iter()
+            .filter(|(id, _)| &*id.0 != OFFSETS_TOPIC && !checker.is_partition_exempt(&id.0, id.1))
         {
             // The restore has added the markers with the point's time.
             let original: Vec<_> =
@@ -187,11 +189,9 @@ impl Restored {
             ensure(end >= expected, || format!("{id:?} ends at {end}, but {expected} was committed before"))?;
         }
 
-        for commit in self
-            .offsets
-            .iter()
-            .filter(|commit| commit.group == READERS && !checker.is_part_void(TOPIC, commit.partition.index))
-        {
+        for commit in self.offsets.iter().filter(|commit| {
+            commit.group == READERS && !checker.is_partition_exempt(TOPIC, commit.partition.index)
+        }) {
             let end = self.logs[&(TOPIC.into(), commit.partition.index)].0.end_offset().0;
             ensure(commit.offset <= end, || format!("{commit:?} is beyond the data, which ends at {end}"))?;
         }
@@ -201,7 +201,7 @@ impl Restored {
         }
 
         self.check_keyed(&keyed[expectation.first_view..])?;
-        if is_void(checker) { Ok(()) } else { self.check_transactions(expectation, ledger) }
+        if are_transactions_exempt(checker) { Ok(()) } else { self.check_transactions(expectation, ledger) }
     }
 
     /// The backup can have more keys: a replica that was cleaned and then truncated has lost some.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_backup::restore::{PartitionPlan, download};
 use ottla_backup::{BackupError, Repository};
-use ottla_log::{AbortedTxn, Log, LogConfig, Offset, Opening, RestoredPrefix, TimestampMs, segment_bytes};
+use ottla_log::{
+    AbortedTxn, Log, LogConfig, LogOpenOptions, Offset, RestoredPrefix, TimestampMs, segment_bytes,
+};
 use ottla_testkit::{FaultyDisk, Rng};
 use ottla_wire::batch::{Batch, batches};
 
@@ -78,7 +80,7 @@ impl FaultyReplica<'_> {
     fn open(&self) -> Result<Log, BackupError> {
         let config = LogConfig { segment_bytes: self.segment_bytes, ..LogConfig::default() };
         let restored = Some((self.plan.offsets.start, self.plan.offsets.end));
-        let opening = Opening { restored, ..Opening::default() };
+        let opening = LogOpenOptions { restored, ..LogOpenOptions::default() };
         Log::open("/restored".into(), config, Arc::new(self.disk.clone()), opening, NOW)
             .map_err(BackupError::unavailable)
     }

@@ -25,7 +25,7 @@ use ottla_backup::protocol::{
 };
 use ottla_backup::upload::{UploadRequest, upload};
 use ottla_backup::{BackupError, PointId};
-use ottla_coordinators::group::shard::{Commit, CommitPartition};
+use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_wire::messages::DescribeClusterResponse;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
@@ -35,7 +35,7 @@ use super::{To, Wire};
 use crate::backup::leader::{self, HostedLogs};
 use crate::simulation::broker::Broker;
 use crate::simulation::checker::{PartitionId, Violation};
-use crate::simulation::coordinator::heard;
+use crate::simulation::coordinator::poll_once;
 use crate::simulation::topics::{KEYED, PARTITIONS, TOPIC};
 use crate::simulation::world::World;
 
@@ -100,7 +100,7 @@ async fn coordinate(wire: Wire, backups: Shared, pause_ms: usize) {
         else {
             continue;
         };
-        let taken = taken.inspect_err(|error| backups.borrow_mut().note(error));
+        let taken = taken.inspect_err(|error| backups.borrow_mut().record_error(error));
         let Ok(taken) = taken else { continue };
         tracing::info!(at = wire.0.now.get(), ?taken.id, ?taken.problem, "a point is published");
         backups.borrow_mut().taken.push((taken.id, expectation));
@@ -111,7 +111,7 @@ async fn coordinate(wire: Wire, backups: Shared, pause_ms: usize) {
         if let Some(audit) = coordinator.next_audit() {
             match audit.run().await {
                 Ok(report) => coordinator.repair(report),
-                Err(error) => backups.borrow_mut().note(&error),
+                Err(error) => backups.borrow_mut().record_error(&error),
             }
         }
     }
@@ -121,7 +121,7 @@ async fn coordinate(wire: Wire, backups: Shared, pause_ms: usize) {
 async fn collect_garbage(wire: Wire, backups: Shared, mut collection: Collection) {
     wire.sleep(wire.below(2_000)).await;
     while !collection.is_finished() && !wire.fails(100) {
-        collection.step().await.unwrap_or_else(|error| backups.borrow_mut().note(&error));
+        collection.step().await.unwrap_or_else(|error| backups.borrow_mut().record_error(&error));
         wire.sleep(wire.below(30)).await;
     }
 }
@@ -159,13 +159,13 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
         if offset > committed {
             let topic = TOPIC.into();
             let metadata = Str::default();
-            let commit = Commit {
+            let commit = CommitOffsets {
                 group: READERS.into(),
                 member_id: Str::default(),
                 instance_id: None,
                 generation: -1,
                 retention_ms: None,
-                knows_consumer_groups: true,
+                supports_member_epochs: true,
                 partitions: vec![CommitPartition {
                     topic,
                     topic_id: Uuid::ZERO,
@@ -175,7 +175,7 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
                     metadata,
                 }],
             };
-            drop(wire.decide(|shard, context| shard.commit(commit, context)).await);
+            drop(wire.run_on_coordinator(|shard, context| shard.commit(commit, context)).await);
             committed = offset;
         }
     }
@@ -183,7 +183,7 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
 
 impl Backups {
     /// The store loses nothing but packs, and only one cluster writes to it.
-    fn note(&mut self, error: &BackupError) {
+    fn record_error(&mut self, error: &BackupError) {
         if matches!(error, BackupError::Damaged(_) | BackupError::Refused(_)) {
             self.failure = Some(error.clone());
         }
@@ -226,7 +226,7 @@ fn handle(
     });
 
     // The first poll runs on this node's clock, and hands the coordinators their jobs.
-    heard(&mut response).map_or_else(|| response as _, |response| ready(response).boxed_local())
+    poll_once(&mut response).map_or_else(|| response as _, |response| ready(response).boxed_local())
 }
 
 impl World {
@@ -234,9 +234,10 @@ impl World {
     pub(super) fn serve_backups(&mut self, wire: &Wire) -> Result<(), Violation> {
         let Some(shared) = self.client.actors.backups.clone() else { return Ok(()) };
         let mut backups = shared.borrow_mut();
-        backups.committed_ends = self.books.committed_ends();
+        backups.committed_ends = self.checker.committed_ends();
 
-        for (id, request, reply) in backups.world.exchange(self.now, self.faulty, &self.books.truth) {
+        for (id, request, reply) in backups.world.exchange(self.now, self.faulty, &self.checker.latest_image)
+        {
             let own = wire.clone();
             let shared = Rc::clone(&shared);
             wire.spawn(async move {
@@ -249,17 +250,17 @@ impl World {
 
         backups.failure.take().map_or(Ok(()), |failure| Err(format!("the backup fails: {failure}")))?;
         for (id, expectation) in std::mem::take(&mut backups.taken) {
-            backups.check_up_to(id, &expectation, &wire.0.ledger.borrow(), &mut self.books)?;
+            backups.check_up_to(id, &expectation, &wire.0.ledger.borrow(), &mut self.checker)?;
         }
         Ok(())
     }
 
     /// What keeps the backup from being current, once the faults are over.
-    pub(in crate::simulation) fn backup_lack(&self) -> Option<String> {
+    pub(in crate::simulation) fn backup_unconverged(&self) -> Option<String> {
         let backups = self.client.actors.backups.as_ref()?.borrow();
         let is_led = self
-            .books
-            .truth
+            .checker
+            .latest_image
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.values())

@@ -67,7 +67,7 @@ fn each_pair_of_released_loggers_controls_the_same_code() {
         loggers.set([(first.clone(), level("ERROR")), (second.clone(), level("DEBUG"))]);
         let levels = [(&*target(first), LevelFilter::ERROR), (&*target(second), LevelFilter::DEBUG)];
         assert_as_released(&levels, &loggers, &modules);
-        assert!(loggers.described().contains(&(second, "DEBUG")), "{second}");
+        assert!(loggers.describe().contains(&(second, "DEBUG")), "{second}");
 
         loggers.set([(first.clone(), None), (second.clone(), None)]);
         assert_as_released(&[], &loggers, &modules);
@@ -93,7 +93,7 @@ fn a_current_name_wins_over_a_former_name_and_both_report_their_own_level() {
     let loggers = Loggers::default();
     let is_debug = || loggers.targets().would_enable("ottla_controller::task", &Level::DEBUG);
     let described =
-        |name: &str| loggers.described().into_iter().find(|(logger, _)| *logger == name).unwrap().1;
+        |name: &str| loggers.describe().into_iter().find(|(logger, _)| *logger == name).unwrap().1;
     let both = || (described("ottla_broker.controller"), described("ottla_controller"));
 
     loggers.set([("ottla_broker".into(), level("DEBUG"))]);

@@ -27,7 +27,7 @@ fn levels_are_inherited_from_the_nearest_ancestor_and_applied() {
     let initial = "warn,ottla_broker::net::frame=trace".parse().unwrap();
     let loggers = Loggers::new(&initial, Box::new(move |targets| *sink.lock() = targets));
     let described =
-        |name: &str| loggers.described().into_iter().find(|(logger, _)| *logger == name).unwrap().1;
+        |name: &str| loggers.describe().into_iter().find(|(logger, _)| *logger == name).unwrap().1;
     assert_eq!((described("root"), described("ottla_broker.net")), ("WARN", "WARN"));
 
     loggers.set([("ottla_broker".into(), level("DEBUG")), ("ottla_broker.net".into(), level("FATAL"))]);
@@ -48,7 +48,7 @@ fn levels_are_inherited_from_the_nearest_ancestor_and_applied() {
 fn modules_that_have_moved_obey_their_former_name() {
     let loggers = Loggers::default();
     let coordinator_level = |loggers: &Loggers| {
-        loggers.described().into_iter().find(|(logger, _)| *logger == "ottla_broker.coordinator").unwrap().1
+        loggers.describe().into_iter().find(|(logger, _)| *logger == "ottla_broker.coordinator").unwrap().1
     };
 
     loggers.set([("ottla_broker.group".into(), level("DEBUG"))]);

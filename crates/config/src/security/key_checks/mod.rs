@@ -3,7 +3,7 @@
 
 use super::{oauth, sasl, ssl};
 use crate::keys::{self, Status};
-use crate::listener::{OVERRIDES, without_prefixes};
+use crate::listener::{LISTENER_PREFIX, without_prefixes};
 use crate::{ClientAuth, Config, ConfigError, Mechanism, Origin, Settings};
 
 /// Prefixes of keys that are ignored, because they do not decide who gets in.
@@ -58,8 +58,10 @@ const BUILT_IN: [&str; 16] = [
 /// The known security key with which `name` ends, whatever prefix it has.
 fn base_key(name: &str) -> Option<&'static keys::Key> {
     let tails = name.match_indices('.').map(|(index, _)| &name[index + 1..]);
-    let key =
-        [name].into_iter().chain(tails.filter(|_| name.starts_with(OVERRIDES))).find_map(keys::broker)?;
+    let key = [name]
+        .into_iter()
+        .chain(tails.filter(|_| name.starts_with(LISTENER_PREFIX)))
+        .find_map(keys::broker)?;
     let families = ["ssl.", "sasl.", "security.providers", "principal.", "connections.max.reauth."];
     families.iter().any(|family| key.name.starts_with(family)).then_some(key)
 }
@@ -75,7 +77,7 @@ pub(crate) fn misspells_client_auth(name: &str) -> bool {
 }
 
 /// Why a setting is refused, judged by itself.
-pub(crate) fn refusal(name: &str, value: &str, origin: &Origin) -> Option<ConfigError> {
+pub(crate) fn unsupported_setting_error(name: &str, value: &str, origin: &Origin) -> Option<ConfigError> {
     if misspells_client_auth(name) {
         let suggestion = Some("ssl.client.auth");
         return Some(ConfigError::Unknown { key: name.to_owned(), origin: origin.clone(), suggestion });
@@ -121,11 +123,11 @@ fn listener_names(settings: &Settings) -> Vec<String> {
 pub(crate) fn resolve_listener_names(settings: &mut Settings) {
     let listeners = listener_names(settings);
     let dotted = |name: &str| name.replace(['_', '-'], ".");
-    let mechanisms = Mechanism::EACH.map(|mechanism| format!("{}.", mechanism.name().to_lowercase()));
+    let mechanisms = Mechanism::ALL.map(|mechanism| format!("{}.", mechanism.name().to_lowercase()));
     let mut prefixes = Vec::new();
     for listener in &listeners {
         let all = mechanisms.iter().map(String::as_str).chain([""]);
-        prefixes.extend(all.map(|mechanism| format!("{OVERRIDES}{listener}.{mechanism}")));
+        prefixes.extend(all.map(|mechanism| format!("{LISTENER_PREFIX}{listener}.{mechanism}")));
     }
 
     let spellings = |name: &str| {
@@ -149,7 +151,7 @@ pub(crate) fn resolve_listener_names(settings: &mut Settings) {
 
 /// Security keys for a listener that does not exist, which is usually a typo. A controller often gets the
 /// keys of the brokers' listeners, too, so there only a near miss counts.
-pub(crate) fn of_unknown_listeners(settings: &Settings, checked: &Settings) -> Vec<ConfigError> {
+pub(crate) fn unknown_listener_errors(settings: &Settings, checked: &Settings) -> Vec<ConfigError> {
     let listeners = listener_names(settings);
     let is_broker = settings.text("process.roles") != Some("controller");
     let is_near = |name: &str| {
@@ -160,7 +162,7 @@ pub(crate) fn of_unknown_listeners(settings: &Settings, checked: &Settings) -> V
 
     let unknown = checked.iter().filter_map(|(name, setting)| {
         base_key(name).filter(|key| !is_harmless(key))?;
-        let (listener, _) = name.strip_prefix(OVERRIDES)?.split_once('.')?;
+        let (listener, _) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
         let advice = "Use a name from listener.security.protocol.map in lower case, or remove the property";
         let reason =
             format!("{}{name} cannot be applied: there is no listener {listener}. {advice}", setting.origin);
@@ -171,7 +173,7 @@ pub(crate) fn of_unknown_listeners(settings: &Settings, checked: &Settings) -> V
 }
 
 /// Listeners for which one of Bitnami's own variables requires client certificates, and no key does.
-pub(crate) fn unmet_variables(config: &Config, environment: &[(String, String)]) -> Vec<ConfigError> {
+pub(crate) fn ignored_variable_errors(config: &Config, environment: &[(String, String)]) -> Vec<ConfigError> {
     let without_mtls = config.tls.iter().filter(|(_, tls)| tls.client_auth != ClientAuth::Required);
     let errors = without_mtls.filter_map(|(listener, _)| {
         let names = [format!("KAFKA_TLS_{listener}_CLIENT_AUTH"), "KAFKA_TLS_CLIENT_AUTH".to_owned()];

@@ -30,8 +30,11 @@ fn every_security_key_takes_effect_or_prevents_startup() {
             _ => "com.example.Other",
         };
         for listener in ["", "sasl_ssl.", "sasl_ssl.oauthbearer.", "SASL_SSL.", "sasl.ssl.", "typo."] {
-            let line =
-                format!("{}{listener}{}={value}", if listener.is_empty() { "" } else { OVERRIDES }, key.name);
+            let line = format!(
+                "{}{listener}{}={value}",
+                if listener.is_empty() { "" } else { LISTENER_PREFIX },
+                key.name
+            );
             assert!(effect(&line).as_ref() != Ok(&before), "{line} is ignored");
             tried += 1;
         }
@@ -48,7 +51,10 @@ fn a_java_plugin_is_refused_and_kafkas_own_class_is_not() {
     let own = "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler";
     load(&format!("{key}={own}"), &[]).unwrap();
     for key in keys::all(Scope::Broker) {
-        assert_eq!(refusal(key.name, key.default_text().unwrap_or_default(), &Origin::Request), None);
+        assert_eq!(
+            unsupported_setting_error(key.name, key.default_text().unwrap_or_default(), &Origin::Request),
+            None
+        );
     }
 }
 

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::backup;
-use crate::reader::{Bounded, Reader, nearest};
+use crate::reader::{Bounded, Reader, saturating_from};
 use crate::{ConfigError, Settings, keys};
 
 /// The broker property that enables tiered storage.
@@ -194,12 +194,12 @@ impl MetadataTopicKey {
             let min = self.range.start();
             let max = self.range.end();
             let default = self.default;
-            read.secret(&name, format!("must be an integer from {min} to {max} (default: {default})"))
+            read.invalid_secret(&name, format!("must be an integer from {min} to {max} (default: {default})"))
         })
     }
 
     fn value<T: Bounded>(&self, read: &Reader<'_>) -> T {
-        nearest(self.parse(read).unwrap_or(self.default))
+        saturating_from(self.parse(read).unwrap_or(self.default))
     }
 }
 

@@ -1,11 +1,11 @@
 use super::*;
 use crate::tests::{from_file, load};
-use crate::{BrokerScope, Config, Loaded, Nothing, Sources, validate_broker_configs};
+use crate::{BrokerScope, Config, LoadedConfig, NoConfigs, Sources, validate_broker_configs};
 
 const ENV_PROVIDER: &str = "config.providers=env
 config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider";
 
-fn enabled(file: &str, environment: &[(&str, &str)]) -> Loaded {
+fn enabled(file: &str, environment: &[(&str, &str)]) -> LoadedConfig {
     from_file(&format!("{ENABLE}=true\n{file}"), environment).unwrap()
 }
 
@@ -31,10 +31,10 @@ fn tiered_storage_is_disabled_by_default() {
 #[test]
 fn store_settings_come_from_the_file_the_environment_and_providers() {
     let file = format!("{ENV_PROVIDER}\nrsm.config.a=1\nrsm.config.c=${{env:C}}");
-    let Loaded { config, warnings } = enabled(&file, &[("KAFKA_RSM_CONFIG_B_X", "2"), ("C", "3")]);
+    let LoadedConfig { config, warnings } = enabled(&file, &[("KAFKA_RSM_CONFIG_B_X", "2"), ("C", "3")]);
     assert_eq!(store_of(&config), ["a=1", "b.x=2", "c=3"]);
     assert!(warnings.is_empty(), "{warnings:?}");
-    assert_eq!(config.with_security(b"", &Nothing).unwrap().remote_storage, config.remote_storage);
+    assert_eq!(config.with_security(b"", &NoConfigs).unwrap().remote_storage, config.remote_storage);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_custom_prefix_applies_to_all_sources_in_their_usual_order() {
         ..Sources::default()
     };
 
-    let Loaded { config, warnings } = Config::load(&sources).unwrap();
+    let LoadedConfig { config, warnings } = Config::load(&sources).unwrap();
     assert_eq!(store_of(&config), ["a=file", "b=env", "c=override", "d=env"]);
     assert_eq!(warnings, ["server.properties:3: rsm.config.e has no effect"]);
 }
@@ -57,7 +57,7 @@ fn the_metadata_topic_is_configured_under_its_prefix() {
     for prefix in ["rlmm.config.", "my."] {
         let lines = ["num.partitions=5", "replication.factor=4", "min.isr=3", "retention.ms=2"];
         let lines = lines.map(|line| format!("{prefix}remote.log.metadata.topic.{line}\n")).concat();
-        let Loaded { config, warnings } = enabled(&format!("{lines}{METADATA_PREFIX}={prefix}"), &[]);
+        let LoadedConfig { config, warnings } = enabled(&format!("{lines}{METADATA_PREFIX}={prefix}"), &[]);
         assert_eq!(metadata_topic(&config), (5, 4, 3, 2));
         assert!(warnings.is_empty(), "{warnings:?}");
     }
@@ -66,7 +66,7 @@ fn the_metadata_topic_is_configured_under_its_prefix() {
 #[test]
 fn an_invalid_metadata_setting_warns_at_start_and_fails_a_check() {
     let line = "rlmm.config.remote.log.metadata.topic.num.partitions=0";
-    let Loaded { config, warnings } = enabled(line, &[]);
+    let LoadedConfig { config, warnings } = enabled(line, &[]);
     assert_eq!(config.remote_storage.metadata_partitions, 50);
     assert!(warnings.concat().contains("num.partitions: must be an integer from 1"), "{warnings:?}");
     let check = |text| Config::load(&Sources { text: Some(text), ..Sources::default() });
@@ -118,13 +118,16 @@ fn dynamic_changes_apply() {
         ..config.remote_storage.clone()
     };
 
-    assert_eq!(validate_broker_configs(&config, &Nothing, &Nothing, &dynamic, BrokerScope::Cluster), Ok(()));
-    assert_eq!(config.with_dynamic(&dynamic, &Nothing).unwrap().remote_storage, expected);
-    assert_eq!(config.with_dynamic(&Nothing, &dynamic).unwrap().remote_storage, expected);
+    assert_eq!(
+        validate_broker_configs(&config, &NoConfigs, &NoConfigs, &dynamic, BrokerScope::Cluster),
+        Ok(())
+    );
+    assert_eq!(config.with_dynamic(&dynamic, &NoConfigs).unwrap().remote_storage, expected);
+    assert_eq!(config.with_dynamic(&NoConfigs, &dynamic).unwrap().remote_storage, expected);
 
     let static_only =
         BTreeMap::from([(ENABLE, "false"), ("rsm.config.a", "2"), ("ottla.remote.cache.bytes", "9999999")]);
-    assert_eq!(config.with_dynamic(&static_only, &Nothing).unwrap().remote_storage, config.remote_storage);
+    assert_eq!(config.with_dynamic(&static_only, &NoConfigs).unwrap().remote_storage, config.remote_storage);
 }
 
 #[test]

@@ -5,10 +5,10 @@
 
 use ottla_log::TieringConfig;
 
-use super::Effective;
+use super::TopicReader;
 use crate::reader::Reader;
 use crate::storage::remote_storage;
-use crate::{BrokerLayers, ConfigError, Nothing, Settings};
+use crate::{BrokerLayers, ConfigError, NoConfigs, Settings};
 
 const ENABLE: &str = "remote.storage.enable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
@@ -21,7 +21,7 @@ const SAME_AS_TOTAL: i64 = -2;
 /// A copy lag that stands for the local retention.
 const SAME_AS_LOCAL: i64 = -1;
 
-pub(super) fn resolve(read: &Effective<'_>) -> Option<TieringConfig> {
+pub(super) fn resolve(read: &TopicReader<'_>) -> Option<TieringConfig> {
     if !read.flag(ENABLE) || (has_own_policy(read) && has_compact_policy(read)) {
         return None;
     }
@@ -39,13 +39,13 @@ pub(super) fn resolve(read: &Effective<'_>) -> Option<TieringConfig> {
 ///
 /// A change is rejected only for a message that is new. The messages include the values and the source of the
 /// policy, so that an existing conflict does not hide a different one.
-pub(super) fn conflicts(read: &Effective<'_>) -> Vec<ConfigError> {
+pub(super) fn conflicts(read: &TopicReader<'_>) -> Vec<ConfigError> {
     if !read.flag(ENABLE) {
         return Vec::new();
     }
 
     let mut messages = Vec::new();
-    if !Reader(read.layers.fixed).flag(remote_storage::ENABLE) {
+    if !Reader(read.layers.static_settings).flag(remote_storage::ENABLE) {
         messages.push(format!(
             "{ENABLE}=true requires tiered storage: set {}=true on all brokers and controllers",
             remote_storage::ENABLE
@@ -75,7 +75,7 @@ pub(super) fn conflicts(read: &Effective<'_>) -> Vec<ConfigError> {
 }
 
 /// Rejects a change that disables tiering without consent to delete the remote data.
-pub(super) fn check_disabling(before: &Effective<'_>, after: &Effective<'_>) -> Result<(), ConfigError> {
+pub(super) fn check_disabling(before: &TopicReader<'_>, after: &TopicReader<'_>) -> Result<(), ConfigError> {
     if before.flag(ENABLE) && !after.flag(ENABLE) && !after.flag(DELETE_ON_DISABLE) {
         return Err(ConfigError::Conflict(format!(
             "{ENABLE} cannot be removed or set to false without deleting the topic's remote data. To stop \
@@ -91,7 +91,7 @@ pub(crate) fn conflicting_defaults(settings: &Settings) -> Vec<ConfigError> {
     if !Reader(settings).flag(remote_storage::ENABLE) {
         return Vec::new();
     }
-    let read = Effective { layers: &BrokerLayers::fixed(settings), overrides: &Nothing };
+    let read = TopicReader { layers: &BrokerLayers::static_only(settings), overrides: &NoConfigs };
     Limits::read(&read)
         .iter()
         .flat_map(|limits| limits.conflicts("log."))
@@ -99,11 +99,11 @@ pub(crate) fn conflicting_defaults(settings: &Settings) -> Vec<ConfigError> {
         .collect()
 }
 
-fn has_own_policy(read: &Effective<'_>) -> bool {
+fn has_own_policy(read: &TopicReader<'_>) -> bool {
     read.overrides.lookup(POLICY).is_some()
 }
 
-fn has_compact_policy(read: &Effective<'_>) -> bool {
+fn has_compact_policy(read: &TopicReader<'_>) -> bool {
     read.list(POLICY).iter().any(|policy| policy == "compact")
 }
 
@@ -117,7 +117,7 @@ struct Limits {
 
 impl Limits {
     /// The limits by time and by size.
-    fn read(read: &Effective<'_>) -> [Self; 2] {
+    fn read(read: &TopicReader<'_>) -> [Self; 2] {
         ["ms", "bytes"].map(|unit| {
             let number = |stem: &str| read.number::<i64>(&format!("{stem}.{unit}"));
             // `retention.bytes` accepts any negative number.

@@ -24,12 +24,14 @@ fn enabled() -> Config {
 
 /// Resolves a tiered topic on a node where tiered storage is disabled, which must not matter.
 fn log(cluster: Pairs<'_>, own: Pairs<'_>) -> LogConfig {
-    let layers = BrokerLayers { broker: &Nothing, cluster: &map(cluster), fixed: &Settings::default() };
+    let layers =
+        BrokerLayers { broker: &NoConfigs, cluster: &map(cluster), static_settings: &Settings::default() };
     TopicConfig::resolve(&layers, &tiered(own)).log
 }
 
 fn alter(cluster: Pairs<'_>, before: &Configs<'_>, after: &Configs<'_>) -> Result<(), String> {
-    let layers = BrokerLayers { broker: &Nothing, cluster: &map(cluster), fixed: &enabled().settings };
+    let layers =
+        BrokerLayers { broker: &NoConfigs, cluster: &map(cluster), static_settings: &enabled().settings };
     validate_topic_configs(&layers, before, after).map_err(|errors| errors.to_string())
 }
 
@@ -139,7 +141,7 @@ fn disabling_requires_consent_to_delete() {
 #[test]
 fn cluster_defaults_must_fit_together_if_tiered_storage_is_enabled() {
     let set = map(&[("log.retention.ms", "5"), ("log.local.retention.ms", "6")]);
-    let check = |config| validate_broker_configs(&config, &Nothing, &Nothing, &set, BrokerScope::Cluster);
+    let check = |config| validate_broker_configs(&config, &NoConfigs, &NoConfigs, &set, BrokerScope::Cluster);
     assert!(check(enabled()).unwrap_err().to_string().starts_with("log.local.retention.ms (6)"));
     assert_eq!(check(Config::default_single_node()), Ok(()));
 }

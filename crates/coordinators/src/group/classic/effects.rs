@@ -9,11 +9,11 @@ use crate::group::Str;
 
 /// Identifies a request whose response may be deferred. The shard maps it to the waiting client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(pub u64);
+pub struct RequestToken(pub u64);
 
 /// The broker's limits for classic groups.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub struct ClassicGroupLimits {
     /// `group.min.session.timeout.ms`.
     pub min_session_timeout_ms: i32,
     /// `group.max.session.timeout.ms`.
@@ -24,7 +24,7 @@ pub struct Limits {
     pub max_size: usize,
 }
 
-impl Limits {
+impl ClassicGroupLimits {
     /// Whether this session timeout is within the allowed range.
     pub fn allows_session(&self, timeout_ms: i32) -> bool {
         (self.min_session_timeout_ms..=self.max_session_timeout_ms).contains(&timeout_ms)
@@ -46,7 +46,7 @@ pub struct Protocol {
 
 /// A JoinGroup request, without the group's ID.
 #[derive(Debug, Clone)]
-pub struct Join {
+pub struct JoinRequest {
     /// Empty for a member that has no ID yet.
     pub member_id: Str,
     /// A newly generated ID, used if `member_id` is empty.
@@ -75,7 +75,7 @@ pub struct Join {
 
 /// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResponse {
     /// The member's ID.
     pub member_id: Str,
     /// The group's generation.
@@ -105,7 +105,7 @@ pub struct JoinedMember {
 
 /// A JoinGroup error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinRefused {
+pub struct JoinRejection {
     /// The ID that the member must use from now on, or the ID from its request. May be empty.
     pub member_id: Str,
     /// The error code.
@@ -114,7 +114,7 @@ pub struct JoinRefused {
 
 /// A SyncGroup request, without the group's ID.
 #[derive(Debug, Clone)]
-pub struct Sync {
+pub struct SyncRequest {
     /// The member ID.
     pub member_id: Str,
     /// The instance ID of a static member.
@@ -131,7 +131,7 @@ pub struct Sync {
 
 /// A successful SyncGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncResponse {
     /// The group's protocol type.
     pub protocol_type: Option<Str>,
     /// The group's protocol.
@@ -142,7 +142,7 @@ pub struct Synced {
 
 /// The member ID and instance ID in a request.
 #[derive(Debug, Clone, Copy)]
-pub struct Identity<'a> {
+pub struct MemberRef<'a> {
     /// The member ID; may be empty.
     pub member_id: &'a Str,
     /// The instance ID of a static member.
@@ -151,7 +151,7 @@ pub struct Identity<'a> {
 
 /// A member in a LeaveGroup request. The member ID may be empty if the instance ID is set.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leaving {
+pub struct LeavingMember {
     /// The member ID.
     pub member_id: Str,
     /// The instance ID.
@@ -160,11 +160,11 @@ pub struct Leaving {
 
 /// The response to a request that can be deferred.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Answer {
+pub enum ClassicResponse {
     /// A JoinGroup response.
-    Join(Result<Joined, JoinRefused>),
+    Join(Result<JoinResponse, JoinRejection>),
     /// A SyncGroup response.
-    Sync(Result<Synced, ErrorCode>),
+    Sync(Result<SyncResponse, ErrorCode>),
 }
 
 /// The group state that is persisted in the group metadata record.
@@ -209,24 +209,24 @@ pub struct MemberSnapshot {
 #[derive(Debug, Clone, Default)]
 pub struct GroupWrite {
     /// The stable state to roll back to if the append fails.
-    pub before: Option<GroupSnapshot>,
+    pub rollback: Option<GroupSnapshot>,
 }
 
 /// The output of handling an event: responses to send, and a record to write.
 #[derive(Debug, Default)]
-pub struct Effects {
+pub struct GroupEffects {
     /// The responses, including those to earlier requests that were pending.
-    pub answers: Vec<(Token, Answer)>,
+    pub responses: Vec<(RequestToken, ClassicResponse)>,
     /// Set if the group's state after the event must be persisted.
     pub write: Option<GroupWrite>,
 }
 
-impl Effects {
-    pub(super) fn refuse_join(&mut self, token: Token, member_id: Str, error: ErrorCode) {
-        self.answers.push((token, Answer::Join(Err(JoinRefused { member_id, error }))));
+impl GroupEffects {
+    pub(super) fn reject_join(&mut self, token: RequestToken, member_id: Str, error: ErrorCode) {
+        self.responses.push((token, ClassicResponse::Join(Err(JoinRejection { member_id, error }))));
     }
 
-    pub(super) fn answer_sync(&mut self, token: Token, response: Result<Synced, ErrorCode>) {
-        self.answers.push((token, Answer::Sync(response)));
+    pub(super) fn respond_to_sync(&mut self, token: RequestToken, response: Result<SyncResponse, ErrorCode>) {
+        self.responses.push((token, ClassicResponse::Sync(response)));
     }
 }

@@ -4,18 +4,26 @@ use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
 use super::{
-    Answer, ClassicGroup, ClassicGroupState, Effects, GroupWrite, Identity, Join, Joined, JoinedMember,
-    Limits, Member, NEW_MEMBER_JOIN_TIMEOUT_MS, Now, Timer, Token,
+    ClassicGroup, ClassicGroupLimits, ClassicGroupState, ClassicResponse, GroupEffects, GroupWrite,
+    JoinRequest, JoinResponse, JoinedMember, Member, MemberRef, NEW_MEMBER_JOIN_TIMEOUT_MS, Now,
+    RequestToken, Timer,
 };
 use crate::group::Str;
 
 impl ClassicGroup {
     /// Handles JoinGroup. The response may be deferred until a later event.
-    pub fn join(&mut self, token: Token, request: Join, limits: &Limits, now: Now, out: &mut Effects) {
+    pub fn join(
+        &mut self,
+        token: RequestToken,
+        request: JoinRequest,
+        limits: &ClassicGroupLimits,
+        now: Now,
+        out: &mut GroupEffects,
+    ) {
         let rejection = if !limits.allows_session(request.session_timeout_ms) {
             Some((request.member_id.clone(), ErrorCode::InvalidSessionTimeout))
         } else if !self.has_room_for(&request.member_id, limits) {
-            self.turn_away(&request.member_id, now, out);
+            self.evict_member(&request.member_id, now, out);
             Some((Str::default(), ErrorCode::GroupMaxSizeReached))
         } else if !self.supports(&request) {
             Some((request.member_id.clone(), ErrorCode::InconsistentGroupProtocol))
@@ -24,13 +32,20 @@ impl ClassicGroup {
         };
 
         match rejection {
-            Some((member_id, error)) => out.refuse_join(token, member_id, error),
+            Some((member_id, error)) => out.reject_join(token, member_id, error),
             None if request.member_id.is_empty() => self.join_new(token, request, limits, now, out),
             None => self.join_known(token, request, limits, now, out),
         }
     }
 
-    fn join_new(&mut self, token: Token, request: Join, limits: &Limits, now: Now, out: &mut Effects) {
+    fn join_new(
+        &mut self,
+        token: RequestToken,
+        request: JoinRequest,
+        limits: &ClassicGroupLimits,
+        now: Now,
+        out: &mut GroupEffects,
+    ) {
         let id = request.fresh_member_id.clone();
         if let Some(instance_id) = &request.instance_id {
             match self.roster.static_member(instance_id).cloned() {
@@ -41,21 +56,28 @@ impl ClassicGroup {
             let deadline = now.monotonic_ms + i64::from(request.session_timeout_ms);
             self.timers.schedule(Timer::Session(id.clone()), deadline);
             self.pending_joins.insert(id.clone());
-            out.refuse_join(token, id, ErrorCode::MemberIdRequired);
+            out.reject_join(token, id, ErrorCode::MemberIdRequired);
         } else {
             self.add_member(id, token, request, limits, now, out);
         }
     }
 
-    fn join_known(&mut self, token: Token, request: Join, limits: &Limits, now: Now, out: &mut Effects) {
+    fn join_known(
+        &mut self,
+        token: RequestToken,
+        request: JoinRequest,
+        limits: &ClassicGroupLimits,
+        now: Now,
+        out: &mut GroupEffects,
+    ) {
         let id = request.member_id.clone();
         if self.pending_joins.contains(&id) && request.instance_id.is_none() {
             return self.add_member(id, token, request, limits, now, out);
         }
 
-        let from = Identity { member_id: &id, instance_id: request.instance_id.as_ref() };
+        let from = MemberRef { member_id: &id, instance_id: request.instance_id.as_ref() };
         if let Err(error) = self.check_member(from) {
-            return out.refuse_join(token, id, error);
+            return out.reject_join(token, id, error);
         }
 
         let unchanged = self.roster.get(&id).is_some_and(|member| member.protocols == request.protocols);
@@ -68,8 +90,8 @@ impl ClassicGroup {
 
         if keeps_generation {
             // The member may have missed the first response.
-            let joined = self.joined(&id);
-            out.answers.push((token, Answer::Join(Ok(joined))));
+            let joined = self.join_response(&id);
+            out.responses.push((token, ClassicResponse::Join(Ok(joined))));
         } else {
             self.update_member(&id, token, request, out);
             self.rebalance_or_complete("a member rejoined", limits, now, out);
@@ -79,11 +101,11 @@ impl ClassicGroup {
     fn add_member(
         &mut self,
         id: Str,
-        token: Token,
-        request: Join,
-        limits: &Limits,
+        token: RequestToken,
+        request: JoinRequest,
+        limits: &ClassicGroupLimits,
         now: Now,
-        out: &mut Effects,
+        out: &mut GroupEffects,
     ) {
         if self.state == ClassicGroupState::PreparingRebalance
             && self.previous_state == ClassicGroupState::Empty
@@ -118,7 +140,7 @@ impl ClassicGroup {
 
     /// Updates the member's protocols and timeouts, and parks its request. Rejects its previous JoinGroup if
     /// that is still pending.
-    fn update_member(&mut self, id: &Str, token: Token, request: Join, out: &mut Effects) {
+    fn update_member(&mut self, id: &Str, token: RequestToken, request: JoinRequest, out: &mut GroupEffects) {
         let previous_token = self.roster.update(id, |member| {
             member.protocols = request.protocols;
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
@@ -127,18 +149,18 @@ impl ClassicGroup {
         });
 
         if let Some(token) = previous_token.flatten() {
-            out.refuse_join(token, id.clone(), ErrorCode::RebalanceInProgress);
+            out.reject_join(token, id.clone(), ErrorCode::RebalanceInProgress);
         }
     }
 
     fn replace_static(
         &mut self,
         old_id: &Str,
-        token: Token,
-        request: Join,
-        limits: &Limits,
+        token: RequestToken,
+        request: JoinRequest,
+        limits: &ClassicGroupLimits,
         now: Now,
-        out: &mut Effects,
+        out: &mut GroupEffects,
     ) {
         let new_id = request.fresh_member_id.clone();
         let rollback = (self.state == ClassicGroupState::Stable).then(|| self.snapshot());
@@ -152,9 +174,9 @@ impl ClassicGroup {
         match self.state {
             ClassicGroupState::Stable if self.roster.select_protocol() == self.protocol_name => {
                 self.roster.take_join(&new_id);
-                let joined = self.returned(old_id, &new_id, supports_skip_assignment);
-                out.answers.push((token, Answer::Join(Ok(joined))));
-                out.write = Some(GroupWrite { before: rollback });
+                let joined = self.static_rejoin_response(old_id, &new_id, supports_skip_assignment);
+                out.responses.push((token, ClassicResponse::Join(Ok(joined))));
+                out.write = Some(GroupWrite { rollback });
             }
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
                 // The leader may be assigning partitions to the old ID.
@@ -166,13 +188,13 @@ impl ClassicGroup {
         }
     }
 
-    fn fence(&mut self, old_id: &Str, new_id: &Str, out: &mut Effects) {
+    fn fence(&mut self, old_id: &Str, new_id: &Str, out: &mut GroupEffects) {
         let (join, sync) = self.roster.replace_static(old_id, new_id);
         if let Some(token) = join {
-            out.refuse_join(token, old_id.clone(), ErrorCode::FencedInstanceId);
+            out.reject_join(token, old_id.clone(), ErrorCode::FencedInstanceId);
         }
         if let Some(token) = sync {
-            out.answer_sync(token, Err(ErrorCode::FencedInstanceId));
+            out.respond_to_sync(token, Err(ErrorCode::FencedInstanceId));
         }
 
         self.timers.cancel(&Timer::Session(old_id.clone()));
@@ -182,20 +204,25 @@ impl ClassicGroup {
     }
 
     /// Builds the response for a static member that rejoins a stable group, which keeps its assignment.
-    fn returned(&self, old_id: &Str, new_id: &Str, supports_skip_assignment: bool) -> Joined {
-        let joined = self.joined(new_id);
+    fn static_rejoin_response(
+        &self,
+        old_id: &Str,
+        new_id: &Str,
+        supports_skip_assignment: bool,
+    ) -> JoinResponse {
+        let joined = self.join_response(new_id);
         match (self.roster.is_leader(new_id), supports_skip_assignment) {
             // An old client would compute an assignment if it knew that it is the leader, so report its
             // previous ID as the leader.
-            (true, false) => Joined { members: Vec::new(), leader: old_id.clone(), ..joined },
-            (is_leader, _) => Joined { skip_assignment: is_leader, ..joined },
+            (true, false) => JoinResponse { members: Vec::new(), leader: old_id.clone(), ..joined },
+            (is_leader, _) => JoinResponse { skip_assignment: is_leader, ..joined },
         }
     }
 
     /// Builds a member's JoinGroup response for the current generation.
-    pub(super) fn joined(&self, id: &Str) -> Joined {
+    pub(super) fn join_response(&self, id: &Str) -> JoinResponse {
         let members = if self.roster.is_leader(id) { self.members_for_leader() } else { Vec::new() };
-        Joined {
+        JoinResponse {
             member_id: id.clone(),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
@@ -217,7 +244,7 @@ impl ClassicGroup {
 
     /// Whether the group has room for a member. During a join phase, only members that have rejoined are
     /// counted. So if the limit was lowered, the last members to rejoin are rejected.
-    fn has_room_for(&self, id: &Str, limits: &Limits) -> bool {
+    fn has_room_for(&self, id: &Str, limits: &ClassicGroupLimits) -> bool {
         match self.state {
             ClassicGroupState::Empty => true,
             ClassicGroupState::PreparingRebalance => {
@@ -230,12 +257,12 @@ impl ClassicGroup {
         }
     }
 
-    fn turn_away(&mut self, id: &Str, now: Now, out: &mut Effects) {
+    fn evict_member(&mut self, id: &Str, now: Now, out: &mut GroupEffects) {
         self.remove_member(id, out);
         self.maybe_complete_join(now, out);
     }
 
-    fn supports(&self, request: &Join) -> bool {
+    fn supports(&self, request: &JoinRequest) -> bool {
         if request.protocol_type.is_empty() || request.protocols.is_empty() {
             return false;
         }

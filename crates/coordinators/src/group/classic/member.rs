@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Protocol, Token};
+use super::{Protocol, RequestToken};
 use crate::group::Str;
 
 /// A member's JoinGroup parameters, assignment and pending requests.
@@ -26,8 +26,8 @@ pub struct Member {
     pub assignment: Bytes,
     /// Whether the member's first JoinGroup is still pending.
     pub is_new: bool,
-    pub(super) awaiting_join: Option<Token>,
-    pub(super) awaiting_sync: Option<Token>,
+    pub(super) awaiting_join: Option<RequestToken>,
+    pub(super) awaiting_sync: Option<RequestToken>,
 }
 
 impl Member {

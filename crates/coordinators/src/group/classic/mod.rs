@@ -2,8 +2,9 @@
 //! 134, 345, 394, 814).
 //!
 //! A pure state machine: its inputs are events and the current time, and its outputs are responses and
-//! records ([`Effects`]). The caller runs the timer ([`ClassicGroup::next_deadline`]) and writes the group's
-//! record ([`Effects::write`]). Responses that depend on that record are sent once it is replicated.
+//! records ([`GroupEffects`]). The caller runs the timer ([`ClassicGroup::next_deadline`]) and writes the
+//! group's record ([`GroupEffects::write`]). Responses that depend on that record are sent once it is
+//! replicated.
 //!
 //! ```text
 //!   Empty ─join─▶ PreparingRebalance ─all joined / timeout─▶ CompletingRebalance ─leader's sync────────▶ Stable
@@ -30,8 +31,9 @@ use ottla_common::clock::Now;
 use ottla_wire::ErrorCode;
 
 pub use effects::{
-    Answer, Effects, GroupSnapshot, GroupWrite, Identity, Join, JoinRefused, Joined, JoinedMember, Leaving,
-    Limits, MemberSnapshot, NEW_MEMBER_JOIN_TIMEOUT_MS, Protocol, Sync, Synced, Token,
+    ClassicGroupLimits, ClassicResponse, GroupEffects, GroupSnapshot, GroupWrite, JoinRejection, JoinRequest,
+    JoinResponse, JoinedMember, LeavingMember, MemberRef, MemberSnapshot, NEW_MEMBER_JOIN_TIMEOUT_MS,
+    Protocol, RequestToken, SyncRequest, SyncResponse,
 };
 pub use member::Member;
 pub use roster::Roster;
@@ -103,7 +105,7 @@ pub struct ClassicGroup {
     new_member_added: bool,
     /// Set if the group's record has members but no leader, which means that it was downgraded from a
     /// consumer group with partitions still to be assigned. Cleared by the next generation.
-    is_unsettled: bool,
+    needs_downgrade_rebalance: bool,
     timers: Timers<Timer>,
     /// The topics to which the consumers subscribe; `None` if unknown.
     subscribed_topics: Option<BTreeSet<Str>>,
@@ -125,7 +127,7 @@ impl ClassicGroup {
             pending_syncs: BTreeSet::new(),
             initial_delay: None,
             new_member_added: false,
-            is_unsettled: false,
+            needs_downgrade_rebalance: false,
             timers: Timers::default(),
             subscribed_topics: None,
         }
@@ -141,10 +143,10 @@ impl ClassicGroup {
         group.protocol_name = snapshot.protocol_name;
 
         for member in snapshot.members {
-            group.roster.add(restored(member, group.protocol_name.as_ref()));
+            group.roster.add(restore_member(member, group.protocol_name.as_ref()));
         }
 
-        group.is_unsettled = snapshot.leader.is_none() && !group.roster.is_empty();
+        group.needs_downgrade_rebalance = snapshot.leader.is_none() && !group.roster.is_empty();
         group.roster.restore_leader(snapshot.leader);
         group.subscribed_topics = group.compute_subscribed_topics();
         group
@@ -192,20 +194,20 @@ impl ClassicGroup {
 
     /// Starts the session timers of loaded members. Rebalances if the group is too large or was stored
     /// without a leader.
-    pub fn on_loaded(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
+    pub fn on_loaded(&mut self, limits: &ClassicGroupLimits, now: Now, out: &mut GroupEffects) {
         for id in self.roster.ids() {
             self.restart_session(&id, now);
         }
 
         if self.roster.len() > limits.max_size {
             self.prepare_rebalance("the loaded group is over its maximum size", limits, now, out);
-        } else if self.is_unsettled {
+        } else if self.needs_downgrade_rebalance {
             self.prepare_rebalance("the group was converted from a consumer group", limits, now, out);
         }
     }
 
     /// Handles a failure to write the assignment: rebalances if the group is stable.
-    pub fn on_unwritten(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
+    pub fn on_write_failed(&mut self, limits: &ClassicGroupLimits, now: Now, out: &mut GroupEffects) {
         if self.state == ClassicGroupState::Stable {
             self.prepare_rebalance("failed to store the assignment", limits, now, out);
         }
@@ -214,11 +216,12 @@ impl ClassicGroup {
     /// Whether a member's generation is valid. After a downgrade from a consumer group, each member's own
     /// epoch is accepted until the members have rejoined.
     fn is_current(&self, generation: i32) -> bool {
-        generation == self.generation || (self.is_unsettled && (0..self.generation).contains(&generation))
+        generation == self.generation
+            || (self.needs_downgrade_rebalance && (0..self.generation).contains(&generation))
     }
 
     /// The tokens of all pending requests.
-    pub fn waiting(&self) -> impl Iterator<Item = Token> {
+    pub fn pending_requests(&self) -> impl Iterator<Item = RequestToken> {
         self.roster.iter().flat_map(|member| [member.awaiting_join, member.awaiting_sync]).flatten()
     }
 
@@ -246,7 +249,7 @@ impl ClassicGroup {
     }
 
     /// Checks that the member exists and is not fenced.
-    fn check_member(&self, from: Identity<'_>) -> Result<(), ErrorCode> {
+    fn check_member(&self, from: MemberRef<'_>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = from.instance_id {
             match self.roster.static_member(instance_id) {
                 None => return Err(ErrorCode::UnknownMemberId),
@@ -273,23 +276,23 @@ impl ClassicGroup {
     }
 
     /// Removes a member, cancels its session timer and rejects its pending requests.
-    fn remove_member(&mut self, id: &Str, out: &mut Effects) {
+    fn remove_member(&mut self, id: &Str, out: &mut GroupEffects) {
         self.timers.cancel(&Timer::Session(id.clone()));
         self.pending_joins.remove(id);
         self.pending_syncs.remove(id);
 
         if let Some(member) = self.roster.remove(id) {
             if let Some(token) = member.awaiting_join {
-                out.refuse_join(token, Str::default(), ErrorCode::UnknownMemberId);
+                out.reject_join(token, Str::default(), ErrorCode::UnknownMemberId);
             }
             if let Some(token) = member.awaiting_sync {
-                out.answer_sync(token, Err(ErrorCode::UnknownMemberId));
+                out.respond_to_sync(token, Err(ErrorCode::UnknownMemberId));
             }
         }
     }
 }
 
-fn restored(member: MemberSnapshot, protocol: Option<&Str>) -> Member {
+fn restore_member(member: MemberSnapshot, protocol: Option<&Str>) -> Member {
     let rebalance_timeout_ms = if member.rebalance_timeout_ms == -1 {
         member.session_timeout_ms
     } else {

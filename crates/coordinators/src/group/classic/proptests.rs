@@ -15,8 +15,8 @@ enum Event {
     Heartbeat { member: usize },
     Leave { member: usize },
     LeaveInstance { instance: u8 },
-    Pass { ms: i64 },
-    Unwritten,
+    AdvanceClock { ms: i64 },
+    WriteFailed,
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -28,8 +28,8 @@ fn event() -> impl Strategy<Value = Event> {
         2 => member.clone().prop_map(|member| Event::Heartbeat { member }),
         1 => member.prop_map(|member| Event::Leave { member }),
         1 => (0..3_u8).prop_map(|instance| Event::LeaveInstance { instance }),
-        3 => (1..8_000_i64).prop_map(|ms| Event::Pass { ms }),
-        1 => Just(Event::Unwritten),
+        3 => (1..8_000_i64).prop_map(|ms| Event::AdvanceClock { ms }),
+        1 => Just(Event::WriteFailed),
     ]
 }
 
@@ -37,7 +37,7 @@ struct Model {
     group: ClassicGroup,
     clock: i64,
     tokens: u64,
-    parked: BTreeSet<Token>,
+    parked: BTreeSet<RequestToken>,
     ids: Vec<(Str, Option<Str>)>,
     generation: i32,
 }
@@ -52,10 +52,10 @@ impl Model {
         Now { monotonic_ms: self.clock, wall_ms: self.clock }
     }
 
-    fn token(&mut self) -> Token {
+    fn token(&mut self) -> RequestToken {
         self.tokens += 1;
-        self.parked.insert(Token(self.tokens));
-        Token(self.tokens)
+        self.parked.insert(RequestToken(self.tokens));
+        RequestToken(self.tokens)
     }
 
     fn pick(&self, member: usize) -> (Str, Option<Str>) {
@@ -63,8 +63,8 @@ impl Model {
         self.ids.iter().rev().nth(member).cloned().unwrap_or_default()
     }
 
-    fn step(&mut self, event: &Event) -> Effects {
-        let mut out = Effects::default();
+    fn step(&mut self, event: &Event) -> GroupEffects {
+        let mut out = GroupEffects::default();
         let now = self.now();
 
         match event {
@@ -79,7 +79,7 @@ impl Model {
                     .skip(usize::from(*offer))
                     .take(2)
                     .map(|name| protocol(name, "m"));
-                let join = Join {
+                let join = JoinRequest {
                     member_id,
                     fresh_member_id: format!("m{}", token.0).into(),
                     instance_id,
@@ -102,7 +102,7 @@ impl Model {
                 let ids = if is_leader { self.group.roster().ids() } else { Vec::new() };
                 let assignments = ids.into_iter().map(|id| (id, Bytes::from_static(b"x"))).collect();
                 let generation = self.group.generation() - i32::from(*stale);
-                let sync = Sync {
+                let sync = SyncRequest {
                     member_id,
                     instance_id,
                     generation,
@@ -114,32 +114,34 @@ impl Model {
             }
             Event::Heartbeat { member } => {
                 let (member_id, instance_id) = self.pick(*member);
-                let from = Identity { member_id: &member_id, instance_id: instance_id.as_ref() };
+                let from = MemberRef { member_id: &member_id, instance_id: instance_id.as_ref() };
                 let _ = self.group.heartbeat(from, self.group.generation(), now);
             }
             Event::Leave { member } => {
                 let (member_id, instance_id) = self.pick(*member);
-                self.group.leave(&[Leaving { member_id, instance_id }], &LIMITS, now, &mut out);
+                self.group.leave(&[LeavingMember { member_id, instance_id }], &LIMITS, now, &mut out);
             }
             Event::LeaveInstance { instance } => {
-                let leaving =
-                    Leaving { member_id: Str::default(), instance_id: Some(format!("i{instance}").into()) };
+                let leaving = LeavingMember {
+                    member_id: Str::default(),
+                    instance_id: Some(format!("i{instance}").into()),
+                };
                 self.group.leave(&[leaving], &LIMITS, now, &mut out);
             }
-            Event::Pass { ms } => {
+            Event::AdvanceClock { ms } => {
                 self.clock += ms;
                 self.group.on_deadline(&LIMITS, self.now(), &mut out);
             }
-            Event::Unwritten => self.group.on_unwritten(&LIMITS, now, &mut out),
+            Event::WriteFailed => self.group.on_write_failed(&LIMITS, now, &mut out),
         }
         out
     }
 
-    fn absorb(&mut self, out: Effects) -> Result<(), TestCaseError> {
-        for (token, response) in out.answers {
+    fn record_effects(&mut self, out: GroupEffects) -> Result<(), TestCaseError> {
+        for (token, response) in out.responses {
             prop_assert!(self.parked.remove(&token), "{token:?} is not a pending request");
             match response {
-                Answer::Join(Ok(joined)) => {
+                ClassicResponse::Join(Ok(joined)) => {
                     let member = self.group.roster().get(&joined.member_id);
                     self.remember(
                         joined.member_id.clone(),
@@ -147,10 +149,10 @@ impl Model {
                     );
                     prop_assert!(!joined.leader.is_empty());
                 }
-                Answer::Join(Err(rejection)) if rejection.error == ErrorCode::MemberIdRequired => {
+                ClassicResponse::Join(Err(rejection)) if rejection.error == ErrorCode::MemberIdRequired => {
                     self.remember(rejection.member_id, None);
                 }
-                Answer::Join(Err(_)) | Answer::Sync(_) => {}
+                ClassicResponse::Join(Err(_)) | ClassicResponse::Sync(_) => {}
             }
         }
         Ok(())
@@ -203,14 +205,14 @@ proptest! {
         let mut model = Model::new();
         for event in &events {
             let out = model.step(event);
-            model.absorb(out)?;
+            model.record_effects(out)?;
             model.check()?;
         }
 
         // The clients stop sending. Every pending request must get a response once the timeouts expire.
         for _ in 0..200 {
-            let out = model.step(&Event::Pass { ms: 10_000 });
-            model.absorb(out)?;
+            let out = model.step(&Event::AdvanceClock { ms: 10_000 });
+            model.record_effects(out)?;
             model.check()?;
         }
 

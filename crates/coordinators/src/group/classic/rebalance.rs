@@ -4,7 +4,8 @@ use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
 use super::{
-    Answer, ClassicGroup, ClassicGroupState, Effects, GroupWrite, InitialDelay, Limits, Member, Now, Timer,
+    ClassicGroup, ClassicGroupLimits, ClassicGroupState, ClassicResponse, GroupEffects, GroupWrite,
+    InitialDelay, Member, Now, Timer,
 };
 use crate::group::Str;
 
@@ -14,9 +15,9 @@ impl ClassicGroup {
     pub(super) fn rebalance_or_complete(
         &mut self,
         reason: &str,
-        limits: &Limits,
+        limits: &ClassicGroupLimits,
         now: Now,
-        out: &mut Effects,
+        out: &mut GroupEffects,
     ) {
         match self.state {
             ClassicGroupState::Empty | ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
@@ -29,9 +30,15 @@ impl ClassicGroup {
     }
 
     /// Starts a rebalance. Pending SyncGroup requests are rejected, so that their members rejoin.
-    pub(super) fn prepare_rebalance(&mut self, reason: &str, limits: &Limits, now: Now, out: &mut Effects) {
+    pub(super) fn prepare_rebalance(
+        &mut self,
+        reason: &str,
+        limits: &ClassicGroupLimits,
+        now: Now,
+        out: &mut GroupEffects,
+    ) {
         if self.state == ClassicGroupState::CompletingRebalance {
-            self.refuse_syncs(now, out);
+            self.reject_syncs(now, out);
         }
         self.pending_syncs.clear();
         self.timers.cancel(&Timer::SyncPhase);
@@ -42,7 +49,7 @@ impl ClassicGroup {
 
         if is_initial {
             self.start_initial_delay(limits, now);
-        } else if self.everybody_joined() {
+        } else if self.all_members_joined() {
             self.complete_join(now, out);
         } else {
             self.schedule_join_phase(self.rebalance_timeout(), now);
@@ -50,7 +57,7 @@ impl ClassicGroup {
     }
 
     /// Triggers a rebalance, unless one is already in progress.
-    pub fn rebalance_if_stable(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
+    pub fn rebalance_if_stable(&mut self, limits: &ClassicGroupLimits, now: Now, out: &mut GroupEffects) {
         if self.state == ClassicGroupState::Stable {
             self.prepare_rebalance("an assigned topic is unknown", limits, now, out);
         }
@@ -58,10 +65,10 @@ impl ClassicGroup {
 
     /// Completes the join phase if no member is missing. The first rebalance of a group waits for its delay
     /// first.
-    pub(super) fn maybe_complete_join(&mut self, now: Now, out: &mut Effects) {
+    pub(super) fn maybe_complete_join(&mut self, now: Now, out: &mut GroupEffects) {
         if self.state == ClassicGroupState::PreparingRebalance
             && self.previous_state != ClassicGroupState::Empty
-            && self.everybody_joined()
+            && self.all_members_joined()
         {
             self.complete_join(now, out);
         }
@@ -69,15 +76,15 @@ impl ClassicGroup {
 
     /// Completes the join phase if no member is missing after a removal. This also ends the delay of the
     /// first rebalance.
-    pub(super) fn complete_join_after_removal(&mut self, now: Now, out: &mut Effects) {
-        if self.state == ClassicGroupState::PreparingRebalance && self.everybody_joined() {
+    pub(super) fn complete_join_after_removal(&mut self, now: Now, out: &mut GroupEffects) {
+        if self.state == ClassicGroupState::PreparingRebalance && self.all_members_joined() {
             self.complete_join(now, out);
         }
     }
 
     /// Handles the join phase timeout. The initial rebalance delay is extended while new members keep
     /// joining.
-    pub(super) fn on_join_phase_over(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
+    pub(super) fn on_join_timeout(&mut self, limits: &ClassicGroupLimits, now: Now, out: &mut GroupEffects) {
         if self.state != ClassicGroupState::PreparingRebalance {
             return;
         }
@@ -97,7 +104,7 @@ impl ClassicGroup {
     }
 
     /// Removes the members that did not sync in time. The others rebalance.
-    pub(super) fn on_sync_phase_over(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
+    pub(super) fn on_sync_timeout(&mut self, limits: &ClassicGroupLimits, now: Now, out: &mut GroupEffects) {
         let syncing =
             matches!(self.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
         if !syncing || self.pending_syncs.is_empty() {
@@ -112,23 +119,23 @@ impl ClassicGroup {
     }
 
     /// Rejects all pending requests so that the members rejoin. Called on an upgrade to a consumer group.
-    pub fn dismiss_waiting(&mut self, now: Now, out: &mut Effects) {
+    pub fn reject_pending_requests(&mut self, now: Now, out: &mut GroupEffects) {
         for id in self.roster.ids() {
             if let Some(token) = self.roster.take_join(&id) {
-                out.refuse_join(token, id.clone(), ErrorCode::RebalanceInProgress);
+                out.reject_join(token, id.clone(), ErrorCode::RebalanceInProgress);
             }
             if let Some(token) = self.roster.take_sync(&id) {
-                out.answer_sync(token, Err(ErrorCode::RebalanceInProgress));
+                out.respond_to_sync(token, Err(ErrorCode::RebalanceInProgress));
             }
             self.restart_session(&id, now);
         }
     }
 
-    pub(super) fn everybody_joined(&self) -> bool {
+    pub(super) fn all_members_joined(&self) -> bool {
         self.roster.len() == self.roster.awaiting_join() && self.pending_joins.is_empty()
     }
 
-    fn start_initial_delay(&mut self, limits: &Limits, now: Now) {
+    fn start_initial_delay(&mut self, limits: &ClassicGroupLimits, now: Now) {
         let delay_ms = i64::from(limits.initial_rebalance_delay_ms);
         let remaining_ms = (self.rebalance_timeout() - delay_ms).max(0);
         self.initial_delay = Some(InitialDelay { delay_ms, remaining_ms });
@@ -144,7 +151,7 @@ impl ClassicGroup {
         i64::from(self.roster.rebalance_timeout_ms())
     }
 
-    fn complete_join(&mut self, now: Now, out: &mut Effects) {
+    fn complete_join(&mut self, now: Now, out: &mut GroupEffects) {
         self.timers.cancel(&Timer::JoinPhase);
         self.remove_absent_members(out);
         if !self.roster.elect_joined_leader() && !self.roster.is_empty() {
@@ -162,12 +169,12 @@ impl ClassicGroup {
         } else {
             tracing::info!(group = %self.id, generation = self.generation, members = self.roster.len(),
                 protocol = self.protocol_name.as_deref(), "rebalance join phase completed");
-            self.answer_joins(now, out);
+            self.respond_to_joins(now, out);
         }
     }
 
     /// Removes dynamic members that did not rejoin. Static members stay until their sessions expire.
-    fn remove_absent_members(&mut self, out: &mut Effects) {
+    fn remove_absent_members(&mut self, out: &mut GroupEffects) {
         let absent = |member: &&Member| !member.is_awaiting_join() && member.instance_id.is_none();
         let ids: Vec<Str> = self.roster.iter().filter(absent).map(|member| member.id.clone()).collect();
         for id in ids {
@@ -177,7 +184,7 @@ impl ClassicGroup {
     }
 
     fn start_generation(&mut self, now: Now) {
-        self.is_unsettled = false;
+        self.needs_downgrade_rebalance = false;
         self.generation = if self.generation == i32::MAX { 1 } else { self.generation + 1 };
         self.pending_syncs.clear();
 
@@ -191,10 +198,10 @@ impl ClassicGroup {
         self.transition(next, now);
     }
 
-    fn answer_joins(&mut self, now: Now, out: &mut Effects) {
+    fn respond_to_joins(&mut self, now: Now, out: &mut GroupEffects) {
         for id in self.roster.ids() {
             if let Some(token) = self.roster.take_join(&id) {
-                out.answers.push((token, Answer::Join(Ok(self.joined(&id)))));
+                out.responses.push((token, ClassicResponse::Join(Ok(self.join_response(&id)))));
             }
             self.roster.update(&id, |member| member.is_new = false);
             self.restart_session(&id, now);
@@ -204,11 +211,11 @@ impl ClassicGroup {
         self.timers.schedule(Timer::SyncPhase, now.monotonic_ms + self.rebalance_timeout());
     }
 
-    fn refuse_syncs(&mut self, now: Now, out: &mut Effects) {
+    fn reject_syncs(&mut self, now: Now, out: &mut GroupEffects) {
         for id in self.roster.ids() {
             self.roster.update(&id, |member| member.assignment = Bytes::new());
             if let Some(token) = self.roster.take_sync(&id) {
-                out.answer_sync(token, Err(ErrorCode::RebalanceInProgress));
+                out.respond_to_sync(token, Err(ErrorCode::RebalanceInProgress));
                 self.restart_session(&id, now);
             }
         }

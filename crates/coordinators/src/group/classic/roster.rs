@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Member, Protocol, Token};
+use super::{Member, Protocol, RequestToken};
 use crate::group::Str;
 
 /// The members by ID, the leader, the IDs of static members, and how many members support each protocol.
@@ -83,7 +83,7 @@ impl Roster {
         if let Some(instance_id) = &member.instance_id {
             self.static_ids.insert(instance_id.clone(), member.id.clone());
         }
-        self.count_in(&member);
+        self.add_to_counts(&member);
         self.leader.get_or_insert_with(|| member.id.clone());
         self.members.insert(member.id.clone(), member);
     }
@@ -98,7 +98,7 @@ impl Roster {
     /// Removes a member. If it was the leader, another member becomes the leader.
     pub fn remove(&mut self, id: &Str) -> Option<Member> {
         let member = self.members.remove(id)?;
-        self.count_out(&member);
+        self.remove_from_counts(&member);
 
         if let Some(instance_id) = &member.instance_id
             && self.static_ids.get(instance_id) == Some(id)
@@ -113,12 +113,16 @@ impl Roster {
 
     /// Changes a static member's ID. Returns the tokens of the old ID's pending JoinGroup and SyncGroup
     /// requests.
-    pub fn replace_static(&mut self, old_id: &Str, new_id: &Str) -> (Option<Token>, Option<Token>) {
+    pub fn replace_static(
+        &mut self,
+        old_id: &Str,
+        new_id: &Str,
+    ) -> (Option<RequestToken>, Option<RequestToken>) {
         let Some(mut member) = self.members.remove(old_id) else {
             return (None, None);
         };
 
-        self.count_out(&member);
+        self.remove_from_counts(&member);
         let parked = (member.awaiting_join.take(), member.awaiting_sync.take());
         member.id = new_id.clone();
         member.is_new = false;
@@ -130,7 +134,7 @@ impl Roster {
             self.leader = Some(new_id.clone());
         }
 
-        self.count_in(&member);
+        self.add_to_counts(&member);
         self.members.insert(new_id.clone(), member);
         parked
     }
@@ -138,22 +142,22 @@ impl Roster {
     /// Modifies a member and updates the counters.
     pub fn update<R>(&mut self, id: &Str, change: impl FnOnce(&mut Member) -> R) -> Option<R> {
         let mut member = self.members.remove(id)?;
-        self.count_out(&member);
+        self.remove_from_counts(&member);
         let result = change(&mut member);
-        self.count_in(&member);
+        self.add_to_counts(&member);
         self.members.insert(id.clone(), member);
         Some(result)
     }
 
     /// Removes and returns the token of the member's pending JoinGroup.
-    pub fn take_join(&mut self, id: &Str) -> Option<Token> {
+    pub fn take_join(&mut self, id: &Str) -> Option<RequestToken> {
         let token = self.members.get_mut(id)?.awaiting_join.take()?;
         self.awaiting_join -= 1;
         Some(token)
     }
 
     /// Removes and returns the token of the member's pending SyncGroup.
-    pub fn take_sync(&mut self, id: &Str) -> Option<Token> {
+    pub fn take_sync(&mut self, id: &Str) -> Option<RequestToken> {
         self.members.get_mut(id)?.awaiting_sync.take()
     }
 
@@ -198,14 +202,14 @@ impl Roster {
         self.supporters.get(name).copied().unwrap_or(0) == self.members.len()
     }
 
-    fn count_in(&mut self, member: &Member) {
+    fn add_to_counts(&mut self, member: &Member) {
         self.awaiting_join += usize::from(member.is_awaiting_join());
         for Protocol { name, .. } in &member.protocols {
             *self.supporters.entry(name.clone()).or_default() += 1;
         }
     }
 
-    fn count_out(&mut self, member: &Member) {
+    fn remove_from_counts(&mut self, member: &Member) {
         self.awaiting_join -= usize::from(member.is_awaiting_join());
         for Protocol { name, .. } in &member.protocols {
             if let Some(count) = self.supporters.get_mut(name) {

@@ -2,7 +2,10 @@
 
 use ottla_wire::ErrorCode;
 
-use super::{ClassicGroup, ClassicGroupState, Effects, Identity, Leaving, Limits, Member, Now, Timer};
+use super::{
+    ClassicGroup, ClassicGroupLimits, ClassicGroupState, GroupEffects, LeavingMember, Member, MemberRef, Now,
+    Timer,
+};
 use crate::group::Str;
 
 impl ClassicGroup {
@@ -10,7 +13,7 @@ impl ClassicGroup {
     ///
     /// # Errors
     /// [`ErrorCode::RebalanceInProgress`] if the member must rejoin. Any other error rejects the heartbeat.
-    pub fn heartbeat(&mut self, from: Identity<'_>, generation: i32, now: Now) -> Result<(), ErrorCode> {
+    pub fn heartbeat(&mut self, from: MemberRef<'_>, generation: i32, now: Now) -> Result<(), ErrorCode> {
         self.check_member(from)?;
         if !self.is_current(generation) {
             return Err(ErrorCode::IllegalGeneration);
@@ -31,7 +34,7 @@ impl ClassicGroup {
     ///
     /// # Errors
     /// The error code for all partitions of the request.
-    pub fn check_commit(&mut self, from: Identity<'_>, generation: i32, now: Now) -> Result<(), ErrorCode> {
+    pub fn check_commit(&mut self, from: MemberRef<'_>, generation: i32, now: Now) -> Result<(), ErrorCode> {
         if self.state == ClassicGroupState::Empty && generation < 0 {
             return Ok(());
         }
@@ -56,7 +59,7 @@ impl ClassicGroup {
     ///
     /// # Errors
     /// The error code for all partitions of the request.
-    pub fn check_transactional_commit(&self, from: Identity<'_>, generation: i32) -> Result<(), ErrorCode> {
+    pub fn check_transactional_commit(&self, from: MemberRef<'_>, generation: i32) -> Result<(), ErrorCode> {
         let is_anonymous = from.member_id.is_empty() && from.instance_id.is_none();
         if generation < 0 && (is_anonymous || self.state == ClassicGroupState::Empty) {
             return Ok(());
@@ -69,10 +72,10 @@ impl ClassicGroup {
     /// Handles LeaveGroup. Returns the outcome for each member, in the given order.
     pub fn leave(
         &mut self,
-        leaving: &[Leaving],
-        limits: &Limits,
+        leaving: &[LeavingMember],
+        limits: &ClassicGroupLimits,
         now: Now,
-        out: &mut Effects,
+        out: &mut GroupEffects,
     ) -> Vec<ErrorCode> {
         let results: Vec<_> = leaving
             .iter()
@@ -92,17 +95,17 @@ impl ClassicGroup {
     }
 
     /// Fires all timers that are due.
-    pub fn on_deadline(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
+    pub fn on_deadline(&mut self, limits: &ClassicGroupLimits, now: Now, out: &mut GroupEffects) {
         while let Some(timer) = self.timers.pop_due(now.monotonic_ms) {
             match timer {
                 Timer::Session(id) => self.expire_member(&id, limits, now, out),
-                Timer::JoinPhase => self.on_join_phase_over(limits, now, out),
-                Timer::SyncPhase => self.on_sync_phase_over(limits, now, out),
+                Timer::JoinPhase => self.on_join_timeout(limits, now, out),
+                Timer::SyncPhase => self.on_sync_timeout(limits, now, out),
             }
         }
     }
 
-    fn expire_member(&mut self, id: &Str, limits: &Limits, now: Now, out: &mut Effects) {
+    fn expire_member(&mut self, id: &Str, limits: &ClassicGroupLimits, now: Now, out: &mut GroupEffects) {
         if self.pending_joins.remove(id) {
             return self.complete_join_after_removal(now, out);
         }
@@ -125,7 +128,7 @@ impl ClassicGroup {
         }
     }
 
-    fn leave_one(&mut self, leaving: &Leaving, out: &mut Effects) -> Result<(), ErrorCode> {
+    fn leave_one(&mut self, leaving: &LeavingMember, out: &mut GroupEffects) -> Result<(), ErrorCode> {
         let id = if leaving.member_id.is_empty() {
             // An admin client identifies a static member by its instance ID only.
             let member_id =
@@ -134,7 +137,7 @@ impl ClassicGroup {
         } else if self.pending_joins.contains(&leaving.member_id) {
             leaving.member_id.clone()
         } else {
-            self.check_member(Identity {
+            self.check_member(MemberRef {
                 member_id: &leaving.member_id,
                 instance_id: leaving.instance_id.as_ref(),
             })?;

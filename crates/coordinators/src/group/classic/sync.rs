@@ -6,44 +6,45 @@ use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
 use super::{
-    ClassicGroup, ClassicGroupState, Effects, GroupWrite, Identity, Now, Sync, Synced, Timer, Token,
+    ClassicGroup, ClassicGroupState, GroupEffects, GroupWrite, MemberRef, Now, RequestToken, SyncRequest,
+    SyncResponse, Timer,
 };
 use crate::group::Str;
 
 impl ClassicGroup {
     /// Handles SyncGroup. The response may be deferred until a later event.
-    pub fn sync(&mut self, token: Token, request: Sync, now: Now, out: &mut Effects) {
+    pub fn sync(&mut self, token: RequestToken, request: SyncRequest, now: Now, out: &mut GroupEffects) {
         if let Err(error) = self.check_sync(&request) {
-            return out.answer_sync(token, Err(error));
+            return out.respond_to_sync(token, Err(error));
         }
 
         match self.state {
             ClassicGroupState::Empty => {
-                out.answer_sync(token, Err(ErrorCode::UnknownMemberId));
+                out.respond_to_sync(token, Err(ErrorCode::UnknownMemberId));
             }
             ClassicGroupState::PreparingRebalance => {
-                out.answer_sync(token, Err(ErrorCode::RebalanceInProgress));
+                out.respond_to_sync(token, Err(ErrorCode::RebalanceInProgress));
             }
             ClassicGroupState::CompletingRebalance => self.park_sync(token, request, now, out),
             ClassicGroupState::Stable => {
-                self.note_synced(&request.member_id);
-                out.answer_sync(token, self.synced(&request.member_id));
+                self.mark_synced(&request.member_id);
+                out.respond_to_sync(token, self.sync_response(&request.member_id));
             }
         }
     }
 
     /// Builds a member's SyncGroup response for the current generation.
-    pub(super) fn synced(&self, id: &Str) -> Result<Synced, ErrorCode> {
+    pub(super) fn sync_response(&self, id: &Str) -> Result<SyncResponse, ErrorCode> {
         let member = self.roster.get(id).ok_or(ErrorCode::UnknownMemberId)?;
-        Ok(Synced {
+        Ok(SyncResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
             assignment: member.assignment.clone(),
         })
     }
 
-    fn check_sync(&self, request: &Sync) -> Result<(), ErrorCode> {
-        self.check_member(Identity {
+    fn check_sync(&self, request: &SyncRequest) -> Result<(), ErrorCode> {
+        self.check_member(MemberRef {
             member_id: &request.member_id,
             instance_id: request.instance_id.as_ref(),
         })?;
@@ -62,34 +63,34 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn park_sync(&mut self, token: Token, request: Sync, now: Now, out: &mut Effects) {
+    fn park_sync(&mut self, token: RequestToken, request: SyncRequest, now: Now, out: &mut GroupEffects) {
         let previous_token =
             self.roster.update(&request.member_id, |member| member.awaiting_sync.replace(token));
         if let Some(token) = previous_token.flatten() {
-            out.answer_sync(token, Err(ErrorCode::RebalanceInProgress));
+            out.respond_to_sync(token, Err(ErrorCode::RebalanceInProgress));
         }
 
-        self.note_synced(&request.member_id);
+        self.mark_synced(&request.member_id);
         if self.roster.is_leader(&request.member_id) {
             self.assign(request.assignments, now, out);
         }
     }
 
     /// Stores and sends each member's assignment, which is empty if the leader omitted the member.
-    fn assign(&mut self, mut assignments: BTreeMap<Str, Bytes>, now: Now, out: &mut Effects) {
+    fn assign(&mut self, mut assignments: BTreeMap<Str, Bytes>, now: Now, out: &mut GroupEffects) {
         self.transition(ClassicGroupState::Stable, now);
         out.write = Some(GroupWrite::default());
 
         for id in self.roster.ids() {
             self.roster.update(&id, |member| member.assignment = assignments.remove(&id).unwrap_or_default());
             if let Some(token) = self.roster.take_sync(&id) {
-                out.answer_sync(token, self.synced(&id));
+                out.respond_to_sync(token, self.sync_response(&id));
                 self.restart_session(&id, now);
             }
         }
     }
 
-    fn note_synced(&mut self, id: &Str) {
+    fn mark_synced(&mut self, id: &Str) {
         self.pending_syncs.remove(id);
         if self.pending_syncs.is_empty() {
             self.timers.cancel(&Timer::SyncPhase);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::*;
 
-pub(super) const LIMITS: Limits = Limits {
+pub(super) const LIMITS: ClassicGroupLimits = ClassicGroupLimits {
     min_session_timeout_ms: 6_000,
     max_session_timeout_ms: 1_800_000,
     initial_rebalance_delay_ms: 3_000,
@@ -14,35 +14,35 @@ pub(super) const LIMITS: Limits = Limits {
 };
 
 /// A group with a manual clock. Records its responses by token.
-struct World {
+struct Fixture {
     group: ClassicGroup,
-    limits: Limits,
+    limits: ClassicGroupLimits,
     clock: i64,
     tokens: u64,
-    answers: HashMap<Token, Answer>,
+    responses: HashMap<RequestToken, ClassicResponse>,
     writes: Vec<(GroupSnapshot, GroupWrite)>,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         let group = ClassicGroup::new("g".into(), Now { monotonic_ms: 0, wall_ms: 1_000_000 });
-        Self { group, limits: LIMITS, clock: 0, tokens: 0, answers: HashMap::new(), writes: Vec::new() }
+        Self { group, limits: LIMITS, clock: 0, tokens: 0, responses: HashMap::new(), writes: Vec::new() }
     }
 
     fn now(&self) -> Now {
         Now { monotonic_ms: self.clock, wall_ms: 1_000_000 + self.clock }
     }
 
-    fn absorb(&mut self, out: Effects) {
-        for (token, response) in out.answers {
-            assert!(self.answers.insert(token, response).is_none(), "{token:?} answered twice");
+    fn record_effects(&mut self, out: GroupEffects) {
+        for (token, response) in out.responses {
+            assert!(self.responses.insert(token, response).is_none(), "{token:?} answered twice");
         }
         self.writes.extend(out.write.map(|write| (self.group.snapshot(), write)));
     }
 
-    fn request(&mut self, member_id: &str) -> Join {
+    fn request(&mut self, member_id: &str) -> JoinRequest {
         self.tokens += 1;
-        Join {
+        JoinRequest {
             member_id: member_id.into(),
             fresh_member_id: format!("m{}", self.tokens).into(),
             instance_id: None,
@@ -58,37 +58,37 @@ impl World {
         }
     }
 
-    fn join_with(&mut self, join: Join) -> Token {
-        let token = Token(self.tokens);
-        let mut out = Effects::default();
+    fn join_with(&mut self, join: JoinRequest) -> RequestToken {
+        let token = RequestToken(self.tokens);
+        let mut out = GroupEffects::default();
         self.group.join(token, join, &self.limits, self.now(), &mut out);
-        self.absorb(out);
+        self.record_effects(out);
         token
     }
 
-    fn join(&mut self, member_id: &str) -> Token {
+    fn join(&mut self, member_id: &str) -> RequestToken {
         let join = self.request(member_id);
         self.join_with(join)
     }
 
-    fn join_static(&mut self, member_id: &str, instance_id: &str) -> Token {
+    fn join_static(&mut self, member_id: &str, instance_id: &str) -> RequestToken {
         let mut join = self.request(member_id);
         join.instance_id = Some(instance_id.into());
         self.join_with(join)
     }
 
-    fn sync(&mut self, joined: &Joined, assignments: &[(&str, &str)]) -> Token {
+    fn sync(&mut self, joined: &JoinResponse, assignments: &[(&str, &str)]) -> RequestToken {
         self.sync_as(&joined.member_id.clone(), joined.generation, assignments)
     }
 
-    fn sync_as(&mut self, member_id: &str, generation: i32, assignments: &[(&str, &str)]) -> Token {
+    fn sync_as(&mut self, member_id: &str, generation: i32, assignments: &[(&str, &str)]) -> RequestToken {
         self.tokens += 1;
-        let token = Token(self.tokens);
+        let token = RequestToken(self.tokens);
         let assignments: BTreeMap<Str, Bytes> = assignments
             .iter()
             .map(|(id, bytes)| (Str::from(*id), Bytes::copy_from_slice(bytes.as_bytes())))
             .collect();
-        let sync = Sync {
+        let sync = SyncRequest {
             member_id: member_id.into(),
             instance_id: None,
             generation,
@@ -97,22 +97,23 @@ impl World {
             assignments,
         };
 
-        let mut out = Effects::default();
+        let mut out = GroupEffects::default();
         self.group.sync(token, sync, self.now(), &mut out);
-        self.absorb(out);
+        self.record_effects(out);
         token
     }
 
     fn leave(&mut self, member_id: &str, instance_id: Option<&str>) -> Vec<ErrorCode> {
-        let leaving = [Leaving { member_id: member_id.into(), instance_id: instance_id.map(Str::from) }];
-        let mut out = Effects::default();
+        let leaving =
+            [LeavingMember { member_id: member_id.into(), instance_id: instance_id.map(Str::from) }];
+        let mut out = GroupEffects::default();
         let results = self.group.leave(&leaving, &self.limits, self.now(), &mut out);
-        self.absorb(out);
+        self.record_effects(out);
         results
     }
 
-    fn heartbeat(&mut self, joined: &Joined) -> Result<(), ErrorCode> {
-        let from = Identity { member_id: &joined.member_id, instance_id: None };
+    fn heartbeat(&mut self, joined: &JoinResponse) -> Result<(), ErrorCode> {
+        let from = MemberRef { member_id: &joined.member_id, instance_id: None };
         self.group.heartbeat(from, joined.generation, self.now())
     }
 
@@ -120,57 +121,57 @@ impl World {
         let until = self.clock + ms;
         while let Some(deadline) = self.group.next_deadline().filter(|deadline| *deadline <= until) {
             self.clock = self.clock.max(deadline);
-            let mut out = Effects::default();
+            let mut out = GroupEffects::default();
             self.group.on_deadline(&self.limits, self.now(), &mut out);
-            self.absorb(out);
+            self.record_effects(out);
         }
         self.clock = until;
     }
 
-    fn joined(&self, token: Token) -> Joined {
-        match self.answers.get(&token) {
-            Some(Answer::Join(Ok(joined))) => joined.clone(),
+    fn join_response(&self, token: RequestToken) -> JoinResponse {
+        match self.responses.get(&token) {
+            Some(ClassicResponse::Join(Ok(joined))) => joined.clone(),
             other => panic!("{token:?} has {other:?}"),
         }
     }
 
-    fn join_error(&self, token: Token) -> ErrorCode {
-        match self.answers.get(&token) {
-            Some(Answer::Join(Err(rejection))) => rejection.error,
+    fn join_error(&self, token: RequestToken) -> ErrorCode {
+        match self.responses.get(&token) {
+            Some(ClassicResponse::Join(Err(rejection))) => rejection.error,
             other => panic!("{token:?} has {other:?}"),
         }
     }
 
-    fn synced(&self, token: Token) -> Result<Bytes, ErrorCode> {
-        match self.answers.get(&token) {
-            Some(Answer::Sync(response)) => response.clone().map(|synced| synced.assignment),
+    fn sync_response(&self, token: RequestToken) -> Result<Bytes, ErrorCode> {
+        match self.responses.get(&token) {
+            Some(ClassicResponse::Sync(response)) => response.clone().map(|synced| synced.assignment),
             other => panic!("{token:?} has {other:?}"),
         }
     }
 
-    fn parked(&self, token: Token) -> bool {
-        !self.answers.contains_key(&token)
+    fn is_pending(&self, token: RequestToken) -> bool {
+        !self.responses.contains_key(&token)
     }
 
     /// Forms a stable group of two members, and returns the leader and the follower.
-    fn stable_pair(&mut self) -> (Joined, Joined) {
+    fn stable_pair(&mut self) -> (JoinResponse, JoinResponse) {
         let a = self.join("");
         let b = self.join("");
-        self.settle(a, b)
+        self.complete_rebalance(a, b)
     }
 
-    fn settle(&mut self, a: Token, b: Token) -> (Joined, Joined) {
+    fn complete_rebalance(&mut self, a: RequestToken, b: RequestToken) -> (JoinResponse, JoinResponse) {
         self.advance(7_000);
-        let a = self.joined(a);
-        let b = self.joined(b);
+        let a = self.join_response(a);
+        let b = self.join_response(b);
         let (leader, follower) = if a.leader == a.member_id { (a, b) } else { (b, a) };
 
         let second = self.sync(&follower, &[]);
         let first = self.sync(&leader, &[(&leader.member_id, "L"), (&follower.member_id, "F")]);
 
         assert_eq!(std::mem::take(&mut self.writes).len(), 1);
-        assert_eq!(self.synced(first), Ok(Bytes::from_static(b"L")));
-        assert_eq!(self.synced(second), Ok(Bytes::from_static(b"F")));
+        assert_eq!(self.sync_response(first), Ok(Bytes::from_static(b"L")));
+        assert_eq!(self.sync_response(second), Ok(Bytes::from_static(b"F")));
         assert_eq!(self.group.state(), ClassicGroupState::Stable);
         (leader, follower)
     }
@@ -182,12 +183,12 @@ pub(super) fn protocol(name: &str, metadata: &str) -> Protocol {
 
 #[test]
 fn a_dynamic_member_of_a_new_client_joins_in_two_steps() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let mut join = fixture.request("");
     join.requires_known_member_id = true;
     let token = fixture.join_with(join);
-    let id = match &fixture.answers[&token] {
-        Answer::Join(Err(rejection)) if rejection.error == ErrorCode::MemberIdRequired => {
+    let id = match &fixture.responses[&token] {
+        ClassicResponse::Join(Err(rejection)) if rejection.error == ErrorCode::MemberIdRequired => {
             rejection.member_id.clone()
         }
         other => panic!("{other:?}"),
@@ -197,16 +198,16 @@ fn a_dynamic_member_of_a_new_client_joins_in_two_steps() {
 
     let token = fixture.join(&id);
     fixture.advance(2_999);
-    assert!(fixture.parked(token), "the first rebalance waits for others");
+    assert!(fixture.is_pending(token), "the first rebalance waits for others");
 
     fixture.advance(4_001);
-    let joined = fixture.joined(token);
+    let joined = fixture.join_response(token);
     assert_eq!((joined.generation, &joined.leader, joined.members.len()), (1, &id, 1));
 }
 
 #[test]
 fn an_unused_member_id_expires() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let mut join = fixture.request("");
     join.requires_known_member_id = true;
     fixture.join_with(join);
@@ -220,7 +221,7 @@ fn an_unused_member_id_expires() {
 
 #[test]
 fn each_new_member_extends_the_initial_delay_up_to_the_rebalance_timeout() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let mut tokens = Vec::new();
     for _ in 0..3 {
         let mut join = fixture.request("");
@@ -230,16 +231,16 @@ fn each_new_member_extends_the_initial_delay_up_to_the_rebalance_timeout() {
     }
     // Members joined at 0, 2 and 4 s. The 3 s delay is extended to 6 s, and then by the remainder of the 7 s
     // timeout.
-    assert!(tokens.iter().all(|token| fixture.parked(*token)));
+    assert!(tokens.iter().all(|token| fixture.is_pending(*token)));
 
     fixture.advance(2_000);
-    let generations: Vec<i32> = tokens.iter().map(|token| fixture.joined(*token).generation).collect();
+    let generations: Vec<i32> = tokens.iter().map(|token| fixture.join_response(*token).generation).collect();
     assert_eq!(generations, [1, 1, 1]);
 }
 
 #[test]
 fn a_third_member_triggers_a_rebalance() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let (leader, follower) = fixture.stable_pair();
     assert_eq!((leader.members.len(), follower.members.len()), (2, 0));
     assert_eq!(fixture.heartbeat(&follower), Ok(()));
@@ -247,18 +248,18 @@ fn a_third_member_triggers_a_rebalance() {
     let third = fixture.join("");
     assert_eq!(fixture.heartbeat(&follower), Err(ErrorCode::RebalanceInProgress));
     let first = fixture.join(&leader.member_id);
-    assert!(fixture.parked(third) && fixture.parked(first));
+    assert!(fixture.is_pending(third) && fixture.is_pending(first));
 
     let second = fixture.join(&follower.member_id);
     for token in [first, second, third] {
-        assert_eq!(fixture.joined(token).generation, 2);
+        assert_eq!(fixture.join_response(token).generation, 2);
     }
     assert_eq!(fixture.heartbeat(&follower), Err(ErrorCode::IllegalGeneration));
 }
 
 #[test]
 fn removes_a_member_that_does_not_rejoin_in_time() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let (leader, follower) = fixture.stable_pair();
 
     let rejoin = fixture.join(&leader.member_id);
@@ -267,14 +268,14 @@ fn removes_a_member_that_does_not_rejoin_in_time() {
         let _ = fixture.heartbeat(&follower);
     }
 
-    assert_eq!(fixture.joined(rejoin).members.len(), 1);
+    assert_eq!(fixture.join_response(rejoin).members.len(), 1);
     let late = fixture.join(&follower.member_id);
     assert_eq!(fixture.join_error(late), ErrorCode::UnknownMemberId);
 }
 
 #[test]
 fn a_silent_member_expires_and_the_others_rebalance() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let (leader, follower) = fixture.stable_pair();
 
     fixture.advance(6_000);
@@ -285,39 +286,39 @@ fn a_silent_member_expires_and_the_others_rebalance() {
     assert_eq!(fixture.heartbeat(&leader), Err(ErrorCode::RebalanceInProgress));
 
     let rejoin = fixture.join(&leader.member_id);
-    assert_eq!(fixture.joined(rejoin).generation, 2);
+    assert_eq!(fixture.join_response(rejoin).generation, 2);
 }
 
 #[test]
 fn a_follower_that_rejoins_unchanged_keeps_the_generation_and_a_leader_does_not() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let (leader, follower) = fixture.stable_pair();
     let token = fixture.join(&follower.member_id);
-    assert_eq!(fixture.joined(token).generation, 1);
+    assert_eq!(fixture.join_response(token).generation, 1);
     assert_eq!(fixture.group.state(), ClassicGroupState::Stable);
 
     let mut changed = fixture.request(&follower.member_id);
     changed.protocols = vec![protocol("range", "y")];
     let changed = fixture.join_with(changed);
-    assert!(fixture.parked(changed));
+    assert!(fixture.is_pending(changed));
     let token = fixture.join(&leader.member_id);
-    assert_eq!((fixture.joined(token).generation, fixture.joined(changed).generation), (2, 2));
+    assert_eq!((fixture.join_response(token).generation, fixture.join_response(changed).generation), (2, 2));
 
     let token = fixture.sync_as(&leader.member_id, 2, &[]);
-    assert_eq!(fixture.synced(token), Ok(Bytes::new()));
+    assert_eq!(fixture.sync_response(token), Ok(Bytes::new()));
     let token = fixture.join(&leader.member_id);
-    assert!(fixture.parked(token));
+    assert!(fixture.is_pending(token));
     assert_eq!(fixture.group.state(), ClassicGroupState::PreparingRebalance);
 }
 
 #[test]
 fn removes_a_member_that_does_not_sync_in_time() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let a = fixture.join("");
     let b = fixture.join("");
     fixture.advance(7_000);
-    let a = fixture.joined(a);
-    let b = fixture.joined(b);
+    let a = fixture.join_response(a);
+    let b = fixture.join_response(b);
     let (leader, follower) = if a.leader == a.member_id { (a, b) } else { (b, a) };
 
     let token = fixture.sync(&follower, &[]);
@@ -326,22 +327,22 @@ fn removes_a_member_that_does_not_sync_in_time() {
         let _ = fixture.heartbeat(&leader);
     }
 
-    assert_eq!(fixture.synced(token), Err(ErrorCode::RebalanceInProgress));
+    assert_eq!(fixture.sync_response(token), Err(ErrorCode::RebalanceInProgress));
     assert!(!fixture.group.roster().contains(&leader.member_id));
 }
 
 #[test]
 fn sync_checks_generation_protocol_and_state() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let (leader, follower) = fixture.stable_pair();
 
     let token = fixture.sync_as(&follower.member_id, 7, &[]);
-    assert_eq!(fixture.synced(token), Err(ErrorCode::IllegalGeneration));
+    assert_eq!(fixture.sync_response(token), Err(ErrorCode::IllegalGeneration));
     let token = fixture.sync_as("nobody", 1, &[]);
-    assert_eq!(fixture.synced(token), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(fixture.sync_response(token), Err(ErrorCode::UnknownMemberId));
 
-    let mut out = Effects::default();
-    let sync = Sync {
+    let mut out = GroupEffects::default();
+    let sync = SyncRequest {
         member_id: follower.member_id.clone(),
         instance_id: None,
         generation: 1,
@@ -349,18 +350,18 @@ fn sync_checks_generation_protocol_and_state() {
         protocol_name: Some("range".into()),
         assignments: BTreeMap::new(),
     };
-    fixture.group.sync(Token(900), sync, fixture.now(), &mut out);
-    fixture.absorb(out);
-    assert_eq!(fixture.synced(Token(900)), Err(ErrorCode::InconsistentGroupProtocol));
+    fixture.group.sync(RequestToken(900), sync, fixture.now(), &mut out);
+    fixture.record_effects(out);
+    assert_eq!(fixture.sync_response(RequestToken(900)), Err(ErrorCode::InconsistentGroupProtocol));
 
     fixture.join(&leader.member_id);
     let token = fixture.sync_as(&follower.member_id, 1, &[]);
-    assert_eq!(fixture.synced(token), Err(ErrorCode::RebalanceInProgress));
+    assert_eq!(fixture.sync_response(token), Err(ErrorCode::RebalanceInProgress));
 }
 
 #[test]
 fn selects_the_common_protocol_with_the_most_votes() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let offers = [["a", "b", "c"], ["c", "b", "x"], ["b", "c", "y"]];
     let mut tokens = Vec::new();
     for offer in offers {
@@ -375,10 +376,10 @@ fn selects_the_common_protocol_with_the_most_votes() {
     assert_eq!(fixture.join_error(incompatible), ErrorCode::InconsistentGroupProtocol);
 
     fixture.advance(6_000);
-    assert_eq!(fixture.joined(tokens[0]).protocol_name.as_deref(), Some("b"));
+    assert_eq!(fixture.join_response(tokens[0]).protocol_name.as_deref(), Some("b"));
     let leader = tokens
         .iter()
-        .map(|token| fixture.joined(*token))
+        .map(|token| fixture.join_response(*token))
         .find(|joined| joined.leader == joined.member_id)
         .unwrap();
     assert!(leader.members.iter().all(|member| member.metadata == "b"));
@@ -386,7 +387,7 @@ fn selects_the_common_protocol_with_the_most_votes() {
 
 #[test]
 fn rejects_a_different_protocol_type_or_an_empty_protocol_list() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let mut join = fixture.request("");
     join.protocols = Vec::new();
     let token = fixture.join_with(join);
@@ -401,7 +402,7 @@ fn rejects_a_different_protocol_type_or_an_empty_protocol_list() {
 
 #[test]
 fn session_timeouts_and_size_are_bounded() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     for timeout in [5_999, 1_800_001, -1] {
         let mut join = fixture.request("");
         join.session_timeout_ms = timeout;
@@ -418,7 +419,7 @@ fn session_timeouts_and_size_are_bounded() {
 
 #[test]
 fn writes_an_empty_group_when_the_last_member_leaves() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let (leader, follower) = fixture.stable_pair();
     assert_eq!(fixture.leave("nobody", None), [ErrorCode::UnknownMemberId]);
 
@@ -435,10 +436,10 @@ fn writes_an_empty_group_when_the_last_member_leaves() {
 
 #[test]
 fn a_static_member_rejoins_without_a_rebalance_and_its_old_id_is_fenced() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let a = fixture.join_static("", "one");
     let b = fixture.join_static("", "two");
-    let (leader, follower) = fixture.settle(a, b);
+    let (leader, follower) = fixture.complete_rebalance(a, b);
     let instance = fixture.group.roster().get(&follower.member_id).unwrap().instance_id.clone().unwrap();
 
     let token = fixture.join_static("", &instance);
@@ -453,15 +454,15 @@ fn a_static_member_rejoins_without_a_rebalance_and_its_old_id_is_fenced() {
         "F"
     );
 
-    let rejoined = fixture.joined(token);
+    let rejoined = fixture.join_response(token);
     assert_eq!((rejoined.generation, &rejoined.leader), (1, &leader.member_id));
     assert_ne!(rejoined.member_id, follower.member_id);
     assert_eq!(fixture.group.state(), ClassicGroupState::Stable);
 
     let token = fixture.sync(&rejoined, &[]);
-    assert_eq!(fixture.synced(token), Ok(Bytes::from_static(b"F")));
+    assert_eq!(fixture.sync_response(token), Ok(Bytes::from_static(b"F")));
 
-    let old = Identity { member_id: &follower.member_id, instance_id: Some(&instance) };
+    let old = MemberRef { member_id: &follower.member_id, instance_id: Some(&instance) };
     let now = fixture.now();
     assert_eq!(fixture.group.heartbeat(old, 1, now), Err(ErrorCode::FencedInstanceId));
     assert_eq!(fixture.group.check_commit(old, 1, now), Err(ErrorCode::FencedInstanceId));
@@ -473,21 +474,21 @@ fn a_static_member_rejoins_without_a_rebalance_and_its_old_id_is_fenced() {
 
 #[test]
 fn a_rejoining_static_leader_skips_the_assignment() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let a = fixture.join_static("", "one");
     let b = fixture.join_static("", "two");
-    let (leader, _) = fixture.settle(a, b);
+    let (leader, _) = fixture.complete_rebalance(a, b);
     let instance = fixture.group.roster().get(&leader.member_id).unwrap().instance_id.clone().unwrap();
 
     let token = fixture.join_static("", &instance);
-    let rejoined = fixture.joined(token);
+    let rejoined = fixture.join_response(token);
     assert!(rejoined.skip_assignment && rejoined.leader == rejoined.member_id && rejoined.members.len() == 2);
 
     let mut old_client = fixture.request("");
     old_client.instance_id = Some(instance);
     old_client.supports_skip_assignment = false;
     let token = fixture.join_with(old_client);
-    let old_client_response = fixture.joined(token);
+    let old_client_response = fixture.join_response(token);
     assert!(
         !old_client_response.skip_assignment
             && old_client_response.leader == rejoined.member_id
@@ -497,13 +498,13 @@ fn a_rejoining_static_leader_skips_the_assignment() {
 
 #[test]
 fn a_static_member_that_changes_the_protocol_causes_a_rebalance() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let a = fixture.join_static("", "one");
     let b = fixture.join_static("", "two");
     for token in [a, b] {
-        assert!(fixture.parked(token));
+        assert!(fixture.is_pending(token));
     }
-    fixture.settle(a, b);
+    fixture.complete_rebalance(a, b);
 
     let mut join = fixture.request("");
     join.instance_id = Some("one".into());
@@ -517,15 +518,15 @@ fn a_static_member_that_changes_the_protocol_causes_a_rebalance() {
     join.protocols = vec![protocol("roundrobin", "x"), protocol("range", "x")];
     let token = fixture.join_with(join);
     assert_eq!(fixture.group.state(), ClassicGroupState::PreparingRebalance);
-    assert!(fixture.parked(token));
+    assert!(fixture.is_pending(token));
 }
 
 #[test]
 fn a_static_member_is_removed_only_when_its_session_expires() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let a = fixture.join_static("", "one");
     let b = fixture.join_static("", "two");
-    let (leader, follower) = fixture.settle(a, b);
+    let (leader, follower) = fixture.complete_rebalance(a, b);
     fixture.leave("", Some("nobody"));
 
     fixture.advance(9_000);
@@ -539,16 +540,16 @@ fn a_static_member_is_removed_only_when_its_session_expires() {
 
 #[test]
 fn commits_are_fenced_by_member_and_generation() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let empty_id = Str::default();
-    let non_member = Identity { member_id: &empty_id, instance_id: None };
+    let non_member = MemberRef { member_id: &empty_id, instance_id: None };
     let now = fixture.now();
     assert_eq!(fixture.group.check_commit(non_member, -1, now), Ok(()), "the group is empty");
 
     let (leader, follower) = fixture.stable_pair();
     let now = fixture.now();
     assert_eq!(fixture.group.check_commit(non_member, -1, now), Err(ErrorCode::UnknownMemberId));
-    let member = Identity { member_id: &leader.member_id, instance_id: None };
+    let member = MemberRef { member_id: &leader.member_id, instance_id: None };
     assert_eq!(fixture.group.check_commit(member, 0, now), Err(ErrorCode::IllegalGeneration));
     assert_eq!(fixture.group.check_commit(member, 1, now), Ok(()));
 
@@ -565,16 +566,16 @@ fn commits_are_fenced_by_member_and_generation() {
 
 #[test]
 fn restores_a_group_from_its_record() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let (leader, follower) = fixture.stable_pair();
     let snapshot = fixture.group.snapshot();
     let mut group = ClassicGroup::from_snapshot("g".into(), snapshot.clone());
     assert_eq!(group.snapshot(), snapshot);
     assert_eq!((group.state(), group.generation()), (ClassicGroupState::Stable, 1));
 
-    let mut out = Effects::default();
+    let mut out = GroupEffects::default();
     group.on_loaded(&LIMITS, fixture.now(), &mut out);
-    let from = Identity { member_id: &follower.member_id, instance_id: None };
+    let from = MemberRef { member_id: &follower.member_id, instance_id: None };
     assert_eq!(group.heartbeat(from, 1, fixture.now()), Ok(()));
 
     let later = Now { monotonic_ms: fixture.clock + 10_000, ..fixture.now() };
@@ -584,7 +585,7 @@ fn restores_a_group_from_its_record() {
 
 #[test]
 fn the_start_of_offset_retention_depends_on_the_group_state() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     assert_eq!(fixture.group.retention_start(5), Some(5), "a group that only stores offsets");
 
     let (leader, follower) = fixture.stable_pair();

@@ -6,11 +6,11 @@ use super::assignor::Assignor;
 
 /// The assignor, regex and migration settings of a consumer group.
 #[derive(Debug, Clone, Copy)]
-pub struct OwnLimits {
+pub struct ConsumerSettings {
     /// `consumer.assignor.offload.enable`.
     pub offloads_assignor: bool,
     /// `group.consumer.regex.refresh.interval.ms`.
-    pub expression_refresh_ms: i32,
+    pub regex_refresh_ms: i32,
     /// `group.max.size`.
     pub classic_max_size: usize,
     /// Whether `group.consumer.migration.policy` allows upgrading a non-empty classic group.
@@ -21,11 +21,11 @@ pub struct OwnLimits {
     pub assignors: [Option<Assignor>; 2],
 }
 
-impl OwnLimits {
+impl ConsumerSettings {
     /// Reads the settings from the broker config.
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         let consumer = &config.group.consumer;
-        let mut known = consumer.assignors.iter().filter_map(|name| Assignor::configured(name));
+        let mut known = consumer.assignors.iter().filter_map(|name| Assignor::from_config(name));
         let assignors = match known.next() {
             Some(first) => [Some(first), known.find(|other| *other != first)],
             None => [Some(Assignor::Uniform), Some(Assignor::Range)],
@@ -33,7 +33,7 @@ impl OwnLimits {
 
         Self {
             offloads_assignor: consumer.offloads_assignor,
-            expression_refresh_ms: consumer.regex_refresh_interval_ms,
+            regex_refresh_ms: consumer.regex_refresh_interval_ms,
             classic_max_size: usize::try_from(config.group.max_size).unwrap_or(1),
             upgrades: consumer.upgrades,
             downgrades: consumer.downgrades,

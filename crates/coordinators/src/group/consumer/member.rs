@@ -7,7 +7,7 @@ use crate::group::classic::Protocol;
 
 /// A member's metadata and subscription.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Member {
+pub struct ConsumerMember {
     /// Set for a static member.
     pub instance_id: Option<Str>,
     /// The client's rack.
@@ -19,18 +19,18 @@ pub struct Member {
     /// The subscribed topic names.
     pub topics: BTreeSet<Str>,
     /// The subscribed regex, or empty for no regex.
-    pub expression: Str,
+    pub regex: Str,
     /// The time limit for revoking partitions.
     pub rebalance_timeout_ms: i32,
     /// The preferred server-side assignor.
     pub assignor: Option<Str>,
     /// Set if the member uses the classic protocol.
-    pub classic: Option<Classic>,
+    pub classic: Option<ClassicMetadata>,
 }
 
 /// The JoinGroup parameters of a classic protocol member.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Classic {
+pub struct ClassicMetadata {
     /// Milliseconds.
     pub session_timeout_ms: i32,
     /// The supported protocols, in order of preference.

@@ -10,14 +10,16 @@ use ottla_wire::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscript
 use ottla_wire::records::{encode_value, split_prefix};
 use ottla_wire::{Decoder, ErrorCode, Message};
 
-use super::{Classic, ConsumerGroup, Current, Entry, Limits, Member, Step};
+use super::{
+    ClassicMetadata, ConsumerGroup, ConsumerMember, CurrentAssignment, Entry, GroupContext, GroupSettings,
+};
 use crate::group::Str;
 use crate::group::classic::{
     self, CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupSnapshot, MemberSnapshot, Protocol,
 };
 use crate::group::modern::metadata_hash;
 use crate::group::modern::{
-    GroupEpoch, GroupState, Partitions, Refusal, TargetEpoch, TopicPartition, by_topic,
+    GroupEpoch, GroupError, GroupState, Partitions, TargetEpoch, TopicPartition, by_topic,
 };
 use crate::group::record::owned;
 
@@ -25,14 +27,18 @@ use crate::group::record::owned;
 ///
 /// # Errors
 /// The migration policy forbids the upgrade, or the members cannot be converted without loss.
-pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) -> Result<Vec<Entry>, Refusal> {
+pub fn build_upgrade_entries(
+    group: &ClassicGroup,
+    limits: &GroupSettings,
+    image: &MetadataImage,
+) -> Result<Vec<Entry>, GroupError> {
     let reject = |message: &str| {
-        Refusal(
+        GroupError(
             ErrorCode::GroupIdNotFound,
             format!("Classic group {} cannot become a consumer group: {message}.", group.id()),
         )
     };
-    if !limits.own.upgrades {
+    if !limits.specific.upgrades {
         return Err(reject("group.consumer.migration.policy forbids it while the group has members"));
     } else if !group.is_consumer() {
         return Err(reject("its members do not use the consumer protocol type"));
@@ -55,10 +61,14 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
         topics.extend(member.topics.iter().cloned());
         let with_epoch =
             |partitions: &Partitions| partitions.iter().map(|partition| (*partition, epoch)).collect();
-        let mut current =
-            Current { epoch, previous_epoch: epoch, assigned: with_epoch(&assigned), ..Current::default() };
+        let mut current = CurrentAssignment {
+            epoch,
+            previous_epoch: epoch,
+            assigned: with_epoch(&assigned),
+            ..CurrentAssignment::default()
+        };
         if !owned.is_empty() {
-            current = current.giving_up(with_epoch(&assigned), with_epoch(&owned));
+            current = current.with_revocation(with_epoch(&assigned), with_epoch(&owned));
         }
 
         entries.extend([
@@ -80,8 +90,10 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
 /// A topic that is assigned to a member of the group and is not in `image`: it was deleted, or the classic
 /// leader had newer metadata. An upgrade would lose its partitions, and give them to a second member.
 pub fn unknown_assigned_topic(group: &ClassicGroup, image: &MetadataImage) -> Option<Str> {
-    let assignments =
-        group.roster().iter().filter_map(|member| embedded::<ConsumerProtocolAssignment>(&member.assignment));
+    let assignments = group
+        .roster()
+        .iter()
+        .filter_map(|member| decode_versioned::<ConsumerProtocolAssignment>(&member.assignment));
     let assigned = assignments
         .flat_map(|assignment| assignment.assigned_partitions)
         .filter(|topic| !topic.partitions.is_empty());
@@ -90,7 +102,7 @@ pub fn unknown_assigned_topic(group: &ClassicGroup, image: &MetadataImage) -> Op
 
 struct UpgradedMember {
     id: Str,
-    member: Member,
+    member: ConsumerMember,
     assigned: Partitions,
     /// The owned partitions that the member reported in its last JoinGroup.
     owned: Partitions,
@@ -108,7 +120,7 @@ fn upgraded_member(
     let assignment: ConsumerProtocolAssignment = if old.assignment.is_empty() {
         Default::default()
     } else {
-        embedded(&old.assignment).ok_or(MALFORMED)?
+        decode_versioned(&old.assignment).ok_or(MALFORMED)?
     };
 
     // librdkafka echoes each member's own user data, which is safe to drop.
@@ -121,18 +133,18 @@ fn upgraded_member(
         );
     }
 
-    let member = Member {
+    let member = ConsumerMember {
         instance_id: old.instance_id.clone(),
         rack_id: subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(owned),
         client_id: old.client_id.clone(),
         client_host: old.client_host.clone(),
         topics: subscription.topics.iter().map(owned).collect(),
         rebalance_timeout_ms: old.rebalance_timeout_ms,
-        classic: Some(Classic {
+        classic: Some(ClassicMetadata {
             session_timeout_ms: old.session_timeout_ms,
             protocols: old.protocols.clone(),
         }),
-        ..Member::default()
+        ..ConsumerMember::default()
     };
 
     let assigned_topics =
@@ -145,36 +157,36 @@ fn upgraded_member(
 
 impl ConsumerGroup {
     /// Writes the entries that upgrade a classic group.
-    pub fn adopt(&mut self, entries: Vec<Entry>, context: &mut Step<'_>) {
+    pub fn apply_upgrade(&mut self, entries: Vec<Entry>, context: &mut GroupContext<'_>) {
         tracing::info!(group = %self.id, "converted classic group to a consumer group");
         entries.into_iter().for_each(|entry| self.write(entry, context));
     }
 
     /// Downgrades to a classic group if all members except `leaving` use the classic protocol. Returns
     /// whether the group was downgraded.
-    pub(super) fn downgrade_without(&mut self, leaving: &[Str], context: &mut Step<'_>) -> bool {
-        context.effects.successor = self.classic_successor(leaving, context);
+    pub(super) fn downgrade_without(&mut self, leaving: &[Str], context: &mut GroupContext<'_>) -> bool {
+        context.effects.successor = self.downgraded_snapshot(leaving, context);
         if context.effects.successor.is_some() {
             tracing::info!(group = %self.id, "converted consumer group to a classic group");
-            self.dissolve(context);
+            self.write_tombstones(context);
         }
         context.effects.successor.is_some()
     }
 
-    fn classic_successor(&self, leaving: &[Str], context: &Step<'_>) -> Option<GroupSnapshot> {
+    fn downgraded_snapshot(&self, leaving: &[Str], context: &GroupContext<'_>) -> Option<GroupSnapshot> {
         let remaining = || self.members.iter().filter(|(id, _)| !leaving.contains(id));
-        if !context.limits.own.downgrades || remaining().any(|(_, member)| member.classic.is_none()) {
+        if !context.limits.specific.downgrades || remaining().any(|(_, member)| member.classic.is_none()) {
             return None;
         }
 
         let (first, member) =
-            remaining().next().filter(|_| remaining().count() <= context.limits.own.classic_max_size)?;
+            remaining().next().filter(|_| remaining().count() <= context.limits.specific.classic_max_size)?;
         let selected = &member
             .classic
             .as_ref()?
             .protocols
             .iter()
-            .find(|protocol| self.is_common(&protocol.name, leaving))?
+            .find(|protocol| self.is_supported_by_all(&protocol.name, leaving))?
             .name;
         let members =
             remaining().map(|(id, member)| self.classic_snapshot(id, member, selected, context.image));
@@ -194,13 +206,13 @@ impl ConsumerGroup {
     fn classic_snapshot(
         &self,
         id: &Str,
-        member: &Member,
+        member: &ConsumerMember,
         selected: &Str,
         image: &MetadataImage,
     ) -> Option<MemberSnapshot> {
         let classic = member.classic.as_ref()?;
         let protocol = classic.protocols.iter().find(|protocol| protocol.name == *selected)?;
-        let partitions: Partitions = self.current(id).held().copied().collect();
+        let partitions: Partitions = self.current(id).owned().copied().collect();
         Some(MemberSnapshot {
             member_id: id.clone(),
             instance_id: member.instance_id.clone(),
@@ -216,11 +228,11 @@ impl ConsumerGroup {
 
 /// The subscription in a classic consumer's metadata.
 pub(super) fn subscription_of(metadata: &Bytes) -> Option<ConsumerProtocolSubscription> {
-    embedded(metadata)
+    decode_versioned(metadata)
 }
 
 /// Decodes a version-prefixed message. Newer versions only append fields.
-fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
+fn decode_versioned<M: Message>(bytes: &Bytes) -> Option<M> {
     let (version, body) = split_prefix(bytes.clone()).ok()?;
     M::decode(&mut Decoder::new(body), version.min(*M::VERSIONS.end())).ok()
 }

@@ -19,17 +19,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
 use std::sync::Arc;
 
-pub use heartbeat::Heartbeat;
-pub use limits::OwnLimits;
-pub use member::{Classic, Member};
-pub use migration::{unknown_assigned_topic, upgraded};
-pub use regex_subscriptions::Resolved;
-pub use work::{MayDescribe, Outcome, Work};
+pub use heartbeat::ConsumerHeartbeat;
+pub use limits::ConsumerSettings;
+pub use member::{ClassicMetadata, ConsumerMember};
+pub use migration::{build_upgrade_entries, unknown_assigned_topic};
+pub use regex_subscriptions::ResolvedRegex;
+pub use work::{BackgroundWork, MayDescribe, WorkResult};
 
 use super::Str;
 use super::classic::GroupSnapshot;
-use super::modern::{self, Configs, Counts, Group, Kind, Terms, TopicPartition, put};
-use work::Pace;
+use super::modern::{self, Counts, DynamicGroupConfigs, Group, Kind, MemberInfo, TopicPartition, put};
+use work::WorkTracker;
 
 /// Marker type for consumer groups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,39 +37,39 @@ pub struct Consumer;
 
 /// One consumer group.
 pub type ConsumerGroup = Group<Consumer>;
-type Current = modern::Current<TopicPartition>;
-type Held = modern::Held<TopicPartition>;
+type CurrentAssignment = modern::CurrentAssignment<TopicPartition>;
+type AssignmentEpochs = modern::AssignmentEpochs<TopicPartition>;
 type Entry = modern::Entry<Consumer>;
-type Limits = modern::Limits<Consumer>;
-type Step<'a> = modern::Step<'a, Consumer>;
+type GroupSettings = modern::GroupSettings<Consumer>;
+type GroupContext<'a> = modern::GroupContext<'a, Consumer>;
 
 /// Entries specific to consumer groups.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Own {
+pub enum ConsumerEntry {
     /// Whether Kafka 4.0's legacy partition metadata record exists. Ottla only writes its tombstone.
-    TopicSizes(bool),
+    PartitionMetadata(bool),
     /// The topics that a regular expression matches.
-    Expression(Str, Option<Arc<Resolved>>),
+    Regex(Str, Option<Arc<ResolvedRegex>>),
 }
 
 /// State specific to consumer groups.
 #[derive(Debug, Clone, Default)]
-pub struct State {
-    expressions: BTreeMap<Str, Arc<Resolved>>,
-    has_topic_sizes: bool,
+pub struct ConsumerState {
+    resolved_regexes: BTreeMap<Str, Arc<ResolvedRegex>>,
+    has_partition_metadata: bool,
     // The remaining fields are not persisted.
-    holders: Counts<TopicPartition>,
-    named_topics: Counts<Str>,
-    wanted_expressions: Counts<Str>,
-    wanted_assignors: Counts<Str>,
-    pace: Pace,
+    owner_counts: Counts<TopicPartition>,
+    subscribed_names: Counts<Str>,
+    subscribed_regexes: Counts<Str>,
+    assignor_votes: Counts<Str>,
+    background: WorkTracker,
 }
 
 /// The outputs of an event, other than entries.
 #[derive(Default)]
-pub struct Effects {
+pub struct ConsumerEffects {
     /// Work to run outside the coordinator task.
-    pub work: Vec<Work>,
+    pub work: Vec<BackgroundWork>,
     /// The classic group that replaces this group after a downgrade.
     pub successor: Option<GroupSnapshot>,
 }
@@ -77,83 +77,100 @@ pub struct Effects {
 impl Kind for Consumer {
     const NAME: &str = "consumer";
     type Unit = TopicPartition;
-    type Member = Member;
+    type Member = ConsumerMember;
     type Basis = ();
-    type Entry = Own;
-    type State = State;
-    type Limits = OwnLimits;
-    type Effects = Effects;
+    type Entry = ConsumerEntry;
+    type State = ConsumerState;
+    type Limits = ConsumerSettings;
+    type Effects = ConsumerEffects;
 
-    fn terms(member: &Member) -> Terms<'_> {
-        Terms {
+    fn member_info(member: &ConsumerMember) -> MemberInfo<'_> {
+        MemberInfo {
             instance_id: member.instance_id.as_ref(),
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             session_timeout_ms: member.classic.as_ref().map(|classic| classic.session_timeout_ms),
         }
     }
 
-    fn topics(state: &State) -> BTreeSet<&Str> {
-        state.named_topics.keys().chain(state.expressions.values().flat_map(|regex| &regex.topics)).collect()
+    fn topics(state: &ConsumerState) -> BTreeSet<&Str> {
+        state
+            .subscribed_names
+            .keys()
+            .chain(state.resolved_regexes.values().flat_map(|regex| &regex.topics))
+            .collect()
     }
 
     fn may_consume(group: &ConsumerGroup, topic: &Str) -> bool {
-        let State { named_topics, expressions, .. } = &group.own;
-        named_topics.contains(topic) || expressions.values().any(|regex| regex.topics.contains(topic))
+        let ConsumerState { subscribed_names, resolved_regexes, .. } = &group.specific;
+        subscribed_names.contains(topic)
+            || resolved_regexes.values().any(|regex| regex.topics.contains(topic))
     }
 
-    fn apply(state: &mut State, entry: Own) -> Own {
+    fn apply(state: &mut ConsumerState, entry: ConsumerEntry) -> ConsumerEntry {
         match entry {
-            Own::TopicSizes(new) => Own::TopicSizes(replace(&mut state.has_topic_sizes, new)),
-            Own::Expression(text, new) => {
+            ConsumerEntry::PartitionMetadata(new) => {
+                ConsumerEntry::PartitionMetadata(replace(&mut state.has_partition_metadata, new))
+            }
+            ConsumerEntry::Regex(text, new) => {
                 // After a rollback, the regex must be resolved again.
-                state.pace.matched = None;
-                Own::Expression(text.clone(), put(&mut state.expressions, &text, new))
+                state.background.last_resolution = None;
+                ConsumerEntry::Regex(text.clone(), put(&mut state.resolved_regexes, &text, new))
             }
         }
     }
 
-    fn has_entries(state: &State) -> bool {
-        state.has_topic_sizes || !state.expressions.is_empty()
+    fn has_entries(state: &ConsumerState) -> bool {
+        state.has_partition_metadata || !state.resolved_regexes.is_empty()
     }
 
-    fn tombstones(state: &State) -> Vec<Own> {
-        let expressions = state.expressions.keys().map(|text| Own::Expression(text.clone(), None));
-        expressions.chain([Own::TopicSizes(false)]).collect()
+    fn tombstones(state: &ConsumerState) -> Vec<ConsumerEntry> {
+        let expressions = state.resolved_regexes.keys().map(|text| ConsumerEntry::Regex(text.clone(), None));
+        expressions.chain([ConsumerEntry::PartitionMetadata(false)]).collect()
     }
 
-    fn note_member(state: &mut State, _: &Str, old: Option<&Member>, new: Option<&Member>) {
-        fn expression(member: Option<&Member>) -> Option<&Str> {
-            member.map(|member| &member.expression).filter(|text| !text.is_empty())
+    fn on_member_changed(
+        state: &mut ConsumerState,
+        _: &Str,
+        old: Option<&ConsumerMember>,
+        new: Option<&ConsumerMember>,
+    ) {
+        fn expression(member: Option<&ConsumerMember>) -> Option<&Str> {
+            member.map(|member| &member.regex).filter(|text| !text.is_empty())
         }
 
-        state.named_topics.replace(
+        state.subscribed_names.replace(
             old.iter().flat_map(|member| &member.topics),
             new.iter().flat_map(|member| &member.topics),
         );
-        state.wanted_expressions.replace(expression(old), expression(new));
-        state.wanted_assignors.replace(
+        state.subscribed_regexes.replace(expression(old), expression(new));
+        state.assignor_votes.replace(
             old.and_then(|member| member.assignor.as_ref()),
             new.and_then(|member| member.assignor.as_ref()),
         );
     }
 
-    fn note_current(state: &mut State, _: &Str, old: &Current, new: &Current) {
-        state.holders.replace(old.held(), new.held());
+    fn on_assignment_changed(
+        state: &mut ConsumerState,
+        _: &Str,
+        old: &CurrentAssignment,
+        new: &CurrentAssignment,
+    ) {
+        state.owner_counts.replace(old.owned(), new.owned());
     }
 
-    fn configure(limits: &mut OwnLimits, configs: &Configs<'_>) {
-        configs.of_broker("assignor.offload.enable", &mut limits.offloads_assignor);
-        configs.of_group("assignor.offload.enable", &mut limits.offloads_assignor);
+    fn configure(limits: &mut ConsumerSettings, configs: &DynamicGroupConfigs<'_>) {
+        configs.apply_broker_override("assignor.offload.enable", &mut limits.offloads_assignor);
+        configs.apply_group_override("assignor.offload.enable", &mut limits.offloads_assignor);
     }
 
-    fn tidy(group: &mut ConsumerGroup, context: &mut Step<'_>) {
-        group.drop_unused_expressions(context);
-        if group.own.has_topic_sizes {
-            group.write(Entry::Own(Own::TopicSizes(false)), context);
+    fn remove_unused_entries(group: &mut ConsumerGroup, context: &mut GroupContext<'_>) {
+        group.drop_unused_regexes(context);
+        if group.specific.has_partition_metadata {
+            group.write(Entry::Specific(ConsumerEntry::PartitionMetadata(false)), context);
         }
     }
 
-    fn makes_way(group: &mut ConsumerGroup, leaving: &[Str], context: &mut Step<'_>) -> bool {
+    fn try_downgrade(group: &mut ConsumerGroup, leaving: &[Str], context: &mut GroupContext<'_>) -> bool {
         group.downgrade_without(leaving, context)
     }
 }

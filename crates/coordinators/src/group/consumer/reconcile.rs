@@ -4,7 +4,7 @@
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_wire::Uuid;
 
-use super::{ConsumerGroup, Current, Held, Step};
+use super::{AssignmentEpochs, ConsumerGroup, CurrentAssignment, GroupContext};
 use crate::group::Str;
 use crate::group::modern::{MemberState, Partitions, TopicPartition};
 
@@ -16,37 +16,37 @@ impl ConsumerGroup {
         id: &Str,
         owned: Option<&Partitions>,
         has_resubscribed: bool,
-        context: &mut Step<'_>,
+        context: &mut GroupContext<'_>,
     ) {
         let current = self.current(id);
-        let cannot_advance = current.stays(self.target_epoch(), owned);
+        let cannot_advance = current.cannot_advance(self.target_epoch(), owned);
         let next = match (cannot_advance, has_resubscribed) {
             (true, false) => return,
-            (true, true) => without_others(&current, |topic| self.subscribes(id, topic, context), owned),
-            (false, _) => self.advanced(id, &current, owned, context),
+            (true, true) => revoke_unsubscribed(&current, |topic| self.subscribes(id, topic, context), owned),
+            (false, _) => self.next_assignment(id, &current, owned, context),
         };
-        self.hold(id, next, context);
+        self.update_assignment(id, next, context);
     }
 
     /// Whether other members still own partitions in this member's target.
-    pub(super) fn waits_for_others(&self, id: &Str) -> bool {
+    pub(super) fn has_unreleased_partitions(&self, id: &Str) -> bool {
         let current = self.current(id);
         self.target(id).iter().any(|partition| !self.is_free_for(&current, partition))
     }
 
-    fn advanced(
+    fn next_assignment(
         &self,
         id: &Str,
-        current: &Current,
+        current: &CurrentAssignment,
         owned: Option<&Partitions>,
-        context: &Step<'_>,
-    ) -> Current {
+        context: &GroupContext<'_>,
+    ) -> CurrentAssignment {
         let target = self.target(id);
         let desired: Partitions =
             target.iter().filter(|partition| self.subscribes(id, partition.0, context)).copied().collect();
-        let (assigned, revoking): (Held, Held) =
+        let (assigned, revoking): (AssignmentEpochs, AssignmentEpochs) =
             current.assigned.iter().partition(|(partition, _)| desired.contains(partition));
-        let pending = current.giving_up(assigned, revoking);
+        let pending = current.with_revocation(assigned, revoking);
         if pending.must_revoke(owned) {
             return pending;
         }
@@ -59,41 +59,41 @@ impl ConsumerGroup {
 
         let state =
             if assigned.len() == desired.len() { MemberState::Stable } else { MemberState::Unreleased };
-        current.at(epoch, state, assigned)
+        current.at_epoch(epoch, state, assigned)
     }
 
-    fn is_free_for(&self, current: &Current, partition: &TopicPartition) -> bool {
+    fn is_free_for(&self, current: &CurrentAssignment, partition: &TopicPartition) -> bool {
         let is_own = current.assigned.contains_key(partition) || current.revoking.contains_key(partition);
-        is_own || !self.own.holders.contains(partition) || !is_enforced(Invariant::AwaitRelease)
+        is_own || !self.specific.owner_counts.contains(partition) || !is_enforced(Invariant::AwaitRelease)
     }
 
-    fn subscribes(&self, id: &Str, topic: Uuid, context: &Step<'_>) -> bool {
+    fn subscribes(&self, id: &Str, topic: Uuid, context: &GroupContext<'_>) -> bool {
         let Some((member, topic)) = self.members.get(id).zip(context.image.topics.by_id(&topic)) else {
             return false;
         };
         member.topics.contains(&topic.name)
             || self
-                .own
-                .expressions
-                .get(&member.expression)
+                .specific
+                .resolved_regexes
+                .get(&member.regex)
                 .is_some_and(|regex| regex.topics.contains(&topic.name))
     }
 }
 
 /// Revokes the partitions of topics that the member has unsubscribed from. The assignor may not have run yet.
-fn without_others(
-    current: &Current,
+fn revoke_unsubscribed(
+    current: &CurrentAssignment,
     subscribes: impl Fn(Uuid) -> bool,
     owned: Option<&Partitions>,
-) -> Current {
-    let (assigned, mut revoking): (Held, Held) =
+) -> CurrentAssignment {
+    let (assigned, mut revoking): (AssignmentEpochs, AssignmentEpochs) =
         current.assigned.iter().partition(|(partition, _)| subscribes(partition.0));
     revoking.extend(&current.revoking);
 
-    let pending = current.giving_up(assigned, revoking);
+    let pending = current.with_revocation(assigned, revoking);
     if pending.must_revoke(owned) {
         pending
     } else {
-        current.at(current.epoch, current.state, pending.assigned)
+        current.at_epoch(current.epoch, current.state, pending.assigned)
     }
 }

@@ -22,10 +22,12 @@ use ottla_wire::records::group::{
 };
 use ottla_wire::{EncodeError, Record};
 
-use super::{Classic, Current, Entry, Held, Member, Own, Resolved};
+use super::{
+    AssignmentEpochs, ClassicMetadata, ConsumerEntry, ConsumerMember, CurrentAssignment, Entry, ResolvedRegex,
+};
 use crate::group::Str;
 use crate::group::classic::Protocol;
-use crate::group::modern::record::{pair, read};
+use crate::group::modern::record::{decode_with, encode_pair};
 use crate::group::modern::{GroupEpoch, MemberState, Partitions, TargetEpoch, by_topic};
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key};
@@ -37,21 +39,23 @@ use crate::record::{KeyValue, RecordError, decode_key};
 pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     let group_id = group.clone();
     match entry {
-        Entry::Epoch(value) => pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
-        Entry::Own(Own::TopicSizes(exists)) => pair(&SizesKey { group_id }, exists.then(SizesValue::default)),
-        Entry::Member(id, value) => {
-            pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
+        Entry::Epoch(value) => encode_pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
+        Entry::Specific(ConsumerEntry::PartitionMetadata(exists)) => {
+            encode_pair(&SizesKey { group_id }, exists.then(SizesValue::default))
         }
-        Entry::TargetEpoch(value) => pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
+        Entry::Member(id, value) => {
+            encode_pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
+        }
+        Entry::TargetEpoch(value) => encode_pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
         Entry::Target(id, value) => {
-            pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
+            encode_pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
         Entry::Current(id, value) => {
-            pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
+            encode_pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Own(Own::Expression(regex, value)) => {
+        Entry::Specific(ConsumerEntry::Regex(regex, value)) => {
             let key = ExpressionKey { group_id, regular_expression: regex.clone() };
-            pair(&key, value.as_deref().map(expression_value))
+            encode_pair(&key, value.as_deref().map(expression_value))
         }
     }
 }
@@ -63,29 +67,33 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
 /// The key or value is malformed.
 pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
     let (group, entry) = match kind {
-        EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
-        SizesKey::API_KEY => {
-            (decode_key::<SizesKey>(key)?.group_id, Entry::Own(Own::TopicSizes(value.is_some())))
+        EpochKey::API_KEY => {
+            (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(decode_with(value, epoch)?))
         }
-        TargetEpochKey::API_KEY => {
-            (decode_key::<TargetEpochKey>(key)?.group_id, Entry::TargetEpoch(read(value, target_epoch)?))
-        }
+        SizesKey::API_KEY => (
+            decode_key::<SizesKey>(key)?.group_id,
+            Entry::Specific(ConsumerEntry::PartitionMetadata(value.is_some())),
+        ),
+        TargetEpochKey::API_KEY => (
+            decode_key::<TargetEpochKey>(key)?.group_id,
+            Entry::TargetEpoch(decode_with(value, target_epoch)?),
+        ),
         MemberKey::API_KEY => {
             let MemberKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Member(owned(&member_id), read(value, member)?.map(Arc::new)))
+            (group_id, Entry::Member(owned(&member_id), decode_with(value, member)?.map(Arc::new)))
         }
         TargetKey::API_KEY => {
             let TargetKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Target(owned(&member_id), read(value, target)?.map(Arc::new)))
+            (group_id, Entry::Target(owned(&member_id), decode_with(value, target)?.map(Arc::new)))
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Current(owned(&member_id), read(value, current)?.map(Arc::new)))
+            (group_id, Entry::Current(owned(&member_id), decode_with(value, current)?.map(Arc::new)))
         }
         ExpressionKey::API_KEY => {
             let ExpressionKey { group_id, regular_expression } = decode_key(key)?;
-            let resolved = read(value, resolved)?.map(Arc::new);
-            (group_id, Entry::Own(Own::Expression(owned(&regular_expression), resolved)))
+            let resolved = decode_with(value, resolved)?.map(Arc::new);
+            (group_id, Entry::Specific(ConsumerEntry::Regex(owned(&regular_expression), resolved)))
         }
         _ => return Ok(None),
     };
@@ -112,13 +120,13 @@ fn target_epoch(value: &TargetEpochValue) -> TargetEpoch {
     TargetEpoch { epoch: value.assignment_epoch, timestamp_ms: value.assignment_timestamp }
 }
 
-fn member_value(member: &Member) -> MemberValue {
+fn member_value(member: &ConsumerMember) -> MemberValue {
     let protocol = |protocol: &Protocol| ClassicProtocol {
         name: protocol.name.clone(),
         metadata: protocol.metadata.clone(),
         ..Default::default()
     };
-    let classic = |classic: &Classic| ClassicMemberMetadata {
+    let classic = |classic: &ClassicMetadata| ClassicMemberMetadata {
         session_timeout_ms: classic.session_timeout_ms,
         supported_protocols: classic.protocols.iter().map(protocol).collect(),
         ..Default::default()
@@ -130,7 +138,7 @@ fn member_value(member: &Member) -> MemberValue {
         client_id: member.client_id.clone(),
         client_host: member.client_host.clone(),
         subscribed_topic_names: member.topics.iter().cloned().collect(),
-        subscribed_topic_regex: Some(member.expression.clone()),
+        subscribed_topic_regex: Some(member.regex.clone()),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         server_assignor: member.assignor.clone(),
         classic_member_metadata: member.classic.as_ref().map(classic),
@@ -138,23 +146,23 @@ fn member_value(member: &Member) -> MemberValue {
     }
 }
 
-fn member(value: &MemberValue) -> Member {
+fn member(value: &MemberValue) -> ConsumerMember {
     let protocol = |protocol: &ClassicProtocol| Protocol {
         name: owned(&protocol.name),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     };
-    let classic = |classic: &ClassicMemberMetadata| Classic {
+    let classic = |classic: &ClassicMemberMetadata| ClassicMetadata {
         session_timeout_ms: classic.session_timeout_ms,
         protocols: classic.supported_protocols.iter().map(protocol).collect(),
     };
 
-    Member {
+    ConsumerMember {
         instance_id: value.instance_id.as_ref().map(owned),
         rack_id: value.rack_id.as_ref().map(owned),
         client_id: owned(&value.client_id),
         client_host: owned(&value.client_host),
         topics: value.subscribed_topic_names.iter().map(owned).collect(),
-        expression: value.subscribed_topic_regex.as_ref().map(owned).unwrap_or_default(),
+        regex: value.subscribed_topic_regex.as_ref().map(owned).unwrap_or_default(),
         rebalance_timeout_ms: value.rebalance_timeout_ms,
         assignor: value.server_assignor.as_ref().map(owned),
         classic: value.classic_member_metadata.as_ref().map(classic),
@@ -171,8 +179,8 @@ fn target(value: &TargetValue) -> Partitions {
     topics.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition))).collect()
 }
 
-fn current_value(current: &Current) -> CurrentValue {
-    let topics = |assignment: &Held| {
+fn current_value(current: &CurrentAssignment) -> CurrentValue {
+    let topics = |assignment: &AssignmentEpochs| {
         let mut epochs = assignment.values().copied();
         let topic = |(topic_id, partitions): (_, Vec<i32>)| {
             let assignment_epochs = Some(epochs.by_ref().take(partitions.len()).collect());
@@ -195,10 +203,10 @@ fn current_value(current: &Current) -> CurrentValue {
     }
 }
 
-fn current(value: &CurrentValue) -> Current {
+fn current(value: &CurrentValue) -> CurrentAssignment {
     // Kafka before 4.3 does not store per-partition assignment epochs.
     let assignment = |topics: &[AssignedTopic]| {
-        let mut assignment = Held::new();
+        let mut assignment = AssignmentEpochs::new();
         for topic in topics {
             let mut epochs = topic.assignment_epochs.iter().flatten().copied();
             let mut epoch = || epochs.next().unwrap_or(value.member_epoch.max(0));
@@ -208,7 +216,7 @@ fn current(value: &CurrentValue) -> Current {
         assignment
     };
 
-    Current {
+    CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: match value.state {
@@ -223,7 +231,7 @@ fn current(value: &CurrentValue) -> Current {
     }
 }
 
-fn expression_value(regex: &Resolved) -> ExpressionValue {
+fn expression_value(regex: &ResolvedRegex) -> ExpressionValue {
     let topics = regex.topics.iter().cloned().collect();
     ExpressionValue {
         topics,
@@ -233,7 +241,7 @@ fn expression_value(regex: &Resolved) -> ExpressionValue {
     }
 }
 
-fn resolved(value: &ExpressionValue) -> Resolved {
+fn resolved(value: &ExpressionValue) -> ResolvedRegex {
     let topics = value.topics.iter().map(owned).collect();
-    Resolved { topics, metadata_offset: value.version, timestamp_ms: value.timestamp }
+    ResolvedRegex { topics, metadata_offset: value.version, timestamp_ms: value.timestamp }
 }

@@ -8,17 +8,17 @@ use ottla_common::clock::Now;
 use ottla_config::re2::Pattern;
 use ottla_quorum::MetadataImage;
 
-use super::{ConsumerGroup, Entry, MayDescribe, Own, Step, Work};
+use super::{BackgroundWork, ConsumerEntry, ConsumerGroup, Entry, GroupContext, MayDescribe};
 use crate::group::Str;
-use crate::group::modern::Seen;
+use crate::group::modern::TopicsImageRef;
 
 /// The minimum interval between refreshes of resolved regexes, because topic metadata changes with every ISR
 /// update.
-const REST_MS: i64 = 10_000;
+const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
 
 /// The topics that a regular expression has matched.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resolved {
+pub struct ResolvedRegex {
     /// The topic names.
     pub topics: BTreeSet<Str>,
     /// The offset of the metadata image that the regex was resolved against.
@@ -30,65 +30,86 @@ pub struct Resolved {
 impl ConsumerGroup {
     /// Schedules regex resolution if there is a new regex, the topics have changed, or the ACLs may have
     /// changed.
-    pub(super) fn resolve_if_due(&mut self, may_describe: Option<MayDescribe>, context: &mut Step<'_>) {
-        if self.own.wanted_expressions.keys().next().is_none()
-            || self.own.pace.resolving.is_running(context.now)
+    pub(super) fn resolve_if_due(
+        &mut self,
+        may_describe: Option<MayDescribe>,
+        context: &mut GroupContext<'_>,
+    ) {
+        if self.specific.subscribed_regexes.keys().next().is_none()
+            || self.specific.background.resolving.is_running(context.now)
         {
             return;
         }
 
-        let is_outdated = |(topics, resolved_at): &(Seen, i64)| {
-            let interval_ms = if topics.is(context.image) {
-                context.limits.own.expression_refresh_ms.into()
+        let is_outdated = |(topics, resolved_at): &(TopicsImageRef, i64)| {
+            let interval_ms = if topics.matches(context.image) {
+                context.limits.specific.regex_refresh_ms.into()
             } else {
-                REST_MS
+                MIN_REFRESH_INTERVAL_MS
             };
             context.now.monotonic_ms - resolved_at >= interval_ms
         };
-        let has_new =
-            self.own.wanted_expressions.keys().any(|regex| !self.own.expressions.contains_key(regex));
+        let has_new = self
+            .specific
+            .subscribed_regexes
+            .keys()
+            .any(|regex| !self.specific.resolved_regexes.contains_key(regex));
         if has_new
-            || self.own.pace.resolving.is_lost(context.now)
-            || self.own.pace.matched.as_ref().is_none_or(is_outdated)
+            || self.specific.background.resolving.has_timed_out(context.now)
+            || self.specific.background.last_resolution.as_ref().is_none_or(is_outdated)
         {
-            self.own.pace.matched = Some((context.image.into(), self.own.pace.resolving.begin(context.now)));
-            let expressions = self.own.wanted_expressions.keys().cloned().collect();
+            self.specific.background.last_resolution =
+                Some((context.image.into(), self.specific.background.resolving.begin(context.now)));
+            let expressions = self.specific.subscribed_regexes.keys().cloned().collect();
             let image = context.image.clone().into();
-            context.effects.work.push(Work::Resolve { began: context.now, expressions, image, may_describe });
+            context.effects.work.push(BackgroundWork::Resolve {
+                started_at: context.now,
+                expressions,
+                image,
+                may_describe,
+            });
         }
     }
 
     /// Persists the regexes whose matching topics have changed.
-    pub(super) fn on_resolved(&mut self, resolved: BTreeMap<Str, Resolved>, context: &mut Step<'_>) {
+    pub(super) fn on_resolved(
+        &mut self,
+        resolved: BTreeMap<Str, ResolvedRegex>,
+        context: &mut GroupContext<'_>,
+    ) {
         let mut has_changed = false;
-        let last_resolution = self.own.pace.matched.take();
+        let last_resolution = self.specific.background.last_resolution.take();
         for (regex, new) in resolved {
-            let old = self.own.expressions.get(&regex).map(|old| &old.topics);
-            if self.own.wanted_expressions.contains(&regex) && old != Some(&new.topics) {
+            let old = self.specific.resolved_regexes.get(&regex).map(|old| &old.topics);
+            if self.specific.subscribed_regexes.contains(&regex) && old != Some(&new.topics) {
                 // A new regex without matches needs an epoch bump only if its members may still have
                 // partitions.
                 has_changed |= old.is_some() || !new.topics.is_empty() || self.may_have_targets(&regex);
-                self.write(Entry::Own(Own::Expression(regex, Some(Arc::new(new)))), context);
+                self.write(Entry::Specific(ConsumerEntry::Regex(regex, Some(Arc::new(new)))), context);
             }
         }
-        self.own.pace.matched = last_resolution;
+        self.specific.background.last_resolution = last_resolution;
 
         if has_changed {
-            self.raise_epoch(context);
+            self.bump_epoch(context);
         }
     }
 
     /// Whether a member with this regex has partitions in its target, or may get some from an assignor that
     /// started with its previous subscription.
     fn may_have_targets(&self, expression: &Str) -> bool {
-        let mut members = self.members.iter().filter(|(_, member)| member.expression == *expression);
+        let mut members = self.members.iter().filter(|(_, member)| member.regex == *expression);
         self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target(id).is_empty())
     }
 
-    pub(super) fn drop_unused_expressions(&mut self, context: &mut Step<'_>) {
-        let unused = self.own.expressions.keys().filter(|regex| !self.own.wanted_expressions.contains(regex));
+    pub(super) fn drop_unused_regexes(&mut self, context: &mut GroupContext<'_>) {
+        let unused = self
+            .specific
+            .resolved_regexes
+            .keys()
+            .filter(|regex| !self.specific.subscribed_regexes.contains(regex));
         for regex in unused.cloned().collect::<Vec<_>>() {
-            self.write(Entry::Own(Own::Expression(regex, None)), context);
+            self.write(Entry::Specific(ConsumerEntry::Regex(regex, None)), context);
         }
     }
 }
@@ -99,13 +120,13 @@ pub(super) fn resolve(
     image: &MetadataImage,
     may_describe: impl Fn(&str) -> bool,
     now: Now,
-) -> BTreeMap<Str, Resolved> {
+) -> BTreeMap<Str, ResolvedRegex> {
     let resolved = |regex: Str| {
         let pattern = Pattern::new(&regex).ok();
         let matches =
             |name: &&Str| pattern.as_ref().is_some_and(|pattern| pattern.matches(name)) && may_describe(name);
         let topics = image.topics.iter().map(|topic| &topic.name).filter(matches).cloned().collect();
-        (regex, Resolved { topics, metadata_offset: image.offset(), timestamp_ms: now.wall_ms })
+        (regex, ResolvedRegex { topics, metadata_offset: image.offset(), timestamp_ms: now.wall_ms })
     };
     expressions.into_iter().map(resolved).collect()
 }

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_common::clock::Now;
 use ottla_quorum::MetadataImage;
 
-use super::assignor::Spec;
+use super::assignor::AssignmentSpec;
 use super::regex_subscriptions::resolve;
-use super::{ConsumerGroup, Resolved, Step};
+use super::{ConsumerGroup, GroupContext, ResolvedRegex};
 use crate::group::Str;
-use crate::group::modern::{Partitions, Seen};
+use crate::group::modern::{Partitions, TopicsImageRef};
 
 /// Offloaded work is considered lost after this time. The runtime drops it if the log rejects its
 /// records.
@@ -19,20 +19,20 @@ const WORK_TIMEOUT_MS: i64 = 10_000;
 pub type MayDescribe = Box<dyn Fn(&str) -> bool + Send>;
 
 /// A background computation for a group.
-pub enum Work {
+pub enum BackgroundWork {
     /// Runs the assignor.
     Assign {
         /// The start time, on the monotonic clock.
-        began: i64,
+        started_at: i64,
         /// The group's epoch.
         epoch: i32,
         /// The members and topics of that epoch.
-        spec: Spec,
+        spec: AssignmentSpec,
     },
     /// Matches regular expressions against all topics.
     Resolve {
         /// The start time.
-        began: Now,
+        started_at: Now,
         /// The regexes to resolve.
         expressions: BTreeSet<Str>,
         /// The metadata.
@@ -44,23 +44,23 @@ pub enum Work {
 
 /// The result of background work. The start time in the first field identifies the run.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum WorkResult {
     /// Each member's target for an epoch.
     Assigned(i64, i32, BTreeMap<Str, Partitions>),
     /// The topics that match each regex.
-    Resolved(i64, BTreeMap<Str, Resolved>),
+    Resolved(i64, BTreeMap<Str, ResolvedRegex>),
 }
 
-impl Work {
+impl BackgroundWork {
     /// Runs the computation, which can be long and CPU-bound.
-    pub fn run(self) -> Outcome {
+    pub fn run(self) -> WorkResult {
         match self {
-            Self::Assign { began: started_at, epoch, spec } => {
-                Outcome::Assigned(started_at, epoch, spec.assign())
+            Self::Assign { started_at, epoch, spec } => {
+                WorkResult::Assigned(started_at, epoch, spec.assign())
             }
-            Self::Resolve { began: started_at, expressions, image, may_describe } => {
+            Self::Resolve { started_at, expressions, image, may_describe } => {
                 let may_describe = |topic: &str| may_describe.as_ref().is_none_or(|check| check(topic));
-                Outcome::Resolved(
+                WorkResult::Resolved(
                     started_at.monotonic_ms,
                     resolve(expressions, &image, may_describe, started_at),
                 )
@@ -71,39 +71,43 @@ impl Work {
 
 impl ConsumerGroup {
     /// Applies the result of background work, unless a newer run has superseded it.
-    pub fn on_outcome(&mut self, outcome: Outcome, context: &mut Step<'_>) {
+    pub fn on_work_finished(&mut self, outcome: WorkResult, context: &mut GroupContext<'_>) {
         match outcome {
-            Outcome::Assigned(started_at, epoch, targets) if self.own.pace.assigning.end(started_at) => {
+            WorkResult::Assigned(started_at, epoch, targets)
+                if self.specific.background.assigning.end(started_at) =>
+            {
                 self.on_assigned(epoch, targets, context);
             }
-            Outcome::Resolved(started_at, resolved) if self.own.pace.resolving.end(started_at) => {
+            WorkResult::Resolved(started_at, resolved)
+                if self.specific.background.resolving.end(started_at) =>
+            {
                 self.on_resolved(resolved, context);
             }
-            Outcome::Assigned(..) | Outcome::Resolved(..) => {}
+            WorkResult::Assigned(..) | WorkResult::Resolved(..) => {}
         }
     }
 }
 
 /// Tracks a group's background work, to avoid repeating it too soon.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Pace {
+pub(super) struct WorkTracker {
     /// The topic metadata and time of the last regex resolution.
-    pub(super) matched: Option<(Seen, i64)>,
-    pub(super) assigning: Run,
-    pub(super) resolving: Run,
+    pub(super) last_resolution: Option<(TopicsImageRef, i64)>,
+    pub(super) assigning: RunState,
+    pub(super) resolving: RunState,
 }
 
 /// The start time of the run in progress, if any.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Run(Option<i64>);
+pub(super) struct RunState(Option<i64>);
 
-impl Run {
+impl RunState {
     pub(super) fn is_running(self, now: Now) -> bool {
         self.0.is_some_and(|started_at| now.monotonic_ms < started_at + WORK_TIMEOUT_MS)
     }
 
     /// Whether a run has started but did not finish in time.
-    pub(super) fn is_lost(self, now: Now) -> bool {
+    pub(super) fn has_timed_out(self, now: Now) -> bool {
         self.0.is_some() && !self.is_running(now)
     }
 

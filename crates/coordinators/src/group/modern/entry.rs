@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_common::clock::Now;
 
-use super::{Current, Group, Kind, Seen, Step};
+use super::{CurrentAssignment, Group, GroupContext, Kind, TopicsImageRef};
 use crate::group::Str;
 
 /// A key and its value. A value of `None` is a tombstone.
@@ -21,9 +21,9 @@ pub enum Entry<K: Kind> {
     /// A member's target assignment.
     Target(Str, Option<Arc<BTreeSet<K::Unit>>>),
     /// A member's current assignment.
-    Current(Str, Option<Arc<Current<K::Unit>>>),
+    Current(Str, Option<Arc<CurrentAssignment<K::Unit>>>),
     /// An entry specific to the group type.
-    Own(K::Entry),
+    Specific(K::Entry),
 }
 
 /// The group epoch, and the inputs that it was based on.
@@ -51,35 +51,36 @@ impl<K: Kind> Group<K> {
     pub fn apply(&mut self, entry: Entry<K>, now: Now) -> Entry<K> {
         match entry {
             Entry::Epoch(new) => {
-                self.hashed = Seen::default();
+                self.hashed_topics = TopicsImageRef::default();
                 Entry::Epoch(replace(&mut self.epoch, new))
             }
             Entry::Member(id, new) => {
                 let old = put(&mut self.members, &id, new.clone());
-                K::note_member(&mut self.own, &id, old.as_deref(), new.as_deref());
-                self.note_instance(&id, old.as_deref(), new.as_deref());
-                self.watch_member(&id, old.is_none(), now);
+                K::on_member_changed(&mut self.specific, &id, old.as_deref(), new.as_deref());
+                self.update_instance_index(&id, old.as_deref(), new.as_deref());
+                self.update_session_timer(&id, old.is_none(), now);
                 Entry::Member(id, old)
             }
             Entry::TargetEpoch(new) => Entry::TargetEpoch(replace(&mut self.target_epoch, new)),
             Entry::Target(id, new) => Entry::Target(id.clone(), put(&mut self.targets, &id, new)),
             Entry::Current(id, new) => {
-                let old = put(&mut self.currents, &id, new.clone());
-                let none = Current::default();
+                let old = put(&mut self.assignments, &id, new.clone());
+                let none = CurrentAssignment::default();
                 let before = old.as_deref().unwrap_or(&none);
                 let after = new.as_deref().unwrap_or(&none);
-                K::note_current(&mut self.own, &id, before, after);
-                self.watch_revocation(&id, now);
+                K::on_assignment_changed(&mut self.specific, &id, before, after);
+                self.update_revocation_timer(&id, now);
                 Entry::Current(id, old)
             }
-            Entry::Own(new) => Entry::Own(K::apply(&mut self.own, new)),
+            Entry::Specific(new) => Entry::Specific(K::apply(&mut self.specific, new)),
         }
     }
 
     /// Whether the log has any entry of this group.
     pub fn exists(&self) -> bool {
-        let has_members = !(self.members.is_empty() && self.targets.is_empty() && self.currents.is_empty());
-        has_members || self.epoch.is_some() || self.target_epoch.is_some() || K::has_entries(&self.own)
+        let has_members =
+            !(self.members.is_empty() && self.targets.is_empty() && self.assignments.is_empty());
+        has_members || self.epoch.is_some() || self.target_epoch.is_some() || K::has_entries(&self.specific)
     }
 
     /// Returns all entries of the group.
@@ -93,25 +94,30 @@ impl<K: Kind> Group<K> {
     }
 
     /// Writes the tombstones of all entries.
-    pub fn dissolve(&mut self, context: &mut Step<'_, K>) {
+    pub fn write_tombstones(&mut self, context: &mut GroupContext<'_, K>) {
         self.tombstones().into_iter().for_each(|entry| self.write(entry, context));
     }
 
     /// Writes a member's tombstones, in the order that Apache Kafka requires on load.
-    pub(super) fn remove_member(&mut self, id: &Str, context: &mut Step<'_, K>) {
+    pub(super) fn remove_member(&mut self, id: &Str, context: &mut GroupContext<'_, K>) {
         self.write(Entry::Current(id.clone(), None), context);
         self.write(Entry::Target(id.clone(), None), context);
         self.write(Entry::Member(id.clone(), None), context);
     }
 
-    pub(in crate::group) fn write(&mut self, entry: Entry<K>, context: &mut Step<'_, K>) {
+    pub(in crate::group) fn write(&mut self, entry: Entry<K>, context: &mut GroupContext<'_, K>) {
         let undo = self.apply(entry.clone(), context.now);
         self.changed_at = Some(context.now.monotonic_ms);
         context.written.push((entry, undo));
     }
 
     /// Writes a member's current assignment if it has changed.
-    pub(in crate::group) fn hold(&mut self, id: &Str, next: Current<K::Unit>, context: &mut Step<'_, K>) {
+    pub(in crate::group) fn update_assignment(
+        &mut self,
+        id: &Str,
+        next: CurrentAssignment<K::Unit>,
+        context: &mut GroupContext<'_, K>,
+    ) {
         if next != *self.current(id) {
             self.write(Entry::Current(id.clone(), Some(Arc::new(next))), context);
         }
@@ -122,19 +128,19 @@ impl<K: Kind> Group<K> {
         let currents = self.members.keys().map(|id| Entry::Current(id.clone(), None));
         let targets = self.members.keys().map(|id| Entry::Target(id.clone(), None));
         let members = self.members.keys().map(|id| Entry::Member(id.clone(), None));
-        let specific = K::tombstones(&self.own).into_iter().map(Entry::Own);
+        let specific = K::tombstones(&self.specific).into_iter().map(Entry::Specific);
 
         let all = currents.chain(targets).chain([Entry::TargetEpoch(None)]).chain(members).chain(specific);
         all.chain([Entry::Epoch(None)]).collect()
     }
 
-    fn note_instance(&mut self, id: &Str, old: Option<&K::Member>, new: Option<&K::Member>) {
-        if let Some(instance_id) = old.and_then(|member| K::terms(member).instance_id)
+    fn update_instance_index(&mut self, id: &Str, old: Option<&K::Member>, new: Option<&K::Member>) {
+        if let Some(instance_id) = old.and_then(|member| K::member_info(member).instance_id)
             && self.instances.get(instance_id) == Some(id)
         {
             self.instances.remove(instance_id);
         }
-        if let Some(instance_id) = new.and_then(|member| K::terms(member).instance_id) {
+        if let Some(instance_id) = new.and_then(|member| K::member_info(member).instance_id) {
             self.instances.insert(instance_id.clone(), id.clone());
         }
     }

@@ -13,7 +13,7 @@ use crate::group::Str;
 
 /// The effective settings of a group. The property names are prefixed with the group type.
 #[derive(Debug, Clone)]
-pub struct Limits<K: Kind> {
+pub struct GroupSettings<K: Kind> {
     /// `session.timeout.ms`.
     pub session_timeout_ms: i32,
     /// `heartbeat.interval.ms`.
@@ -23,44 +23,52 @@ pub struct Limits<K: Kind> {
     /// `max.size`.
     pub max_size: usize,
     /// Settings specific to the group type.
-    pub own: K::Limits,
+    pub specific: K::Limits,
 }
 
 /// The static broker settings for one group type.
 #[derive(Debug, Clone)]
-pub struct NodeLimits<K: Kind> {
+pub struct BrokerGroupSettings<K: Kind> {
     node_id: i32,
     /// The settings of a group without overrides.
-    pub usual: Limits<K>,
+    pub defaults: GroupSettings<K>,
     /// The bounds for overrides of the session timeout, heartbeat interval and assignment interval.
     bounds: [Bounds; 3],
 }
 
-impl<K: Kind> NodeLimits<K> {
+impl<K: Kind> BrokerGroupSettings<K> {
     /// The settings of the broker `node_id`.
     pub fn new(node_id: i32, config: &Membership, specific: K::Limits) -> Self {
-        let defaults = Limits {
+        let defaults = GroupSettings {
             session_timeout_ms: config.session_timeout_ms,
             heartbeat_interval_ms: config.heartbeat_interval_ms,
             assignment_interval_ms: config.assignment_interval_ms,
             max_size: usize::try_from(config.max_size).unwrap_or(1),
-            own: specific,
+            specific,
         };
         let bounds = [config.session_timeouts, config.heartbeat_intervals, config.assignment_intervals];
-        Self { node_id, usual: defaults, bounds }
+        Self { node_id, defaults, bounds }
     }
 
     /// Resolves a group's effective settings.
-    pub fn of_group(&self, group: &Str, image: &MetadataImage) -> Limits<K> {
-        let mut settings = self.usual.clone();
-        let configs = Configs::of(K::NAME, group, self.node_id, image);
+    pub fn for_group(&self, group: &Str, image: &MetadataImage) -> GroupSettings<K> {
+        let mut settings = self.defaults.clone();
+        let configs = DynamicGroupConfigs::of(K::NAME, group, self.node_id, image);
         let [sessions, heartbeats, assignments] = self.bounds;
 
-        configs.of_broker("assignment.interval.ms", &mut settings.assignment_interval_ms);
-        configs.within("assignment.interval.ms", assignments, &mut settings.assignment_interval_ms);
-        configs.within("session.timeout.ms", sessions, &mut settings.session_timeout_ms);
-        configs.within("heartbeat.interval.ms", heartbeats, &mut settings.heartbeat_interval_ms);
-        K::configure(&mut settings.own, &configs);
+        configs.apply_broker_override("assignment.interval.ms", &mut settings.assignment_interval_ms);
+        configs.apply_clamped_override(
+            "assignment.interval.ms",
+            assignments,
+            &mut settings.assignment_interval_ms,
+        );
+        configs.apply_clamped_override("session.timeout.ms", sessions, &mut settings.session_timeout_ms);
+        configs.apply_clamped_override(
+            "heartbeat.interval.ms",
+            heartbeats,
+            &mut settings.heartbeat_interval_ms,
+        );
+        K::configure(&mut settings.specific, &configs);
         settings
     }
 }
@@ -69,14 +77,14 @@ type Values = BTreeMap<Str, Str>;
 
 /// The dynamic configs that apply to a group. Methods take property names without the group type prefix.
 #[derive(Debug)]
-pub struct Configs<'a> {
+pub struct DynamicGroupConfigs<'a> {
     kind: &'static str,
     /// The cluster-wide defaults, then this broker's overrides.
     brokers: [Arc<Values>; 2],
     group: Option<&'a Values>,
 }
 
-impl<'a> Configs<'a> {
+impl<'a> DynamicGroupConfigs<'a> {
     /// Looks up the configs for a group of type `kind` on broker `node_id`.
     pub fn of(kind: &'static str, group: &Str, node_id: i32, image: &'a MetadataImage) -> Self {
         let resource = ConfigResource { resource_type: resource_type::GROUP, name: group.clone() };
@@ -90,29 +98,29 @@ impl<'a> Configs<'a> {
     }
 
     /// Overrides `setting` with the dynamic broker config, if set.
-    pub fn of_broker<T: FromStr>(&self, key: &str, setting: &mut T) {
+    pub fn apply_broker_override<T: FromStr>(&self, key: &str, setting: &mut T) {
         for values in self.brokers.iter().filter(|values| !values.is_empty()) {
-            take(values.get(&*format!("group.{}.{key}", self.kind)), setting);
+            override_if_valid(values.get(&*format!("group.{}.{key}", self.kind)), setting);
         }
     }
 
     /// Overrides `setting` with the group config, if set.
-    pub fn of_group<T: FromStr>(&self, key: &str, setting: &mut T) {
-        take(self.text(key), setting);
+    pub fn apply_group_override<T: FromStr>(&self, key: &str, setting: &mut T) {
+        override_if_valid(self.text(key), setting);
     }
 
     /// Overrides `setting` with the group config, clamped to this broker's bounds (KIP-1240).
-    pub fn within(&self, key: &str, bounds: Bounds, setting: &mut i32) {
-        *setting = self.text(key).and_then(parsed).map_or(*setting, |value| bounds.nearest(value));
+    pub fn apply_clamped_override(&self, key: &str, bounds: Bounds, setting: &mut i32) {
+        *setting = self.text(key).and_then(parse_value).map_or(*setting, |value| bounds.clamp_value(value));
     }
 }
 
-fn take<T: FromStr>(text: Option<&Str>, setting: &mut T) {
-    if let Some(value) = text.and_then(parsed) {
+fn override_if_valid<T: FromStr>(text: Option<&Str>, setting: &mut T) {
+    if let Some(value) = text.and_then(parse_value) {
         *setting = value;
     }
 }
 
-fn parsed<T: FromStr>(text: &Str) -> Option<T> {
+fn parse_value<T: FromStr>(text: &Str) -> Option<T> {
     text.trim().to_ascii_lowercase().parse().ok()
 }

@@ -12,18 +12,18 @@ pub const JOIN_EPOCH: i32 = 0;
 /// The epoch with which a member leaves permanently.
 pub const LEAVE_EPOCH: i32 = -1;
 /// The epoch of a static member that has left temporarily. Its assignment is retained.
-pub const AWAY_EPOCH: i32 = -2;
+pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// A topic's ID and a partition.
 pub type TopicPartition = (Uuid, i32);
 /// Partitions, sorted by topic.
 pub type Partitions = BTreeSet<TopicPartition>;
 /// Partitions or tasks, each with the member epoch at which it was assigned (KIP-1251).
-pub type Held<U> = BTreeMap<U, i32>;
+pub type AssignmentEpochs<U> = BTreeMap<U, i32>;
 
 /// The member metadata that is common to all group types.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Terms<'a> {
+pub struct MemberInfo<'a> {
     /// Set for a static member.
     pub instance_id: Option<&'a Str>,
     /// The time limit for revoking partitions or tasks.
@@ -32,7 +32,7 @@ pub struct Terms<'a> {
     pub session_timeout_ms: Option<i32>,
 }
 
-impl Terms<'_> {
+impl MemberInfo<'_> {
     /// Whether the member uses the classic protocol.
     pub fn is_classic(self) -> bool {
         self.session_timeout_ms.is_some()
@@ -53,7 +53,7 @@ pub enum MemberState {
 
 /// A member's current assignment.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Current<U> {
+pub struct CurrentAssignment<U> {
     /// The member epoch.
     pub epoch: i32,
     /// The previous epoch, which the member still sends if a response was lost.
@@ -61,21 +61,21 @@ pub struct Current<U> {
     /// The reconciliation state.
     pub state: MemberState,
     /// The assigned partitions or tasks.
-    pub assigned: Held<U>,
+    pub assigned: AssignmentEpochs<U>,
     /// The partitions or tasks pending revocation. They are not reassigned until the member has revoked them.
-    pub revoking: Held<U>,
+    pub revoking: AssignmentEpochs<U>,
 }
 
-impl<U> Default for Current<U> {
+impl<U> Default for CurrentAssignment<U> {
     fn default() -> Self {
         let (state, assigned, revoking) = Default::default();
         Self { epoch: JOIN_EPOCH, previous_epoch: -1, state, assigned, revoking }
     }
 }
 
-impl<U: Ord> Current<U> {
+impl<U: Ord> CurrentAssignment<U> {
     /// Everything that the member may still be consuming: assigned or pending revocation.
-    pub fn held(&self) -> impl Iterator<Item = &U> {
+    pub fn owned(&self) -> impl Iterator<Item = &U> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 
@@ -86,7 +86,7 @@ impl<U: Ord> Current<U> {
 
     /// Whether the member is already reconciled, or blocked on a revocation. If `owned` is `None`, assumes
     /// that it has not revoked anything.
-    pub(in crate::group) fn stays(&self, target_epoch: i32, owned: Option<&BTreeSet<U>>) -> bool {
+    pub(in crate::group) fn cannot_advance(&self, target_epoch: i32, owned: Option<&BTreeSet<U>>) -> bool {
         self.has_reached(target_epoch) || (self.state == MemberState::Unrevoked && self.must_revoke(owned))
     }
 
@@ -97,13 +97,22 @@ impl<U: Ord> Current<U> {
     }
 
     /// Returns the assignment at `epoch`, with no pending revocation.
-    pub(in crate::group) fn at(&self, epoch: i32, state: MemberState, assigned: Held<U>) -> Self {
+    pub(in crate::group) fn at_epoch(
+        &self,
+        epoch: i32,
+        state: MemberState,
+        assigned: AssignmentEpochs<U>,
+    ) -> Self {
         let previous_epoch = if epoch == self.epoch { self.previous_epoch } else { self.epoch };
-        Self { epoch, previous_epoch, state, assigned, revoking: Held::new() }
+        Self { epoch, previous_epoch, state, assigned, revoking: AssignmentEpochs::new() }
     }
 
     /// Returns the assignment at the same epoch, with `revoking` pending revocation.
-    pub(in crate::group) fn giving_up(&self, assigned: Held<U>, revoking: Held<U>) -> Self {
+    pub(in crate::group) fn with_revocation(
+        &self,
+        assigned: AssignmentEpochs<U>,
+        revoking: AssignmentEpochs<U>,
+    ) -> Self {
         Self { state: MemberState::Unrevoked, assigned, revoking, ..*self }
     }
 }

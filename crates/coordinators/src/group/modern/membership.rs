@@ -6,24 +6,24 @@ use std::sync::Arc;
 use ottla_wire::ErrorCode;
 
 use super::{
-    AWAY_EPOCH, Current, Entry, Group, Held, JOIN_EPOCH, Kind, LEAVE_EPOCH, Limits, MemberState, Refusal,
-    Step,
+    AssignmentEpochs, CurrentAssignment, Entry, Group, GroupContext, GroupError, GroupSettings, JOIN_EPOCH,
+    Kind, LEAVE_EPOCH, MemberState, STATIC_LEAVE_EPOCH,
 };
 use crate::group::Str;
-use crate::group::classic::Identity;
+use crate::group::classic::MemberRef;
 
 /// The minimum heartbeat interval. It is not 100 ms, because librdkafka fetches its offsets 100 ms after an
 /// assignment, and a new assignment at that moment makes it reset twice.
-const SHORTEST_INTERVAL_MS: i32 = 150;
+const MIN_INTERVAL_MS: i32 = 150;
 /// While a group is changing, the heartbeat interval of members that are not waiting is divided by this
 /// factor.
-const HASTE: i32 = 10;
+const REBALANCE_SPEEDUP: i32 = 10;
 /// A group is considered to be changing for this many heartbeat intervals after its last write.
-const RESTLESS_INTERVALS: i64 = 2;
+const REBALANCE_WINDOW_INTERVALS: i64 = 2;
 
 /// The response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Beat<U> {
+pub struct HeartbeatResult<U> {
     /// The member's ID.
     pub member_id: Str,
     /// The new member epoch.
@@ -39,16 +39,16 @@ impl<K: Kind> Group<K> {
     /// request.
     pub(in crate::group) fn check_member(
         &self,
-        from: Identity<'_>,
+        from: MemberRef<'_>,
         epoch: i32,
         owned: Option<&BTreeSet<K::Unit>>,
-        limits: &Limits<K>,
-    ) -> Result<(), Refusal> {
+        limits: &GroupSettings<K>,
+    ) -> Result<(), GroupError> {
         if epoch < JOIN_EPOCH {
             return self.identify(from).map(drop);
         }
 
-        self.check_room(from, limits)?;
+        self.check_capacity(from, limits)?;
         if epoch == JOIN_EPOCH {
             return self.check_released(from);
         }
@@ -58,16 +58,16 @@ impl<K: Kind> Group<K> {
     }
 
     /// Looks up the member that sent a request, and checks its instance ID.
-    pub(in crate::group) fn identify(&self, from: Identity<'_>) -> Result<&Arc<K::Member>, Refusal> {
-        let Identity { member_id, instance_id } = from;
-        let unknown = |message: String| Refusal(ErrorCode::UnknownMemberId, message);
+    pub(in crate::group) fn identify(&self, from: MemberRef<'_>) -> Result<&Arc<K::Member>, GroupError> {
+        let MemberRef { member_id, instance_id } = from;
+        let unknown = |message: String| GroupError(ErrorCode::UnknownMemberId, message);
         if let Some(instance_id) = instance_id {
             let owner = self.instances.get(instance_id);
             let owner = owner.ok_or_else(|| unknown(format!("Instance id {instance_id} is unknown.")))?;
             if owner != member_id {
                 let message =
                     format!("Instance id {instance_id} belongs to member {owner}, not {member_id}.");
-                return Err(Refusal(ErrorCode::FencedInstanceId, message));
+                return Err(GroupError(ErrorCode::FencedInstanceId, message));
             }
         }
 
@@ -76,7 +76,11 @@ impl<K: Kind> Group<K> {
     }
 
     /// Rejects a new member if the group is full.
-    pub(in crate::group) fn check_room(&self, from: Identity<'_>, limits: &Limits<K>) -> Result<(), Refusal> {
+    pub(in crate::group) fn check_capacity(
+        &self,
+        from: MemberRef<'_>,
+        limits: &GroupSettings<K>,
+    ) -> Result<(), GroupError> {
         let is_known = self.members.contains_key(from.member_id)
             || from.instance_id.is_some_and(|instance_id| self.instances.contains_key(instance_id));
         if is_known || self.members.len() < limits.max_size {
@@ -88,19 +92,26 @@ impl<K: Kind> Group<K> {
             limits.max_size,
             K::NAME
         );
-        Err(Refusal(ErrorCode::GroupMaxSizeReached, message))
+        Err(GroupError(ErrorCode::GroupMaxSizeReached, message))
     }
 
     /// Moves a rejoining static member's metadata and assignments from its old ID to its new ID.
-    pub(in crate::group) fn take_over_instance(&mut self, from: Identity<'_>, context: &mut Step<'_, K>) {
+    pub(in crate::group) fn replace_static_member(
+        &mut self,
+        from: MemberRef<'_>,
+        context: &mut GroupContext<'_, K>,
+    ) {
         let Some(old) = from.instance_id.and_then(|instance_id| self.instances.get(instance_id)).cloned()
         else {
             return;
         };
         let member = self.members.get(&old).cloned();
         let target = self.target(&old);
-        let current =
-            Current { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..(*self.current(&old)).clone() };
+        let current = CurrentAssignment {
+            epoch: JOIN_EPOCH,
+            previous_epoch: JOIN_EPOCH,
+            ..(*self.current(&old)).clone()
+        };
 
         self.remove_member(&old, context);
         self.write(Entry::Member(from.member_id.clone(), member), context);
@@ -113,8 +124,8 @@ impl<K: Kind> Group<K> {
         &mut self,
         id: &Str,
         epoch: i32,
-        context: &mut Step<'_, K>,
-    ) -> Beat<K::Unit> {
+        context: &mut GroupContext<'_, K>,
+    ) -> HeartbeatResult<K::Unit> {
         tracing::info!(group = %self.id, member = %id, for_good = epoch == LEAVE_EPOCH, "member left the group");
         if epoch == LEAVE_EPOCH {
             self.remove_members(std::slice::from_ref(id), context);
@@ -123,31 +134,36 @@ impl<K: Kind> Group<K> {
             // then on.
             let current = self.current(id);
             let assigned = current.assigned.keys().map(|unit| (unit.clone(), JOIN_EPOCH)).collect();
-            self.hold(
+            self.update_assignment(
                 id,
-                Current { epoch: AWAY_EPOCH, assigned, revoking: Held::new(), ..*current },
+                CurrentAssignment {
+                    epoch: STATIC_LEAVE_EPOCH,
+                    assigned,
+                    revoking: AssignmentEpochs::new(),
+                    ..*current
+                },
                 context,
             );
         }
 
-        Beat { member_id: id.clone(), epoch, interval_ms: 0, assignment: None }
+        HeartbeatResult { member_id: id.clone(), epoch, interval_ms: 0, assignment: None }
     }
 
     /// Restarts the session timer and builds the heartbeat response. Includes the assignment if it differs
     /// from `before`, or if `is_full` is set.
-    pub(in crate::group) fn answer(
+    pub(in crate::group) fn complete_heartbeat(
         &mut self,
         id: &Str,
-        before: &Arc<Current<K::Unit>>,
+        before: &Arc<CurrentAssignment<K::Unit>>,
         is_full: bool,
-        context: &Step<'_, K>,
-    ) -> Beat<K::Unit> {
+        context: &GroupContext<'_, K>,
+    ) -> HeartbeatResult<K::Unit> {
         self.restart_session(id, context);
 
         let current = self.current(id);
         let has_changed = !Arc::ptr_eq(before, &current) && before.assigned != current.assigned;
         let is_waiting = current.state == MemberState::Unreleased || self.epoch() > self.target_epoch();
-        Beat {
+        HeartbeatResult {
             member_id: id.clone(),
             epoch: current.epoch,
             interval_ms: self.interval_ms(is_waiting, context),
@@ -158,43 +174,43 @@ impl<K: Kind> Group<K> {
     /// The heartbeat interval for a member. Members learn of changes only through heartbeats, so the interval
     /// is shortened while the group is changing (decision 24), but not beyond one heartbeat per millisecond
     /// for the whole group.
-    pub(in crate::group) fn interval_ms(&self, is_waiting: bool, context: &Step<'_, K>) -> i32 {
+    pub(in crate::group) fn interval_ms(&self, is_waiting: bool, context: &GroupContext<'_, K>) -> i32 {
         let configured = context.limits.heartbeat_interval_ms;
-        let stable_at = self.changed_at.map(|at| at + RESTLESS_INTERVALS * i64::from(configured));
+        let stable_at = self.changed_at.map(|at| at + REBALANCE_WINDOW_INTERVALS * i64::from(configured));
         let interval = if is_waiting {
             0
         } else if stable_at.is_some_and(|at| context.now.monotonic_ms < at) {
-            configured / HASTE
+            configured / REBALANCE_SPEEDUP
         } else {
             configured
         };
 
         let members = i32::try_from(self.members.len()).unwrap_or(i32::MAX);
-        interval.max(SHORTEST_INTERVAL_MS).max(members).min(configured)
+        interval.max(MIN_INTERVAL_MS).max(members).min(configured)
     }
 
     /// An instance ID can be reused only after its member has left. Classic members are exempt, because they
     /// never announce that they leave.
-    fn check_released(&self, from: Identity<'_>) -> Result<(), Refusal> {
+    fn check_released(&self, from: MemberRef<'_>) -> Result<(), GroupError> {
         let Some((instance_id, owner)) = from.instance_id.and_then(|id| self.instances.get_key_value(id))
         else {
             return Ok(());
         };
 
-        let is_classic = self.members.get(owner).is_some_and(|member| K::terms(member).is_classic());
-        if is_classic || self.current(owner).epoch == AWAY_EPOCH {
+        let is_classic = self.members.get(owner).is_some_and(|member| K::member_info(member).is_classic());
+        if is_classic || self.current(owner).epoch == STATIC_LEAVE_EPOCH {
             return Ok(());
         }
 
         let message = format!(
             "Instance id {instance_id} is in use by member {owner} until it leaves or its session expires."
         );
-        Err(Refusal(ErrorCode::UnreleasedInstanceId, message))
+        Err(GroupError(ErrorCode::UnreleasedInstanceId, message))
     }
 
     /// Accepts the previous epoch from a member that missed a response, if it owns nothing outside its
     /// assignment.
-    fn check_epoch(&self, id: &Str, sent: i32, owned: Option<&BTreeSet<K::Unit>>) -> Result<(), Refusal> {
+    fn check_epoch(&self, id: &Str, sent: i32, owned: Option<&BTreeSet<K::Unit>>) -> Result<(), GroupError> {
         let current = self.current(id);
         let is_subset = |owned: &BTreeSet<_>| owned.iter().all(|unit| current.assigned.contains_key(unit));
         let missed_response =
@@ -207,6 +223,6 @@ impl<K: Kind> Group<K> {
             "The member's epoch is {}, not {sent}. The member must release all partitions and rejoin.",
             current.epoch
         );
-        Err(Refusal(ErrorCode::FencedMemberEpoch, message))
+        Err(GroupError(ErrorCode::FencedMemberEpoch, message))
     }
 }

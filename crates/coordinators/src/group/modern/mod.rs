@@ -31,14 +31,14 @@ pub(super) use counts::Counts;
 pub(super) use entry::put;
 pub use entry::{Entry, GroupEpoch, TargetEpoch};
 pub(super) use hash::metadata_hash;
-pub use limits::{Configs, Limits, NodeLimits};
+pub use limits::{BrokerGroupSettings, DynamicGroupConfigs, GroupSettings};
 pub use member::{
-    AWAY_EPOCH, Current, Held, JOIN_EPOCH, LEAVE_EPOCH, MemberState, Partitions, Terms, TopicPartition,
-    by_topic,
+    AssignmentEpochs, CurrentAssignment, JOIN_EPOCH, LEAVE_EPOCH, MemberInfo, MemberState, Partitions,
+    STATIC_LEAVE_EPOCH, TopicPartition, by_topic,
 };
-pub use membership::Beat;
-pub(super) use session::Duty;
-pub(super) use target::Seen;
+pub use membership::HeartbeatResult;
+pub(super) use session::MemberTimer;
+pub(super) use target::TopicsImageRef;
 
 use super::Str;
 use super::timers::Timers;
@@ -66,7 +66,7 @@ pub trait Kind: Debug + Clone + Default + PartialEq + Send + 'static {
     type Effects: Default;
 
     /// Returns the member metadata that is common to all group types.
-    fn terms(member: &Self::Member) -> Terms<'_>;
+    fn member_info(member: &Self::Member) -> MemberInfo<'_>;
 
     /// The topics whose metadata changes bump the group epoch.
     fn topics(state: &Self::State) -> BTreeSet<&Str>;
@@ -84,19 +84,30 @@ pub trait Kind: Debug + Clone + Default + PartialEq + Send + 'static {
     fn tombstones(state: &Self::State) -> Vec<Self::Entry>;
 
     /// Called when a member is added, updated or removed.
-    fn note_member(state: &mut Self::State, id: &Str, old: Option<&Self::Member>, new: Option<&Self::Member>);
+    fn on_member_changed(
+        state: &mut Self::State,
+        id: &Str,
+        old: Option<&Self::Member>,
+        new: Option<&Self::Member>,
+    );
 
     /// Called when a member's current assignment changes.
-    fn note_current(_: &mut Self::State, _id: &Str, _old: &Current<Self::Unit>, _new: &Current<Self::Unit>) {}
+    fn on_assignment_changed(
+        _: &mut Self::State,
+        _id: &Str,
+        _old: &CurrentAssignment<Self::Unit>,
+        _new: &CurrentAssignment<Self::Unit>,
+    ) {
+    }
 
     /// Applies dynamic configs to the type-specific settings.
-    fn configure(_: &mut Self::Limits, _: &Configs<'_>) {}
+    fn configure(_: &mut Self::Limits, _: &DynamicGroupConfigs<'_>) {}
 
     /// Removes entries that the next epoch does not need.
-    fn tidy(_: &mut Group<Self>, _: &mut Step<'_, Self>) {}
+    fn remove_unused_entries(_: &mut Group<Self>, _: &mut GroupContext<'_, Self>) {}
 
     /// Converts the group to another type if removing these members calls for it. Returns whether it did.
-    fn makes_way(_: &mut Group<Self>, _leaving: &[Str], _: &mut Step<'_, Self>) -> bool {
+    fn try_downgrade(_: &mut Group<Self>, _leaving: &[Str], _: &mut GroupContext<'_, Self>) -> bool {
         false
     }
 
@@ -114,16 +125,16 @@ pub struct Group<K: Kind> {
     target_epoch: Option<TargetEpoch>,
     pub(super) members: BTreeMap<Str, Arc<K::Member>>,
     targets: BTreeMap<Str, Arc<BTreeSet<K::Unit>>>,
-    currents: BTreeMap<Str, Arc<Current<K::Unit>>>,
-    pub(super) own: K::State,
+    assignments: BTreeMap<Str, Arc<CurrentAssignment<K::Unit>>>,
+    pub(super) specific: K::State,
     // The remaining fields are not persisted.
     pub(super) instances: BTreeMap<Str, Str>,
-    timers: Timers<(Str, Duty)>,
+    timers: Timers<(Str, MemberTimer)>,
     session_timeout_ms: i32,
     /// The time of the last write, on the monotonic clock.
     changed_at: Option<i64>,
     /// The topic metadata against which the metadata hash was last checked.
-    pub(super) hashed: Seen,
+    pub(super) hashed_topics: TopicsImageRef,
 }
 
 /// The state of a group, named as in Kafka.
@@ -156,14 +167,14 @@ impl GroupState {
 
 /// The error code and message with which a request is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal(pub ErrorCode, pub String);
+pub struct GroupError(pub ErrorCode, pub String);
 
 /// The inputs and outputs of one event in a group.
-pub struct Step<'a, K: Kind> {
+pub struct GroupContext<'a, K: Kind> {
     /// The metadata.
     pub image: &'a MetadataImage,
     /// The group's settings.
-    pub limits: Limits<K>,
+    pub limits: GroupSettings<K>,
     /// The time of the event.
     pub now: Now,
     /// The entries that the group has applied, each paired with its undo entry.
@@ -183,13 +194,13 @@ impl<K: Kind> Group<K> {
             target_epoch,
             members,
             targets,
-            currents: assignments,
-            own: specific,
+            assignments,
+            specific,
             instances,
             timers,
             session_timeout_ms,
             changed_at,
-            hashed: hashed_topics,
+            hashed_topics,
         }
     }
 
@@ -214,8 +225,8 @@ impl<K: Kind> Group<K> {
     }
 
     /// A member's current assignment.
-    pub fn current(&self, member_id: &Str) -> Arc<Current<K::Unit>> {
-        self.currents.get(member_id).cloned().unwrap_or_default()
+    pub fn current(&self, member_id: &Str) -> Arc<CurrentAssignment<K::Unit>> {
+        self.assignments.get(member_id).cloned().unwrap_or_default()
     }
 
     /// A member's target assignment.

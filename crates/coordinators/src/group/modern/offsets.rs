@@ -3,7 +3,7 @@
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_wire::ErrorCode;
 
-use super::{Group, Kind, Terms};
+use super::{Group, Kind, MemberInfo};
 use crate::group::Str;
 
 impl<K: Kind> Group<K> {
@@ -31,7 +31,7 @@ impl<K: Kind> Group<K> {
         };
 
         let is_allowed = epoch == current.epoch || (epoch < current.epoch && partitions.all(is_owned));
-        if is_allowed { Ok(()) } else { Err(stale(K::terms(member))) }
+        if is_allowed { Ok(()) } else { Err(stale_epoch_error(K::member_info(member))) }
     }
 
     /// Validates an offset fetch. Requests without a member ID are not checked.
@@ -45,10 +45,10 @@ impl<K: Kind> Group<K> {
 
         let (id, member) =
             member_id.and_then(|id| self.members.get_key_value(id)).ok_or(ErrorCode::UnknownMemberId)?;
-        if self.current(id).epoch == epoch { Ok(()) } else { Err(stale(K::terms(member))) }
+        if self.current(id).epoch == epoch { Ok(()) } else { Err(stale_epoch_error(K::member_info(member))) }
     }
 }
 
-fn stale(member: Terms<'_>) -> ErrorCode {
+fn stale_epoch_error(member: MemberInfo<'_>) -> ErrorCode {
     if member.is_classic() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
 }

@@ -7,7 +7,7 @@ use ottla_wire::{EncodeError, Message, Record};
 use crate::record::{KeyValue, RecordError, decode_value};
 
 /// Encodes a key and its value, which is `None` for a tombstone.
-pub(in crate::group) fn pair(
+pub(in crate::group) fn encode_pair(
     key: &impl Record,
     value: Option<impl Message>,
 ) -> Result<KeyValue, EncodeError> {
@@ -15,7 +15,7 @@ pub(in crate::group) fn pair(
 }
 
 /// Decodes a value and converts it. Returns `None` for a tombstone.
-pub(in crate::group) fn read<M: Message, T>(
+pub(in crate::group) fn decode_with<M: Message, T>(
     value: Option<Bytes>,
     convert: fn(&M) -> T,
 ) -> Result<Option<T>, RecordError> {

@@ -2,12 +2,12 @@
 
 use ottla_common::clock::Now;
 
-use super::{Entry, Group, Kind, Step, TargetEpoch};
+use super::{Entry, Group, GroupContext, Kind, TargetEpoch};
 use crate::group::Str;
 
 /// An action that a member must complete before a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::group) enum Duty {
+pub(in crate::group) enum MemberTimer {
     Heartbeat,
     /// Revoke partitions or tasks.
     Revoke,
@@ -25,15 +25,15 @@ impl<K: Kind> Group<K> {
 
     /// Restarts the timers of all members. Writes nothing, so a coordinator change does not cause a
     /// rebalance.
-    pub fn on_loaded(&mut self, context: &Step<'_, K>) {
+    pub fn on_loaded(&mut self, context: &GroupContext<'_, K>) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.restart_session(&id, context);
-            self.watch_revocation(&id, context.now);
+            self.update_revocation_timer(&id, context.now);
         }
     }
 
     /// Removes one member that has missed a deadline.
-    pub fn on_deadline(&mut self, context: &mut Step<'_, K>) {
+    pub fn on_deadline(&mut self, context: &mut GroupContext<'_, K>) {
         let Some((id, kind)) = self.timers.pop_due(context.now.monotonic_ms) else { return };
         tracing::info!(group = %self.id, member = %id, missed = ?kind, "fenced a group member that missed a \
             deadline; it must rejoin the group");
@@ -41,8 +41,8 @@ impl<K: Kind> Group<K> {
     }
 
     /// Removes members, which releases their assignments immediately.
-    pub(in crate::group) fn remove_members(&mut self, ids: &[Str], context: &mut Step<'_, K>) {
-        if K::makes_way(self, ids, context) {
+    pub(in crate::group) fn remove_members(&mut self, ids: &[Str], context: &mut GroupContext<'_, K>) {
+        if K::try_downgrade(self, ids, context) {
             return;
         }
 
@@ -50,7 +50,7 @@ impl<K: Kind> Group<K> {
             self.remove_member(id, context);
         }
 
-        self.raise_epoch(context);
+        self.bump_epoch(context);
         if self.members.is_empty() {
             // No heartbeat will run the assignor for this epoch.
             self.write(
@@ -60,42 +60,46 @@ impl<K: Kind> Group<K> {
         }
     }
 
-    pub(in crate::group) fn restart_session(&mut self, id: &Str, context: &Step<'_, K>) {
+    pub(in crate::group) fn restart_session(&mut self, id: &Str, context: &GroupContext<'_, K>) {
         self.session_timeout_ms = context.limits.session_timeout_ms;
-        self.watch_member(id, true, context.now);
+        self.update_session_timer(id, true, context.now);
     }
 
     /// Restarts the member's session timer if `restart` is set. Cancels all its timers if it was removed.
-    pub(super) fn watch_member(&mut self, id: &Str, restart: bool, now: Now) {
+    pub(super) fn update_session_timer(&mut self, id: &Str, restart: bool, now: Now) {
         let Some(member) = self.members.get(id) else {
-            return self.release(id, &[Duty::Heartbeat, Duty::Revoke, Duty::Join, Duty::Sync]);
+            return self.cancel_timers(
+                id,
+                &[MemberTimer::Heartbeat, MemberTimer::Revoke, MemberTimer::Join, MemberTimer::Sync],
+            );
         };
 
         if restart {
-            let ms = K::terms(member).session_timeout_ms.unwrap_or(self.session_timeout_ms);
-            self.timers.schedule((id.clone(), Duty::Heartbeat), now.monotonic_ms + i64::from(ms));
+            let ms = K::member_info(member).session_timeout_ms.unwrap_or(self.session_timeout_ms);
+            self.timers.schedule((id.clone(), MemberTimer::Heartbeat), now.monotonic_ms + i64::from(ms));
         }
     }
 
     /// Restarts the timer for a pending revocation. Classic members have no such timer, because they revoke
     /// when they rejoin.
-    pub(super) fn watch_revocation(&mut self, id: &Str, now: Now) {
-        self.release(id, &[Duty::Revoke]);
-        let is_classic = self.members.get(id).is_some_and(|member| K::terms(member).is_classic());
-        if !is_classic && self.currents.get(id).is_some_and(|current| !current.revoking.is_empty()) {
-            self.expect(id, Duty::Revoke, now);
+    pub(super) fn update_revocation_timer(&mut self, id: &Str, now: Now) {
+        self.cancel_timers(id, &[MemberTimer::Revoke]);
+        let is_classic = self.members.get(id).is_some_and(|member| K::member_info(member).is_classic());
+        if !is_classic && self.assignments.get(id).is_some_and(|current| !current.revoking.is_empty()) {
+            self.start_timer(id, MemberTimer::Revoke, now);
         }
     }
 
     /// Starts a timer with the member's rebalance timeout, unless it is already running.
-    pub(in crate::group) fn expect(&mut self, id: &Str, kind: Duty, now: Now) {
+    pub(in crate::group) fn start_timer(&mut self, id: &Str, kind: MemberTimer, now: Now) {
         let timer = (id.clone(), kind);
         if let Some(member) = self.members.get(id).filter(|_| !self.timers.has(&timer)) {
-            self.timers.schedule(timer, now.monotonic_ms + i64::from(K::terms(member).rebalance_timeout_ms));
+            self.timers
+                .schedule(timer, now.monotonic_ms + i64::from(K::member_info(member).rebalance_timeout_ms));
         }
     }
 
-    pub(in crate::group) fn release(&mut self, id: &Str, kinds: &[Duty]) {
+    pub(in crate::group) fn cancel_timers(&mut self, id: &Str, kinds: &[MemberTimer]) {
         for kind in kinds {
             self.timers.cancel(&(id.clone(), *kind));
         }

@@ -6,42 +6,42 @@ use std::sync::{Arc, Weak};
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::TopicsImage;
 
-use super::{Entry, Group, GroupEpoch, Kind, Step, TargetEpoch, metadata_hash};
+use super::{Entry, Group, GroupContext, GroupEpoch, Kind, TargetEpoch, metadata_hash};
 use crate::group::Str;
 
 impl<K: Kind> Group<K> {
     /// Whether the metadata of the group's topics has changed since the last epoch bump.
-    pub(in crate::group) fn has_other_topics(&mut self, image: &MetadataImage) -> bool {
-        if self.hashed.is(image) {
+    pub(in crate::group) fn topic_metadata_changed(&mut self, image: &MetadataImage) -> bool {
+        if self.hashed_topics.matches(image) {
             return false;
         }
 
         let stored_hash = self.epoch.as_ref().map_or(0, |epoch| epoch.metadata_hash);
-        let differs = metadata_hash(K::topics(&self.own), image) != stored_hash;
+        let differs = metadata_hash(K::topics(&self.specific), image) != stored_hash;
         if !differs {
-            self.hashed = image.into();
+            self.hashed_topics = image.into();
         }
         differs
     }
 
-    pub(in crate::group) fn raise_epoch(&mut self, context: &mut Step<'_, K>) {
-        self.raise_epoch_on(
+    pub(in crate::group) fn bump_epoch(&mut self, context: &mut GroupContext<'_, K>) {
+        self.bump_epoch_with(
             self.epoch.as_ref().map(|epoch| epoch.basis.clone()).unwrap_or_default(),
             context,
         );
     }
 
-    pub(in crate::group) fn raise_epoch_on(&mut self, basis: K::Basis, context: &mut Step<'_, K>) {
-        K::tidy(self, context);
+    pub(in crate::group) fn bump_epoch_with(&mut self, basis: K::Basis, context: &mut GroupContext<'_, K>) {
+        K::remove_unused_entries(self, context);
 
-        let metadata_hash = metadata_hash(K::topics(&self.own), context.image);
+        let metadata_hash = metadata_hash(K::topics(&self.specific), context.image);
         let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, basis };
         self.write(Entry::Epoch(Some(epoch)), context);
-        self.hashed = context.image.into();
+        self.hashed_topics = context.image.into();
     }
 
     /// Whether the target assignment is stale and `assignment.interval.ms` has elapsed since the last run.
-    pub(in crate::group) fn is_assignor_due(&self, context: &Step<'_, K>) -> bool {
+    pub(in crate::group) fn is_assignor_due(&self, context: &GroupContext<'_, K>) -> bool {
         // The last run's timestamp may come from a clock that is ahead.
         let waited_ms =
             context.now.wall_ms.abs_diff(self.target_epoch.map_or(0, |target| target.timestamp_ms));
@@ -53,7 +53,7 @@ impl<K: Kind> Group<K> {
         &mut self,
         epoch: i32,
         targets: BTreeMap<Str, BTreeSet<K::Unit>>,
-        context: &mut Step<'_, K>,
+        context: &mut GroupContext<'_, K>,
     ) {
         for (id, target) in targets {
             if self.members.contains_key(&id) && self.targets.get(&id).is_none_or(|old| **old != target) {
@@ -70,15 +70,15 @@ impl<K: Kind> Group<K> {
 
 /// Identifies a topics image by pointer, without keeping it alive.
 #[derive(Debug, Clone, Default)]
-pub(in crate::group) struct Seen(Weak<TopicsImage>);
+pub(in crate::group) struct TopicsImageRef(Weak<TopicsImage>);
 
-impl Seen {
-    pub(in crate::group) fn is(&self, image: &MetadataImage) -> bool {
+impl TopicsImageRef {
+    pub(in crate::group) fn matches(&self, image: &MetadataImage) -> bool {
         self.0.as_ptr() == Arc::as_ptr(&image.topics)
     }
 }
 
-impl From<&MetadataImage> for Seen {
+impl From<&MetadataImage> for TopicsImageRef {
     fn from(image: &MetadataImage) -> Self {
         Self(Arc::downgrade(&image.topics))
     }

@@ -8,18 +8,18 @@ use super::*;
 use crate::group::classic::ClassicGroupState;
 use crate::group::shard::Shard;
 use crate::group::shard::tests::config;
-use crate::testing::{MemoryLog, Rig};
+use crate::testing::{Harness, MemoryLog};
 
 const SEGMENT: &[u8] = include_bytes!("../../../tests/fixtures/consumer-offsets-by-kafka-4.3.1.log");
 
-fn loaded(mut segment: Bytes) -> Rig<Shard> {
+fn load_segment(mut segment: Bytes) -> Harness<Shard> {
     let mut log = MemoryLog { high_watermark: i64::MAX, ..MemoryLog::default() };
     while let Some(length) = segment.get(8..12) {
         let length = u32::from_be_bytes(length.try_into().unwrap()) as usize;
         log.batches.push(segment.split_to(12 + length));
     }
 
-    Rig::on(log, config(), config().runtime, Default::default(), 0, 1_795_230_766_000)
+    Harness::from_log(log, config(), config().runtime, Default::default(), 0, 1_795_230_766_000)
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn records_from_kafka_round_trip_byte_for_byte() {
 
 #[test]
 fn loads_groups_written_by_kafka() {
-    let harness = loaded(Bytes::from_static(SEGMENT));
+    let harness = load_segment(Bytes::from_static(SEGMENT));
     let shard = harness.machine();
 
     let found: Vec<_> =
@@ -117,7 +117,7 @@ fn loads_compressed_batches() {
         let levels = CompressionLevels::default();
         let built = builder.build_with(compression, |body| compress(compression, levels, body)).unwrap();
 
-        let harness = loaded(built);
+        let harness = load_segment(built);
         let shard = harness.machine();
         let found = shard.committed(&"g".into(), &"t".into(), 2).unwrap();
         assert_eq!((found.offset, found.sequence), (10, 3), "{compression:?}");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
-use super::{Change, Hosted, Shard};
+use super::{GroupUndo, Shard, ShardGroupKind};
 use crate::group::Str;
 use crate::group::classic::{ClassicGroup, ClassicGroupState, Member};
 use crate::group::consumer::Consumer;
@@ -79,9 +79,9 @@ impl Shard {
             state: group.state().name(),
         });
         let modern = [
-            self.listed::<Consumer>(context),
-            self.listed::<Share>(context),
-            self.listed::<Streams>(context),
+            self.list_modern::<Consumer>(context),
+            self.list_modern::<Share>(context),
+            self.list_modern::<Streams>(context),
         ];
 
         let passes = |names: &BTreeSet<String>, name: &str| {
@@ -92,7 +92,7 @@ impl Shard {
         classic.chain(modern.into_iter().flatten()).filter(matches_filter).collect()
     }
 
-    fn listed<K: Hosted>(&self, context: &WriteContext<Self>) -> Vec<ListedGroup> {
+    fn list_modern<K: ShardGroupKind>(&self, context: &WriteContext<Self>) -> Vec<ListedGroup> {
         let to_listing = |group: &Group<K>| ListedGroup {
             id: group.id().clone(),
             protocol_type: Some(Str::from_static(K::NAME)),
@@ -131,7 +131,7 @@ impl Shard {
     /// There is no such group, or it has members.
     pub fn delete(&mut self, id: &Str, context: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
         let is_empty = self.groups.get(id).map(|group| group.state() == ClassicGroupState::Empty);
-        let is_empty = is_empty.or_else(|| Some(self.committing(id)?.size() == 0));
+        let is_empty = is_empty.or_else(|| Some(self.offset_group(id)?.size() == 0));
         let is_empty = is_empty
             .or_else(|| self.shares.get(id).map(|group| group.members().is_empty() && !group.has_states()));
         if !is_empty.ok_or(ErrorCode::GroupIdNotFound)? {
@@ -155,7 +155,7 @@ impl Shard {
         context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let classic = self.groups.get(id);
-        let modern = self.committing(id);
+        let modern = self.offset_group(id);
         if classic.is_none() && modern.is_none() {
             return Err(ErrorCode::GroupIdNotFound);
         }
@@ -181,7 +181,7 @@ impl Shard {
 fn replicated_groups(context: &WriteContext<Shard>) -> BTreeMap<&Str, Option<&ClassicGroup>> {
     let mut replicated = BTreeMap::new();
     for change in context.unreplicated().flatten() {
-        if let Change::Group(id, previous) = change {
+        if let GroupUndo::Group(id, previous) = change {
             replicated.entry(id).or_insert(previous.as_deref());
         }
     }

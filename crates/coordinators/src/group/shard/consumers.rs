@@ -3,17 +3,18 @@
 use ottla_wire::ErrorCode;
 
 use super::Shard;
-use super::modern::{Groups, Hosted};
+use super::modern::{Groups, ShardGroupKind};
 use crate::group::Str;
 use crate::group::classic::ClassicGroupState;
 use crate::group::consumer::{
-    Consumer, ConsumerGroup, Effects, Heartbeat, Outcome, unknown_assigned_topic, upgraded,
+    Consumer, ConsumerEffects, ConsumerGroup, ConsumerHeartbeat, WorkResult, build_upgrade_entries,
+    unknown_assigned_topic,
 };
-use crate::group::modern::{Beat, Entry, JOIN_EPOCH, LEAVE_EPOCH, Refusal, TopicPartition};
+use crate::group::modern::{Entry, GroupError, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, TopicPartition};
 use crate::group::record::{AnyEntry, GroupRecord};
 use crate::runtime::WriteContext;
 
-impl Hosted for Consumer {
+impl ShardGroupKind for Consumer {
     fn groups(shard: &Shard) -> &Groups<Self> {
         &shard.consumers
     }
@@ -30,14 +31,19 @@ impl Hosted for Consumer {
         if let AnyEntry::Consumer(entry) = entry { Some(entry) } else { None }
     }
 
-    fn carry_out(shard: &mut Shard, id: &Str, effects: Effects, context: &mut WriteContext<Shard>) {
+    fn apply_effects(
+        shard: &mut Shard,
+        id: &Str,
+        effects: ConsumerEffects,
+        context: &mut WriteContext<Shard>,
+    ) {
         effects.work.into_iter().for_each(|work| context.command((id.clone(), work)));
 
         if let Some(snapshot) = effects.successor {
             let limits = shard.config.limits;
             let now = context.now;
             context.write(shard, GroupRecord::Group { group: id.clone(), snapshot: Some(snapshot) });
-            shard.with_group(id, context, |group, effects| group.on_loaded(&limits, now, effects));
+            shard.with_classic_group(id, context, |group, effects| group.on_loaded(&limits, now, effects));
         }
     }
 }
@@ -50,42 +56,46 @@ impl Shard {
     pub fn consumer_heartbeat(
         &mut self,
         id: &Str,
-        request: Heartbeat,
+        request: ConsumerHeartbeat,
         context: &mut WriteContext<Self>,
-    ) -> Result<Beat<TopicPartition>, Refusal> {
-        self.check_survivor::<Consumer>(id, request.epoch, context)?;
+    ) -> Result<HeartbeatResult<TopicPartition>, GroupError> {
+        self.check_member_after_restore::<Consumer>(id, request.epoch, context)?;
         if self.consumers.get(id).is_none() {
             if request.epoch == JOIN_EPOCH && (self.groups.contains_key(id) || !self.has_group(id)) {
-                self.begin_consumer_group(id, &request, context)?;
+                self.create_consumer_group(id, &request, context)?;
             } else if request.epoch > LEAVE_EPOCH && !self.has_group(id) {
-                return Err(Refusal(ErrorCode::GroupIdNotFound, format!("Consumer group {id} not found.")));
+                return Err(GroupError(
+                    ErrorCode::GroupIdNotFound,
+                    format!("Consumer group {id} not found."),
+                ));
             }
         }
 
-        let response = self.with(id, context, |group: &mut ConsumerGroup, group_context| {
+        let response = self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
             group.admit(&request, &group_context.limits).map(|()| group.heartbeat(request, group_context))
         });
-        response.ok_or_else(|| self.no_group::<Consumer>(id))?
+        response.ok_or_else(|| self.group_not_found::<Consumer>(id))?
     }
 
     /// Applies the result of a group's background work.
-    pub fn on_outcome(&mut self, id: &Str, outcome: Outcome, context: &mut WriteContext<Self>) {
-        self.with(id, context, |group: &mut ConsumerGroup, group_context| {
-            group.on_outcome(outcome, group_context)
+    pub fn on_work_finished(&mut self, id: &Str, outcome: WorkResult, context: &mut WriteContext<Self>) {
+        self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
+            group.on_work_finished(outcome, group_context)
         });
     }
 
     /// Creates a consumer group if its first member would be admitted. Migrates the members of an existing
     /// classic group.
-    fn begin_consumer_group(
+    fn create_consumer_group(
         &mut self,
         id: &Str,
-        request: &Heartbeat,
+        request: &ConsumerHeartbeat,
         context: &mut WriteContext<Self>,
-    ) -> Result<(), Refusal> {
-        let limits = self.consumers.limits.of_group(id, &context.image());
+    ) -> Result<(), GroupError> {
+        let limits = self.consumers.limits.for_group(id, &context.image());
         let classic = self.groups.get(id).filter(|group| group.state() != ClassicGroupState::Empty);
-        let entries = classic.map(|group| upgraded(group, &limits, &context.image())).transpose()?;
+        let entries =
+            classic.map(|group| build_upgrade_entries(group, &limits, &context.image())).transpose()?;
 
         let mut dry_run = self.consumers.empty(id);
         entries.iter().flatten().for_each(|entry| drop(dry_run.apply(entry.clone(), context.now)));
@@ -95,28 +105,33 @@ impl Shard {
             // If the topic was deleted, the next assignment does not have it.
             let limits = self.config.limits;
             let now = context.now;
-            self.with_group(id, context, |group, effects| group.rebalance_if_stable(&limits, now, effects));
+            self.with_classic_group(id, context, |group, effects| {
+                group.rebalance_if_stable(&limits, now, effects)
+            });
             let message = format!(
                 "Classic group {id} cannot become a consumer group yet: its assignment has the topic {topic}, \
                  which the coordinator does not know. Retry."
             );
-            return Err(Refusal(ErrorCode::CoordinatorLoadInProgress, message));
+            return Err(GroupError(ErrorCode::CoordinatorLoadInProgress, message));
         }
 
-        self.dismiss_classic(id, context);
+        self.remove_classic_group(id, context);
         self.consumers.ensure(id);
         if let Some(entries) = entries {
-            self.with(id, context, |group: &mut ConsumerGroup, group_context| {
-                group.adopt(entries, group_context)
+            self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
+                group.apply_upgrade(entries, group_context)
             });
         }
         Ok(())
     }
 
     /// Removes the classic group with this ID, if any, so that a group of another type can replace it.
-    pub(super) fn dismiss_classic(&mut self, id: &Str, context: &mut WriteContext<Self>) {
+    pub(super) fn remove_classic_group(&mut self, id: &Str, context: &mut WriteContext<Self>) {
         let now = context.now;
-        if self.with_group(id, context, |group, effects| group.dismiss_waiting(now, effects)).is_some() {
+        if self
+            .with_classic_group(id, context, |group, effects| group.reject_pending_requests(now, effects))
+            .is_some()
+        {
             context.write(self, GroupRecord::Group { group: id.clone(), snapshot: None });
         }
     }

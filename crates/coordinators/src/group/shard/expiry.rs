@@ -21,7 +21,7 @@ pub fn deleted_topics(old: &MetadataImage, new: &MetadataImage) -> Vec<(Str, Uui
 impl Shard {
     /// Removes the offsets and share group metadata of deleted topics.
     pub fn on_topics_deleted(&mut self, topics: &[(Str, Uuid)], context: &mut WriteContext<Self>) {
-        self.with_each(context, ShareGroup::forget_deleted_topics);
+        self.for_each_group(context, ShareGroup::forget_deleted_topics);
         for (topic, topic_id) in topics {
             for (group, index) in self.offsets.of_topic(topic, *topic_id) {
                 self.remove_offsets(&group, [index], context);
@@ -37,7 +37,7 @@ impl Shard {
             };
             (group.id().clone(), group.is_vacant(), self.expired_offsets(group.id(), start, context.now))
         });
-        let modern = self.all_committing().map(|group| {
+        let modern = self.offset_groups().map(|group| {
             let start = |topic: &Str, committed_at| Some(committed_at).filter(|_| !group.may_consume(topic));
             (group.id().clone(), group.size() == 0, self.expired_offsets(group.id(), start, context.now))
         });
@@ -65,9 +65,11 @@ impl Shard {
 
     pub(super) fn remove_group(&mut self, group: Str, context: &mut WriteContext<Self>) {
         tracing::info!(%group, "removed group");
-        let removed = self.with(&group, context, ConsumerGroup::dissolve);
-        let removed = removed.or_else(|| self.with(&group, context, StreamsGroup::dissolve));
-        if removed.or_else(|| self.with(&group, context, ShareGroup::dissolve)).is_none() {
+        let removed = self.with_modern_group(&group, context, ConsumerGroup::write_tombstones);
+        let removed =
+            removed.or_else(|| self.with_modern_group(&group, context, StreamsGroup::write_tombstones));
+        if removed.or_else(|| self.with_modern_group(&group, context, ShareGroup::write_tombstones)).is_none()
+        {
             context.write(self, GroupRecord::Group { group, snapshot: None });
         }
         context.split();

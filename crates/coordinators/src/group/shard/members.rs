@@ -6,11 +6,11 @@ use std::collections::HashMap;
 use ottla_common::clock::Now;
 use ottla_wire::ErrorCode;
 
-use super::{Change, Shard};
+use super::{GroupUndo, Shard};
 use crate::group::Str;
 use crate::group::classic::{
-    Answer, ClassicGroup, Effects, GroupSnapshot, Identity, Join, JoinRefused, Joined, Leaving, Sync, Synced,
-    Token,
+    ClassicGroup, ClassicResponse, GroupEffects, GroupSnapshot, JoinRejection, JoinRequest, JoinResponse,
+    LeavingMember, MemberRef, RequestToken, SyncRequest, SyncResponse,
 };
 use crate::group::consumer::ConsumerGroup;
 use crate::group::record::GroupRecord;
@@ -19,37 +19,41 @@ use crate::runtime::{Reply, WriteContext};
 
 /// The reply channels of pending JoinGroup and SyncGroup requests.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct PendingReplies {
     tokens: u64,
-    joins: HashMap<Token, Reply<Result<Joined, JoinRefused>>>,
-    syncs: HashMap<Token, Reply<Synced>>,
+    joins: HashMap<RequestToken, Reply<Result<JoinResponse, JoinRejection>>>,
+    syncs: HashMap<RequestToken, Reply<SyncResponse>>,
 }
 
-impl Waiting {
-    pub(super) fn forget(&mut self, token: Token) {
+impl PendingReplies {
+    pub(super) fn forget(&mut self, token: RequestToken) {
         self.joins.remove(&token);
         self.syncs.remove(&token);
     }
 
-    fn token(&mut self) -> Token {
+    fn next_token(&mut self) -> RequestToken {
         self.tokens += 1;
-        Token(self.tokens)
+        RequestToken(self.tokens)
     }
 
     /// Sends the responses. Those that depend on a record (every assignment, and a static member's new ID)
     /// are deferred through `context` until the record is replicated.
-    fn answer(&mut self, effects: Effects, mut context: Option<&mut WriteContext<Shard>>) -> Option<()> {
+    fn send_responses(
+        &mut self,
+        effects: GroupEffects,
+        mut context: Option<&mut WriteContext<Shard>>,
+    ) -> Option<()> {
         let wrote = effects.write.is_some();
-        for (token, response) in effects.answers {
+        for (token, response) in effects.responses {
             match (response, &mut context) {
-                (Answer::Join(joined @ Ok(_)), Some(context)) if wrote => {
-                    context.answer(self.joins.remove(&token)?, Ok(joined));
+                (ClassicResponse::Join(joined @ Ok(_)), Some(context)) if wrote => {
+                    context.respond(self.joins.remove(&token)?, Ok(joined));
                 }
-                (Answer::Sync(synced @ Ok(_)), Some(context)) => {
-                    context.answer(self.syncs.remove(&token)?, synced)
+                (ClassicResponse::Sync(synced @ Ok(_)), Some(context)) => {
+                    context.respond(self.syncs.remove(&token)?, synced)
                 }
-                (Answer::Join(joined), _) => self.joins.remove(&token)?.send(Ok(joined)),
-                (Answer::Sync(result), _) => self.syncs.remove(&token)?.send(result),
+                (ClassicResponse::Join(joined), _) => self.joins.remove(&token)?.send(Ok(joined)),
+                (ClassicResponse::Sync(result), _) => self.syncs.remove(&token)?.send(result),
             }
         }
         Some(())
@@ -61,8 +65,8 @@ impl Shard {
     pub fn join(
         &mut self,
         id: &Str,
-        join: Join,
-        reply: Reply<Result<Joined, JoinRefused>>,
+        join: JoinRequest,
+        reply: Reply<Result<JoinResponse, JoinRejection>>,
         context: &mut WriteContext<Self>,
     ) {
         let limits = self.config.limits;
@@ -79,42 +83,48 @@ impl Shard {
 
         if is_incompatible && limits.allows_session(join.session_timeout_ms) {
             let error = ErrorCode::InconsistentGroupProtocol;
-            return reply.send(Ok(Err(JoinRefused { member_id: Str::default(), error })));
+            return reply.send(Ok(Err(JoinRejection { member_id: Str::default(), error })));
         }
         if let Some(error) = join_error {
-            return reply.send(Ok(Err(JoinRefused { member_id: join.member_id, error })));
+            return reply.send(Ok(Err(JoinRejection { member_id: join.member_id, error })));
         }
 
         if is_consumer_group {
-            let joined = self.with(id, context, |group: &mut ConsumerGroup, group_context| {
+            let joined = self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
                 group.join(join, group_context)
             });
-            return context.answer(reply, joined.ok_or(ErrorCode::UnknownMemberId));
+            return context.respond(reply, joined.ok_or(ErrorCode::UnknownMemberId));
         }
 
         // Replace an empty group of another type, and keep its offsets.
-        self.with(id, context, ConsumerGroup::dissolve);
-        self.with(id, context, StreamsGroup::dissolve);
+        self.with_modern_group(id, context, ConsumerGroup::write_tombstones);
+        self.with_modern_group(id, context, StreamsGroup::write_tombstones);
         self.ensure_group(id, now);
 
-        let token = self.waiting.token();
-        self.waiting.joins.insert(token, reply);
-        self.with_group(id, context, |group, effects| group.join(token, join, &limits, now, effects));
+        let token = self.pending_replies.next_token();
+        self.pending_replies.joins.insert(token, reply);
+        self.with_classic_group(id, context, |group, effects| group.join(token, join, &limits, now, effects));
     }
 
     /// Handles SyncGroup. The response may be deferred until a later event.
-    pub fn sync(&mut self, id: &Str, sync: Sync, reply: Reply<Synced>, context: &mut WriteContext<Self>) {
+    pub fn sync(
+        &mut self,
+        id: &Str,
+        sync: SyncRequest,
+        reply: Reply<SyncResponse>,
+        context: &mut WriteContext<Self>,
+    ) {
         if !self.groups.contains_key(id) {
-            let synced = self.with(id, context, |group: &mut ConsumerGroup, group_context| {
+            let synced = self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
                 group.sync(sync, group_context)
             });
-            return context.answer(reply, synced.unwrap_or(Err(ErrorCode::UnknownMemberId)));
+            return context.respond(reply, synced.unwrap_or(Err(ErrorCode::UnknownMemberId)));
         }
 
-        let token = self.waiting.token();
+        let token = self.pending_replies.next_token();
         let now = context.now;
-        self.waiting.syncs.insert(token, reply);
-        self.with_group(id, context, |group, effects| group.sync(token, sync, now, effects));
+        self.pending_replies.syncs.insert(token, reply);
+        self.with_classic_group(id, context, |group, effects| group.sync(token, sync, now, effects));
     }
 
     /// Handles Heartbeat.
@@ -124,14 +134,15 @@ impl Shard {
     pub fn heartbeat(
         &mut self,
         id: &Str,
-        from: Identity<'_>,
+        from: MemberRef<'_>,
         generation: i32,
         context: &mut WriteContext<Self>,
     ) -> Result<(), ErrorCode> {
         let now = context.now;
-        let response = self.with_group(id, context, |group, _| group.heartbeat(from, generation, now));
+        let response =
+            self.with_classic_group(id, context, |group, _| group.heartbeat(from, generation, now));
         let in_consumer_group = || {
-            self.with(id, context, |group: &mut ConsumerGroup, group_context| {
+            self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
                 group.classic_heartbeat(from, generation, group_context)
             })
         };
@@ -142,15 +153,15 @@ impl Shard {
     pub fn leave(
         &mut self,
         id: &Str,
-        leaving: &[Leaving],
+        leaving: &[LeavingMember],
         context: &mut WriteContext<Self>,
     ) -> Vec<ErrorCode> {
         let limits = self.config.limits;
         let now = context.now;
-        let results =
-            self.with_group(id, context, |group, effects| group.leave(leaving, &limits, now, effects));
+        let results = self
+            .with_classic_group(id, context, |group, effects| group.leave(leaving, &limits, now, effects));
         let results = results.or_else(|| {
-            self.with(id, context, |group: &mut ConsumerGroup, group_context| {
+            self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
                 group.remove(leaving, group_context)
             })
         });
@@ -159,43 +170,43 @@ impl Shard {
 
     /// Passes an event to a classic group, then updates its deadline, writes its record and sends its
     /// responses.
-    pub(super) fn with_group<R>(
+    pub(super) fn with_classic_group<R>(
         &mut self,
         id: &Str,
         context: &mut WriteContext<Self>,
-        event: impl FnOnce(&mut ClassicGroup, &mut Effects) -> R,
+        event: impl FnOnce(&mut ClassicGroup, &mut GroupEffects) -> R,
     ) -> Option<R> {
-        let mut effects = Effects::default();
+        let mut effects = GroupEffects::default();
         let group = self.groups.get_mut(id)?;
         let result = event(group, &mut effects);
 
         self.deadlines.set(id, group.next_deadline());
         if let Some(write) = &mut effects.write {
             let record = GroupRecord::Group { group: id.clone(), snapshot: Some(group.snapshot()) };
-            context.write_applied(&record, vec![Change::Written(id.clone(), write.before.take())]);
+            context.write_applied(&record, vec![GroupUndo::Written(id.clone(), write.rollback.take())]);
         }
-        self.waiting.answer(effects, Some(context));
+        self.pending_replies.send_responses(effects, Some(context));
         Some(result)
     }
 
     /// Handles a failed append of a group's record. The group is restored from `before` if that is set.
     /// Otherwise it rebalances, which writes the record again.
-    pub(super) fn unwrite(&mut self, id: Str, before: Option<GroupSnapshot>, now: Now) {
+    pub(super) fn undo_group_write(&mut self, id: Str, before: Option<GroupSnapshot>, now: Now) {
         let is_rollback = before.is_some();
         if let Some(before) = before {
             self.replace_group(id.clone(), Some(ClassicGroup::from_snapshot(id.clone(), before)));
         }
 
         let limits = self.config.limits;
-        let mut effects = Effects::default();
+        let mut effects = GroupEffects::default();
         let Some(group) = self.groups.get_mut(&id) else { return };
         if is_rollback {
             group.on_loaded(&limits, now, &mut effects);
         } else {
-            group.on_unwritten(&limits, now, &mut effects);
+            group.on_write_failed(&limits, now, &mut effects);
         }
 
         self.deadlines.set(&id, group.next_deadline());
-        self.waiting.answer(effects, None);
+        self.pending_replies.send_responses(effects, None);
     }
 }

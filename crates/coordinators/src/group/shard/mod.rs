@@ -26,13 +26,16 @@ use ottla_wire::EncodeError;
 pub use admin::{DescribedGroup, DescribedMember, ListFilter, ListedGroup};
 pub use config::ShardConfig;
 pub use expiry::deleted_topics;
-pub use modern::Hosted;
-pub use requests::{Commit, CommitPartition, Fetch, FetchedOffset, FetchedTopic, GroupProgress, WantedTopic};
+pub use modern::ShardGroupKind;
+pub use requests::{
+    CommitOffsets, CommitPartition, FetchOffsets, FetchOffsetsTopic, FetchedOffset, FetchedTopic,
+    GroupProgress,
+};
 
 use super::Str;
 use super::classic::{ClassicGroup, GroupSnapshot};
-use super::consumer::{Consumer, Work};
-use super::offsets::{CommittedOffset, OffsetStore, Replaced};
+use super::consumer::{BackgroundWork, Consumer};
+use super::offsets::{CommittedOffset, OffsetSlot, OffsetStore};
 use super::record::{AnyEntry, GroupRecord};
 use super::share::Share;
 use super::streams::Streams;
@@ -51,7 +54,7 @@ pub struct Shard {
     shares: Groups<Share>,
     streams: Groups<Streams>,
     offsets: OffsetStore,
-    waiting: members::Waiting,
+    pending_replies: members::PendingReplies,
     deadlines: Timers<Str>,
 
     next_sweep: i64,
@@ -59,9 +62,9 @@ pub struct Shard {
 
 /// The previous value of something that a record changed, used to undo the record.
 #[derive(Debug)]
-pub enum Change {
+pub enum GroupUndo {
     /// An offset.
-    Offset(Replaced),
+    Offset(OffsetSlot),
     /// A whole group, or its absence.
     Group(Str, Option<Box<ClassicGroup>>),
     /// A classic group wrote its record. Has a snapshot if the group can be rolled back.
@@ -83,18 +86,21 @@ impl Shard {
 
     /// Replaces or removes a classic group. The old group's pending requests fail, so that their clients
     /// retry.
-    fn replace_group(&mut self, id: Str, group: Option<ClassicGroup>) -> Change {
+    fn replace_group(&mut self, id: Str, group: Option<ClassicGroup>) -> GroupUndo {
         self.deadlines.set(&id, group.as_ref().and_then(ClassicGroup::next_deadline));
         let previous = match group {
             Some(group) => self.groups.insert(id.clone(), group),
             None => self.groups.remove(&id),
         };
-        previous.iter().flat_map(ClassicGroup::waiting).for_each(|token| self.waiting.forget(token));
-        Change::Group(id, previous.map(Box::new))
+        previous
+            .iter()
+            .flat_map(ClassicGroup::pending_requests)
+            .for_each(|token| self.pending_replies.forget(token));
+        GroupUndo::Group(id, previous.map(Box::new))
     }
 
     /// Creates the group if it is missing. A group that never had members has no record of its own.
-    fn ensure_group(&mut self, id: &Str, now: Now) -> Option<Change> {
+    fn ensure_group(&mut self, id: &Str, now: Now) -> Option<GroupUndo> {
         let is_new = !self.has_group(id);
         is_new.then(|| self.replace_group(id.clone(), Some(ClassicGroup::new(id.clone(), now))))
     }
@@ -104,8 +110,8 @@ impl StateMachine for Shard {
     const TOPIC: &str = OFFSETS_TOPIC;
     type Config = ShardConfig;
     type Record = GroupRecord;
-    type Undo = Vec<Change>;
-    type Command = (Str, Work);
+    type Undo = Vec<GroupUndo>;
+    type Command = (Str, BackgroundWork);
 
     fn new(config: ShardConfig, now: Now) -> Self {
         Self {
@@ -114,7 +120,7 @@ impl StateMachine for Shard {
             shares: Groups::new(config.share.clone()),
             streams: Groups::new(config.streams.clone()),
             offsets: OffsetStore::default(),
-            waiting: members::Waiting::default(),
+            pending_replies: members::PendingReplies::default(),
             deadlines: Timers::default(),
             next_sweep: now.monotonic_ms + config.retention_check_interval_ms,
             config,
@@ -133,13 +139,13 @@ impl StateMachine for Shard {
         Some(GroupRecord::Marker { producer_id, commit })
     }
 
-    fn apply(&mut self, record: GroupRecord, transaction: Option<i64>, now: Now) -> Vec<Change> {
-        let changes = |replaced: Vec<Replaced>| replaced.into_iter().map(Change::Offset).collect();
+    fn apply(&mut self, record: GroupRecord, transaction: Option<i64>, now: Now) -> Vec<GroupUndo> {
+        let changes = |replaced: Vec<OffsetSlot>| replaced.into_iter().map(GroupUndo::Offset).collect();
         match record {
             GroupRecord::Offset { group, index, offset: Some(offset) } => {
                 let created = self.ensure_group(&group, now);
                 let replaced = self.offsets.put(group, index, offset, transaction);
-                created.into_iter().chain([Change::Offset(replaced)]).collect()
+                created.into_iter().chain([GroupUndo::Offset(replaced)]).collect()
             }
             GroupRecord::Offset { group, index, offset: None } => changes(self.offsets.remove(group, index)),
             GroupRecord::Marker { producer_id, commit } => {
@@ -153,13 +159,13 @@ impl StateMachine for Shard {
         }
     }
 
-    fn undo(&mut self, changes: Vec<Change>, now: Now) {
+    fn undo(&mut self, changes: Vec<GroupUndo>, now: Now) {
         for change in changes.into_iter().rev() {
             match change {
-                Change::Offset(replaced) => drop(self.offsets.set(replaced)),
-                Change::Group(id, previous) => drop(self.replace_group(id, previous.map(|group| *group))),
-                Change::Written(id, before) => self.unwrite(id, before, now),
-                Change::Entry(id, earlier) => drop(self.apply_entry(id, earlier, now)),
+                GroupUndo::Offset(replaced) => drop(self.offsets.set(replaced)),
+                GroupUndo::Group(id, previous) => drop(self.replace_group(id, previous.map(|group| *group))),
+                GroupUndo::Written(id, before) => self.undo_group_write(id, before, now),
+                GroupUndo::Entry(id, earlier) => drop(self.apply_entry(id, earlier, now)),
             }
         }
     }
@@ -177,13 +183,13 @@ impl StateMachine for Shard {
         let limits = self.config.limits;
         let now = context.now;
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
-            self.with_group(&id, context, |group, effects| group.on_loaded(&limits, now, effects));
+            self.with_classic_group(&id, context, |group, effects| group.on_loaded(&limits, now, effects));
             context.split();
         }
 
-        self.with_each::<Consumer>(context, |group, group_context| group.on_loaded(group_context));
-        self.with_each::<Streams>(context, |group, group_context| group.on_loaded(group_context));
-        self.with_each::<Share>(context, |group, group_context| group.on_loaded(group_context));
+        self.for_each_group::<Consumer>(context, |group, group_context| group.on_loaded(group_context));
+        self.for_each_group::<Streams>(context, |group, group_context| group.on_loaded(group_context));
+        self.for_each_group::<Share>(context, |group, group_context| group.on_loaded(group_context));
     }
 
     fn next_deadline(&self) -> i64 {
@@ -196,7 +202,7 @@ impl StateMachine for Shard {
         let limits = self.config.limits;
         let now = context.now;
         while let Some(id) = self.deadlines.pop_due(now.monotonic_ms) {
-            self.with_group(&id, context, |group, effects| group.on_deadline(&limits, now, effects));
+            self.with_classic_group(&id, context, |group, effects| group.on_deadline(&limits, now, effects));
             context.split();
         }
 

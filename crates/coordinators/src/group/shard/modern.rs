@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_common::clock::Now;
 use ottla_wire::ErrorCode;
 
-use super::{Change, Shard};
+use super::{GroupUndo, Shard};
 use crate::group::Str;
-use crate::group::modern::{Entry, Group, Kind, NodeLimits, Refusal, Step};
+use crate::group::modern::{BrokerGroupSettings, Entry, Group, GroupContext, GroupError, Kind};
 use crate::group::record::{AnyEntry, GroupRecord};
 use crate::group::timers::Timers;
 use crate::runtime::WriteContext;
@@ -18,7 +18,7 @@ use crate::runtime::WriteContext;
 const MANY_ENTRIES: usize = 500;
 
 /// Gives generic code access to the shard's groups of one type.
-pub trait Hosted: Kind {
+pub trait ShardGroupKind: Kind {
     /// The shard's groups of this kind.
     fn groups(shard: &Shard) -> &Groups<Self>;
 
@@ -32,7 +32,7 @@ pub trait Hosted: Kind {
     fn unwrap(entry: &AnyEntry) -> Option<&Entry<Self>>;
 
     /// Applies the type-specific effects of an event in group `id`.
-    fn carry_out(_: &mut Shard, _id: &Str, _: Self::Effects, _: &mut WriteContext<Shard>) {}
+    fn apply_effects(_: &mut Shard, _id: &Str, _: Self::Effects, _: &mut WriteContext<Shard>) {}
 }
 
 /// The groups of one kind.
@@ -40,11 +40,11 @@ pub trait Hosted: Kind {
 pub struct Groups<K: Kind> {
     pub(super) by_id: BTreeMap<Str, Group<K>>,
     pub(super) deadlines: Timers<Str>,
-    pub(super) limits: NodeLimits<K>,
+    pub(super) limits: BrokerGroupSettings<K>,
 }
 
 impl<K: Kind> Groups<K> {
-    pub(super) fn new(limits: NodeLimits<K>) -> Self {
+    pub(super) fn new(limits: BrokerGroupSettings<K>) -> Self {
         Self { by_id: BTreeMap::new(), deadlines: Timers::default(), limits }
     }
 
@@ -53,7 +53,7 @@ impl<K: Kind> Groups<K> {
     }
 
     pub(super) fn empty(&self, id: &Str) -> Group<K> {
-        Group::new(id.clone(), self.limits.usual.session_timeout_ms)
+        Group::new(id.clone(), self.limits.defaults.session_timeout_ms)
     }
 
     /// Returns the group, creating it if needed. A new group is dropped again unless an entry is written.
@@ -71,7 +71,7 @@ impl<K: Kind> Groups<K> {
     }
 
     /// Updates the group's deadline, or drops the group if it has no entries left.
-    fn tidy(&mut self, id: &Str) {
+    fn refresh(&mut self, id: &Str) {
         let group = self.by_id.get(id).filter(|group| group.exists());
         self.deadlines.set(id, group.and_then(Group::next_deadline));
         if group.is_none() {
@@ -108,7 +108,7 @@ impl<K: Kind> AnyGroup for Group<K> {
 
 impl Shard {
     /// The groups of one kind, by ID.
-    pub fn groups_of<K: Hosted>(&self) -> impl Iterator<Item = &Group<K>> {
+    pub fn groups_of<K: ShardGroupKind>(&self) -> impl Iterator<Item = &Group<K>> {
         K::groups(self).by_id.values()
     }
 
@@ -116,16 +116,20 @@ impl Shard {
     ///
     /// # Errors
     /// There is no such group of this kind.
-    pub fn describe_modern<K: Hosted>(
+    pub fn describe_modern<K: ShardGroupKind>(
         &self,
         id: &Str,
         context: &WriteContext<Self>,
-    ) -> Result<Group<K>, Refusal> {
-        self.replicated(id, context).map(Cow::into_owned).ok_or_else(|| self.no_group::<K>(id))
+    ) -> Result<Group<K>, GroupError> {
+        self.replicated(id, context).map(Cow::into_owned).ok_or_else(|| self.group_not_found::<K>(id))
     }
 
     /// Returns a group with its unreplicated entries rolled back.
-    pub fn replicated<K: Hosted>(&self, id: &Str, context: &WriteContext<Self>) -> Option<Cow<'_, Group<K>>> {
+    pub fn replicated<K: ShardGroupKind>(
+        &self,
+        id: &Str,
+        context: &WriteContext<Self>,
+    ) -> Option<Cow<'_, Group<K>>> {
         let groups = K::groups(self);
         let mut group = groups.get(id).map_or_else(|| Cow::Owned(groups.empty(id)), Cow::Borrowed);
         for (_, undo) in unreplicated::<K>(context).rev().filter(|(changed, _)| *changed == id) {
@@ -135,7 +139,10 @@ impl Shard {
     }
 
     /// The replicated state of all groups of a kind.
-    pub(super) fn all_replicated<K: Hosted>(&self, context: &WriteContext<Self>) -> Vec<Cow<'_, Group<K>>> {
+    pub(super) fn all_replicated<K: ShardGroupKind>(
+        &self,
+        context: &WriteContext<Self>,
+    ) -> Vec<Cow<'_, Group<K>>> {
         let changed: BTreeSet<&Str> = unreplicated::<K>(context).map(|(id, _)| id).collect();
         let unchanged = self.groups_of().filter(|group| !changed.contains(group.id())).map(Cow::Borrowed);
         unchanged.chain(changed.iter().filter_map(|id| self.replicated(id, context))).collect()
@@ -143,32 +150,32 @@ impl Shard {
 
     /// Whether a group of any kind has this ID.
     pub fn has_group(&self, id: &Str) -> bool {
-        self.groups.contains_key(id) || self.committing(id).is_some() || self.shares.get(id).is_some()
+        self.groups.contains_key(id) || self.offset_group(id).is_some() || self.shares.get(id).is_some()
     }
 
     /// The consumer or streams group with this ID. Unlike share groups, these commit offsets.
-    pub(super) fn committing(&self, id: &Str) -> Option<&dyn AnyGroup> {
+    pub(super) fn offset_group(&self, id: &Str) -> Option<&dyn AnyGroup> {
         self.consumers.any(id).or_else(|| self.streams.any(id))
     }
 
     /// All consumer and streams groups.
-    pub(super) fn all_committing(&self) -> impl Iterator<Item = &dyn AnyGroup> {
+    pub(super) fn offset_groups(&self) -> impl Iterator<Item = &dyn AnyGroup> {
         self.consumers.all().chain(self.streams.all())
     }
 
     /// Passes an event to a group, then updates its deadline, writes its entries and applies its effects.
-    pub(super) fn with<K: Hosted, R>(
+    pub(super) fn with_modern_group<K: ShardGroupKind, R>(
         &mut self,
         id: &Str,
         context: &mut WriteContext<Self>,
-        event: impl FnOnce(&mut Group<K>, &mut Step<'_, K>) -> R,
+        event: impl FnOnce(&mut Group<K>, &mut GroupContext<'_, K>) -> R,
     ) -> Option<R> {
         let groups = K::groups_mut(self);
         let image = context.image();
         let group = groups.by_id.get_mut(id)?;
-        let limits = groups.limits.of_group(id, &image);
+        let limits = groups.limits.for_group(id, &image);
 
-        let mut group_context = Step {
+        let mut group_context = GroupContext {
             image: &image,
             limits,
             now: context.now,
@@ -177,34 +184,34 @@ impl Shard {
         };
         let result = event(group, &mut group_context);
 
-        groups.tidy(id);
+        groups.refresh(id);
         write(id, group_context.written, context);
-        K::carry_out(self, id, group_context.effects, context);
+        K::apply_effects(self, id, group_context.effects, context);
         Some(result)
     }
 
     /// Passes an event to each group of a kind.
-    pub(super) fn with_each<K: Hosted>(
+    pub(super) fn for_each_group<K: ShardGroupKind>(
         &mut self,
         context: &mut WriteContext<Self>,
-        event: fn(&mut Group<K>, &mut Step<'_, K>),
+        event: fn(&mut Group<K>, &mut GroupContext<'_, K>),
     ) {
         for id in K::groups(self).by_id.keys().cloned().collect::<Vec<_>>() {
-            self.with(&id, context, event);
+            self.with_modern_group(&id, context, event);
             context.split();
         }
     }
 
     /// Fences the members that have missed a deadline, in all groups of this kind.
-    pub(super) fn fence_overdue<K: Hosted>(&mut self, context: &mut WriteContext<Self>) {
+    pub(super) fn fence_overdue<K: ShardGroupKind>(&mut self, context: &mut WriteContext<Self>) {
         while let Some(id) = K::groups_mut(self).deadlines.pop_due(context.now.monotonic_ms) {
-            self.with::<K, _>(&id, context, Group::on_deadline);
+            self.with_modern_group::<K, _>(&id, context, Group::on_deadline);
             context.split();
         }
     }
 
     /// Applies an entry from the log, or an undo entry.
-    pub(super) fn apply_entry(&mut self, id: Str, entry: AnyEntry, now: Now) -> Vec<Change> {
+    pub(super) fn apply_entry(&mut self, id: Str, entry: AnyEntry, now: Now) -> Vec<GroupUndo> {
         match entry {
             AnyEntry::Consumer(entry) => self.apply_to(id, entry, now),
             AnyEntry::Share(entry) => self.apply_to(id, entry, now),
@@ -214,47 +221,47 @@ impl Shard {
 
     /// A cluster restored from a backup has no group members. Clients that are still running get
     /// `UNKNOWN_MEMBER_ID`, because `GROUP_ID_NOT_FOUND` would be fatal to them.
-    pub(super) fn check_survivor<K: Hosted>(
+    pub(super) fn check_member_after_restore<K: ShardGroupKind>(
         &self,
         id: &Str,
         epoch: i32,
         context: &WriteContext<Self>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         if epoch > 0 && K::groups(self).get(id).is_none() && context.image().configs.is_restored() {
-            return Err(Refusal(ErrorCode::UnknownMemberId, format!("Group {id} has no such member.")));
+            return Err(GroupError(ErrorCode::UnknownMemberId, format!("Group {id} has no such member.")));
         }
         Ok(())
     }
 
-    pub(super) fn no_group<K: Kind>(&self, id: &Str) -> Refusal {
+    pub(super) fn group_not_found<K: Kind>(&self, id: &Str) -> GroupError {
         let reason =
             if self.has_group(id) { format!("is not a {} group", K::NAME) } else { "not found".to_owned() };
-        Refusal(ErrorCode::GroupIdNotFound, format!("Group {id} {reason}."))
+        GroupError(ErrorCode::GroupIdNotFound, format!("Group {id} {reason}."))
     }
 
     /// Applies an entry. Its group replaces a classic group that was created only to store offsets.
-    fn apply_to<K: Hosted>(&mut self, id: Str, entry: Entry<K>, now: Now) -> Vec<Change> {
+    fn apply_to<K: ShardGroupKind>(&mut self, id: Str, entry: Entry<K>, now: Now) -> Vec<GroupUndo> {
         let groups = K::groups_mut(self);
         let undo = groups.ensure(&id).apply(entry, now);
-        groups.tidy(&id);
+        groups.refresh(&id);
 
         let displaces = groups.get(&id).is_some() && self.groups.contains_key(&id);
         let displaced = displaces.then(|| self.replace_group(id.clone(), None));
-        displaced.into_iter().chain([Change::Entry(id, K::wrap(undo))]).collect()
+        displaced.into_iter().chain([GroupUndo::Entry(id, K::wrap(undo))]).collect()
     }
 }
 
 /// The undo entries of this kind's unreplicated writes, oldest first.
-fn unreplicated<K: Hosted>(
+fn unreplicated<K: ShardGroupKind>(
     context: &WriteContext<Shard>,
 ) -> impl DoubleEndedIterator<Item = (&Str, &Entry<K>)> {
     context.unreplicated().flatten().filter_map(|change| match change {
-        Change::Entry(id, undo) => Some((id, K::unwrap(undo)?)),
+        GroupUndo::Entry(id, undo) => Some((id, K::unwrap(undo)?)),
         _ => None,
     })
 }
 
-fn write<K: Hosted>(id: &Str, written: Vec<(Entry<K>, Entry<K>)>, context: &mut WriteContext<Shard>) {
+fn write<K: ShardGroupKind>(id: &Str, written: Vec<(Entry<K>, Entry<K>)>, context: &mut WriteContext<Shard>) {
     // Only target assignments may be split across batches: a partial write of them cannot give a partition
     // two owners.
     let is_target =
@@ -263,7 +270,7 @@ fn write<K: Hosted>(id: &Str, written: Vec<(Entry<K>, Entry<K>)>, context: &mut 
 
     for (entry, undo) in written {
         let record = GroupRecord::Modern { group: id.clone(), entry: K::wrap(entry) };
-        context.write_applied(&record, vec![Change::Entry(id.clone(), K::wrap(undo))]);
+        context.write_applied(&record, vec![GroupUndo::Entry(id.clone(), K::wrap(undo))]);
         if is_large {
             context.split();
         }

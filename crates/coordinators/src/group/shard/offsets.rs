@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_wire::{ErrorCode, Uuid};
 
 use super::{
-    Change, Commit, CommitPartition, Fetch, FetchedOffset, FetchedTopic, GroupProgress, Shard, WantedTopic,
+    CommitOffsets, CommitPartition, FetchOffsets, FetchOffsetsTopic, FetchedOffset, FetchedTopic,
+    GroupProgress, GroupUndo, Shard,
 };
 use crate::group::Str;
-use crate::group::classic::Identity;
+use crate::group::classic::MemberRef;
 use crate::group::modern::{Group, Kind};
 use crate::group::offsets::{CommittedOffset, TopicIndex};
 use crate::group::record::GroupRecord;
 use crate::runtime::{Reply, WriteContext};
 
 /// The last replicated values of a group's offsets that have unreplicated changes.
-type Earlier<'a> = BTreeMap<&'a TopicIndex, Option<&'a CommittedOffset>>;
+type ReplicatedOffsets<'a> = BTreeMap<&'a TopicIndex, Option<&'a CommittedOffset>>;
 
 impl Shard {
     /// Handles OffsetCommit and TxnOffsetCommit. Returns the outcome for each partition.
@@ -24,7 +25,7 @@ impl Shard {
     /// The client may not commit for the group.
     pub fn commit(
         &mut self,
-        commit: Commit,
+        commit: CommitOffsets,
         context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         self.check_commit(&commit, context)?;
@@ -56,17 +57,22 @@ impl Shard {
 
     /// Handles OffsetFetch from the replicated state. With `require_stable`, waits for earlier commits to be
     /// replicated.
-    pub fn fetch(&self, fetch: &Fetch, reply: Reply<Vec<FetchedTopic>>, context: &mut WriteContext<Self>) {
+    pub fn fetch(
+        &self,
+        fetch: &FetchOffsets,
+        reply: Reply<Vec<FetchedTopic>>,
+        context: &mut WriteContext<Self>,
+    ) {
         let member = (fetch.member_id.as_ref(), fetch.member_epoch);
         if let Some(Err(error)) =
-            self.committing(&fetch.group).map(|group| group.check_fetch(member.0, member.1))
+            self.offset_group(&fetch.group).map(|group| group.check_fetch(member.0, member.1))
         {
             return reply.send(Err(error));
         }
 
-        let mut replicated = Earlier::new();
+        let mut replicated = ReplicatedOffsets::new();
         for change in context.unreplicated().flatten() {
-            if let Change::Offset(replaced) = change
+            if let GroupUndo::Offset(replaced) = change
                 && replaced.group == fetch.group
                 && replaced.transaction.is_none()
             {
@@ -75,7 +81,7 @@ impl Shard {
         }
 
         if fetch.require_stable && !replicated.is_empty() {
-            context.answer(reply, Ok(self.read(fetch, &Earlier::new())));
+            context.respond(reply, Ok(self.read(fetch, &ReplicatedOffsets::new())));
         } else {
             reply.send(Ok(self.read(fetch, &replicated)));
         }
@@ -94,13 +100,13 @@ impl Shard {
         };
 
         let classic = self.groups.iter().map(|(id, group)| (id, group.roster().len()));
-        let committing = self.all_committing().map(|group| (group.id(), group.size()));
+        let committing = self.offset_groups().map(|group| (group.id(), group.size()));
         let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
         classic.chain(committing).chain(shares).map(progress).collect()
     }
 
-    fn read(&self, fetch: &Fetch, replicated: &Earlier<'_>) -> Vec<FetchedTopic> {
-        let read = |topic: &WantedTopic| {
+    fn read(&self, fetch: &FetchOffsets, replicated: &ReplicatedOffsets<'_>) -> Vec<FetchedTopic> {
+        let read = |topic: &FetchOffsetsTopic| {
             let fetched =
                 |partition: &i32| (*partition, self.read_partition(fetch, replicated, topic, *partition));
             FetchedTopic {
@@ -117,9 +123,9 @@ impl Shard {
 
     fn read_partition(
         &self,
-        fetch: &Fetch,
-        replicated: &Earlier<'_>,
-        topic: &WantedTopic,
+        fetch: &FetchOffsets,
+        replicated: &ReplicatedOffsets<'_>,
+        topic: &FetchOffsetsTopic,
         partition: i32,
     ) -> FetchedOffset {
         let index = (topic.name.clone(), partition);
@@ -135,7 +141,7 @@ impl Shard {
         offset.cloned().map_or(FetchedOffset::Absent, FetchedOffset::Committed)
     }
 
-    fn committed_topics(&self, group: &Str, replicated: &Earlier<'_>) -> Vec<WantedTopic> {
+    fn committed_topics(&self, group: &Str, replicated: &ReplicatedOffsets<'_>) -> Vec<FetchOffsetsTopic> {
         let all = self.offsets.of_group(group).map(|(index, _)| index).chain(replicated.keys().copied());
         let all: BTreeSet<_> =
             all.filter(|index| replicated.get(index).is_none_or(Option::is_some)).collect();
@@ -143,7 +149,7 @@ impl Shard {
         let mut topics = BTreeMap::<&Str, Vec<i32>>::new();
         all.into_iter().for_each(|(name, partition)| topics.entry(name).or_default().push(*partition));
 
-        let topic = |(name, partitions): (&Str, _)| WantedTopic {
+        let topic = |(name, partitions): (&Str, _)| FetchOffsetsTopic {
             name: name.clone(),
             topic_id: Uuid::ZERO,
             partitions,
@@ -151,8 +157,12 @@ impl Shard {
         topics.into_iter().map(topic).collect()
     }
 
-    fn check_commit(&mut self, commit: &Commit, context: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
-        let from = Identity { member_id: &commit.member_id, instance_id: commit.instance_id.as_ref() };
+    fn check_commit(
+        &mut self,
+        commit: &CommitOffsets,
+        context: &mut WriteContext<Self>,
+    ) -> Result<(), ErrorCode> {
+        let from = MemberRef { member_id: &commit.member_id, instance_id: commit.instance_id.as_ref() };
         let now = context.now;
         let is_transactional = context.transaction().is_some();
 
@@ -168,7 +178,7 @@ impl Shard {
             return Err(ErrorCode::GroupIdNotFound);
         }
 
-        let result = self.with_group(&commit.group, context, |group, _| match is_transactional {
+        let result = self.with_classic_group(&commit.group, context, |group, _| match is_transactional {
             true => group.check_transactional_commit(from, commit.generation),
             false => group.check_commit(from, commit.generation, now),
         });
@@ -177,7 +187,7 @@ impl Shard {
             // The first offset commit creates the group.
             None if commit.generation < 0 => Ok(()),
             None if context.image().configs.is_restored() => Err(ErrorCode::UnknownMemberId),
-            None if commit.knows_consumer_groups => Err(ErrorCode::GroupIdNotFound),
+            None if commit.supports_member_epochs => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
         }
     }
@@ -186,22 +196,22 @@ impl Shard {
 /// `unit_of` maps a partition to the partition or task that a member must own to commit for it.
 fn check_member<K: Kind>(
     group: &Group<K>,
-    commit: &Commit,
+    commit: &CommitOffsets,
     is_transactional: bool,
     unit_of: impl Fn(&CommitPartition) -> Option<K::Unit>,
 ) -> Result<(), ErrorCode> {
-    let Commit { member_id, generation: epoch, knows_consumer_groups, .. } = commit;
+    let CommitOffsets { member_id, generation: epoch, supports_member_epochs, .. } = commit;
     if is_transactional && *epoch == -1 && member_id.is_empty() && commit.instance_id.is_none() {
         return Ok(());
     }
 
-    let is_modern = group.members().get(member_id).is_some_and(|member| !K::terms(member).is_classic());
-    if is_modern && !is_transactional && !knows_consumer_groups {
+    let is_modern = group.members().get(member_id).is_some_and(|member| !K::member_info(member).is_classic());
+    if is_modern && !is_transactional && !supports_member_epochs {
         return Err(ErrorCode::UnsupportedVersion);
     }
 
     match group.check_commit(member_id, *epoch, commit.partitions.iter().map(unit_of)) {
-        Err(ErrorCode::StaleMemberEpoch) if !knows_consumer_groups => Err(ErrorCode::IllegalGeneration),
+        Err(ErrorCode::StaleMemberEpoch) if !supports_member_epochs => Err(ErrorCode::IllegalGeneration),
         result => result,
     }
 }

@@ -7,7 +7,7 @@ use crate::group::offsets::{CommittedOffset, TopicIndex};
 
 /// OffsetCommit for topics that exist.
 #[derive(Debug)]
-pub struct Commit {
+pub struct CommitOffsets {
     /// The group's ID. Old clients may leave it empty.
     pub group: Str,
     /// The member; empty for clients that do not use groups.
@@ -19,7 +19,7 @@ pub struct Commit {
     /// Versions 2 to 4: how long to keep the offsets, in milliseconds.
     pub retention_ms: Option<i64>,
     /// Whether the request's version has errors for an unknown group and for a stale member epoch.
-    pub knows_consumer_groups: bool,
+    pub supports_member_epochs: bool,
     /// The offsets to commit.
     pub partitions: Vec<CommitPartition>,
 }
@@ -43,7 +43,7 @@ pub struct CommitPartition {
 
 /// OffsetFetch of one group.
 #[derive(Debug)]
-pub struct Fetch {
+pub struct FetchOffsets {
     /// The group's ID.
     pub group: Str,
     /// The ID of the requesting consumer group member, if the request has one.
@@ -51,14 +51,14 @@ pub struct Fetch {
     /// The member epoch; negative without a member.
     pub member_epoch: i32,
     /// `None` for all offsets of the group.
-    pub topics: Option<Vec<WantedTopic>>,
+    pub topics: Option<Vec<FetchOffsetsTopic>>,
     /// Wait for commits in progress, and do not return offsets that an open transaction may replace.
     pub require_stable: bool,
 }
 
 /// A topic of an OffsetFetch.
 #[derive(Debug, Clone)]
-pub struct WantedTopic {
+pub struct FetchOffsetsTopic {
     /// The topic name.
     pub name: Str,
     /// The topic ID; zero if unknown.

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_wire::{ErrorCode, Uuid};
 
 use super::Shard;
-use super::modern::{Groups, Hosted};
+use super::modern::{Groups, ShardGroupKind};
 use crate::group::Str;
-use crate::group::modern::{Beat, Entry, JOIN_EPOCH, Partitions, Refusal, TopicPartition};
+use crate::group::modern::{Entry, GroupError, HeartbeatResult, JOIN_EPOCH, Partitions, TopicPartition};
 use crate::group::record::AnyEntry;
-use crate::group::share::{Heartbeat, Initialisation, Share, ShareGroup};
+use crate::group::share::{Share, ShareGroup, ShareHeartbeat, ShareInitialization};
 use crate::runtime::WriteContext;
 
-impl Hosted for Share {
+impl ShardGroupKind for Share {
     fn groups(shard: &Shard) -> &Groups<Self> {
         &shard.shares
     }
@@ -39,40 +39,40 @@ impl Shard {
     pub fn share_heartbeat(
         &mut self,
         id: &Str,
-        request: Heartbeat,
+        request: ShareHeartbeat,
         context: &mut WriteContext<Self>,
-    ) -> Result<(Beat<TopicPartition>, Option<Initialisation>), Refusal> {
+    ) -> Result<(HeartbeatResult<TopicPartition>, Option<ShareInitialization>), GroupError> {
         if request.epoch == JOIN_EPOCH && !self.has_group(id) {
             self.shares.ensure(id);
         }
-        self.check_survivor::<Share>(id, request.epoch, context)?;
+        self.check_member_after_restore::<Share>(id, request.epoch, context)?;
 
-        let response = self.with(id, context, |group: &mut ShareGroup, group_context| {
+        let response = self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
             group.admit(&request, &group_context.limits).map(|()| group.heartbeat(request, group_context))
         });
-        response.ok_or_else(|| self.no_group::<Share>(id))?
+        response.ok_or_else(|| self.group_not_found::<Share>(id))?
     }
 
     /// Records the result of an initialization.
     ///
     /// # Errors
     /// A later initialization, or another coordinator, has superseded it.
-    pub fn on_initialised(
+    pub fn on_initialized(
         &mut self,
         id: &Str,
-        initialization: &Initialisation,
+        initialization: &ShareInitialization,
         succeeded: bool,
         context: &mut WriteContext<Self>,
     ) -> Result<(), ErrorCode> {
-        let is_latest = self.with(id, context, |group: &mut ShareGroup, group_context| {
-            group.on_initialised(initialization, succeeded, group_context)
+        let is_latest = self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
+            group.on_initialized(initialization, succeeded, group_context)
         });
         if is_latest == Some(false) { Err(ErrorCode::CoordinatorNotAvailable) } else { Ok(()) }
     }
 
     /// The partitions whose share state is initialized.
-    pub fn initialised(&self, id: &Str) -> Partitions {
-        self.shares.get(id).map(ShareGroup::initialised).unwrap_or_default()
+    pub fn initialized_partitions(&self, id: &Str) -> Partitions {
+        self.shares.get(id).map(ShareGroup::initialized_partitions).unwrap_or_default()
     }
 
     /// Starts AlterShareGroupOffsets. Creates the group if it is missing.
@@ -84,11 +84,11 @@ impl Shard {
         id: &Str,
         start_offsets: BTreeMap<TopicPartition, i64>,
         context: &mut WriteContext<Self>,
-    ) -> Result<Initialisation, ErrorCode> {
+    ) -> Result<ShareInitialization, ErrorCode> {
         if !self.has_group(id) {
             self.shares.ensure(id);
         }
-        self.with(id, context, |group: &mut ShareGroup, group_context| {
+        self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
             group.reset(start_offsets, group_context)
         })
         .ok_or(ErrorCode::GroupIdNotFound)?
@@ -105,7 +105,7 @@ impl Shard {
         only: Option<&BTreeSet<Uuid>>,
         context: &mut WriteContext<Self>,
     ) -> Result<Partitions, ErrorCode> {
-        let partitions = self.with(id, context, |group: &mut ShareGroup, group_context| {
+        let partitions = self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
             group.begin_deletion(only, group_context)
         });
         partitions.ok_or(ErrorCode::GroupIdNotFound)?
@@ -118,7 +118,7 @@ impl Shard {
         topics: &BTreeSet<Uuid>,
         context: &mut WriteContext<Self>,
     ) {
-        self.with(id, context, |group: &mut ShareGroup, group_context| {
+        self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
             group.on_deleted(topics, group_context)
         });
     }

@@ -1,15 +1,15 @@
 //! Streams groups in the shard.
 
 use super::Shard;
-use super::modern::{Groups, Hosted};
+use super::modern::{Groups, ShardGroupKind};
 use crate::group::Str;
 use crate::group::classic::ClassicGroupState;
-use crate::group::modern::{Entry, JOIN_EPOCH, Refusal};
+use crate::group::modern::{Entry, GroupError, JOIN_EPOCH};
 use crate::group::record::AnyEntry;
-use crate::group::streams::{Answer, Heartbeat, Streams, StreamsGroup};
+use crate::group::streams::{Streams, StreamsGroup, StreamsHeartbeat, StreamsHeartbeatResult};
 use crate::runtime::WriteContext;
 
-impl Hosted for Streams {
+impl ShardGroupKind for Streams {
     fn groups(shard: &Shard) -> &Groups<Self> {
         &shard.streams
     }
@@ -36,24 +36,24 @@ impl Shard {
     pub fn streams_heartbeat(
         &mut self,
         id: &Str,
-        request: Heartbeat,
+        request: StreamsHeartbeat,
         context: &mut WriteContext<Self>,
-    ) -> Result<Answer, Refusal> {
-        self.check_survivor::<Streams>(id, request.epoch, context)?;
+    ) -> Result<StreamsHeartbeatResult, GroupError> {
+        self.check_member_after_restore::<Streams>(id, request.epoch, context)?;
 
         let is_vacant = || self.groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
         if request.epoch == JOIN_EPOCH && (!self.has_group(id) || is_vacant()) {
             let image = context.image();
-            self.streams.empty(id).admit(&request, &self.streams.limits.of_group(id, &image), &image)?;
-            self.dismiss_classic(id, context);
+            self.streams.empty(id).admit(&request, &self.streams.limits.for_group(id, &image), &image)?;
+            self.remove_classic_group(id, context);
             self.streams.ensure(id);
         }
 
-        let response = self.with(id, context, |group: &mut StreamsGroup, group_context| {
+        let response = self.with_modern_group(id, context, |group: &mut StreamsGroup, group_context| {
             group
                 .admit(&request, &group_context.limits, group_context.image)
                 .map(|layout| group.heartbeat(request, &layout, group_context))
         });
-        response.ok_or_else(|| self.no_group::<Streams>(id))?
+        response.ok_or_else(|| self.group_not_found::<Streams>(id))?
     }
 }

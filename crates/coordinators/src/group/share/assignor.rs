@@ -10,11 +10,11 @@ use crate::group::Str;
 use crate::group::modern::{Partitions, TopicPartition};
 
 /// A member's subscribed topics and previous target assignment.
-type Candidate<'a> = (&'a BTreeSet<Str>, Arc<Partitions>);
+type MemberSpec<'a> = (&'a BTreeSet<Str>, Arc<Partitions>);
 
 /// Computes each member's target assignment. `partitions_of` returns the partitions of the given topics.
 pub(super) fn assign(
-    members: &[Candidate<'_>],
+    members: &[MemberSpec<'_>],
     partitions_of: impl Fn(&[&Str]) -> Partitions,
 ) -> Vec<Partitions> {
     let mut subscribers = BTreeMap::<&Str, Vec<usize>>::new();
@@ -29,7 +29,7 @@ pub(super) fn assign(
     let mut targets = vec![Partitions::new(); members.len()];
     for (indexes, names) in pools {
         let previous: Vec<_> = indexes.iter().filter_map(|index| Some(&*members.get(*index)?.1)).collect();
-        for (index, assignment) in indexes.iter().zip(share_out(&partitions_of(&names), &previous)) {
+        for (index, assignment) in indexes.iter().zip(assign_pool(&partitions_of(&names), &previous)) {
             if let Some(target) = targets.get_mut(*index) {
                 target.extend(assignment);
             }
@@ -38,7 +38,7 @@ pub(super) fn assign(
     targets
 }
 
-fn share_out(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partitions> {
+fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partitions> {
     let members = previous.len().max(1);
     let members_per_partition = members.div_ceil(partitions.len().max(1));
     let mut free_slots: BTreeMap<TopicPartition, usize> =
@@ -84,9 +84,9 @@ mod tests {
         #[test]
         fn the_assignment_is_complete_balanced_and_stable(size in 1..20_i32, before in 1..30_usize, after in 1..30_usize) {
             let partitions: Partitions = (0..size).map(|index| (Uuid::ZERO, index)).collect();
-            let mut parts = share_out(&partitions, &vec![&Partitions::new(); before]);
+            let mut parts = assign_pool(&partitions, &vec![&Partitions::new(); before]);
             parts.resize(after, Partitions::new());
-            let parts = share_out(&partitions, &Vec::from_iter(&parts));
+            let parts = assign_pool(&partitions, &Vec::from_iter(&parts));
 
             let loads: Vec<_> = parts.iter().map(Partitions::len).collect();
             let (least, most) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
@@ -96,7 +96,7 @@ mod tests {
                 prop_assert_eq!(sharing, after.div_ceil(partitions.len()));
             }
             if most - least <= 1 {
-                prop_assert_eq!(&share_out(&partitions, &Vec::from_iter(&parts)), &parts);
+                prop_assert_eq!(&assign_pool(&partitions, &Vec::from_iter(&parts)), &parts);
             }
         }
     }

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::assignor::assign;
-use super::{Entry, Initialisation, Member, Share, ShareGroup, Step};
+use super::{Entry, GroupContext, Share, ShareGroup, ShareInitialization, ShareMember};
 use crate::group::Str;
-use crate::group::classic::Identity;
-use crate::group::modern::{Beat, JOIN_EPOCH, Limits, MemberState, Partitions, Refusal, TopicPartition};
+use crate::group::classic::MemberRef;
+use crate::group::modern::{
+    GroupError, GroupSettings, HeartbeatResult, JOIN_EPOCH, MemberState, Partitions, TopicPartition,
+};
 
 /// A ShareGroupHeartbeat request, without the group ID. `None` means unchanged since the last heartbeat.
 #[derive(Debug, Clone, Default)]
-pub struct Heartbeat {
+pub struct ShareHeartbeat {
     /// The member's ID.
     pub member_id: Str,
     /// The member epoch, or a special epoch to join or leave.
@@ -31,8 +33,8 @@ impl ShareGroup {
     ///
     /// # Errors
     /// The member is unknown or fenced, or the group is full.
-    pub fn admit(&self, request: &Heartbeat, limits: &Limits<Share>) -> Result<(), Refusal> {
-        let from = Identity { member_id: &request.member_id, instance_id: None };
+    pub fn admit(&self, request: &ShareHeartbeat, limits: &GroupSettings<Share>) -> Result<(), GroupError> {
+        let from = MemberRef { member_id: &request.member_id, instance_id: None };
         self.check_member(from, request.epoch, Some(&Partitions::new()), limits)
     }
 
@@ -40,9 +42,9 @@ impl ShareGroup {
     /// state must be initialized once the group's records are replicated.
     pub fn heartbeat(
         &mut self,
-        request: Heartbeat,
-        context: &mut Step<'_>,
-    ) -> (Beat<TopicPartition>, Option<Initialisation>) {
+        request: ShareHeartbeat,
+        context: &mut GroupContext<'_>,
+    ) -> (HeartbeatResult<TopicPartition>, Option<ShareInitialization>) {
         let id = request.member_id.clone();
         if request.epoch < JOIN_EPOCH {
             return (self.leave(&id, request.epoch, context), None);
@@ -55,20 +57,21 @@ impl ShareGroup {
         let before = self.current(&id);
         let is_full = request.topics.is_some();
         let has_resubscribed = self.subscribe(request, context);
-        let is_complete = self.own.complete_for.is(context.image) && self.hashed.is(context.image);
-        let topics_changed = has_resubscribed || self.has_other_topics(context.image);
-        if topics_changed || (!is_complete && self.is_target_short(context)) {
-            self.raise_epoch(context);
+        let is_complete =
+            self.specific.complete_for.matches(context.image) && self.hashed_topics.matches(context.image);
+        let topics_changed = has_resubscribed || self.topic_metadata_changed(context.image);
+        if topics_changed || (!is_complete && self.has_unassigned_partitions(context)) {
+            self.bump_epoch(context);
         }
 
-        let initialization = if is_complete { None } else { self.initialise_new(context) };
+        let initialization = if is_complete { None } else { self.initialize_new_partitions(context) };
         self.assign_if_due(context);
         // Unassign a deleted topic immediately, even if the assignor has not run yet.
         if topics_changed || before.epoch != self.target_epoch() {
             self.reconcile(&id, context);
         }
 
-        let mut response = self.answer(&id, &before, is_full, context);
+        let mut response = self.complete_heartbeat(&id, &before, is_full, context);
         if initialization.is_some() {
             response.interval_ms = self.interval_ms(true, context);
         }
@@ -76,9 +79,9 @@ impl ShareGroup {
     }
 
     /// Stores the member if it has changed. Returns whether its subscription changed.
-    fn subscribe(&mut self, request: Heartbeat, context: &mut Step<'_>) -> bool {
+    fn subscribe(&mut self, request: ShareHeartbeat, context: &mut GroupContext<'_>) -> bool {
         let old = self.members.get(&request.member_id).cloned().unwrap_or_default();
-        let new = Member {
+        let new = ShareMember {
             rack_id: request.rack_id.or_else(|| old.rack_id.clone()),
             client_id: request.client_id,
             client_host: request.client_host,
@@ -93,19 +96,19 @@ impl ShareGroup {
     }
 
     /// Whether partitions were initialized after the assignor ran for this epoch.
-    fn is_target_short(&self, context: &Step<'_>) -> bool {
+    fn has_unassigned_partitions(&self, context: &GroupContext<'_>) -> bool {
         if self.target_epoch() < self.epoch() {
             return false;
         }
 
-        let mut unassigned = self.assignable(self.own.named_topics.keys(), context.image);
+        let mut unassigned = self.assignable(self.specific.subscribed_names.keys(), context.image);
         for target in self.members.keys().map(|id| self.target(id)) {
             unassigned.retain(|partition| !target.contains(partition));
         }
         !unassigned.is_empty()
     }
 
-    fn assign_if_due(&mut self, context: &mut Step<'_>) {
+    fn assign_if_due(&mut self, context: &mut GroupContext<'_>) {
         if self.is_assignor_due(context) {
             let members: Vec<_> =
                 self.members.iter().map(|(id, member)| (&member.topics, self.target(id))).collect();
@@ -114,7 +117,7 @@ impl ShareGroup {
         }
     }
 
-    fn reconcile(&mut self, id: &Str, context: &mut Step<'_>) {
+    fn reconcile(&mut self, id: &Str, context: &mut GroupContext<'_>) {
         let member = self.members.get(id).cloned().unwrap_or_default();
         let target = self.target(id);
         let is_subscribed = |(topic, _): &&TopicPartition| {
@@ -123,6 +126,10 @@ impl ShareGroup {
 
         // Share consumers do not commit offsets, so per-partition assignment epochs are not stored.
         let assigned = target.iter().filter(is_subscribed).map(|partition| (*partition, 0)).collect();
-        self.hold(id, self.current(id).at(self.target_epoch(), MemberState::Stable, assigned), context);
+        self.update_assignment(
+            id,
+            self.current(id).at_epoch(self.target_epoch(), MemberState::Stable, assigned),
+            context,
+        );
     }
 }

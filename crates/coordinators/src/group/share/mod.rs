@@ -12,11 +12,11 @@ mod states;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use heartbeat::Heartbeat;
-pub use states::{Initialisation, States};
+pub use heartbeat::ShareHeartbeat;
+pub use states::{ShareInitialization, StatePartitions};
 
 use super::Str;
-use super::modern::{self, Counts, Group, GroupState, Kind, Terms, TopicPartition};
+use super::modern::{self, Counts, Group, GroupState, Kind, MemberInfo, TopicPartition};
 
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "simple";
@@ -28,11 +28,11 @@ pub struct Share;
 /// One share group.
 pub type ShareGroup = Group<Share>;
 type Entry = modern::Entry<Share>;
-type Step<'a> = modern::Step<'a, Share>;
+type GroupContext<'a> = modern::GroupContext<'a, Share>;
 
 /// A member's metadata and subscription.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Member {
+pub struct ShareMember {
     /// The client's rack.
     pub rack_id: Option<Str>,
     /// The client ID.
@@ -45,17 +45,17 @@ pub struct Member {
 
 /// State specific to share groups.
 #[derive(Debug, Clone, Default)]
-pub struct State {
-    states: Option<Arc<States>>,
+pub struct ShareGroupState {
+    states: Option<Arc<StatePartitions>>,
     // The remaining fields are not persisted.
-    named_topics: Counts<Str>,
+    subscribed_names: Counts<Str>,
     /// No initialization starts before this monotonic time, because a request is in flight or has just
     /// failed.
-    quiet_until: Option<i64>,
+    next_init_at: Option<i64>,
     /// The topic metadata for which all subscribed partitions are initialized and in the target assignment.
-    complete_for: modern::Seen,
+    complete_for: modern::TopicsImageRef,
     /// The latest start offsets that were sent with the latest state epoch; `None` after a load.
-    announced: Option<Initialisation>,
+    last_init: Option<ShareInitialization>,
     /// The state epoch of each partition's latest initialization, until its result arrives.
     awaited_epochs: BTreeMap<TopicPartition, i32>,
 }
@@ -63,41 +63,46 @@ pub struct State {
 impl Kind for Share {
     const NAME: &str = "share";
     type Unit = TopicPartition;
-    type Member = Member;
+    type Member = ShareMember;
     type Basis = ();
-    type Entry = Option<Arc<States>>;
-    type State = State;
+    type Entry = Option<Arc<StatePartitions>>;
+    type State = ShareGroupState;
     type Limits = ();
     type Effects = ();
 
-    fn terms(_: &Member) -> Terms<'_> {
-        Terms::default()
+    fn member_info(_: &ShareMember) -> MemberInfo<'_> {
+        MemberInfo::default()
     }
 
-    fn topics(state: &State) -> BTreeSet<&Str> {
-        state.named_topics.keys().collect()
+    fn topics(state: &ShareGroupState) -> BTreeSet<&Str> {
+        state.subscribed_names.keys().collect()
     }
 
     fn may_consume(group: &ShareGroup, topic: &Str) -> bool {
-        group.own.named_topics.contains(topic)
+        group.specific.subscribed_names.contains(topic)
     }
 
-    fn apply(state: &mut State, states: Self::Entry) -> Self::Entry {
-        state.complete_for = modern::Seen::default();
+    fn apply(state: &mut ShareGroupState, states: Self::Entry) -> Self::Entry {
+        state.complete_for = modern::TopicsImageRef::default();
         std::mem::replace(&mut state.states, states)
     }
 
-    fn has_entries(state: &State) -> bool {
+    fn has_entries(state: &ShareGroupState) -> bool {
         state.states.is_some()
     }
 
-    fn tombstones(_: &State) -> Vec<Self::Entry> {
+    fn tombstones(_: &ShareGroupState) -> Vec<Self::Entry> {
         vec![None]
     }
 
-    fn note_member(state: &mut State, _: &Str, old: Option<&Member>, new: Option<&Member>) {
-        state.complete_for = modern::Seen::default();
-        state.named_topics.replace(
+    fn on_member_changed(
+        state: &mut ShareGroupState,
+        _: &Str,
+        old: Option<&ShareMember>,
+        new: Option<&ShareMember>,
+    ) {
+        state.complete_for = modern::TopicsImageRef::default();
+        state.subscribed_names.replace(
             old.iter().flat_map(|member| &member.topics),
             new.iter().flat_map(|member| &member.topics),
         );

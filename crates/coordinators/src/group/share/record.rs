@@ -21,10 +21,12 @@ use ottla_wire::records::group::{
 use ottla_wire::{EncodeError, Record as _};
 
 use super::states::Topics;
-use super::{Entry, Member, States};
+use super::{Entry, ShareMember, StatePartitions};
 use crate::group::Str;
-use crate::group::modern::record::{pair, read};
-use crate::group::modern::{Current, GroupEpoch, Partitions, TargetEpoch, TopicPartition, by_topic};
+use crate::group::modern::record::{decode_with, encode_pair};
+use crate::group::modern::{
+    CurrentAssignment, GroupEpoch, Partitions, TargetEpoch, TopicPartition, by_topic,
+};
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key};
 
@@ -35,18 +37,18 @@ use crate::record::{KeyValue, RecordError, decode_key};
 pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     let group_id = group.clone();
     match entry {
-        Entry::Epoch(value) => pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
+        Entry::Epoch(value) => encode_pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
         Entry::Member(id, value) => {
-            pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
+            encode_pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
         }
-        Entry::TargetEpoch(value) => pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
+        Entry::TargetEpoch(value) => encode_pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
         Entry::Target(id, value) => {
-            pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
+            encode_pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
         Entry::Current(id, value) => {
-            pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
+            encode_pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Own(value) => pair(&StatesKey { group_id }, value.as_deref().map(states_value)),
+        Entry::Specific(value) => encode_pair(&StatesKey { group_id }, value.as_deref().map(states_value)),
     }
 }
 
@@ -57,24 +59,28 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
 /// The key or value is malformed.
 pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
     let (group, entry) = match kind {
-        EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
-        StatesKey::API_KEY => {
-            (decode_key::<StatesKey>(key)?.group_id, Entry::Own(read(value, states)?.map(Arc::new)))
+        EpochKey::API_KEY => {
+            (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(decode_with(value, epoch)?))
         }
-        TargetEpochKey::API_KEY => {
-            (decode_key::<TargetEpochKey>(key)?.group_id, Entry::TargetEpoch(read(value, target_epoch)?))
-        }
+        StatesKey::API_KEY => (
+            decode_key::<StatesKey>(key)?.group_id,
+            Entry::Specific(decode_with(value, states)?.map(Arc::new)),
+        ),
+        TargetEpochKey::API_KEY => (
+            decode_key::<TargetEpochKey>(key)?.group_id,
+            Entry::TargetEpoch(decode_with(value, target_epoch)?),
+        ),
         MemberKey::API_KEY => {
             let MemberKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Member(owned(&member_id), read(value, member)?.map(Arc::new)))
+            (group_id, Entry::Member(owned(&member_id), decode_with(value, member)?.map(Arc::new)))
         }
         TargetKey::API_KEY => {
             let TargetKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Target(owned(&member_id), read(value, target)?.map(Arc::new)))
+            (group_id, Entry::Target(owned(&member_id), decode_with(value, target)?.map(Arc::new)))
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Current(owned(&member_id), read(value, current)?.map(Arc::new)))
+            (group_id, Entry::Current(owned(&member_id), decode_with(value, current)?.map(Arc::new)))
         }
         _ => return Ok(None),
     };
@@ -101,15 +107,15 @@ fn target_epoch(value: &TargetEpochValue) -> TargetEpoch {
     TargetEpoch { epoch: value.assignment_epoch, timestamp_ms: value.assignment_timestamp }
 }
 
-fn member_value(member: &Member) -> MemberValue {
-    let Member { rack_id, client_id, client_host, topics } = member.clone();
+fn member_value(member: &ShareMember) -> MemberValue {
+    let ShareMember { rack_id, client_id, client_host, topics } = member.clone();
     let subscribed_topic_names = topics.into_iter().collect();
     MemberValue { rack_id, client_id, client_host, subscribed_topic_names, ..Default::default() }
 }
 
-fn member(value: &MemberValue) -> Member {
+fn member(value: &MemberValue) -> ShareMember {
     let MemberValue { rack_id, client_id, client_host, subscribed_topic_names, .. } = value.clone();
-    Member { rack_id, client_id, client_host, topics: subscribed_topic_names.into_iter().collect() }
+    ShareMember { rack_id, client_id, client_host, topics: subscribed_topic_names.into_iter().collect() }
 }
 
 fn target_value(target: &Partitions) -> TargetValue {
@@ -125,7 +131,7 @@ fn target(value: &TargetValue) -> Partitions {
         .collect()
 }
 
-fn current_value(current: &Current<TopicPartition>) -> CurrentValue {
+fn current_value(current: &CurrentAssignment<TopicPartition>) -> CurrentValue {
     let topic = |(topic_id, partitions)| AssignedTopic { topic_id, partitions, ..Default::default() };
     CurrentValue {
         member_epoch: current.epoch,
@@ -135,19 +141,19 @@ fn current_value(current: &Current<TopicPartition>) -> CurrentValue {
     }
 }
 
-fn current(value: &CurrentValue) -> Current<TopicPartition> {
+fn current(value: &CurrentValue) -> CurrentAssignment<TopicPartition> {
     let topics = value.assigned_partitions.iter();
-    Current {
+    CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         assigned: topics
             .flat_map(|topic| topic.partitions.iter().map(|index| ((topic.topic_id, *index), 0)))
             .collect(),
-        ..Current::default()
+        ..CurrentAssignment::default()
     }
 }
 
-fn states_value(states: &States) -> StatesValue {
+fn states_value(states: &StatePartitions) -> StatesValue {
     let topics = |topics: &Topics| {
         let topic = |(topic_id, (topic_name, partitions))| TopicPartitionsInfo {
             topic_id,
@@ -160,20 +166,20 @@ fn states_value(states: &States) -> StatesValue {
     let deleting = |(topic_id, topic_name)| TopicInfo { topic_id, topic_name, ..Default::default() };
 
     StatesValue {
-        initializing_topics: topics(&states.initialising),
-        initialized_topics: topics(&states.initialised),
+        initializing_topics: topics(&states.initializing),
+        initialized_topics: topics(&states.initialized),
         deleting_topics: states.deleting.clone().into_iter().map(deleting).collect(),
         ..Default::default()
     }
 }
 
-fn states(value: &StatesValue) -> States {
+fn states(value: &StatesValue) -> StatePartitions {
     let topic = |info: &TopicPartitionsInfo| {
         (info.topic_id, (info.topic_name.clone(), info.partitions.iter().copied().collect()))
     };
-    States {
-        initialising: value.initializing_topics.iter().map(topic).collect(),
-        initialised: value.initialized_topics.iter().map(topic).collect(),
+    StatePartitions {
+        initializing: value.initializing_topics.iter().map(topic).collect(),
+        initialized: value.initialized_topics.iter().map(topic).collect(),
         deleting: value.deleting_topics.iter().map(|info| (info.topic_id, info.topic_name.clone())).collect(),
     }
 }

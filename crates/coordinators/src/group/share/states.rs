@@ -7,74 +7,74 @@ use std::sync::Arc;
 use ottla_quorum::MetadataImage;
 use ottla_wire::{ErrorCode, Uuid};
 
-use super::{Entry, ShareGroup, Step};
+use super::{Entry, GroupContext, ShareGroup};
 use crate::group::Str;
 use crate::group::modern::{Partitions, TopicPartition};
 
 /// An unset start offset, which `share.auto.offset.reset` resolves later.
-const UNCHOSEN: i64 = -1;
+const UNSET_START_OFFSET: i64 = -1;
 /// An initialization request is considered lost after this time.
 const INITIALIZE_TIMEOUT_MS: i64 = 30_000;
 /// The backoff after a failed initialization.
-const PAUSE_MS: i64 = 1_000;
+const RETRY_BACKOFF_MS: i64 = 1_000;
 
 /// Topics by ID, with their names and some of their partitions.
 pub(super) type Topics = BTreeMap<Uuid, (Str, BTreeSet<i32>)>;
 
 /// The partitions that have, or may have, state in the share coordinator.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct States {
-    pub(super) initialising: Topics,
-    pub(super) initialised: Topics,
+pub struct StatePartitions {
+    pub(super) initializing: Topics,
+    pub(super) initialized: Topics,
     pub(super) deleting: BTreeMap<Uuid, Str>,
 }
 
 /// A request to the share coordinator to initialize or reset the state of partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Initialisation {
+pub struct ShareInitialization {
     /// The group epoch. It fences partition leaders that have read an earlier state.
     pub state_epoch: i32,
     /// The start offset of each partition.
-    pub starts: BTreeMap<TopicPartition, i64>,
+    pub start_offsets: BTreeMap<TopicPartition, i64>,
 }
 
 impl ShareGroup {
     /// The partitions whose share state is initialized.
-    pub fn initialised(&self) -> Partitions {
-        let topics = self.own.states.iter().flat_map(|states| &states.initialised);
+    pub fn initialized_partitions(&self) -> Partitions {
+        let topics = self.specific.states.iter().flat_map(|states| &states.initialized);
         topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index))).collect()
     }
 
     /// Records the result of an initialization. Returns false if a later one may be in flight for one of its
     /// partitions. That partition stays unassigned, because the later request would erase its progress.
-    pub fn on_initialised(
+    pub fn on_initialized(
         &mut self,
-        request: &Initialisation,
+        request: &ShareInitialization,
         succeeded: bool,
-        context: &mut Step<'_>,
+        context: &mut GroupContext<'_>,
     ) -> bool {
         let is_completed = |key: &TopicPartition, epoch: &mut i32| {
-            *epoch == request.state_epoch && request.starts.contains_key(key)
+            *epoch == request.state_epoch && request.start_offsets.contains_key(key)
         };
         let latest: Vec<_> =
-            self.own.awaited_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
+            self.specific.awaited_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
         if !latest.is_empty() {
-            self.own.quiet_until = (!succeeded).then_some(context.now.monotonic_ms + PAUSE_MS);
+            self.specific.next_init_at = (!succeeded).then_some(context.now.monotonic_ms + RETRY_BACKOFF_MS);
         }
 
         let mut states = self.states();
         for (id, partition) in latest.iter().filter(|_| succeeded) {
             // A partition that is no longer initializing was deleted in the meantime.
-            if let Some((name, awaited)) = states.initialising.get_mut(id)
+            if let Some((name, awaited)) = states.initializing.get_mut(id)
                 && awaited.remove(partition)
             {
-                add(&mut states.initialised, (*id, *partition), name);
+                add(&mut states.initialized, (*id, *partition), name);
             }
         }
 
-        states.initialising.retain(|_, (_, partitions)| !partitions.is_empty());
+        states.initializing.retain(|_, (_, partitions)| !partitions.is_empty());
         self.store(states, context);
-        latest.len() == request.starts.len()
+        latest.len() == request.start_offsets.len()
     }
 
     /// Starts AlterShareGroupOffsets. The partitions must exist.
@@ -84,13 +84,13 @@ impl ShareGroup {
     pub fn reset(
         &mut self,
         start_offsets: BTreeMap<TopicPartition, i64>,
-        context: &mut Step<'_>,
-    ) -> Result<Initialisation, ErrorCode> {
+        context: &mut GroupContext<'_>,
+    ) -> Result<ShareInitialization, ErrorCode> {
         self.check_empty()?;
         if self.needs_new_epoch(&start_offsets) {
-            self.raise_epoch(context);
+            self.bump_epoch(context);
         }
-        Ok(self.announce(start_offsets, context))
+        Ok(self.begin_initialization(start_offsets, context))
     }
 
     /// Starts deleting the share state of the topics in `only`, or of all topics. Returns the partitions of
@@ -101,13 +101,13 @@ impl ShareGroup {
     pub fn begin_deletion(
         &mut self,
         only: Option<&BTreeSet<Uuid>>,
-        context: &mut Step<'_>,
+        context: &mut GroupContext<'_>,
     ) -> Result<Partitions, ErrorCode> {
         self.check_empty()?;
 
         let mut states = self.states();
         let is_selected = |id: &Uuid| only.is_none_or(|ids| ids.contains(id));
-        for topics in [&mut states.initialising, &mut states.initialised] {
+        for topics in [&mut states.initializing, &mut states.initialized] {
             states
                 .deleting
                 .extend(topics.extract_if(.., |id, _| is_selected(id)).map(|(id, (name, _))| (id, name)));
@@ -126,31 +126,31 @@ impl ShareGroup {
     }
 
     /// Records that the share state of these topics has been deleted.
-    pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, context: &mut Step<'_>) {
+    pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, context: &mut GroupContext<'_>) {
         let mut states = self.states();
         states.deleting.retain(|id, _| !topics.contains(id));
-        if let Some(last_init) = &mut self.own.announced {
-            last_init.starts.retain(|(id, _), _| !topics.contains(id));
+        if let Some(last_init) = &mut self.specific.last_init {
+            last_init.start_offsets.retain(|(id, _), _| !topics.contains(id));
         }
         self.store(states, context);
     }
 
     /// Removes topics that no longer exist. The share coordinators delete their state independently.
-    pub fn forget_deleted_topics(&mut self, context: &mut Step<'_>) {
+    pub fn forget_deleted_topics(&mut self, context: &mut GroupContext<'_>) {
         let mut states = self.states();
         let exists = |id: &Uuid| context.image.topics.by_id(id).is_some();
-        states.initialising.retain(|id, _| exists(id));
-        states.initialised.retain(|id, _| exists(id));
+        states.initializing.retain(|id, _| exists(id));
+        states.initialized.retain(|id, _| exists(id));
         states.deleting.retain(|id, _| exists(id));
         self.store(states, context);
     }
 
     /// Whether any partition is initializing or initialized.
     pub fn has_states(&self) -> bool {
-        self.own
+        self.specific
             .states
             .as_ref()
-            .is_some_and(|states| !(states.initialising.is_empty() && states.initialised.is_empty()))
+            .is_some_and(|states| !(states.initializing.is_empty() && states.initialized.is_empty()))
     }
 
     /// The initialized partitions of these topics.
@@ -160,53 +160,59 @@ impl ShareGroup {
         image: &MetadataImage,
     ) -> Partitions {
         let topics = names.filter_map(|name| image.topics.by_name(name));
-        let known = topics.filter_map(|topic| self.own.states.as_ref()?.initialised.get_key_value(&topic.id));
+        let known =
+            topics.filter_map(|topic| self.specific.states.as_ref()?.initialized.get_key_value(&topic.id));
         known.flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index))).collect()
     }
 
     /// Starts initializing the subscribed partitions that have no share state yet.
-    pub(super) fn initialise_new(&mut self, context: &mut Step<'_>) -> Option<Initialisation> {
-        let states = self.own.states.clone().unwrap_or_default();
+    pub(super) fn initialize_new_partitions(
+        &mut self,
+        context: &mut GroupContext<'_>,
+    ) -> Option<ShareInitialization> {
+        let states = self.specific.states.clone().unwrap_or_default();
         let mut start_offsets = BTreeMap::new();
-        for topic in self.own.named_topics.keys().filter_map(|name| context.image.topics.by_name(name)) {
-            let known = states.initialised.get(&topic.id).map(|(_, partitions)| partitions);
+        for topic in
+            self.specific.subscribed_names.keys().filter_map(|name| context.image.topics.by_name(name))
+        {
+            let known = states.initialized.get(&topic.id).map(|(_, partitions)| partitions);
             // A partition added to a topic that is already in use starts at 0, so that the group skips no
             // records.
-            let start = if known.is_some() { 0 } else { UNCHOSEN };
+            let start = if known.is_some() { 0 } else { UNSET_START_OFFSET };
             let new =
                 topic.partitions.keys().filter(|index| known.is_none_or(|known| !known.contains(index)));
             start_offsets.extend(new.map(|partition| ((topic.id, *partition), start)));
         }
 
         if start_offsets.is_empty() {
-            self.own.complete_for = context.image.into();
+            self.specific.complete_for = context.image.into();
             return None;
         }
-        if self.own.quiet_until.is_some_and(|until| context.now.monotonic_ms < until) {
+        if self.specific.next_init_at.is_some_and(|until| context.now.monotonic_ms < until) {
             return None;
         }
 
         // A delayed earlier request could arrive when the partition is already in use. Bump the epoch to
         // fence it.
-        if start_offsets.keys().any(|(id, _)| states.initialising.contains_key(id)) {
-            self.raise_epoch(context);
+        if start_offsets.keys().any(|(id, _)| states.initializing.contains_key(id)) {
+            self.bump_epoch(context);
         }
 
-        self.own.quiet_until = Some(context.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
-        Some(self.announce(start_offsets, context))
+        self.specific.next_init_at = Some(context.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
+        Some(self.begin_initialization(start_offsets, context))
     }
 
     /// Whether the share coordinator could confuse a reset at the current epoch with an earlier request: one
     /// with the same start offset, or one that may still arrive. Otherwise the epoch stays, as in Kafka.
     fn needs_new_epoch(&self, start_offsets: &BTreeMap<TopicPartition, i64>) -> bool {
-        let Some(states) = &self.own.states else { return false };
-        let Some(last_init) = &self.own.announced else { return **states != States::default() };
+        let Some(states) = &self.specific.states else { return false };
+        let Some(last_init) = &self.specific.last_init else { return **states != StatePartitions::default() };
 
         let is_pending = |(id, partition): &TopicPartition| {
-            states.initialising.get(id).is_some_and(|(_, partitions)| partitions.contains(partition))
+            states.initializing.get(id).is_some_and(|(_, partitions)| partitions.contains(partition))
         };
         let conflicts = |(key, start): (&TopicPartition, &i64)| {
-            last_init.starts.get(key).is_some_and(|earlier| earlier == start || is_pending(key))
+            last_init.start_offsets.get(key).is_some_and(|earlier| earlier == start || is_pending(key))
         };
 
         // The last initialization's epoch is ahead if the epoch bump was rolled back.
@@ -214,41 +220,41 @@ impl ShareGroup {
             || (last_init.state_epoch == self.epoch() && start_offsets.iter().any(conflicts))
     }
 
-    fn announce(
+    fn begin_initialization(
         &mut self,
         start_offsets: BTreeMap<TopicPartition, i64>,
-        context: &mut Step<'_>,
-    ) -> Initialisation {
+        context: &mut GroupContext<'_>,
+    ) -> ShareInitialization {
         let mut states = self.states();
         for partition in start_offsets.keys() {
             if let Some(topic) = context.image.topics.by_id(&partition.0) {
-                add(&mut states.initialising, *partition, &topic.name);
+                add(&mut states.initializing, *partition, &topic.name);
                 states.deleting.remove(&topic.id);
             }
         }
         self.store(states, context);
 
         let state_epoch = self.epoch();
-        self.own.awaited_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
+        self.specific.awaited_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
 
-        let earlier = self.own.announced.take().filter(|init| init.state_epoch == state_epoch);
-        let mut all = earlier.map(|init| init.starts).unwrap_or_default();
+        let earlier = self.specific.last_init.take().filter(|init| init.state_epoch == state_epoch);
+        let mut all = earlier.map(|init| init.start_offsets).unwrap_or_default();
         all.extend(&start_offsets);
-        self.own.announced = Some(Initialisation { state_epoch, starts: all });
-        Initialisation { state_epoch, starts: start_offsets }
+        self.specific.last_init = Some(ShareInitialization { state_epoch, start_offsets: all });
+        ShareInitialization { state_epoch, start_offsets }
     }
 
     fn check_empty(&self) -> Result<(), ErrorCode> {
         if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
     }
 
-    fn states(&self) -> States {
-        self.own.states.as_deref().cloned().unwrap_or_default()
+    fn states(&self) -> StatePartitions {
+        self.specific.states.as_deref().cloned().unwrap_or_default()
     }
 
-    fn store(&mut self, states: States, context: &mut Step<'_>) {
-        if states != *self.own.states.clone().unwrap_or_default() {
-            self.write(Entry::Own(Some(Arc::new(states))), context);
+    fn store(&mut self, states: StatePartitions, context: &mut GroupContext<'_>) {
+        if states != *self.specific.states.clone().unwrap_or_default() {
+            self.write(Entry::Specific(Some(Arc::new(states))), context);
         }
     }
 }

@@ -8,24 +8,24 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Progress, Role, Task, TaskId, Tasks};
+use super::{ChangelogProgress, Task, TaskId, TaskRole, Tasks};
 use crate::group::Str;
 
 /// The assignor's input for one member.
 #[derive(Debug, Clone)]
-pub(super) struct Candidate {
+pub(super) struct MemberSpec {
     pub(super) process: Str,
     /// The member's values of the rack-aware assignment tags.
     pub(super) rack: Vec<Option<Str>>,
     /// The previous target assignment, which may contain tasks that no longer exist.
     pub(super) previous: Arc<Tasks>,
-    pub(super) progress: Arc<Progress>,
+    pub(super) progress: Arc<ChangelogProgress>,
 }
 
 /// Computes each member's target assignment. `tasks` has the number of standbys for each task.
-pub(super) fn assign(members: &[Candidate], tasks: &[(TaskId, usize)]) -> Vec<Tasks> {
+pub(super) fn assign(members: &[MemberSpec], tasks: &[(TaskId, usize)]) -> Vec<Tasks> {
     let mut placement = Placement::new(members);
-    let affinities = claims(members);
+    let affinities = compute_affinities(members);
 
     // Sort by partition first, so that a member that loses tasks keeps some of each subtopology.
     let mut tasks: Vec<_> = tasks.iter().collect();
@@ -45,14 +45,14 @@ pub(super) fn assign(members: &[Candidate], tasks: &[(TaskId, usize)]) -> Vec<Ta
 
 /// A member's affinity for a task: its previous role, its local state's offset, and the member's index. The
 /// best candidate sorts first.
-type Claim = (Role, Reverse<i64>, usize);
+type Affinity = (TaskRole, Reverse<i64>, usize);
 
-fn claims(members: &[Candidate]) -> BTreeMap<&TaskId, Vec<Claim>> {
-    let mut affinities = BTreeMap::<_, Vec<Claim>>::new();
+fn compute_affinities(members: &[MemberSpec]) -> BTreeMap<&TaskId, Vec<Affinity>> {
+    let mut affinities = BTreeMap::<_, Vec<Affinity>>::new();
     for (index, member) in members.iter().enumerate() {
         let offsets = &member.progress.offsets;
         let previous = member.previous.iter().map(|task| (&task.id, task.role));
-        for (id, role) in previous.chain(offsets.keys().map(|id| (id, Role::Warmup))) {
+        for (id, role) in previous.chain(offsets.keys().map(|id| (id, TaskRole::Warmup))) {
             affinities.entry(id).or_default().push((
                 role,
                 Reverse(offsets.get(id).copied().unwrap_or(0)),
@@ -69,38 +69,32 @@ fn claims(members: &[Candidate]) -> BTreeMap<&TaskId, Vec<Claim>> {
 type Load = (usize, usize, usize);
 
 struct Placement<'a> {
-    members: &'a [Candidate],
+    members: &'a [MemberSpec],
     targets: Vec<Tasks>,
     /// The members of each process.
     processes: BTreeMap<&'a Str, Vec<usize>>,
     /// The least loaded member of each process.
     next: BTreeSet<Load>,
-    holders: BTreeMap<&'a TaskId, Vec<&'a Candidate>>,
+    owners: BTreeMap<&'a TaskId, Vec<&'a MemberSpec>>,
 }
 
 impl<'a> Placement<'a> {
-    fn new(members: &'a [Candidate]) -> Self {
+    fn new(members: &'a [MemberSpec]) -> Self {
         let mut processes = BTreeMap::<_, Vec<usize>>::new();
         for (index, member) in members.iter().enumerate() {
             processes.entry(&member.process).or_default().push(index);
         }
 
         let next = processes.values().filter_map(|indexes| Some((0, 0, *indexes.first()?))).collect();
-        Self {
-            members,
-            targets: vec![Tasks::new(); members.len()],
-            processes,
-            next,
-            holders: BTreeMap::new(),
-        }
+        Self { members, targets: vec![Tasks::new(); members.len()], processes, next, owners: BTreeMap::new() }
     }
 
-    fn place_active(&mut self, mut tasks: Vec<&'a TaskId>, affinities: &BTreeMap<&TaskId, Vec<Claim>>) {
+    fn place_active(&mut self, mut tasks: Vec<&'a TaskId>, affinities: &BTreeMap<&TaskId, Vec<Affinity>>) {
         let members = self.members.len().max(1);
         let quota = tasks.len() / members;
         let mut spare = tasks.len() % members;
 
-        for role in [Role::Active, Role::Warmup] {
+        for role in [TaskRole::Active, TaskRole::Warmup] {
             tasks.retain(|id| {
                 let has_room = |index| self.load(index) < quota || (self.load(index) == quota && spare > 0);
                 let affinities = affinities
@@ -113,7 +107,7 @@ impl<'a> Placement<'a> {
                     return true;
                 };
                 spare -= usize::from(self.load(index) == quota);
-                self.give(index, id, Role::Active);
+                self.assign_task(index, id, TaskRole::Active);
                 false
             });
         }
@@ -122,38 +116,41 @@ impl<'a> Placement<'a> {
         tasks.sort_unstable();
         for id in tasks {
             if let Some((.., index)) = self.next.first().copied() {
-                self.give(index, id, Role::Active);
+                self.assign_task(index, id, TaskRole::Active);
             }
         }
     }
 
-    fn keep_standbys(&mut self, id: &'a TaskId, standbys: usize, affinities: &[Claim], max_load: usize) {
+    fn keep_standbys(&mut self, id: &'a TaskId, standbys: usize, affinities: &[Affinity], max_load: usize) {
         for (.., index) in affinities {
-            if self.lacks(id, standbys) && self.load(*index) < max_load && self.is_apart(*index, id, true) {
-                self.give(*index, id, Role::Standby);
+            if self.needs_standby(id, standbys)
+                && self.load(*index) < max_load
+                && self.is_isolated(*index, id, true)
+            {
+                self.assign_task(*index, id, TaskRole::Standby);
             }
         }
     }
 
     fn add_standbys(&mut self, id: &'a TaskId, standbys: usize) {
-        while self.lacks(id, standbys) {
-            let find = |by_rack| self.next.iter().find(|(.., index)| self.is_apart(*index, id, by_rack));
+        while self.needs_standby(id, standbys) {
+            let find = |by_rack| self.next.iter().find(|(.., index)| self.is_isolated(*index, id, by_rack));
             let Some((.., index)) = find(true).or_else(|| find(false)).copied() else { return };
-            self.give(index, id, Role::Standby);
+            self.assign_task(index, id, TaskRole::Standby);
         }
     }
 
-    fn lacks(&self, id: &TaskId, standbys: usize) -> bool {
-        self.holders.get(id).map_or(0, Vec::len) <= standbys
+    fn needs_standby(&self, id: &TaskId, standbys: usize) -> bool {
+        self.owners.get(id).map_or(0, Vec::len) <= standbys
     }
 
     /// Whether a member is in a different process than all of the task's owners. With `by_rack`, it must not
     /// share a tag value with them either.
-    fn is_apart(&self, index: usize, id: &TaskId, by_rack: bool) -> bool {
+    fn is_isolated(&self, index: usize, id: &TaskId, by_rack: bool) -> bool {
         let Some(member) = self.members.get(index) else { return false };
         let shares_rack =
-            |other: &Candidate| member.rack.iter().zip(&other.rack).any(|(a, b)| a.is_some() && a == b);
-        let mut owners = self.holders.get(id).into_iter().flatten();
+            |other: &MemberSpec| member.rack.iter().zip(&other.rack).any(|(a, b)| a.is_some() && a == b);
+        let mut owners = self.owners.get(id).into_iter().flatten();
         owners.all(|other| other.process != member.process && !(by_rack && shares_rack(other)))
     }
 
@@ -167,7 +164,7 @@ impl<'a> Placement<'a> {
         indexes.iter().map(|index| (self.load(*index), average, *index)).min()
     }
 
-    fn give(&mut self, index: usize, id: &'a TaskId, role: Role) {
+    fn assign_task(&mut self, index: usize, id: &'a TaskId, role: TaskRole) {
         let Some(member) = self.members.get(index) else { return };
         if let Some(before) = self.least_loaded(&member.process) {
             self.next.remove(&before);
@@ -176,7 +173,7 @@ impl<'a> Placement<'a> {
         if let Some(target) = self.targets.get_mut(index) {
             target.insert(Task { id: id.clone(), role });
         }
-        self.holders.entry(id).or_default().push(member);
+        self.owners.entry(id).or_default().push(member);
         self.next.extend(self.least_loaded(&member.process));
     }
 }
@@ -187,10 +184,10 @@ mod tests {
 
     use super::*;
 
-    fn member(process: usize, previous: Tasks) -> Candidate {
+    fn member(process: usize, previous: Tasks) -> MemberSpec {
         let process = process.to_string().into();
         let previous = Arc::new(previous);
-        Candidate { process, rack: Vec::new(), previous, progress: Arc::default() }
+        MemberSpec { process, rack: Vec::new(), previous, progress: Arc::default() }
     }
 
     fn tasks(sizes: &[i32], standbys: usize) -> Vec<(TaskId, usize)> {
@@ -201,7 +198,7 @@ mod tests {
     }
 
     fn active(target: &Tasks) -> BTreeSet<&TaskId> {
-        target.iter().filter(|task| task.role == Role::Active).map(|task| &task.id).collect()
+        target.iter().filter(|task| task.role == TaskRole::Active).map(|task| &task.id).collect()
     }
 
     proptest! {
@@ -230,7 +227,7 @@ mod tests {
                     target.iter().filter(|task| task.id == *id).map(move |task| (&member.process, task.role))
                 });
                 let apart: BTreeSet<_> = held().map(|(process, _)| process).collect();
-                prop_assert_eq!(held().filter(|(_, role)| *role == Role::Active).count(), 1);
+                prop_assert_eq!(held().filter(|(_, role)| *role == TaskRole::Active).count(), 1);
                 prop_assert_eq!([held().count(), apart.len()], [all.len().min(standbys + 1); 2]);
             }
         }
@@ -239,19 +236,23 @@ mod tests {
     #[test]
     fn an_unowned_task_is_assigned_to_the_member_with_its_state() {
         let id: TaskId = ("0".into(), 0);
-        let progress_at =
-            |offset| Arc::new(Progress { offsets: [(id.clone(), offset)].into(), ..Progress::default() });
+        let progress_at = |offset| {
+            Arc::new(ChangelogProgress {
+                offsets: [(id.clone(), offset)].into(),
+                ..ChangelogProgress::default()
+            })
+        };
         let mut members: Vec<_> = (0..3).map(|process| member(process, Tasks::new())).collect();
         (members[1].progress, members[2].progress) = (progress_at(5), progress_at(9));
         assert_eq!(active(&assign(&members, &tasks(&[1], 0))[2]).len(), 1);
 
-        members[1].previous = Arc::new([Task { id, role: Role::Standby }].into());
+        members[1].previous = Arc::new([Task { id, role: TaskRole::Standby }].into());
         assert_eq!(active(&assign(&members, &tasks(&[1], 0))[1]).len(), 1);
     }
 
     #[test]
     fn a_standby_is_placed_in_another_rack() {
-        let in_zone = |process, zone: &str| Candidate {
+        let in_zone = |process, zone: &str| MemberSpec {
             rack: vec![Some(zone.into())],
             ..member(process, Tasks::new())
         };

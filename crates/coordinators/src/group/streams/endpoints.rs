@@ -3,12 +3,12 @@
 use ottla_quorum::MetadataImage;
 
 use super::topology::inputs;
-use super::{Endpoint, Role, StreamsGroup, Task, by_subtopology};
+use super::{Endpoint, StreamsGroup, Task, TaskRole, by_subtopology};
 use crate::group::Str;
 
 /// A member's endpoint, and the partitions whose state it hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Served {
+pub struct EndpointPartitions {
     /// The interactive query endpoint of the member's process.
     pub endpoint: Endpoint,
     /// The partitions of active tasks, by topic.
@@ -19,16 +19,16 @@ pub struct Served {
 
 impl StreamsGroup {
     /// Returns an entry for each member that has an endpoint.
-    pub(super) fn served(&self, image: &MetadataImage) -> Vec<Served> {
+    pub(super) fn partitions_by_endpoint(&self, image: &MetadataImage) -> Vec<EndpointPartitions> {
         let with_endpoint =
             self.members.iter().filter_map(|(id, member)| Some((id, member.endpoint.clone()?)));
         let to_entry = |(id, endpoint)| {
             let current = self.current(id);
             let partitions_for = |role| self.partitions(current.assigned.keys(), role, image);
-            Served {
+            EndpointPartitions {
                 endpoint,
-                active: partitions_for(Role::Active),
-                standby: [partitions_for(Role::Standby), partitions_for(Role::Warmup)].concat(),
+                active: partitions_for(TaskRole::Active),
+                standby: [partitions_for(TaskRole::Standby), partitions_for(TaskRole::Warmup)].concat(),
             }
         };
 
@@ -38,7 +38,7 @@ impl StreamsGroup {
     fn partitions<'a>(
         &self,
         tasks: impl Iterator<Item = &'a Task>,
-        role: Role,
+        role: TaskRole,
         image: &MetadataImage,
     ) -> Vec<(Str, Vec<i32>)> {
         let mut by_topic = Vec::new();

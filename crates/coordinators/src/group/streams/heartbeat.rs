@@ -7,18 +7,18 @@ use std::sync::Arc;
 use ottla_quorum::MetadataImage;
 use ottla_wire::ErrorCode;
 
-use super::assignor::{Candidate, assign};
+use super::assignor::{MemberSpec, assign};
 use super::{
-    Basis, Endpoint, Entry, Layout, Member, OwnLimits, Served, Step, Streams, StreamsGroup, Task,
-    TaskOffsets, Tasks, TopicInfo, Topology, Trouble,
+    Endpoint, EndpointPartitions, Entry, EpochInputs, GroupContext, ResolvedTopology, Streams, StreamsGroup,
+    StreamsMember, StreamsSettings, Task, TaskOffsets, Tasks, TopicInfo, TopicProblem, Topology,
 };
 use crate::group::Str;
-use crate::group::classic::Identity;
-use crate::group::modern::{Beat, JOIN_EPOCH, Limits, Refusal};
+use crate::group::classic::MemberRef;
+use crate::group::modern::{GroupError, GroupSettings, HeartbeatResult, JOIN_EPOCH};
 
 /// A StreamsGroupHeartbeat request, without the group ID. `None` means unchanged since the last heartbeat.
 #[derive(Debug, Clone, Default)]
-pub struct Heartbeat {
+pub struct StreamsHeartbeat {
     /// The member's ID.
     pub member_id: Str,
     /// The member epoch, or a special epoch to join or leave.
@@ -50,18 +50,18 @@ pub struct Heartbeat {
     /// The epoch of the endpoint information that the member has.
     pub endpoints_epoch: i32,
     /// Whether the member requests a shutdown of the whole application.
-    pub shuts_down: bool,
+    pub requests_shutdown: bool,
 }
 
 /// A non-error status in a heartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Status {
+pub enum StreamsStatus {
     /// The group has a newer topology, with this epoch.
     StaleTopology(i32),
     /// The assignment is delayed by the initial rebalance delay or the assignment interval.
     Delayed,
     /// The topics do not match the topology.
-    Topics(Trouble),
+    Topics(TopicProblem),
     /// The member with this ID has requested an application shutdown.
     Shutdown(Str),
     /// The member lacks these tags of `streams.rack.aware.assignment.tags`.
@@ -70,30 +70,30 @@ pub enum Status {
 
 /// The response to a heartbeat.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct StreamsHeartbeatResult {
     /// The fields that are common to all group types.
-    pub beat: Beat<Task>,
+    pub common: HeartbeatResult<Task>,
     /// The group's settings; `None` for a member that leaves.
-    pub limits: Option<Limits<Streams>>,
+    pub limits: Option<GroupSettings<Streams>>,
     /// The statuses to report to the member.
-    pub statuses: Vec<Status>,
+    pub statuses: Vec<StreamsStatus>,
     /// The epoch of the endpoints.
     pub endpoints_epoch: i32,
     /// The endpoints, or `None` if the member is up to date.
-    pub endpoints: Option<Vec<Served>>,
+    pub endpoints: Option<Vec<EndpointPartitions>>,
     /// The internal topics to create on behalf of the member.
     pub missing: Vec<TopicInfo>,
 }
 
-impl Heartbeat {
-    fn identity(&self) -> Identity<'_> {
-        Identity { member_id: &self.member_id, instance_id: self.instance_id.as_ref() }
+impl StreamsHeartbeat {
+    fn identity(&self) -> MemberRef<'_> {
+        MemberRef { member_id: &self.member_id, instance_id: self.instance_id.as_ref() }
     }
 
     /// Returns the member with this heartbeat's updates.
-    fn member(&self, old: &Member) -> Member {
+    fn updated_member(&self, old: &StreamsMember) -> StreamsMember {
         let endpoint = old.endpoint.as_ref().filter(|_| self.epoch != JOIN_EPOCH);
-        Member {
+        StreamsMember {
             instance_id: self.instance_id.as_ref().or(old.instance_id.as_ref()).cloned(),
             rack_id: self.rack_id.as_ref().or(old.rack_id.as_ref()).cloned(),
             client_id: self.client_id.clone(),
@@ -114,16 +114,16 @@ impl StreamsGroup {
     /// The member is unknown or fenced, the group is full, or the topology or tasks are invalid.
     pub fn admit(
         &self,
-        request: &Heartbeat,
-        limits: &Limits<Streams>,
+        request: &StreamsHeartbeat,
+        limits: &GroupSettings<Streams>,
         image: &MetadataImage,
-    ) -> Result<Arc<Layout>, Refusal> {
+    ) -> Result<Arc<ResolvedTopology>, GroupError> {
         self.check_member(request.identity(), request.epoch, request.owned.as_ref(), limits)?;
         if request.epoch < JOIN_EPOCH {
             return Ok(Arc::default());
         }
 
-        let invalid = |message: &str| Refusal(ErrorCode::InvalidRequest, message.to_owned());
+        let invalid = |message: &str| GroupError(ErrorCode::InvalidRequest, message.to_owned());
         let topology = self.topology().or(request.topology.as_ref());
         let topology = topology.ok_or_else(|| invalid("The group has no topology. Rejoin the group."))?;
         if request.topology.as_ref().is_some_and(|sent| sent.epoch() >= topology.epoch() && sent != topology)
@@ -133,14 +133,14 @@ impl StreamsGroup {
             ));
         }
 
-        let layout = match &self.own.layout {
-            Some((topics, layout)) if topics.is(image) => Arc::clone(layout),
-            _ => Arc::new(Layout::of(topology, image)?),
+        let layout = match &self.specific.layout {
+            Some((topics, layout)) if topics.matches(image) => Arc::clone(layout),
+            _ => Arc::new(ResolvedTopology::resolve(topology, image)?),
         };
 
         let exists =
             |task: &&Task| layout.tasks.get(&task.id.0).is_some_and(|size| (0..*size).contains(&task.id.1));
-        match request.owned.iter().flatten().find(|task| layout.trouble.is_none() && !exists(task)) {
+        match request.owned.iter().flatten().find(|task| layout.problem.is_none() && !exists(task)) {
             Some(Task { id: (id, partition), .. }) => Err(invalid(&format!(
                 "The member claims task {id}_{partition}, which is not in the group's topology."
             ))),
@@ -151,26 +151,26 @@ impl StreamsGroup {
     /// Handles a heartbeat that the group has admitted.
     pub fn heartbeat(
         &mut self,
-        mut request: Heartbeat,
-        layout: &Arc<Layout>,
-        context: &mut Step<'_>,
-    ) -> Answer {
+        mut request: StreamsHeartbeat,
+        layout: &Arc<ResolvedTopology>,
+        context: &mut GroupContext<'_>,
+    ) -> StreamsHeartbeatResult {
         let id = request.member_id.clone();
         if self.members.is_empty() {
-            self.own.shut_down_by = None;
-            self.own.delayed_until =
-                Some(context.now.monotonic_ms + i64::from(context.limits.own.initial_delay_ms));
+            self.specific.shut_down_by = None;
+            self.specific.delayed_until =
+                Some(context.now.monotonic_ms + i64::from(context.limits.specific.initial_delay_ms));
         }
 
-        if request.shuts_down {
-            self.own.shut_down_by.get_or_insert_with(|| id.clone());
+        if request.requests_shutdown {
+            self.specific.shut_down_by.get_or_insert_with(|| id.clone());
         }
 
         if request.epoch < JOIN_EPOCH {
             let common = self.leave(&id, request.epoch, context);
             let (statuses, missing) = Default::default();
-            return Answer {
-                beat: common,
+            return StreamsHeartbeatResult {
+                common,
                 limits: None,
                 statuses,
                 endpoints_epoch: 0,
@@ -181,20 +181,20 @@ impl StreamsGroup {
 
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
-            self.take_over_instance(request.identity(), context);
+            self.replace_static_member(request.identity(), context);
         }
 
         let before = self.current(&id);
         let needs_tasks = self.needs_tasks(&request);
-        self.take_in(&mut request, layout, context);
+        self.apply_updates(&mut request, layout, context);
         self.assign_if_due(layout, context);
         self.reconcile(&id, request.owned.as_ref(), context);
 
-        let mut common = self.answer(&id, &before, needs_tasks, context);
+        let mut common = self.complete_heartbeat(&id, &before, needs_tasks, context);
         if common.epoch != before.epoch && common.assignment.is_some() {
-            self.own.tasks_sent_with.insert(id.clone(), common.epoch);
+            self.specific.tasks_sent_with.insert(id.clone(), common.epoch);
         }
-        if matches!(layout.trouble, Some(Trouble::MissingSources(_))) {
+        if matches!(layout.problem, Some(TopicProblem::MissingSources(_))) {
             // The client gives up after two intervals.
             common.interval_ms = context.limits.heartbeat_interval_ms;
         }
@@ -202,16 +202,17 @@ impl StreamsGroup {
         if before.assigned != self.current(&id).assigned
             && self.members.get(&id).is_some_and(|member| member.endpoint.is_some())
         {
-            self.own.endpoints_epoch = self.own.endpoints_epoch.wrapping_add(1);
+            self.specific.endpoints_epoch = self.specific.endpoints_epoch.wrapping_add(1);
         }
 
-        let endpoints_epoch = self.own.endpoints_epoch;
-        Answer {
-            beat: common,
+        let endpoints_epoch = self.specific.endpoints_epoch;
+        StreamsHeartbeatResult {
+            common,
             limits: Some(context.limits.clone()),
-            statuses: self.statuses(&id, layout, &context.limits.own),
+            statuses: self.statuses(&id, layout, &context.limits.specific),
             endpoints_epoch,
-            endpoints: (request.endpoints_epoch != endpoints_epoch).then(|| self.served(context.image)),
+            endpoints: (request.endpoints_epoch != endpoints_epoch)
+                .then(|| self.partitions_by_endpoint(context.image)),
             missing: layout.missing.clone(),
         }
     }
@@ -219,10 +220,13 @@ impl StreamsGroup {
     /// Whether the response must include the member's tasks even if they are unchanged. Unlike Kafka, we
     /// resend them to a member that may have missed a response. We do not resend them to a member that merely
     /// has not started them yet, since it could mistake the old tasks for the result of a rebalance.
-    fn needs_tasks(&self, request: &Heartbeat) -> bool {
+    fn needs_tasks(&self, request: &StreamsHeartbeat) -> bool {
         let current = self.current(&request.member_id);
-        let has_received =
-            self.own.tasks_sent_with.get(&request.member_id).is_some_and(|epoch| *epoch <= request.epoch);
+        let has_received = self
+            .specific
+            .tasks_sent_with
+            .get(&request.member_id)
+            .is_some_and(|epoch| *epoch <= request.epoch);
         let differs = |owned: &Tasks| {
             owned.iter().any(|task| !current.assigned.contains_key(task))
                 || (owned.len() < current.assigned.len() && !has_received)
@@ -234,13 +238,18 @@ impl StreamsGroup {
     }
 
     /// Stores the heartbeat's updates, and bumps the group epoch if a new assignment is needed.
-    fn take_in(&mut self, request: &mut Heartbeat, layout: &Arc<Layout>, context: &mut Step<'_>) {
+    fn apply_updates(
+        &mut self,
+        request: &mut StreamsHeartbeat,
+        layout: &Arc<ResolvedTopology>,
+        context: &mut GroupContext<'_>,
+    ) {
         let id = request.member_id.clone();
         let old = self.members.get(&id).cloned();
-        let new = request.member(&old.clone().unwrap_or_default());
+        let new = request.updated_member(&old.clone().unwrap_or_default());
 
         // A static member that restarts elsewhere keeps its tasks.
-        let affects_assignment = |old: &Member| {
+        let affects_assignment = |old: &StreamsMember| {
             request.instance_id.is_none()
                 || (old.topology_epoch, &old.rack_id, &old.tags, &old.process_id)
                     != (new.topology_epoch, &new.rack_id, &new.tags, &new.process_id)
@@ -253,28 +262,28 @@ impl StreamsGroup {
         }
 
         if self.topology().is_none() {
-            self.write(Entry::Own(request.topology.take()), context);
+            self.write(Entry::Specific(request.topology.take()), context);
         }
-        self.own.layout = Some((context.image.into(), Arc::clone(layout)));
+        self.specific.layout = Some((context.image.into(), Arc::clone(layout)));
 
         if request.offsets.is_some() || request.end_offsets.is_some() {
-            let progress = Arc::make_mut(self.own.progress.entry(id).or_default());
+            let progress = Arc::make_mut(self.specific.progress.entry(id).or_default());
             progress.offsets =
                 request.offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.offsets));
             progress.end_offsets =
                 request.end_offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.end_offsets));
         }
 
-        let basis = self.basis(layout, &context.limits.own);
+        let basis = self.epoch_inputs(layout, &context.limits.specific);
         if needs_rebalance
             || self.epoch.as_ref().is_none_or(|epoch| epoch.basis != basis)
-            || self.has_other_topics(context.image)
+            || self.topic_metadata_changed(context.image)
         {
-            self.raise_epoch_on(basis, context);
+            self.bump_epoch_with(basis, context);
         }
     }
 
-    fn basis(&self, layout: &Layout, limits: &OwnLimits) -> Basis {
+    fn epoch_inputs(&self, layout: &ResolvedTopology, limits: &StreamsSettings) -> EpochInputs {
         let tags = limits.rack_tags().collect::<Vec<_>>().join(",");
         let configs = [
             ("num.standby.replicas", limits.standby_replicas.to_string()),
@@ -282,23 +291,26 @@ impl StreamsGroup {
         ];
         let configs = configs.into_iter().filter(|(_, value)| !value.is_empty());
 
-        Basis {
+        EpochInputs {
             validated_topology: self
                 .topology()
-                .filter(|_| layout.trouble.is_none())
+                .filter(|_| layout.problem.is_none())
                 .map_or(-1, |topology| topology.epoch()),
             configs: configs.map(|(key, value)| (Str::from_static(key), value.into())).collect(),
-            described: self.epoch.as_ref().map_or(Basis::default().described, |epoch| epoch.basis.described),
+            description_epochs: self
+                .epoch
+                .as_ref()
+                .map_or(EpochInputs::default().description_epochs, |epoch| epoch.basis.description_epochs),
         }
     }
 
-    fn assign_if_due(&mut self, layout: &Layout, context: &mut Step<'_>) {
-        self.own.delayed_until.take_if(|until| *until <= context.now.monotonic_ms);
-        if self.own.delayed_until.is_some() || !self.is_assignor_due(context) {
+    fn assign_if_due(&mut self, layout: &ResolvedTopology, context: &mut GroupContext<'_>) {
+        self.specific.delayed_until.take_if(|until| *until <= context.now.monotonic_ms);
+        if self.specific.delayed_until.is_some() || !self.is_assignor_due(context) {
             return;
         }
 
-        let limits = &context.limits.own;
+        let limits = &context.limits.specific;
         let topology = self.topology();
         let tasks = layout.tasks.iter().flat_map(|(id, size)| {
             let has_state = topology
@@ -307,7 +319,7 @@ impl StreamsGroup {
             let standbys = if has_state { usize::try_from(limits.standby_replicas).unwrap_or(0) } else { 0 };
             (0..*size).map(move |partition| ((id.clone(), partition), standbys))
         });
-        let candidate = |(id, member): (&Str, &Arc<Member>)| Candidate {
+        let candidate = |(id, member): (&Str, &Arc<StreamsMember>)| MemberSpec {
             process: member.process_id.clone(),
             rack: limits.rack_tags().map(|tag| member.tags.get(tag).cloned()).collect(),
             previous: self.target(id),
@@ -318,18 +330,18 @@ impl StreamsGroup {
         self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), context);
     }
 
-    fn statuses(&self, id: &Str, layout: &Layout, limits: &OwnLimits) -> Vec<Status> {
+    fn statuses(&self, id: &Str, layout: &ResolvedTopology, limits: &StreamsSettings) -> Vec<StreamsStatus> {
         let member = self.members.get(id).cloned().unwrap_or_default();
         let newest = self.topology().map(|topology| topology.epoch());
         let missing_tags: Vec<_> =
             limits.rack_tags().filter(|tag| !member.tags.contains_key(*tag)).map(str::to_owned).collect();
 
         let all = [
-            newest.filter(|epoch| member.topology_epoch < *epoch).map(Status::StaleTopology),
-            (self.target_epoch() < self.epoch()).then_some(Status::Delayed),
-            layout.trouble.clone().map(Status::Topics),
-            self.own.shut_down_by.clone().map(Status::Shutdown),
-            (!missing_tags.is_empty()).then_some(Status::MissingTags(missing_tags)),
+            newest.filter(|epoch| member.topology_epoch < *epoch).map(StreamsStatus::StaleTopology),
+            (self.target_epoch() < self.epoch()).then_some(StreamsStatus::Delayed),
+            layout.problem.clone().map(StreamsStatus::Topics),
+            self.specific.shut_down_by.clone().map(StreamsStatus::Shutdown),
+            (!missing_tags.is_empty()).then_some(StreamsStatus::MissingTags(missing_tags)),
         ];
         all.into_iter().flatten().collect()
     }

@@ -15,7 +15,7 @@ pub type Endpoint = (Str, u16);
 
 /// The role in which a member runs a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
+pub enum TaskRole {
     /// Processes records.
     Active,
     /// Maintains a replica of the task's state.
@@ -24,7 +24,7 @@ pub enum Role {
     Warmup,
 }
 
-impl Role {
+impl TaskRole {
     /// In the order of Kafka's messages.
     pub const ALL: [Self; 3] = [Self::Active, Self::Standby, Self::Warmup];
 }
@@ -35,18 +35,18 @@ pub struct Task {
     /// The task ID.
     pub id: TaskId,
     /// The role.
-    pub role: Role,
+    pub role: TaskRole,
 }
 
 impl Task {
-    pub(super) fn in_role(&self, role: Role) -> Self {
+    pub(super) fn in_role(&self, role: TaskRole) -> Self {
         Self { id: self.id.clone(), role }
     }
 }
 
 /// A member, which is one stream thread.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Member {
+pub struct StreamsMember {
     /// Set for a static member.
     pub instance_id: Option<Str>,
     /// The client's rack.
@@ -69,7 +69,7 @@ pub struct Member {
 
 /// A member's changelog restoration progress, per task.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Progress {
+pub struct ChangelogProgress {
     /// The changelog offsets that the member has reached.
     pub offsets: TaskOffsets,
     /// The changelog end offsets.
@@ -77,7 +77,10 @@ pub struct Progress {
 }
 
 /// Groups the partitions of the tasks with this role by subtopology.
-pub fn by_subtopology<'a>(sorted: impl IntoIterator<Item = &'a Task>, role: Role) -> Vec<(Str, Vec<i32>)> {
+pub fn by_subtopology<'a>(
+    sorted: impl IntoIterator<Item = &'a Task>,
+    role: TaskRole,
+) -> Vec<(Str, Vec<i32>)> {
     let mut grouped: Vec<(Str, Vec<i32>)> = Vec::new();
     for Task { id: (subtopology, partition), .. } in sorted.into_iter().filter(|task| task.role == role) {
         match grouped.last_mut().filter(|(last, _)| last == subtopology) {

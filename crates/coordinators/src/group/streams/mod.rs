@@ -17,14 +17,16 @@ use std::sync::Arc;
 
 use ottla_config::{Bounds, StreamsGroups};
 
-pub use endpoints::Served;
-pub use heartbeat::{Answer, Heartbeat, Status};
-pub use member::{Endpoint, Member, Progress, Role, Task, TaskId, TaskOffsets, Tasks, by_subtopology};
-pub use sizes::{Layout, Trouble};
+pub use endpoints::EndpointPartitions;
+pub use heartbeat::{StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus};
+pub use member::{
+    ChangelogProgress, Endpoint, StreamsMember, Task, TaskId, TaskOffsets, TaskRole, Tasks, by_subtopology,
+};
+pub use sizes::{ResolvedTopology, TopicProblem};
 pub use topology::{Subtopology, TopicInfo, Topology};
 
 use super::Str;
-use super::modern::{self, Configs, Group, GroupState, Kind, Seen, Terms};
+use super::modern::{self, DynamicGroupConfigs, Group, GroupState, Kind, MemberInfo, TopicsImageRef};
 
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "sticky";
@@ -35,37 +37,37 @@ pub struct Streams;
 
 /// One streams group.
 pub type StreamsGroup = Group<Streams>;
-type Current = modern::Current<Task>;
+type CurrentAssignment = modern::CurrentAssignment<Task>;
 type Entry = modern::Entry<Streams>;
-type Step<'a> = modern::Step<'a, Streams>;
+type GroupContext<'a> = modern::GroupContext<'a, Streams>;
 
 /// The inputs that a streams group's epoch is based on, other than topic metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Basis {
+pub struct EpochInputs {
     /// The topology epoch if all required topics existed, or else -1.
     pub validated_topology: i32,
     /// The configs that affect the assignor.
     pub configs: BTreeMap<Str, Str>,
     /// The topology epochs whose description an Apache Kafka plugin has stored, and has failed to store.
-    pub described: (i32, i32),
+    pub description_epochs: (i32, i32),
 }
 
-impl Default for Basis {
+impl Default for EpochInputs {
     fn default() -> Self {
-        Self { validated_topology: -1, configs: BTreeMap::new(), described: (-1, -1) }
+        Self { validated_topology: -1, configs: BTreeMap::new(), description_epochs: (-1, -1) }
     }
 }
 
 /// State specific to streams groups.
 #[derive(Debug, Clone, Default)]
-pub struct State {
+pub struct StreamsState {
     topology: Option<Arc<Topology>>,
     // The remaining fields are not persisted.
     /// The cached resolved topology, and the topic metadata that it was resolved against.
-    layout: Option<(Seen, Arc<Layout>)>,
+    layout: Option<(TopicsImageRef, Arc<ResolvedTopology>)>,
     /// The owners of each task, in each role.
-    holders: BTreeSet<(Task, Str)>,
-    progress: BTreeMap<Str, Arc<Progress>>,
+    owners: BTreeSet<(Task, Str)>,
+    progress: BTreeMap<Str, Arc<ChangelogProgress>>,
     /// For each member, the epoch that was sent in the same response as its current tasks, if there is one.
     /// A member that uses this epoch or a later one has received them.
     tasks_sent_with: BTreeMap<Str, i32>,
@@ -79,7 +81,7 @@ pub struct State {
 
 /// Settings specific to streams groups.
 #[derive(Debug, Clone)]
-pub struct OwnLimits {
+pub struct StreamsSettings {
     /// `streams.initial.rebalance.delay.ms`.
     pub initial_delay_ms: i32,
     /// `streams.num.standby.replicas`.
@@ -93,9 +95,9 @@ pub struct OwnLimits {
     pub acceptable_recovery_lag: i64,
 }
 
-impl OwnLimits {
+impl StreamsSettings {
     /// Reads the settings from the broker config.
-    pub fn of(config: &StreamsGroups) -> Self {
+    pub fn from_config(config: &StreamsGroups) -> Self {
         Self {
             initial_delay_ms: config.initial_rebalance_delay_ms,
             standby_replicas: config.standby_replicas,
@@ -114,20 +116,20 @@ impl OwnLimits {
 impl Kind for Streams {
     const NAME: &str = "streams";
     type Unit = Task;
-    type Member = Member;
-    type Basis = Basis;
+    type Member = StreamsMember;
+    type Basis = EpochInputs;
     type Entry = Option<Arc<Topology>>;
-    type State = State;
-    type Limits = OwnLimits;
+    type State = StreamsState;
+    type Limits = StreamsSettings;
     type Effects = ();
 
-    fn terms(member: &Member) -> Terms<'_> {
+    fn member_info(member: &StreamsMember) -> MemberInfo<'_> {
         let instance_id = member.instance_id.as_ref();
         let rebalance_timeout_ms = member.rebalance_timeout_ms;
-        Terms { instance_id, rebalance_timeout_ms, session_timeout_ms: None }
+        MemberInfo { instance_id, rebalance_timeout_ms, session_timeout_ms: None }
     }
 
-    fn topics(state: &State) -> BTreeSet<&Str> {
+    fn topics(state: &StreamsState) -> BTreeSet<&Str> {
         state.topology.iter().flat_map(|topology| topology.required_topics()).collect()
     }
 
@@ -135,20 +137,25 @@ impl Kind for Streams {
         !group.members.is_empty() && group.task_of(topic, 0).is_some()
     }
 
-    fn apply(state: &mut State, topology: Self::Entry) -> Self::Entry {
+    fn apply(state: &mut StreamsState, topology: Self::Entry) -> Self::Entry {
         state.layout = None;
         std::mem::replace(&mut state.topology, topology)
     }
 
-    fn has_entries(state: &State) -> bool {
+    fn has_entries(state: &StreamsState) -> bool {
         state.topology.is_some()
     }
 
-    fn tombstones(_: &State) -> Vec<Self::Entry> {
+    fn tombstones(_: &StreamsState) -> Vec<Self::Entry> {
         vec![None]
     }
 
-    fn note_member(state: &mut State, id: &Str, old: Option<&Member>, new: Option<&Member>) {
+    fn on_member_changed(
+        state: &mut StreamsState,
+        id: &Str,
+        old: Option<&StreamsMember>,
+        new: Option<&StreamsMember>,
+    ) {
         if new.is_none() {
             state.progress.remove(id);
             state.tasks_sent_with.remove(id);
@@ -160,23 +167,28 @@ impl Kind for Streams {
         }
     }
 
-    fn note_current(state: &mut State, id: &Str, old: &Current, new: &Current) {
+    fn on_assignment_changed(
+        state: &mut StreamsState,
+        id: &Str,
+        old: &CurrentAssignment,
+        new: &CurrentAssignment,
+    ) {
         if new.epoch < old.epoch || !old.assigned.keys().eq(new.assigned.keys()) {
             state.tasks_sent_with.remove(id);
         }
 
-        for task in old.held() {
-            state.holders.remove(&(task.clone(), id.clone()));
+        for task in old.owned() {
+            state.owners.remove(&(task.clone(), id.clone()));
         }
-        state.holders.extend(new.held().map(|task| (task.clone(), id.clone())));
+        state.owners.extend(new.owned().map(|task| (task.clone(), id.clone())));
     }
 
-    fn configure(limits: &mut OwnLimits, configs: &Configs<'_>) {
+    fn configure(limits: &mut StreamsSettings, configs: &DynamicGroupConfigs<'_>) {
         let standbys = Bounds(0, limits.max_standby_replicas);
-        configs.within("num.standby.replicas", standbys, &mut limits.standby_replicas);
-        configs.of_group("initial.rebalance.delay.ms", &mut limits.initial_delay_ms);
-        configs.of_group("task.offset.interval.ms", &mut limits.task_offset_interval_ms);
-        configs.of_group("acceptable.recovery.lag", &mut limits.acceptable_recovery_lag);
+        configs.apply_clamped_override("num.standby.replicas", standbys, &mut limits.standby_replicas);
+        configs.apply_group_override("initial.rebalance.delay.ms", &mut limits.initial_delay_ms);
+        configs.apply_group_override("task.offset.interval.ms", &mut limits.task_offset_interval_ms);
+        configs.apply_group_override("acceptable.recovery.lag", &mut limits.acceptable_recovery_lag);
         if let Some(tags) = configs.text("rack.aware.assignment.tags") {
             limits.rack_tags = tags.clone();
         }
@@ -192,22 +204,22 @@ impl Kind for Streams {
 impl StreamsGroup {
     /// The group's topology.
     pub fn topology(&self) -> Option<&Arc<Topology>> {
-        self.own.topology.as_ref()
+        self.specific.topology.as_ref()
     }
 
     /// The topology as resolved by the last heartbeat.
-    pub fn layout(&self) -> Option<&Layout> {
-        self.own.layout.as_ref().map(|(_, layout)| &**layout)
+    pub fn layout(&self) -> Option<&ResolvedTopology> {
+        self.specific.layout.as_ref().map(|(_, layout)| &**layout)
     }
 
     /// The restoration progress that a member last reported to this coordinator.
-    pub fn progress(&self, member_id: &Str) -> Arc<Progress> {
-        self.own.progress.get(member_id).cloned().unwrap_or_default()
+    pub fn progress(&self, member_id: &Str) -> Arc<ChangelogProgress> {
+        self.specific.progress.get(member_id).cloned().unwrap_or_default()
     }
 
     /// The active task that reads a partition.
     pub fn task_of(&self, topic: &Str, partition: i32) -> Option<Task> {
         let subtopology = self.topology()?.reader_of(topic)?.clone();
-        Some(Task { id: (subtopology, partition), role: Role::Active })
+        Some(Task { id: (subtopology, partition), role: TaskRole::Active })
     }
 }

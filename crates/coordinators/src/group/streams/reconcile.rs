@@ -4,25 +4,31 @@
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
-use super::{Current, Role, Step, StreamsGroup, Task, Tasks};
+use super::{CurrentAssignment, GroupContext, StreamsGroup, Task, TaskRole, Tasks};
 use crate::group::Str;
-use crate::group::modern::{Held, MemberState};
+use crate::group::modern::{AssignmentEpochs, MemberState};
 
 impl StreamsGroup {
     /// Advances a member toward its target assignment. If `owned` is `None`, assumes that the member has not
     /// revoked anything.
-    pub(super) fn reconcile(&mut self, id: &Str, owned: Option<&Tasks>, context: &mut Step<'_>) {
+    pub(super) fn reconcile(&mut self, id: &Str, owned: Option<&Tasks>, context: &mut GroupContext<'_>) {
         let current = self.current(id);
-        if !current.stays(self.target_epoch(), owned) {
-            self.hold(id, self.advanced(id, &current, owned), context);
+        if !current.cannot_advance(self.target_epoch(), owned) {
+            self.update_assignment(id, self.next_assignment(id, &current, owned), context);
         }
     }
 
-    fn advanced(&self, id: &Str, current: &Current, owned: Option<&Tasks>) -> Current {
+    fn next_assignment(
+        &self,
+        id: &Str,
+        current: &CurrentAssignment,
+        owned: Option<&Tasks>,
+    ) -> CurrentAssignment {
         let target = self.target(id);
         let epoch = self.target_epoch();
-        let is_assigned =
-            |task: &Task| Role::ALL.iter().any(|role| current.assigned.contains_key(&task.in_role(*role)));
+        let is_assigned = |task: &Task| {
+            TaskRole::ALL.iter().any(|role| current.assigned.contains_key(&task.in_role(*role)))
+        };
         let free: Tasks = target
             .iter()
             .filter(|task| current.assigned.contains_key(task) || self.is_free(id, task))
@@ -32,29 +38,33 @@ impl StreamsGroup {
         // A standby or warm-up task is not revoked for a role change. It stays until the new role is
         // available.
         let replacement_for = |task: &Task| {
-            let other =
-                Role::ALL.iter().map(|role| task.in_role(*role)).find(|candidate| target.contains(candidate));
-            other.filter(|new| task.role != Role::Active && (new.role == Role::Active || free.contains(new)))
+            let other = TaskRole::ALL
+                .iter()
+                .map(|role| task.in_role(*role))
+                .find(|candidate| target.contains(candidate));
+            other.filter(|new| {
+                task.role != TaskRole::Active && (new.role == TaskRole::Active || free.contains(new))
+            })
         };
 
-        let mut kept = Held::new();
-        let mut revoking = Held::new();
+        let mut kept = AssignmentEpochs::new();
+        let mut revoking = AssignmentEpochs::new();
         let mut promoted = Vec::new();
         for (task, since) in &current.assigned {
             match replacement_for(task) {
                 _ if target.contains(task) => drop(kept.insert(task.clone(), *since)),
-                Some(next) if next.role == Role::Active => promoted.push((task.clone(), next)),
+                Some(next) if next.role == TaskRole::Active => promoted.push((task.clone(), next)),
                 Some(_) => {}
                 None => drop(revoking.insert(task.clone(), *since)),
             }
         }
         kept.extend(
             free.iter()
-                .filter(|task| task.role != Role::Active && is_assigned(task))
+                .filter(|task| task.role != TaskRole::Active && is_assigned(task))
                 .map(|task| (task.clone(), 0)),
         );
 
-        let mut next = current.giving_up(kept, revoking);
+        let mut next = current.with_revocation(kept, revoking);
         if next.must_revoke(owned) {
             next.assigned.extend(promoted.into_iter().map(|(standby, _)| (standby, 0)));
             // The member has completed a revocation, but the target has changed again in the meantime.
@@ -72,21 +82,25 @@ impl StreamsGroup {
         );
         for task in &free {
             // Only active tasks commit offsets, so only their assignment epochs are stored.
-            next.assigned.entry(task.clone()).or_insert(if task.role == Role::Active { epoch } else { 0 });
+            next.assigned.entry(task.clone()).or_insert(if task.role == TaskRole::Active {
+                epoch
+            } else {
+                0
+            });
         }
 
         let state = if free.len() == target.len() { MemberState::Stable } else { MemberState::Unreleased };
-        current.at(epoch, state, next.assigned)
+        current.at_epoch(epoch, state, next.assigned)
     }
 
     /// Whether no other member conflicts: by being active for an active task, or by owning the task in the
     /// same process.
     fn is_free(&self, id: &Str, task: &Task) -> bool {
         let process = |member: &Str| self.members.get(member).map(|metadata| &metadata.process_id);
-        let owners = self.own.holders.range((task.in_role(Role::Active), Str::default())..);
+        let owners = self.specific.owners.range((task.in_role(TaskRole::Active), Str::default())..);
         let mut others = owners.take_while(|(owned, _)| owned.id == task.id).filter(|(_, owner)| owner != id);
         let conflicts = |(owned, owner): &(Task, Str)| {
-            (owned.role == Role::Active && task.role == Role::Active) || process(owner) == process(id)
+            (owned.role == TaskRole::Active && task.role == TaskRole::Active) || process(owner) == process(id)
         };
 
         !others.any(conflicts) || !is_enforced(Invariant::AwaitTask)

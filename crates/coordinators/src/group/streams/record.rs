@@ -19,10 +19,12 @@ use ottla_wire::records::group::{
 };
 use ottla_wire::{EncodeError, Record as _};
 
-use super::{Basis, Current, Entry, Member, Role, Task, Tasks, Topology, by_subtopology};
+use super::{
+    CurrentAssignment, Entry, EpochInputs, StreamsMember, Task, TaskRole, Tasks, Topology, by_subtopology,
+};
 use crate::group::Str;
-use crate::group::modern::record::{pair, read};
-use crate::group::modern::{GroupEpoch, Held, MemberState, TargetEpoch};
+use crate::group::modern::record::{decode_with, encode_pair};
+use crate::group::modern::{AssignmentEpochs, GroupEpoch, MemberState, TargetEpoch};
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key};
 
@@ -33,19 +35,19 @@ use crate::record::{KeyValue, RecordError, decode_key};
 pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     let group_id = group.clone();
     match entry {
-        Entry::Epoch(value) => pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
+        Entry::Epoch(value) => encode_pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
         Entry::Member(id, value) => {
-            pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
+            encode_pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
         }
-        Entry::TargetEpoch(value) => pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
+        Entry::TargetEpoch(value) => encode_pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
         Entry::Target(id, value) => {
-            pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
+            encode_pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
         Entry::Current(id, value) => {
-            pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
+            encode_pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Own(value) => {
-            pair(&TopologyKey { group_id }, value.as_ref().map(|topology| topology.value().clone()))
+        Entry::Specific(value) => {
+            encode_pair(&TopologyKey { group_id }, value.as_ref().map(|topology| topology.value().clone()))
         }
     }
 }
@@ -57,24 +59,27 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
 /// The key or value is malformed.
 pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
     let (group, entry) = match kind {
-        EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
+        EpochKey::API_KEY => {
+            (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(decode_with(value, epoch)?))
+        }
         TopologyKey::API_KEY => {
-            (decode_key::<TopologyKey>(key)?.group_id, Entry::Own(read(value, topology)?))
+            (decode_key::<TopologyKey>(key)?.group_id, Entry::Specific(decode_with(value, topology)?))
         }
-        TargetEpochKey::API_KEY => {
-            (decode_key::<TargetEpochKey>(key)?.group_id, Entry::TargetEpoch(read(value, target_epoch)?))
-        }
+        TargetEpochKey::API_KEY => (
+            decode_key::<TargetEpochKey>(key)?.group_id,
+            Entry::TargetEpoch(decode_with(value, target_epoch)?),
+        ),
         MemberKey::API_KEY => {
             let MemberKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Member(owned(&member_id), read(value, member)?.map(Arc::new)))
+            (group_id, Entry::Member(owned(&member_id), decode_with(value, member)?.map(Arc::new)))
         }
         TargetKey::API_KEY => {
             let TargetKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Target(owned(&member_id), read(value, target)?.map(Arc::new)))
+            (group_id, Entry::Target(owned(&member_id), decode_with(value, target)?.map(Arc::new)))
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Current(owned(&member_id), read(value, current)?.map(Arc::new)))
+            (group_id, Entry::Current(owned(&member_id), decode_with(value, current)?.map(Arc::new)))
         }
         _ => return Ok(None),
     };
@@ -85,7 +90,7 @@ fn topology(value: &TopologyValue) -> Arc<Topology> {
     Arc::new(Topology::new(value.epoch, value.subtopologies.clone()))
 }
 
-fn epoch_value(GroupEpoch { epoch, metadata_hash, basis }: &GroupEpoch<Basis>) -> EpochValue {
+fn epoch_value(GroupEpoch { epoch, metadata_hash, basis }: &GroupEpoch<EpochInputs>) -> EpochValue {
     let config = |(key, value): (&Str, &Str)| LastAssignmentConfig {
         key: key.clone(),
         value: value.clone(),
@@ -97,18 +102,21 @@ fn epoch_value(GroupEpoch { epoch, metadata_hash, basis }: &GroupEpoch<Basis>) -
         metadata_hash: *metadata_hash,
         validated_topology_epoch: basis.validated_topology,
         last_assignment_configs: Some(basis.configs.iter().map(config).collect()),
-        stored_description_topology_epoch: basis.described.0,
-        failed_description_topology_epoch: basis.described.1,
+        stored_description_topology_epoch: basis.description_epochs.0,
+        failed_description_topology_epoch: basis.description_epochs.1,
         ..Default::default()
     }
 }
 
-fn epoch(value: &EpochValue) -> GroupEpoch<Basis> {
+fn epoch(value: &EpochValue) -> GroupEpoch<EpochInputs> {
     let configs = value.last_assignment_configs.iter().flatten();
-    let basis = Basis {
+    let basis = EpochInputs {
         validated_topology: value.validated_topology_epoch,
         configs: configs.map(|config| (config.key.clone(), config.value.clone())).collect(),
-        described: (value.stored_description_topology_epoch, value.failed_description_topology_epoch),
+        description_epochs: (
+            value.stored_description_topology_epoch,
+            value.failed_description_topology_epoch,
+        ),
     };
     GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis }
 }
@@ -125,7 +133,7 @@ fn target_epoch(value: &TargetEpochValue) -> TargetEpoch {
     TargetEpoch { epoch: value.assignment_epoch, timestamp_ms: value.assignment_timestamp }
 }
 
-fn member_value(member: &Member) -> MemberValue {
+fn member_value(member: &StreamsMember) -> MemberValue {
     let member = member.clone();
     MemberValue {
         instance_id: member.instance_id,
@@ -145,9 +153,9 @@ fn member_value(member: &Member) -> MemberValue {
     }
 }
 
-fn member(value: &MemberValue) -> Member {
+fn member(value: &MemberValue) -> StreamsMember {
     let value = value.clone();
-    Member {
+    StreamsMember {
         instance_id: value.instance_id,
         rack_id: value.rack_id,
         client_id: value.client_id,
@@ -163,14 +171,14 @@ fn member(value: &MemberValue) -> Member {
 fn target_value(target: &Tasks) -> TargetValue {
     let ids = |(subtopology_id, partitions)| TargetIds { subtopology_id, partitions, ..Default::default() };
     let [active_tasks, standby_tasks, warmup_tasks] =
-        Role::ALL.map(|role| by_subtopology(target, role).into_iter().map(ids).collect());
+        TaskRole::ALL.map(|role| by_subtopology(target, role).into_iter().map(ids).collect());
     TargetValue { active_tasks, standby_tasks, warmup_tasks, ..Default::default() }
 }
 
 fn target(value: &TargetValue) -> Tasks {
     let mut tasks = Tasks::new();
     for (role, all) in
-        Role::ALL.into_iter().zip([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks])
+        TaskRole::ALL.into_iter().zip([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks])
     {
         for ids in all {
             tasks.extend(
@@ -181,12 +189,12 @@ fn target(value: &TargetValue) -> Tasks {
     tasks
 }
 
-fn current_value(current: &Current) -> CurrentValue {
-    let task_ids = |assignment: &Held<Task>, role| {
+fn current_value(current: &CurrentAssignment) -> CurrentValue {
+    let task_ids = |assignment: &AssignmentEpochs<Task>, role| {
         let mut epochs = assignment.iter().filter(|(task, _)| task.role == role).map(|(_, epoch)| *epoch);
         let ids = |(subtopology_id, partitions): (Str, Vec<i32>)| {
             let assignment_epochs =
-                (role == Role::Active).then(|| epochs.by_ref().take(partitions.len()).collect());
+                (role == TaskRole::Active).then(|| epochs.by_ref().take(partitions.len()).collect());
             AssignedIds { subtopology_id, partitions, assignment_epochs, ..Default::default() }
         };
         by_subtopology(assignment.keys(), role).into_iter().map(ids).collect()
@@ -200,30 +208,32 @@ fn current_value(current: &Current) -> CurrentValue {
             MemberState::Unrevoked => 2,
             MemberState::Unreleased => 3,
         },
-        active_tasks: task_ids(&current.assigned, Role::Active),
-        standby_tasks: task_ids(&current.assigned, Role::Standby),
-        warmup_tasks: task_ids(&current.assigned, Role::Warmup),
-        active_tasks_pending_revocation: task_ids(&current.revoking, Role::Active),
-        standby_tasks_pending_revocation: task_ids(&current.revoking, Role::Standby),
-        warmup_tasks_pending_revocation: task_ids(&current.revoking, Role::Warmup),
+        active_tasks: task_ids(&current.assigned, TaskRole::Active),
+        standby_tasks: task_ids(&current.assigned, TaskRole::Standby),
+        warmup_tasks: task_ids(&current.assigned, TaskRole::Warmup),
+        active_tasks_pending_revocation: task_ids(&current.revoking, TaskRole::Active),
+        standby_tasks_pending_revocation: task_ids(&current.revoking, TaskRole::Standby),
+        warmup_tasks_pending_revocation: task_ids(&current.revoking, TaskRole::Warmup),
         ..Default::default()
     }
 }
 
-fn current(value: &CurrentValue) -> Current {
+fn current(value: &CurrentValue) -> CurrentAssignment {
     let assignment = |by_role: [&Vec<AssignedIds>; 3]| {
-        let mut assignment = Held::new();
-        for (role, ids) in
-            Role::ALL.into_iter().zip(by_role).flat_map(|(role, all)| all.iter().map(move |ids| (role, ids)))
+        let mut assignment = AssignmentEpochs::new();
+        for (role, ids) in TaskRole::ALL
+            .into_iter()
+            .zip(by_role)
+            .flat_map(|(role, all)| all.iter().map(move |ids| (role, ids)))
         {
             // Kafka 4.1 does not store per-task assignment epochs.
-            let default_epoch = if role == Role::Active { value.member_epoch.max(0) } else { 0 };
+            let default_epoch = if role == TaskRole::Active { value.member_epoch.max(0) } else { 0 };
             let epochs = ids
                 .assignment_epochs
                 .iter()
                 .flatten()
                 .copied()
-                .filter(|_| role == Role::Active)
+                .filter(|_| role == TaskRole::Active)
                 .chain(std::iter::repeat(default_epoch));
             assignment.extend(
                 ids.partitions
@@ -235,7 +245,7 @@ fn current(value: &CurrentValue) -> Current {
         assignment
     };
 
-    Current {
+    CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: match value.state {

@@ -9,29 +9,29 @@ use ottla_wire::ErrorCode;
 use super::topology::inputs;
 use super::{Subtopology, TopicInfo, Topology};
 use crate::group::Str;
-use crate::group::modern::Refusal;
+use crate::group::modern::GroupError;
 
 /// Resolving partition counts takes time quadratic in the number of subtopologies.
-const MOST_SUBTOPOLOGIES: usize = 2_000;
+const MAX_SUBTOPOLOGIES: usize = 2_000;
 /// The assignor keeps all tasks in memory, and a member's tasks must fit into one record.
-const MOST_TASKS: i64 = 100_000;
+const MAX_TASKS: i64 = 100_000;
 /// The partition count of an internal topic that leaves the choice to the broker.
-const UNDECIDED: i32 = 0;
+const UNSPECIFIED: i32 = 0;
 
 /// The reason why a group is not ready. Its members stay in the group and wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Trouble {
+pub enum TopicProblem {
     /// Source topics do not exist.
     MissingSources(String),
     /// Topics have different partition counts than the topology requires.
-    WrongSizes(String),
+    WrongPartitionCounts(String),
     /// Internal topics do not exist yet.
     MissingInternal(String),
 }
 
 /// A topology resolved against one metadata image.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Layout {
+pub struct ResolvedTopology {
     /// The number of tasks of each subtopology; empty while the group is not ready.
     pub tasks: BTreeMap<Str, i32>,
     /// The required partition count of each internal topic.
@@ -39,40 +39,42 @@ pub struct Layout {
     /// The internal topics to create, with their partition counts.
     pub missing: Vec<TopicInfo>,
     /// The reason why the group is not ready.
-    pub trouble: Option<Trouble>,
+    pub problem: Option<TopicProblem>,
 }
 
-enum Fault {
-    Passing(Trouble),
-    Lasting(String),
+enum ResolveError {
+    NotReady(TopicProblem),
+    Invalid(String),
 }
 
 /// The partition counts resolved so far. For an existing topic, its actual count takes precedence.
-struct Sizes<'a> {
+struct PartitionCounts<'a> {
     image: &'a MetadataImage,
-    decided: BTreeMap<Str, i32>,
+    resolved: BTreeMap<Str, i32>,
 }
 
-impl Layout {
+impl ResolvedTopology {
     /// Resolves the topology against the existing topics.
     ///
     /// # Errors
     /// The topology is invalid, regardless of which topics exist.
-    pub fn of(topology: &Topology, image: &MetadataImage) -> Result<Self, Refusal> {
-        match check_shape(topology).and_then(|()| lay_out(topology, image)) {
+    pub fn resolve(topology: &Topology, image: &MetadataImage) -> Result<Self, GroupError> {
+        match validate_topology(topology).and_then(|()| resolve_topics(topology, image)) {
             Ok(layout) => Ok(layout),
-            Err(Fault::Passing(problem)) => Ok(Self { trouble: Some(problem), ..Self::default() }),
-            Err(Fault::Lasting(message)) => Err(Refusal(ErrorCode::StreamsInvalidTopology, message)),
+            Err(ResolveError::NotReady(problem)) => Ok(Self { problem: Some(problem), ..Self::default() }),
+            Err(ResolveError::Invalid(message)) => {
+                Err(GroupError(ErrorCode::StreamsInvalidTopology, message))
+            }
         }
     }
 }
 
-fn check_shape(topology: &Topology) -> Result<(), Fault> {
+fn validate_topology(topology: &Topology) -> Result<(), ResolveError> {
     let subtopologies = topology.subtopologies();
     let message = if topology.epoch() < 0 {
         "The topology's epoch must not be negative.".to_owned()
-    } else if subtopologies.len() > MOST_SUBTOPOLOGIES {
-        format!("The topology has more than {MOST_SUBTOPOLOGIES} subtopologies. Split the application.")
+    } else if subtopologies.len() > MAX_SUBTOPOLOGIES {
+        format!("The topology has more than {MAX_SUBTOPOLOGIES} subtopologies. Split the application.")
     } else if subtopologies
         .windows(2)
         .any(|pair| matches!(pair, [a, b] if a.subtopology_id == b.subtopology_id))
@@ -81,60 +83,64 @@ fn check_shape(topology: &Topology) -> Result<(), Fault> {
     } else if let Some(topic) = subtopologies
         .iter()
         .flat_map(|sub| &sub.repartition_source_topics)
-        .find(|topic| topic.partitions < UNDECIDED)
+        .find(|topic| topic.partitions < UNSPECIFIED)
     {
         format!("Repartition topic {} has a negative number of partitions.", topic.name)
     } else {
         return Ok(());
     };
-    Err(Fault::Lasting(message))
+    Err(ResolveError::Invalid(message))
 }
 
-fn lay_out(topology: &Topology, image: &MetadataImage) -> Result<Layout, Fault> {
-    let subtopologies = topology.in_kafkas_order();
-    let mut sizes = Sizes { image, decided: BTreeMap::new() };
+fn resolve_topics(topology: &Topology, image: &MetadataImage) -> Result<ResolvedTopology, ResolveError> {
+    let subtopologies = topology.in_java_hash_order();
+    let mut sizes = PartitionCounts { image, resolved: BTreeMap::new() };
     let sources = subtopologies.iter().flat_map(|sub| &sub.source_topics);
     let absent: BTreeSet<_> = sources.filter(|name| sizes.existing(name).is_none()).collect();
     if !absent.is_empty() {
         let message = format!("Source topics {} are missing.", summary(absent.into_iter()));
-        return Err(Fault::Passing(Trouble::MissingSources(message)));
+        return Err(ResolveError::NotReady(TopicProblem::MissingSources(message)));
     }
 
-    sizes.decide_repartitions(&subtopologies)?;
+    sizes.resolve_repartition_topics(&subtopologies)?;
     sizes.align_copartitions(&subtopologies)?;
     let tasks = sizes.count_tasks(&subtopologies)?;
     let missing = sizes.missing(&subtopologies)?;
     if missing.is_empty() {
-        return Ok(Layout { tasks, sizes: sizes.decided, missing, trouble: None });
+        return Ok(ResolvedTopology { tasks, sizes: sizes.resolved, missing, problem: None });
     }
 
     let message =
         format!("Internal topics are missing: {}", summary(missing.iter().map(|topic| &topic.name)));
-    Ok(Layout { missing, trouble: Some(Trouble::MissingInternal(message)), ..Layout::default() })
+    Ok(ResolvedTopology {
+        missing,
+        problem: Some(TopicProblem::MissingInternal(message)),
+        ..ResolvedTopology::default()
+    })
 }
 
-impl Sizes<'_> {
+impl PartitionCounts<'_> {
     fn existing(&self, topic: &str) -> Option<i32> {
         i32::try_from(self.image.topics.by_name(topic)?.partitions.len()).ok()
     }
 
-    fn of(&self, topic: &Str) -> Option<i32> {
-        self.existing(topic).or_else(|| self.decided.get(topic).copied())
+    fn get(&self, topic: &Str) -> Option<i32> {
+        self.existing(topic).or_else(|| self.resolved.get(topic).copied())
     }
 
     /// Unless the application sets a count, a repartition topic has as many partitions as the largest input
     /// of the subtopology that writes it.
-    fn decide_repartitions(&mut self, subtopologies: &[&Subtopology]) -> Result<(), Fault> {
+    fn resolve_repartition_topics(&mut self, subtopologies: &[&Subtopology]) -> Result<(), ResolveError> {
         let repartition_topics = || subtopologies.iter().flat_map(|sub| &sub.repartition_source_topics);
-        let fixed = repartition_topics().filter(|topic| topic.partitions != UNDECIDED);
-        self.decided.extend(fixed.map(|topic| (topic.name.clone(), topic.partitions)));
+        let fixed = repartition_topics().filter(|topic| topic.partitions != UNSPECIFIED);
+        self.resolved.extend(fixed.map(|topic| (topic.name.clone(), topic.partitions)));
 
         let mut waiting = subtopologies.to_vec();
         while !waiting.is_empty() {
             let before = waiting.len();
-            waiting.retain(|subtopology| !self.decide_sinks(subtopology));
+            waiting.retain(|subtopology| !self.resolve_sinks(subtopology));
             if waiting.len() == before {
-                return Err(Fault::Lasting(
+                return Err(ResolveError::Invalid(
                     "The repartition topics form a cycle. Change the Streams topology so that no \
                      subtopology depends on its own output."
                         .to_owned(),
@@ -142,9 +148,9 @@ impl Sizes<'_> {
             }
         }
 
-        let unwritten = repartition_topics().find(|topic| !self.decided.contains_key(&topic.name));
+        let unwritten = repartition_topics().find(|topic| !self.resolved.contains_key(&topic.name));
         unwritten.map_or(Ok(()), |topic| {
-            Err(Fault::Lasting(format!(
+            Err(ResolveError::Invalid(format!(
                 "No subtopology writes to the repartition topic {}. Its partition count therefore cannot be \
                  determined: check the Streams topology.",
                 topic.name
@@ -153,30 +159,31 @@ impl Sizes<'_> {
     }
 
     /// Returns whether all sink topics of the subtopology now have a partition count.
-    fn decide_sinks(&mut self, subtopology: &Subtopology) -> bool {
+    fn resolve_sinks(&mut self, subtopology: &Subtopology) -> bool {
         let sources = subtopology.source_topics.iter().filter_map(|name| self.existing(name));
         let known =
-            subtopology.repartition_source_topics.iter().filter_map(|topic| self.decided.get(&topic.name));
+            subtopology.repartition_source_topics.iter().filter_map(|topic| self.resolved.get(&topic.name));
         let mut sinks = subtopology.repartition_sink_topics.iter();
         let Some(size) = sources.chain(known.copied()).max() else {
-            return sinks.all(|name| self.decided.contains_key(name));
+            return sinks.all(|name| self.resolved.contains_key(name));
         };
 
         for name in sinks {
-            self.decided.entry(name.clone()).or_insert(size);
+            self.resolved.entry(name.clone()).or_insert(size);
         }
         true
     }
 
     /// Co-partitioned topics need equal partition counts. Repartition topics without a fixed count adopt that
     /// of the others.
-    fn align_copartitions(&mut self, subtopologies: &[&Subtopology]) -> Result<(), Fault> {
+    fn align_copartitions(&mut self, subtopologies: &[&Subtopology]) -> Result<(), ResolveError> {
         let repartition_topics = subtopologies.iter().flat_map(|sub| &sub.repartition_source_topics);
         let is_fixed: BTreeMap<&Str, bool> =
-            repartition_topics.map(|topic| (&topic.name, topic.partitions != UNDECIDED)).collect();
+            repartition_topics.map(|topic| (&topic.name, topic.partitions != UNSPECIFIED)).collect();
 
         for joined in subtopologies.iter().flat_map(|sub| copartitions(sub)) {
-            let joined: Vec<_> = joined?.into_iter().map(|name| (name, self.of(name).unwrap_or(0))).collect();
+            let joined: Vec<_> =
+                joined?.into_iter().map(|name| (name, self.get(name).unwrap_or(0))).collect();
             let fixed_counts = joined.iter().filter(|(name, _)| is_fixed.get(name) != Some(&false));
             let fixed_counts: BTreeSet<i32> = fixed_counts.map(|(_, size)| *size).collect();
             if fixed_counts.len() > 1 {
@@ -185,57 +192,57 @@ impl Sizes<'_> {
                     "Copartitioned topics must have the same number of partitions: {}",
                     sizes.join(", ")
                 );
-                return Err(Fault::Passing(Trouble::WrongSizes(message)));
+                return Err(ResolveError::NotReady(TopicProblem::WrongPartitionCounts(message)));
             }
 
             let size =
                 fixed_counts.first().or(joined.iter().map(|(_, size)| size).max()).copied().unwrap_or(0);
             let flexible = joined.iter().filter(|(name, _)| is_fixed.get(name) == Some(&false));
-            self.decided.extend(flexible.map(|(name, _)| ((*name).clone(), size)));
+            self.resolved.extend(flexible.map(|(name, _)| ((*name).clone(), size)));
         }
         Ok(())
     }
 
     /// A subtopology has one task, and one changelog partition, for each partition of its largest input.
-    fn count_tasks(&mut self, subtopologies: &[&Subtopology]) -> Result<BTreeMap<Str, i32>, Fault> {
+    fn count_tasks(&mut self, subtopologies: &[&Subtopology]) -> Result<BTreeMap<Str, i32>, ResolveError> {
         let mut tasks = BTreeMap::new();
         for subtopology in subtopologies {
             let id = &subtopology.subtopology_id;
-            let size = inputs(subtopology).filter_map(|name| self.of(name)).max();
+            let size = inputs(subtopology).filter_map(|name| self.get(name)).max();
             let size = size.ok_or_else(|| {
-                Fault::Lasting(format!(
+                ResolveError::Invalid(format!(
                     "Subtopology {id} has no source topic. Every subtopology must read at least one topic."
                 ))
             })?;
-            self.decided
+            self.resolved
                 .extend(subtopology.state_changelog_topics.iter().map(|topic| (topic.name.clone(), size)));
             tasks.insert(id.clone(), size);
         }
 
-        if tasks.values().map(|size| i64::from(*size)).sum::<i64>() > MOST_TASKS {
-            return Err(Fault::Lasting(format!(
-                "The topology has more than {MOST_TASKS} tasks. That exceeds the limit: split the \
+        if tasks.values().map(|size| i64::from(*size)).sum::<i64>() > MAX_TASKS {
+            return Err(ResolveError::Invalid(format!(
+                "The topology has more than {MAX_TASKS} tasks. That exceeds the limit: split the \
                  application."
             )));
         }
         Ok(tasks)
     }
 
-    fn missing(&self, subtopologies: &[&Subtopology]) -> Result<Vec<TopicInfo>, Fault> {
+    fn missing(&self, subtopologies: &[&Subtopology]) -> Result<Vec<TopicInfo>, ResolveError> {
         let internal = subtopologies
             .iter()
             .flat_map(|sub| sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics));
         let mut missing = BTreeMap::new();
         for topic in internal {
             let name = &topic.name;
-            let partitions = self.decided.get(&topic.name).copied().unwrap_or(0);
+            let partitions = self.resolved.get(&topic.name).copied().unwrap_or(0);
             match self.existing(name) {
                 None => drop(missing.insert(name, TopicInfo { partitions, ..topic.clone() })),
                 Some(found) if found == partitions => {}
                 Some(found) => {
                     let message =
                         format!("Topic {name} has {found} partitions, and the topology needs {partitions}.");
-                    return Err(Fault::Passing(Trouble::WrongSizes(message)));
+                    return Err(ResolveError::NotReady(TopicProblem::WrongPartitionCounts(message)));
                 }
             }
         }
@@ -244,7 +251,7 @@ impl Sizes<'_> {
 }
 
 /// The subtopology's sets of co-partitioned topics.
-fn copartitions(subtopology: &Subtopology) -> impl Iterator<Item = Result<BTreeSet<&Str>, Fault>> {
+fn copartitions(subtopology: &Subtopology) -> impl Iterator<Item = Result<BTreeSet<&Str>, ResolveError>> {
     let to_usize = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
     subtopology.copartition_groups.iter().map(move |group| {
         let sources = group.source_topics.iter().map(|index| subtopology.source_topics.get(to_usize(index)));
@@ -257,7 +264,7 @@ fn copartitions(subtopology: &Subtopology) -> impl Iterator<Item = Result<BTreeS
                 subtopology.subtopology_id
             )
         };
-        sources.chain(repartitions).collect::<Option<_>>().ok_or_else(|| Fault::Lasting(message()))
+        sources.chain(repartitions).collect::<Option<_>>().ok_or_else(|| ResolveError::Invalid(message()))
     })
 }
 

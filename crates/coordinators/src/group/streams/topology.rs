@@ -58,7 +58,7 @@ impl Topology {
 
     /// The subtopologies in the iteration order of a Java `HashMap`. The partition counts of repartition
     /// topics depend on the order, and must match those that Apache Kafka computed.
-    pub(super) fn in_kafkas_order(&self) -> Vec<&Subtopology> {
+    pub(super) fn in_java_hash_order(&self) -> Vec<&Subtopology> {
         let mut all: Vec<_> = self.subtopologies().iter().collect();
         let buckets = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);
         all.sort_by_key(|subtopology| {

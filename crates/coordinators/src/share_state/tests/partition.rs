@@ -7,8 +7,12 @@ use crate::group::shard::tests::consumers::with_config;
 use crate::share_state::Acknowledgement::{Accept, Reject, Release, Renew};
 use crate::share_state::*;
 
-fn limits() -> Limits {
-    Limits::of(&"g".into(), &Config::default_single_node(), &ottla_quorum::MetadataImage::default())
+fn limits() -> DeliverySettings {
+    DeliverySettings::for_group(
+        &"g".into(),
+        &Config::default_single_node(),
+        &ottla_quorum::MetadataImage::default(),
+    )
 }
 
 fn span<V>(first: i64, last: i64, value: V) -> Span<V> {
@@ -16,14 +20,14 @@ fn span<V>(first: i64, last: i64, value: V) -> Span<V> {
 }
 
 /// A share partition with a manual clock, and a log with ten records per batch.
-struct World {
+struct Fixture {
     partition: SharePartition,
     log: Vec<Batch>,
-    limits: Limits,
+    limits: DeliverySettings,
     now: i64,
 }
 
-impl World {
+impl Fixture {
     fn new(batches: i64) -> Self {
         let log = (0..batches).map(|index| span(index * 10, index * 10 + 9, true)).collect();
         Self { partition: SharePartition::new(0, &[]), log, limits: limits(), now: 0 }
@@ -45,7 +49,7 @@ impl World {
         acquired.iter().map(|range| (range.first, range.last, range.value)).collect()
     }
 
-    fn says(&mut self, member: &str, spans: &[(i64, i64, Acknowledgement)]) -> Result<(), ErrorCode> {
+    fn acknowledge(&mut self, member: &str, spans: &[(i64, i64, Acknowledgement)]) -> Result<(), ErrorCode> {
         let spans: Vec<_> = spans.iter().map(|(first, last, value)| span(*first, *last, *value)).collect();
         self.partition.acknowledge(&member.into(), &spans, &self.limits, self.now)
     }
@@ -53,7 +57,7 @@ impl World {
 
 #[test]
 fn acquires_whole_batches_unless_the_limit_is_strict() {
-    let mut fixture = World::new(4);
+    let mut fixture = Fixture::new(4);
     assert_eq!(fixture.fetch("a", 11), [(0, 19, 1)]);
     assert_eq!(fixture.fetch("b", -3), [(20, 22, 1)]);
     assert_eq!(fixture.fetch("a", 1), [(23, 29, 1)]);
@@ -61,18 +65,21 @@ fn acquires_whole_batches_unless_the_limit_is_strict() {
 
 #[test]
 fn acknowledgments_are_atomic() {
-    let mut fixture = World::new(2);
+    let mut fixture = Fixture::new(2);
     fixture.fetch("a", 1);
     fixture.fetch("b", 1);
 
-    assert_eq!(fixture.says("a", &[(0, 4, Accept), (9, 10, Accept)]), Err(ErrorCode::InvalidRecordState));
-    assert_eq!(fixture.says("b", &[(10, 20, Accept)]), Err(ErrorCode::InvalidRequest));
+    assert_eq!(
+        fixture.acknowledge("a", &[(0, 4, Accept), (9, 10, Accept)]),
+        Err(ErrorCode::InvalidRecordState)
+    );
+    assert_eq!(fixture.acknowledge("b", &[(10, 20, Accept)]), Err(ErrorCode::InvalidRequest));
     assert_eq!(fixture.partition.versions(), (0, 0));
 
-    assert_eq!(fixture.says("a", &[(0, 4, Accept), (5, 5, Release), (6, 9, Reject)]), Ok(()));
+    assert_eq!(fixture.acknowledge("a", &[(0, 4, Accept), (5, 5, Release), (6, 9, Reject)]), Ok(()));
     let delivery_state = |deliveries, state| DeliveryState { deliveries, state };
-    let Update { start, done, delivery_states, .. } = fixture.partition.update();
-    assert_eq!((start, done), (5, 4));
+    let ShareStateUpdate { start, completed, delivery_states, .. } = fixture.partition.update();
+    assert_eq!((start, completed), (5, 4));
     assert_eq!(
         delivery_states,
         [
@@ -85,11 +92,11 @@ fn acknowledgments_are_atomic() {
 
 #[test]
 fn a_lock_expires_unless_it_is_renewed() {
-    let mut fixture = World::new(1);
+    let mut fixture = Fixture::new(1);
     fixture.fetch("a", 1);
 
     fixture.now = 29_999;
-    fixture.says("a", &[(0, 3, Renew)]).unwrap();
+    fixture.acknowledge("a", &[(0, 3, Renew)]).unwrap();
     assert_eq!(fixture.fetch("b", 10), []);
 
     fixture.now = 30_000;
@@ -97,16 +104,16 @@ fn a_lock_expires_unless_it_is_renewed() {
     assert_eq!(fixture.partition.next_deadline(), Some(59_999));
 
     fixture.limits.renews = false;
-    assert_eq!(fixture.says("a", &[(0, 3, Renew)]), Err(ErrorCode::InvalidRecordState));
+    assert_eq!(fixture.acknowledge("a", &[(0, 3, Renew)]), Err(ErrorCode::InvalidRecordState));
 }
 
 #[test]
 fn a_poison_record_does_not_drive_its_batch_to_the_delivery_limit() {
-    let mut fixture = World::new(1);
+    let mut fixture = Fixture::new(1);
     let mut accepted = Vec::new();
     while let [(first, last, _)] = fixture.fetch("a", 10)[..] {
         let is_bad = (first..=last).contains(&2);
-        fixture.says("a", &[(first, last, if is_bad { Release } else { Accept })]).unwrap();
+        fixture.acknowledge("a", &[(first, last, if is_bad { Release } else { Accept })]).unwrap();
         accepted.extend((first..=last).filter(|_| !is_bad));
     }
 
@@ -115,12 +122,12 @@ fn a_poison_record_does_not_drive_its_batch_to_the_delivery_limit() {
 
 #[test]
 fn one_unacknowledged_record_blocks_the_in_flight_window() {
-    let mut fixture = World::new(30);
+    let mut fixture = Fixture::new(30);
     fixture.limits.max_locks = 100;
     fixture.fetch("slow", -1);
     assert_eq!(fixture.fetch("a", 500), [(1, 99, 1)]);
 
-    fixture.says("a", &[(1, 99, Accept)]).unwrap();
+    fixture.acknowledge("a", &[(1, 99, Accept)]).unwrap();
     assert_eq!(fixture.fetch("a", 500), []);
 
     fixture.partition.release(&"slow".into(), &fixture.limits);
@@ -129,7 +136,7 @@ fn one_unacknowledged_record_blocks_the_in_flight_window() {
 
 #[test]
 fn markers_aborted_batches_and_gaps_are_archived_automatically() {
-    let mut fixture = World::new(0);
+    let mut fixture = Fixture::new(0);
     fixture.log = vec![
         span(3, 5, false),
         span(6, 7, true),
@@ -139,35 +146,35 @@ fn markers_aborted_batches_and_gaps_are_archived_automatically() {
     ];
 
     assert_eq!(fixture.fetch("a", 500), [(6, 7, 1)]);
-    fixture.says("a", &[(6, 7, Accept)]).unwrap();
+    fixture.acknowledge("a", &[(6, 7, Accept)]).unwrap();
     assert_eq!(fixture.fetch("a", 500), [(5_000, 5_001, 1)]);
-    fixture.says("a", &[(5_000, 5_001, Accept)]).unwrap();
+    fixture.acknowledge("a", &[(5_000, 5_001, Accept)]).unwrap();
     assert_eq!(fixture.partition.start(), 5_003);
 }
 
 #[test]
 fn a_rejected_record_blocks_the_start_offset_until_it_is_in_the_dlq() {
-    let mut fixture = World::new(1);
-    fixture.limits.dead_letters = Some("dlq.t".into());
+    let mut fixture = Fixture::new(1);
+    fixture.limits.dlq_topic = Some("dlq.t".into());
     fixture.fetch("a", 1);
-    fixture.says("a", &[(0, 1, Reject), (2, 9, Accept)]).unwrap();
+    fixture.acknowledge("a", &[(0, 1, Reject), (2, 9, Accept)]).unwrap();
 
-    let Update { start, delivery_states, .. } = fixture.partition.update();
+    let ShareStateUpdate { start, delivery_states, .. } = fixture.partition.update();
     let mut next = SharePartition::new(start, &delivery_states);
-    assert_eq!((next.start(), next.dead_letters()), (0, vec![span(0, 1, 1)]));
+    assert_eq!((next.start(), next.pending_dlq_records()), (0, vec![span(0, 1, 1)]));
 
-    next.bury(span(0, 1, 1));
+    next.on_dlq_written(span(0, 1, 1));
     assert_eq!(next.start(), 10);
 }
 
 #[test]
 fn changes_during_an_in_flight_update_are_included_in_the_next() {
-    let mut fixture = World::new(1);
+    let mut fixture = Fixture::new(1);
     fixture.fetch("a", 1);
-    fixture.says("a", &[(4, 4, Accept)]).unwrap();
+    fixture.acknowledge("a", &[(4, 4, Accept)]).unwrap();
     let first = fixture.partition.update();
 
-    fixture.says("a", &[(5, 5, Accept)]).unwrap();
+    fixture.acknowledge("a", &[(5, 5, Accept)]).unwrap();
     fixture.partition.on_stored(first.version);
     assert_eq!(
         Vec::from_iter(fixture.partition.update().delivery_states.iter().map(|span| (span.first, span.last))),
@@ -177,10 +184,13 @@ fn changes_during_an_in_flight_update_are_included_in_the_next() {
 
 #[test]
 fn deleted_records_are_skipped_but_can_still_be_acknowledged() {
-    let mut fixture = World::new(3);
+    let mut fixture = Fixture::new(3);
     fixture.fetch("a", 1);
     fixture.partition.follow_log_start(15);
-    assert_eq!((fixture.says("a", &[(0, 9, Accept)]), fixture.fetch("b", 1)), (Ok(()), vec![(15, 19, 1)]));
+    assert_eq!(
+        (fixture.acknowledge("a", &[(0, 9, Accept)]), fixture.fetch("b", 1)),
+        (Ok(()), vec![(15, 19, 1)])
+    );
 }
 
 #[test]
@@ -195,7 +205,8 @@ fn group_configs_are_clamped_to_the_brokers_bounds() {
             .iter()
             .zip(overrides)
             .fold(Default::default(), |image, (key, value)| with_config(image, "g", key, value));
-        let limits = Limits::of(&"g".into(), &Config::from_overrides(settings).unwrap(), &image);
+        let limits =
+            DeliverySettings::for_group(&"g".into(), &Config::from_overrides(settings).unwrap(), &image);
         (limits.deliveries, limits.lock_ms, limits.max_locks)
     };
 
@@ -227,7 +238,7 @@ fn group_configs_set_the_isolation_level_and_lock_renewal() {
     let image = with_config(Default::default(), "g", "share.isolation.level", "read_committed");
     let image = with_config(image, "g", "share.renew.acknowledge.enable", "false");
     let defaults = limits();
-    let overrides = Limits::of(&"g".into(), &Config::default_single_node(), &image);
+    let overrides = DeliverySettings::for_group(&"g".into(), &Config::default_single_node(), &image);
     assert_eq!(
         [defaults.reads_committed, defaults.renews, overrides.reads_committed, overrides.renews],
         [false, true, true, false]
@@ -236,8 +247,8 @@ fn group_configs_set_the_isolation_level_and_lock_renewal() {
 
 #[test]
 fn the_read_range_extends_past_acquired_records() {
-    let mut fixture = World::new(3);
+    let mut fixture = Fixture::new(3);
     fixture.fetch("a", 20);
-    fixture.says("a", &[(1, 1, Release)]).unwrap();
-    assert_eq!([fixture.partition.reach(1, 1), fixture.partition.reach(1, 3)], [1, 21]);
+    fixture.acknowledge("a", &[(1, 1, Release)]).unwrap();
+    assert_eq!([fixture.partition.offsets_to_read(1, 1), fixture.partition.offsets_to_read(1, 3)], [1, 21]);
 }

@@ -1,8 +1,8 @@
 //! Segments of which a cleaning leaves no record.
 
-use super::{LockedLog, config, one, plain, roll};
+use super::{LockedLog, config, open_default_log, roll, single_record_batch};
 use crate::disk::StdDisk;
-use crate::log::Opening;
+use crate::log::LogOpenOptions;
 use crate::testing::FaultyDisk;
 use crate::types::{Offset, TimestampMs};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// No two of these fit into a segment, and each supersedes the one before.
 fn large() -> BatchBuilder {
-    one("key", &"x".repeat(600), 1)
+    single_record_batch("key", &"x".repeat(600), 1)
 }
 
 fn write_segments(log: &LockedLog, count: usize) {
@@ -40,7 +40,7 @@ fn layout(log: &LockedLog) -> Vec<(i64, i32)> {
 #[test]
 fn emptied_segments_leave_no_batch_and_no_file() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     write_segments(&log, 20);
 
     let cleaned = log.clean(Offset::ZERO, 2).unwrap();
@@ -62,7 +62,7 @@ fn emptied_segments_leave_no_batch_and_no_file() {
 #[test]
 fn a_producers_last_batch_is_not_merged_away() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     write_segments(&log, 2);
     log.append(large().producer(9, 0, 0).build(), 1);
     write_segments(&log, 3);
@@ -75,7 +75,7 @@ fn a_producers_last_batch_is_not_merged_away() {
 #[test]
 fn segments_are_not_merged_beyond_the_range_of_an_index() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     let far = i64::from(i32::MAX);
     replicate_empty_segment(&log, far);
     write_segments(&log, 1);
@@ -92,7 +92,8 @@ fn a_power_loss_during_the_merges_loses_and_repeats_nothing() {
         for seed in 0..3 {
             let dir = tempfile::tempdir().unwrap();
             let disk = FaultyDisk::new(dir.path()).unwrap();
-            let log = LockedLog::open(Arc::new(disk.clone()), dir.path(), config(), Opening::default());
+            let log =
+                LockedLog::open(Arc::new(disk.clone()), dir.path(), config(), LogOpenOptions::default());
             write_segments(&log, 3);
             log.log(|log| log.flush(TimestampMs(1))).unwrap();
 
@@ -101,9 +102,9 @@ fn a_power_loss_during_the_merges_loses_and_repeats_nothing() {
             drop(log);
             disk.cut_power(seed).unwrap();
 
-            let opening = Opening { recovery_point: Offset(3), ..Opening::default() };
+            let opening = LogOpenOptions { recovery_point: Offset(3), ..LogOpenOptions::default() };
             let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config(), opening);
-            let offsets: Vec<_> = log.seen().iter().map(|record| record.offset).collect();
+            let offsets: Vec<_> = log.read_records().iter().map(|record| record.offset).collect();
             let at = format!("step {step}, seed {seed}: {offsets:?}");
             assert!(!offsets.is_empty() && [0, 1, 2].ends_with(&offsets), "{at}");
             log.log(|log| {
@@ -120,7 +121,7 @@ fn a_power_loss_during_the_merges_loses_and_repeats_nothing() {
 #[test]
 fn consumers_skip_emptied_segments_except_the_last_that_they_can_read() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     let start = |from, up_to| log.log(|log| log.view().skip_emptied_segments(Offset(from), Offset(up_to)).0);
 
     for offset in 0..12 {

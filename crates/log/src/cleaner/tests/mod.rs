@@ -8,9 +8,9 @@ use super::*;
 use crate::compression;
 use crate::config::{CompressionLevels, LogConfig};
 use crate::disk::{Disk, StdDisk};
-use crate::log::{Log, Opening};
+use crate::log::{Log, LogOpenOptions};
 use crate::testing::FaultyDisk;
-use crate::types::{LeaderEpoch, Offset, Origin, TimestampMs};
+use crate::types::{AppendOrigin, LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::Records;
 use ottla_wire::batch::{Batch, BatchBuilder, Compression, Record, RecordIter, batches};
@@ -33,7 +33,7 @@ impl LogAccess for LockedLog {
 
 /// A record as a reader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ConsumedRecord {
     pub offset: i64,
     pub timestamp: i64,
     pub key: Option<Bytes>,
@@ -54,7 +54,7 @@ pub(super) fn config() -> LogConfig {
 }
 
 impl LockedLog {
-    pub(super) fn open(disk: Arc<dyn Disk>, dir: &Path, config: LogConfig, opening: Opening) -> Self {
+    pub(super) fn open(disk: Arc<dyn Disk>, dir: &Path, config: LogConfig, opening: LogOpenOptions) -> Self {
         let log = Log::open(dir.join("t-0"), config, disk, opening, TimestampMs(0)).unwrap();
         Self(Mutex::new(Some(log)))
     }
@@ -63,9 +63,9 @@ impl LockedLog {
         self.with_log(work).unwrap()
     }
 
-    pub(super) fn append(&self, batch: Bytes, now: i64) -> crate::Appended {
+    pub(super) fn append(&self, batch: Bytes, now: i64) -> crate::LogAppendInfo {
         let append = |log: &mut Log| {
-            log.append_as_leader(batch, LeaderEpoch(0), Origin::Coordinator, TimestampMs(now))
+            log.append_as_leader(batch, LeaderEpoch(0), AppendOrigin::Coordinator, TimestampMs(now))
         };
         self.log(append).unwrap()
     }
@@ -73,27 +73,27 @@ impl LockedLog {
     /// Appends one batch per record. An empty value is a tombstone.
     pub(super) fn write(&self, records: &[(&str, &str)], now: i64) {
         for (key, value) in records {
-            self.append(one(key, value, now).build(), now);
+            self.append(single_record_batch(key, value, now).build(), now);
         }
     }
 
-    pub(super) fn clean(&self, checkpoint: Offset, now: i64) -> Result<Cleaned, CleanError> {
-        self.clean_with(checkpoint, now, &Buffers::default(), &mut Unhurried)
+    pub(super) fn clean(&self, checkpoint: Offset, now: i64) -> Result<CleaningStats, CleanError> {
+        self.clean_with(checkpoint, now, &CleanerBuffers::default(), &mut Unthrottled)
     }
 
     pub(super) fn clean_with(
         &self,
         checkpoint: Offset,
         now: i64,
-        buffers: &Buffers,
-        throttler: &mut dyn Pace,
-    ) -> Result<Cleaned, CleanError> {
+        buffers: &CleanerBuffers,
+        throttler: &mut dyn IoThrottler,
+    ) -> Result<CleaningStats, CleanError> {
         let now = TimestampMs(now);
         let cleaning = self.log(|log| {
             let stable = log.first_unstable_offset(log.end_offset()).unwrap_or(log.end_offset());
             log.set_cleaned_up_to(Some(checkpoint));
             let cleanable = log.cleanable(stable, now)?;
-            log.cleaning(&cleanable)
+            log.prepare_compaction(&cleanable)
         })?;
         cleaning.run(buffers, throttler, self, now)
     }
@@ -116,7 +116,7 @@ impl LockedLog {
         found
     }
 
-    pub(super) fn seen(&self) -> Vec<Seen> {
+    pub(super) fn read_records(&self) -> Vec<ConsumedRecord> {
         let records = |batch: Batch| {
             let codec = batch.header.compression().unwrap();
             let body = compression::decompress_bounded(codec, &batch.body(), 1 << 30).unwrap();
@@ -125,7 +125,7 @@ impl LockedLog {
 
         let data = self.batches().into_iter().filter(|batch| !batch.header.is_control());
         data.flat_map(records)
-            .map(|r| Seen { offset: r.offset, timestamp: r.timestamp, key: r.key, value: r.value })
+            .map(|r| ConsumedRecord { offset: r.offset, timestamp: r.timestamp, key: r.key, value: r.value })
             .collect()
     }
 
@@ -134,7 +134,10 @@ impl LockedLog {
         let text = |bytes: &Option<Bytes>| {
             bytes.as_ref().map_or("-".to_owned(), |b| String::from_utf8_lossy(b).into_owned())
         };
-        self.seen().iter().map(|r| format!("{}:{}={}", r.offset, text(&r.key), text(&r.value))).collect()
+        self.read_records()
+            .iter()
+            .map(|r| format!("{}:{}={}", r.offset, text(&r.key), text(&r.value)))
+            .collect()
     }
 }
 
@@ -155,7 +158,7 @@ pub(super) fn marker(producer: i64, epoch: i16, commit: bool, now: i64) -> Bytes
     builder.build()
 }
 
-pub(super) fn one(key: &str, value: &str, now: i64) -> BatchBuilder {
+pub(super) fn single_record_batch(key: &str, value: &str, now: i64) -> BatchBuilder {
     let mut builder = BatchBuilder::new(0);
     builder.push(record(key, value, now));
     builder
@@ -170,8 +173,8 @@ pub(super) fn record(key: &str, value: &str, now: i64) -> Record {
     }
 }
 
-pub(super) fn plain(dir: &Path) -> LockedLog {
-    LockedLog::open(Arc::new(StdDisk), dir, config(), Opening::default())
+pub(super) fn open_default_log(dir: &Path) -> LockedLog {
+    LockedLog::open(Arc::new(StdDisk), dir, config(), LogOpenOptions::default())
 }
 
 pub(super) fn roll(log: &LockedLog) {
@@ -181,7 +184,7 @@ pub(super) fn roll(log: &LockedLog) {
 #[test]
 fn retains_the_latest_record_of_each_key_at_its_offset() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     log.write(&[("a", "1"), ("b", "1"), ("a", "2"), ("c", "1"), ("b", "2")], 1);
     roll(&log);
     log.write(&[("a", "3")], 1);
@@ -200,7 +203,7 @@ fn retains_the_latest_record_of_each_key_at_its_offset() {
 #[test]
 fn merges_segments_that_fit_and_deletes_old_files() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     for _ in 0..20 {
         log.write(&[("a", &"x".repeat(100)), ("b", &"y".repeat(100))], 1);
     }
@@ -219,19 +222,22 @@ fn merges_segments_that_fit_and_deletes_old_files() {
     names.retain(|name| name.ends_with(".log") || name.contains(".deleted") || name.contains(".cleaned"));
     names.sort();
     assert_eq!(names, ["00000000000000000000.log", "00000000000000000041.log"]);
-    assert_eq!(log.seen().len(), 3);
+    assert_eq!(log.read_records().len(), 3);
 }
 
 #[test]
 fn retains_tombstones_until_the_delete_horizon() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     log.write(&[("a", "1"), ("b", "1"), ("a", ""), ("never", "")], 7);
     roll(&log);
 
     let end = log.clean(Offset::ZERO, 1000).unwrap().end;
     assert_eq!(log.text(), ["1:b=1", "2:a=-", "3:never=-"]);
-    assert!(log.seen().iter().all(|record| record.timestamp == 7), "the horizon does not change timestamps");
+    assert!(
+        log.read_records().iter().all(|record| record.timestamp == 7),
+        "the horizon does not change timestamps"
+    );
     let horizon = |log: &LockedLog| {
         log.batches().iter().filter_map(|b| b.header.delete_horizon_ms()).collect::<Vec<_>>()
     };
@@ -252,7 +258,7 @@ fn retains_tombstones_until_the_delete_horizon() {
 fn filters_records_within_a_batch_for_every_codec() {
     for codec in Compression::ALL {
         let dir = tempfile::tempdir().unwrap();
-        let log = plain(dir.path());
+        let log = open_default_log(dir.path());
         let mut builder = BatchBuilder::new(0).producer(5, 0, 0);
         for (key, value) in [("a", "1"), ("b", "1"), ("a", "2"), ("c", ""), ("b", "2"), ("d", "1")] {
             builder.push(record(key, value, 10));
@@ -274,9 +280,9 @@ fn filters_records_within_a_batch_for_every_codec() {
 #[test]
 fn retains_a_producers_last_batch_as_an_empty_batch() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     for sequence in 0..3 {
-        log.append(one("a", "1", 1).producer(9, 2, sequence).build(), 1);
+        log.append(single_record_batch("a", "1", 1).producer(9, 2, sequence).build(), 1);
     }
     log.write(&[("a", "2"), ("b", "2")], 1);
     roll(&log);
@@ -296,24 +302,27 @@ fn retains_a_producers_last_batch_as_an_empty_batch() {
         }
     }
 
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     let after = log.log(|log| log.producers().entries());
     assert_eq!(
         after.iter().map(|e| e.last_batch()).collect::<Vec<_>>(),
         before.iter().map(|e| e.last_batch()).collect::<Vec<_>>()
     );
 
-    let retry = one("a", "1", 1).producer(9, 2, 2).build();
-    let appended =
-        log.log(|log| log.append_as_leader(retry, LeaderEpoch(0), Origin::Client, TimestampMs(1)).unwrap());
+    let retry = single_record_batch("a", "1", 1).producer(9, 2, 2).build();
+    let appended = log.log(|log| {
+        log.append_as_leader(retry, LeaderEpoch(0), AppendOrigin::Client, TimestampMs(1)).unwrap()
+    });
     assert!(appended.duplicate, "the duplicate is detected although its records were removed");
 }
 
 #[test]
 fn aborted_records_are_removed_and_supersede_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
-    let txn = |key, value, sequence| one(key, value, 1).producer(4, 0, sequence).transactional(true).build();
+    let log = open_default_log(dir.path());
+    let txn = |key, value, sequence| {
+        single_record_batch(key, value, 1).producer(4, 0, sequence).transactional(true).build()
+    };
     let marker = |commit| marker(4, 0, commit, 1);
 
     log.write(&[("a", "committed"), ("b", "old")], 1);
@@ -352,9 +361,12 @@ fn aborted_records_are_removed_and_supersede_nothing() {
 #[test]
 fn removes_an_orphan_marker_in_two_steps_unless_it_is_needed() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     for epoch in 0..2 {
-        log.append(one("a", "aborted", 1).producer(4, epoch, 0).transactional(true).build(), 1);
+        log.append(
+            single_record_batch("a", "aborted", 1).producer(4, epoch, 0).transactional(true).build(),
+            1,
+        );
         log.append(marker(4, epoch + 1, false, 1), 1);
     }
     log.write(&[("b", "1")], 1);
@@ -362,11 +374,12 @@ fn removes_an_orphan_marker_in_two_steps_unless_it_is_needed() {
 
     let markers_after = |now, keep| {
         let now = TimestampMs(now);
-        let mut cleaning = log.log(|log| log.cleaning(&log.cleanable(log.end_offset(), now)?)).unwrap();
+        let mut cleaning =
+            log.log(|log| log.prepare_compaction(&log.cleanable(log.end_offset(), now)?)).unwrap();
         if keep {
             cleaning.keep_markers();
         }
-        cleaning.run(&Buffers::default(), &mut Unhurried, &log, now).unwrap();
+        cleaning.run(&CleanerBuffers::default(), &mut Unthrottled, &log, now).unwrap();
         assert_eq!(log.text(), ["4:b=1"]);
 
         let markers = log.batches().into_iter().filter(|batch| batch.header.is_control());
@@ -389,7 +402,7 @@ fn removes_an_orphan_marker_in_two_steps_unless_it_is_needed() {
 #[test]
 fn full_offset_map_compacts_in_several_runs() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     for round in 0..3 {
         for key in 0..50 {
             log.write(&[(&format!("k{key}"), &format!("v{round}"))], 1);
@@ -397,11 +410,11 @@ fn full_offset_map_compacts_in_several_runs() {
     }
     roll(&log);
 
-    let buffers = Buffers { dedupe_bytes: 24 * 20, ..Buffers::default() };
+    let buffers = CleanerBuffers { dedupe_bytes: 24 * 20, ..CleanerBuffers::default() };
     let mut checkpoint = Offset::ZERO;
     let mut rounds = 0;
     while checkpoint < Offset(150) {
-        let cleaned = log.clean_with(checkpoint, 2, &buffers, &mut Unhurried).unwrap();
+        let cleaned = log.clean_with(checkpoint, 2, &buffers, &mut Unthrottled).unwrap();
         assert!(cleaned.end > checkpoint && cleaned.map_bytes <= buffers.dedupe_bytes);
         checkpoint = cleaned.end;
         rounds += 1;
@@ -419,7 +432,7 @@ fn drops_and_counts_records_without_a_key() {
         Arc::new(StdDisk),
         dir.path(),
         LogConfig { compact: false, ..config() },
-        Opening::default(),
+        LogOpenOptions::default(),
     );
 
     let mut builder = BatchBuilder::new(0);
@@ -440,7 +453,7 @@ fn drops_and_counts_records_without_a_key() {
 #[test]
 fn compaction_lags_and_dirty_ratio_determine_the_cleanable_range() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     let cleanable = |config: LogConfig, checkpoint, now| {
         log.log(|log| {
             log.update_config(config);
@@ -485,7 +498,7 @@ fn compaction_lags_and_dirty_ratio_determine_the_cleanable_range() {
 #[test]
 fn reports_a_corrupt_segment_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     log.write(&[("a", "1"), ("a", "2")], 1);
     roll(&log);
 
@@ -501,25 +514,25 @@ fn reports_a_corrupt_segment_and_changes_nothing() {
 }
 
 /// Calls `interfere` once, when `after` bytes have been read or written.
-struct Meddler<'a> {
+struct InterferingThrottler<'a> {
     log: &'a LockedLog,
     after: usize,
-    meddle: fn(&LockedLog) -> bool,
+    interfere: fn(&LockedLog) -> bool,
 }
 
-impl Pace for Meddler<'_> {
-    fn spend(&mut self, bytes: usize) -> bool {
+impl IoThrottler for InterferingThrottler<'_> {
+    fn maybe_throttle(&mut self, bytes: usize) -> bool {
         let due = self.after > 0 && self.after <= bytes;
         self.after = self.after.saturating_sub(bytes);
-        !due || (self.meddle)(self.log)
+        !due || (self.interfere)(self.log)
     }
 }
 
 #[test]
 fn concurrent_log_changes_abort_compaction() {
-    type Meddle = fn(&LockedLog) -> bool;
+    type Interference = fn(&LockedLog) -> bool;
     type Check = fn(&CleanError) -> bool;
-    let cases: [(Meddle, Check); 4] = [
+    let cases: [(Interference, Check); 4] = [
         (|_| false, |e| matches!(e, CleanError::Interrupted)),
         (
             |log| log.log(|log| log.truncate_to(Offset(3), TimestampMs(1)).is_ok()),
@@ -532,12 +545,13 @@ fn concurrent_log_changes_abort_compaction() {
     for (interfere, check) in cases {
         for after in [1, 300, 700, 1000] {
             let dir = tempfile::tempdir().unwrap();
-            let log = plain(dir.path());
+            let log = open_default_log(dir.path());
             log.write(&[("a", "1"), ("a", "2"), ("b", "1"), ("a", "3"), ("b", "2"), ("c", "1")], 1);
             roll(&log);
 
-            let mut throttler = Meddler { log: &log, after, meddle: interfere };
-            let error = log.clean_with(Offset::ZERO, 2, &Buffers::default(), &mut throttler).unwrap_err();
+            let mut throttler = InterferingThrottler { log: &log, after, interfere };
+            let error =
+                log.clean_with(Offset::ZERO, 2, &CleanerBuffers::default(), &mut throttler).unwrap_err();
             assert!(check(&error), "{error:?}");
         }
     }
@@ -546,7 +560,7 @@ fn concurrent_log_changes_abort_compaction() {
 #[test]
 fn pending_swap_blocks_retention_and_is_canceled_by_truncation() {
     let dir = tempfile::tempdir().unwrap();
-    let log = plain(dir.path());
+    let log = open_default_log(dir.path());
     log.write(&[("a", "1"), ("a", "2"), ("b", "1")], 1);
     roll(&log);
     log.write(&[("c", "1")], 1);
@@ -555,10 +569,10 @@ fn pending_swap_blocks_retention_and_is_canceled_by_truncation() {
         let names = StdDisk.list(&dir.path().join("t-0")).unwrap();
         names.into_iter().filter(|name| name.ends_with(".swap")).count()
     };
-    let access = HalfWay {
+    let access = MidSwapHook {
         log: &log,
         calls: Mutex::new(0),
-        act: |log| {
+        action: |log| {
             log.update_config(LogConfig { delete: true, retention_ms: 1, ..config() });
             assert_eq!(log.retain(TimestampMs(HOUR), log.end_offset()).unwrap(), 0);
             log.truncate_to(Offset(2), TimestampMs(1)).unwrap();
@@ -567,27 +581,27 @@ fn pending_swap_blocks_retention_and_is_canceled_by_truncation() {
 
     let cleaning = log.log(|log| {
         let cleanable = log.cleanable(log.end_offset(), TimestampMs(2)).unwrap();
-        log.cleaning(&cleanable).unwrap()
+        log.prepare_compaction(&cleanable).unwrap()
     });
 
-    let result = cleaning.run(&Buffers::default(), &mut Unhurried, &access, TimestampMs(2));
+    let result = cleaning.run(&CleanerBuffers::default(), &mut Unthrottled, &access, TimestampMs(2));
     assert!(matches!(result, Err(CleanError::Changed)), "{result:?}");
     assert_eq!((swap_names(), log.text()), (0, vec!["0:a=1".to_owned(), "1:a=2".to_owned()]));
 }
 
 /// Runs an action on the log between the two phases of a swap.
-struct HalfWay<'a> {
+struct MidSwapHook<'a> {
     log: &'a LockedLog,
     calls: Mutex<usize>,
-    act: fn(&mut Log),
+    action: fn(&mut Log),
 }
 
-impl LogAccess for HalfWay<'_> {
+impl LogAccess for MidSwapHook<'_> {
     fn with_log<R>(&self, work: impl FnOnce(&mut Log) -> R) -> Option<R> {
         let mut calls = self.calls.lock();
         *calls += 1;
         if *calls == 2 {
-            self.log.log(self.act);
+            self.log.log(self.action);
         }
         self.log.with_log(work)
     }
@@ -595,11 +609,14 @@ impl LogAccess for HalfWay<'_> {
 
 /// Builds a log with superseded records and a tombstone.
 fn crash_scenario(disk: &FaultyDisk, dir: &Path) -> LockedLog {
-    let log = LockedLog::open(Arc::new(disk.clone()), dir, config(), Opening::default());
+    let log = LockedLog::open(Arc::new(disk.clone()), dir, config(), LogOpenOptions::default());
     for round in 0..4 {
         for key in ["a", "b", "c", "d"] {
             let value = if round == 2 && key == "c" { String::new() } else { format!("{round}").repeat(30) };
-            log.append(one(key, &value, 1).producer(i64::from(key.as_bytes()[0]), 0, round).build(), 1);
+            log.append(
+                single_record_batch(key, &value, 1).producer(i64::from(key.as_bytes()[0]), 0, round).build(),
+                1,
+            );
         }
     }
 
@@ -614,9 +631,9 @@ fn crash_scenario(disk: &FaultyDisk, dir: &Path) -> LockedLog {
 fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
     let reference_dir = tempfile::tempdir().unwrap();
     let log = crash_scenario(&FaultyDisk::new(reference_dir.path()).unwrap(), reference_dir.path());
-    let old = log.seen();
+    let old = log.read_records();
     log.clean(Offset::ZERO, 2).unwrap();
-    let new = log.seen();
+    let new = log.read_records();
     assert!(new.len() < old.len());
 
     let mut steps = 0;
@@ -637,7 +654,7 @@ fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
             drop(log);
             disk.cut_power(seed).unwrap();
 
-            let opening = Opening { recovery_point, ..Opening::default() };
+            let opening = LogOpenOptions { recovery_point, ..LogOpenOptions::default() };
             // With an odd seed the power is cut again during the recovery, and the log is opened once more.
             if seed % 2 == 1 {
                 let disk = FaultyDisk::new(dir.path()).unwrap();
@@ -653,7 +670,7 @@ fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
             }
 
             let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config(), opening);
-            let recovered = log.seen();
+            let recovered = log.read_records();
             let context = format!("step {steps} seed {seed}");
             assert!(new.iter().all(|record| recovered.contains(record)), "{context}: lost");
             assert!(recovered.iter().all(|record| old.contains(record)), "{context}: unexpected record");
@@ -683,7 +700,7 @@ fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
 
             // Compacting again gives the same result as a run without a crash.
             log.clean(Offset::ZERO, 2).unwrap();
-            assert_eq!(log.seen(), new, "{context}");
+            assert_eq!(log.read_records(), new, "{context}");
         }
 
         if finished {
@@ -701,7 +718,7 @@ fn full_disk_loses_no_records() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(dir.path()).unwrap();
     let log = crash_scenario(&disk, dir.path());
-    let before = log.seen();
+    let before = log.read_records();
 
     disk.set_space_left(Some(100));
     let error = log.clean(Offset::ZERO, 2).unwrap_err();
@@ -709,7 +726,7 @@ fn full_disk_loses_no_records() {
 
     disk.set_space_left(None);
     log.write(&[("after", "wards")], 1);
-    let after = log.seen();
+    let after = log.read_records();
     let last =
         |key: &str| before.iter().rfind(|record| record.key.as_deref() == Some(key.as_bytes())).unwrap();
     assert!(["a", "b", "c", "d", "only"].into_iter().all(|key| after.contains(last(key))), "{after:?}");

@@ -1,11 +1,11 @@
 //! Compacts random logs at random times with random offset map sizes, and compares them with a model.
 
-use super::{LockedLog, Seen, config, one, record};
-use crate::cleaner::{Buffers, Unhurried};
+use super::{ConsumedRecord, LockedLog, config, record, single_record_batch};
+use crate::cleaner::{CleanerBuffers, Unthrottled};
 use crate::compression;
 use crate::config::{CompressionLevels, LogConfig};
 use crate::disk::{Disk, StdDisk};
-use crate::log::Opening;
+use crate::log::LogOpenOptions;
 use crate::testing::{FaultyDisk, Rng};
 use crate::types::{Offset, TimestampMs};
 use ottla_wire::batch::{BatchBuilder, Compression};
@@ -18,7 +18,7 @@ const RETENTION: i64 = 1000;
 /// Every record ever appended, and the time of the first compaction run that covered it.
 struct Model {
     dir: PathBuf,
-    records: Vec<Seen>,
+    records: Vec<ConsumedRecord>,
     first_cleaned: BTreeMap<i64, i64>,
     checkpoint: Offset,
     sequences: HashMap<i64, i32>,
@@ -30,7 +30,7 @@ impl Model {
         // This disk skips the real fsync, which keeps the test fast.
         let disk = FaultyDisk::new(&self.dir).unwrap();
         let config = LogConfig { delete_retention_ms: RETENTION, segment_bytes: 2000, ..config() };
-        let log = LockedLog::open(Arc::new(disk), &self.dir, config, Opening::default());
+        let log = LockedLog::open(Arc::new(disk), &self.dir, config, LogOpenOptions::default());
         // Recovered segments are not compacted until they are durable.
         log.log(|log| log.flush(TimestampMs(self.now)).unwrap());
         log
@@ -54,7 +54,7 @@ impl Model {
             let timestamp = self.now + i64::try_from(rng.below(50)).unwrap();
             let record = record(&key, &value, timestamp);
             let offset = end.0 + i64::from(i);
-            self.records.push(Seen {
+            self.records.push(ConsumedRecord {
                 offset,
                 timestamp,
                 key: record.key.clone(),
@@ -70,13 +70,16 @@ impl Model {
 
     fn clean(&mut self, log: &LockedLog, rng: &mut Rng) {
         let slots = [1000, 30, 8][rng.below(3)];
-        let buffers =
-            Buffers { dedupe_bytes: 24 * slots, io_bytes: 100 + rng.below(2000), ..Buffers::default() };
-        let cleaned = log.clean_with(self.checkpoint, self.now, &buffers, &mut Unhurried).unwrap();
+        let buffers = CleanerBuffers {
+            dedupe_bytes: 24 * slots,
+            io_bytes: 100 + rng.below(2000),
+            ..CleanerBuffers::default()
+        };
+        let cleaned = log.clean_with(self.checkpoint, self.now, &buffers, &mut Unthrottled).unwrap();
         assert!(cleaned.end >= self.checkpoint && cleaned.map_bytes <= buffers.dedupe_bytes);
         self.checkpoint = cleaned.end;
 
-        let actual = log.seen();
+        let actual = log.read_records();
         self.check_after_cleaning(&actual);
         for record in self.records.iter().filter(|record| record.offset < cleaned.end.0) {
             self.first_cleaned.entry(record.offset).or_insert(self.now);
@@ -84,13 +87,13 @@ impl Model {
         self.check(log, &actual);
     }
 
-    fn last_below(&self, end: Offset) -> HashMap<&[u8], &Seen> {
+    fn last_below(&self, end: Offset) -> HashMap<&[u8], &ConsumedRecord> {
         let below = self.records.iter().filter(|record| record.offset < end.0);
         below.map(|record| (record.key.as_deref().unwrap(), record)).collect()
     }
 
     /// Checks the invariants that hold right after a compaction run.
-    fn check_after_cleaning(&self, actual: &[Seen]) {
+    fn check_after_cleaning(&self, actual: &[ConsumedRecord]) {
         let last = self.last_below(self.checkpoint);
         for record in actual.iter().filter(|record| record.offset < self.checkpoint.0) {
             let key = record.key.as_deref().unwrap();
@@ -102,7 +105,7 @@ impl Model {
     }
 
     /// Checks the invariants that always hold.
-    fn check(&self, log: &LockedLog, actual: &[Seen]) {
+    fn check(&self, log: &LockedLog, actual: &[ConsumedRecord]) {
         assert!(actual.is_sorted_by(|a, b| a.offset < b.offset));
         let by_offset: HashMap<_, _> = actual.iter().map(|record| (record.offset, record)).collect();
         for record in actual {
@@ -128,7 +131,7 @@ impl Model {
     }
 
     /// Checks lookups by offset and by timestamp.
-    fn check_lookups(&self, log: &LockedLog, actual: &[Seen], rng: &mut Rng) {
+    fn check_lookups(&self, log: &LockedLog, actual: &[ConsumedRecord], rng: &mut Rng) {
         for _ in 0..10 {
             let offset = Offset(i64::try_from(rng.below(self.records.len())).unwrap());
             let slice = log.log(|log| log.read(offset, 1, Offset::MAX, true).unwrap());
@@ -148,12 +151,12 @@ impl Model {
     /// Reopens the log without indexes or snapshots, which forces a full recovery.
     fn reopen(&self, log: LockedLog) -> LockedLog {
         let before = log.log(|log| log.producers().entries());
-        let records = log.seen();
+        let records = log.read_records();
 
         drop(log);
-        forget_everything_but_the_logs(&self.dir.join("t-0"));
+        delete_all_but_log_files(&self.dir.join("t-0"));
         let log = self.open();
-        assert_eq!(log.seen(), records);
+        assert_eq!(log.read_records(), records);
 
         let after = log.log(|log| log.producers().entries());
         let last = |entries: &[crate::producer::ProducerEntry]| {
@@ -172,7 +175,7 @@ impl Model {
     }
 }
 
-pub(super) fn forget_everything_but_the_logs(dir: &Path) {
+pub(super) fn delete_all_but_log_files(dir: &Path) {
     for name in StdDisk.list(dir).unwrap() {
         if !name.ends_with(".log") {
             std::fs::remove_file(dir.join(name)).unwrap();
@@ -208,13 +211,13 @@ fn run(seed: u64) {
     }
 
     model.append(&log, &mut rng);
-    log.append(one("end", "here", model.now).build(), model.now);
+    log.append(single_record_batch("end", "here", model.now).build(), model.now);
     let end = record("end", "here", model.now);
     let offset = model.records.last().unwrap().offset + 1;
-    model.records.push(Seen { offset, timestamp: model.now, key: end.key, value: end.value });
+    model.records.push(ConsumedRecord { offset, timestamp: model.now, key: end.key, value: end.value });
 
     model.clean(&log, &mut rng);
-    let actual = log.seen();
+    let actual = log.read_records();
     model.check_lookups(&log, &actual, &mut rng);
 
     let log = model.reopen(log);

@@ -1,10 +1,10 @@
 //! Compacts random transactions (versions 1 and 2) at random times, and compares the log with a model.
 
-use super::proptests::forget_everything_but_the_logs;
-use super::{LockedLog, bytes_of, config, marker, one};
-use crate::cleaner::{Buffers, Unhurried};
+use super::proptests::delete_all_but_log_files;
+use super::{LockedLog, bytes_of, config, marker, single_record_batch};
+use crate::cleaner::{CleanerBuffers, Unthrottled};
 use crate::config::LogConfig;
-use crate::log::{Log, Opening};
+use crate::log::{Log, LogOpenOptions};
 use crate::producer::Marker;
 use crate::testing::{FaultyDisk, Rng};
 use crate::types::{Offset, TimestampMs};
@@ -37,7 +37,8 @@ struct Model {
 
 fn open(dir: &Path) -> LockedLog {
     let config = LogConfig { delete_retention_ms: RETENTION, segment_bytes: 600, ..config() };
-    let log = LockedLog::open(Arc::new(FaultyDisk::new(dir).unwrap()), dir, config, Opening::default());
+    let log =
+        LockedLog::open(Arc::new(FaultyDisk::new(dir).unwrap()), dir, config, LogOpenOptions::default());
     log.log(|log| log.flush(TimestampMs(0)).unwrap());
     log
 }
@@ -75,7 +76,7 @@ impl Model {
     /// Writes one record in the transaction of producer `index`, or outside a transaction if `index` is out
     /// of range.
     fn write(&mut self, log: &LockedLog, index: usize, key: usize) {
-        let batch = one(&key.to_string(), "v", self.now);
+        let batch = single_record_batch(&key.to_string(), "v", self.now);
         let Some(producer) = self.producers.get_mut(index) else {
             self.committed.insert(log.append(batch.build(), self.now).base_offset.0, key);
             return;
@@ -101,8 +102,8 @@ impl Model {
     }
 
     fn clean(&mut self, log: &LockedLog, slots: usize) {
-        let buffers = Buffers { dedupe_bytes: 24 * slots, ..Buffers::default() };
-        self.checkpoint = log.clean_with(self.checkpoint, self.now, &buffers, &mut Unhurried).unwrap().end;
+        let buffers = CleanerBuffers { dedupe_bytes: 24 * slots, ..CleanerBuffers::default() };
+        self.checkpoint = log.clean_with(self.checkpoint, self.now, &buffers, &mut Unthrottled).unwrap().end;
     }
 
     /// Checks that consumers see only committed records, including the latest record of each key.
@@ -126,7 +127,7 @@ impl Model {
     }
 
     /// Checks that truncation does not reopen a transaction that ended below the truncation offset.
-    fn check_cut(&self, log: &LockedLog, rng: &mut Rng) {
+    fn check_truncation(&self, log: &LockedLog, rng: &mut Rng) {
         log.log(|log| {
             let to = log.end_offset().0 * i64::try_from(50 + rng.below(50)).unwrap() / 100;
             log.truncate_to(Offset(to), TimestampMs(self.now)).unwrap();
@@ -155,7 +156,7 @@ fn replay(log: LockedLog, dir: &Path) -> LockedLog {
     let before = log.log(state);
 
     drop(log);
-    forget_everything_but_the_logs(&dir.join("t-0"));
+    delete_all_but_log_files(&dir.join("t-0"));
     let log = open(dir);
     assert_eq!(log.log(state), before);
     log
@@ -190,7 +191,7 @@ fn run(seed: u64) {
     }
 
     assert!(
-        log.seen().iter().all(|record| model.committed.contains_key(&record.offset)),
+        log.read_records().iter().all(|record| model.committed.contains_key(&record.offset)),
         "aborted records were retained"
     );
     // A marker is retained only for a key's latest record, for a producer's epoch, or at the end of a
@@ -201,7 +202,7 @@ fn run(seed: u64) {
     if seed.is_multiple_of(2) {
         drop(replay(log, dir.path()));
     } else {
-        (0..4).for_each(|_| model.check_cut(&log, &mut rng));
+        (0..4).for_each(|_| model.check_truncation(&log, &mut rng));
     }
 }
 

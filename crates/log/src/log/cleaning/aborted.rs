@@ -6,9 +6,9 @@ use std::collections::HashMap;
 
 /// The aborted transactions of a log, from its segments' indexes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Aborted(HashMap<i64, Vec<(Offset, Offset)>>);
+pub(crate) struct AbortedTxnRanges(HashMap<i64, Vec<(Offset, Offset)>>);
 
-impl Aborted {
+impl AbortedTxnRanges {
     /// Adds a segment's transactions. Segments must be added in offset order.
     pub(crate) fn add(&mut self, txns: &[AbortedTxn]) {
         for txn in txns {
@@ -17,7 +17,7 @@ impl Aborted {
     }
 
     /// Whether the batch belongs to an aborted transaction.
-    pub(crate) fn wrote(&self, batch: &BatchHeader) -> bool {
+    pub(crate) fn contains_batch(&self, batch: &BatchHeader) -> bool {
         if !batch.is_transactional() || batch.is_control() {
             return false;
         }
@@ -43,12 +43,12 @@ mod tests {
             last_offset: Offset(last),
             last_stable_offset: Offset(last + 1),
         };
-        let mut aborted = Aborted::default();
+        let mut aborted = AbortedTxnRanges::default();
         aborted.add(&[txn(10, 20), txn(30, 40)]);
         let is_aborted = |pid, offset, transactional| {
             let mut batch = BatchBuilder::new(offset).producer(pid, 0, 0).transactional(transactional);
             batch.push(Record::default());
-            aborted.wrote(&BatchHeader::parse(&batch.build()).unwrap())
+            aborted.contains_batch(&BatchHeader::parse(&batch.build()).unwrap())
         };
 
         let found: Vec<_> = (0..50).filter(|offset| is_aborted(7, *offset, true)).collect();

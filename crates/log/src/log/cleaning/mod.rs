@@ -4,33 +4,33 @@ mod aborted;
 mod select;
 mod source;
 
-pub(crate) use aborted::Aborted;
-pub use select::{Cleanable, filthiest};
-pub(crate) use source::Source;
+pub(crate) use aborted::AbortedTxnRanges;
+pub use select::{CleanableRange, filthiest};
+pub(crate) use source::SourceSegment;
 
 use super::Log;
 use crate::config::LogConfig;
 use crate::disk::Disk;
 use crate::error::LogError;
-use crate::producer::Trace;
+use crate::producer::LastProducerBatch;
 use crate::segment::Segment;
 use crate::types::Offset;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A snapshot of a log for one compaction run. See [`Log::cleaning`].
+/// A snapshot of a log for one compaction run. See [`Log::prepare_compaction`].
 #[derive(Debug)]
 #[must_use = "run it"]
-pub struct Cleaning {
+pub struct CompactionJob {
     pub(crate) dir: PathBuf,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) config: LogConfig,
     /// All segments below `upper`.
-    pub(crate) sources: Vec<Source>,
-    pub(crate) aborted: Aborted,
+    pub(crate) sources: Vec<SourceSegment>,
+    pub(crate) aborted: AbortedTxnRanges,
     /// The last batch or marker of each active producer, which must be retained.
-    pub(crate) producers: HashMap<i64, Trace>,
+    pub(crate) producers: HashMap<i64, LastProducerBatch>,
     pub(crate) keeps_markers: bool,
     pub(crate) first_dirty: Offset,
     /// The file position of `first_dirty` in its segment.
@@ -43,13 +43,13 @@ pub struct Cleaning {
 
 /// A cleaned segment that is ready to replace its sources.
 #[derive(Debug)]
-pub(crate) struct Replacement {
+pub(crate) struct ReplacementSegment {
     pub segment: Segment,
     /// Base offset and size of each source segment.
     pub sources: Vec<(Offset, u64)>,
     pub truncations: u64,
     /// Whether compaction removed any transaction marker.
-    pub lacks_markers: bool,
+    pub dropped_markers: bool,
 }
 
 /// The reason a compaction run ended early. Completed swaps remain, and other segments are unchanged.

@@ -4,7 +4,7 @@ use crate::types::Offset;
 
 /// The cleanable range of a log and its urgency (Kafka's `LogToClean`).
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Cleanable {
+pub struct CleanableRange {
     /// The first offset that has not been compacted.
     pub first_dirty: Offset,
     /// Base of the first segment that must not be cleaned.
@@ -19,7 +19,7 @@ pub struct Cleanable {
     pub min_ratio: f64,
 }
 
-impl Cleanable {
+impl CleanableRange {
     /// The dirty ratio, from 0 to 1: dirty bytes divided by clean plus dirty bytes.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "an approximate ratio is enough")]
@@ -36,7 +36,7 @@ impl Cleanable {
 }
 
 /// The log with the highest dirty ratio among those that are due.
-pub fn filthiest<T>(logs: impl IntoIterator<Item = (T, Cleanable)>) -> Option<(T, Cleanable)> {
+pub fn filthiest<T>(logs: impl IntoIterator<Item = (T, CleanableRange)>) -> Option<(T, CleanableRange)> {
     let due = logs.into_iter().filter(|(_, cleanable)| cleanable.is_due());
     due.max_by(|(_, a), (_, b)| a.ratio().total_cmp(&b.ratio()))
 }
@@ -45,8 +45,8 @@ pub fn filthiest<T>(logs: impl IntoIterator<Item = (T, Cleanable)>) -> Option<(T
 mod tests {
     use super::*;
 
-    fn cleanable(clean_bytes: u64, dirty_bytes: u64) -> Cleanable {
-        Cleanable {
+    fn cleanable(clean_bytes: u64, dirty_bytes: u64) -> CleanableRange {
+        CleanableRange {
             first_dirty: Offset(10),
             first_uncleanable: Offset(20),
             clean_bytes,
@@ -66,10 +66,10 @@ mod tests {
         let chosen = filthiest([("a", a), ("b", b), ("c", c)]).unwrap();
         assert_eq!((chosen.0, chosen.1.ratio()), ("c", 0.75));
 
-        let overdue = Cleanable { overdue_ms: 1, ..a };
+        let overdue = CleanableRange { overdue_ms: 1, ..a };
         assert_eq!(filthiest([("a", overdue)]).unwrap().0, "a");
 
-        let nothing = Cleanable { overdue_ms: 1, min_ratio: 0.0, ..cleanable(100, 0) };
+        let nothing = CleanableRange { overdue_ms: 1, min_ratio: 0.0, ..cleanable(100, 0) };
         assert!(filthiest([("a", a), ("b", nothing), ("c", cleanable(0, 0))]).is_none());
     }
 }

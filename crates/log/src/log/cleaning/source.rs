@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// A snapshot of a rolled segment, taken when the run started.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
+pub(crate) struct SourceSegment {
     pub base: Offset,
     /// Base of the next segment.
     pub next_base: Offset,
@@ -22,7 +22,7 @@ pub(crate) struct Source {
     path: PathBuf,
 }
 
-impl Source {
+impl SourceSegment {
     /// Captures the segment's metadata without opening its log file.
     pub(crate) fn new(segment: &Segment, next_base: Offset) -> Result<Self, LogError> {
         let [path, ..] = segment.paths();
@@ -56,7 +56,7 @@ impl Source {
             position: from,
             end: self.size,
             buffered: Bytes::new(),
-            piece: chunk_size.max(HEADER_LEN),
+            chunk_size: chunk_size.max(HEADER_LEN),
         })
     }
 }
@@ -70,7 +70,7 @@ pub(crate) struct BatchReader {
     position: u64,
     end: u64,
     buffered: Bytes,
-    piece: usize,
+    chunk_size: usize,
 }
 
 impl BatchReader {
@@ -109,7 +109,7 @@ impl BatchReader {
     /// Buffers the next chunk of the file, with at least `min_len` bytes if that many remain.
     fn fill(&mut self, min_len: usize) -> Result<(), LogError> {
         let remaining = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
-        let mut chunk = BytesMut::zeroed(self.piece.max(min_len).min(remaining));
+        let mut chunk = BytesMut::zeroed(self.chunk_size.max(min_len).min(remaining));
         let read = self.file.read_at(&mut chunk, self.position);
         let read = read.map_err(|e| LogError::io("read", &self.path, e))?;
         chunk.truncate(read);

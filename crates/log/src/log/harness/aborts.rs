@@ -1,15 +1,15 @@
 //! Aborted transactions in the model. A log that loses one exposes its records as committed.
 
-use super::{NOW, World};
+use super::{LogHarness, NOW};
 use crate::log::Log;
-use crate::types::{LeaderEpoch, Offset, Origin};
+use crate::types::{AppendOrigin, LeaderEpoch, Offset};
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader};
 
 /// Each transaction uses a new producer ID, starting at this one.
 pub(super) const FIRST_PRODUCER: i64 = 100;
 
-impl World {
+impl LogHarness {
     pub(super) fn abort(&mut self, only_marker_fits: bool) {
         let producer = FIRST_PRODUCER + self.transactions;
         let epoch = LeaderEpoch(self.epoch);
@@ -25,15 +25,15 @@ impl World {
         let append =
             |log: &mut Log, raw: &Bytes, origin| log.append_as_leader(raw.clone(), epoch, origin, NOW);
 
-        append(self.log_mut(), &data, Origin::Client).unwrap();
-        self.note_appended(&data);
+        append(self.log_mut(), &data, AppendOrigin::Client).unwrap();
+        self.record_append(&data);
 
         let free_bytes = if only_marker_fits { u16::try_from(marker.len()).unwrap() } else { u16::MAX };
         // The append fails if it rolls, which needs more space.
-        if self.while_full(free_bytes, |log| append(log, &marker, Origin::Coordinator)).is_err() {
-            append(self.log_mut(), &marker, Origin::Coordinator).unwrap();
+        if self.while_full(free_bytes, |log| append(log, &marker, AppendOrigin::Coordinator)).is_err() {
+            append(self.log_mut(), &marker, AppendOrigin::Coordinator).unwrap();
         }
-        self.note_appended(&marker);
+        self.record_append(&marker);
     }
 
     /// Checks that the log lists exactly the aborted transactions whose markers it contains.

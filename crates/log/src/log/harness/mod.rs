@@ -9,7 +9,7 @@ use crate::disk::BoundedDisk;
 use crate::error::AppendError;
 use crate::producer::ProducerStates;
 use crate::testing::{FaultyDisk, Rng};
-use crate::types::Origin;
+use crate::types::AppendOrigin;
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader, Record, batches, patch_base_offset, patch_leader_epoch};
 use std::os::unix::fs::FileExt;
@@ -25,32 +25,32 @@ pub(super) enum Op {
         size: u16,
         timestamp: u16,
     },
-    Repeat {
+    Resend {
         producer: u8,
     },
     /// Appends while the disk has space for only part of the batch.
     AppendWhileFull {
-        room: u16,
+        free_bytes: u16,
     },
     /// Aborts a new producer's transaction, optionally with disk space for the marker but not its index
     /// entry.
     Abort {
-        is_tight: bool,
+        only_marker_fits: bool,
     },
     NextEpoch,
     Flush,
     /// Flushes with only `free_bytes` left on the disk.
     FlushWhileFull {
-        room: u16,
+        free_bytes: u16,
     },
     RollWhileFull {
-        room: u16,
+        free_bytes: u16,
     },
     KillAndOpenWhileFull {
-        room: u16,
+        free_bytes: u16,
     },
     /// Flushes without the log's lock, with concurrent appends and optionally a roll.
-    FlushBeside {
+    ConcurrentFlush {
         count: u8,
         roll: bool,
     },
@@ -66,7 +66,7 @@ pub(super) enum Op {
     },
     Purge,
     CloseAndOpen,
-    CloseWithOthersAndOpen,
+    StagedCloseAndOpen,
     KillAndOpen,
     Read {
         at: u16,
@@ -86,7 +86,7 @@ impl Op {
                 size: small(rng, 900),
                 timestamp: small(rng, 60_000),
             },
-            22..=23 => Self::Repeat { producer: byte(rng, 3) },
+            22..=23 => Self::Resend { producer: byte(rng, 3) },
             24 => Self::NextEpoch,
             25..=28 => Self::Flush,
             29 => Self::Roll,
@@ -95,14 +95,14 @@ impl Op {
             33..=34 => Self::Retain { behind: byte(rng, 20) },
             35 => Self::Purge,
             36 if rng.one_in(2) => Self::CloseAndOpen,
-            36 => Self::CloseWithOthersAndOpen,
+            36 => Self::StagedCloseAndOpen,
             37 => Self::KillAndOpen,
-            40..=41 => Self::AppendWhileFull { room: small(rng, 3_000) },
-            42..=43 => Self::FlushBeside { count: byte(rng, 3), roll: !rng.one_in(3) },
-            44 => Self::FlushWhileFull { room: small(rng, 30) },
-            45 => Self::RollWhileFull { room: small(rng, 300) },
-            46 => Self::KillAndOpenWhileFull { room: small(rng, 300) },
-            47..=50 => Self::Abort { is_tight: rng.one_in(3) },
+            40..=41 => Self::AppendWhileFull { free_bytes: small(rng, 3_000) },
+            42..=43 => Self::ConcurrentFlush { count: byte(rng, 3), roll: !rng.one_in(3) },
+            44 => Self::FlushWhileFull { free_bytes: small(rng, 30) },
+            45 => Self::RollWhileFull { free_bytes: small(rng, 300) },
+            46 => Self::KillAndOpenWhileFull { free_bytes: small(rng, 300) },
+            47..=50 => Self::Abort { only_marker_fits: rng.one_in(3) },
             _ => Self::Read { at: small(rng, 1000), max: small(rng, 5000), min_one: rng.one_in(2) },
         }
     }
@@ -116,7 +116,7 @@ struct Checkpoints {
 }
 
 #[derive(Debug)]
-pub(super) struct World {
+pub(super) struct LogHarness {
     dir: tempfile::TempDir,
     pub disk: FaultyDisk,
     log: Option<Log>,
@@ -129,14 +129,14 @@ pub(super) struct World {
     checkpoints: Checkpoints,
     flushed: Offset,
     /// The offset at which the log was reset after losing all records above its start offset.
-    begin: Offset,
+    reset_offset: Offset,
     /// The number of transactions started.
     transactions: i64,
     /// The number of recoveries that started at a resume point.
     pub resumed: usize,
 }
 
-impl World {
+impl LogHarness {
     pub(super) fn new(config: LogConfig) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(dir.path()).unwrap();
@@ -150,7 +150,7 @@ impl World {
             producers: [(0, None), (0, None), (0, None)],
             checkpoints: Checkpoints::default(),
             flushed: Offset::ZERO,
-            begin: Offset::ZERO,
+            reset_offset: Offset::ZERO,
             transactions: 0,
             resumed: 0,
         };
@@ -188,13 +188,13 @@ impl World {
         }
     }
 
-    fn opening(&self, clean: bool) -> Opening {
-        Opening {
+    fn open_options(&self, clean: bool) -> LogOpenOptions {
+        LogOpenOptions {
             restored: None,
             clean,
             recovery_point: self.checkpoints.recovery_point,
             log_start_offset: self.checkpoints.start,
-            ..Opening::default()
+            ..LogOpenOptions::default()
         }
     }
 
@@ -202,29 +202,29 @@ impl World {
         // Half of the runs allow only one open file, to exercise eviction.
         let files = if self.config.segment_bytes.is_multiple_of(2) { 1 } else { usize::MAX };
         let disk = Arc::new(BoundedDisk::new(Arc::new(self.disk.clone()), files));
-        Log::open(self.path(), self.config.clone(), disk, self.opening(clean), NOW)
+        Log::open(self.path(), self.config.clone(), disk, self.open_options(clean), NOW)
     }
 
     fn end(&self) -> Offset {
-        self.history.last().map_or(Offset::ZERO, next_offset).max(self.begin)
+        self.history.last().map_or(Offset::ZERO, next_offset).max(self.reset_offset)
     }
 
     pub(super) fn apply(&mut self, op: &Op) {
         match *op {
             Op::Append { producer, count, size, timestamp } => self.append(producer, count, size, timestamp),
-            Op::Repeat { producer } => self.repeat(producer),
-            Op::AppendWhileFull { room: free_bytes } => self.append_while_full(usize::from(free_bytes)),
-            Op::FlushBeside { count, roll } => self.flush_beside(count, roll),
-            Op::FlushWhileFull { room: free_bytes } => {
+            Op::Resend { producer } => self.resend(producer),
+            Op::AppendWhileFull { free_bytes } => self.append_while_full(usize::from(free_bytes)),
+            Op::ConcurrentFlush { count, roll } => self.flush_concurrently(count, roll),
+            Op::FlushWhileFull { free_bytes } => {
                 self.while_full(free_bytes, |log| log.flush(NOW)).unwrap();
-                self.note_flushed();
+                self.record_flush();
             }
-            Op::RollWhileFull { room: free_bytes } => {
+            Op::RollWhileFull { free_bytes } => {
                 let rolled = self.while_full(free_bytes, |log| log.roll(NOW));
                 assert!(rolled.is_ok() || rolled.is_err_and(|error| error.is_no_space()));
-                self.note_flushed();
+                self.record_flush();
             }
-            Op::KillAndOpenWhileFull { room: free_bytes } => {
+            Op::KillAndOpenWhileFull { free_bytes } => {
                 self.log = None;
                 self.disk.set_space_left(Some(usize::from(free_bytes)));
                 let opened = self.try_open(false);
@@ -235,15 +235,15 @@ impl World {
                     Err(error) => panic!("{error}"),
                 }
             }
-            Op::Abort { is_tight: only_marker_fits } => self.abort(only_marker_fits),
+            Op::Abort { only_marker_fits } => self.abort(only_marker_fits),
             Op::NextEpoch => self.epoch += 1,
             Op::Flush => {
                 self.log_mut().flush(NOW).unwrap();
-                self.note_flushed();
+                self.record_flush();
             }
             Op::Roll => {
                 self.log_mut().roll(NOW).unwrap();
-                self.note_flushed();
+                self.record_flush();
             }
             Op::Truncate { back } => self.truncate(back),
             Op::AdvanceStart { by } => {
@@ -257,18 +257,18 @@ impl World {
                 self.log_mut().retain(NOW, high_watermark).unwrap();
                 assert!(self.log().start_offset() <= before.max(high_watermark));
                 self.checkpoints.start = self.log().start_offset();
-                self.note_flushed();
+                self.record_flush();
             }
             Op::Purge => self.log_mut().purge(TimestampMs(i64::MAX)).unwrap(),
             Op::CloseAndOpen => {
                 self.log.take().unwrap().close_clean(NOW).unwrap();
                 self.open(true);
-                self.note_flushed();
+                self.record_flush();
             }
-            Op::CloseWithOthersAndOpen => {
-                self.close_with_others(3);
+            Op::StagedCloseAndOpen => {
+                self.staged_close(3);
                 self.open(true);
-                self.note_flushed();
+                self.record_flush();
             }
             Op::KillAndOpen => {
                 self.log = None;
@@ -279,7 +279,7 @@ impl World {
     }
 
     /// Runs the first `steps` steps of the staged close that a broker uses for many logs.
-    fn close_with_others(&mut self, steps: usize) {
+    fn staged_close(&mut self, steps: usize) {
         let mut log = self.log.take().unwrap();
         let sync = || self.disk.tree(self.dir.path()).unwrap().sync().unwrap();
 
@@ -295,7 +295,7 @@ impl World {
     }
 
     /// The recovery point is durable, but the caller's checkpoint of it may be older.
-    fn note_flushed(&mut self) {
+    fn record_flush(&mut self) {
         self.flushed = self.log().recovery_point();
         if self.flushed.0 % 2 == 0 {
             self.checkpoints.recovery_point = self.log().recovery_checkpoint();
@@ -316,14 +316,15 @@ impl World {
 
         let epoch = LeaderEpoch(self.epoch);
         let end = self.end();
-        let appended = self.log_mut().append_as_leader(raw.clone(), epoch, Origin::Client, NOW).unwrap();
+        let appended =
+            self.log_mut().append_as_leader(raw.clone(), epoch, AppendOrigin::Client, NOW).unwrap();
         assert_eq!((appended.base_offset, appended.duplicate), (end, false));
 
         if let Some(producer) = producer {
             self.producers[usize::from(producer)].0 += i32::from(count);
             self.producers[usize::from(producer)].1 = Some(raw.clone());
         }
-        self.note_appended(&raw);
+        self.record_append(&raw);
     }
 
     /// A compacted log rejects records without a key.
@@ -331,12 +332,12 @@ impl World {
         self.config.compact.then(Bytes::new)
     }
 
-    fn note_appended(&mut self, raw: &Bytes) {
+    fn record_append(&mut self, raw: &Bytes) {
         let mut stored = raw.to_vec();
         patch_base_offset(&mut stored, self.end().0).unwrap();
         patch_leader_epoch(&mut stored, self.epoch).unwrap();
         self.history.push(stored.into());
-        self.note_flushed();
+        self.record_flush();
     }
 
     fn append_while_full(&mut self, free_bytes: usize) {
@@ -347,16 +348,16 @@ impl World {
         self.disk.set_space_left(Some(free_bytes));
         let epoch = LeaderEpoch(self.epoch);
         let end = self.end();
-        let result = self.log_mut().append_as_leader(builder.build(), epoch, Origin::Client, NOW);
+        let result = self.log_mut().append_as_leader(builder.build(), epoch, AppendOrigin::Client, NOW);
         self.disk.set_space_left(None);
 
         let Err(AppendError::Log(error)) = result else { panic!("expected a full disk: {result:?}") };
         assert!(error.is_no_space(), "{error}");
         assert_eq!(self.log().end_offset(), end);
-        self.note_flushed();
+        self.record_flush();
     }
 
-    fn flush_beside(&mut self, count: u8, roll: bool) {
+    fn flush_concurrently(&mut self, count: u8, roll: bool) {
         let flush = self.log_mut().prepare_flush().unwrap();
         let result = flush.run();
 
@@ -366,10 +367,10 @@ impl World {
         }
 
         self.log_mut().complete_flush(&flush, result, NOW).unwrap();
-        self.note_flushed();
+        self.record_flush();
     }
 
-    fn repeat(&mut self, producer: u8) {
+    fn resend(&mut self, producer: u8) {
         let Some(raw) = self.producers[usize::from(producer)].1.clone() else { return };
         let body = |raw: &Bytes| raw.slice(21..);
         let first = self.history.iter().rfind(|stored| body(stored) == body(&raw)).unwrap();
@@ -381,7 +382,7 @@ impl World {
 
         let end = self.end();
         let epoch = LeaderEpoch(self.epoch);
-        let Ok(retry) = self.log_mut().append_as_leader(raw.clone(), epoch, Origin::Client, NOW) else {
+        let Ok(retry) = self.log_mut().append_as_leader(raw.clone(), epoch, AppendOrigin::Client, NOW) else {
             panic!("a duplicate batch was rejected")
         };
 
@@ -396,7 +397,7 @@ impl World {
 
         self.history.retain(|raw| next_offset(raw) <= to);
         // Producers continue from their last batch that survived the truncation.
-        self.forget_producers();
+        self.rebuild_producers();
         self.flushed = self.flushed.min(self.end());
 
         let log = self.log();
@@ -407,7 +408,7 @@ impl World {
     }
 
     /// Rebuilds the producers' sequence numbers from the history.
-    fn forget_producers(&mut self) {
+    fn rebuild_producers(&mut self) {
         self.producers = [(0, None), (0, None), (0, None)];
         for raw in &self.history {
             let header = BatchHeader::parse(raw).unwrap();
@@ -446,7 +447,7 @@ impl World {
 
     /// Simulates a power loss, possibly during a staged close, and reopens the log.
     pub(super) fn lose_power(&mut self, seed: u64) {
-        self.close_with_others(usize::try_from(seed % 4).unwrap());
+        self.staged_close(usize::try_from(seed % 4).unwrap());
         self.disk.cut_power(seed).unwrap();
         self.disk = FaultyDisk::new(self.dir.path()).unwrap();
         self.open(false);
@@ -461,12 +462,12 @@ impl World {
 
         self.history.retain(|raw| next_offset(raw) <= end);
         if self.end() < self.checkpoints.start {
-            self.begin = self.checkpoints.start;
+            self.reset_offset = self.checkpoints.start;
             self.history.clear();
         }
         assert_eq!(self.end(), end, "the log ends inside a batch");
 
-        self.forget_producers();
+        self.rebuild_producers();
         self.check();
     }
 
@@ -542,7 +543,7 @@ fn next_offset(raw: &Bytes) -> Offset {
 }
 
 /// The bytes of a slice, read from the file if necessary.
-pub(super) fn bytes_of(slice: &Slice) -> Bytes {
+pub(super) fn bytes_of(slice: &LogSlice) -> Bytes {
     match &slice.records {
         Records::Bytes(bytes) => bytes.clone(),
         Records::Region(region) => {

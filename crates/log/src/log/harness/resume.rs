@@ -1,6 +1,6 @@
 //! Operations on resume points, and the comparison of a resumed recovery with a full one.
 
-use super::{NOW, Op, World};
+use super::{LogHarness, NOW, Op};
 use crate::checkpoint::{self, RESUME_POINT};
 use crate::disk::Disk;
 use crate::log::Log;
@@ -8,7 +8,7 @@ use crate::names;
 use crate::testing::{FaultyDisk, Rng};
 use std::sync::Arc;
 
-impl World {
+impl LogHarness {
     /// Applies a random operation, which often involves a resume point.
     pub(in crate::log) fn step_with_resume_points(&mut self, rng: &mut Rng) {
         let back = u16::try_from(rng.below(12)).unwrap();
@@ -37,7 +37,7 @@ impl World {
         let Some(flush) = self.log_mut().prepare_resume_point().unwrap() else { return };
         meanwhile(self);
         self.log_mut().complete_flush(&flush, flush.run(), NOW).unwrap();
-        self.note_flushed();
+        self.record_flush();
         if self.flushed.0 % 5 != 0 {
             self.checkpoints.recovery_point = self.log().recovery_checkpoint();
         }
@@ -91,7 +91,7 @@ impl World {
             checkpoint::replace(&copy, &path, &self.disk.read(&path).unwrap()).unwrap();
         }
 
-        Some(Log::open(dir, self.config.clone(), Arc::new(copy), self.opening(false), NOW).unwrap())
+        Some(Log::open(dir, self.config.clone(), Arc::new(copy), self.open_options(false), NOW).unwrap())
     }
 
     pub(super) fn compare_with_full_recovery(&mut self, full: &Log) {
@@ -109,7 +109,8 @@ impl World {
         assert_eq!(log.active_producers(), full.active_producers());
         for (ours, theirs) in log.producers.entries().into_iter().zip(full.producers.entries()) {
             // The earlier batches of a producer from a snapshot are looked up on demand.
-            let is_partial = [log, full].iter().any(|log| log.producers.is_abridged(ours.producer_id));
+            let is_partial =
+                [log, full].iter().any(|log| log.producers.has_partial_history(ours.producer_id));
             assert_eq!(ours.last_batch(), theirs.last_batch());
             assert!(is_partial || ours == theirs, "{ours:?} differs from {theirs:?}");
         }

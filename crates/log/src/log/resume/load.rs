@@ -3,7 +3,7 @@
 use super::format::ResumePoint;
 use crate::checkpoint::{MAX_LEN, RESUME_POINT};
 use crate::error::LogError;
-use crate::log::{Log, Opening};
+use crate::log::{Log, LogOpenOptions};
 use crate::producer::ProducerStates;
 use crate::segment::Prefix;
 use crate::types::Offset;
@@ -14,7 +14,7 @@ impl Log {
     /// again after the log has changed.
     pub(in crate::log) fn load_resume_point(
         &mut self,
-        options: &Opening,
+        options: &LogOpenOptions,
     ) -> Result<Option<ResumePoint>, LogError> {
         let path = self.dir.join(RESUME_POINT);
         let raw = match self.disk.len(&path).map_err(|e| LogError::io("stat", &path, e))? {
@@ -40,7 +40,7 @@ impl Log {
         &self,
         point: &ResumePoint,
         checksum: u32,
-        options: &Opening,
+        options: &LogOpenOptions,
     ) -> Result<bool, LogError> {
         let active = self.active()?;
         let prefix = &point.prefix;
@@ -73,7 +73,7 @@ impl Log {
     /// Restores the producers and epochs, and returns the part of the segment that the recovery skips.
     pub(in crate::log) fn restore(&mut self, point: ResumePoint) -> Prefix {
         self.producers = point.producers;
-        point.epochs.iter().for_each(|entry| self.epochs.note(entry.epoch, entry.start));
+        point.epochs.iter().for_each(|entry| self.epochs.assign(entry.epoch, entry.start));
         point.prefix
     }
 }

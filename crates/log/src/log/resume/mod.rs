@@ -13,7 +13,7 @@ mod load;
 #[cfg(test)]
 mod tests;
 
-use super::{Flush, Log};
+use super::{Log, PendingFlush};
 use crate::checkpoint::{self, RESUME_POINT};
 use crate::disk::Disk;
 use crate::epochs::EpochStart;
@@ -43,7 +43,7 @@ pub(super) struct ResumeState {
     last_seen_end: Offset,
 }
 
-/// A resume point that a [`Flush`] writes.
+/// A resume point that a [`PendingFlush`] writes.
 #[derive(Debug)]
 pub(super) struct PendingResumePoint {
     point: ResumePoint,
@@ -84,7 +84,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::prepare_flush`]. A full disk is not an error.
-    pub fn prepare_resume_point(&mut self) -> Result<Option<Flush>, LogError> {
+    pub fn prepare_resume_point(&mut self) -> Result<Option<PendingFlush>, LogError> {
         self.check_usable()?;
 
         let is_idle = std::mem::replace(&mut self.resume.last_seen_end, self.end) == self.end;

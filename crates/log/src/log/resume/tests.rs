@@ -1,7 +1,7 @@
 use super::*;
 use crate::disk::OpenMode;
 use crate::testing::FaultyDisk;
-use crate::{LogConfig, Opening, Origin, TimestampMs, names};
+use crate::{AppendOrigin, LogConfig, LogOpenOptions, TimestampMs, names};
 use ottla_wire::batch::BatchBuilder;
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ impl Fixture {
         let disk = FaultyDisk::in_memory();
         disk.create_dir_all(Path::new("/logs")).unwrap();
         disk.settle();
-        let mut fixture = Self { log: open(&disk, Opening::default()), disk };
+        let mut fixture = Self { log: open(&disk, LogOpenOptions::default()), disk };
         fixture.append_kib(kib);
         fixture
     }
 
     fn append_kib(&mut self, kib: usize) {
-        (0..kib).for_each(|_| self.append(BatchBuilder::new(0), &[7; 950], Origin::Client));
+        (0..kib).for_each(|_| self.append(BatchBuilder::new(0), &[7; 950], AppendOrigin::Client));
     }
 
-    fn append(&mut self, mut batch: BatchBuilder, value: &[u8], origin: Origin) {
+    fn append(&mut self, mut batch: BatchBuilder, value: &[u8], origin: AppendOrigin) {
         batch.push_at(0, NOW.0 + self.log.end.0, Some(&[0; 4]), Some(value), &[]);
         let epoch = LeaderEpoch(i32::try_from(self.log.end.0 / 100).unwrap());
         self.log.append_as_leader(batch.build(), epoch, origin, NOW).unwrap();
@@ -44,12 +44,12 @@ impl Fixture {
         self.tick() || self.tick()
     }
 
-    fn checkpoints(&self) -> Opening {
-        Opening { recovery_point: self.log.recovery_checkpoint(), ..Opening::default() }
+    fn checkpoints(&self) -> LogOpenOptions {
+        LogOpenOptions { recovery_point: self.log.recovery_checkpoint(), ..LogOpenOptions::default() }
     }
 
     /// Opens the log as after `kill -9`, and returns the bytes read.
-    fn restart(&mut self, opening: Opening) -> u64 {
+    fn restart(&mut self, opening: LogOpenOptions) -> u64 {
         let before = self.disk.bytes_read();
         let end = self.log.end;
         self.log = open(&self.disk, opening);
@@ -66,7 +66,7 @@ impl Fixture {
         assert!(read <= size / 20, "read {read} of {size} bytes");
     }
 
-    fn assert_recovers_in_full(&mut self, opening: Opening) {
+    fn assert_recovers_in_full(&mut self, opening: LogOpenOptions) {
         assert!(self.restart(opening) >= self.log.size());
         assert!(!self.has_file());
     }
@@ -81,7 +81,7 @@ impl Fixture {
     }
 }
 
-fn open(disk: &FaultyDisk, opening: Opening) -> Log {
+fn open(disk: &FaultyDisk, opening: LogOpenOptions) -> Log {
     Log::open(DIR.into(), LogConfig::default(), Arc::new(disk.clone()), opening, NOW).unwrap()
 }
 
@@ -118,7 +118,7 @@ fn a_resume_point_survives_a_power_loss_and_a_clean_restart() {
         fixture.assert_resumes();
 
         fixture.log.close_clean(NOW).unwrap();
-        fixture.log = open(&fixture.disk, Opening { clean: true, ..Opening::default() });
+        fixture.log = open(&fixture.disk, LogOpenOptions { clean: true, ..LogOpenOptions::default() });
         assert!(!fixture.log.wants_resume_point());
         fixture.assert_resumes();
     }
@@ -150,18 +150,18 @@ fn producers_and_transactions_equal_those_of_a_full_recovery() {
     let mut fixture = Fixture::with_kib(200);
     let batch = |id, sequence| BatchBuilder::new(0).producer(id, 0, sequence).transactional(true);
     for sequence in 0..7 {
-        (1..=3).for_each(|id| fixture.append(batch(id, sequence), b"data", Origin::Client));
+        (1..=3).for_each(|id| fixture.append(batch(id, sequence), b"data", AppendOrigin::Client));
     }
 
     // One transaction ends before the resume point, one after it, and one stays open.
-    fixture.append(batch(1, -1).control(true), &[0; 6], Origin::Coordinator);
+    fixture.append(batch(1, -1).control(true), &[0; 6], AppendOrigin::Coordinator);
     assert!(fixture.idle());
 
     let written = fixture.disk.read(&fixture.log.dir.join(RESUME_POINT)).unwrap();
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ottla-resume-point-v0");
     assert_eq!(written, std::fs::read(golden).unwrap(), "a change of the format needs a new version");
 
-    fixture.append(batch(2, -1).control(true), &[0; 6], Origin::Coordinator);
+    fixture.append(batch(2, -1).control(true), &[0; 6], AppendOrigin::Coordinator);
     let state = |log: &Log| {
         let unstable: Vec<_> = (0..=log.end.0).map(|at| log.first_unstable_offset(Offset(at))).collect();
         (log.producers.entries(), unstable, log.aborted_transactions(log.start, log.end).unwrap())
@@ -197,10 +197,14 @@ fn a_changed_file_causes_a_full_recovery() {
 fn checkpoints_that_disagree_cause_a_full_recovery() {
     let mut fixture = Fixture::with_kib(200);
     assert!(fixture.idle());
-    fixture.assert_recovers_in_full(Opening { recovery_point: Offset(199), ..Opening::default() });
+    fixture
+        .assert_recovers_in_full(LogOpenOptions { recovery_point: Offset(199), ..LogOpenOptions::default() });
 
     assert!(fixture.idle());
-    fixture.assert_recovers_in_full(Opening { cleaned_up_to: Some(Offset(200)), ..fixture.checkpoints() });
+    fixture.assert_recovers_in_full(LogOpenOptions {
+        cleaned_up_to: Some(Offset(200)),
+        ..fixture.checkpoints()
+    });
 
     fixture.log.advance_start_offset(Offset(150)).unwrap();
     assert!(fixture.idle());
@@ -275,7 +279,7 @@ fn damage_that_fails_a_truncation_is_removed_by_the_next_recovery() {
 fn a_truncation_replays_the_producers_from_the_resume_point() {
     let mut fixture = Fixture::with_kib(0);
     let append = |fixture: &mut Fixture, producer, sequence| {
-        fixture.append(BatchBuilder::new(0).producer(producer, 0, sequence), b"value", Origin::Client);
+        fixture.append(BatchBuilder::new(0).producer(producer, 0, sequence), b"value", AppendOrigin::Client);
     };
     append(&mut fixture, 1, 0);
     fixture.append_kib(4096);

@@ -1,14 +1,14 @@
 //! Seeded power losses and random operations, checked against a model. Set `OTTLA_SEED` to replay a run.
 
 use crate::config::LogConfig;
-use crate::log::harness::{Op, World};
-use crate::testing::{Rng, Rule, breaking};
+use crate::log::harness::{LogHarness, Op};
+use crate::testing::{LogInvariant, Rng, breaking};
 use proptest::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const SEEDS: u64 = 1000;
 
-fn small(compact: bool, segment_bytes: u32) -> LogConfig {
+fn small_config(compact: bool, segment_bytes: u32) -> LogConfig {
     LogConfig {
         segment_bytes,
         index_interval_bytes: 300,
@@ -27,7 +27,7 @@ fn power_cut(seed: u64) {
 fn power_cut_with(seed: u64, compact: bool) {
     let mut rng = Rng::new(seed);
     let segment_bytes = 5_000 + u32::try_from(rng.below(5_000)).unwrap();
-    let mut harness = World::new(small(compact, segment_bytes));
+    let mut harness = LogHarness::new(small_config(compact, segment_bytes));
 
     for _ in 0..2 {
         for _ in 0..10 + rng.below(50) {
@@ -50,7 +50,7 @@ fn power_cuts_leave_a_prefix_with_everything_flushed() {
     let threads = 4;
     std::thread::scope(|scope| {
         for first in 0..threads {
-            scope.spawn(move || (first..SEEDS).step_by(4).for_each(replayable));
+            scope.spawn(move || (first..SEEDS).step_by(4).for_each(run_and_report_seed));
         }
     });
 }
@@ -63,7 +63,7 @@ fn power_cuts_leave_no_gap_in_a_compacted_log() {
     }
 }
 
-fn replayable(seed: u64) {
+fn run_and_report_seed(seed: u64) {
     if let Err(panic) = catch_unwind(|| power_cut(seed)) {
         eprintln!("failed with OTTLA_SEED={seed}");
         std::panic::resume_unwind(panic);
@@ -78,7 +78,9 @@ fn power_cut_test_fails_if_recovery_does_not_truncate() {
 
     let detected = (0..100)
         .filter(|seed| {
-            breaking(Rule::CutDamaged, || catch_unwind(AssertUnwindSafe(|| power_cut(*seed))).is_err())
+            breaking(LogInvariant::TruncateCorrupt, || {
+                catch_unwind(AssertUnwindSafe(|| power_cut(*seed))).is_err()
+            })
         })
         .count();
     std::panic::set_hook(hook);
@@ -90,7 +92,7 @@ fn power_cut_test_fails_if_recovery_does_not_truncate() {
 fn power_cuts_with_resume_points(seed: u64) -> usize {
     let mut rng = Rng::new(seed);
     let segment_bytes = 10_000 + u32::try_from(rng.below(40_000)).unwrap();
-    let mut harness = World::new(LogConfig { flush_bytes: 1, ..small(false, segment_bytes) });
+    let mut harness = LogHarness::new(LogConfig { flush_bytes: 1, ..small_config(false, segment_bytes) });
 
     for _ in 0..2 {
         for _ in 0..10 + rng.below(50) {
@@ -127,7 +129,7 @@ proptest! {
 
     #[test]
     fn any_operations_leave_the_log_equal_to_the_model(ops in prop::collection::vec(op(), 1..80), size in 5_000u32..9_000) {
-        let mut harness = World::new(small(false, size));
+        let mut harness = LogHarness::new(small_config(false, size));
         for op in &ops {
             harness.apply(op);
         }

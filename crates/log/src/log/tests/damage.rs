@@ -3,7 +3,7 @@
 use super::{Fixture, segments};
 use crate::disk::StdDisk;
 use crate::log::harness::bytes_of;
-use crate::log::{Log, Opening};
+use crate::log::{Log, LogOpenOptions};
 use crate::names;
 use crate::types::Offset;
 use crate::verify::verify;
@@ -35,7 +35,7 @@ fn consume(log: &Log, max_bytes: usize) -> (Vec<i64>, Option<String>) {
 }
 
 fn open_clean(fixture: &Fixture) -> Log {
-    fixture.open(Opening { clean: true, ..Opening::default() })
+    fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() })
 }
 
 /// A stopped log with batches of three records, and the base offsets of its segments.
@@ -150,7 +150,7 @@ fn a_crash_during_a_deletion_is_no_lost_segment() {
     let fixture = Fixture::with_small_segments();
     let bases = stopped(&fixture);
     fs::rename(fixture.file(bases[0], names::LOG), fixture.file(bases[0], "log.deleted")).unwrap();
-    let mut log = fixture.open(Opening { recovery_point: Offset(180), ..Opening::default() });
+    let mut log = fixture.open(LogOpenOptions { recovery_point: Offset(180), ..LogOpenOptions::default() });
     assert!(log.take_lost_segments().is_empty());
 }
 

@@ -3,7 +3,7 @@
 use crate::error::AppendError;
 use crate::log::*;
 use crate::testing::FaultyDisk;
-use crate::types::Origin;
+use crate::types::AppendOrigin;
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, Record};
 
@@ -20,7 +20,7 @@ fn setup(config: LogConfig) -> Setup {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(dir.path()).unwrap();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let log = Log::open(dir.path().join("t-0"), config, shared, Opening::default(), NOW).unwrap();
+    let log = Log::open(dir.path().join("t-0"), config, shared, LogOpenOptions::default(), NOW).unwrap();
     Setup { _dir: dir, disk, log }
 }
 
@@ -31,15 +31,15 @@ fn batch(base: i64, size: usize) -> Bytes {
 }
 
 impl Setup {
-    fn append(&mut self, size: usize) -> Result<Appended, AppendError> {
-        self.log.append_as_leader(batch(0, size), EPOCH, Origin::Client, NOW)
+    fn append(&mut self, size: usize) -> Result<LogAppendInfo, AppendError> {
+        self.log.append_as_leader(batch(0, size), EPOCH, AppendOrigin::Client, NOW)
     }
 
     fn reopened(self) -> Log {
         let dir = self.log.dir().to_path_buf();
         let config = self.log.config().clone();
         drop(self.log);
-        let log = Log::open(dir, config, Arc::new(self.disk), Opening::default(), NOW).unwrap();
+        let log = Log::open(dir, config, Arc::new(self.disk), LogOpenOptions::default(), NOW).unwrap();
         drop(self._dir);
         log
     }
@@ -86,7 +86,7 @@ fn batches_rejected_on_a_full_disk_do_not_reappear_after_a_power_loss() {
         setup.disk.cut_power(seed).unwrap();
 
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
-        let log = Log::open(dir, config, disk, Opening::default(), NOW).unwrap();
+        let log = Log::open(dir, config, disk, LogOpenOptions::default(), NOW).unwrap();
         assert!([0, kept.len() as u64].contains(&log.size()), "seed {seed}: {} bytes", log.size());
     }
 }
@@ -112,7 +112,7 @@ fn truncation_works_on_a_full_disk() {
     let write = |log: &mut Log, sequence| {
         let mut batch = BatchBuilder::new(0).producer(7, 0, sequence);
         batch.push(Record { timestamp: NOW.0, ..Record::default() });
-        log.append_as_leader(batch.build(), LeaderEpoch(sequence), Origin::Client, NOW).unwrap()
+        log.append_as_leader(batch.build(), LeaderEpoch(sequence), AppendOrigin::Client, NOW).unwrap()
     };
     for sequence in 0..3 {
         write(&mut setup.log, sequence);
@@ -170,7 +170,7 @@ fn gaps_of_a_compacted_log_survive_power_cuts() {
         setup.disk.cut_power(seed).unwrap();
 
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
-        let log = Log::open(dir, config, disk, Opening::default(), NOW).unwrap();
+        let log = Log::open(dir, config, disk, LogOpenOptions::default(), NOW).unwrap();
         assert!(log.end_offset() >= flushed, "{} < {flushed}", log.end_offset());
         let slice = log.read(Offset(23), 10, Offset::MAX, true).unwrap();
         assert_eq!((slice.first_offset, slice.next_offset), (Offset(50), Offset(51)));
@@ -189,7 +189,8 @@ fn compacted_log_syncs_all_records_before_rolling() {
 
         let in_flight = setup.log.prepare_flush().unwrap();
         setup.log.roll(NOW).unwrap();
-        let options = Opening { recovery_point: setup.log.recovery_point(), ..Opening::default() };
+        let options =
+            LogOpenOptions { recovery_point: setup.log.recovery_point(), ..LogOpenOptions::default() };
         assert_eq!(options.recovery_point, Offset(5));
 
         let dir = setup.log.dir().to_path_buf();
@@ -222,7 +223,7 @@ fn flush_works_on_a_full_disk() {
     setup.disk.cut_power(1).unwrap();
 
     let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
-    let options = Opening { recovery_point: Offset(10), ..Opening::default() };
+    let options = LogOpenOptions { recovery_point: Offset(10), ..LogOpenOptions::default() };
     let log = Log::open(dir, config, disk, options, NOW).unwrap();
     assert_eq!(log.end_offset(), Offset(10));
     let slice = log.read(Offset(7), 10, Offset::MAX, true).unwrap();
@@ -263,7 +264,7 @@ fn recovery_works_on_a_full_disk() {
         assert_eq!((log.end_offset(), log.poisoned()), (Offset(batches), None));
 
         assert!(matches!(
-            log.append_as_leader(batch(0, 50), EPOCH, Origin::Client, NOW),
+            log.append_as_leader(batch(0, 50), EPOCH, AppendOrigin::Client, NOW),
             Err(AppendError::Log(LogError::NoSpace { .. }))
         ));
         for offset in 0..batches {
@@ -291,7 +292,7 @@ fn indexes_left_unwritten_on_a_full_disk_are_rebuilt_after_a_crash() {
         drop(setup.log);
         disk.set_space_left(Some(0));
         let open = |disk: &FaultyDisk, recovery_point| {
-            let options = Opening { recovery_point, ..Opening::default() };
+            let options = LogOpenOptions { recovery_point, ..LogOpenOptions::default() };
             Log::open(dir.clone(), config.clone(), Arc::new(disk.clone()), options, NOW).unwrap()
         };
 

@@ -10,7 +10,7 @@ use super::*;
 use crate::config::CompressionLevels;
 use crate::disk::StdDisk;
 use crate::error::{AppendError, ReadError};
-use crate::types::Origin;
+use crate::types::AppendOrigin;
 use crate::{checkpoint, compression, names};
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader, Compression, Record, TimestampType, batches};
@@ -45,12 +45,12 @@ impl Fixture {
         self.dir.path().join("topic-0")
     }
 
-    pub(super) fn open(&self, options: Opening) -> Log {
+    pub(super) fn open(&self, options: LogOpenOptions) -> Log {
         Log::open(self.path(), self.config.clone(), Arc::new(StdDisk), options, self.now).unwrap()
     }
 
     fn fresh(&self) -> Log {
-        self.open(Opening::default())
+        self.open(LogOpenOptions::default())
     }
 
     /// Reopens the log as after `kill -9`, without checkpoints.
@@ -60,17 +60,17 @@ impl Fixture {
     }
 
     /// Reopens the log after a clean shutdown.
-    fn stop_and_start(&self, log: Log) -> Log {
+    fn restart_cleanly(&self, log: Log) -> Log {
         log.close_clean(self.now).unwrap();
-        self.open(Opening { clean: true, ..Opening::default() })
+        self.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() })
     }
 
-    fn append(&self, log: &mut Log, count: i64) -> Appended {
+    fn append(&self, log: &mut Log, count: i64) -> LogAppendInfo {
         self.append_raw(log, batch(count, 100, self.now.0))
     }
 
-    fn append_raw(&self, log: &mut Log, batch: Bytes) -> Appended {
-        log.append_as_leader(batch, EPOCH, Origin::Client, self.now).unwrap()
+    fn append_raw(&self, log: &mut Log, batch: Bytes) -> LogAppendInfo {
+        log.append_as_leader(batch, EPOCH, AppendOrigin::Client, self.now).unwrap()
     }
 
     /// Creates a log with `batches` batches of three records each.
@@ -99,12 +99,12 @@ pub(super) fn segments(log: &Log) -> Vec<Offset> {
 }
 
 /// Reads from `from` to the end of its segment.
-fn rest(log: &Log, from: Offset) -> Bytes {
+fn read_from(log: &Log, from: Offset) -> Bytes {
     bytes_of(&log.read(from, 1 << 20, Offset::MAX, true).unwrap())
 }
 
 /// The base offsets of `batches` batches of three records each.
-fn threes(batches: i64) -> Vec<i64> {
+fn expected_bases(batches: i64) -> Vec<i64> {
     (0..batches).map(|i| i * 3).collect()
 }
 
@@ -120,7 +120,7 @@ fn batch(count: i64, size: usize, timestamp: i64) -> Bytes {
     builder.build()
 }
 
-fn headers(slice: &Slice) -> Vec<BatchHeader> {
+fn headers(slice: &LogSlice) -> Vec<BatchHeader> {
     batches(&bytes_of(slice))
         .map(|batch| {
             let batch = batch.unwrap();
@@ -170,7 +170,7 @@ fn appended_batches_get_offsets_and_are_read_back_whole() {
     assert!(log.read(Offset(600), 100, Offset::MAX, true).unwrap().records.is_empty());
     assert!(log.read(Offset(30), 100, Offset(30), true).unwrap().records.is_empty());
     assert!(matches!(log.read(Offset(601), 100, Offset::MAX, true), Err(ReadError::OffsetOutOfRange { .. })));
-    assert_eq!(all_bases(&log), threes(200));
+    assert_eq!(all_bases(&log), expected_bases(200));
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn segments_roll_and_survive_reopening() {
     assert_eq!((log.end_offset().0, log.size(), all_bases(&log)), (300, size, bases.clone()));
     assert_eq!(log.last_epoch(), Some(EPOCH));
 
-    let mut log = fixture.stop_and_start(log);
+    let mut log = fixture.restart_cleanly(log);
     assert_eq!((log.end_offset().0, log.size(), all_bases(&log)), (300, size, bases));
     assert_eq!(fixture.append(&mut log, 1).base_offset, Offset(300));
 }
@@ -206,7 +206,7 @@ fn recovery_truncates_a_torn_batch_and_deletes_later_segments() {
     let mut log = fixture.fresh();
     let end = log.end_offset();
     assert_eq!(end, bases[4].plus(-3));
-    assert_eq!(all_bases(&log), threes(end.0 / 3));
+    assert_eq!(all_bases(&log), expected_bases(end.0 / 3));
     assert_eq!(fixture.append(&mut log, 1).base_offset, end);
     assert_eq!(fixture.count_files(".log"), log.segment_count());
 }
@@ -234,7 +234,7 @@ fn duplicates_return_the_original_offsets_even_after_a_restart() {
     let send = |log: &mut Log, sequence, count| {
         let mut builder = BatchBuilder::new(0).producer(9, 0, sequence);
         (0..count).for_each(|_| builder.push(Record { timestamp: fixture.now.0, ..Record::default() }));
-        log.append_as_leader(builder.build(), EPOCH, Origin::Client, fixture.now)
+        log.append_as_leader(builder.build(), EPOCH, AppendOrigin::Client, fixture.now)
     };
 
     fixture.append(&mut log, 5);
@@ -250,7 +250,7 @@ fn duplicates_return_the_original_offsets_even_after_a_restart() {
     let mut log = fixture.reopen(log);
     assert!(send(&mut log, 2, 2).unwrap().duplicate, "rebuilt from the log: all five are known");
 
-    let mut log = fixture.stop_and_start(log);
+    let mut log = fixture.restart_cleanly(log);
     assert!(send(&mut log, 6, 2).unwrap().duplicate, "from the snapshot: the last one is known");
     assert!(!send(&mut log, 8, 1).unwrap().duplicate);
 }
@@ -266,7 +266,7 @@ fn detects_duplicates_of_all_in_flight_batches_after_a_clean_shutdown() {
             value: Some(vec![0; 900].into()),
             ..Record::default()
         });
-        log.append_as_leader(builder.build(), EPOCH, Origin::Client, fixture.now)
+        log.append_as_leader(builder.build(), EPOCH, AppendOrigin::Client, fixture.now)
     };
 
     for sequence in 0..7 {
@@ -274,7 +274,7 @@ fn detects_duplicates_of_all_in_flight_batches_after_a_clean_shutdown() {
         send(&mut log, 8, sequence).unwrap();
     }
 
-    let mut log = fixture.stop_and_start(log);
+    let mut log = fixture.restart_cleanly(log);
     assert!(log.segments.len() > 2, "the batches span several segments");
     for sequence in 3..7 {
         let retry = send(&mut log, 9, sequence).unwrap();
@@ -296,14 +296,14 @@ fn followers_append_fetched_batches_unchanged() {
     for _ in 0..10 {
         fixture.append(&mut leader, 4);
     }
-    let raw = rest(&leader, Offset(0));
+    let raw = read_from(&leader, Offset(0));
 
     let other = Fixture::new();
     let mut follower = other.fresh();
     let appended = follower.append_as_follower(raw.slice(..raw.len() - 1), other.now).unwrap().unwrap();
     assert_eq!((appended.base_offset.0, appended.last_offset.0, appended.record_count), (0, 35, 36));
     assert_eq!(follower.last_epoch(), Some(EPOCH));
-    let copied = rest(&follower, Offset(0));
+    let copied = read_from(&follower, Offset(0));
     assert_eq!(copied, raw[..copied.len()]);
 
     assert!(matches!(
@@ -325,7 +325,7 @@ fn truncation_removes_batches_epochs_and_producers() {
         log.append_as_leader(
             batch(3, 100, i),
             LeaderEpoch(i32::try_from(i / 10).unwrap()),
-            Origin::Client,
+            AppendOrigin::Client,
             fixture.now,
         )
         .unwrap();
@@ -337,7 +337,7 @@ fn truncation_removes_batches_epochs_and_producers() {
         (150, Some(LeaderEpoch(4))),
         "the straddling batch is removed too"
     );
-    assert_eq!(all_bases(&log), threes(50));
+    assert_eq!(all_bases(&log), expected_bases(50));
     assert_eq!(log.end_offset_for_epoch(LeaderEpoch(4)), Some((LeaderEpoch(4), Offset(150))));
     assert_eq!(log.view().offset_of_max_timestamp().unwrap().unwrap().offset, Offset(149));
 
@@ -393,7 +393,7 @@ fn retention_deletes_by_size_age_and_start_offset_up_to_the_high_watermark() {
     let end = log.end_offset();
     let mut log = {
         drop(log);
-        fixture.open(Opening { log_start_offset: start, ..Opening::default() })
+        fixture.open(LogOpenOptions { log_start_offset: start, ..LogOpenOptions::default() })
     };
     assert_eq!((log.start_offset(), log.end_offset()), (start, end));
 
@@ -465,7 +465,7 @@ fn size_triggered_flushes_are_staggered_across_logs() {
     let fixture = Fixture::with(|config| config.flush_bytes = 10_000);
     let appended_until_due = |name: String| {
         let path = fixture.dir.path().join(name);
-        let options = Opening::default();
+        let options = LogOpenOptions::default();
         let mut log =
             Log::open(path, fixture.config.clone(), Arc::new(StdDisk), options, fixture.now).unwrap();
         let mut until_due = || {
@@ -547,7 +547,7 @@ fn a_deleted_directory_gets_kafkas_name_and_stays_readable() {
     assert_eq!(to.file_name().unwrap(), "topic-0.0123456789abcdef0123456789abcdef-delete");
     assert!(!fixture.path().exists());
     assert!(matches!(
-        log.append_as_leader(batch(1, 1, 1), EPOCH, Origin::Client, fixture.now),
+        log.append_as_leader(batch(1, 1, 1), EPOCH, AppendOrigin::Client, fixture.now),
         Err(AppendError::Log(LogError::Poisoned(_)))
     ));
     assert_eq!(all_bases(&log), [0]);
@@ -584,7 +584,7 @@ fn tolerates_damaged_or_missing_indexes() {
     fs::write(index(2, names::INDEX), [0xff; 16]).unwrap();
     fs::write(fixture.path().join(checkpoint::LEADER_EPOCH), "rubbish").unwrap();
 
-    let log = fixture.open(Opening { clean: true, ..Opening::default() });
+    let log = fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() });
     assert_eq!(all_bases(&log), expected);
     assert_eq!(fs::read(index(0, names::INDEX)).unwrap(), original);
 }
@@ -594,8 +594,8 @@ fn interrupted_compaction_is_completed_or_rolled_back() {
     let fixture = Fixture::with_small_segments();
     let log = fixture.filled(60);
     let bases = segments(&log);
-    let raw = rest(&log, Offset(0));
-    let next = rest(&log, bases[1]);
+    let raw = read_from(&log, Offset(0));
+    let next = read_from(&log, bases[1]);
     log.close_clean(fixture.now).unwrap();
 
     fs::write(fixture.file(bases[0], "log.swap"), [&raw[..], &next[..]].concat()).unwrap();
@@ -605,9 +605,9 @@ fn interrupted_compaction_is_completed_or_rolled_back() {
     fs::write(fixture.file(bases[3], "log.swap"), b"half").unwrap();
     fs::write(fixture.file(bases[2], "log.deleted"), b"old").unwrap();
 
-    let log = fixture.open(Opening { clean: true, ..Opening::default() });
+    let log = fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() });
     assert_eq!(segments(&log), [&bases[..1], &bases[2..]].concat());
-    assert_eq!(all_bases(&log), threes(60));
+    assert_eq!(all_bases(&log), expected_bases(60));
     assert_eq!(["swap", "cleaned", "deleted"].map(|suffix| fixture.count_files(suffix)), [0, 0, 0]);
 }
 
@@ -624,14 +624,14 @@ fn a_second_crash_does_not_complete_an_unfinished_swap() {
 
         let disk = crate::testing::FaultyDisk::new(&dir).unwrap();
         disk.set_changes_left(Some(step));
-        drop(Log::open(dir, config, std::sync::Arc::new(disk), Opening::default(), fixture.now));
+        drop(Log::open(dir, config, std::sync::Arc::new(disk), LogOpenOptions::default(), fixture.now));
 
-        assert_eq!(all_bases(&fixture.open(Opening::default())), threes(60), "step {step}");
+        assert_eq!(all_bases(&fixture.open(LogOpenOptions::default())), expected_bases(60), "step {step}");
     }
 }
 
 /// The file position and length of a slice.
-fn region_of(slice: &Slice) -> (u64, usize) {
+fn region_of(slice: &LogSlice) -> (u64, usize) {
     let Records::Region(region) = &slice.records else { panic!("a region of a file") };
     (region.position, region.len)
 }
@@ -706,7 +706,7 @@ fn lookup_returns_the_size_of_the_following_read() {
         assert!(log.view().lookup(known).unwrap().is_none(), "{known:?} needs no file access");
     }
 
-    let reopened = f.stop_and_start(log);
+    let reopened = f.restart_cleanly(log);
     let last = reopened.view().lookup(end.plus(-1)).unwrap().unwrap();
     assert!(last.run(1).unwrap() > 0);
 }

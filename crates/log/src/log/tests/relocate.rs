@@ -1,7 +1,7 @@
 use crate::disk::StdDisk;
 use crate::log::harness::bytes_of;
 use crate::log::*;
-use crate::types::Origin;
+use crate::types::AppendOrigin;
 use ottla_wire::batch::{BatchBuilder, Record};
 
 const NOW: TimestampMs = TimestampMs(1_000);
@@ -14,7 +14,7 @@ struct Pair {
 
 fn open(path: PathBuf, start: Offset) -> Log {
     let config = LogConfig { segment_bytes: 1_000, retention_ms: -1, ..LogConfig::default() };
-    let options = Opening { log_start_offset: start, ..Opening::default() };
+    let options = LogOpenOptions { log_start_offset: start, ..LogOpenOptions::default() };
     Log::open(path, config, Arc::new(StdDisk), options, NOW).unwrap()
 }
 
@@ -32,7 +32,9 @@ impl Pair {
             let sequence = i32::try_from(self.original.end_offset().0).unwrap();
             let mut batch = BatchBuilder::new(0).producer(9, 0, sequence);
             batch.push(Record { timestamp: NOW.0, value: Some(vec![7; 90].into()), ..Record::default() });
-            self.original.append_as_leader(batch.build(), LeaderEpoch(epoch), Origin::Client, NOW).unwrap();
+            self.original
+                .append_as_leader(batch.build(), LeaderEpoch(epoch), AppendOrigin::Client, NOW)
+                .unwrap();
         }
     }
 
@@ -44,10 +46,10 @@ impl Pair {
     }
 
     /// Truncates the copy if it diverges from the original. Returns whether it did.
-    fn fit(&mut self, below: Offset) -> bool {
-        let diverging = self.copy.misfit(&self.original, below);
+    fn truncate_if_diverged(&mut self, below: Offset) -> bool {
+        let diverging = self.copy.diverging_offset(&self.original, below);
         if let Some(offset) = diverging {
-            self.copy.cut_to(offset, NOW).unwrap();
+            self.copy.truncate_or_reset_to(offset, NOW).unwrap();
         }
         diverging.is_some()
     }
@@ -72,11 +74,11 @@ fn copy_replaces_the_original_and_inherits_its_state() {
     pair.original.advance_start_offset(Offset(25)).unwrap();
     pair.original.drop_below_start(NOW).unwrap();
 
-    assert!(pair.fit(Offset::MAX), "the original begins later");
+    assert!(pair.truncate_if_diverged(Offset::MAX), "the original begins later");
     pair.catch_up();
 
     let end = pair.original.end_offset();
-    pair.copy.succeed(&pair.original).unwrap();
+    pair.copy.inherit_state_from(&pair.original).unwrap();
     assert_eq!((pair.copy.start_offset(), pair.copy.end_offset()), (Offset(25), end));
     assert_eq!(pair.copy.end_offset_for_epoch(LeaderEpoch(4)), Some((LeaderEpoch(4), end)));
     assert_eq!(pair.copy.active_producers(), pair.original.active_producers());
@@ -102,7 +104,7 @@ fn lagging_copy_cannot_replace_the_original() {
     pair.catch_up();
     pair.append(1, 1);
 
-    assert!(pair.copy.succeed(&pair.original).is_err());
+    assert!(pair.copy.inherit_state_from(&pair.original).is_err());
 }
 
 #[test]
@@ -111,11 +113,11 @@ fn copy_is_truncated_to_the_diverging_offset() {
     pair.append(1, 10);
     pair.append(2, 10);
     pair.catch_up();
-    assert!(!pair.fit(Offset::MAX));
+    assert!(!pair.truncate_if_diverged(Offset::MAX));
 
     pair.original.truncate_to(Offset(14), NOW).unwrap();
     pair.append(3, 10);
-    assert!(pair.fit(Offset::MAX));
+    assert!(pair.truncate_if_diverged(Offset::MAX));
     assert_eq!(pair.copy.end_offset(), Offset(14));
     pair.catch_up();
 
@@ -123,13 +125,13 @@ fn copy_is_truncated_to_the_diverging_offset() {
     // offset.
     pair.original.truncate_to(Offset(18), NOW).unwrap();
     pair.append(3, 20);
-    assert!(pair.fit(Offset(18)));
+    assert!(pair.truncate_if_diverged(Offset(18)));
     pair.catch_up();
     assert_eq!(content(&pair.copy), content(&pair.original));
 
     pair.original.truncate_fully_and_start_at(Offset(5), NOW).unwrap();
     pair.append(7, 2);
-    assert!(pair.fit(Offset(5)));
+    assert!(pair.truncate_if_diverged(Offset(5)));
     assert_eq!(pair.copy.end_offset(), Offset(5));
 }
 

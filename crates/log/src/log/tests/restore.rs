@@ -3,7 +3,7 @@ use crate::error::AppendError;
 use crate::log::harness::bytes_of;
 use crate::log::*;
 use crate::testing::{FaultyDisk, Rng};
-use crate::types::Origin;
+use crate::types::AppendOrigin;
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, Record, batches};
 
@@ -29,18 +29,18 @@ fn backup() -> Vec<Bytes> {
     plain.chain([batch(at(18).producer(8, 0, 0).transactional(true), 1), abort.build()]).collect()
 }
 
-fn restoring(start: i64) -> Opening {
-    Opening { restored: Some((Offset(start), END)), ..Opening::default() }
+fn restoring(start: i64) -> LogOpenOptions {
+    LogOpenOptions { restored: Some((Offset(start), END)), ..LogOpenOptions::default() }
 }
 
-fn open(disk: &FaultyDisk, opening: Opening) -> Log {
+fn open(disk: &FaultyDisk, opening: LogOpenOptions) -> Log {
     let config = LogConfig { segment_bytes: 600, ..LogConfig::default() };
     Log::open("/logs/t-0".into(), config, Arc::new(disk.clone()), opening, NOW).unwrap()
 }
 
-fn produce(log: &mut Log, producer: i64, sequence: i32) -> Result<Appended, AppendError> {
+fn produce(log: &mut Log, producer: i64, sequence: i32) -> Result<LogAppendInfo, AppendError> {
     let records = batch(BatchBuilder::new(0).producer(producer, 0, sequence), 2);
-    log.append_as_leader(records, LeaderEpoch(5), Origin::Client, NOW)
+    log.append_as_leader(records, LeaderEpoch(5), AppendOrigin::Client, NOW)
 }
 
 /// A log that lacks the backup, and has two flushed records after it.
@@ -205,7 +205,7 @@ fn records_that_are_deleted_during_the_download_stay_deleted() {
         log.advance_start_offset(Offset(start)).unwrap();
         log.finish_restore(download(prefix).unwrap(), NOW).unwrap();
 
-        for log in [log, open(&disk, Opening { log_start_offset: Offset(start), ..restoring(0) })] {
+        for log in [log, open(&disk, LogOpenOptions { log_start_offset: Offset(start), ..restoring(0) })] {
             assert_complete(&log, start);
             assert!(log.read(Offset(start - 1), 1, Offset::MAX, true).is_err());
         }
@@ -215,7 +215,7 @@ fn records_that_are_deleted_during_the_download_stay_deleted() {
 #[test]
 fn restored_producers_stay_unknown_after_a_recovery() {
     // Once all replicas have their records, only the recovery point marks the end of the backup.
-    for opening in [restoring(0), Opening { recovery_point: END, ..Opening::default() }] {
+    for opening in [restoring(0), LogOpenOptions { recovery_point: END, ..LogOpenOptions::default() }] {
         let (disk, mut log) = in_use(0);
         restore(&mut log).unwrap();
         drop(log);
@@ -292,7 +292,7 @@ fn held(start: i64) -> (FaultyDisk, Log) {
 
     let mut new = BatchBuilder::new(0);
     new.push(Record { timestamp: RESUMED.0, ..Record::default() });
-    log.append_as_leader(new.build(), LeaderEpoch(5), Origin::Client, RESUMED).unwrap();
+    log.append_as_leader(new.build(), LeaderEpoch(5), AppendOrigin::Client, RESUMED).unwrap();
     (disk, log)
 }
 

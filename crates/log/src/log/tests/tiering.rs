@@ -1,7 +1,7 @@
 use crate::disk::OpenMode;
 use crate::log::*;
 use crate::testing::FaultyDisk;
-use crate::types::Origin;
+use crate::types::AppendOrigin;
 use crate::{TieringConfig, checkpoint, names, segment_bytes};
 use ottla_wire::batch::{BatchBuilder, Record};
 use std::io::IoSlice;
@@ -23,7 +23,7 @@ fn open(disk: &FaultyDisk, recovery_point: i64) -> Log {
         index_interval_bytes: 100,
         ..LogConfig::default()
     };
-    let opening = Opening { recovery_point: Offset(recovery_point), ..Opening::default() };
+    let opening = LogOpenOptions { recovery_point: Offset(recovery_point), ..LogOpenOptions::default() };
     Log::open("/logs/t-0".into(), config, Arc::new(disk.clone()), opening, NOW).unwrap()
 }
 
@@ -36,7 +36,7 @@ fn filled(disk: &FaultyDisk) -> Log {
         }
         let mut batch = BatchBuilder::new(0).producer(9, 0, offset).transactional(true);
         batch.push(Record { timestamp: NOW.0 + i64::from(offset), ..Record::default() });
-        log.append_as_leader(batch.build(), LeaderEpoch(offset / 10), Origin::Client, NOW).unwrap();
+        log.append_as_leader(batch.build(), LeaderEpoch(offset / 10), AppendOrigin::Client, NOW).unwrap();
     }
 
     log.flush(NOW).unwrap();
@@ -205,7 +205,7 @@ fn an_export_rebuilds_a_lost_transaction_index() {
     let mut log = filled(&disk);
     let mut abort = BatchBuilder::new(0).producer(9, 0, -1).transactional(true).control(true);
     abort.push(Record { key: Some(vec![0; 4].into()), value: Some(vec![0; 6].into()), ..Record::default() });
-    log.append_as_leader(abort.build(), LeaderEpoch(2), Origin::Coordinator, NOW).unwrap();
+    log.append_as_leader(abort.build(), LeaderEpoch(2), AppendOrigin::Coordinator, NOW).unwrap();
     log.roll(NOW).unwrap();
 
     let expected = disk.read(&file(20, names::TXN_INDEX)).unwrap();

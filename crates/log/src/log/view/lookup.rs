@@ -2,20 +2,20 @@
 
 use super::LogView;
 use crate::error::LogError;
-use crate::log::position_cache::Places;
-use crate::log::tail::Place;
+use crate::log::position_cache::PositionCache;
+use crate::log::tail::BatchLocation;
 use crate::segment::{BatchAt, Segment, SegmentView};
 use crate::types::Offset;
 use std::sync::Arc;
 
 /// Finds the start and end positions of an upcoming [`LogView::read`], and caches them for that read.
 #[derive(Debug)]
-pub struct Lookup {
+pub struct PositionLookup {
     offset: Offset,
     segment: SegmentView,
     /// The offset after the segment.
     end: Offset,
-    places: Arc<Places>,
+    position_cache: Arc<PositionCache>,
 }
 
 impl LogView {
@@ -24,7 +24,7 @@ impl LogView {
     ///
     /// # Errors
     /// Files cannot be opened.
-    pub fn lookup(&self, offset: Offset) -> Result<Option<Lookup>, LogError> {
+    pub fn lookup(&self, offset: Offset) -> Result<Option<PositionLookup>, LogError> {
         if offset < self.local_start || offset >= self.end || self.tail.find(offset).is_some() {
             return Ok(None);
         }
@@ -50,14 +50,14 @@ impl LogView {
         Ok(())
     }
 
-    fn lookup_in(&self, segment: &Segment, offset: Offset) -> Result<Lookup, LogError> {
+    fn lookup_in(&self, segment: &Segment, offset: Offset) -> Result<PositionLookup, LogError> {
         let end = self.end_of(segment);
-        let position_cache = Arc::clone(&self.places);
-        Ok(Lookup { offset, segment: segment.view()?, end, places: position_cache })
+        let position_cache = Arc::clone(&self.position_cache);
+        Ok(PositionLookup { offset, segment: segment.view()?, end, position_cache })
     }
 }
 
-impl Lookup {
+impl PositionLookup {
     /// Caches the positions for a read of `max_bytes`, and returns the approximate size of that read. May
     /// block on disk I/O.
     ///
@@ -65,10 +65,10 @@ impl Lookup {
     /// When files cannot be read, or have changed meanwhile. The read itself will report it.
     pub fn run(&self, max_bytes: usize) -> Result<usize, LogError> {
         let base = self.segment.base();
-        let cached = self.places.holding(base, self.offset);
+        let cached = self.position_cache.find_by_offset(base, self.offset);
         let found = match cached {
             Some(cached) => Some(cached),
-            None => self.segment.find(self.offset)?.map(|batch| self.noted(&batch)),
+            None => self.segment.find(self.offset)?.map(|batch| self.cache_position(&batch)),
         };
         let Some(first) = found else {
             self.check_offsets(self.segment.size());
@@ -79,10 +79,10 @@ impl Lookup {
         self.verify(first, cached.is_none(), limit);
 
         if limit < self.segment.size()
-            && self.places.across(base, limit).is_none()
-            && let Some(batch) = self.segment.across(limit)?
+            && self.position_cache.find_by_position(base, limit).is_none()
+            && let Some(batch) = self.segment.find_by_position(limit)?
         {
-            self.noted(&batch);
+            self.cache_position(&batch);
         }
 
         let found = limit.min(self.segment.size()) - first.position;
@@ -91,15 +91,15 @@ impl Lookup {
 
     /// Records are sent zero-copy, so CRCs are checked only when the fetch pattern suggests corruption: a
     /// consumer seeks to exactly that batch, and a follower repeats its request.
-    fn verify(&self, first: Place, is_seek: bool, limit: u64) {
-        let reads = self.places.count_read(self.segment.base(), first);
+    fn verify(&self, first: BatchLocation, is_seek: bool, limit: u64) {
+        let reads = self.position_cache.count_read(self.segment.base(), first);
         let crcs_end = match reads {
             4.. if reads.is_power_of_two() => limit.max(first.end),
             _ if is_seek => first.end,
             _ => first.position,
         };
         if let Some(damage) = self.segment.first_damage(first.position, first.base_offset, crcs_end) {
-            self.places.note_damage(self.segment.base(), damage);
+            self.position_cache.record_damage(self.segment.base(), damage);
         }
 
         // Clients cannot detect a wrong base offset. Finding one requires reading the whole response, so this
@@ -113,13 +113,13 @@ impl Lookup {
 
     fn check_offsets(&self, until: u64) {
         if let Some(damage) = self.segment.first_misplaced(self.offset, self.end, until) {
-            self.places.note_damage(self.segment.base(), damage);
+            self.position_cache.record_damage(self.segment.base(), damage);
         }
     }
 
-    fn noted(&self, batch: &BatchAt) -> Place {
-        let location = Place::from(batch);
-        self.places.note(self.segment.base(), location);
+    fn cache_position(&self, batch: &BatchAt) -> BatchLocation {
+        let location = BatchLocation::from(batch);
+        self.position_cache.insert(self.segment.base(), location);
         location
     }
 }

@@ -9,12 +9,12 @@ mod read;
 mod tests;
 mod time_search;
 
-pub use lookup::Lookup;
+pub use lookup::PositionLookup;
 pub use read::{FileAccess, ReadLimits};
 
-use super::position_cache::Places;
-use super::tail::Tail;
-use super::{Log, Slice};
+use super::position_cache::PositionCache;
+use super::tail::TailCache;
+use super::{Log, LogSlice};
 use crate::config::LogConfig;
 use crate::epochs::{self, EpochStart};
 use crate::error::ReadError;
@@ -43,8 +43,8 @@ pub struct LogView {
     unstable: UnstableOffsets,
     oldest_transaction_time: Option<TimestampMs>,
     /// Shared with the log, so it may also have batches beyond `end`.
-    tail: Arc<Tail>,
-    places: Arc<Places>,
+    tail: Arc<TailCache>,
+    position_cache: Arc<PositionCache>,
 }
 
 impl Log {
@@ -69,7 +69,7 @@ impl Log {
             unstable: self.producers.unstable_offsets(),
             oldest_transaction_time: self.oldest_transaction_time(),
             tail: Arc::clone(&self.tail),
-            places: Arc::clone(&self.places),
+            position_cache: Arc::clone(&self.position_cache),
         }
     }
 
@@ -83,7 +83,7 @@ impl Log {
         max_bytes: usize,
         up_to: Offset,
         min_one: bool,
-    ) -> Result<Slice, ReadError> {
+    ) -> Result<LogSlice, ReadError> {
         self.view().read(offset, ReadLimits { max_bytes, up_to, min_one, files: FileAccess::Allowed })
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{LogView, unless_outdated};
 use crate::error::{LogError, ReadError};
-use crate::log::Slice;
-use crate::log::tail::Place;
+use crate::log::LogSlice;
+use crate::log::tail::BatchLocation;
 use crate::segment::{EMPTIED_SIZE, Segment};
 use crate::types::{AbortedTxn, Offset};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl LogView {
     ///
     /// # Errors
     /// See [`ReadError`]. The range of offsets starts at the local start offset.
-    pub fn read(&self, offset: Offset, limits: ReadLimits) -> Result<Slice, ReadError> {
+    pub fn read(&self, offset: Offset, limits: ReadLimits) -> Result<LogSlice, ReadError> {
         if offset < self.local_start {
             return Err(self.out_of_range(offset));
         }
@@ -59,7 +59,7 @@ impl LogView {
     ///
     /// # Errors
     /// See [`ReadError`]. The range of offsets starts at the first segment.
-    pub fn read_retained(&self, offset: Offset, limits: ReadLimits) -> Result<Slice, ReadError> {
+    pub fn read_retained(&self, offset: Offset, limits: ReadLimits) -> Result<LogSlice, ReadError> {
         let is_deleted = || self.segments_from(offset).next().is_some_and(|first| first.base() > offset);
         if (offset < self.local_start && is_deleted()) || offset > self.end {
             return Err(self.out_of_range(offset));
@@ -68,12 +68,12 @@ impl LogView {
         let limits = ReadLimits { up_to: limits.up_to.min(self.end), ..limits };
         let can_fit_batch = limits.min_one || limits.max_bytes >= HEADER_LEN;
         if offset >= limits.up_to || !can_fit_batch {
-            return Ok(nothing(offset));
+            return Ok(empty_slice(offset));
         }
 
         let Some((segment, first)) = self.locate(offset, limits.files)? else {
             let missing = self.active.as_ref().and_then(|active| self.gap_before(offset, active));
-            return Ok(Slice { missing, ..nothing(offset) });
+            return Ok(LogSlice { missing, ..empty_slice(offset) });
         };
         unless_outdated(segment, self.slice(segment, &first, offset, limits))
     }
@@ -139,7 +139,11 @@ impl LogView {
     }
 
     /// The batch that holds `offset` or the first one above it, and its segment.
-    fn locate(&self, offset: Offset, files: FileAccess) -> Result<Option<(&Segment, Place)>, ReadError> {
+    fn locate(
+        &self,
+        offset: Offset,
+        files: FileAccess,
+    ) -> Result<Option<(&Segment, BatchLocation)>, ReadError> {
         if let Some(location) = self.tail.find(offset).filter(|location| location.base_offset < self.end) {
             return Ok(self.active.as_ref().map(|active| (active, location)));
         }
@@ -153,23 +157,23 @@ impl LogView {
         Ok(None)
     }
 
-    fn locate_in(&self, segment: &Segment, offset: Offset) -> Result<Option<Place>, LogError> {
+    fn locate_in(&self, segment: &Segment, offset: Offset) -> Result<Option<BatchLocation>, LogError> {
         let base = segment.base();
-        if let Some(damage) = self.places.damage_hiding(base, offset.max(base)) {
+        if let Some(damage) = self.position_cache.damage_hiding(base, offset.max(base)) {
             return Err(damage.into());
         }
 
-        let found = match self.places.holding(base, offset) {
+        let found = match self.position_cache.find_by_offset(base, offset) {
             Some(location) => Some(location),
-            None => segment.find(offset)?.as_ref().map(Place::from),
+            None => segment.find(offset)?.as_ref().map(BatchLocation::from),
         };
 
         found.iter().try_for_each(|location| self.check_within(segment, location))?;
         Ok(found)
     }
 
-    fn check_within(&self, segment: &Segment, batch: &Place) -> Result<(), LogError> {
-        let Place { base_offset, last_offset, position, .. } = *batch;
+    fn check_within(&self, segment: &Segment, batch: &BatchLocation) -> Result<(), LogError> {
+        let BatchLocation { base_offset, last_offset, position, .. } = *batch;
         let first = segment.base();
         let last = self.end_of(segment).plus(-1);
         if first <= base_offset && last_offset <= last {
@@ -187,17 +191,18 @@ impl LogView {
     fn slice(
         &self,
         segment: &Segment,
-        first: &Place,
+        first: &BatchLocation,
         offset: Offset,
         limits: ReadLimits,
-    ) -> Result<Slice, ReadError> {
+    ) -> Result<LogSlice, ReadError> {
         if first.last_offset >= limits.up_to {
-            let damage = self.places.damage(segment.base(), first.position..first.end);
-            return damage.map_or_else(|| Ok(nothing(offset)), |damage| Err(LogError::from(damage).into()));
+            let damage = self.position_cache.damage(segment.base(), first.position..first.end);
+            return damage
+                .map_or_else(|| Ok(empty_slice(offset)), |damage| Err(LogError::from(damage).into()));
         }
 
         let (end, next_offset) = self.extent(segment, first, limits)?;
-        let (end, next_offset) = match self.places.damage(segment.base(), first.position..end + 1) {
+        let (end, next_offset) = match self.position_cache.damage(segment.base(), first.position..end + 1) {
             Some(damage) if damage.position == first.position => return Err(LogError::from(damage).into()),
             Some(damage) => (damage.position, damage.offset),
             None => (end, next_offset),
@@ -205,7 +210,7 @@ impl LogView {
 
         // `end` can be smaller if the file changed under an outdated view.
         if end <= first.position {
-            return Ok(nothing(offset));
+            return Ok(empty_slice(offset));
         }
 
         let file = match limits.files {
@@ -217,14 +222,14 @@ impl LogView {
         let records =
             file.records(first.position, len).map_err(|e| LogError::io("read", segment.path(), e))?;
         let missing = self.gap_before(offset, segment);
-        Ok(Slice { records, first_offset: first.base_offset, next_offset, missing })
+        Ok(LogSlice { records, first_offset: first.base_offset, next_offset, missing })
     }
 
     /// Position and offset after the last batch to be read.
     fn extent(
         &self,
         segment: &Segment,
-        first: &Place,
+        first: &BatchLocation,
         limits: ReadLimits,
     ) -> Result<(u64, Offset), ReadError> {
         let (bound, next_offset) = self.bound(segment, limits)?;
@@ -237,7 +242,7 @@ impl LogView {
             return Ok((end, first.last_offset.plus(1)));
         }
 
-        match self.last_whole(segment, limit, limits.files) {
+        match self.end_of_last_complete_batch(segment, limit, limits.files) {
             // Corruption further on must not hide the intact batches before it.
             Err(ReadError::Log(LogError::Corrupt { .. })) => Ok((first.end, first.last_offset.plus(1))),
             found => found,
@@ -253,30 +258,30 @@ impl LogView {
         let mut beyond = self.tail.find(limits.up_to).filter(|_| self.is_active(segment));
         if beyond.is_none() {
             limits.files.check()?;
-            beyond = segment.find(limits.up_to)?.as_ref().map(Place::from);
+            beyond = segment.find(limits.up_to)?.as_ref().map(BatchLocation::from);
         }
         Ok(self.end_before(segment, beyond))
     }
 
     /// Position and offset after the last batch that ends at or before `limit`, a position within the
     /// segment.
-    fn last_whole(
+    fn end_of_last_complete_batch(
         &self,
         segment: &Segment,
         limit: u64,
         files: FileAccess,
     ) -> Result<(u64, Offset), ReadError> {
-        let in_tail = self.tail.across(limit).filter(|_| self.is_active(segment));
-        let mut next = in_tail.or_else(|| self.places.across(segment.base(), limit));
+        let in_tail = self.tail.find_by_position(limit).filter(|_| self.is_active(segment));
+        let mut next = in_tail.or_else(|| self.position_cache.find_by_position(segment.base(), limit));
         if next.is_none() {
             files.check()?;
-            next = segment.view()?.across(limit)?.as_ref().map(Place::from);
+            next = segment.view()?.find_by_position(limit)?.as_ref().map(BatchLocation::from);
         }
         Ok(self.end_before(segment, next))
     }
 
     /// The position and offset at which `next` begins, or else at which the segment ends.
-    fn end_before(&self, segment: &Segment, next: Option<Place>) -> (u64, Offset) {
+    fn end_before(&self, segment: &Segment, next: Option<BatchLocation>) -> (u64, Offset) {
         // A newer view may have found a batch that this one does not have.
         let next = next.filter(|next| next.position < segment.size());
         next.map_or_else(|| (segment.size(), self.end_of(segment)), |next| (next.position, next.base_offset))
@@ -295,6 +300,11 @@ impl LogView {
     }
 }
 
-fn nothing(offset: Offset) -> Slice {
-    Slice { records: Records::Bytes(Bytes::new()), first_offset: offset, next_offset: offset, missing: None }
+fn empty_slice(offset: Offset) -> LogSlice {
+    LogSlice {
+        records: Records::Bytes(Bytes::new()),
+        first_offset: offset,
+        next_offset: offset,
+        missing: None,
+    }
 }

@@ -3,7 +3,7 @@ use crate::disk::StdDisk;
 use crate::log::harness::bytes_of;
 use crate::log::tests::{Fixture, segments};
 use crate::testing::FaultyDisk;
-use crate::{Opening, Origin, disk::Disk, names};
+use crate::{AppendOrigin, LogOpenOptions, disk::Disk, names};
 use ottla_wire::batch::BatchBuilder;
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
@@ -15,7 +15,7 @@ fn append(log: &mut Log, batches: usize) {
     for _ in 0..batches {
         let mut batch = BatchBuilder::new(0);
         batch.push_at(0, NOW.0 + log.end.0, Some(b"key"), Some(&[7; 600]), &[]);
-        log.append_as_leader(batch.build(), LeaderEpoch(3), Origin::Client, NOW).unwrap();
+        log.append_as_leader(batch.build(), LeaderEpoch(3), AppendOrigin::Client, NOW).unwrap();
     }
 }
 
@@ -24,7 +24,8 @@ fn in_memory(batches: usize) -> (FaultyDisk, Log) {
     disk.create_dir_all("/logs".as_ref()).unwrap();
     let config = LogConfig { compact: true, index_interval_bytes: 500, ..LogConfig::default() };
     let mut log =
-        Log::open("/logs/topic-0".into(), config, Arc::new(disk.clone()), Opening::default(), NOW).unwrap();
+        Log::open("/logs/topic-0".into(), config, Arc::new(disk.clone()), LogOpenOptions::default(), NOW)
+            .unwrap();
     append(&mut log, batches);
     (disk, log)
 }
@@ -94,7 +95,7 @@ fn the_first_append_after_a_restart_or_a_truncation_reads_no_file() {
     let config = log.config().clone();
     log.close_clean(NOW).unwrap();
 
-    let opening = Opening { clean: true, ..Opening::default() };
+    let opening = LogOpenOptions { clean: true, ..LogOpenOptions::default() };
     let mut log = Log::open("/logs/topic-0".into(), config, Arc::new(disk.clone()), opening, NOW).unwrap();
     for end in [20, 5] {
         log.truncate_to(Offset(end), NOW).unwrap();
@@ -132,7 +133,7 @@ fn a_view_never_returns_the_records_that_replaced_truncated_ones() {
 fn retention_outdates_only_the_deleted_segments_and_readers_create_no_files() {
     let fixture = Fixture::with_small_segments();
     fixture.filled(60).close_clean(NOW).unwrap();
-    let mut log = fixture.open(Opening { clean: true, ..Opening::default() });
+    let mut log = fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() });
     let view = log.view();
     let second = segments(&log)[1];
 

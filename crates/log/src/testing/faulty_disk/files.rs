@@ -12,7 +12,7 @@ use parking_lot::MutexGuard;
 
 use super::journal::{Inode, Journal};
 use super::{DiskState, FaultyDisk};
-use crate::disk::{Disk, DiskFile, DiskTree, OpenMode, Space, StdDisk};
+use crate::disk::{Disk, DiskFile, DiskSpace, DiskTree, OpenMode, StdDisk};
 use crate::testing::crash::Change;
 
 /// The default modification time of in-memory files, in milliseconds.
@@ -26,15 +26,15 @@ impl FaultyDisk {
     }
 
     /// Locks the state. Fails if the disk is broken at `path`.
-    fn at(&self, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {
+    fn lock_for(&self, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.state.lock();
         state.check(path).map(|()| state)
     }
 
     /// Locks the state like `lock_for`, and counts one change.
-    fn changing(&self, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {
-        let mut state = self.at(path)?;
-        state.one_more_change().map(|()| state)
+    fn lock_for_change(&self, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {
+        let mut state = self.lock_for(path)?;
+        state.count_change().map(|()| state)
     }
 
     /// Adds a real directory to the journal if it was created outside this disk.
@@ -49,7 +49,7 @@ impl FaultyDisk {
         let syncs = Arc::clone(&self.state.lock().syncs);
         let _gate = syncs.read();
 
-        let mut state = self.changing(path)?;
+        let mut state = self.lock_for_change(path)?;
         state.synced += 1;
         if state.sync_fails {
             return Err(io::Error::other("sync failed"));
@@ -66,11 +66,11 @@ impl FaultyDisk {
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let creates = matches!(mode, OpenMode::Create | OpenMode::Truncate);
-        let journal = &mut if creates { self.changing(path) } else { self.at(path) }?.journal;
+        let journal = &mut if creates { self.lock_for_change(path) } else { self.lock_for(path) }?.journal;
         let real = self.real().map(|real| real.open(path, mode)).transpose()?;
 
         self.adopt(journal, path.parent());
-        let inode = match journal.found(path) {
+        let inode = match journal.lookup(path) {
             Err(_) if creates || real.is_some() => journal.create_file(path)?,
             found => found?,
         };
@@ -82,7 +82,7 @@ impl Disk for FaultyDisk {
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        let journal = &mut self.at(dir)?.journal;
+        let journal = &mut self.lock_for(dir)?.journal;
         if let Some(real) = self.real() {
             self.adopt(journal, dir.ancestors().find(|ancestor| ancestor.exists()));
             real.create_dir_all(dir)?;
@@ -92,12 +92,12 @@ impl Disk for FaultyDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        let state = self.at(dir)?;
+        let state = self.lock_for(dir)?;
         self.real().map_or_else(|| state.journal.list(dir), |real| real.list(dir))
     }
 
     fn len(&self, path: &Path) -> io::Result<Option<u64>> {
-        let found = self.at(path)?.journal.found(path).ok();
+        let found = self.lock_for(path)?.journal.lookup(path).ok();
         self.real().map_or_else(
             || Ok(found.map(|inode| inode.content.lock().bytes.len() as u64)),
             |real| real.len(path),
@@ -105,7 +105,7 @@ impl Disk for FaultyDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut state = self.changing(from)?;
+        let mut state = self.lock_for_change(from)?;
         let Some(real) = self.real() else { return state.journal.rename(from, to) };
         if state.space_left == Some(0) && to.as_os_str().len() > from.as_os_str().len() {
             // A real directory may need another block.
@@ -120,19 +120,19 @@ impl Disk for FaultyDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let mut state = self.changing(path)?;
+        let mut state = self.lock_for_change(path)?;
         self.real().map_or(Ok(()), |real| real.remove_file(path)).map(|()| state.journal.remove_file(path))
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
-        let mut state = self.at(dir)?;
+        let mut state = self.lock_for(dir)?;
         self.real().map_or(Ok(()), |real| real.remove_dir_all(dir)).map(|()| state.journal.remove_dir(dir))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let mut state = self.changing(dir)?;
+        let mut state = self.lock_for_change(dir)?;
         self.adopt(&mut state.journal, Some(dir));
-        let dir = state.journal.found(dir)?.number;
+        let dir = state.journal.lookup(dir)?.number;
         state.synced += 1;
         state.journal.sync_names(|changed| changed == dir);
         Ok(())
@@ -144,22 +144,22 @@ impl Disk for FaultyDisk {
         Ok(Arc::new(FaultyTree {
             disk: self.clone(),
             path: dir.to_owned(),
-            number: journal.found(dir)?.number,
+            number: journal.lookup(dir)?.number,
         }))
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
-        let left = self.at(dir)?.space_left.map(|left| left as u64);
-        let mut space = Space { device: 1, total: SIZE, available: SIZE / 2 };
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
+        let left = self.lock_for(dir)?.space_left.map(|left| left as u64);
+        let mut space = DiskSpace { device: 1, total: SIZE, available: SIZE / 2 };
         if let Some(real) = self.real() {
-            space = Space { device: Arc::as_ptr(&self.state).addr() as u64, ..real.space(dir)? };
+            space = DiskSpace { device: Arc::as_ptr(&self.state).addr() as u64, ..real.space(dir)? };
         }
-        Ok(Space { available: left.unwrap_or(space.available), ..space })
+        Ok(DiskSpace { available: left.unwrap_or(space.available), ..space })
     }
 
     fn modified_ms(&self, path: &Path) -> io::Result<i64> {
-        let state = self.at(path)?;
-        let in_memory = || Ok(state.journal.found(path)?.content.lock().modified.unwrap_or(MODIFIED_MS));
+        let state = self.lock_for(path)?;
+        let in_memory = || Ok(state.journal.lookup(path)?.content.lock().modified.unwrap_or(MODIFIED_MS));
         self.real().map_or_else(in_memory, |real| real.modified_ms(path))
     }
 
@@ -167,7 +167,7 @@ impl Disk for FaultyDisk {
         if let Some(real) = self.real() {
             return real.set_modified_ms(path, modified);
         }
-        self.state.lock().journal.found(path)?.content.lock().modified = Some(modified);
+        self.state.lock().journal.lookup(path)?.content.lock().modified = Some(modified);
         Ok(())
     }
 }
@@ -218,7 +218,7 @@ impl DiskFile for FaultyFile {
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         let mut bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
         let requested = bytes.len();
-        let written = self.disk.changing(&self.path)?.room(requested);
+        let written = self.disk.lock_for_change(&self.path)?.allocate(requested);
         bytes.truncate(written);
 
         self.real.iter().try_for_each(|real| real.write_at(&[IoSlice::new(&bytes)], offset))?;
@@ -228,7 +228,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.disk.at(&self.path)?.bytes_read += buffer.len() as u64;
+        self.disk.lock_for(&self.path)?.bytes_read += buffer.len() as u64;
         if let Some(real) = &self.real {
             return real.read_at(buffer, offset);
         }
@@ -239,7 +239,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        drop(self.disk.changing(&self.path)?);
+        drop(self.disk.lock_for_change(&self.path)?);
         self.real.iter().try_for_each(|real| real.set_len(len))?;
         self.inode.content.lock().change(Change::SetLen(usize::try_from(len).map_err(io::Error::other)?));
         Ok(())
@@ -247,12 +247,12 @@ impl DiskFile for FaultyFile {
 
     fn reserve(&self, len: u64) -> io::Result<()> {
         let wanted = usize::try_from(len).map_err(io::Error::other)?;
-        let mut state = self.disk.at(&self.path)?;
+        let mut state = self.disk.lock_for(&self.path)?;
         if state.space_left.is_some_and(|left| left < wanted) {
             return Err(ErrorKind::StorageFull.into());
         }
 
-        state.room(wanted);
+        state.allocate(wanted);
         self.real.iter().try_for_each(|real| real.reserve(len))
     }
 

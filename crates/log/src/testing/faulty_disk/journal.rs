@@ -8,14 +8,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::testing::Rng;
-use crate::testing::crash::{Change, crashed, surviving};
+use crate::testing::crash::{Change, content_after_crash, surviving_changes};
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     names: Names,
     durable_names: Names,
     name_changes: Vec<NameChange>,
-    made: u64,
+    inode_count: u64,
 }
 
 /// All directory entries, keyed by the directory's inode number and the name. A renamed directory keeps its
@@ -24,7 +24,7 @@ type Names = BTreeMap<Entry, Arc<Inode>>;
 type Entry = (u64, String);
 
 /// The inode number of the root directory.
-const TOP: u64 = 0;
+const ROOT: u64 = 0;
 
 #[derive(Debug)]
 pub(super) struct Inode {
@@ -95,16 +95,16 @@ fn parts(path: &Path) -> impl Iterator<Item = String> {
 }
 
 /// The entries of one directory.
-fn within(names: &Names, dir: u64) -> impl Iterator<Item = (&Entry, &Arc<Inode>)> {
+fn entries_of(names: &Names, dir: u64) -> impl Iterator<Item = (&Entry, &Arc<Inode>)> {
     names.range((dir, String::new())..).take_while(move |(entry, _)| entry.0 == dir)
 }
 
 /// All entries under a directory, recursively.
-fn below(names: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
+fn descendants_of(names: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
     let mut found = Vec::new();
     let mut dirs = vec![dir];
     while let Some(dir) = dirs.pop() {
-        for (entry, inode) in within(names, dir) {
+        for (entry, inode) in entries_of(names, dir) {
             dirs.extend(inode.is_dir.then_some(inode.number));
             found.push((entry.clone(), Arc::clone(inode)));
         }
@@ -113,19 +113,19 @@ fn below(names: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
 }
 
 impl Journal {
-    pub(super) fn found(&self, path: &Path) -> io::Result<Arc<Inode>> {
+    pub(super) fn lookup(&self, path: &Path) -> io::Result<Arc<Inode>> {
         self.names.get(&self.entry(path)?).cloned().ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     pub(super) fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        Ok(within(&self.names, self.found(dir)?.number).map(|((_, name), _)| name.clone()).collect())
+        Ok(entries_of(&self.names, self.lookup(dir)?.number).map(|((_, name), _)| name.clone()).collect())
     }
 
     /// All paths under a directory, with parents before their children.
     pub(super) fn walk(&self, dir: &Path) -> io::Result<Vec<(PathBuf, Arc<Inode>)>> {
         let mut all = Vec::new();
         for path in self.list(dir)?.into_iter().map(|name| dir.join(name)) {
-            let inode = self.found(&path)?;
+            let inode = self.lookup(&path)?;
             let inner = if inode.is_dir { self.walk(&path)? } else { Vec::new() };
             all.extend([(path, inode)].into_iter().chain(inner));
         }
@@ -139,7 +139,7 @@ impl Journal {
 
     /// Creates the missing directories. With `is_durable`, they need no sync.
     pub(super) fn create_dirs(&mut self, dir: &Path, is_durable: bool) {
-        let mut parent = TOP;
+        let mut parent = ROOT;
         for part in parts(dir) {
             let entry = (parent, part);
             let known = self.names.get(&entry).map(|inode| inode.number);
@@ -148,22 +148,22 @@ impl Journal {
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        self.found(from)?;
-        self.changed(NameChange::Rename(self.entry(from)?, self.entry(to)?));
+        self.lookup(from)?;
+        self.record_change(NameChange::Rename(self.entry(from)?, self.entry(to)?));
         Ok(())
     }
 
     pub(super) fn remove_file(&mut self, path: &Path) {
-        if let Ok(entry) = self.found(path).and_then(|_| self.entry(path)) {
-            self.changed(NameChange::Remove(entry));
+        if let Ok(entry) = self.lookup(path).and_then(|_| self.entry(path)) {
+            self.record_change(NameChange::Remove(entry));
         }
     }
 
     /// Removes a directory recursively and durably.
     pub(super) fn remove_dir(&mut self, dir: &Path) {
-        let Ok(inode) = self.found(dir) else { return };
+        let Ok(inode) = self.lookup(dir) else { return };
         let mut removed: BTreeSet<u64> =
-            below(&self.names, inode.number).iter().map(|child| child.1.number).collect();
+            descendants_of(&self.names, inode.number).iter().map(|child| child.1.number).collect();
         removed.insert(inode.number);
 
         let is_retained = |entry: &Entry, inode: &Arc<Inode>| {
@@ -190,7 +190,7 @@ impl Journal {
 
     /// Makes a directory and everything under it durable.
     pub(super) fn sync_tree(&mut self, dir: u64) {
-        let all = below(&self.names, dir);
+        let all = descendants_of(&self.names, dir);
         all.iter().for_each(|(_, inode)| inode.content.lock().sync());
         self.sync_names(|changed| changed == dir || all.iter().any(|(_, inode)| inode.number == changed));
     }
@@ -206,11 +206,11 @@ impl Journal {
     pub(super) fn cut_power(&mut self, seed: u64) {
         let mut rng = Rng::new(seed);
         let mut names = self.durable_names.clone();
-        for change in surviving(&self.name_changes, NameChange::dir, &mut rng) {
+        for change in surviving_changes(&self.name_changes, NameChange::dir, &mut rng) {
             change.apply(&mut names);
         }
         // Drop the contents of lost directories.
-        let names: Names = below(&names, TOP).into_iter().collect();
+        let names: Names = descendants_of(&names, ROOT).into_iter().collect();
 
         let mut inodes: Vec<_> = names.values().filter(|inode| !inode.is_dir).cloned().collect();
         inodes.sort_by_key(|inode| inode.number);
@@ -218,7 +218,7 @@ impl Journal {
         for inode in inodes {
             let mut content = inode.content.lock();
             if !content.changes.is_empty() {
-                content.bytes = crashed(&content.durable, &content.changes, &mut rng);
+                content.bytes = content_after_crash(&content.durable, &content.changes, &mut rng);
                 content.durable = content.bytes.clone();
                 content.changes.clear();
             }
@@ -234,7 +234,7 @@ impl Journal {
         let mut parts: Vec<String> = parts(path).collect();
         let name = parts.pop().ok_or(ErrorKind::InvalidInput)?;
 
-        let mut dir = TOP;
+        let mut dir = ROOT;
         for part in parts {
             dir =
                 self.names.get(&(dir, part)).filter(|inode| inode.is_dir).ok_or(ErrorKind::NotFound)?.number;
@@ -243,20 +243,20 @@ impl Journal {
     }
 
     fn create(&mut self, entry: Entry, is_dir: bool, is_durable: bool) -> Arc<Inode> {
-        self.made += 1;
-        let inode = Arc::new(Inode { number: self.made, is_dir, content: Mutex::default() });
+        self.inode_count += 1;
+        let inode = Arc::new(Inode { number: self.inode_count, is_dir, content: Mutex::default() });
 
         let change = NameChange::Create(entry, Arc::clone(&inode));
         if is_durable {
             change.apply(&mut self.names);
             change.apply(&mut self.durable_names);
         } else {
-            self.changed(change);
+            self.record_change(change);
         }
         inode
     }
 
-    fn changed(&mut self, change: NameChange) {
+    fn record_change(&mut self, change: NameChange) {
         change.apply(&mut self.names);
         self.name_changes.push(change);
     }

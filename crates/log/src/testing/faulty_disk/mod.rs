@@ -125,7 +125,7 @@ impl FaultyDisk {
         for (path, inode) in before.into_iter().rev() {
             match inode.is_dir {
                 false => fs::remove_file(path)?,
-                true if journal.found(&path).is_err() => fs::remove_dir_all(path)?,
+                true if journal.lookup(&path).is_err() => fs::remove_dir_all(path)?,
                 true => {}
             }
         }
@@ -151,7 +151,7 @@ impl DiskState {
         }
     }
 
-    fn one_more_change(&mut self) -> io::Result<()> {
+    fn count_change(&mut self) -> io::Result<()> {
         match &mut self.changes_left {
             None => Ok(()),
             Some(0) => Err(io::Error::other("power is gone")),
@@ -163,7 +163,7 @@ impl DiskState {
     }
 
     /// Consumes up to `len` bytes of free space, and returns how many were available.
-    fn room(&mut self, len: usize) -> usize {
+    fn allocate(&mut self, len: usize) -> usize {
         match &mut self.space_left {
             None => len,
             Some(left) => {

@@ -12,7 +12,7 @@ use crate::quorum::*;
 
 /// Default number of scenarios. `OTTLA_CRASH_SEEDS` overrides it.
 const SEEDS: u64 = 80;
-const LIVES: usize = 4;
+const RESTARTS: usize = 4;
 
 /// The expected state after the next restart.
 #[derive(Default)]
@@ -50,10 +50,10 @@ fn open_on(disk: &FaultyDisk, dir: &Path, kind: KRaftVersion) -> Result<Quorum, 
     config.segment_bytes = 2048;
     config.snapshot_bytes = 1500;
     config.retention_bytes = 6000;
-    Quorum::open_alone(config, Arc::new(disk.clone()), Now::at(NOW))
+    Quorum::open_standalone(config, Arc::new(disk.clone()), Now::at(NOW))
 }
 
-fn live(quorum: &mut Quorum, model: &mut Model, rng: &mut Rng) {
+fn run_random_operations(quorum: &mut Quorum, model: &mut Model, rng: &mut Rng) {
     for _ in 0..rng.below(12) {
         match rng.below(8) {
             0..4 => {
@@ -87,7 +87,7 @@ fn power_cuts_lose_nothing_that_was_committed() {
         let mut rng = Rng::new(seed);
         let mut model = Model::default();
 
-        for _ in 0..LIVES {
+        for _ in 0..RESTARTS {
             let disk = FaultyDisk::new(dir.path()).expect("readable");
             let mut quorum = open_on(&disk, dir.path(), kind)
                 .unwrap_or_else(|error| panic!("seed {seed}: does not open: {error}"));
@@ -98,7 +98,7 @@ fn power_cuts_lose_nothing_that_was_committed() {
             model.committed = model.appended;
             model.epoch = quorum.status().leader_epoch;
 
-            live(&mut quorum, &mut model, &mut rng);
+            run_random_operations(&mut quorum, &mut model, &mut rng);
             drop(quorum);
             disk.cut_power(rng.next_u64()).expect("cut");
         }
@@ -179,7 +179,7 @@ fn follower_on_full_disk(dir: &Path, has_reserve: bool) -> (FaultyDisk, Quorum) 
 }
 
 /// Sends a Vote request from node 2, and returns whether the vote is granted.
-fn votes(quorum: &mut Quorum, epoch: i32) -> Result<bool, QuorumError> {
+fn request_vote(quorum: &mut Quorum, epoch: i32) -> Result<bool, QuorumError> {
     let partition = vote_request::PartitionData { replica_epoch: epoch, replica_id: 2, ..Default::default() };
     let topic = vote_request::TopicData {
         topic_name: crate::METADATA_TOPIC.into(),
@@ -203,7 +203,7 @@ fn votes(quorum: &mut Quorum, epoch: i32) -> Result<bool, QuorumError> {
 fn a_vote_on_a_full_disk_uses_the_reserve() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (_disk, mut quorum) = follower_on_full_disk(dir.path(), true);
-    assert!(votes(&mut quorum, 5).expect("the reserve is released"));
+    assert!(request_vote(&mut quorum, 5).expect("the reserve is released"));
     let persisted = crate::quorum_state::read(&ottla_log::disk::StdDisk, &quorum.dir).expect("readable");
     assert_eq!(
         persisted.map(|election| (election.epoch, election.voted.map(|(id, _)| id))),
@@ -212,9 +212,12 @@ fn a_vote_on_a_full_disk_uses_the_reserve() {
 
     let dir = tempfile::tempdir().expect("temporary directory");
     let (disk, mut quorum) = follower_on_full_disk(dir.path(), false);
-    assert!(votes(&mut quorum, 5).expect_err("there is no reserve").is_no_space());
+    assert!(request_vote(&mut quorum, 5).expect_err("there is no reserve").is_no_space());
     disk.set_space_left(None);
-    assert!(matches!(votes(&mut quorum, 6), Err(QuorumError::Failed(_))), "a failed vote write is fatal");
+    assert!(
+        matches!(request_vote(&mut quorum, 6), Err(QuorumError::Failed(_))),
+        "a failed vote write is fatal"
+    );
 }
 
 #[test]
@@ -230,7 +233,7 @@ fn a_new_leader_on_a_full_disk_uses_the_reserve() {
 
     for left in [0, 200] {
         disk.set_space_left(Some(left));
-        let quorum = Quorum::open_alone(config.clone(), Arc::new(disk.clone()), Now::at(NOW));
+        let quorum = Quorum::open_standalone(config.clone(), Arc::new(disk.clone()), Now::at(NOW));
         assert!(quorum.expect("opened").is_active(), "with {left} bytes left");
     }
 }

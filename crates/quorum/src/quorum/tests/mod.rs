@@ -43,13 +43,13 @@ pub(super) fn config(dir: &Path, kind: KRaftVersion) -> QuorumConfig {
 pub(super) fn format(dir: &Path, kind: KRaftVersion, bootstrap: &Bootstrap) {
     bootstrap::write(&StdDisk, dir, bootstrap, NOW).expect("written");
     if kind == KRaftVersion::Dynamic {
-        let voters = VoterSet::of_one(Voter::standalone(1, uuid(5), vec![endpoint(21033)]));
+        let voters = VoterSet::single(Voter::standalone(1, uuid(5), vec![endpoint(21033)]));
         bootstrap::write_first_voters(&StdDisk, dir, &voters, NOW).expect("written");
     }
 }
 
 fn open(config: &QuorumConfig) -> Result<Quorum, QuorumError> {
-    Quorum::open_alone(config.clone(), Arc::new(StdDisk), Now::at(NOW))
+    Quorum::open_standalone(config.clone(), Arc::new(StdDisk), Now::at(NOW))
 }
 
 pub(super) fn formatted(kind: KRaftVersion) -> (tempfile::TempDir, QuorumConfig) {
@@ -91,7 +91,7 @@ pub(super) fn topic(n: u8) -> Vec<VersionedRecord> {
     ]
 }
 
-fn write(quorum: &mut Quorum, n: u8) {
+fn commit_topic(quorum: &mut Quorum, n: u8) {
     quorum.append(&topic(n), NOW).expect("appended");
     quorum.commit(NOW).expect("committed");
 }
@@ -139,7 +139,7 @@ fn every_restart_bumps_the_epoch_and_keeps_the_metadata() {
             assert_eq!(quorum.status().leader_epoch, i32::from(start));
             assert_eq!(quorum.image().topics.len(), usize::from(start - 1));
 
-            write(&mut quorum, start);
+            commit_topic(&mut quorum, start);
             if start % 2 == 0 {
                 quorum.close(NOW).expect("closed");
             }
@@ -172,7 +172,7 @@ fn an_append_is_atomic() {
     assert!(matches!(quorum.append(&twice, NOW), Err(QuorumError::Replay(_))));
     assert_eq!((quorum.next_offset(), quorum.image().topics.len()), (end, 0));
 
-    write(&mut quorum, 1);
+    commit_topic(&mut quorum, 1);
     assert_eq!(quorum.image().offset(), quorum.next_offset() - 1);
 }
 
@@ -232,7 +232,7 @@ fn a_crash_leaves_a_prefix() {
     let (dir, config) = formatted(KRaftVersion::Dynamic);
     let mut quorum = open(&config).expect("opened");
     for n in 1..6 {
-        write(&mut quorum, n);
+        commit_topic(&mut quorum, n);
     }
     drop(quorum);
 
@@ -245,7 +245,7 @@ fn a_crash_leaves_a_prefix() {
         assert!(left.len() < 5, "{lost} bytes are a part of the last topic");
         assert!(left.iter().enumerate().all(|(index, name)| *name == format!("topic-{}", index + 1)));
 
-        write(&mut quorum, 100);
+        commit_topic(&mut quorum, 100);
         drop(quorum);
         assert_eq!(open(&config).expect("again").image().topics.len(), left.len() + 1);
     }
@@ -261,13 +261,13 @@ fn snapshots_are_triggered_by_size_or_time_and_can_be_loaded() {
         assert_eq!(quorum.maybe_snapshot(NOW).expect("nothing to do"), None);
 
         for n in 1..10 {
-            write(&mut quorum, n);
+            commit_topic(&mut quorum, n);
         }
         let id = quorum.maybe_snapshot(NOW).expect("written").expect("the size limit is reached");
         assert_eq!(id.end_offset, quorum.next_offset());
         assert_eq!(quorum.maybe_snapshot(NOW).expect("nothing to do"), None);
 
-        write(&mut quorum, 10);
+        commit_topic(&mut quorum, 10);
         assert_eq!(quorum.maybe_snapshot(NOW).expect("below the size limit"), None);
         assert!(quorum.maybe_snapshot(NOW + 3_600_000).expect("written").is_some(), "an hour later");
 
@@ -284,7 +284,7 @@ fn snapshots_are_triggered_by_size_or_time_and_can_be_loaded() {
 fn a_snapshot_beyond_the_log_begins_a_new_log() {
     let (dir, config) = formatted(KRaftVersion::Dynamic);
     let mut quorum = open(&config).expect("opened");
-    write(&mut quorum, 1);
+    commit_topic(&mut quorum, 1);
     quorum.snapshot(NOW).expect("written");
     let end = quorum.next_offset();
     drop(quorum);
@@ -300,7 +300,7 @@ fn a_snapshot_beyond_the_log_begins_a_new_log() {
     assert_eq!((quorum.image().topics.len(), quorum.status().leader_epoch), (1, 2));
     assert!(quorum.next_offset() > end);
 
-    write(&mut quorum, 2);
+    commit_topic(&mut quorum, 2);
     drop(quorum);
     assert_eq!(open(&config).expect("again").image().topics.len(), 2);
 }
@@ -311,7 +311,7 @@ fn size_retention_deletes_old_snapshots_and_segments() {
     config.retention_bytes = 3000;
     let mut quorum = open(&config).expect("opened");
     for n in 1..20 {
-        write(&mut quorum, n);
+        commit_topic(&mut quorum, n);
         quorum.snapshot(NOW).expect("written");
     }
 
@@ -465,7 +465,7 @@ fn an_unwritable_voter_update_fails_the_request_but_not_the_node() {
 
     assert_ne!(update_voter(&mut quorum, MAX_BATCH_BYTES), 0);
     assert_eq!(update_voter(&mut quorum, 10), 0);
-    write(&mut quorum, 1);
+    commit_topic(&mut quorum, 1);
     assert!(quorum.is_active());
 }
 

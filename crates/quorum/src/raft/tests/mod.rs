@@ -5,10 +5,10 @@ mod upgrade;
 
 use ottla_wire::Uuid;
 
-use super::message::{BeginEpoch, EndEpoch, Fetch, Fetched, ResponseBody, Vote};
+use super::message::{BeginEpoch, EndEpoch, Fetch, FetchData, ResponseBody, Vote};
 use super::*;
 
-const ELECTION: i64 = 1000;
+const ELECTION_MS: i64 = 1000;
 
 /// A log without records. `epochs` lists each epoch with its first offset.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct FakeLog {
 }
 
 impl FakeLog {
-    pub(super) fn of(epochs: &[(i32, i64)], end: i64) -> Self {
+    pub(super) fn new(epochs: &[(i32, i64)], end: i64) -> Self {
         Self { end, flushed: end, epochs: epochs.to_vec(), ..Self::default() }
     }
 
@@ -88,10 +88,10 @@ fn voters(ids: &[i32]) -> VoterSet {
 }
 
 fn raft(id: i32, ids: &[i32], election: Election) -> Raft {
-    raft_of(id, ids, election, 7)
+    raft_with_seed(id, ids, election, 7)
 }
 
-pub(super) fn raft_of(id: i32, ids: &[i32], election: Election, seed: u64) -> Raft {
+pub(super) fn raft_with_seed(id: i32, ids: &[i32], election: Election, seed: u64) -> Raft {
     Raft::new(config(id, seed), voters(ids), KRaftVersion::Dynamic, election, election.epoch, 0)
 }
 
@@ -105,11 +105,11 @@ pub(super) fn config(id: i32, seed: u64) -> RaftConfig {
     }
 }
 
-fn fresh(id: i32, ids: &[i32]) -> Raft {
+fn raft_at_epoch_4(id: i32, ids: &[i32]) -> Raft {
     raft(id, ids, Election { epoch: 4, ..Election::NONE })
 }
 
-pub(super) fn sends(commands: &[Command]) -> Vec<(i32, Correlation, Request)> {
+pub(super) fn sent_requests(commands: &[Command]) -> Vec<(i32, Correlation, Request)> {
     let send = |command: &Command| match command {
         Command::Send { to, correlation, request } => Some((to.id, *correlation, request.clone())),
         _ => None,
@@ -127,7 +127,7 @@ pub(super) fn only_reply(commands: &[Command]) -> Reply {
     reply
 }
 
-pub(super) fn ask(raft: &mut Raft, request: Request, now: i64, log: &FakeLog) -> Vec<Command> {
+pub(super) fn deliver(raft: &mut Raft, request: Request, now: i64, log: &FakeLog) -> Vec<Command> {
     raft.handle(Event::Request { token: Token(1), request }, now, log)
 }
 
@@ -143,15 +143,9 @@ fn granted(commands: &[Command]) -> bool {
     )
 }
 
-fn answer_votes(
-    raft: &mut Raft,
-    commands: &[Command],
-    from: &[i32],
-    now: i64,
-    log: &FakeLog,
-) -> Vec<Command> {
+fn grant_votes(raft: &mut Raft, commands: &[Command], from: &[i32], now: i64, log: &FakeLog) -> Vec<Command> {
     let mut out = Vec::new();
-    for (id, correlation, request) in sends(commands) {
+    for (id, correlation, request) in sent_requests(commands) {
         let Request::Vote(vote) = request else { continue };
         if from.contains(&id) {
             let body = ResponseBody::Vote { granted: true };
@@ -164,15 +158,15 @@ fn answer_votes(
 
 /// Node 1 as the leader of epoch 5. The log ends with the first record of that epoch.
 fn leader(ids: &[i32], log: &mut FakeLog) -> Raft {
-    elected(fresh(1, ids), log)
+    win_election(raft_at_epoch_4(1, ids), log)
 }
 
 /// Makes `raft`, which must be node 1 at epoch 4, win the election for epoch 5.
-pub(super) fn elected(mut raft: Raft, log: &mut FakeLog) -> Raft {
-    let now = 2 * ELECTION;
+pub(super) fn win_election(mut raft: Raft, log: &mut FakeLog) -> Raft {
+    let now = 2 * ELECTION_MS;
     let pre_votes = raft.handle(Event::Tick, now, log);
-    let votes = answer_votes(&mut raft, &pre_votes, &[2], now, log);
-    let commands = answer_votes(&mut raft, &votes, &[2], now, log);
+    let votes = grant_votes(&mut raft, &pre_votes, &[2], now, log);
+    let commands = grant_votes(&mut raft, &votes, &[2], now, log);
     assert!(
         commands.contains(&Command::AppendLeaderChange { epoch: 5, granting: vec![1, 2] }),
         "{commands:?}"
@@ -198,16 +192,22 @@ pub(super) fn fetch(from: i32, epoch: i32, offset: i64, last_epoch: i32) -> Requ
 }
 
 fn follower(log: &FakeLog) -> (Raft, Vec<Command>) {
-    let mut raft = fresh(1, &[1, 2, 3]);
+    let mut raft = raft_at_epoch_4(1, &[1, 2, 3]);
     let leader = Leader { id: 2, endpoints: voter(2).endpoints };
     let begin = BeginEpoch { epoch: 5, leader, voter: Some(key(1)) };
-    let commands = ask(&mut raft, Request::BeginEpoch(begin), 0, log);
+    let commands = deliver(&mut raft, Request::BeginEpoch(begin), 0, log);
     assert!(matches!(raft.role(), Role::Follower(_)));
     (raft, commands)
 }
 
-fn fetched(raft: &mut Raft, commands: &[Command], fetched: Fetched, now: i64, log: &FakeLog) -> Vec<Command> {
-    let (from, correlation, _) = sends(commands).into_iter().next().expect("it fetches");
+fn respond_to_fetch(
+    raft: &mut Raft,
+    commands: &[Command],
+    fetched: FetchData,
+    now: i64,
+    log: &FakeLog,
+) -> Vec<Command> {
+    let (from, correlation, _) = sent_requests(commands).into_iter().next().expect("it fetches");
     let leader = Some(Leader { id: 2, endpoints: Vec::new() });
     let response = Response { error: ErrorCode::None, epoch: 5, leader, body: ResponseBody::Fetch(fetched) };
     raft.handle(Event::Response { from, correlation, response }, now, log)
@@ -215,7 +215,7 @@ fn fetched(raft: &mut Raft, commands: &[Command], fetched: Fetched, now: i64, lo
 
 #[test]
 fn a_sole_voter_becomes_leader_with_one_write() {
-    let mut raft = fresh(1, &[1]);
+    let mut raft = raft_at_epoch_4(1, &[1]);
     let mut log = FakeLog::default();
 
     let won = Election { epoch: 5, leader: Some(1), voted: None };
@@ -237,16 +237,16 @@ fn a_sole_voter_becomes_leader_with_one_write() {
 #[test]
 fn an_election_requires_a_successful_pre_vote() {
     let log = FakeLog::default();
-    let mut raft = fresh(1, &[1, 2, 3]);
+    let mut raft = raft_at_epoch_4(1, &[1, 2, 3]);
     assert!(
-        sends(&raft.handle(Event::Tick, 10, &log))
+        sent_requests(&raft.handle(Event::Tick, 10, &log))
             .iter()
             .all(|(_, _, request)| matches!(request, Request::Fetch(_)))
     );
 
-    let commands = raft.handle(Event::Tick, 2 * ELECTION, &log);
+    let commands = raft.handle(Event::Tick, 2 * ELECTION_MS, &log);
     let pre_votes: Vec<_> =
-        sends(&commands).into_iter().filter(|(_, _, r)| matches!(r, Request::Vote(_))).collect();
+        sent_requests(&commands).into_iter().filter(|(_, _, r)| matches!(r, Request::Vote(_))).collect();
     assert!(
         pre_votes
             .iter()
@@ -254,7 +254,7 @@ fn an_election_requires_a_successful_pre_vote() {
     );
     assert!(!pre_votes.is_empty() && raft.epoch() == 4, "a pre-vote does not bump the epoch");
 
-    let commands = answer_votes(&mut raft, &commands, &[2, 3], 2 * ELECTION, &log);
+    let commands = grant_votes(&mut raft, &commands, &[2, 3], 2 * ELECTION_MS, &log);
     assert_eq!(raft.epoch(), 5);
     let own = Election { epoch: 5, leader: None, voted: Some((1, dir(1))) };
     assert_eq!(
@@ -263,7 +263,7 @@ fn an_election_requires_a_successful_pre_vote() {
         "its own vote is persisted before it requests votes"
     );
     assert!(
-        sends(&commands)
+        sent_requests(&commands)
             .iter()
             .any(|(_, _, r)| matches!(r, Request::Vote(Vote { epoch: 5, pre_vote: false, .. })))
     );
@@ -271,37 +271,37 @@ fn an_election_requires_a_successful_pre_vote() {
 
 #[test]
 fn grants_one_vote_per_epoch_and_persists_it() {
-    let log = FakeLog::of(&[(4, 0)], 10);
-    let mut raft = fresh(1, &[1, 2, 3]);
+    let log = FakeLog::new(&[(4, 0)], 10);
+    let mut raft = raft_at_epoch_4(1, &[1, 2, 3]);
 
-    let commands = ask(&mut raft, vote(2, 1, 5, (4, 10), false), 0, &log);
+    let commands = deliver(&mut raft, vote(2, 1, 5, (4, 10), false), 0, &log);
     assert!(granted(&commands));
     let persisted =
         commands.iter().rposition(|c| matches!(c, Command::Persist(Election { voted: Some((2, _)), .. })));
     let replied = commands.iter().position(|c| matches!(c, Command::Reply { .. }));
     assert!(persisted.is_some() && persisted < replied, "{commands:?}");
 
-    assert!(granted(&ask(&mut raft, vote(2, 1, 5, (4, 10), false), 1, &log)), "same candidate");
-    assert!(!granted(&ask(&mut raft, vote(3, 1, 5, (4, 11), false), 1, &log)), "another candidate");
+    assert!(granted(&deliver(&mut raft, vote(2, 1, 5, (4, 10), false), 1, &log)), "same candidate");
+    assert!(!granted(&deliver(&mut raft, vote(3, 1, 5, (4, 11), false), 1, &log)), "another candidate");
 
     let mut restarted =
         self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: None, voted: Some((2, dir(2))) });
-    assert!(!granted(&ask(&mut restarted, vote(3, 1, 5, (4, 11), false), 1, &log)), "after a restart");
+    assert!(!granted(&deliver(&mut restarted, vote(3, 1, 5, (4, 11), false), 1, &log)), "after a restart");
 
     let mut former_leader = self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: Some(1), voted: None });
     assert!(
-        !granted(&ask(&mut former_leader, vote(3, 1, 5, (4, 11), false), 1, &log)),
+        !granted(&deliver(&mut former_leader, vote(3, 1, 5, (4, 11), false), 1, &log)),
         "a former leader has voted for itself"
     );
 }
 
 #[test]
 fn rejects_a_candidate_whose_log_is_behind() {
-    let log = FakeLog::of(&[(3, 0), (4, 5)], 10);
+    let log = FakeLog::new(&[(3, 0), (4, 5)], 10);
     for (last, is_granted) in [((4, 9), false), ((3, 99), false), ((4, 10), true), ((5, 1), true)] {
         for pre_vote in [true, false] {
-            let mut raft = fresh(1, &[1, 2, 3]);
-            let commands = ask(&mut raft, vote(2, 1, 6, last, pre_vote), 0, &log);
+            let mut raft = raft_at_epoch_4(1, &[1, 2, 3]);
+            let commands = deliver(&mut raft, vote(2, 1, 6, last, pre_vote), 0, &log);
             assert_eq!(granted(&commands), is_granted, "{last:?} {pre_vote}");
         }
     }
@@ -309,9 +309,9 @@ fn rejects_a_candidate_whose_log_is_behind() {
 
 #[test]
 fn rejects_invalid_requests_with_kafkas_error_codes() {
-    let log = FakeLog::of(&[(4, 0)], 10);
-    let mut raft = fresh(1, &[1, 2, 3]);
-    let mut error = |request| only_reply(&ask(&mut raft, request, 0, &log)).error;
+    let log = FakeLog::new(&[(4, 0)], 10);
+    let mut raft = raft_at_epoch_4(1, &[1, 2, 3]);
+    let mut error = |request| only_reply(&deliver(&mut raft, request, 0, &log)).error;
 
     assert_eq!(error(vote(2, 1, 3, (2, 1), false)), ErrorCode::FencedLeaderEpoch);
     assert_eq!(
@@ -340,59 +340,64 @@ fn rejects_invalid_requests_with_kafkas_error_codes() {
 
 #[test]
 fn a_follower_with_a_live_leader_rejects_pre_votes() {
-    let log = FakeLog::of(&[(4, 0)], 10);
+    let log = FakeLog::new(&[(4, 0)], 10);
     let (mut raft, commands) = follower(&log);
-    assert!(granted(&ask(&mut raft, vote(3, 1, 5, (4, 10), true), 1, &log)), "no fetch has succeeded yet");
+    assert!(
+        granted(&deliver(&mut raft, vote(3, 1, 5, (4, 10), true), 1, &log)),
+        "no fetch has succeeded yet"
+    );
 
-    let empty = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
-    let commands = fetched(&mut raft, &commands, empty, 2, &log);
-    assert!(!granted(&ask(&mut raft, vote(3, 1, 5, (4, 10), true), 3, &log)));
+    let empty = FetchData::Records { records: Bytes::new(), high_watermark: -1 };
+    let commands = respond_to_fetch(&mut raft, &commands, empty, 2, &log);
+    assert!(!granted(&deliver(&mut raft, vote(3, 1, 5, (4, 10), true), 3, &log)));
 
     // Shortly after the connection breaks, the leader is considered dead.
-    let (from, correlation, _) = sends(&commands).remove(0);
+    let (from, correlation, _) = sent_requests(&commands).remove(0);
     raft.handle(Event::Failed { from, correlation, failure: Failure::Disconnected }, 4, &log);
     raft.handle(Event::Tick, 410, &log);
     assert!(matches!(raft.role(), Role::Prospective(_)), "{:?}", raft.role());
     assert_eq!(raft.epoch(), 5);
-    assert!(granted(&ask(&mut raft, vote(3, 1, 5, (4, 10), true), 411, &log)));
+    assert!(granted(&deliver(&mut raft, vote(3, 1, 5, (4, 10), true), 411, &log)));
 }
 
 #[test]
 fn a_commit_requires_a_flushed_majority_in_the_current_epoch() {
-    let mut log = FakeLog::of(&[(4, 0)], 10);
+    let mut log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
-    let now = 2 * ELECTION + 1;
+    let now = 2 * ELECTION_MS + 1;
 
-    let commands = ask(&mut raft, fetch(2, 5, 10, 4), now, &log);
+    let commands = deliver(&mut raft, fetch(2, 5, 10, 4), now, &log);
     assert!(
         !commands.iter().any(|c| matches!(c, Command::Commit { .. })),
         "nothing of epoch 5 yet: {commands:?}"
     );
 
-    let commands = ask(&mut raft, fetch(2, 5, 11, 5), now, &log);
+    let commands = deliver(&mut raft, fetch(2, 5, 11, 5), now, &log);
     assert!(commands.contains(&Command::Commit { high_watermark: 11 }), "{commands:?}");
 
     log.append(5, 5);
-    let commands = ask(&mut raft, fetch(2, 5, 14, 5), now, &log);
+    let commands = deliver(&mut raft, fetch(2, 5, 14, 5), now, &log);
     assert!(
         !commands.iter().any(|c| matches!(c, Command::Commit { .. })),
         "the leader has not flushed: {commands:?}"
     );
-    assert!(ask(&mut raft, fetch(3, 5, 13, 5), now, &log).contains(&Command::Commit { high_watermark: 13 }));
+    assert!(
+        deliver(&mut raft, fetch(3, 5, 13, 5), now, &log).contains(&Command::Commit { high_watermark: 13 })
+    );
 
     log.flushed = 16;
     assert_eq!(raft.handle(Event::Flushed, now, &log), [Command::Commit { high_watermark: 14 }]);
 
-    let commands = ask(&mut raft, fetch(9, 5, 16, 5), now, &log);
+    let commands = deliver(&mut raft, fetch(9, 5, 16, 5), now, &log);
     assert!(!commands.iter().any(|c| matches!(c, Command::Commit { .. })), "an observer does not count");
     assert_eq!(raft.high_watermark(), Some(14));
 }
 
 #[test]
 fn a_parked_fetch_completes_on_new_records_timeout_or_resignation() {
-    let mut log = FakeLog::of(&[(4, 0)], 10);
+    let mut log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
-    let now = 2 * ELECTION + 1;
+    let now = 2 * ELECTION_MS + 1;
     let waiting = |offset| {
         let Request::Fetch(fetch) = fetch(2, 5, offset, 5) else { unreachable!("a fetch") };
         Request::Fetch(Fetch { max_wait_ms: 500, ..fetch })
@@ -400,24 +405,24 @@ fn a_parked_fetch_completes_on_new_records_timeout_or_resignation() {
     let replies =
         |commands: &[Command]| commands.iter().filter(|c| matches!(c, Command::Reply { .. })).count();
 
-    assert_eq!(replies(&ask(&mut raft, waiting(11), now, &log)), 0);
+    assert_eq!(replies(&deliver(&mut raft, waiting(11), now, &log)), 0);
     assert!(raft.next_deadline() <= now + 500);
     log.append(5, 1);
     assert_eq!(replies(&raft.handle(Event::Tick, now + 1, &log)), 1);
 
-    assert_eq!(replies(&ask(&mut raft, waiting(12), now, &log)), 0);
+    assert_eq!(replies(&deliver(&mut raft, waiting(12), now, &log)), 0);
     assert_eq!(replies(&raft.handle(Event::Tick, now + 501, &log)), 1, "an empty reply at the deadline");
 
-    assert_eq!(replies(&ask(&mut raft, waiting(12), now + 502, &log)), 0);
+    assert_eq!(replies(&deliver(&mut raft, waiting(12), now + 502, &log)), 0);
     let commands = raft.handle(Event::Resign, now + 503, &log);
     assert_eq!(only_reply(&commands).error, ErrorCode::NotLeaderOrFollower);
 }
 
 #[test]
 fn the_leader_reports_divergence_and_the_follower_truncates() {
-    let mut log = FakeLog::of(&[(2, 0), (4, 20)], 30);
+    let mut log = FakeLog::new(&[(2, 0), (4, 20)], 30);
     let mut raft = leader(&[1, 2, 3], &mut log);
-    let mut body = |request| match only_reply(&ask(&mut raft, request, 2 * ELECTION, &log)).body {
+    let mut body = |request| match only_reply(&deliver(&mut raft, request, 2 * ELECTION_MS, &log)).body {
         ReplyBody::Fetch(body) => body,
         other => panic!("{other:?}"),
     };
@@ -426,36 +431,37 @@ fn the_leader_reports_divergence_and_the_follower_truncates() {
     assert_eq!(body(fetch(2, 5, 40, 4)), FetchReply::Diverging { epoch: 4, end_offset: 30 });
     assert_eq!(body(fetch(2, 5, 25, 4)), FetchReply::Read { offset: 25, max_bytes: 100 });
 
-    let own = FakeLog::of(&[(2, 0), (3, 15)], 25);
+    let own = FakeLog::new(&[(2, 0), (3, 15)], 25);
     let (mut raft, commands) = follower(&own);
-    let diverging = Fetched::Diverging { epoch: 2, end_offset: 20 };
-    let commands = fetched(&mut raft, &commands, diverging, 1, &own);
+    let diverging = FetchData::Diverging { epoch: 2, end_offset: 20 };
+    let commands = respond_to_fetch(&mut raft, &commands, diverging, 1, &own);
     assert!(commands.contains(&Command::TruncateTo { offset: 15 }), "{commands:?}");
-    assert!(sends(&commands).is_empty(), "no fetch until the truncation is done");
+    assert!(sent_requests(&commands).is_empty(), "no fetch until the truncation is done");
 }
 
 #[test]
 fn halts_instead_of_truncating_committed_records() {
-    let log = FakeLog::of(&[(2, 0), (3, 15)], 25);
+    let log = FakeLog::new(&[(2, 0), (3, 15)], 25);
     let (mut raft, commands) = follower(&log);
-    let empty = Fetched::Records { records: Bytes::new(), high_watermark: 18 };
-    let commands = fetched(&mut raft, &commands, empty, 1, &log);
+    let empty = FetchData::Records { records: Bytes::new(), high_watermark: 18 };
+    let commands = respond_to_fetch(&mut raft, &commands, empty, 1, &log);
     assert!(commands.contains(&Command::Commit { high_watermark: 18 }));
 
-    let commands = fetched(&mut raft, &commands, Fetched::Diverging { epoch: 2, end_offset: 10 }, 2, &log);
+    let commands =
+        respond_to_fetch(&mut raft, &commands, FetchData::Diverging { epoch: 2, end_offset: 10 }, 2, &log);
     assert!(matches!(commands.first(), Some(Command::Halt(_))), "{commands:?}");
 }
 
 #[test]
 fn a_fetch_before_the_log_start_returns_the_latest_snapshot() {
-    let mut log = FakeLog::of(&[(3, 50), (4, 60)], 70);
+    let mut log = FakeLog::new(&[(3, 50), (4, 60)], 70);
     log.start = 50;
     log.snapshots = vec![SnapshotId { end_offset: 50, epoch: 3 }, SnapshotId { end_offset: 65, epoch: 4 }];
     let mut raft = leader(&[1, 2, 3], &mut log);
-    let mut body = |offset, epoch| match only_reply(&ask(
+    let mut body = |offset, epoch| match only_reply(&deliver(
         &mut raft,
         fetch(2, 5, offset, epoch),
-        2 * ELECTION,
+        2 * ELECTION_MS,
         &log,
     ))
     .body
@@ -474,10 +480,10 @@ fn a_fetch_before_the_log_start_returns_the_latest_snapshot() {
 
 #[test]
 fn a_leader_without_a_majority_resigns_and_ranks_its_successors() {
-    let mut log = FakeLog::of(&[(4, 0)], 10);
+    let mut log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
-    let now = 2 * ELECTION;
-    ask(&mut raft, fetch(3, 5, 11, 5), now + 1000, &log);
+    let now = 2 * ELECTION_MS;
+    deliver(&mut raft, fetch(3, 5, 11, 5), now + 1000, &log);
     raft.handle(Event::Tick, now + 3999, &log);
     assert!(raft.is_leader(), "one of two others is enough");
 
@@ -488,7 +494,7 @@ fn a_leader_without_a_majority_resigns_and_ranks_its_successors() {
     let mut ends = Vec::new();
     while matches!(raft.role(), Role::Resigned(_)) && ends.is_empty() {
         at += 50;
-        ends = sends(&raft.handle(Event::Tick, at, &log));
+        ends = sent_requests(&raft.handle(Event::Tick, at, &log));
         ends.retain(|(_, _, request)| matches!(request, Request::EndEpoch(_)));
     }
     let Some((_, _, Request::EndEpoch(end))) = ends.first() else { panic!("{ends:?}") };
@@ -497,11 +503,11 @@ fn a_leader_without_a_majority_resigns_and_ranks_its_successors() {
 
 #[test]
 fn successors_start_elections_in_order_of_preference() {
-    let log = FakeLog::of(&[(4, 0)], 10);
+    let log = FakeLog::new(&[(4, 0)], 10);
     for (candidates, at_once) in [(vec![key(1), key(3)], true), (vec![key(3), key(1)], false)] {
         let (mut raft, _) = follower(&log);
         let leader = Leader { id: 2, endpoints: Vec::new() };
-        ask(&mut raft, Request::EndEpoch(EndEpoch { epoch: 5, leader, candidates }), 1, &log);
+        deliver(&mut raft, Request::EndEpoch(EndEpoch { epoch: 5, leader, candidates }), 1, &log);
         assert_eq!(matches!(raft.role(), Role::Prospective(_)), at_once);
 
         raft.handle(Event::Tick, 200, &log);
@@ -511,34 +517,34 @@ fn successors_start_elections_in_order_of_preference() {
 
 #[test]
 fn observers_follow_the_leader_and_never_start_elections() {
-    let log = FakeLog::of(&[(4, 0)], 10);
-    let mut raft = fresh(9, &[1, 2, 3]);
+    let log = FakeLog::new(&[(4, 0)], 10);
+    let mut raft = raft_at_epoch_4(9, &[1, 2, 3]);
     let mut now = 0;
     for _ in 0..100 {
         now += 200;
         let commands = raft.handle(Event::Tick, now, &log);
-        assert!(sends(&commands).iter().all(|(_, _, request)| matches!(request, Request::Fetch(_))));
+        assert!(sent_requests(&commands).iter().all(|(_, _, request)| matches!(request, Request::Fetch(_))));
     }
     assert_eq!(raft.epoch(), 4);
 
     let mut requests = Vec::new();
     while requests.is_empty() {
         now += 200;
-        requests = sends(&raft.handle(Event::Tick, now, &log));
+        requests = sent_requests(&raft.handle(Event::Tick, now, &log));
     }
 
     let (from, correlation, _) = requests.remove(0);
     let leader = Some(Leader { id: 2, endpoints: voter(2).endpoints });
-    let body = ResponseBody::Fetch(Fetched::Records { records: Bytes::new(), high_watermark: -1 });
+    let body = ResponseBody::Fetch(FetchData::Records { records: Bytes::new(), high_watermark: -1 });
     let response = Response { error: ErrorCode::FencedLeaderEpoch, epoch: 6, leader, body };
     let commands = raft.handle(Event::Response { from, correlation, response }, now, &log);
     assert!(matches!(raft.role(), Role::Follower(_)));
 
     // The fetch is delayed if a request to that node is still in flight.
-    let mut requests = sends(&commands);
+    let mut requests = sent_requests(&commands);
     while requests.is_empty() {
         now += 200;
-        requests = sends(&raft.handle(Event::Tick, now, &log));
+        requests = sent_requests(&raft.handle(Event::Tick, now, &log));
     }
     assert!(
         requests.iter().all(|(to, _, request)| *to == 2 && matches!(request, Request::Fetch(_))),
@@ -549,9 +555,9 @@ fn observers_follow_the_leader_and_never_start_elections() {
 #[test]
 fn duplicate_responses_are_ignored() {
     let log = FakeLog::default();
-    let mut raft = fresh(1, &[1, 2, 3, 4, 5]);
-    let commands = raft.handle(Event::Tick, 2 * ELECTION, &log);
-    let (id, correlation, _) = sends(&commands)
+    let mut raft = raft_at_epoch_4(1, &[1, 2, 3, 4, 5]);
+    let commands = raft.handle(Event::Tick, 2 * ELECTION_MS, &log);
+    let (id, correlation, _) = sent_requests(&commands)
         .into_iter()
         .find(|(_, _, request)| matches!(request, Request::Vote(_)))
         .expect("a pre-vote request");
@@ -559,7 +565,7 @@ fn duplicate_responses_are_ignored() {
     for _ in 0..3 {
         let body = ResponseBody::Vote { granted: true };
         let response = Response { error: ErrorCode::None, epoch: 4, leader: None, body };
-        raft.handle(Event::Response { from: id, correlation, response }, 2 * ELECTION, &log);
+        raft.handle(Event::Response { from: id, correlation, response }, 2 * ELECTION_MS, &log);
     }
 
     assert!(
@@ -571,27 +577,31 @@ fn duplicate_responses_are_ignored() {
 
 #[test]
 fn a_voter_is_added_when_it_has_caught_up_and_one_at_a_time() {
-    let mut log = FakeLog::of(&[(4, 0)], 10);
+    let mut log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
-    let now = 2 * ELECTION + 1;
+    let now = 2 * ELECTION_MS + 1;
     let add = |id| Request::AddVoter { voter: voter(id), timeout_ms: 1000, ack_when_committed: true };
     let error = |commands: &[Command]| only_reply(commands).error;
 
     assert_eq!(
-        error(&ask(&mut raft, add(4), now, &log)),
+        error(&deliver(&mut raft, add(4), now, &log)),
         ErrorCode::RequestTimedOut,
         "nothing is committed yet"
     );
 
-    ask(&mut raft, fetch(2, 5, 11, 5), now, &log);
-    assert_eq!(error(&ask(&mut raft, add(2), now, &log)), ErrorCode::DuplicateVoter);
-    assert_eq!(error(&ask(&mut raft, add(4), now, &log)), ErrorCode::RequestTimedOut, "it has not fetched");
+    deliver(&mut raft, fetch(2, 5, 11, 5), now, &log);
+    assert_eq!(error(&deliver(&mut raft, add(2), now, &log)), ErrorCode::DuplicateVoter);
+    assert_eq!(
+        error(&deliver(&mut raft, add(4), now, &log)),
+        ErrorCode::RequestTimedOut,
+        "it has not fetched"
+    );
 
-    ask(&mut raft, fetch(4, 5, 5, 4), now, &log);
-    assert_eq!(error(&ask(&mut raft, add(4), now, &log)), ErrorCode::RequestTimedOut, "it is behind");
+    deliver(&mut raft, fetch(4, 5, 5, 4), now, &log);
+    assert_eq!(error(&deliver(&mut raft, add(4), now, &log)), ErrorCode::RequestTimedOut, "it is behind");
 
-    ask(&mut raft, fetch(4, 5, 11, 5), now, &log);
-    let commands = ask(&mut raft, add(4), now, &log);
+    deliver(&mut raft, fetch(4, 5, 11, 5), now, &log);
+    let commands = deliver(&mut raft, add(4), now, &log);
     let new_voters = voters(&[1, 2, 3, 4]);
     assert_eq!(commands, [Command::AppendVoters(new_voters.clone())], "no reply before the commit");
 
@@ -601,12 +611,12 @@ fn a_voter_is_added_when_it_has_caught_up_and_one_at_a_time() {
     raft.handle(Event::VotersChanged { voters: new_voters, version }, now, &log);
     raft.handle(Event::VotersAppended { offset: Some(11) }, now, &log);
     let remove = Request::RemoveVoter { voter: key(3) };
-    assert_eq!(error(&ask(&mut raft, remove, now, &log)), ErrorCode::RequestTimedOut, "one at a time");
+    assert_eq!(error(&deliver(&mut raft, remove, now, &log)), ErrorCode::RequestTimedOut, "one at a time");
 
-    let commands = ask(&mut raft, fetch(2, 5, 12, 5), now, &log);
+    let commands = deliver(&mut raft, fetch(2, 5, 12, 5), now, &log);
     assert!(!commands.iter().any(|c| matches!(c, Command::Commit { .. })), "two of four is no majority");
 
-    let commands = ask(&mut raft, fetch(4, 5, 12, 5), now, &log);
+    let commands = deliver(&mut raft, fetch(4, 5, 12, 5), now, &log);
     let replies = commands.iter().filter_map(|c| match c {
         Command::Reply { reply: Reply { error, body: ReplyBody::AddVoter { .. }, .. }, .. } => Some(*error),
         _ => None,
@@ -616,15 +626,15 @@ fn a_voter_is_added_when_it_has_caught_up_and_one_at_a_time() {
 
 #[test]
 fn a_removed_leader_resigns_once_the_removal_is_committed() {
-    let mut log = FakeLog::of(&[(4, 0)], 10);
+    let mut log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
-    let now = 2 * ELECTION + 1;
-    ask(&mut raft, fetch(2, 5, 11, 5), now, &log);
+    let now = 2 * ELECTION_MS + 1;
+    deliver(&mut raft, fetch(2, 5, 11, 5), now, &log);
 
     let unknown = Request::RemoveVoter { voter: ReplicaKey::new(1, dir(9)) };
-    assert_eq!(only_reply(&ask(&mut raft, unknown, now, &log)).error, ErrorCode::VoterNotFound);
+    assert_eq!(only_reply(&deliver(&mut raft, unknown, now, &log)).error, ErrorCode::VoterNotFound);
 
-    let commands = ask(&mut raft, Request::RemoveVoter { voter: key(1) }, now, &log);
+    let commands = deliver(&mut raft, Request::RemoveVoter { voter: key(1) }, now, &log);
     let remaining = voters(&[2, 3]);
     assert_eq!(commands, [Command::AppendVoters(remaining.clone())]);
 
@@ -632,10 +642,10 @@ fn a_removed_leader_resigns_once_the_removal_is_committed() {
     log.flushed = log.end;
     raft.handle(Event::VotersChanged { voters: remaining, version: KRaftVersion::Dynamic }, now, &log);
     raft.handle(Event::VotersAppended { offset: Some(11) }, now, &log);
-    ask(&mut raft, fetch(2, 5, 12, 5), now, &log);
+    deliver(&mut raft, fetch(2, 5, 12, 5), now, &log);
     assert!(raft.is_leader(), "its own replica no longer counts toward the majority");
 
-    let commands = ask(&mut raft, fetch(3, 5, 12, 5), now, &log);
+    let commands = deliver(&mut raft, fetch(3, 5, 12, 5), now, &log);
     assert!(commands.contains(&Command::StopLeading), "{commands:?}");
     assert!(!raft.is_leader());
 }
@@ -646,12 +656,12 @@ fn discovers_the_address_of_a_known_leader_through_bootstrap_servers() {
     let log = FakeLog::default();
 
     let commands = raft.handle(Event::Tick, 0, &log);
-    let requests = sends(&commands);
+    let requests = sent_requests(&commands);
     let [(to, correlation, Request::Fetch(_))] = requests.as_slice() else { panic!("a discovery fetch") };
     assert_eq!(*to, -2, "a bootstrap server");
 
     let leader = Leader { id: 1, endpoints: voter(1).endpoints };
-    let body = ResponseBody::Fetch(Fetched::Records { records: Bytes::new(), high_watermark: 0 });
+    let body = ResponseBody::Fetch(FetchData::Records { records: Bytes::new(), high_watermark: 0 });
     let response = Response { error: ErrorCode::None, epoch: 4, leader: Some(leader), body };
     raft.handle(Event::Response { from: *to, correlation: *correlation, response }, 10, &log);
     assert!(matches!(raft.role(), Role::Follower(_)), "{:?}", raft.role());

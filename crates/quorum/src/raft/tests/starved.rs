@@ -2,19 +2,19 @@
 
 use std::collections::VecDeque;
 
-use super::{FakeLog, raft_of, sends};
-use crate::raft::message::{Fetched, Response, ResponseBody};
+use super::{FakeLog, raft_with_seed, sent_requests};
+use crate::raft::message::{FetchData, Response, ResponseBody};
 use crate::raft::*;
 use crate::stall::uncounted;
 
 /// The longest time that a node runs between stalls.
 const AWAKE_MS: i64 = 60;
 /// One-way network latency.
-const WAY_MS: i64 = 1;
+const LATENCY_MS: i64 = 1;
 /// A stall that outlasts any test run.
-const GONE_MS: i64 = 1 << 40;
+const FOREVER_MS: i64 = 1 << 40;
 /// Time limit for electing a leader.
-const GIVEN_UP_MS: i64 = 600_000;
+const TIME_LIMIT_MS: i64 = 600_000;
 
 /// A node and its scheduling state.
 struct Node {
@@ -25,7 +25,7 @@ struct Node {
     until: i64,
     is_awake: bool,
     /// Stalled time that is subtracted from the node's clock.
-    still: i64,
+    stalled_ms: i64,
     /// Requests awaiting a reply: token, sender and correlation ID.
     callers: Vec<(u64, i32, Correlation)>,
 }
@@ -33,7 +33,7 @@ struct Node {
 struct World {
     nodes: Vec<Node>,
     now: i64,
-    chance: Random,
+    random: Random,
     longest_sleep: [i64; 3],
     next_token: u64,
 }
@@ -43,30 +43,35 @@ impl World {
         let ids = [1, 2, 3];
         let election = Election { epoch: 4, ..Election::NONE };
         let node = |id: i32| Node {
-            raft: raft_of(id, &ids, election, seed.wrapping_mul(31) ^ u64::try_from(id).expect("positive")),
-            log: FakeLog::of(&[(4, 0)], 10),
+            raft: raft_with_seed(
+                id,
+                &ids,
+                election,
+                seed.wrapping_mul(31) ^ u64::try_from(id).expect("positive"),
+            ),
+            log: FakeLog::new(&[(4, 0)], 10),
             inbox: VecDeque::new(),
             until: 0,
             is_awake: false,
-            still: 0,
+            stalled_ms: 0,
             callers: Vec::new(),
         };
 
         let nodes = ids.into_iter().map(node).collect();
-        Self { nodes, now: 0, chance: Random(seed), longest_sleep, next_token: 0 }
+        Self { nodes, now: 0, random: Random(seed), longest_sleep, next_token: 0 }
     }
 
     /// The percentage of the next 200 s during which there is an active leader.
-    fn share_led(&mut self) -> i64 {
+    fn leader_uptime_percent(&mut self) -> i64 {
         let mut active = 0;
         for _ in 0..200_000 {
             self.tick();
-            active += i64::from(self.is_led());
+            active += i64::from(self.has_leader());
         }
         active / 2_000
     }
 
-    fn is_led(&self) -> bool {
+    fn has_leader(&self) -> bool {
         self.nodes.iter().any(|node| node.raft.is_active_leader())
     }
 
@@ -78,8 +83,8 @@ impl World {
     }
 
     /// Runs until there is an active leader or the time limit is reached. Returns the simulated time.
-    fn until_led(&mut self) -> i64 {
-        while self.now < GIVEN_UP_MS && !self.is_led() {
+    fn run_until_elected(&mut self) -> i64 {
+        while self.now < TIME_LIMIT_MS && !self.has_leader() {
             self.tick();
         }
         self.now
@@ -90,9 +95,9 @@ impl World {
         if self.now >= node.until {
             node.is_awake = !node.is_awake;
             let longest = if node.is_awake { AWAKE_MS } else { self.longest_sleep[index] };
-            let time = self.chance.below(longest) + 1;
+            let time = self.random.below(longest) + 1;
             node.until = self.now + time;
-            node.still += if node.is_awake { 0 } else { uncounted(time) };
+            node.stalled_ms += if node.is_awake { 0 } else { uncounted(time) };
         }
         if !node.is_awake {
             return;
@@ -104,7 +109,7 @@ impl World {
         }
 
         let node = &self.nodes[index];
-        if self.now - node.still >= node.raft.next_deadline() {
+        if self.now - node.stalled_ms >= node.raft.next_deadline() {
             self.handle(index, Event::Tick);
         }
     }
@@ -113,15 +118,15 @@ impl World {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             let node = &mut self.nodes[index];
-            let commands = node.raft.handle(event, self.now - node.still, &node.log);
-            for (to, correlation, request) in sends(&commands) {
-                self.ask(index, to, correlation, request);
+            let commands = node.raft.handle(event, self.now - node.stalled_ms, &node.log);
+            for (to, correlation, request) in sent_requests(&commands) {
+                self.send_request(index, to, correlation, request);
             }
             events.extend(commands.into_iter().filter_map(|command| self.execute(index, command)));
         }
     }
 
-    fn ask(&mut self, from: usize, to: i32, correlation: Correlation, request: Request) {
+    fn send_request(&mut self, from: usize, to: i32, correlation: Correlation, request: Request) {
         let from = self.nodes[from].raft.local().id;
         // Requests to bootstrap servers are dropped.
         let Some(node) = self.nodes.iter_mut().find(|node| node.raft.local().id == to) else {
@@ -131,7 +136,7 @@ impl World {
         self.next_token += 1;
         node.callers.push((self.next_token, from, correlation));
         let event = Event::Request { token: Token(self.next_token), request };
-        node.inbox.push_back((self.now + WAY_MS, event));
+        node.inbox.push_back((self.now + LATENCY_MS, event));
     }
 
     fn execute(&mut self, index: usize, command: Command) -> Option<Event> {
@@ -155,20 +160,20 @@ impl World {
                 Some(Event::LogChanged { high_watermark })
             }
             Command::Reply { token, reply } => {
-                self.answer(index, token, reply);
+                self.send_reply(index, token, reply);
                 None
             }
             _ => None,
         }
     }
 
-    fn answer(&mut self, at: usize, token: Token, reply: Reply) {
+    fn send_reply(&mut self, at: usize, token: Token, reply: Reply) {
         let node = &mut self.nodes[at];
         let found = node.callers.iter().position(|(known, ..)| *known == token.0).expect("pending");
         let (_, to, correlation) = node.callers.swap_remove(found);
 
         let high_watermark = node.raft.high_watermark().unwrap_or(-1);
-        let empty = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
+        let empty = FetchData::Records { records: Bytes::new(), high_watermark: -1 };
         let body = match reply.body {
             ReplyBody::Vote { granted } => ResponseBody::Vote { granted },
             ReplyBody::BeginEpoch => ResponseBody::BeginEpoch,
@@ -176,10 +181,10 @@ impl World {
             ReplyBody::Fetch(FetchReply::Read { offset, .. }) => {
                 let records =
                     (offset..node.log.end).flat_map(|at| node.log.epoch_at(at).to_be_bytes()).collect();
-                ResponseBody::Fetch(Fetched::Records { records, high_watermark })
+                ResponseBody::Fetch(FetchData::Records { records, high_watermark })
             }
             ReplyBody::Fetch(FetchReply::Diverging { epoch, end_offset }) => {
-                ResponseBody::Fetch(Fetched::Diverging { epoch, end_offset })
+                ResponseBody::Fetch(FetchData::Diverging { epoch, end_offset })
             }
             _ => ResponseBody::Fetch(empty),
         };
@@ -187,13 +192,14 @@ impl World {
         let from = node.raft.local().id;
         let response = Response { error: reply.error, epoch: reply.epoch, leader: reply.leader, body };
         let caller = self.nodes.iter_mut().find(|node| node.raft.local().id == to).expect("a node");
-        caller.inbox.push_back((self.now + WAY_MS, Event::Response { from, correlation, response }));
+        caller.inbox.push_back((self.now + LATENCY_MS, Event::Response { from, correlation, response }));
     }
 }
 
 /// The longest time to elect an active leader over 200 seeds, in ms, given each node's longest stall.
-fn slowest(longest_sleep: [i64; 3]) -> i64 {
-    let mut times: Vec<i64> = (0..200).map(|seed| World::new(seed, longest_sleep).until_led()).collect();
+fn slowest_election(longest_sleep: [i64; 3]) -> i64 {
+    let mut times: Vec<i64> =
+        (0..200).map(|seed| World::new(seed, longest_sleep).run_until_elected()).collect();
     times.sort_unstable();
     println!(
         "asleep for up to {longest_sleep:?} ms: p50 {} ms, p99 {} ms, max {} ms",
@@ -204,25 +210,28 @@ fn slowest(longest_sleep: [i64; 3]) -> i64 {
 
 #[test]
 fn elections_are_fast_without_stalls() {
-    assert!(slowest([1; 3]) < 4_000);
-    assert!(slowest([1, 1, GONE_MS]) < 5_000);
+    assert!(slowest_election([1; 3]) < 4_000);
+    assert!(slowest_election([1, 1, FOREVER_MS]) < 5_000);
 }
 
 #[test]
 fn nodes_that_stall_for_seconds_elect_a_leader() {
     for (longest_sleep, bound) in [(2_000, 25_000), (4_000, 50_000), (8_000, 100_000)] {
-        assert!(slowest([longest_sleep; 3]) < bound, "all starve");
+        assert!(slowest_election([longest_sleep; 3]) < bound, "all starve");
     }
-    assert!(slowest([1, 8_000, 8_000]) < 35_000, "the others starve");
-    assert!(slowest([1_000, 1_000, GONE_MS]) < 35_000, "one is down, and the others' votes are split");
+    assert!(slowest_election([1, 8_000, 8_000]) < 35_000, "the others starve");
+    assert!(
+        slowest_election([1_000, 1_000, FOREVER_MS]) < 35_000,
+        "one is down, and the others' votes are split"
+    );
 }
 
 #[test]
 fn leadership_is_stable_despite_stalls() {
     for seed in 0..10 {
         let mut world = World::new(seed, [4_000; 3]);
-        world.until_led();
-        let uptime = world.share_led();
+        world.run_until_elected();
+        let uptime = world.leader_uptime_percent();
         assert!(uptime > 90, "seed {seed}: {uptime} percent");
     }
 }

@@ -3,14 +3,14 @@
 
 use ottla_wire::{Str, Uuid};
 
-use super::{FakeLog, ask, config, dir, elected, fetch, key, only_reply, sends, voter};
-use crate::raft::message::{BeginEpoch, Fetched, ResponseBody};
+use super::{FakeLog, config, deliver, dir, fetch, key, only_reply, sent_requests, voter, win_election};
+use crate::raft::message::{BeginEpoch, FetchData, ResponseBody};
 use crate::raft::*;
 
 const NOW: i64 = 3_000;
 
 /// A voter set as parsed from `controller.quorum.voters`.
-fn configured(ids: &[i32]) -> VoterSet {
+fn static_voters(ids: &[i32]) -> VoterSet {
     ids.iter().fold(VoterSet::default(), |set, id| {
         set.with(Voter { directory_id: Uuid::ZERO, kraft_versions: (0, 0), ..voter(*id) })
     })
@@ -18,43 +18,43 @@ fn configured(ids: &[i32]) -> VoterSet {
 
 fn raft(id: i32) -> Raft {
     let election = Election { epoch: 4, ..Election::NONE };
-    Raft::new(config(id, 7), configured(&[1, 2, 3]), KRaftVersion::Static, election, 4, 0)
+    Raft::new(config(id, 7), static_voters(&[1, 2, 3]), KRaftVersion::Static, election, 4, 0)
 }
 
 /// Node 1 as the leader of epoch 5, after both followers have fetched.
 fn leader(log: &mut FakeLog) -> Raft {
-    let mut raft = elected(raft(1), log);
+    let mut raft = win_election(raft(1), log);
     for id in [2, 3] {
-        ask(&mut raft, fetch(id, 5, log.end, 5), NOW, log);
+        deliver(&mut raft, fetch(id, 5, log.end, 5), NOW, log);
     }
     assert!(raft.is_active_leader());
     raft
 }
 
-fn tell(raft: &mut Raft, voter: Voter, log: &FakeLog) -> ErrorCode {
-    only_reply(&ask(raft, Request::UpdateVoter { epoch: 5, voter }, NOW, log)).error
+fn report(raft: &mut Raft, voter: Voter, log: &FakeLog) -> ErrorCode {
+    only_reply(&deliver(raft, Request::UpdateVoter { epoch: 5, voter }, NOW, log)).error
 }
 
 #[test]
 fn the_upgrade_requires_a_report_from_every_voter() {
     let mut log = FakeLog::default();
     let mut raft = leader(&mut log);
-    assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unheard(2)));
+    assert_eq!(raft.voters_for_log(), Err(UpgradeError::NotReported(2)));
 
-    assert_eq!(tell(&mut raft, voter(2), &log), ErrorCode::None);
-    assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unheard(3)));
+    assert_eq!(report(&mut raft, voter(2), &log), ErrorCode::None);
+    assert_eq!(raft.voters_for_log(), Err(UpgradeError::NotReported(3)));
 
     let older = Voter { kraft_versions: (0, 0), ..voter(3) };
-    assert_eq!(tell(&mut raft, older, &log), ErrorCode::None);
-    assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unserved { id: 3, served: 0..=0 }));
+    assert_eq!(report(&mut raft, older, &log), ErrorCode::None);
+    assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unsupported { id: 3, served: 0..=0 }));
 
-    assert_eq!(tell(&mut raft, voter(3), &log), ErrorCode::None);
+    assert_eq!(report(&mut raft, voter(3), &log), ErrorCode::None);
     let all = [1, 2, 3].into_iter().fold(VoterSet::default(), |set, id| set.with(voter(id)));
     assert_eq!(raft.voters_for_log(), Ok(all));
 
-    assert_eq!(tell(&mut raft, voter(4), &log), ErrorCode::VoterNotFound);
+    assert_eq!(report(&mut raft, voter(4), &log), ErrorCode::VoterNotFound);
     let without_directory = Voter { directory_id: Uuid::ZERO, ..voter(2) };
-    assert_eq!(tell(&mut raft, without_directory, &log), ErrorCode::InvalidRequest);
+    assert_eq!(report(&mut raft, without_directory, &log), ErrorCode::InvalidRequest);
 }
 
 #[test]
@@ -62,15 +62,15 @@ fn a_voter_with_a_new_disk_must_report_again_before_the_upgrade() {
     let mut log = FakeLog::default();
     let mut raft = leader(&mut log);
     for id in [2, 3] {
-        tell(&mut raft, voter(id), &log);
+        report(&mut raft, voter(id), &log);
     }
 
     let Request::Fetch(mut from_new_disk) = fetch(2, 5, 0, 0) else { panic!("a fetch") };
     from_new_disk.replica.directory_id = dir(20);
-    ask(&mut raft, Request::Fetch(from_new_disk), NOW + 1, &log);
-    assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unheard(2)));
+    deliver(&mut raft, Request::Fetch(from_new_disk), NOW + 1, &log);
+    assert_eq!(raft.voters_for_log(), Err(UpgradeError::NotReported(2)));
 
-    tell(&mut raft, Voter { directory_id: dir(20), ..voter(2) }, &log);
+    report(&mut raft, Voter { directory_id: dir(20), ..voter(2) }, &log);
     let voters = raft.voters_for_log().expect("all are known");
     assert_eq!(voters.get(2).map(|voter| voter.directory_id), Some(dir(20)));
 }
@@ -80,14 +80,14 @@ fn voter_changes_are_allowed_once_the_upgrade_is_committed() {
     let mut log = FakeLog::default();
     let mut raft = leader(&mut log);
     let remove = |raft: &mut Raft, log: &FakeLog| {
-        let commands = ask(raft, Request::RemoveVoter { voter: key(3) }, NOW, log);
+        let commands = deliver(raft, Request::RemoveVoter { voter: key(3) }, NOW, log);
         let writes = commands.iter().any(|command| matches!(command, Command::AppendVoters(_)));
         if writes { ErrorCode::None } else { only_reply(&commands).error }
     };
     assert_eq!(remove(&mut raft, &log), ErrorCode::UnsupportedVersion);
 
     for id in [2, 3] {
-        tell(&mut raft, voter(id), &log);
+        report(&mut raft, voter(id), &log);
     }
     let voters = raft.voters_for_log().expect("all are known");
     let offset = log.end;
@@ -99,20 +99,20 @@ fn voter_changes_are_allowed_once_the_upgrade_is_committed() {
     assert!(raft.is_active_leader() && raft.is_voter());
     assert_eq!(remove(&mut raft, &log), ErrorCode::RequestTimedOut, "one change at a time");
 
-    ask(&mut raft, fetch(2, 5, log.end, 5), NOW, &log);
+    deliver(&mut raft, fetch(2, 5, log.end, 5), NOW, &log);
     assert_eq!(raft.high_watermark(), Some(log.end));
     assert_eq!(remove(&mut raft, &log), ErrorCode::None);
 }
 
 /// The voter updates that a follower sends to a new leader, which responds to each with `error`.
-fn told(error: ErrorCode) -> Vec<Voter> {
-    let log = FakeLog::of(&[(4, 0)], 10);
+fn reports_sent(error: ErrorCode) -> Vec<Voter> {
+    let log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = raft(2);
     let mut now = 0;
     let mut reports = Vec::new();
     let leader = Leader { id: 1, endpoints: voter(1).endpoints };
     let begin = BeginEpoch { epoch: 5, leader: leader.clone(), voter: None };
-    let mut sent = sends(&ask(&mut raft, Request::BeginEpoch(begin), now, &log));
+    let mut sent = sent_requests(&deliver(&mut raft, Request::BeginEpoch(begin), now, &log));
 
     for _ in 0..16 {
         let (from, correlation, request) = sent.pop().expect("another request");
@@ -122,7 +122,7 @@ fn told(error: ErrorCode) -> Vec<Voter> {
                 (error, ResponseBody::UpdateVoter)
             }
             Request::Fetch(_) => {
-                let fetched = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
+                let fetched = FetchData::Records { records: Bytes::new(), high_watermark: -1 };
                 (ErrorCode::None, ResponseBody::Fetch(fetched))
             }
             other => panic!("{other:?}"),
@@ -131,16 +131,16 @@ fn told(error: ErrorCode) -> Vec<Voter> {
         let response = Response { error, epoch: 5, leader: Some(leader.clone()), body };
         let next = raft.handle(Event::Response { from, correlation, response }, now, &log);
         now += 400;
-        sent = [sends(&next), sends(&raft.handle(Event::Tick, now, &log))].concat();
+        sent = [sent_requests(&next), sent_requests(&raft.handle(Event::Tick, now, &log))].concat();
     }
     reports
 }
 
 #[test]
 fn a_static_voter_reports_until_the_leader_acknowledges() {
-    assert_eq!(told(ErrorCode::None), [voter(2)]);
-    assert_eq!(told(ErrorCode::UnsupportedVersion), [voter(2)], "an older release");
-    assert!(told(ErrorCode::RequestTimedOut).len() > 1, "retried");
+    assert_eq!(reports_sent(ErrorCode::None), [voter(2)]);
+    assert_eq!(reports_sent(ErrorCode::UnsupportedVersion), [voter(2)], "an older release");
+    assert!(reports_sent(ErrorCode::RequestTimedOut).len() > 1, "retried");
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_static_voter_is_reached_at_its_configured_address_whatever_it_advertises() 
         (KRaftVersion::Dynamic, 1, "bound"),
     ] {
         let election = Election { epoch: 4, ..Election::NONE };
-        let mut raft = Raft::new(config(7, 7), configured(&[1, 2, 3]), version, election, 4, 0);
+        let mut raft = Raft::new(config(7, 7), static_voters(&[1, 2, 3]), version, election, 4, 0);
         let endpoints = vec![VoterEndpoint { name: "CONTROLLER".into(), host: "bound".into(), port: 1 }];
         raft.follow(Leader { id, endpoints }, NOW);
         assert_eq!(raft.leader_destination().unwrap().host, Str::from(host), "{version:?}, leader {id}");

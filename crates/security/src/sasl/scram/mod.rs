@@ -11,11 +11,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_client::ScramHash;
 use ottla_config::Mechanism;
 
-use super::{Credentials, Denied, Identity, Step};
+use super::{AuthenticationError, Credentials, Identity, SaslStep};
 
-const NONCE: usize = 24;
+const NONCE_BYTES: usize = 24;
 /// The iteration count reported for unknown users: the minimum that a real user can have.
-const ITERATIONS: i32 = super::FEWEST_ITERATIONS;
+const ITERATIONS: i32 = super::MIN_SCRAM_ITERATIONS;
 
 /// The stored form of a SCRAM password.
 #[derive(Clone)]
@@ -34,12 +34,12 @@ pub struct ScramCredential {
 #[derive(Debug)]
 pub struct Scram {
     mechanism: Mechanism,
-    begun: Option<Begun>,
+    first_round: Option<FirstRound>,
 }
 
 /// The state after the client-first and server-first messages.
 #[derive(Debug)]
-struct Begun {
+struct FirstRound {
     identity: Identity,
     credential: ScramCredential,
     /// The client's GS2 header, which its final message must repeat.
@@ -62,33 +62,38 @@ impl std::fmt::Debug for ScramCredential {
 
 impl Scram {
     pub(super) fn new(mechanism: Mechanism) -> Self {
-        Self { mechanism, begun: None }
+        Self { mechanism, first_round: None }
     }
 
-    pub(super) fn take(&mut self, message: &[u8], credentials: &dyn Credentials) -> Result<Step, Denied> {
-        let invalid = || Denied::invalid(self.mechanism);
+    pub(super) fn evaluate(
+        &mut self,
+        message: &[u8],
+        credentials: &dyn Credentials,
+    ) -> Result<SaslStep, AuthenticationError> {
+        let invalid = || AuthenticationError::invalid(self.mechanism);
         let text = std::str::from_utf8(message).map_err(|_| invalid())?;
-        if let Some(first_round) = self.begun.take() {
+        if let Some(first_round) = self.first_round.take() {
             return first_round.finish(self.mechanism, text).ok_or_else(invalid);
         }
 
-        let mut random = [0; NONCE];
+        let mut random = [0; NONCE_BYTES];
         rand::fill(&mut random).map_err(|_| invalid())?;
-        let (first_round, challenge) = Begun::new(self.mechanism, text, &BASE64.encode(random), credentials)?;
-        self.begun = Some(first_round);
-        Ok(Step::Challenge(challenge.into_bytes()))
+        let (first_round, challenge) =
+            FirstRound::new(self.mechanism, text, &BASE64.encode(random), credentials)?;
+        self.first_round = Some(first_round);
+        Ok(SaslStep::Challenge(challenge.into_bytes()))
     }
 }
 
-impl Begun {
+impl FirstRound {
     /// Parses the client-first message, `n,[a=NAME],n=NAME,r=NONCE`. Also returns the server-first message.
     fn new(
         mechanism: Mechanism,
         first: &str,
         random: &str,
         credentials: &dyn Credentials,
-    ) -> Result<(Self, String), Denied> {
-        let invalid = || Denied::invalid(mechanism);
+    ) -> Result<(Self, String), AuthenticationError> {
+        let invalid = || AuthenticationError::invalid(mechanism);
         let (authorization_id, bare) =
             first.strip_prefix("n,").and_then(|rest| rest.split_once(',')).ok_or_else(invalid)?;
         let mut fields = bare.split(',').skip_while(|field| field.starts_with("m="));
@@ -103,16 +108,16 @@ impl Begun {
         if !authorization_id.is_empty()
             && authorization_id.strip_prefix("a=").and_then(unescaped) != Some(user.clone())
         {
-            return Err(Denied::because(
+            return Err(AuthenticationError::new(
                 "Authentication failed: Client requested an authorization id that is different from username",
             ));
         }
 
         let found = match fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
-            true => credentials.delegated(mechanism, &user),
+            true => credentials.delegation_token(mechanism, &user),
             false => credentials.scram(mechanism, &user).map(|stored| (stored, Identity::user(&user))),
         };
-        let unknown_user = || (ScramCredential::of_nobody(mechanism, &user), Identity::user(&user));
+        let unknown_user = || (ScramCredential::for_unknown_user(mechanism, &user), Identity::user(&user));
         let (credential, identity) =
             found.filter(|(stored, _)| stored.iterations >= ITERATIONS).unwrap_or_else(unknown_user);
 
@@ -124,7 +129,7 @@ impl Begun {
     }
 
     /// Verifies the client-final message, `c=HEADER,r=NONCE,p=PROOF`.
-    fn finish(&self, mechanism: Mechanism, last: &str) -> Option<Step> {
+    fn finish(&self, mechanism: Mechanism, last: &str) -> Option<SaslStep> {
         let (signed, proof) = last.rsplit_once(",p=")?;
         let mut fields = signed.split(',');
         let header = BASE64.decode(fields.next()?.strip_prefix("c=")?).ok()?;
@@ -142,28 +147,28 @@ impl Begun {
 
         let server_signature = BASE64.encode(hash.sign(&self.credential.server_key, messages.as_bytes()));
         let last = format!("v={server_signature}").into_bytes();
-        (matches_first_round && is_proof_valid).then(|| Step::Authenticated(self.identity.clone(), last))
+        (matches_first_round && is_proof_valid).then(|| SaslStep::Authenticated(self.identity.clone(), last))
     }
 }
 
 impl ScramCredential {
     /// Derives the keys from a password that is already hashed with `salt` and `iterations`.
-    pub fn of(mechanism: Mechanism, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
+    pub fn from_salted_password(mechanism: Mechanism, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
         let hash = hash(mechanism);
         let stored_key = hash.stored_key(&hash.client_key(salted));
         Self { salt, stored_key, server_key: hash.server_key(salted), iterations }
     }
 
     /// Derives the keys from a plaintext password.
-    pub fn of_password(mechanism: Mechanism, password: &str, salt: Vec<u8>, iterations: i32) -> Self {
+    pub fn from_password(mechanism: Mechanism, password: &str, salt: Vec<u8>, iterations: i32) -> Self {
         let rounds = u32::try_from(iterations).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN);
-        let salted = hash(mechanism).salted(password, &salt, rounds);
-        Self::of(mechanism, &salted, salt, iterations)
+        let salted = hash(mechanism).salted_password(password, &salt, rounds);
+        Self::from_salted_password(mechanism, &salted, salt, iterations)
     }
 
     /// A fake credential, so that the challenge does not reveal that the user is unknown. It is the same on
     /// each attempt, and matches no password.
-    fn of_nobody(mechanism: Mechanism, user: &str) -> Self {
+    fn for_unknown_user(mechanism: Mechanism, user: &str) -> Self {
         static SECRET: LazyLock<[u8; 32]> = LazyLock::new(|| {
             let mut secret = [0; 32];
             // If the random source is broken, nonce generation has already failed.
@@ -185,10 +190,10 @@ pub(super) fn verify_password(user: &str, password: &str, credentials: &dyn Cred
     let stored = |mechanism| Some((mechanism, credentials.scram(mechanism, user)?));
     let (mechanism, stored) = stored(strongest)
         .or_else(|| stored(other))
-        .filter(|(_, credential)| (ITERATIONS..=super::MOST_ITERATIONS).contains(&credential.iterations))
-        .unwrap_or_else(|| (strongest, ScramCredential::of_nobody(strongest, user)));
+        .filter(|(_, credential)| (ITERATIONS..=super::MAX_SCRAM_ITERATIONS).contains(&credential.iterations))
+        .unwrap_or_else(|| (strongest, ScramCredential::for_unknown_user(strongest, user)));
 
-    let given = ScramCredential::of_password(mechanism, password, stored.salt, stored.iterations);
+    let given = ScramCredential::from_password(mechanism, password, stored.salt, stored.iterations);
     verify_slices_are_equal(&given.stored_key, &stored.stored_key).is_ok()
 }
 

@@ -10,7 +10,7 @@ use super::*;
 struct Users(&'static [&'static str]);
 
 fn salted(mechanism: Mechanism, salt: &[u8], password: &str) -> Vec<u8> {
-    hash(mechanism).salted(password, salt, NonZeroU32::new(4096).unwrap())
+    hash(mechanism).salted_password(password, salt, NonZeroU32::new(4096).unwrap())
 }
 
 impl Credentials for Users {
@@ -21,7 +21,7 @@ impl Credentials for Users {
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential> {
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
         let salted = salted(mechanism, &salt, "pencil");
-        self.0.contains(&user).then(|| ScramCredential::of(mechanism, &salted, salt, 4096))
+        self.0.contains(&user).then(|| ScramCredential::from_salted_password(mechanism, &salted, salt, 4096))
     }
 }
 
@@ -30,7 +30,7 @@ fn matches_the_rfc_7677_example() {
     let mechanism = Mechanism::ScramSha256;
     let first = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
     let random = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-    let (first_round, challenge) = Begun::new(mechanism, first, random, &Users(&["user"])).unwrap();
+    let (first_round, challenge) = FirstRound::new(mechanism, first, random, &Users(&["user"])).unwrap();
     assert_eq!(
         challenge,
         "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
@@ -39,7 +39,10 @@ fn matches_the_rfc_7677_example() {
     let last = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                 p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
     let proof = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
-    assert_eq!(first_round.finish(mechanism, last), Some(Step::Authenticated(Identity::user("user"), proof)));
+    assert_eq!(
+        first_round.finish(mechanism, last),
+        Some(SaslStep::Authenticated(Identity::user("user"), proof))
+    );
 
     let nonce = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     for invalid in [
@@ -56,15 +59,15 @@ fn matches_the_rfc_7677_example() {
 }
 
 /// Builds the client-final message for `password`.
-fn last(mechanism: Mechanism, first: &str, challenge: &str, password: &str) -> String {
+fn client_final(mechanism: Mechanism, first: &str, challenge: &str, password: &str) -> String {
     let nonce = challenge.split(',').next().unwrap();
     let signed = format!("c=biws,{nonce}");
     let messages = format!("{},{challenge},{signed}", &first[3..]);
-    proven(mechanism, challenge, &signed, &messages, password)
+    with_proof(mechanism, challenge, &signed, &messages, password)
 }
 
 /// Builds a client-final message whose proof covers `messages`.
-fn proven(mechanism: Mechanism, challenge: &str, signed: &str, messages: &str, password: &str) -> String {
+fn with_proof(mechanism: Mechanism, challenge: &str, signed: &str, messages: &str, password: &str) -> String {
     let salt = BASE64.decode(&challenge.split(',').nth(1).unwrap()[2..]).unwrap();
     let salted = salted(mechanism, &salt, password);
     let hash = hash(mechanism);
@@ -79,24 +82,28 @@ fn proven(mechanism: Mechanism, challenge: &str, signed: &str, messages: &str, p
 fn accepts_a_duplicated_client_nonce() {
     let mechanism = Mechanism::ScramSha256;
     let first = "n,,n=ada,r=abc";
-    let (first_round, challenge) = Begun::new(mechanism, first, "xyz", &Users(&["ada"])).unwrap();
+    let (first_round, challenge) = FirstRound::new(mechanism, first, "xyz", &Users(&["ada"])).unwrap();
 
-    let response = last(mechanism, first, &challenge.replace("r=abcxyz", "r=abcabcxyz"), "pencil");
+    let response = client_final(mechanism, first, &challenge.replace("r=abcxyz", "r=abcabcxyz"), "pencil");
     assert_eq!(first_round.finish(mechanism, &response), None, "the proof must cover the original challenge");
 
     let signed = "c=biws,r=abcabcxyz";
     let messages = format!("{},{challenge},{signed}", &first[3..]);
     assert!(
-        first_round.finish(mechanism, &proven(mechanism, &challenge, signed, &messages, "pencil")).is_some()
+        first_round
+            .finish(mechanism, &with_proof(mechanism, &challenge, signed, &messages, "pencil"))
+            .is_some()
     );
 }
 
-fn authenticate(mechanism: Mechanism, first: &str, password: &str) -> Result<Step, Denied> {
+fn authenticate(mechanism: Mechanism, first: &str, password: &str) -> Result<SaslStep, AuthenticationError> {
     let users = Users(&["ada", "a,b=c"]);
     let mut scram = Scram::new(mechanism);
-    let Step::Challenge(challenge) = scram.take(first.as_bytes(), &users)? else { panic!("no challenge") };
+    let SaslStep::Challenge(challenge) = scram.evaluate(first.as_bytes(), &users)? else {
+        panic!("no challenge")
+    };
     let challenge = String::from_utf8(challenge).unwrap();
-    scram.take(last(mechanism, first, &challenge, password).as_bytes(), &users)
+    scram.evaluate(client_final(mechanism, first, &challenge, password).as_bytes(), &users)
 }
 
 #[test]
@@ -106,11 +113,11 @@ fn both_mechanisms_accept_only_the_correct_password() {
             let first = format!("n,,n={name},r=abc");
             let authenticated = authenticate(mechanism, &first, "pencil");
             assert!(
-                matches!(authenticated, Ok(Step::Authenticated(found, _)) if *found.principal.name == *user)
+                matches!(authenticated, Ok(SaslStep::Authenticated(found, _)) if *found.principal.name == *user)
             );
         }
 
-        let denied = Err(Denied::invalid(mechanism));
+        let denied = Err(AuthenticationError::invalid(mechanism));
         assert_eq!(authenticate(mechanism, "n,,n=ada,r=abc", "pen"), denied);
         assert_eq!(authenticate(mechanism, "n,,n=bob,r=abc", "pencil"), denied, "no such user");
         for wrong in ["y,,n=ada,r=abc", "n,,n=ada", "n,,n=ada,r=", "n,,n=a=b,r=abc", "n,,n=,r=abc", "n,", ""]
@@ -124,7 +131,7 @@ fn both_mechanisms_accept_only_the_correct_password() {
 fn an_unknown_user_gets_a_stable_salt() {
     let challenge = |user: &str| {
         let first = format!("n,,n={user},r=abc");
-        Begun::new(Mechanism::ScramSha256, &first, "x", &Users(&[])).unwrap().1
+        FirstRound::new(Mechanism::ScramSha256, &first, "x", &Users(&[])).unwrap().1
     };
 
     assert_eq!(challenge("bob"), challenge("bob"));
@@ -138,8 +145,8 @@ proptest! {
         second in "c=biws,r=[a-z]{1,3},p=[A-Za-z0-9+/]{0,44}=?|[ -~]{0,20}",
     ) {
         let (users, mut scram) = (Users(&["ada"]), Scram::new(Mechanism::ScramSha256));
-        if scram.take(first.as_bytes(), &users).is_ok() {
-            prop_assert!(scram.take(second.as_bytes(), &users).is_err());
+        if scram.evaluate(first.as_bytes(), &users).is_ok() {
+            prop_assert!(scram.evaluate(second.as_bytes(), &users).is_err());
         }
     }
 }

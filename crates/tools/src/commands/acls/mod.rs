@@ -11,19 +11,19 @@ use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_wire::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
 use super::Tool;
-use crate::arguments::{Nodes, ensure_usage};
+use crate::arguments::{NodeConnectionArgs, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, joined};
-use model::{ANY, Entry, LITERAL, Pattern};
+use model::{ANY, AccessControlEntry, LITERAL, ResourcePattern};
 pub(super) use options::principal;
-use options::{Bindings, Wanted};
+use options::{AclOptions, Bindings};
 
 /// Lists, adds and removes ACLs.
 #[derive(Debug, Parser)]
 #[command(group = ArgGroup::new("action").required(true))]
 pub struct Acls {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeConnectionArgs,
     /// List the ACLs of the specified resources, or all ACLs
     #[arg(long, group = "action")]
     list: bool,
@@ -40,11 +40,11 @@ pub struct Acls {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: AclOptions,
 }
 
 impl Tool for Acls {
-    const FAILURE: Option<&str> = Some("Error while executing ACL command: ");
+    const ERROR_PREFIX: Option<&str> = Some("Error while executing ACL command: ");
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let client = self.nodes.client()?;
@@ -79,9 +79,10 @@ impl Tool for Acls {
 impl Acls {
     async fn list(&self, client: &Client, out: Output) -> Result<()> {
         let patterns = self.wanted.patterns();
-        let mut bindings = if patterns.is_empty() { existing(client, None).await? } else { Bindings::new() };
+        let mut bindings =
+            if patterns.is_empty() { describe_acls(client, None).await? } else { Bindings::new() };
         for pattern in &patterns {
-            bindings.extend(existing(client, Some(pattern)).await?);
+            bindings.extend(describe_acls(client, Some(pattern)).await?);
         }
 
         if self.principal.is_empty() {
@@ -106,7 +107,7 @@ fn show(bindings: &Bindings, principal: Option<&str>, out: Output) {
     }
 }
 
-async fn existing(client: &Client, pattern: Option<&Pattern>) -> Result<Bindings> {
+async fn describe_acls(client: &Client, pattern: Option<&ResourcePattern>) -> Result<Bindings> {
     let request = DescribeAclsRequest {
         resource_type_filter: pattern.map_or(ANY, |pattern| pattern.resource_type),
         resource_name_filter: pattern.map(|pattern| pattern.name.clone()),
@@ -118,16 +119,16 @@ async fn existing(client: &Client, pattern: Option<&Pattern>) -> Result<Bindings
         ..Default::default()
     };
 
-    let response = client.ask(&request).await?;
+    let response = client.send(&request).await?;
     check(response.error_code, response.error_message.as_ref())?;
 
     let bindings = response.resources.into_iter().map(|resource| {
-        let pattern = Pattern {
+        let pattern = ResourcePattern {
             resource_type: resource.resource_type,
             name: resource.resource_name,
             pattern_type: resource.pattern_type,
         };
-        let entries = resource.acls.into_iter().map(|acl| Entry {
+        let entries = resource.acls.into_iter().map(|acl| AccessControlEntry {
             principal: acl.principal,
             host: acl.host,
             operation: acl.operation,
@@ -138,8 +139,13 @@ async fn existing(client: &Client, pattern: Option<&Pattern>) -> Result<Bindings
     Ok(bindings.collect())
 }
 
-async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: Output) -> Result<()> {
-    let current = existing(client, Some(pattern)).await?.remove(pattern).unwrap_or_default();
+async fn add(
+    client: &Client,
+    pattern: &ResourcePattern,
+    entries: BTreeSet<AccessControlEntry>,
+    out: Output,
+) -> Result<()> {
+    let current = describe_acls(client, Some(pattern)).await?.remove(pattern).unwrap_or_default();
     for entry in entries.intersection(&current) {
         out.text(format!("Acl (pattern={pattern}, entry={entry}) already exists."));
     }
@@ -150,7 +156,7 @@ async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: 
     }
 
     out.text(format!("Adding ACLs for resource `{pattern}`: \n \t{}\n", joined(&new, "\n\t")));
-    let creation = |entry: &&Entry| AclCreation {
+    let creation = |entry: &&AccessControlEntry| AclCreation {
         resource_type: pattern.resource_type,
         resource_name: pattern.name.clone(),
         resource_pattern_type: pattern.pattern_type,
@@ -162,7 +168,7 @@ async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: 
     };
 
     let response = client
-        .ask(&CreateAclsRequest { creations: new.iter().map(creation).collect(), ..Default::default() })
+        .send(&CreateAclsRequest { creations: new.iter().map(creation).collect(), ..Default::default() })
         .await?;
     response.results.iter().try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?;
 
@@ -170,7 +176,11 @@ async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: 
     Ok(())
 }
 
-fn is_confirmed(pattern: &Pattern, entries: &BTreeSet<Entry>, out: Output) -> anyhow::Result<bool> {
+fn is_confirmed(
+    pattern: &ResourcePattern,
+    entries: &BTreeSet<AccessControlEntry>,
+    out: Output,
+) -> anyhow::Result<bool> {
     out.warning(match entries.len() {
         0 => format!("Are you sure you want to delete all ACLs for resource filter `{pattern}`? (y/n)"),
         _ => format!(
@@ -184,8 +194,13 @@ fn is_confirmed(pattern: &Pattern, entries: &BTreeSet<Entry>, out: Output) -> an
     Ok(answer.is_some_and(|answer| answer.trim().eq_ignore_ascii_case("y")))
 }
 
-async fn remove(client: &Client, pattern: &Pattern, entries: &BTreeSet<Entry>, out: Output) -> Result<()> {
-    let filter = |entry: Option<&Entry>| DeleteAclsFilter {
+async fn remove(
+    client: &Client,
+    pattern: &ResourcePattern,
+    entries: &BTreeSet<AccessControlEntry>,
+    out: Output,
+) -> Result<()> {
+    let filter = |entry: Option<&AccessControlEntry>| DeleteAclsFilter {
         resource_type_filter: pattern.resource_type,
         resource_name_filter: Some(pattern.name.clone()),
         pattern_type_filter: pattern.pattern_type,
@@ -198,16 +213,16 @@ async fn remove(client: &Client, pattern: &Pattern, entries: &BTreeSet<Entry>, o
     let filters =
         if entries.is_empty() { vec![filter(None)] } else { entries.iter().map(Some).map(filter).collect() };
 
-    for result in client.ask(&DeleteAclsRequest { filters, ..Default::default() }).await?.filter_results {
+    for result in client.send(&DeleteAclsRequest { filters, ..Default::default() }).await?.filter_results {
         check(result.error_code, result.error_message.as_ref())?;
         for acl in result.matching_acls {
             check(acl.error_code, acl.error_message.as_ref())?;
-            let pattern = Pattern {
+            let pattern = ResourcePattern {
                 resource_type: acl.resource_type,
                 name: acl.resource_name,
                 pattern_type: acl.pattern_type,
             };
-            let entry = Entry {
+            let entry = AccessControlEntry {
                 principal: acl.principal,
                 host: acl.host,
                 operation: acl.operation,

@@ -5,24 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 
 use super::model::{
-    self, ALLOW, CLUSTER, DELEGATION_TOKEN, DENY, Entry, GROUP, LITERAL, Pattern, TOPIC, TRANSACTIONAL_ID,
-    USER,
+    self, ALLOW, AccessControlEntry, CLUSTER, DELEGATION_TOKEN, DENY, GROUP, LITERAL, ResourcePattern, TOPIC,
+    TRANSACTIONAL_ID, USER,
 };
-use crate::arguments::{Usage, ensure_usage};
+use crate::arguments::{UsageError, ensure_usage};
 
 const READ: i8 = 3;
 const WRITE: i8 = 4;
 const CREATE: i8 = 5;
 const DESCRIBE: i8 = 8;
 const IDEMPOTENT_WRITE: i8 = 12;
-const NOT_WITH_ROLES: [&str; 4] = ["list", "operation", "deny_principal", "deny_host"];
+const SHORTHAND_CONFLICTS: [&str; 4] = ["list", "operation", "deny_principal", "deny_host"];
 
 /// Access control entries by resource pattern.
-pub type Bindings = BTreeMap<Pattern, BTreeSet<Entry>>;
+pub type Bindings = BTreeMap<ResourcePattern, BTreeSet<AccessControlEntry>>;
 
 /// Resources, principals and operations. Each option with a value may be repeated.
 #[derive(Debug, Args)]
-pub struct Wanted {
+pub struct AclOptions {
     /// Topic name; * matches all topics
     #[arg(long)]
     topic: Vec<String>,
@@ -62,13 +62,13 @@ pub struct Wanted {
     #[arg(long, value_name = "ADDRESS", default_value = "*", conflicts_with = "list")]
     deny_host: Vec<String>,
     /// Shorthand for a producer's ACLs: Write, Describe and Create on the topics
-    #[arg(long, requires = "topic", conflicts_with_all = NOT_WITH_ROLES)]
+    #[arg(long, requires = "topic", conflicts_with_all = SHORTHAND_CONFLICTS)]
     producer: bool,
     /// With --producer: also IdempotentWrite on the cluster
     #[arg(long, requires = "producer")]
     idempotent: bool,
     /// Shorthand for a consumer's ACLs: Read and Describe on the topics, Read on the groups
-    #[arg(long, requires_all = ["topic", "group"], conflicts_with_all = NOT_WITH_ROLES)]
+    #[arg(long, requires_all = ["topic", "group"], conflicts_with_all = SHORTHAND_CONFLICTS)]
     consumer: bool,
 }
 
@@ -77,9 +77,9 @@ pub fn principal(text: &str) -> Result<String, &'static str> {
     text.contains(':').then(|| text.trim().to_owned()).ok_or("expected TYPE:NAME, such as User:ada")
 }
 
-impl Wanted {
+impl AclOptions {
     /// The resource patterns that the options select.
-    pub fn patterns(&self) -> BTreeSet<Pattern> {
+    pub fn patterns(&self) -> BTreeSet<ResourcePattern> {
         let pattern_type = self.resource_pattern_type;
         let names_by_type = [
             (TOPIC, &self.topic),
@@ -91,7 +91,7 @@ impl Wanted {
 
         let mut all = BTreeSet::new();
         for (resource_type, names) in names_by_type {
-            all.extend(names.iter().map(|name| Pattern {
+            all.extend(names.iter().map(|name| ResourcePattern {
                 resource_type,
                 name: name.trim().into(),
                 pattern_type,
@@ -99,7 +99,7 @@ impl Wanted {
         }
 
         if self.idempotent || (self.cluster.is_some() && pattern_type == LITERAL) {
-            all.insert(Pattern {
+            all.insert(ResourcePattern {
                 resource_type: CLUSTER,
                 name: "kafka-cluster".into(),
                 pattern_type: LITERAL,
@@ -110,7 +110,7 @@ impl Wanted {
     }
 
     /// The resource patterns with their entries. The entry sets are empty if no principal is specified.
-    pub fn bindings(&self) -> Result<Bindings, Usage> {
+    pub fn bindings(&self) -> Result<Bindings, UsageError> {
         let has_other_resources = self.cluster.is_some() || !self.transactional_id.is_empty();
         ensure_usage!(
             !self.consumer || self.producer || !has_other_resources,
@@ -120,7 +120,7 @@ impl Wanted {
         let mut all = Bindings::new();
         for pattern in self.patterns() {
             let operations = self.operations(pattern.resource_type);
-            operations.iter().try_for_each(|operation| pattern.check(*operation)).map_err(Usage)?;
+            operations.iter().try_for_each(|operation| pattern.check(*operation)).map_err(UsageError)?;
             if !operations.is_empty() {
                 all.insert(pattern, self.entries(&operations));
             }
@@ -148,7 +148,7 @@ impl Wanted {
         matching.flat_map(|(.., operations)| operations).copied().collect()
     }
 
-    fn entries(&self, operations: &[i8]) -> BTreeSet<Entry> {
+    fn entries(&self, operations: &[i8]) -> BTreeSet<AccessControlEntry> {
         let mut all = BTreeSet::new();
         let permissions =
             [(ALLOW, &self.allow_principal, &self.allow_host), (DENY, &self.deny_principal, &self.deny_host)];
@@ -156,7 +156,7 @@ impl Wanted {
             for (principal, host) in
                 principals.iter().flat_map(|principal| hosts.iter().map(move |host| (principal, host.trim())))
             {
-                let entry = |operation: &i8| Entry {
+                let entry = |operation: &i8| AccessControlEntry {
                     principal: principal.as_str().into(),
                     host: host.into(),
                     operation: *operation,
@@ -179,10 +179,11 @@ mod tests {
     #[test]
     fn cluster_option_accepts_an_optional_name() {
         let selects_cluster = |line: &str| {
-            let command = Wanted::augment_args(Command::new("kafka-acls")).arg(Arg::new("list").long("list"));
+            let command =
+                AclOptions::augment_args(Command::new("kafka-acls")).arg(Arg::new("list").long("list"));
             let args: Vec<_> = line.split(' ').map(Into::into).collect();
-            let (matches, _) = crate::arguments::read(command, &args).ok()?;
-            Some(Wanted::from_arg_matches(&matches).unwrap().cluster.is_some())
+            let (matches, _) = crate::arguments::parse_args(command, &args).ok()?;
+            Some(AclOptions::from_arg_matches(&matches).unwrap().cluster.is_some())
         };
 
         for line in

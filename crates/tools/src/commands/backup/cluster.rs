@@ -16,7 +16,7 @@ use ottla_log::TimestampMs;
 use serde_json::json;
 
 use super::{PointOptions, size};
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::client::Client;
 use crate::output::{Output, joined, or};
 
@@ -30,7 +30,7 @@ const NO_COORDINATOR: &str = "no broker takes restore points: set ottla.backup.e
 #[derive(Debug, Args)]
 pub(super) struct RestoreTopic {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// The topic's name in the backup. It may have been deleted
     #[arg(long)]
     topic: String,
@@ -155,7 +155,7 @@ pub(super) async fn take_point(client: &Client, out: Output) -> anyhow::Result<(
 }
 
 async fn broker_status(client: &Client, id: i32) -> anyhow::Result<BackupStatus> {
-    Ok(StatusRequest::result_of(&client.ask_node(id, &StatusRequest.into_kafka()).await?)?)
+    Ok(StatusRequest::result_of(&client.send_to_node(id, &StatusRequest.into_kafka()).await?)?)
 }
 
 async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()> {

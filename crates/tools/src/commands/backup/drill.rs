@@ -82,7 +82,7 @@ pub(super) async fn run(directory: &Path, source: &DrillSource<'_>) -> anyhow::R
 
 async fn read(address: SocketAddr) -> anyhow::Result<DrillReport> {
     let client = connect(address).await?;
-    let response = client.ask(&StatusRequest.into_kafka()).await.context("the broker does not serve")?;
+    let response = client.send(&StatusRequest.into_kafka()).await.context("the broker does not serve")?;
     let point = StatusRequest::result_of(&response)?.restored_point.context("the broker restored nothing")?;
 
     let offsets = list_offsets(&client).await.context("failed to list the restored offsets")?;
@@ -114,8 +114,11 @@ fn is_coordinator_topic(name: &str) -> bool {
 
 async fn list_offsets(client: &Client) -> anyhow::Result<PartitionOffsets> {
     let topics = client.all_topics().await?;
-    let partitions: Vec<_> =
-        topics.iter().filter(|topic| !is_coordinator_topic(&topic.name)).flat_map(Topic::names).collect();
+    let partitions: Vec<_> = topics
+        .iter()
+        .filter(|topic| !is_coordinator_topic(&topic.name))
+        .flat_map(Topic::topic_partitions)
+        .collect();
 
     let starts = client.all_offsets_at(&partitions, EARLIEST).await?;
     let ends = client.all_offsets_at(&partitions, LATEST).await?;
@@ -141,7 +144,7 @@ async fn fetch_sample(client: &Client, offsets: &PartitionOffsets) -> anyhow::Re
 async fn fetch_batch(client: &Client, partition: &TopicPartition, offset: i64) -> anyhow::Result<()> {
     let request = fetch_request(partition, offset);
     loop {
-        let response = client.ask(&request).await?;
+        let response = client.send(&request).await?;
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let data = data.context("the response lacks the partition")?;
         if let Err(refusal) = check(data.error_code, None)

@@ -112,7 +112,7 @@ impl DrillSource<'_> {
 
         properties.set("ottla.restore.cluster.id", self.cluster_id);
         properties.set("ottla.restore.allow.partial", self.point.allows_partial);
-        properties.set_given("ottla.restore.time", self.point.time.map(time::format));
+        properties.set_if_some("ottla.restore.time", self.point.time.map(time::format));
         properties
     }
 }

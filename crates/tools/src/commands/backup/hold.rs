@@ -7,13 +7,13 @@ use ottla_backup::time;
 use ottla_log::TimestampMs;
 use serde_json::json;
 
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::output::Output;
 
 #[derive(Debug, Args)]
 pub(super) struct ChangeHold {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Change only this topic, instead of all that have a hold
     #[arg(long)]
     topic: Option<String>,
@@ -30,7 +30,7 @@ impl ChangeHold {
         let client = self.brokers.client()?;
         let broker = client.cluster(false).await?.1.first().context("the cluster has no broker")?.id;
         let request = RetentionHoldChange { topic: self.topic, until: self.until }.into_kafka();
-        let topics = RetentionHoldChange::result_of(&client.ask_node(broker, &request).await?)?;
+        let topics = RetentionHoldChange::result_of(&client.send_to_node(broker, &request).await?)?;
 
         let until = self.until.map(time::format);
         for topic in &topics {

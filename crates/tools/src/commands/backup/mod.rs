@@ -11,7 +11,7 @@ use ottla_backup::{PointChoice, time};
 use ottla_log::TimestampMs;
 
 use super::Tool;
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::output::Output;
 
 /// Lists and verifies backups, and restores topics. Apache Kafka has no such tool.
@@ -28,9 +28,9 @@ enum Action {
     /// Read a restore point from the store and check it. Needs no cluster
     Verify(store::Verify),
     /// Show the backup and the restores of a running cluster. Fails if they need attention
-    Status(Brokers),
+    Status(BrokerConnectionArgs),
     /// Take a restore point now, and wait until it is complete
-    TakePoint(Brokers),
+    TakePoint(BrokerConnectionArgs),
     /// Restore one topic into a running cluster
     RestoreTopic(cluster::RestoreTopic),
     /// Extend, shorten or end the retention hold of restored topics
@@ -54,7 +54,7 @@ impl PointOptions {
 }
 
 impl Tool for Backup {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         match self.action {

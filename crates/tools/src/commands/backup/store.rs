@@ -72,7 +72,7 @@ impl StoreOptions {
                 .any(|prefix| key.starts_with(prefix))
         };
         let variable = |key: &str| format!("KAFKA_{}", key.to_uppercase().replace('.', "_"));
-        let mut properties = Properties::of_file(self.config.as_deref())?.0;
+        let mut properties = Properties::from_file(self.config.as_deref())?.0;
         properties.retain(|key, _| is_needed(key) && std::env::var_os(variable(key)).is_none());
 
         let environment = std::env::vars_os()
@@ -187,7 +187,7 @@ impl Verify {
         };
         let source = DrillSource { store: &store.properties, cluster_id: repository.cluster_id(), point };
         // A signal must not leave the broker running.
-        Signals::catch()?.unless(self.check_with_broker(&repository, directory, &source, out)).await
+        Signals::catch()?.interruptible(self.check_with_broker(&repository, directory, &source, out)).await
     }
 
     /// The broker goes first, so that only one process at a time has the index in memory.

@@ -5,12 +5,12 @@ use std::fmt;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use crate::arguments::{Usage, ensure_usage};
+use crate::arguments::{UsageError, ensure_usage};
 use crate::client::ResourceKind;
 
 /// An entity type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kind {
+pub struct EntityType {
     /// The value of `--entity-type`.
     pub plural: &'static str,
     /// The shorthand option that selects one entity of this type.
@@ -18,12 +18,12 @@ pub struct Kind {
     /// The shorthand option that selects the default entity.
     defaults: Option<&'static str>,
     /// Whether the entities have configs or quotas.
-    pub has: Has,
+    pub settings: EntitySettings,
 }
 
 /// The kind of settings that an entity has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Has {
+pub enum EntitySettings {
     /// Configs, with their resource type.
     Configs(ResourceKind),
     /// Client quotas, with the entity type's name in the protocol.
@@ -34,24 +34,24 @@ const fn kind(
     plural: &'static str,
     option: &'static str,
     defaults: Option<&'static str>,
-    settings: Has,
-) -> Kind {
-    Kind { plural, option, defaults, has: settings }
+    settings: EntitySettings,
+) -> EntityType {
+    EntityType { plural, option, defaults, settings }
 }
 
-const KINDS: [Kind; 8] = [
-    kind("topics", "topic", None, Has::Configs(ResourceKind::Topic)),
-    kind("clients", "client", Some("client-defaults"), Has::Quotas("client-id")),
-    kind("users", "user", Some("user-defaults"), Has::Quotas("user")),
-    kind("brokers", "broker", Some("broker-defaults"), Has::Configs(ResourceKind::Broker)),
-    kind("broker-loggers", "broker-logger", None, Has::Configs(ResourceKind::Loggers)),
-    kind("ips", "ip", Some("ip-defaults"), Has::Quotas("ip")),
-    kind("client-metrics", "client-metrics", None, Has::Configs(ResourceKind::ClientMetrics)),
-    kind("groups", "group", None, Has::Configs(ResourceKind::Group)),
+const ENTITY_TYPES: [EntityType; 8] = [
+    kind("topics", "topic", None, EntitySettings::Configs(ResourceKind::Topic)),
+    kind("clients", "client", Some("client-defaults"), EntitySettings::Quotas("client-id")),
+    kind("users", "user", Some("user-defaults"), EntitySettings::Quotas("user")),
+    kind("brokers", "broker", Some("broker-defaults"), EntitySettings::Configs(ResourceKind::Broker)),
+    kind("broker-loggers", "broker-logger", None, EntitySettings::Configs(ResourceKind::Loggers)),
+    kind("ips", "ip", Some("ip-defaults"), EntitySettings::Quotas("ip")),
+    kind("client-metrics", "client-metrics", None, EntitySettings::Configs(ResourceKind::ClientMetrics)),
+    kind("groups", "group", None, EntitySettings::Configs(ResourceKind::Group)),
 ];
 
 /// The singular form, for messages.
-impl fmt::Display for Kind {
+impl fmt::Display for EntityType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.plural.trim_end_matches('s'))
     }
@@ -61,24 +61,24 @@ impl fmt::Display for Kind {
 #[derive(Debug, Default)]
 pub struct Entities {
     /// The entity types.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<EntityType>,
     /// The entity names. There may be fewer names than types.
     pub names: Vec<String>,
 }
 
 impl Entities {
     /// Validates the combination of types and names, and returns the first type.
-    pub fn check(&self, is_alter: bool) -> Result<Kind, Usage> {
+    pub fn check(&self, is_alter: bool) -> Result<EntityType, UsageError> {
         let plurals: Vec<_> = self.kinds.iter().map(|kind| kind.plural).collect();
         let Some(first) = self.kinds.first().copied() else {
-            return Err(Usage("specify an --entity-type".to_owned()));
+            return Err(UsageError("specify an --entity-type".to_owned()));
         };
 
         let is_valid_combination = matches!(plurals[..], [_] | ["users", "clients"] | ["clients", "users"]);
         ensure_usage!(is_valid_combination, "specify one --entity-type, or users together with clients");
         ensure_usage!(self.names.len() <= plurals.len(), "specify at most one name for each --entity-type");
 
-        let needs_name = is_alter || first.has == Has::Configs(ResourceKind::Loggers);
+        let needs_name = is_alter || first.settings == EntitySettings::Configs(ResourceKind::Loggers);
         ensure_usage!(
             !needs_name || self.names.len() == plurals.len(),
             "specify an --entity-name for each --entity-type"
@@ -89,7 +89,8 @@ impl Entities {
             first.plural
         );
 
-        let has_ids = matches!(first.has, Has::Configs(ResourceKind::Broker | ResourceKind::Loggers));
+        let has_ids =
+            matches!(first.settings, EntitySettings::Configs(ResourceKind::Broker | ResourceKind::Loggers));
         let are_ids = self.names.iter().all(|name| name.is_empty() || name.parse::<i32>().is_ok());
         ensure_usage!(!has_ids || are_ids, "the entity name of a broker must be its numeric ID");
         Ok(first)
@@ -100,7 +101,8 @@ impl Args for Entities {
     fn augment_args(command: Command) -> Command {
         let option = |name: &'static str| Arg::new(name).long(name).help_heading("Entities");
         let general = [
-            option("entity-type").value_parser(PossibleValuesParser::new(KINDS.map(|kind| kind.plural))),
+            option("entity-type")
+                .value_parser(PossibleValuesParser::new(ENTITY_TYPES.map(|kind| kind.plural))),
             option("entity-name").value_name("NAME").help("Name of the entity"),
             option("entity-default")
                 .num_args(0)
@@ -109,10 +111,10 @@ impl Args for Entities {
         ];
 
         let short = |name| option(name).conflicts_with_all(["entity-type", "entity-name", "entity-default"]);
-        let named = KINDS.map(|kind| {
+        let named = ENTITY_TYPES.map(|kind| {
             short(kind.option).value_name("NAME").help("Shorthand for --entity-type with --entity-name")
         });
-        let defaults = KINDS.iter().filter_map(|kind| kind.defaults);
+        let defaults = ENTITY_TYPES.iter().filter_map(|kind| kind.defaults);
         let defaults = defaults.map(|name| {
             short(name).action(ArgAction::SetTrue).help("Shorthand for --entity-type with --entity-default")
         });
@@ -134,10 +136,12 @@ impl FromArgMatches for Entities {
             indexed_values("entity-name").chain(indexed_values("entity-default")).collect();
         names.sort();
 
-        let kinds =
-            values("entity-type").filter_map(|plural| KINDS.into_iter().find(|kind| kind.plural == plural));
-        let named = KINDS.into_iter().filter_map(|kind| Some((kind, values(kind.option).next()?.clone())));
-        let defaults = KINDS.into_iter().filter(|kind| kind.defaults.is_some_and(|id| matches.get_flag(id)));
+        let kinds = values("entity-type")
+            .filter_map(|plural| ENTITY_TYPES.into_iter().find(|kind| kind.plural == plural));
+        let named =
+            ENTITY_TYPES.into_iter().filter_map(|kind| Some((kind, values(kind.option).next()?.clone())));
+        let defaults =
+            ENTITY_TYPES.into_iter().filter(|kind| kind.defaults.is_some_and(|id| matches.get_flag(id)));
 
         let mut both =
             (kinds.collect::<Vec<_>>(), names.into_iter().map(|(_, name)| name).collect::<Vec<_>>());

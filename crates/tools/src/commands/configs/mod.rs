@@ -12,18 +12,18 @@ use clap::{ArgGroup, Parser};
 use serde_json::json;
 
 use super::Tool;
-use crate::arguments::{Nodes, ensure_usage};
-use crate::client::{Change, Client, Resource};
+use crate::arguments::{NodeConnectionArgs, ensure_usage};
+use crate::client::{Client, ConfigChange, Resource};
 use crate::output::Output;
 use crate::properties::Properties;
-use entities::{Entities, Has, Kind};
+use entities::{Entities, EntitySettings, EntityType};
 
 /// Shows and changes the configs of topics, brokers and groups, client quotas, and SCRAM credentials.
 #[derive(Debug, Parser)]
 #[command(group = ArgGroup::new("action").required(true))]
 pub struct Configs {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeConnectionArgs,
     /// Show the configs that are set on the entities
     #[arg(long, group = "action", conflicts_with_all = ["add_config", "delete_config"])]
     describe: bool,
@@ -52,14 +52,18 @@ impl Tool for Configs {
         let client = self.nodes.client()?;
         let name = self.entities.names.first().map(String::as_str);
 
-        match kind.has {
+        match kind.settings {
             _ if self.alter => self.alter(&client, kind, name.unwrap_or_default(), out).await,
-            Has::Configs(resource_kind) => {
+            EntitySettings::Configs(resource_kind) => {
                 resources::describe(&client, (kind, resource_kind), name, self.all, out).await
             }
-            Has::Quotas(_) => {
+            EntitySettings::Quotas(_) => {
                 quotas::describe(&client, &self.entities, out).await?;
-                if self.is_about_passwords() { scram::describe(&client, name, out).await } else { Ok(()) }
+                if self.may_have_scram_credentials() {
+                    scram::describe(&client, name, out).await
+                } else {
+                    Ok(())
+                }
             }
         }
     }
@@ -67,22 +71,24 @@ impl Tool for Configs {
 
 impl Configs {
     /// SCRAM credentials belong to a named user, independent of the client ID.
-    fn is_about_passwords(&self) -> bool {
+    fn may_have_scram_credentials(&self) -> bool {
         self.entities.kinds.iter().all(|kind| kind.plural == "users")
             && !self.entities.names.contains(&String::new())
     }
 
-    async fn alter(&self, client: &Client, kind: Kind, name: &str, out: Output) -> anyhow::Result<()> {
+    async fn alter(&self, client: &Client, kind: EntityType, name: &str, out: Output) -> anyhow::Result<()> {
         let changes = self.changes()?;
         let scram_changes = changes.iter().filter(|(key, _)| scram::is_mechanism(key)).count();
-        match kind.has {
-            Has::Configs(resource_kind) => {
+        match kind.settings {
+            EntitySettings::Configs(resource_kind) => {
                 client.alter_configs(&Resource(resource_kind, name.into()), &changes).await?
             }
-            Has::Quotas(_) if scram_changes == 0 => quotas::alter(client, &self.entities, &changes).await?,
-            Has::Quotas(_) => {
+            EntitySettings::Quotas(_) if scram_changes == 0 => {
+                quotas::alter(client, &self.entities, &changes).await?
+            }
+            EntitySettings::Quotas(_) => {
                 ensure!(
-                    self.is_about_passwords(),
+                    self.may_have_scram_credentials(),
                     "SCRAM credentials belong to one user: specify its name and no other entity"
                 );
                 ensure!(
@@ -102,10 +108,10 @@ impl Configs {
     }
 
     /// The config changes, with deletions first.
-    fn changes(&self) -> anyhow::Result<Vec<Change>> {
-        let mut added = Properties::of_file(self.add_config_file.as_deref())?;
+    fn changes(&self) -> anyhow::Result<Vec<ConfigChange>> {
+        let mut added = Properties::from_file(self.add_config_file.as_deref())?;
         if let Some(text) = &self.add_config {
-            added.0.extend(pairs(text)?);
+            added.0.extend(parse_pairs(text)?);
         }
         let deleted = self.delete_config.iter().map(|key| (key.trim().to_owned(), None));
         let changes: Vec<_> =
@@ -125,7 +131,7 @@ impl Configs {
 }
 
 /// Parses `a=1,b=[x,y]`. Errors do not quote the text, because it may contain a password.
-fn pairs(text: &str) -> anyhow::Result<Vec<(String, String)>> {
+fn parse_pairs(text: &str) -> anyhow::Result<Vec<(String, String)>> {
     let mut depth = 0;
     let ends_pair = |letter| {
         depth += i32::from(letter == '[') - i32::from(letter == ']');
@@ -148,9 +154,9 @@ mod tests {
 
     #[test]
     fn bracketed_values_may_contain_commas() {
-        let parsed = pairs("a = 1,b=[x,y],c=,SCRAM-SHA-512=[iterations=8192,password=p[1]=]").unwrap();
+        let parsed = parse_pairs("a = 1,b=[x,y],c=,SCRAM-SHA-512=[iterations=8192,password=p[1]=]").unwrap();
         let values: Vec<_> = parsed.iter().map(|(_, value)| value.as_str()).collect();
         assert_eq!(values, ["1", "x,y", "", "iterations=8192,password=p[1]="]);
-        assert!(pairs("b=x,y").is_err());
+        assert!(parse_pairs("b=x,y").is_err());
     }
 }

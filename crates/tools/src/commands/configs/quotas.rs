@@ -9,8 +9,8 @@ use ottla_wire::messages::describe_client_quotas_request::ComponentData;
 use ottla_wire::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use serde_json::json;
 
-use super::{Entities, Has};
-use crate::client::{Change, Client, Result, check};
+use super::{Entities, EntitySettings};
+use crate::client::{Client, ConfigChange, Result, check};
 use crate::java;
 use crate::output::{Output, joined};
 
@@ -39,9 +39,9 @@ pub async fn describe(client: &Client, entities: &Entities, out: Output) -> Resu
 }
 
 /// Sets and removes quotas of one entity. Removing a quota that is not set is an error.
-pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> anyhow::Result<()> {
+pub async fn alter(client: &Client, entities: &Entities, changes: &[ConfigChange]) -> anyhow::Result<()> {
     let current = quotas(client, entities).await?.into_values().next().unwrap_or_default();
-    let change = |(key, value): &Change| {
+    let change = |(key, value): &ConfigChange| {
         ensure!(
             value.is_some() || current.contains_key(key),
             "{key} is not set for this entity, so it cannot be deleted"
@@ -66,14 +66,14 @@ pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> 
     };
 
     let response =
-        client.ask(&AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }).await?;
+        client.send(&AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }).await?;
     Ok(response.entries.iter().try_for_each(|entry| check(entry.error_code, entry.error_message.as_ref()))?)
 }
 
 async fn quotas(client: &Client, entities: &Entities) -> Result<BTreeMap<Entity, BTreeMap<String, f64>>> {
     let request =
         DescribeClientQuotasRequest { components: components(entities), strict: true, ..Default::default() };
-    let response = client.ask(&request).await?;
+    let response = client.send(&request).await?;
     check(response.error_code, response.error_message.as_ref())?;
 
     let entries = response.entries.into_iter().flatten().map(|entry| {
@@ -91,8 +91,8 @@ fn components(entities: &Entities) -> Vec<ComponentData> {
     let default = 1;
     let any = 2;
 
-    let component = |(index, kind): (usize, &super::Kind)| {
-        let Has::Quotas(entity_type) = kind.has else { return None };
+    let component = |(index, kind): (usize, &super::EntityType)| {
+        let EntitySettings::Quotas(entity_type) = kind.settings else { return None };
         let (match_type, r#match) = match entities.names.get(index).map(String::as_str) {
             None => (any, None),
             Some("") => (default, None),

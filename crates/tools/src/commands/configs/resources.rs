@@ -8,7 +8,7 @@ use ottla_wire::messages::describe_configs_response::{
 use ottla_wire::{ErrorCode, Str};
 use serde_json::{Value, json};
 
-use super::Kind;
+use super::EntityType;
 use crate::client::{Client, Resource, ResourceKind, Result};
 use crate::output::{Output, joined, or};
 
@@ -29,14 +29,14 @@ const SOURCES: [&str; 9] = [
 /// `all`.
 pub async fn describe(
     client: &Client,
-    (kind, resource_kind): (Kind, ResourceKind),
+    (kind, resource_kind): (EntityType, ResourceKind),
     name: Option<&str>,
     all: bool,
     out: Output,
 ) -> anyhow::Result<()> {
     let names = match name {
-        None => existing(client, resource_kind).await?,
-        Some(name) if all || existing(client, resource_kind).await?.iter().any(|known| known == name) => {
+        None => list_names(client, resource_kind).await?,
+        Some(name) if all || list_names(client, resource_kind).await?.iter().any(|known| known == name) => {
             vec![name.into()]
         }
         Some(name) => {
@@ -47,7 +47,7 @@ pub async fn describe(
 
     let resources: Vec<_> = names.into_iter().map(|name| Resource(resource_kind, name)).collect();
     for (resource, mut configs) in resources.iter().zip(client.configs(&resources).await?) {
-        configs.retain(|config| all || config.config_source == own_source(resource));
+        configs.retain(|config| all || config.config_source == dynamic_source(resource));
         match &*resource.1 {
             "" => out.text(format!("Default configs for {} in the cluster are:", kind.plural)),
             name => {
@@ -55,13 +55,13 @@ pub async fn describe(
             }
         }
         configs.iter().for_each(|config| out.text(line(config)));
-        let configs = Value::from_iter(configs.iter().map(object));
+        let configs = Value::from_iter(configs.iter().map(to_json));
         out.json(&json!({"entityType": kind.plural, "entityName": &*resource.1, "configs": configs}));
     }
     Ok(())
 }
 
-fn own_source(Resource(kind, name): &Resource) -> i8 {
+fn dynamic_source(Resource(kind, name): &Resource) -> i8 {
     match kind {
         ResourceKind::Topic => 1,
         ResourceKind::Broker if name.is_empty() => 3,
@@ -72,16 +72,16 @@ fn own_source(Resource(kind, name): &Resource) -> i8 {
     }
 }
 
-async fn existing(client: &Client, kind: ResourceKind) -> Result<Vec<Str>> {
+async fn list_names(client: &Client, kind: ResourceKind) -> Result<Vec<Str>> {
     Ok(match kind {
         ResourceKind::Topic => client.all_topics().await?.into_iter().map(|topic| topic.name).collect(),
         ResourceKind::Broker | ResourceKind::Loggers => {
             let ids = client.cluster(false).await?.1.into_iter().map(|node| node.id.to_string().into());
             ids.chain([Str::new()]).collect()
         }
-        ResourceKind::ClientMetrics => client.configured(kind).await?.into_iter().collect(),
+        ResourceKind::ClientMetrics => client.list_config_resources(kind).await?.into_iter().collect(),
         ResourceKind::Group => {
-            let mut names = match client.configured(kind).await {
+            let mut names = match client.list_config_resources(kind).await {
                 Err(error) if error.is_unsupported() || error.is(ErrorCode::ClusterAuthorizationFailed) => {
                     BTreeSet::new()
                 }
@@ -106,7 +106,7 @@ fn line(config: &Config) -> String {
     format!("  {}={value} sensitive={} synonyms={{{synonyms}}}", config.name, config.is_sensitive)
 }
 
-fn object(config: &Config) -> Value {
+fn to_json(config: &Config) -> Value {
     let name = &*config.name;
     let value = config.value.as_deref();
     json!({"name": name, "value": value, "source": source(config.config_source), "sensitive": config.is_sensitive})

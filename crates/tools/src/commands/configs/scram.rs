@@ -13,7 +13,7 @@ use ottla_wire::messages::describe_user_scram_credentials_request::UserName;
 use ottla_wire::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use serde_json::json;
 
-use crate::client::{Change, Client, check};
+use crate::client::{Client, ConfigChange, check};
 use crate::output::{Output, joined};
 
 const MECHANISMS: [(&str, i8, ScramHash); 2] =
@@ -30,7 +30,7 @@ pub fn is_mechanism(key: &str) -> bool {
 pub async fn describe(client: &Client, user: Option<&str>, out: Output) -> anyhow::Result<()> {
     let users = user.map(|name| vec![UserName { name: name.into(), ..Default::default() }]);
     let mut response =
-        client.ask(&DescribeUserScramCredentialsRequest { users, ..Default::default() }).await?;
+        client.send(&DescribeUserScramCredentialsRequest { users, ..Default::default() }).await?;
     check(response.error_code, response.error_message.as_ref())?;
 
     response.results.sort_by(|one, other| one.user.cmp(&other.user));
@@ -55,7 +55,7 @@ pub async fn describe(client: &Client, user: Option<&str>, out: Output) -> anyho
 }
 
 /// Sets and removes a user's SCRAM credentials.
-pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::Result<()> {
+pub async fn alter(client: &Client, user: &str, changes: &[ConfigChange]) -> anyhow::Result<()> {
     let mut request = AlterUserScramCredentialsRequest::default();
     for (key, mechanism, hash) in MECHANISMS {
         for (_, value) in changes.iter().filter(|(changed, _)| changed == key) {
@@ -73,7 +73,7 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
                     "expected {key}=[password=SECRET], or [iterations=N,password=SECRET] with N from 4096 to 16384"
                 )
             };
-            let (iterations, password) = credential(value).with_context(usage)?;
+            let (iterations, password) = parse_credential(value).with_context(usage)?;
 
             let mut salt = vec![0; 24];
             aws_lc_rs::rand::fill(&mut salt).map_err(|_| {
@@ -87,7 +87,7 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
                 name: user.into(),
                 mechanism,
                 iterations: iterations.get().cast_signed(),
-                salted_password: hash.salted(password, &salt, iterations).into(),
+                salted_password: hash.salted_password(password, &salt, iterations).into(),
                 salt: salt.into(),
                 ..Default::default()
             });
@@ -95,14 +95,14 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
     }
 
     Ok(client
-        .ask(&request)
+        .send(&request)
         .await?
         .results
         .iter()
         .try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?)
 }
 
-fn credential(text: &str) -> Option<(NonZeroU32, &str)> {
+fn parse_credential(text: &str) -> Option<(NonZeroU32, &str)> {
     let (count, rest) =
         text.strip_prefix("iterations=").map_or(Some(("-1", text)), |rest| rest.split_once(','))?;
     let count = if count == "-1" {

@@ -8,32 +8,32 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::timeout;
 
-use super::format::Format;
-use crate::arguments::{Brokers, ensure_usage};
-use crate::consumer::Consumed;
+use super::format::RecordFormatter;
+use crate::arguments::{BrokerConnectionArgs, ensure_usage};
+use crate::consumer::ConsumerRecord;
 use crate::output::Output;
 use crate::properties::Properties;
 
 /// A consumer that supplies records to the print loop.
-pub trait Source {
+pub trait RecordSource {
     /// Returns the next buffered record.
-    fn next(&mut self) -> anyhow::Result<Option<Consumed>>;
+    fn next(&mut self) -> anyhow::Result<Option<ConsumerRecord>>;
 
     /// Waits for more records. Standard output is flushed before each call.
     async fn wait(&mut self) -> anyhow::Result<()>;
 
     /// Called after each record. A record that could not be formatted was skipped.
-    fn done(&mut self, _record: &Consumed, _is_formatted: bool) {}
+    fn on_processed(&mut self, _record: &ConsumerRecord, _is_formatted: bool) {}
 
     /// Called when standard output is closed. The records since the last wait may have been lost.
-    fn unseen(&mut self) {}
+    fn on_output_closed(&mut self) {}
 }
 
 /// The options of both.
 #[derive(Debug, Args)]
-pub struct Console {
+pub struct ConsoleOptions {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Consumer group to join and commit offsets for
     #[arg(long)]
     group: Option<String>,
@@ -76,10 +76,10 @@ pub struct Console {
     property: Vec<String>,
 }
 
-impl Console {
+impl ConsoleOptions {
     /// Warns about deprecated options. `config` is the config file option, which differs between the two
     /// tools.
-    pub fn warn(&self, config: &str, out: Output) {
+    pub fn warn_deprecated(&self, config: &str, out: Output) {
         let renamed = [
             (!self.consumer_property.is_empty(), "consumer-property", "command-property"),
             (self.consumer_config.is_some(), config, "command-config"),
@@ -100,25 +100,25 @@ impl Console {
         let groups = [self.group.as_deref(), from_file.raw("group.id"), properties.raw("group.id")];
         let groups = BTreeSet::from_iter(groups.into_iter().flatten());
         ensure_usage!(groups.len() <= 1, "--group and the group.id property name different groups");
-        properties.set_given("group.id", self.group.as_ref());
+        properties.set_if_some("group.id", self.group.as_ref());
         Ok(properties)
     }
 
     /// Builds the record formatter.
-    pub fn format(&self, out: Output) -> anyhow::Result<Format> {
-        let mut properties = Properties::of_file(self.formatter_config.as_deref())?;
-        properties.set_given("key.deserializer", self.key_deserializer.as_ref());
-        properties.set_given("value.deserializer", self.value_deserializer.as_ref());
+    pub fn format(&self, out: Output) -> anyhow::Result<RecordFormatter> {
+        let mut properties = Properties::from_file(self.formatter_config.as_deref())?;
+        properties.set_if_some("key.deserializer", self.key_deserializer.as_ref());
+        properties.set_if_some("value.deserializer", self.value_deserializer.as_ref());
         let properties = properties.with(self.formatter_property.iter().chain(&self.property));
-        Ok(Format::new(&self.formatter, &properties, out == Output::Json)?)
+        Ok(RecordFormatter::new(&self.formatter, &properties, out == Output::Json)?)
     }
 
     /// Prints records until `--max-messages` is reached, `--timeout-ms` expires or standard output is closed.
     /// A record that cannot be formatted is an error, unless `skip_errors` is set.
     pub async fn print(
         &self,
-        source: &mut impl Source,
-        format: &Format,
+        source: &mut impl RecordSource,
+        format: &RecordFormatter,
         skip_errors: bool,
         count: &mut i64,
     ) -> anyhow::Result<()> {
@@ -152,17 +152,17 @@ impl Console {
                 }
                 Err(error) => return Err(error),
             }
-            source.done(&record, is_formatted);
+            source.on_processed(&record, is_formatted);
         }
 
         if !is_output_open || stdout.flush().is_err() {
-            source.unseen();
+            source.on_output_closed();
         }
         Ok(())
     }
 
     /// Prints the final record count.
-    pub fn end(&self, count: i64, out: Output) {
+    pub fn print_summary(&self, count: i64, out: Output) {
         eprintln!("Processed a total of {count} messages");
         if self.enable_systest_events {
             out.text("shutdown_complete");
@@ -170,7 +170,7 @@ impl Console {
     }
 }
 
-async fn receive(source: &mut impl Source) -> anyhow::Result<Consumed> {
+async fn receive(source: &mut impl RecordSource) -> anyhow::Result<ConsumerRecord> {
     loop {
         source.wait().await?;
         if let Some(record) = source.next()? {

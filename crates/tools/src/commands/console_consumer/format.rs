@@ -7,12 +7,12 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::arguments::Usage;
-use crate::consumer::Consumed;
+use crate::arguments::UsageError;
+use crate::consumer::ConsumerRecord;
 use crate::java;
 use crate::output::or;
 use crate::properties::Properties;
-use crate::records::{CoordinatorRecord, Json, ReadRecord};
+use crate::records::{CoordinatorRecord, Json, RecordDecoder};
 
 /// The equivalents of Kafka's built-in deserializers.
 #[derive(Debug, Clone, Copy)]
@@ -27,7 +27,7 @@ pub enum Deserializer {
 
 impl Deserializer {
     /// Looks up a deserializer by its Java class name.
-    pub fn of_class(class: &str) -> Result<Self, Usage> {
+    pub fn of_class(class: &str) -> Result<Self, UsageError> {
         let name = class.rsplit('.').next().unwrap_or_default();
         Ok(match name.strip_suffix("Deserializer").or(name.strip_suffix("Decoder")) {
             Some("String" | "UUID") => Self::String,
@@ -37,7 +37,7 @@ impl Deserializer {
             Some("Double") => Self::Double,
             Some("Boolean") => Self::Boolean,
             _ => {
-                return Err(Usage(format!(
+                return Err(UsageError(format!(
                     "deserializer {class} is not supported: use Kafka's String, UUID, Short, Integer, Long, Double or Boolean deserializer"
                 )));
             }
@@ -93,23 +93,23 @@ enum Style {
     Columns,
     Json,
     /// Decodes coordinator records, and prints those of these record types.
-    Coordinator(ReadRecord, &'static [i16]),
+    Coordinator(RecordDecoder, &'static [i16]),
     Nothing,
 }
 
 /// Formats consumed records for output.
-pub struct Format {
+pub struct RecordFormatter {
     style: Style,
     columns: Vec<Column>,
     /// The column separator, line separator, header separator and null literal.
-    marks: [String; 4],
+    literals: [String; 4],
     /// For keys, values and headers.
     deserializers: [Option<Deserializer>; 3],
 }
 
-impl Format {
+impl RecordFormatter {
     /// Creates the equivalent of a Java formatter class with these properties.
-    pub fn new(class: &str, properties: &Properties, is_json: bool) -> Result<Self, Usage> {
+    pub fn new(class: &str, properties: &Properties, is_json: bool) -> Result<Self, UsageError> {
         let style = match class.rsplit('.').next().unwrap_or_default() {
             "DefaultMessageFormatter" | "LoggingMessageFormatter" => {
                 if is_json {
@@ -118,15 +118,15 @@ impl Format {
                     Style::Columns
                 }
             }
-            "OffsetsMessageFormatter" => Style::Coordinator(CoordinatorRecord::of_groups, &[0, 1]),
-            "GroupMetadataMessageFormatter" => Style::Coordinator(CoordinatorRecord::of_groups, &[2]),
+            "OffsetsMessageFormatter" => Style::Coordinator(CoordinatorRecord::decode_group, &[0, 1]),
+            "GroupMetadataMessageFormatter" => Style::Coordinator(CoordinatorRecord::decode_group, &[2]),
             "ShareGroupMessageFormatter" => {
-                Style::Coordinator(CoordinatorRecord::of_groups, &[10, 11, 12, 13, 14, 15])
+                Style::Coordinator(CoordinatorRecord::decode_group, &[10, 11, 12, 13, 14, 15])
             }
-            "ShareGroupStateMessageFormatter" => Style::Coordinator(CoordinatorRecord::of_shares, &[0, 1]),
+            "ShareGroupStateMessageFormatter" => Style::Coordinator(CoordinatorRecord::decode_share, &[0, 1]),
             "NoOpMessageFormatter" => Style::Nothing,
             _ => {
-                return Err(Usage(format!(
+                return Err(UsageError(format!(
                     "formatter {class} is not supported: use Kafka's Default, NoOp, Offsets, \
                      GroupMetadata, ShareGroup or ShareGroupState formatter"
                 )));
@@ -149,18 +149,18 @@ impl Format {
         Ok(Self {
             style,
             columns: COLUMNS.iter().filter(|(key, _)| is_on(key)).map(|(_, column)| *column).collect(),
-            marks: literals.map(|(key, default)| properties.raw(key).unwrap_or(default).to_owned()),
+            literals: literals.map(|(key, default)| properties.raw(key).unwrap_or(default).to_owned()),
             deserializers: [key?, value?, headers?],
         })
     }
 
     /// Appends a record to `line`.
-    pub fn write(&self, consumed: &Consumed, line: &mut Vec<u8>) -> anyhow::Result<()> {
-        let [separator, end, ..] = &self.marks;
+    pub fn write(&self, consumed: &ConsumerRecord, line: &mut Vec<u8>) -> anyhow::Result<()> {
+        let [separator, end, ..] = &self.literals;
         match self.style {
             Style::Columns => {
                 for (remaining, column) in (0..self.columns.len()).rev().zip(&self.columns) {
-                    self.cell(*column, consumed, line)?;
+                    self.write_column(*column, consumed, line)?;
                     line.extend(if remaining == 0 { end } else { separator }.as_bytes());
                 }
             }
@@ -182,13 +182,13 @@ impl Format {
         Ok(())
     }
 
-    fn cell(
+    fn write_column(
         &self,
         column: Column,
-        Consumed { partition, timestamp_type, record, delivery_count }: &Consumed,
+        ConsumerRecord { partition, timestamp_type, record, delivery_count }: &ConsumerRecord,
         line: &mut Vec<u8>,
     ) -> anyhow::Result<()> {
-        let [.., separator, _] = &self.marks;
+        let [.., separator, _] = &self.literals;
         let [key_deserializer, value_deserializer, header_deserializer] = self.deserializers;
 
         match column {
@@ -201,21 +201,21 @@ impl Format {
             Column::Headers => {
                 for (index, (name, value)) in record.headers.iter().enumerate() {
                     write!(line, "{}{name}:", if index == 0 { "" } else { separator })?;
-                    line.extend(&*self.shown(value, header_deserializer)?);
+                    line.extend(&*self.render_field(value, header_deserializer)?);
                 }
             }
-            Column::Key => line.extend(&*self.shown(&record.key, key_deserializer)?),
-            Column::Value => line.extend(&*self.shown(&record.value, value_deserializer)?),
+            Column::Key => line.extend(&*self.render_field(&record.key, key_deserializer)?),
+            Column::Value => line.extend(&*self.render_field(&record.value, value_deserializer)?),
         }
         Ok(())
     }
 
-    fn shown<'a>(
+    fn render_field<'a>(
         &'a self,
         field: &'a Option<Bytes>,
         deserializer: Option<Deserializer>,
     ) -> anyhow::Result<Cow<'a, [u8]>> {
-        let [.., null] = &self.marks;
+        let [.., null] = &self.literals;
         Ok(match (field, deserializer) {
             (None, _) => null.as_bytes().into(),
             (Some(bytes), None) => bytes[..].into(),
@@ -223,7 +223,10 @@ impl Format {
         })
     }
 
-    fn json(&self, Consumed { partition, record, delivery_count, .. }: &Consumed) -> anyhow::Result<Value> {
+    fn json(
+        &self,
+        ConsumerRecord { partition, record, delivery_count, .. }: &ConsumerRecord,
+    ) -> anyhow::Result<Value> {
         let [key_deserializer, value_deserializer, header_deserializer] =
             self.deserializers.map(|configured| configured.unwrap_or(Deserializer::String));
         let text = |field: &Option<Bytes>, deserializer: Deserializer| {
@@ -234,7 +237,7 @@ impl Format {
             .iter()
             .map(|(name, value)| Ok(json!({"key": &**name, "value": text(value, header_deserializer)?})));
 
-        let mut json = partition.with(json!({
+        let mut json = partition.json_with(json!({
             "offset": record.offset, "timestamp": record.timestamp, "key": text(&record.key, key_deserializer)?,
             "value": text(&record.value, value_deserializer)?, "headers": headers.collect::<anyhow::Result<Value>>()?,
         }));

@@ -13,18 +13,18 @@ use ottla_config::JavaRegex;
 use super::Tool;
 use crate::arguments::ensure_usage;
 use crate::client::{EARLIEST, LATEST};
-use crate::consumer::{Consumed, Consumer, Position, Subscription};
+use crate::consumer::{Consumer, ConsumerRecord, Position, Subscription};
 use crate::java;
 use crate::output::Output;
 use crate::partition::TopicPartition;
 use crate::properties::Properties;
 use crate::signals::Signals;
-use console::{Console, Source};
+use console::{ConsoleOptions, RecordSource};
 pub(super) use format::Deserializer;
 pub use share::ConsoleShareConsumer;
 
 /// How long to wait for the group coordinator when closing the consumer.
-pub(super) const CLOSING: Duration = Duration::from_secs(30);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints the records of topics.
 #[derive(Debug, Parser)]
@@ -43,7 +43,7 @@ pub struct ConsoleConsumer {
     #[arg(long, value_name = "NUMBER", conflicts_with = "include")]
     partition: Option<i32>,
     /// Offset to start at: a number, earliest or latest
-    #[arg(long, requires = "partition", conflicts_with = "from_beginning", value_parser = position)]
+    #[arg(long, requires = "partition", conflicts_with = "from_beginning", value_parser = parse_position)]
     offset: Option<Position>,
     /// read_committed skips open and aborted transactions
     #[arg(long, value_name = "LEVEL")]
@@ -52,10 +52,10 @@ pub struct ConsoleConsumer {
     #[arg(long)]
     skip_message_on_error: bool,
     #[command(flatten)]
-    console: Console,
+    console: ConsoleOptions,
 }
 
-fn position(text: &str) -> Result<Position, &'static str> {
+fn parse_position(text: &str) -> Result<Position, &'static str> {
     match &*text.to_lowercase() {
         "earliest" => Ok(Position::Time(EARLIEST)),
         "latest" => Ok(Position::Time(LATEST)),
@@ -69,7 +69,7 @@ fn position(text: &str) -> Result<Position, &'static str> {
 }
 
 /// Generates a group ID for when the user specifies none.
-pub(super) fn some_group(prefix: &str) -> String {
+pub(super) fn random_group_id(prefix: &str) -> String {
     // Avoids aws-lc, whose random number generator takes 45 ms to seed.
     format!("{prefix}-{}", RandomState::new().hash_one(()) % 100_000)
 }
@@ -77,7 +77,7 @@ pub(super) fn some_group(prefix: &str) -> String {
 impl Tool for ConsoleConsumer {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let console = &self.console;
-        console.warn("consumer.config", out);
+        console.warn_deprecated("consumer.config", out);
         let properties = self.properties()?;
         let format = console.format(out)?;
         let mut signals = Signals::catch()?;
@@ -85,10 +85,10 @@ impl Tool for ConsoleConsumer {
 
         let mut count = 0;
         let printing = console.print(&mut consumer, &format, self.skip_message_on_error, &mut count);
-        let printed = signals.unless(printing).await;
+        let printed = signals.interruptible(printing).await;
 
-        let closed = signals.unless(consumer.close(CLOSING)).await;
-        console.end(count, out);
+        let closed = signals.interruptible(consumer.close(CLOSE_TIMEOUT)).await;
+        console.print_summary(count, out);
         printed.and(closed.map(drop))
     }
 }
@@ -108,11 +108,11 @@ impl ConsoleConsumer {
         );
 
         if !has_group {
-            properties.set("group.id", some_group("console-consumer"));
+            properties.set("group.id", random_group_id("console-consumer"));
             properties.set_default("enable.auto.commit", false);
         }
-        properties.set_given("auto.offset.reset", self.from_beginning.then_some("earliest"));
-        properties.set_given("isolation.level", self.isolation_level.as_ref());
+        properties.set_if_some("auto.offset.reset", self.from_beginning.then_some("earliest"));
+        properties.set_if_some("isolation.level", self.isolation_level.as_ref());
         properties.set_default("client.id", "console-consumer");
         Ok(properties)
     }
@@ -129,8 +129,8 @@ impl ConsoleConsumer {
     }
 }
 
-impl Source for Consumer {
-    fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
+impl RecordSource for Consumer {
+    fn next(&mut self) -> anyhow::Result<Option<ConsumerRecord>> {
         Self::next(self)
     }
 

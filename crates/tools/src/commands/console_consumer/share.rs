@@ -2,15 +2,15 @@
 
 use clap::Parser;
 
-use super::CLOSING;
-use super::console::{Console, Source};
+use super::CLOSE_TIMEOUT;
+use super::console::{ConsoleOptions, RecordSource};
 use crate::commands::Tool;
-use crate::consumer::{Acknowledged, Consumed, ShareConsumer, Verdict};
+use crate::consumer::{AcknowledgeResult, AcknowledgeType, ConsumerRecord, ShareConsumer};
 use crate::output::Output;
 use crate::signals::Signals;
 
 /// The default group ID and client ID.
-const NAME: &str = "console-share-consumer";
+const DEFAULT_ID: &str = "console-share-consumer";
 
 /// Consumes records in a share group, prints them and acknowledges them.
 #[derive(Debug, Parser)]
@@ -29,54 +29,54 @@ pub struct ConsoleShareConsumer {
     #[arg(long)]
     reject_message_on_error: bool,
     #[command(flatten)]
-    console: Console,
+    console: ConsoleOptions,
 }
 
 /// A share consumer with the acknowledge type to use for each printed record.
-struct Judge(ShareConsumer, Verdict);
+struct AcknowledgingConsumer(ShareConsumer, AcknowledgeType);
 
 impl Tool for ConsoleShareConsumer {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let console = &self.console;
-        console.warn("consumer-config", out);
+        console.warn_deprecated("consumer-config", out);
         let mut properties = console.properties()?;
         let format = console.format(out)?;
-        properties.set_default("group.id", NAME);
-        properties.set_default("client.id", NAME);
+        properties.set_default("group.id", DEFAULT_ID);
+        properties.set_default("client.id", DEFAULT_ID);
         let ack_type = match () {
-            () if self.reject => Verdict::Reject,
-            () if self.release => Verdict::Release,
-            () => Verdict::Accept,
+            () if self.reject => AcknowledgeType::Reject,
+            () if self.release => AcknowledgeType::Release,
+            () => AcknowledgeType::Accept,
         };
 
         let mut signals = Signals::catch()?;
-        let mut consumer = Judge(ShareConsumer::new(&properties, &self.topic)?, ack_type);
+        let mut consumer = AcknowledgingConsumer(ShareConsumer::new(&properties, &self.topic)?, ack_type);
         let mut count = 0;
         let printing = console.print(&mut consumer, &format, self.reject_message_on_error, &mut count);
-        let printed = signals.unless(printing).await;
+        let printed = signals.interruptible(printing).await;
 
-        let closed = signals.unless(consumer.0.close(CLOSING)).await;
-        closed.iter().flatten().for_each(Acknowledged::warn);
-        console.end(count, out);
+        let closed = signals.interruptible(consumer.0.close(CLOSE_TIMEOUT)).await;
+        closed.iter().flatten().for_each(AcknowledgeResult::warn);
+        console.print_summary(count, out);
         printed.and(closed.map(drop))
     }
 }
 
-impl Source for Judge {
-    fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
+impl RecordSource for AcknowledgingConsumer {
+    fn next(&mut self) -> anyhow::Result<Option<ConsumerRecord>> {
         self.0.next()
     }
 
     async fn wait(&mut self) -> anyhow::Result<()> {
-        self.0.poll().await?.iter().for_each(Acknowledged::warn);
+        self.0.poll().await?.iter().for_each(AcknowledgeResult::warn);
         Ok(())
     }
 
-    fn done(&mut self, record: &Consumed, is_formatted: bool) {
-        self.0.acknowledge(record, if is_formatted { self.1 } else { Verdict::Reject });
+    fn on_processed(&mut self, record: &ConsumerRecord, is_formatted: bool) {
+        self.0.acknowledge(record, if is_formatted { self.1 } else { AcknowledgeType::Reject });
     }
 
-    fn unseen(&mut self) {
-        self.0.retract();
+    fn on_output_closed(&mut self) {
+        self.0.discard_pending_acks();
     }
 }

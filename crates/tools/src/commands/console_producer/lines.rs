@@ -16,17 +16,17 @@ pub struct Line<'a> {
 }
 
 /// Parses lines according to the reader properties.
-pub struct Syntax {
+pub struct LineParser {
     /// The delimiters after the key and the headers. `None` if lines do not have that part.
-    key_end: Option<String>,
-    headers_end: Option<String>,
-    between_headers: Regex,
-    within_header: String,
+    key_separator: Option<String>,
+    headers_delimiter: Option<String>,
+    headers_separator: Regex,
+    header_key_separator: String,
     null: Option<String>,
     is_lenient: bool,
 }
 
-impl Syntax {
+impl LineParser {
     pub fn new(properties: &Properties) -> anyhow::Result<Self> {
         let is_on = |key| properties.text(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let separators = [
@@ -49,19 +49,19 @@ impl Syntax {
         );
 
         Ok(Self {
-            key_end: is_on("parse.key").then(|| key_end.to_owned()),
-            headers_end: is_on("parse.headers").then(|| headers_end.to_owned()),
-            between_headers: Regex::new(between)?,
-            within_header: within.to_owned(),
+            key_separator: is_on("parse.key").then(|| key_end.to_owned()),
+            headers_delimiter: is_on("parse.headers").then(|| headers_end.to_owned()),
+            headers_separator: Regex::new(between)?,
+            header_key_separator: within.to_owned(),
             null: null.map(str::to_owned),
             is_lenient: is_on("ignore.error"),
         })
     }
 
-    pub fn read<'a>(&self, line: &'a str) -> anyhow::Result<Line<'a>> {
-        let (headers, rest) = self.split(line, self.headers_end.as_deref(), "headers.delimiter")?;
-        let (key, value) = self.split(rest, self.key_end.as_deref(), "key.separator")?;
-        let pairs = headers.into_iter().flat_map(|headers| self.between_headers.split(headers));
+    pub fn parse<'a>(&self, line: &'a str) -> anyhow::Result<Line<'a>> {
+        let (headers, rest) = self.split(line, self.headers_delimiter.as_deref(), "headers.delimiter")?;
+        let (key, value) = self.split(rest, self.key_separator.as_deref(), "key.separator")?;
+        let pairs = headers.into_iter().flat_map(|headers| self.headers_separator.split(headers));
         Ok(Line {
             key,
             value: self.unless_null(value),
@@ -83,11 +83,11 @@ impl Syntax {
     }
 
     fn header(&self, pair: &str) -> anyhow::Result<(Str, Option<Bytes>)> {
-        let Some((name, value)) = pair.split_once(&self.within_header) else {
+        let Some((name, value)) = pair.split_once(&self.header_key_separator) else {
             ensure!(
                 self.is_lenient,
                 "a header is missing the headers.key.separator {:?}",
-                self.within_header
+                self.header_key_separator
             );
             return Ok((pair.into(), None));
         };
@@ -108,14 +108,14 @@ mod tests {
     #[test]
     fn headers_key_and_value_may_each_be_null() {
         let pairs = ["parse.key=true", "parse.headers=true", "null.marker=-"].map(str::to_owned);
-        let parser = Syntax::new(&Properties::default().with(&pairs)).unwrap();
+        let parser = LineParser::new(&Properties::default().with(&pairs)).unwrap();
         let headers = vec![("a".into(), Some("1:2".into())), ("b".into(), None)];
 
         assert_eq!(
-            parser.read("a:1:2,b:-\tk\tv\tw").unwrap(),
+            parser.parse("a:1:2,b:-\tk\tv\tw").unwrap(),
             Line { key: Some("k"), value: Some("v\tw"), headers }
         );
-        assert_eq!(parser.read("-\t-\t-").unwrap(), Line { key: None, value: None, headers: Vec::new() });
-        assert!(parser.read("a:1\tv").unwrap_err().to_string().contains("key.separator"));
+        assert_eq!(parser.parse("-\t-\t-").unwrap(), Line { key: None, value: None, headers: Vec::new() });
+        assert!(parser.parse("a:1\tv").unwrap_err().to_string().contains("key.separator"));
     }
 }

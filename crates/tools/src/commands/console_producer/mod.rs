@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Tool;
-use crate::arguments::{Brokers, ensure_usage};
+use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::java;
 use crate::output::Output;
 use crate::producer::{Producer, Record};
 use crate::properties::Properties;
 use crate::signals::Signals;
-use lines::Syntax;
+use lines::LineParser;
 
 /// The maximum number of lines that are buffered for the producer.
 const READ_AHEAD: usize = 1024;
@@ -27,7 +27,7 @@ const READ_AHEAD: usize = 1024;
 #[derive(Debug, Parser)]
 pub struct ConsoleProducer {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// Topic name
     #[arg(long)]
     topic: String,
@@ -96,26 +96,26 @@ pub struct ConsoleProducer {
 
 impl Tool for ConsoleProducer {
     async fn run(self, out: Output) -> anyhow::Result<()> {
-        self.warn(out);
+        self.warn_deprecated(out);
         ensure_usage!(
             self.line_reader.as_ref().is_none_or(|class| class.ends_with("LineMessageReader")),
             "a custom --line-reader class is not supported"
         );
 
-        let reader_properties = Properties::of_file(self.reader_config.as_deref())?
+        let reader_properties = Properties::from_file(self.reader_config.as_deref())?
             .with(self.reader_property.iter().chain(&self.property));
-        let parser = Syntax::new(&reader_properties)?;
+        let parser = LineParser::new(&reader_properties)?;
         let mut producer = Producer::connect(&self.properties()?, &self.topic).await?;
         let mut signals = Signals::catch()?;
 
-        let sent = signals.unless(self.send(&mut producer, &parser, out)).await;
-        let flushed = signals.unless(producer.flush()).await;
+        let sent = signals.interruptible(self.send(&mut producer, &parser, out)).await;
+        let flushed = signals.interruptible(producer.flush()).await;
         sent.and(flushed).and(self.report(&mut producer, out))
     }
 }
 
 impl ConsoleProducer {
-    fn warn(&self, out: Output) {
+    fn warn_deprecated(&self, out: Output) {
         let renamed = [
             (!self.producer_property.is_empty(), "producer-property", "command-property"),
             (self.producer_config.is_some(), "producer.config", "command-config"),
@@ -145,9 +145,9 @@ impl ConsoleProducer {
             ("max.block.ms", self.max_block_ms),
             ("buffer.memory", self.max_memory_bytes),
         ];
-        numbers.into_iter().for_each(|(key, value)| properties.set_given(key, value));
-        properties.set_given("acks", self.request_required_acks.as_ref());
-        properties.set_given("compression.type", self.compression_codec.as_ref());
+        numbers.into_iter().for_each(|(key, value)| properties.set_if_some(key, value));
+        properties.set_if_some("acks", self.request_required_acks.as_ref());
+        properties.set_if_some("compression.type", self.compression_codec.as_ref());
 
         let defaults = [
             ("linger.ms", "1000"),
@@ -160,13 +160,18 @@ impl ConsoleProducer {
     }
 
     /// Tags each record with its line number.
-    async fn send(&self, producer: &mut Producer<u64>, parser: &Syntax, out: Output) -> anyhow::Result<()> {
+    async fn send(
+        &self,
+        producer: &mut Producer<u64>,
+        parser: &LineParser,
+        out: Output,
+    ) -> anyhow::Result<()> {
         let mut lines = read_lines(out);
         let mut number = 0;
         loop {
             let line = match lines.try_recv() {
                 Ok(line) => Some(Some(line)),
-                Err(_) => producer.beside(lines.recv()).await?,
+                Err(_) => producer.drive_until(lines.recv()).await?,
             };
             match line {
                 Some(None) => return Ok(()),
@@ -174,7 +179,7 @@ impl ConsoleProducer {
                     number += 1;
                     let bytes = line?;
                     let text = String::from_utf8_lossy(bytes.strip_suffix(b"\r").unwrap_or(&bytes));
-                    let parsed = parser.read(&text).with_context(|| format!("line {number}"))?;
+                    let parsed = parser.parse(&text).with_context(|| format!("line {number}"))?;
                     let key = parsed.key.map(str::as_bytes);
                     let value = parsed.value.map(str::as_bytes);
                     producer
@@ -221,7 +226,7 @@ fn read_lines(out: Output) -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
         let mut input = std::io::stdin().lock().split(b'\n');
         loop {
             if is_interactive {
-                out.unended(">");
+                out.text_without_newline(">");
             }
             if input.next().is_none_or(|line| sender.blocking_send(line).is_err()) {
                 return;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use ottla_wire::Str;
 use serde_json::json;
 
-use crate::client::{Client, Committed, Group, LATEST, Member, Result};
-use crate::commands::group_common::Verbs;
-use crate::commands::group_common::table::{fixed, grown, listed, table};
+use crate::client::{Client, CommittedOffset, Group, LATEST, Member, Result};
+use crate::commands::group_common::GroupOptions;
+use crate::commands::group_common::table::{auto_sized, fixed, format_partitions, table};
 use crate::output::{Output, or};
 use crate::partition::TopicPartition;
 
@@ -16,12 +16,17 @@ use crate::partition::TopicPartition;
 struct Progress<'a> {
     partition: TopicPartition,
     member: Option<&'a Member>,
-    committed: Option<Committed>,
+    committed: Option<CommittedOffset>,
     end: Option<i64>,
 }
 
 /// Shows the offsets, the members or the state of each group.
-pub async fn describe(client: &Client, ids: &[Str], options: &Verbs, out: Output) -> anyhow::Result<()> {
+pub async fn describe(
+    client: &Client,
+    ids: &[Str],
+    options: &GroupOptions,
+    out: Output,
+) -> anyhow::Result<()> {
     let mut groups = Vec::new();
     for id in ids {
         groups.push(client.group(id).await?);
@@ -45,15 +50,15 @@ pub async fn describe(client: &Client, ids: &[Str], options: &Verbs, out: Output
 
 fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Output) {
     let columns = [
-        grown("GROUP", 15),
-        grown("TOPIC", 15),
+        auto_sized("GROUP", 15),
+        auto_sized("TOPIC", 15),
         fixed("PARTITION", 10),
-        fixed("LEADER-EPOCH", 15).only(verbose),
+        fixed("LEADER-EPOCH", 15).only_if(verbose),
         fixed("CURRENT-OFFSET", 15),
         fixed("LOG-END-OFFSET", 15),
         fixed("LAG", 15),
-        grown("CONSUMER-ID", 15),
-        grown("HOST", 15),
+        auto_sized("CONSUMER-ID", 15),
+        auto_sized("HOST", 15),
         fixed("CLIENT-ID", 0),
     ];
 
@@ -66,7 +71,7 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
         let host = member.map(|member| &*member.host);
         let client = member.map(|member| &*member.client_id);
 
-        out.json(&partition.with(json!({
+        out.json(&partition.json_with(json!({
             "group": group, "leaderEpoch": epoch, "currentOffset": offset, "logEndOffset": end, "lag": lag,
             "consumerId": id, "host": host, "clientId": client,
         })));
@@ -92,21 +97,22 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
 fn show_members(group: &Group, verbose: bool, out: Output) {
     let has_static = group.members.iter().any(|member| member.instance_id.is_some());
     let columns = [
-        grown("GROUP", 15),
-        grown("CONSUMER-ID", 15),
-        grown("GROUP-INSTANCE-ID", 17).only(has_static),
-        grown("HOST", 15),
-        grown("CLIENT-ID", 15),
+        auto_sized("GROUP", 15),
+        auto_sized("CONSUMER-ID", 15),
+        auto_sized("GROUP-INSTANCE-ID", 17).only_if(has_static),
+        auto_sized("HOST", 15),
+        auto_sized("CLIENT-ID", 15),
         fixed("#PARTITIONS", 15),
-        fixed("CURRENT-EPOCH", 15).only(verbose),
-        grown("CURRENT-ASSIGNMENT", 20).only(verbose),
-        fixed("TARGET-EPOCH", 15).only(verbose),
-        grown("TARGET-ASSIGNMENT", 20).only(verbose),
+        fixed("CURRENT-EPOCH", 15).only_if(verbose),
+        auto_sized("CURRENT-ASSIGNMENT", 20).only_if(verbose),
+        fixed("TARGET-EPOCH", 15).only_if(verbose),
+        auto_sized("TARGET-ASSIGNMENT", 20).only_if(verbose),
     ];
 
     let mut rows = Vec::new();
     for member in &group.members {
-        let assigned: Vec<_> = member.assigned.iter().map(|partition| partition.with(json!({}))).collect();
+        let assigned: Vec<_> =
+            member.assigned.iter().map(|partition| partition.json_with(json!({}))).collect();
         out.json(&json!({
                 "group": &*group.id, "consumerId": &*member.id, "groupInstanceId": member.instance_id.as_deref(),
                 "host": &*member.host, "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,
@@ -119,9 +125,9 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
             member.client_id.to_string(),
             member.assigned.len().to_string(),
             or(member.epoch, "-"),
-            listed(&member.assigned, "-"),
+            format_partitions(&member.assigned, "-"),
             or(group.epochs.map(|(_, target)| target), "-"),
-            listed(&member.target, "-"),
+            format_partitions(&member.target, "-"),
         ]);
     }
 
@@ -133,12 +139,12 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
 
 fn show_state(group: &Group, verbose: bool, out: Output) {
     let columns = [
-        grown("GROUP", 15),
-        grown("COORDINATOR (ID)", 25),
+        auto_sized("GROUP", 15),
+        auto_sized("COORDINATOR (ID)", 25),
         fixed("ASSIGNMENT-STRATEGY", 20),
         fixed("STATE", 20),
-        fixed("GROUP-EPOCH", 15).only(verbose),
-        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
+        fixed("GROUP-EPOCH", 15).only_if(verbose),
+        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only_if(verbose),
         fixed("#MEMBERS", 0),
     ];
 

@@ -8,13 +8,14 @@ use serde_json::json;
 
 use super::Tool;
 use super::group_common::{
-    Kind, Offsets, Verbs, chosen_words, committed, delete, found, group_type, is_active,
+    GroupKind, GroupOptions, Offsets, delete, fetch_committed, group_type, ignore_not_found, is_active,
+    parse_choices,
 };
-use crate::arguments::{Nodes, ensure_usage};
+use crate::arguments::{NodeConnectionArgs, ensure_usage};
 use crate::client::Client;
 use crate::output::{Output, row, width};
 
-const KIND: Kind = Kind::Consumer;
+const KIND: GroupKind = GroupKind::Consumer;
 const TYPES: &str = "Classic Consumer";
 
 /// Lists, describes and deletes consumer groups, and resets their offsets.
@@ -22,7 +23,7 @@ const TYPES: &str = "Classic Consumer";
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true).conflicts_with("action")))]
 pub struct ConsumerGroups {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeConnectionArgs,
     /// Check whether this regular expression is valid in a subscription
     #[arg(long, group = "action", value_name = "REGEX")]
     validate_regex: Option<String>,
@@ -30,12 +31,12 @@ pub struct ConsumerGroups {
     #[arg(long = "type", value_name = "TYPE,...", num_args = 0..=1, default_missing_value = "")]
     kind: Option<String>,
     #[command(flatten)]
-    verbs: Verbs,
+    verbs: GroupOptions,
 }
 
 impl Tool for ConsumerGroups {
-    const FAILURE: Option<&str> = Some("\nError: Executing consumer group command failed due to ");
-    const FAILED: u8 = 0;
+    const ERROR_PREFIX: Option<&str> = Some("\nError: Executing consumer group command failed due to ");
+    const FAILURE_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         if let Some(pattern) = &self.validate_regex {
@@ -48,15 +49,15 @@ impl Tool for ConsumerGroups {
         ensure_usage!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
         options.check(KIND)?;
 
-        let client = options.patient(self.nodes.client()?);
+        let client = options.apply_timeout(self.nodes.client()?);
         if options.list {
             return self.list(&client, out).await;
         }
 
-        let groups = options.chosen(&client, KIND).await?;
+        let groups = options.selected_groups(&client, KIND).await?;
         match () {
             () if options.describe => describe::describe(&client, &groups, options, out).await,
-            () if options.delete => delete::groups(&client, KIND, &groups).await?.tell(out),
+            () if options.delete => delete::groups(&client, KIND, &groups).await?.print(out),
             () if options.reset_offsets => self.reset(&client, &groups, out).await,
             () => delete::offsets(&client, &options.only_group()?, Vec::new(), &options.topic, out).await,
         }
@@ -65,9 +66,9 @@ impl Tool for ConsumerGroups {
 
 impl ConsumerGroups {
     async fn list(&self, client: &Client, out: Output) -> anyhow::Result<()> {
-        let types = chosen_words("--type", self.kind.as_deref(), TYPES)?;
+        let types = parse_choices("--type", self.kind.as_deref(), TYPES)?;
         let states = &self.verbs.state;
-        let mut groups = self.verbs.listed(client, KIND).await?;
+        let mut groups = self.verbs.list_groups(client, KIND).await?;
         groups.retain(|group| types.is_empty() || types.contains(&&*group_type(group)));
 
         let widths = [width(groups.iter().map(|group| &*group.group_id), 15) + 10, 20, 20];
@@ -93,15 +94,15 @@ impl ConsumerGroups {
         let options = &self.verbs;
         let mut plans = Vec::new();
         for group in groups {
-            let state = found(client.group(group).await)?.map(|group| group.state);
+            let state = ignore_not_found(client.group(group).await)?.map(|group| group.state);
             if is_active(group, state.as_deref().unwrap_or("Dead"), out)? {
                 plans.push((group, Offsets::new()));
                 continue;
             }
 
-            let current = committed(client, group).await?;
-            let partitions = options.scope(client, current.keys().cloned().collect()).await?;
-            let offsets = options.plan(client, group, &partitions, &current, out).await?;
+            let current = fetch_committed(client, group).await?;
+            let partitions = options.partitions_to_reset(client, current.keys().cloned().collect()).await?;
+            let offsets = options.plan_reset(client, group, &partitions, &current, out).await?;
             options.commit(client, group, &offsets).await?;
             plans.push((group, offsets));
         }

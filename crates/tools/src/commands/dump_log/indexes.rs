@@ -10,12 +10,12 @@ use ottla_wire::batch::crc32c;
 use serde_json::json;
 
 use super::segment::{batches_from, optional_long};
-use super::{numbers, show};
+use super::{parse_file_name, show};
 use crate::output::Output;
 
 /// What is done with an index.
 #[derive(Debug, Args)]
-pub struct Shown {
+pub struct IndexDumpOptions {
     /// Verify indexes against their segments and print only mismatches
     #[arg(long)]
     verify_index_only: bool,
@@ -33,7 +33,7 @@ fn entries<T, const SIZE: usize>(
     read: fn(&mut &[u8]) -> (i32, T),
 ) -> anyhow::Result<Vec<(i64, T)>> {
     let bytes = fs::read(path)?;
-    let (base, _) = numbers(path)?;
+    let (base, _) = parse_file_name(path)?;
     let (chunks, rest) = bytes.as_chunks::<SIZE>();
     ensure!(
         rest.is_empty(),
@@ -49,8 +49,8 @@ fn positions(path: &Path) -> anyhow::Result<Vec<(i64, u32)>> {
     entries::<_, 8>(path, |entry| (entry.get_i32(), entry.get_u32()))
 }
 
-impl Shown {
-    pub(super) fn offsets(&self, path: &Path, out: Output) -> anyhow::Result<()> {
+impl IndexDumpOptions {
+    pub(super) fn dump_offset_index(&self, path: &Path, out: Output) -> anyhow::Result<()> {
         let log = File::open(path.with_extension("log"))?;
         let entries = positions(path)?;
         if entries.is_empty() {
@@ -58,7 +58,7 @@ impl Shown {
             return Ok(());
         }
         if self.index_sanity_check {
-            return sanity(path, &entries, out);
+            return sanity_check(path, &entries, out);
         }
 
         for (offset, position) in entries {
@@ -78,7 +78,7 @@ impl Shown {
         Ok(())
     }
 
-    pub(super) fn times(&self, path: &Path, out: Output) -> anyhow::Result<()> {
+    pub(super) fn dump_time_index(&self, path: &Path, out: Output) -> anyhow::Result<()> {
         let log = File::open(path.with_extension("log"))?;
         let positions = positions(&path.with_extension("index"))?;
         let entries = entries::<_, 12>(path, |entry| {
@@ -86,7 +86,7 @@ impl Shown {
             (entry.get_i32(), timestamp)
         })?;
         if self.index_sanity_check {
-            return sanity(path, &entries, out);
+            return sanity_check(path, &entries, out);
         }
 
         for (offset, timestamp) in entries {
@@ -115,8 +115,8 @@ impl Shown {
     }
 }
 
-fn sanity<T: PartialOrd>(path: &Path, entries: &[(i64, T)], out: Output) -> anyhow::Result<()> {
-    let (base, _) = numbers(path)?;
+fn sanity_check<T: PartialOrd>(path: &Path, entries: &[(i64, T)], out: Output) -> anyhow::Result<()> {
+    let (base, _) = parse_file_name(path)?;
     ensure!(
         entries.iter().all(|(offset, _)| *offset >= base),
         "sanity check failed: the index has an offset below the segment's base offset"
@@ -131,7 +131,7 @@ fn sanity<T: PartialOrd>(path: &Path, entries: &[(i64, T)], out: Output) -> anyh
 }
 
 /// Prints the aborted transactions of a segment.
-pub fn aborted(path: &Path, out: Output) -> anyhow::Result<()> {
+pub fn dump_transaction_index(path: &Path, out: Output) -> anyhow::Result<()> {
     for entry in fs::read(path)?.as_chunks::<34>().0 {
         let mut entry = &entry[..];
         let version = ("version", entry.get_i16().into());
@@ -143,7 +143,7 @@ pub fn aborted(path: &Path, out: Output) -> anyhow::Result<()> {
 }
 
 /// Prints a producer state snapshot.
-pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
+pub fn dump_producer_snapshot(path: &Path, out: Output) -> anyhow::Result<()> {
     let bytes = fs::read(path)?;
     let mut rest = &bytes[..];
     ensure!(

@@ -19,9 +19,9 @@ pub struct DumpLog {
     #[arg(long, required = true, value_name = "FILE,...", value_delimiter = ',')]
     files: Vec<PathBuf>,
     #[command(flatten)]
-    segments: segment::Shown,
+    segments: segment::SegmentDumpOptions,
     #[command(flatten)]
-    indexes: indexes::Shown,
+    indexes: indexes::IndexDumpOptions,
 }
 
 impl Tool for DumpLog {
@@ -30,14 +30,14 @@ impl Tool for DumpLog {
             out.text(format!("Dumping {}", file.display()));
             let dumped = match file.extension().and_then(|extension| extension.to_str()) {
                 _ if file.is_dir() => verify::directory(file, out),
-                Some("log") if self.segments.shows_all() => {
+                Some("log") if self.segments.reads_whole_file() => {
                     self.segments.dump(file, out).inspect(|()| verify::segment(file))
                 }
                 Some("log" | "checkpoint") => self.segments.dump(file, out),
-                Some("index") => self.indexes.offsets(file, out),
-                Some("timeindex") => self.indexes.times(file, out),
-                Some("txnindex") => indexes::aborted(file, out),
-                Some("snapshot") => indexes::producers(file, out),
+                Some("index") => self.indexes.dump_offset_index(file, out),
+                Some("timeindex") => self.indexes.dump_time_index(file, out),
+                Some("txnindex") => indexes::dump_transaction_index(file, out),
+                Some("snapshot") => indexes::dump_producer_snapshot(file, out),
                 _ => {
                     eprintln!("skipping {}: unknown file type", file.display());
                     Ok(())
@@ -50,7 +50,7 @@ impl Tool for DumpLog {
 }
 
 /// Parses a file name into its offset and, for a metadata snapshot, its epoch.
-fn numbers(file: &Path) -> anyhow::Result<(i64, Option<i64>)> {
+fn parse_file_name(file: &Path) -> anyhow::Result<(i64, Option<i64>)> {
     let mut parts = file
         .file_stem()
         .and_then(|stem| stem.to_str())

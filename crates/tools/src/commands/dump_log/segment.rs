@@ -9,16 +9,16 @@ use clap::Args;
 use ottla_wire::batch::{Batch, BatchHeader, BatchRecord, LOG_OVERHEAD};
 use serde_json::json;
 
-use super::{numbers, show};
+use super::{parse_file_name, show};
 use crate::commands::console_consumer::Deserializer;
 use crate::consumer::records_of;
 use crate::output::{Output, joined};
-use crate::records::{self, CoordinatorRecord, Json, ReadRecord};
+use crate::records::{self, CoordinatorRecord, Json, RecordDecoder};
 
 /// How much of a segment is shown.
 #[derive(Debug, Args)]
 #[group(skip)]
-pub struct Shown {
+pub struct SegmentDumpOptions {
     /// Print each record, not only each batch
     #[arg(long)]
     deep_iteration: bool,
@@ -67,9 +67,9 @@ pub fn batches_from(file: &File, position: u32) -> io::Result<impl Iterator<Item
     Ok(std::iter::from_fn(move || next_batch(&mut reader).ok().flatten()))
 }
 
-impl Shown {
+impl SegmentDumpOptions {
     pub(super) fn dump(&self, path: &Path, out: Output) -> anyhow::Result<()> {
-        out.text(match numbers(path) {
+        out.text(match parse_file_name(path) {
             Err(_) if path.ends_with("bootstrap.checkpoint") => "KRaft bootstrap snapshot".to_owned(),
             Ok((offset, Some(epoch))) => format!("Snapshot end offset: {offset}, epoch: {epoch}"),
             numbers => format!("Log starting offset: {}", numbers?.0),
@@ -98,22 +98,22 @@ impl Shown {
     }
 
     /// Whether the whole file is read.
-    pub(super) fn shows_all(&self) -> bool {
+    pub(super) fn reads_whole_file(&self) -> bool {
         self.max_bytes.is_none()
     }
 
-    fn coordinator(&self) -> Option<ReadRecord> {
+    fn coordinator_decoder(&self) -> Option<RecordDecoder> {
         match () {
-            () if self.offsets_decoder => Some(CoordinatorRecord::of_groups),
-            () if self.transaction_log_decoder => Some(CoordinatorRecord::of_transactions),
-            () if self.share_group_state_decoder => Some(CoordinatorRecord::of_shares),
+            () if self.offsets_decoder => Some(CoordinatorRecord::decode_group),
+            () if self.transaction_log_decoder => Some(CoordinatorRecord::decode_transaction),
+            () if self.share_group_state_decoder => Some(CoordinatorRecord::decode_share),
             () => None,
         }
     }
 
     fn shows_contents(&self) -> bool {
         let has_decoder = self.key_decoder_class.or(self.value_decoder_class).is_some();
-        let is_internal = self.coordinator().is_some() || self.cluster_metadata_decoder;
+        let is_internal = self.coordinator_decoder().is_some() || self.cluster_metadata_decoder;
         self.print_data_log || is_internal || has_decoder
     }
 
@@ -154,7 +154,7 @@ impl Shown {
     /// Decodes the key and the value. An internal record that cannot be decoded does not abort the dump.
     fn contents(&self, record: &BatchRecord) -> anyhow::Result<(Option<String>, Option<String>)> {
         let skipped = |error: anyhow::Error| format!("Error at offset {}, skipping. {error}", record.offset);
-        if let Some(read) = self.coordinator() {
+        if let Some(read) = self.coordinator_decoder() {
             return Ok(read(record)
                 .and_then(key_and_value)
                 .unwrap_or_else(|error| (Some(skipped(error)), None)));
@@ -179,7 +179,7 @@ impl Shown {
 
 fn key_and_value(record: Option<CoordinatorRecord>) -> anyhow::Result<(Option<String>, Option<String>)> {
     let mut record = record.ok_or_else(|| anyhow::anyhow!("unknown record type"))?;
-    record.unfold_members();
+    record.decode_members();
 
     let to_json = |name, number: i16, data| {
         Json::object([(name, Json::of(number.to_string())), ("data", data)]).to_string()

@@ -8,7 +8,7 @@ use ottla_log::disk::StdDisk;
 use ottla_log::verify::{Verified, verify};
 use serde_json::json;
 
-use super::numbers;
+use super::parse_file_name;
 use crate::output::Output;
 
 /// Checks all segments of a partition, and fails if one is damaged.
@@ -45,7 +45,7 @@ pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
 /// Warns of damage in one segment. Standard output and the exit code stay the same as Apache Kafka's.
 pub(super) fn segment(file: &Path) {
     let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if let Ok((base, None)) = numbers(file)
+    if let Ok((base, None)) = parse_file_name(file)
         && let Ok(verified) = verify(&StdDisk, dir, Some(Offset(base)))
     {
         for problem in verified.damage {

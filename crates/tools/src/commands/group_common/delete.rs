@@ -7,18 +7,18 @@ use ottla_wire::messages::offset_delete_request::{OffsetDeleteRequestPartition, 
 use ottla_wire::messages::{DeleteGroupsRequest, OffsetDeleteRequest};
 use serde_json::json;
 
-use super::{Kind, complain, named_partitions};
-use crate::client::{Client, ClientError, Refusal, check};
+use super::{GroupKind, report_error, resolve_partitions};
+use crate::client::{Client, ClientError, ServerError, check};
 use crate::output::{Output, joined, or, row, width};
-use crate::partition::{TopicPartition, numbers_by_topic};
+use crate::partition::{TopicPartition, indexes_by_topic};
 
 /// The result of deleting groups: each group ID, with the error if its deletion failed.
-pub struct Deletion(Kind, Vec<(Str, Option<String>)>);
+pub struct DeletionResults(GroupKind, Vec<(Str, Option<String>)>);
 
 /// Deletes the groups, and continues after failures.
-pub async fn groups(client: &Client, kind: Kind, groups: &[Str]) -> anyhow::Result<Deletion> {
+pub async fn groups(client: &Client, kind: GroupKind, groups: &[Str]) -> anyhow::Result<DeletionResults> {
     // A coordinator deletes groups of any type, and Kafka's consumer group tool does not check the type.
-    let known = if kind == Kind::Consumer { None } else { Some(kind.groups(client).await?) };
+    let known = if kind == GroupKind::Consumer { None } else { Some(kind.groups(client).await?) };
 
     let mut outcomes = Vec::new();
     for group in groups {
@@ -31,13 +31,13 @@ pub async fn groups(client: &Client, kind: Kind, groups: &[Str]) -> anyhow::Resu
         outcomes.push((group.clone(), error));
     }
 
-    Ok(Deletion(kind, outcomes))
+    Ok(DeletionResults(kind, outcomes))
 }
 
 async fn delete(client: &Client, group: &Str) -> Result<(), ClientError> {
     let request = DeleteGroupsRequest { groups_names: vec![group.clone()], ..Default::default() };
     let response = client
-        .ask_coordinator(group, &request, |response| {
+        .send_to_coordinator(group, &request, |response| {
             response.results.first().map_or(0, |result| result.error_code)
         })
         .await?;
@@ -47,14 +47,14 @@ async fn delete(client: &Client, group: &Str) -> Result<(), ClientError> {
         .try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?)
 }
 
-impl Deletion {
+impl DeletionResults {
     /// The groups that were deleted.
     pub fn deleted(&self) -> impl Iterator<Item = &Str> {
         self.1.iter().filter(|(_, error)| error.is_none()).map(|(group, _)| group)
     }
 
     /// Prints the deleted groups and the errors.
-    pub fn tell(&self, out: Output) -> anyhow::Result<()> {
+    pub fn print(&self, out: Output) -> anyhow::Result<()> {
         let kind = self.0.name();
         let mut failed = Vec::new();
         for (group, error) in &self.1 {
@@ -66,14 +66,14 @@ impl Deletion {
 
         let deleted = joined(self.deleted().map(|group| format!("'{group}'")), ", ");
         if failed.is_empty() {
-            let deleted = if deleted.is_empty() && self.0 == Kind::Streams { "''" } else { &deleted };
+            let deleted = if deleted.is_empty() && self.0 == GroupKind::Streams { "''" } else { &deleted };
             out.text(format!("Deletion of requested {kind} groups ({deleted}) was successful."));
             return Ok(());
         }
 
-        complain(out, format!("Deletion of some {kind} groups failed:\n{}", joined(failed, "\n")))?;
+        report_error(out, format!("Deletion of some {kind} groups failed:\n{}", joined(failed, "\n")))?;
         if !deleted.is_empty() {
-            let end = if self.0 == Kind::Streams { "." } else { "" };
+            let end = if self.0 == GroupKind::Streams { "." } else { "" };
             out.text(format!("\nThese {kind} groups were deleted successfully: {deleted}{end}"));
         }
         Ok(())
@@ -91,7 +91,7 @@ pub async fn offsets(
 ) -> anyhow::Result<()> {
     let mut errors = BTreeMap::new();
     for topic in topics {
-        match named_partitions(client, topic).await {
+        match resolve_partitions(client, topic).await {
             Err(error) if error.is::<ClientError>() => {
                 errors.insert(TopicPartition::new(&topic.as_str().into(), -1), Some(error.to_string()));
             }
@@ -99,11 +99,11 @@ pub async fn offsets(
         }
     }
 
-    let (group_outcome, outcomes) = ask(client, group, &partitions).await?;
+    let (group_outcome, outcomes) = send_offset_delete(client, group, &partitions).await?;
     let result = match (&group_outcome, outcomes.values().any(Result::is_err)) {
-        (Err(group_error), _) => complain(out, group_error.to_string()),
+        (Err(group_error), _) => report_error(out, group_error.to_string()),
         (Ok(()), true) => {
-            complain(out, "Encountered some partition-level error, see the follow-up details.".to_owned())
+            report_error(out, "Encountered some partition-level error, see the follow-up details.".to_owned())
         }
         (Ok(()), false) => {
             out.text(format!("Request succeeded for deleting offsets from group {group}."));
@@ -112,27 +112,28 @@ pub async fn offsets(
     };
 
     errors.extend(partitions.into_iter().map(|partition| {
-        let error = outcomes.get(&partition).unwrap_or(&group_outcome).as_ref().err().map(Refusal::to_string);
+        let error =
+            outcomes.get(&partition).unwrap_or(&group_outcome).as_ref().err().map(ServerError::to_string);
         (partition, error)
     }));
     show(&errors, out);
     result
 }
 
-type Outcome = Result<(), Refusal>;
+type Outcome = Result<(), ServerError>;
 
-async fn ask(
+async fn send_offset_delete(
     client: &Client,
     group: &Str,
     partitions: &[TopicPartition],
 ) -> anyhow::Result<(Outcome, BTreeMap<TopicPartition, Outcome>)> {
     let entry = |partition_index| OffsetDeleteRequestPartition { partition_index };
-    let topics = numbers_by_topic(partitions, |name, numbers| OffsetDeleteRequestTopic {
+    let topics = indexes_by_topic(partitions, |name, numbers| OffsetDeleteRequestTopic {
         name,
         partitions: numbers.into_iter().map(entry).collect(),
     });
     let request = OffsetDeleteRequest { group_id: group.clone(), topics };
-    let response = client.ask_coordinator(group, &request, |response| response.error_code).await?;
+    let response = client.send_to_coordinator(group, &request, |response| response.error_code).await?;
 
     let outcomes = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
@@ -153,6 +154,6 @@ fn show(errors: &BTreeMap<TopicPartition, Option<String>>, out: Output) {
             or(Some(partition.partition).filter(|index| *index >= 0), "-"),
             status,
         ];
-        out.result(&partition.with(json!({"error": error})), row(cells, &widths));
+        out.result(&partition.json_with(json!({"error": error})), row(cells, &widths));
     }
 }

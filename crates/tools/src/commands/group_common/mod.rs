@@ -13,7 +13,7 @@ use ottla_wire::messages::list_groups_response::ListedGroup;
 use ottla_wire::{ErrorCode, Str};
 use serde_json::json;
 
-use crate::arguments::{Usage, ensure_usage};
+use crate::arguments::{UsageError, ensure_usage};
 use crate::client::{Client, ClientError};
 use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
@@ -22,14 +22,14 @@ pub use reset::is_active;
 
 /// The group type that a tool manages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum GroupKind {
     /// Includes groups that use the classic protocol.
     Consumer,
     Share,
     Streams,
 }
 
-impl Kind {
+impl GroupKind {
     fn name(self) -> &'static str {
         match self {
             Self::Consumer => "consumer",
@@ -52,7 +52,7 @@ impl Kind {
     pub async fn groups(self, client: &Client) -> Result<Vec<ListedGroup>, ClientError> {
         let mut groups = client.groups().await?;
         groups.retain(|group| match self {
-            Self::Consumer => has_consumers(group),
+            Self::Consumer => is_consumer_group(group),
             _ => group.group_type.eq_ignore_ascii_case(self.name()),
         });
         Ok(groups)
@@ -62,7 +62,7 @@ impl Kind {
 /// What to do with which groups.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("action").required(true), group = ArgGroup::new("groups"))]
-pub struct Verbs {
+pub struct GroupOptions {
     /// List the groups
     #[arg(long, group = "action", conflicts_with_all = ["group", "topic"])]
     pub list: bool,
@@ -104,12 +104,12 @@ pub struct Verbs {
     #[arg(long, value_name = "MS", default_value_t = 30_000)]
     timeout: u32,
     #[command(flatten)]
-    pub reset: reset::Reset,
+    pub reset: reset::ResetOptions,
 }
 
-impl Verbs {
+impl GroupOptions {
     /// Rejects invalid combinations of options.
-    pub fn check(&self, kind: Kind) -> anyhow::Result<()> {
+    pub fn check(&self, kind: GroupKind) -> anyhow::Result<()> {
         ensure_usage!(
             self.describe || !(self.offsets || self.members || self.verbose),
             "--members, --offsets and --verbose require --describe"
@@ -123,13 +123,13 @@ impl Verbs {
     }
 
     /// Applies `--timeout` to the client.
-    pub fn patient(&self, mut client: Client) -> Client {
-        client.patience = Duration::from_millis(self.timeout.into());
+    pub fn apply_timeout(&self, mut client: Client) -> Client {
+        client.api_timeout = Duration::from_millis(self.timeout.into());
         client
     }
 
     /// The groups that `--group` or `--all-groups` selects, sorted by ID.
-    pub async fn chosen(&self, client: &Client, kind: Kind) -> anyhow::Result<Vec<Str>> {
+    pub async fn selected_groups(&self, client: &Client, kind: GroupKind) -> anyhow::Result<Vec<Str>> {
         let mut groups: Vec<Str> = match self.all_groups {
             true => kind.groups(client).await?.into_iter().map(|group| group.group_id).collect(),
             false => self.group.iter().map(|group| group.as_str().into()).collect(),
@@ -140,24 +140,24 @@ impl Verbs {
     }
 
     /// The group ID, for actions that require exactly one.
-    pub fn only_group(&self) -> Result<Str, Usage> {
+    pub fn only_group(&self) -> Result<Str, UsageError> {
         match &self.group[..] {
             [group] => Ok(group.as_str().into()),
-            _ => Err(Usage("specify exactly one --group".to_owned())),
+            _ => Err(UsageError("specify exactly one --group".to_owned())),
         }
     }
 
     /// Lists the groups, filtered by `--state`.
-    pub async fn listed(&self, client: &Client, kind: Kind) -> anyhow::Result<Vec<ListedGroup>> {
-        let states = chosen_words("--state", self.state.as_deref(), kind.states())?;
+    pub async fn list_groups(&self, client: &Client, kind: GroupKind) -> anyhow::Result<Vec<ListedGroup>> {
+        let states = parse_choices("--state", self.state.as_deref(), kind.states())?;
         let mut groups = kind.groups(client).await?;
         groups.retain(|group| states.is_empty() || states.contains(&&*group.group_state));
         Ok(groups)
     }
 
     /// Lists share groups or streams groups.
-    pub async fn show_list(&self, client: &Client, kind: Kind, out: Output) -> anyhow::Result<()> {
-        let groups = self.listed(client, kind).await?;
+    pub async fn show_list(&self, client: &Client, kind: GroupKind, out: Output) -> anyhow::Result<()> {
+        let groups = self.list_groups(client, kind).await?;
 
         let widths = [width(groups.iter().map(|group| &*group.group_id), 15)];
         if self.state.is_some() {
@@ -175,12 +175,12 @@ impl Verbs {
 }
 
 /// Maps `GroupIdNotFound` to `None`.
-pub fn found<T>(group: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub fn ignore_not_found<T>(group: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     group.map(Some).or_else(|error| if error.is(ErrorCode::GroupIdNotFound) { Ok(None) } else { Err(error) })
 }
 
 /// Fetches the committed offsets of a consumer group or streams group.
-pub async fn committed(client: &Client, group: &Str) -> Result<Offsets, ClientError> {
+pub async fn fetch_committed(client: &Client, group: &Str) -> Result<Offsets, ClientError> {
     Ok(client
         .committed(group)
         .await?
@@ -196,36 +196,41 @@ pub fn group_type(group: &ListedGroup) -> String {
 }
 
 /// Whether this is a consumer group. Includes groups without a protocol type, which only store offsets.
-pub fn has_consumers(group: &ListedGroup) -> bool {
+pub fn is_consumer_group(group: &ListedGroup) -> bool {
     matches!(&*group.protocol_type, "" | "consumer")
 }
 
 /// Parses a comma-separated option value. Each item must be in the space-separated list `known`.
-pub fn chosen_words(
+pub fn parse_choices(
     option: &str,
     text: Option<&str>,
     known: &'static str,
-) -> Result<Vec<&'static str>, Usage> {
+) -> Result<Vec<&'static str>, UsageError> {
     let find = |word: &str| known.split(' ').find(|choice| choice.eq_ignore_ascii_case(word.trim()));
     let found: Option<_> = text.unwrap_or_default().split_terminator(',').map(find).collect();
-    found.ok_or_else(|| Usage(format!("{option} accepts one or more of {known}")))
+    found.ok_or_else(|| UsageError(format!("{option} accepts one or more of {known}")))
 }
 
 /// Resolves `orders` or `orders:0,1` to partitions.
-async fn named_partitions(client: &Client, text: &str) -> anyhow::Result<Vec<TopicPartition>> {
+async fn resolve_partitions(client: &Client, text: &str) -> anyhow::Result<Vec<TopicPartition>> {
     let Some((topic, numbers)) = text.split_once(':') else {
-        return Ok(client.topics(&[text.into()]).await?.iter().flat_map(|topic| topic.names()).collect());
+        return Ok(client
+            .topics(&[text.into()])
+            .await?
+            .iter()
+            .flat_map(|topic| topic.topic_partitions())
+            .collect());
     };
 
     let parsed: Result<_, _> = numbers
         .split(',')
         .map(|number| number.parse().map(|index| TopicPartition::new(&topic.into(), index)))
         .collect();
-    parsed.ok().with_context(|| Usage(format!("{text}: expected TOPIC or TOPIC:0,1")))
+    parsed.ok().with_context(|| UsageError(format!("{text}: expected TOPIC or TOPIC:0,1")))
 }
 
 /// Prints an error and lets the tool continue. With JSON output, returns the error instead.
-pub fn complain(out: Output, message: String) -> anyhow::Result<()> {
+pub fn report_error(out: Output, message: String) -> anyhow::Result<()> {
     out.text(format!("\nError: {message}"));
     if out == Output::Json { Err(anyhow::Error::msg(message)) } else { Ok(()) }
 }

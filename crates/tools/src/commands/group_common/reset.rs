@@ -9,8 +9,8 @@ use ottla_wire::messages::OffsetCommitRequest;
 use serde_json::json;
 
 use super::plan::{self, Offsets};
-use super::{Kind, Verbs, complain, named_partitions};
-use crate::arguments::{Usage, ensure_usage};
+use super::{GroupKind, GroupOptions, report_error, resolve_partitions};
+use crate::arguments::{UsageError, ensure_usage};
 use crate::client::{Client, EARLIEST, LATEST};
 use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
@@ -19,7 +19,7 @@ use crate::{java, properties};
 /// Where offsets go, and whether they really do.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "With --reset-offsets")]
-pub struct Reset {
+pub struct ResetOptions {
     /// Reset every topic in which the group has offsets
     #[arg(long)]
     pub all_topics: bool,
@@ -58,11 +58,11 @@ pub struct Reset {
     pub from_file: Option<PathBuf>,
 }
 
-impl Verbs {
+impl GroupOptions {
     /// Checks that the options select topics, and choose between `--dry-run` and `--execute`.
-    pub(super) fn check_reset(&self, kind: Kind) -> anyhow::Result<()> {
-        let Reset { all_topics, dry_run, execute, from_file, .. } = &self.reset;
-        let topics = if kind == Kind::Streams {
+    pub(super) fn check_reset(&self, kind: GroupKind) -> anyhow::Result<()> {
+        let ResetOptions { all_topics, dry_run, execute, from_file, .. } = &self.reset;
+        let topics = if kind == GroupKind::Streams {
             "--input-topic or --all-input-topics"
         } else {
             "--topic or --all-topics"
@@ -70,14 +70,14 @@ impl Verbs {
         ensure_usage!(*all_topics || !self.topic.is_empty() || from_file.is_some(), "specify {topics}");
 
         if !dry_run && !execute {
-            ensure_usage!(kind == Kind::Consumer, "specify either --dry-run or --execute");
+            ensure_usage!(kind == GroupKind::Consumer, "specify either --dry-run or --execute");
             eprintln!("WARN: no offsets are changed without --execute; add --dry-run to hide this warning");
         }
         Ok(())
     }
 
     /// The partitions to reset. `all` is the result for `--all-topics`.
-    pub async fn scope(
+    pub async fn partitions_to_reset(
         &self,
         client: &Client,
         all: Vec<TopicPartition>,
@@ -88,13 +88,13 @@ impl Verbs {
 
         let mut partitions = Vec::new();
         for topic in &self.topic {
-            partitions.extend(named_partitions(client, topic).await?);
+            partitions.extend(resolve_partitions(client, topic).await?);
         }
         Ok(partitions)
     }
 
     /// Computes a group's new offsets from its `current` offsets.
-    pub async fn plan(
+    pub async fn plan_reset(
         &self,
         client: &Client,
         group: &Str,
@@ -108,9 +108,9 @@ impl Verbs {
 
         let planned = plan::read(&properties::read_text(path)?, group, self.group.len() == 1)?;
         if planned.is_empty() {
-            complain(out, format!("No reset plan for group {group} found."))?;
+            report_error(out, format!("No reset plan for group {group} found."))?;
         }
-        within_logs(client, planned).await
+        clamp_to_log_range(client, planned).await
     }
 
     /// Commits the offsets of a consumer group or streams group, if `--execute` is set.
@@ -123,14 +123,14 @@ impl Verbs {
     }
 
     /// Prints the new offsets of each group.
-    pub fn show_plans(&self, kind: Kind, plans: &[(&Str, Offsets)], out: Output) {
-        let Reset { export, execute, .. } = self.reset;
+    pub fn show_plans(&self, kind: GroupKind, plans: &[(&Str, Offsets)], out: Output) {
+        let ResetOptions { export, execute, .. } = self.reset;
         let rows =
             || plans.iter().flat_map(|(group, offsets)| offsets.iter().map(|entry| (&***group, entry)));
         let groups = plans.iter().map(|plan| &**plan.0);
         let topics = rows().map(|(_, (partition, _))| &*partition.topic);
         let widths = match kind {
-            Kind::Streams => [30, 30, 10, 15],
+            GroupKind::Streams => [30, 30, 10, 15],
             _ => [width(groups, 15), width(topics, 15), 10, 0],
         };
 
@@ -146,7 +146,7 @@ impl Verbs {
                 ),
             };
             out.result(
-                &partition.with(json!({"group": group, "newOffset": offset, "executed": execute})),
+                &partition.json_with(json!({"group": group, "newOffset": offset, "executed": execute})),
                 text,
             );
         }
@@ -162,12 +162,12 @@ pub fn is_active(group: &str, state: &str, out: Output) -> anyhow::Result<bool> 
     let is_active = !matches!(state, "Empty" | "Dead");
     if is_active {
         let rule = format!("Assignments can only be reset if the group '{group}' is inactive");
-        complain(out, format!("{rule}, but the current state is {state}."))?;
+        report_error(out, format!("{rule}, but the current state is {state}."))?;
     }
     Ok(is_active)
 }
 
-impl Reset {
+impl ResetOptions {
     async fn offsets(
         &self,
         client: &Client,
@@ -190,7 +190,7 @@ impl Reset {
             };
         let shifted = |partition: &TopicPartition, by| {
             current(partition).map(|offset| offset.saturating_add(by)).with_context(|| {
-                Usage(format!(
+                UsageError(format!(
                     "the group has no committed offset in {partition} to shift: use --to-offset, \
                      --to-earliest or --to-latest instead"
                 ))
@@ -198,23 +198,22 @@ impl Reset {
         };
 
         match (self.to_offset, self.shift_by, self.to_datetime.or(self.by_duration)) {
-            (Some(offset), ..) => within_logs(client, map_offsets(&|_, _| Ok(offset))?).await,
+            (Some(offset), ..) => clamp_to_log_range(client, map_offsets(&|_, _| Ok(offset))?).await,
             (_, Some(by), _) => {
-                within_logs(client, map_offsets(&|partition, _| shifted(partition, by))?).await
+                clamp_to_log_range(client, map_offsets(&|partition, _| shifted(partition, by))?).await
             }
-            (.., Some(time)) => at_time(client, ends.clone(), time, out).await,
+            (.., Some(time)) => offsets_for_time(client, ends.clone(), time, out).await,
             _ if self.to_earliest => Ok(client.all_offsets_at(partitions, EARLIEST).await?),
             _ if self.to_latest => map_offsets(&|_, end| Ok(end)),
             _ if self.to_current => map_offsets(&|partition, end| Ok(current(partition).unwrap_or(end))),
-            _ => {
-                Err(Usage("specify a reset target, such as --to-earliest or --to-datetime".to_owned()).into())
-            }
+            _ => Err(UsageError("specify a reset target, such as --to-earliest or --to-datetime".to_owned())
+                .into()),
         }
     }
 }
 
 /// Clamps each offset to the range from the log start offset to the log end offset.
-async fn within_logs(client: &Client, mut offsets: Offsets) -> anyhow::Result<Offsets> {
+async fn clamp_to_log_range(client: &Client, mut offsets: Offsets) -> anyhow::Result<Offsets> {
     let starts = client.all_offsets_at(offsets.keys(), EARLIEST).await?;
     let ends = client.all_offsets_at(offsets.keys(), LATEST).await?;
 
@@ -232,7 +231,12 @@ async fn within_logs(client: &Client, mut offsets: Offsets) -> anyhow::Result<Of
 }
 
 /// Looks up the offsets for a timestamp. A partition without a later record gets its end offset.
-async fn at_time(client: &Client, mut ends: Offsets, time: i64, out: Output) -> anyhow::Result<Offsets> {
+async fn offsets_for_time(
+    client: &Client,
+    mut ends: Offsets,
+    time: i64,
+    out: Output,
+) -> anyhow::Result<Offsets> {
     // Negative timestamps have special meanings in ListOffsets.
     for (partition, offset) in client.all_offsets_at(ends.keys(), time.max(0)).await? {
         if offset >= 0 {

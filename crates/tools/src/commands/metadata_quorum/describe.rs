@@ -18,13 +18,13 @@ struct Quorum {
     nodes: Vec<Node>,
 }
 
-async fn ask(client: &Client) -> anyhow::Result<Quorum> {
+async fn describe_quorum(client: &Client) -> anyhow::Result<Quorum> {
     let partitions = vec![request::PartitionData::default()];
     let topics =
         vec![request::TopicData { topic_name: METADATA_TOPIC.into(), partitions, ..Default::default() }];
     let request = DescribeQuorumRequest { topics, ..Default::default() };
 
-    let mut response = client.ask(&request).await?;
+    let mut response = client.send(&request).await?;
     check(response.error_code, response.error_message.as_ref())?;
     let log = response.topics.pop().and_then(|mut topic| topic.partitions.pop()).unwrap_or_default();
     check(log.error_code, log.error_message.as_ref())?;
@@ -46,7 +46,7 @@ pub fn endpoint(name: &str, host: &str, port: u16) -> String {
 
 pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     let (cluster_id, _) = client.cluster(false).await?;
-    let Quorum { log, leader, nodes } = ask(client).await?;
+    let Quorum { log, leader, nodes } = describe_quorum(client).await?;
     let slowest = log.current_voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(&leader);
     let lag_time = match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
         _ if slowest.replica_id == leader.replica_id => 0,
@@ -55,7 +55,7 @@ pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     };
 
     let format_list = |replicas: &[ReplicaState]| {
-        format!("[{}]", joined(replicas.iter().map(|state| replica(state, &nodes)), ", "))
+        format!("[{}]", joined(replicas.iter().map(|state| format_replica(state, &nodes)), ", "))
     };
     let fields = [
         ("ClusterId", json!(&*cluster_id).to_string()),
@@ -78,7 +78,7 @@ pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
 }
 
 /// Formats a replica as JSON, with the same spacing as Kafka.
-fn replica(replica: &ReplicaState, nodes: &[Node]) -> String {
+fn format_replica(replica: &ReplicaState, nodes: &[Node]) -> String {
     let listeners =
         nodes.iter().filter(|node| node.node_id == replica.replica_id).flat_map(|node| &node.listeners);
     let endpoints = joined(
@@ -96,7 +96,7 @@ fn replica(replica: &ReplicaState, nodes: &[Node]) -> String {
 }
 
 pub async fn replication(client: &Client, human_readable: bool, out: Output) -> anyhow::Result<()> {
-    let Quorum { log, leader, .. } = ask(client).await?;
+    let Quorum { log, leader, .. } = describe_quorum(client).await?;
     let followers = log
         .current_voters
         .iter()

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::Tool;
 use super::cluster::unregister_controller;
-use crate::arguments::Nodes;
+use crate::arguments::NodeConnectionArgs;
 use crate::client::{Client, check};
 use crate::output::Output;
 use crate::properties::Properties;
@@ -26,7 +26,7 @@ use crate::properties::Properties;
 #[command(infer_long_args = true)]
 pub struct MetadataQuorum {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeConnectionArgs,
     #[command(subcommand)]
     action: Action,
 }
@@ -70,7 +70,7 @@ enum Action {
 }
 
 impl Tool for MetadataQuorum {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let client = self.nodes.client()?;
@@ -90,7 +90,7 @@ impl Tool for MetadataQuorum {
 }
 
 async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -> anyhow::Result<()> {
-    let voter = voter(&Properties::of_file(file)?)
+    let voter = add_voter_request(&Properties::from_file(file)?)
         .context("--command-config must be the new controller's server.properties")?;
     let id = voter.voter_id;
     let directory = voter.voter_directory_id.to_string();
@@ -101,7 +101,7 @@ async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -
         .collect();
 
     if !dry_run {
-        let response = client.ask(&AddRaftVoterRequest { timeout_ms: client.timeout_ms(), ..voter }).await?;
+        let response = client.send(&AddRaftVoterRequest { timeout_ms: client.timeout_ms(), ..voter }).await?;
         check(response.error_code, response.error_message.as_ref())
             .with_context(|| format!("adding controller {id} to the voters failed"))?;
     }
@@ -116,7 +116,7 @@ async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -
 }
 
 /// Builds the AddRaftVoter request from the new controller's configuration.
-fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
+fn add_voter_request(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
     let voter_id = properties.get("node.id", -1)?;
     ensure!(voter_id >= 0, "node.id is not set");
     ensure!(
@@ -136,8 +136,10 @@ fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
         )
     })?;
 
-    let all =
-        properties.list("listeners").chain(properties.list("advertised.listeners")).filter_map(listener);
+    let all = properties
+        .list("listeners")
+        .chain(properties.list("advertised.listeners"))
+        .filter_map(parse_listener);
     let mut all: BTreeMap<_, _> = all.map(|listener| (listener.name.to_string(), listener)).collect();
     let named = properties.list("controller.listener.names").map(|name| all.remove(&name.to_uppercase()));
     let listeners = named.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
@@ -153,7 +155,7 @@ fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
     })
 }
 
-fn listener(text: &str) -> Option<Listener> {
+fn parse_listener(text: &str) -> Option<Listener> {
     let (name, address) = text.split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
     let host = if host.is_empty() { "localhost" } else { host.trim_matches(['[', ']']) };
@@ -180,7 +182,7 @@ async fn remove(
             voter_directory_id: directory,
             ..Default::default()
         };
-        let response = client.ask(&request).await?;
+        let response = client.send(&request).await?;
         check(response.error_code, response.error_message.as_ref())
             .with_context(|| format!("removing controller {id} from the voters failed"))?;
     }

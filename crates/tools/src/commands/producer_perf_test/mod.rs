@@ -20,7 +20,7 @@ use statistics::Statistics;
 
 /// Random values are slices of a pool of this many letters, which exceeds the window of the compression
 /// codecs.
-const LETTERS: usize = 8 << 20;
+const LETTER_POOL_SIZE: usize = 8 << 20;
 
 /// Produces records at a given rate and prints throughput and latency.
 #[derive(Debug, Parser)]
@@ -103,8 +103,8 @@ impl Random {
 /// The source of record values.
 enum Values {
     Letters { letters: Vec<u8>, size: usize },
-    Listed(Vec<String>),
-    Counted(String),
+    FromFile(Vec<String>),
+    Monotonic(String),
 }
 
 impl Values {
@@ -113,8 +113,8 @@ impl Values {
             Self::Letters { letters, size } => {
                 letters.get(random.below(letters.len() - *size + 1)..)?.get(..*size)
             }
-            Self::Listed(all) => all.get(random.below(all.len())).map(String::as_bytes),
-            Self::Counted(last) => {
+            Self::FromFile(all) => all.get(random.below(all.len())).map(String::as_bytes),
+            Self::Monotonic(last) => {
                 *last = number.to_string();
                 Some(last.as_bytes())
             }
@@ -126,30 +126,30 @@ impl Values {
 type Tag = (Instant, usize);
 
 /// Statistics for the whole run, the steady state and the current reporting interval.
-struct Figures {
+struct RunStatistics {
     all: Statistics,
     steady: Option<Statistics>,
     window: Statistics,
-    has_told_steady: bool,
-    every: Duration,
+    has_announced_steady: bool,
+    reporting_interval: Duration,
 }
 
-impl Figures {
-    fn take(&mut self, producer: &mut Producer<Tag>, now: Instant, out: Output) {
+impl RunStatistics {
+    fn record_deliveries(&mut self, producer: &mut Producer<Tag>, now: Instant, out: Output) {
         for ((sent, size), outcome) in producer.deliveries() {
             if let Err(reason) = outcome {
                 eprintln!("ERROR failed to send a record: {reason}");
                 continue;
             }
 
-            let steady = self.steady.as_mut().filter(|steady| steady.began <= sent);
+            let steady = self.steady.as_mut().filter(|steady| steady.started_at <= sent);
             [&mut self.all, &mut self.window]
                 .into_iter()
                 .chain(steady)
-                .for_each(|statistics| statistics.note(size, now - sent));
+                .for_each(|statistics| statistics.record(size, now - sent));
 
-            if now - self.window.began >= self.every {
-                if self.steady.is_some() && !std::mem::replace(&mut self.has_told_steady, true) {
+            if now - self.window.started_at >= self.reporting_interval {
+                if self.steady.is_some() && !std::mem::replace(&mut self.has_announced_steady, true) {
                     out.text("In steady state.");
                 }
                 std::mem::replace(&mut self.window, Statistics::new(now)).show_window(now, out);
@@ -159,7 +159,7 @@ impl Figures {
 }
 
 impl Tool for ProducerPerfTest {
-    const HELPED: u8 = 0;
+    const HELP_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         ensure_usage!(
@@ -181,7 +181,7 @@ impl Tool for ProducerPerfTest {
             ));
         }
 
-        let stats = self.load(&mut producer, values, random, out).await?;
+        let stats = self.produce_records(&mut producer, values, random, out).await?;
         stats.all.show_total(false, Instant::now(), out);
         stats.steady.iter().for_each(|steady| steady.show_total(true, Instant::now(), out));
         Ok(())
@@ -213,9 +213,9 @@ impl ProducerPerfTest {
         }
 
         let from_file =
-            Properties::of_file(self.command_config.as_deref().or(self.producer_config.as_deref()))?;
+            Properties::from_file(self.command_config.as_deref().or(self.producer_config.as_deref()))?;
         let mut properties = from_file.with(self.command_property.iter().chain(&self.producer_props));
-        properties.set_given("bootstrap.servers", self.bootstrap_server.as_ref());
+        properties.set_if_some("bootstrap.servers", self.bootstrap_server.as_ref());
         properties.set_default("client.id", "perf-producer-client");
         Ok(properties)
     }
@@ -228,40 +228,40 @@ impl ProducerPerfTest {
             all.pop_if(|last| last.is_empty());
             ensure!(!all.is_empty(), "{} is empty", path.display());
             out.text(format!("Number of records read: {}", all.len()));
-            return Ok(Values::Listed(all));
+            return Ok(Values::FromFile(all));
         }
 
         let Some(size) = self.record_size.map(usize::try_from).transpose()? else {
-            return Ok(Values::Counted(String::new()));
+            return Ok(Values::Monotonic(String::new()));
         };
 
-        let needed = size.saturating_mul(usize::try_from(self.num_records)?).min(LETTERS) + size;
+        let needed = size.saturating_mul(usize::try_from(self.num_records)?).min(LETTER_POOL_SIZE) + size;
         let letters = (0..needed).map(|_| b'A' + u8::try_from(random.below(26)).unwrap_or_default());
         Ok(Values::Letters { letters: letters.collect(), size })
     }
 
-    async fn load(
+    async fn produce_records(
         &self,
         producer: &mut Producer<Tag>,
         mut values: Values,
         mut random: Random,
         out: Output,
-    ) -> anyhow::Result<Figures> {
+    ) -> anyhow::Result<RunStatistics> {
         let started_at = Instant::now();
         let reporting_interval = Duration::from_millis(self.reporting_interval);
         let mut key = Vec::new();
-        let mut stats = Figures {
+        let mut stats = RunStatistics {
             all: Statistics::new(started_at),
             steady: None,
             window: Statistics::new(started_at),
-            has_told_steady: false,
-            every: reporting_interval,
+            has_announced_steady: false,
+            reporting_interval,
         };
         let duration = Duration::from_millis(self.transaction_duration_ms.unwrap_or(3000));
 
         for number in 0..self.num_records {
-            while !producer.keep_rate(self.throughput, started_at, number).await? {
-                stats.take(producer, Instant::now(), out);
+            while !producer.throttle(self.throughput, started_at, number).await? {
+                stats.record_deliveries(producer, Instant::now(), out);
             }
 
             let now = Instant::now();
@@ -292,11 +292,11 @@ impl ProducerPerfTest {
                 )
                 .await?;
             producer.commit_after(duration, now).await?;
-            stats.take(producer, Instant::now(), out);
+            stats.record_deliveries(producer, Instant::now(), out);
         }
 
         while producer.drain().await? {
-            stats.take(producer, Instant::now(), out);
+            stats.record_deliveries(producer, Instant::now(), out);
         }
         producer.commit_after(Duration::ZERO, Instant::now()).await?;
         Ok(stats)

@@ -10,7 +10,7 @@ use crate::output::Output;
 
 /// Statistics of the records acknowledged since `started_at`.
 pub struct Statistics {
-    pub began: Instant,
+    pub started_at: Instant,
     bytes: u64,
     /// A histogram: the number of records for each latency in milliseconds.
     latencies: BTreeMap<u64, u64>,
@@ -18,19 +18,19 @@ pub struct Statistics {
 
 impl Statistics {
     pub fn new(started_at: Instant) -> Self {
-        Self { began: started_at, bytes: 0, latencies: BTreeMap::new() }
+        Self { started_at, bytes: 0, latencies: BTreeMap::new() }
     }
 
-    pub fn note(&mut self, bytes: usize, latency: Duration) {
+    pub fn record(&mut self, bytes: usize, latency: Duration) {
         self.bytes += bytes as u64;
         *self.latencies.entry(latency.as_secs() * 1000 + u64::from(latency.subsec_millis())).or_default() +=
             1;
     }
 
     /// Returns the record count, and records/s, MiB/s, mean latency and maximum latency.
-    fn figures(&self, now: Instant) -> (u64, [f64; 4]) {
+    fn summary(&self, now: Instant) -> (u64, [f64; 4]) {
         let count = self.latencies.values().sum::<u64>();
-        let seconds = (now - self.began).as_secs_f64();
+        let seconds = (now - self.started_at).as_secs_f64();
         let total: u64 = self.latencies.iter().map(|(ms, count)| ms * count).sum();
         let longest = self.latencies.keys().last().copied().unwrap_or_default();
 
@@ -56,13 +56,13 @@ impl Statistics {
     }
 
     pub fn show_window(&self, now: Instant, out: Output) {
-        let (count, [rate, mib, mean, longest]) = self.figures(now);
+        let (count, [rate, mib, mean, longest]) = self.summary(now);
         let json = json!({"of": "window", "records": count, "recordsPerSecond": rate, "mibPerSecond": mib, "avgMs": mean, "maxMs": longest});
         out.result(&json, format!("{count} records sent, {rate:.1} records/sec ({mib:.2} MB/sec), {mean:.1} ms avg latency, {longest:.1} ms max latency."));
     }
 
     pub fn show_total(&self, is_steady: bool, now: Instant, out: Output) {
-        let (count, [rate, mib, mean, longest]) = self.figures(now);
+        let (count, [rate, mib, mean, longest]) = self.summary(now);
         let [p50, p95, p99, p999] = [500, 950, 990, 999].map(|per_mille| self.percentile(count, per_mille));
 
         let json = json!({
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn percentiles_count_every_record() {
         let mut statistics = Statistics::new(Instant::now());
-        (0..1000).for_each(|ms| statistics.note(1, Duration::from_millis(ms)));
+        (0..1000).for_each(|ms| statistics.record(1, Duration::from_millis(ms)));
         assert_eq!([500, 999].map(|per_mille| statistics.percentile(1000, per_mille)), [500, 999]);
     }
 }

@@ -13,12 +13,12 @@ use clap::{ArgGroup, Parser};
 use serde_json::json;
 
 use super::Tool;
-use crate::arguments::Nodes;
+use crate::arguments::NodeConnectionArgs;
 use crate::client::{Client, Replica};
 use crate::output::{Output, joined, plural};
 use crate::partition::TopicPartition;
 use crate::properties::read_json;
-use plan::{Plan, TopicsFile};
+use plan::{ReassignmentPlan, TopicsFile};
 
 const ONLY_GENERATE: [&str; 4] = ["execute", "verify", "cancel", "list"];
 const ONLY_EXECUTE: [&str; 4] = ["generate", "verify", "cancel", "list"];
@@ -28,7 +28,7 @@ const ONLY_EXECUTE: [&str; 4] = ["generate", "verify", "cancel", "list"];
 #[command(group = ArgGroup::new("action").required(true))]
 pub struct Reassign {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeConnectionArgs,
     /// Generate a reassignment plan
     #[arg(long, group = "action", requires_all = ["topics_to_move_json_file", "broker_list"], conflicts_with = "bootstrap_controller")]
     generate: bool,
@@ -88,12 +88,12 @@ pub struct Reassign {
 }
 
 impl Tool for Reassign {
-    const FAILURE: Option<&str> = Some("Error: ");
+    const ERROR_PREFIX: Option<&str> = Some("Error: ");
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let mut client = self.nodes.client()?;
         let plan = match (&self.reassignment_json_file, &self.topics_to_move_json_file) {
-            (Some(path), _) => Plan::read(read_json(path)?)?,
+            (Some(path), _) => ReassignmentPlan::from_file(read_json(path)?)?,
             (_, Some(path)) => return self.generate(&client, path, out).await,
             _ => return list(&client, out).await,
         };
@@ -118,7 +118,11 @@ impl Reassign {
         );
 
         let topics = client.topics(&read_json::<TopicsFile>(file)?.names()).await?;
-        let current = current(client, &Vec::from_iter(topics.iter().flat_map(|topic| topic.names()))).await?;
+        let current = current_assignment(
+            client,
+            &Vec::from_iter(topics.iter().flat_map(|topic| topic.topic_partitions())),
+        )
+        .await?;
 
         let (_, mut brokers) = client.cluster(false).await?;
         brokers.retain(|node| self.broker_list.contains(&node.id));
@@ -129,8 +133,8 @@ impl Reassign {
             "some brokers have no rack: add --disable-rack-aware"
         );
 
-        let proposed = current.spread(&brokers)?.file();
-        let current = current.file();
+        let proposed = current.spread(&brokers)?.to_file();
+        let current = current.to_file();
         out.text(format!("Current partition replica assignment\n{}\n", serde_json::to_string(&current)?));
         out.text(format!(
             "Proposed partition reassignment configuration\n{}",
@@ -140,7 +144,7 @@ impl Reassign {
         Ok(())
     }
 
-    async fn execute(&self, client: &mut Client, plan: &Plan, out: Output) -> anyhow::Result<()> {
+    async fn execute(&self, client: &mut Client, plan: &ReassignmentPlan, out: Output) -> anyhow::Result<()> {
         ensure!(!plan.replicas.is_empty(), "the reassignment file lists no partitions");
         let in_progress = client.reassignments().await?;
         ensure!(
@@ -153,11 +157,11 @@ impl Reassign {
             bail!("Unknown broker id {id}");
         }
 
-        let current = current(client, &Vec::from_iter(plan.replicas.keys().cloned())).await?;
-        let rollback_json = serde_json::to_string(&current.file())?;
+        let current = current_assignment(client, &Vec::from_iter(plan.replicas.keys().cloned())).await?;
+        let rollback_json = serde_json::to_string(&current.to_file())?;
         let advice = "Save this to use as the --reassignment-json-file option during rollback";
         out.result(
-            &json!({"current": current.file()}),
+            &json!({"current": current.to_file()}),
             format!("Current partition replica assignment\n\n{rollback_json}\n\n{advice}"),
         );
 
@@ -181,19 +185,22 @@ impl Reassign {
         let names = joined(plan.replicas.keys(), ",");
         out.text(format!("Successfully started partition reassignment{} for {names}", plural(count)));
 
-        client.patience = Duration::from_millis(self.timeout.into());
-        Ok(moves::relocate(client, &plan.directories, out).await?)
+        client.api_timeout = Duration::from_millis(self.timeout.into());
+        Ok(moves::alter_log_dirs(client, &plan.directories, out).await?)
     }
 }
 
 /// Fetches the current replicas and log directories of these partitions.
-async fn current(client: &Client, partitions: &[TopicPartition]) -> anyhow::Result<Plan> {
-    let mut plan = Plan::default();
+async fn current_assignment(
+    client: &Client,
+    partitions: &[TopicPartition],
+) -> anyhow::Result<ReassignmentPlan> {
+    let mut plan = ReassignmentPlan::default();
     for (name, metadata) in client.partitions(partitions).await? {
         plan.replicas.insert(name, metadata?.replicas);
     }
 
-    let log_dirs = client.places(&Vec::from_iter(plan.brokers())).await?;
+    let log_dirs = client.replica_log_dirs(&Vec::from_iter(plan.brokers())).await?;
     plan.directories
         .extend(log_dirs.into_iter().filter_map(|(replica, log_dirs)| Some((replica, log_dirs.current?))));
     Ok(plan)
@@ -217,12 +224,12 @@ async fn list(client: &Client, out: Output) -> anyhow::Result<()> {
             .iter()
             .filter(|(_, ids)| !ids.is_empty())
             .map(|(label, ids)| format!("{label}: {}.", joined(*ids, ",")));
-        out.result(&name.with(json!(BTreeMap::from(parts))), format!("{name}: {}", joined(texts, " ")));
+        out.result(&name.json_with(json!(BTreeMap::from(parts))), format!("{name}: {}", joined(texts, " ")));
     }
     Ok(())
 }
 
-async fn cancel(client: &Client, plan: &Plan, out: Output) -> anyhow::Result<()> {
+async fn cancel(client: &Client, plan: &ReassignmentPlan, out: Output) -> anyhow::Result<()> {
     let mut in_progress = client.reassignments().await?;
     in_progress.retain(|name, _| plan.replicas.contains_key(name));
     if in_progress.is_empty() {
@@ -234,16 +241,16 @@ async fn cancel(client: &Client, plan: &Plan, out: Output) -> anyhow::Result<()>
             plural(in_progress.len()),
             joined(in_progress.keys(), ",")
         ));
-        in_progress.keys().for_each(|name| out.json(&name.with(json!({"cancelled": true}))));
+        in_progress.keys().for_each(|name| out.json(&name.json_with(json!({"cancelled": true}))));
     }
 
     // Moving a replica to its current directory cancels the move in progress.
     let moving_replicas =
-        moves::places(client, plan).await?.into_iter().filter(|(_, dirs)| dirs.future.is_some());
+        moves::fetch_log_dirs(client, plan).await?.into_iter().filter(|(_, dirs)| dirs.future.is_some());
     let current_dirs: BTreeMap<Replica, _> =
         moving_replicas.filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect();
     if current_dirs.is_empty() {
-        out.unended("None of the specified partition moves are active.");
+        out.text_without_newline("None of the specified partition moves are active.");
     }
-    Ok(moves::relocate(client, &current_dirs, out).await?)
+    Ok(moves::alter_log_dirs(client, &current_dirs, out).await?)
 }

@@ -9,8 +9,8 @@ use ottla_wire::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, A
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest};
 use serde_json::json;
 
-use super::plan::Plan;
-use crate::client::{Client, Places, Replica, Result, check};
+use super::plan::ReassignmentPlan;
+use crate::client::{Client, Replica, ReplicaLogDirs, Result, check};
 use crate::output::{Output, joined};
 use crate::partition::{TopicPartition, by_topic};
 
@@ -30,7 +30,7 @@ pub async fn reassign<'a>(
         by_topic(entries, |name, partitions| ReassignableTopic { name, partitions, ..Default::default() });
     let timeout_ms = client.timeout_ms();
     let response = client
-        .ask(&AlterPartitionReassignmentsRequest {
+        .send(&AlterPartitionReassignmentsRequest {
             timeout_ms,
             allow_replication_factor_change,
             topics,
@@ -51,7 +51,11 @@ pub async fn reassign<'a>(
 }
 
 /// Moves replicas to log directories. Retries, because a broker learns about a new replica with a delay.
-pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out: Output) -> Result<()> {
+pub async fn alter_log_dirs(
+    client: &Client,
+    directories: &BTreeMap<Replica, Str>,
+    out: Output,
+) -> Result<()> {
     for (Replica(broker, partition), path) in directories {
         let topics = vec![AlterReplicaLogDirTopic {
             name: partition.topic.clone(),
@@ -64,7 +68,7 @@ pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out
         };
 
         let attempt = async || {
-            let response = client.ask_node(*broker, &request).await?;
+            let response = client.send_to_node(*broker, &request).await?;
             Ok(response
                 .results
                 .iter()
@@ -76,21 +80,25 @@ pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out
         let text = format!(
             "Successfully started moving log directory to {path} for replica {partition} with broker {broker} "
         );
-        out.result(&partition.with(json!({"broker": broker, "logDir": &**path, "started": true})), text);
+        out.result(&partition.json_with(json!({"broker": broker, "logDir": &**path, "started": true})), text);
     }
     Ok(())
 }
 
 /// Fetches the log directories of the replicas for which the plan specifies one.
-pub async fn places(client: &Client, plan: &Plan) -> Result<BTreeMap<Replica, Places>> {
-    let mut all = client.places(&Vec::from_iter(plan.directories.keys().map(|replica| replica.0))).await?;
+pub async fn fetch_log_dirs(
+    client: &Client,
+    plan: &ReassignmentPlan,
+) -> Result<BTreeMap<Replica, ReplicaLogDirs>> {
+    let mut all =
+        client.replica_log_dirs(&Vec::from_iter(plan.directories.keys().map(|replica| replica.0))).await?;
     all.retain(|replica, _| plan.directories.contains_key(replica));
     Ok(all)
 }
 
 /// Prints the progress of a plan. Returns true if the cluster has no reassignment in progress, and each
 /// replica with a planned directory is online and not being moved.
-pub async fn verify(client: &Client, plan: &Plan, out: Output) -> Result<bool> {
+pub async fn verify(client: &Client, plan: &ReassignmentPlan, out: Output) -> Result<bool> {
     let in_progress = client.reassignments().await?;
     out.text("Status of partition reassignment:");
     for ((partition, found), target) in
@@ -116,17 +124,17 @@ pub async fn verify(client: &Client, plan: &Plan, out: Output) -> Result<bool> {
             }
         };
         out.result(
-            &partition.with(json!({"state": state, "replicas": replicas, "targetReplicas": target})),
+            &partition.json_with(json!({"state": state, "replicas": replicas, "targetReplicas": target})),
             text,
         );
     }
 
-    let found = places(client, plan).await?;
+    let found = fetch_log_dirs(client, plan).await?;
     let mut lines = Vec::new();
     for (replica, target) in &plan.directories {
-        let Places { current, future } = found.get(replica).cloned().unwrap_or_default();
+        let ReplicaLogDirs { current, future } = found.get(replica).cloned().unwrap_or_default();
         let json = json!({"broker": replica.0, "logDir": current.as_deref(), "futureLogDir": future.as_deref(), "targetLogDir": &**target});
-        out.json(&replica.1.with(json));
+        out.json(&replica.1.json_with(json));
         lines.push(state_of_directory(replica, target, current, future));
     }
     out.text(lines.join("\n"));

@@ -49,16 +49,16 @@ impl TopicsFile {
 
 /// A current or target assignment of replicas.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct ReassignmentPlan {
     /// The brokers of each partition.
     pub replicas: BTreeMap<TopicPartition, Vec<i32>>,
     /// The log directories that are specified explicitly.
     pub directories: BTreeMap<Replica, Str>,
 }
 
-impl Plan {
+impl ReassignmentPlan {
     /// Validates and converts a reassignment file.
-    pub fn read(file: File) -> anyhow::Result<Self> {
+    pub fn from_file(file: File) -> anyhow::Result<Self> {
         let mut plan = Self::default();
         for Entry { topic, partition, replicas, log_dirs } in file.partitions {
             let name = TopicPartition::new(&topic.into(), partition);
@@ -82,7 +82,7 @@ impl Plan {
     }
 
     /// Converts the plan to the file format.
-    pub fn file(&self) -> File {
+    pub fn to_file(&self) -> File {
         let entry = |(partition, replicas): (&TopicPartition, &Vec<i32>)| {
             let directory = |broker: &i32| {
                 self.directories.get(&Replica(*broker, partition.clone())).map_or(ANY, |path| path).to_owned()
@@ -157,7 +157,7 @@ mod tests {
             let node = |id: i32| Node { id, host: Str::new(), port: 0, rack: Some((id % racks).to_string().into()), is_fenced: false };
             let brokers: Vec<_> = (0..racks * per_rack).map(node).collect();
             let replicas = (0..partitions).map(|index| (TopicPartition::new(&"t".into(), index), Vec::from_iter(0..racks))).collect();
-            let plan = Plan { replicas, ..Plan::default() }.spread(&brokers).unwrap();
+            let plan = ReassignmentPlan { replicas, ..ReassignmentPlan::default() }.spread(&brokers).unwrap();
 
             for replicas in plan.replicas.values() {
                 prop_assert_eq!(BTreeSet::from_iter(replicas.iter().map(|id| id % racks)), BTreeSet::from_iter(0..racks));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::Str;
 
-use super::plan::Plan;
+use super::plan::ReassignmentPlan;
 use crate::client::{Client, Reassignment, Resource, ResourceKind, Result};
 use crate::output::{Output, joined, plural};
 use crate::partition::TopicPartition;
@@ -21,7 +21,7 @@ fn broker(id: i32) -> Resource {
 /// Throttles the source and target brokers of this plan and of the reassignments in progress.
 pub async fn between_brokers(
     client: &Client,
-    (current, plan): (&Plan, &Plan),
+    (current, plan): (&ReassignmentPlan, &ReassignmentPlan),
     in_progress: &BTreeMap<TopicPartition, Reassignment>,
     rate: i64,
 ) -> Result<()> {
@@ -57,24 +57,29 @@ pub async fn between_brokers(
         client.alter_configs(&Resource(ResourceKind::Topic, topic.clone()), &changes).await?;
     }
 
-    set(client, brokers, &RATES, Some(rate)).await
+    set_broker_rates(client, brokers, &RATES, Some(rate)).await
 }
 
 /// Throttles moves between log directories on the affected brokers.
-pub async fn between_directories(client: &Client, plan: &Plan, rate: i64) -> Result<()> {
-    set(client, plan.directories.keys().map(|replica| replica.0).collect(), &[DIRECTORY_RATE], Some(rate))
-        .await
+pub async fn between_directories(client: &Client, plan: &ReassignmentPlan, rate: i64) -> Result<()> {
+    set_broker_rates(
+        client,
+        plan.directories.keys().map(|replica| replica.0).collect(),
+        &[DIRECTORY_RATE],
+        Some(rate),
+    )
+    .await
 }
 
 /// Removes the throttles from all running brokers and from the plan's topics.
-pub async fn clear(client: &Client, plan: &Plan, out: Output) -> Result<()> {
+pub async fn clear(client: &Client, plan: &ReassignmentPlan, out: Output) -> Result<()> {
     let brokers: BTreeSet<_> = client.cluster(false).await?.1.iter().map(|node| node.id).collect();
     out.text(format!(
         "Clearing broker-level throttles on broker{} {}",
         plural(brokers.len()),
         joined(&brokers, ",")
     ));
-    set(client, brokers, &[&RATES[..], &[DIRECTORY_RATE]].concat(), None).await?;
+    set_broker_rates(client, brokers, &[&RATES[..], &[DIRECTORY_RATE]].concat(), None).await?;
 
     let topics = plan.topics();
     out.text(format!(
@@ -93,7 +98,12 @@ pub async fn clear(client: &Client, plan: &Plan, out: Output) -> Result<()> {
     Ok(())
 }
 
-async fn set(client: &Client, brokers: BTreeSet<i32>, keys: &[&str], rate: Option<i64>) -> Result<()> {
+async fn set_broker_rates(
+    client: &Client,
+    brokers: BTreeSet<i32>,
+    keys: &[&str],
+    rate: Option<i64>,
+) -> Result<()> {
     let changes: Vec<_> =
         keys.iter().map(|key| ((*key).to_owned(), rate.map(|rate| rate.to_string()))).collect();
 

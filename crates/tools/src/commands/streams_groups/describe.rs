@@ -4,20 +4,20 @@ use ottla_wire::Str;
 use ottla_wire::messages::streams_group_describe_response::{Assignment, DescribedGroup, TaskIds};
 use serde_json::{Value, json};
 
-use super::{described, topology};
+use super::{describe_group, topology};
 use crate::client::{Client, EARLIEST, LATEST, Node, Result};
-use crate::commands::Told;
-use crate::commands::group_common::Verbs;
-use crate::commands::group_common::table::{fixed, grown, table};
+use crate::commands::AlreadyReported;
+use crate::commands::group_common::GroupOptions;
+use crate::commands::group_common::table::{auto_sized, fixed, table};
 use crate::output::{Output, joined, or};
 
 /// The status that means that the broker's plugin failed to return the topology description.
 const UNREADABLE: i8 = 2;
 
 /// Shows the offsets, the members or the state of each group.
-pub async fn groups(client: &Client, ids: &[Str], options: &Verbs, out: Output) -> anyhow::Result<()> {
+pub async fn groups(client: &Client, ids: &[Str], options: &GroupOptions, out: Output) -> anyhow::Result<()> {
     for id in ids {
-        let mut group = described(client, id, false).await?;
+        let mut group = describe_group(client, id, false).await?;
         group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
         let lines = match () {
             () if options.state.is_some() => {
@@ -40,8 +40,8 @@ pub async fn groups(client: &Client, ids: &[Str], options: &Verbs, out: Output) 
 pub async fn topologies(client: &Client, ids: &[Str], out: Output) -> anyhow::Result<()> {
     let mut missing = Vec::new();
     for id in ids {
-        let group = described(client, id, true).await?;
-        if let Some(text) = group.topology_description.as_ref().map(topology::text) {
+        let group = describe_group(client, id, true).await?;
+        if let Some(text) = group.topology_description.as_ref().map(topology::format_description) {
             out.result(&json!({"group": &**id, "topology": text}), &text);
             continue;
         }
@@ -57,21 +57,22 @@ pub async fn topologies(client: &Client, ids: &[Str], out: Output) -> anyhow::Re
 
     match missing.is_empty() {
         true => Ok(()),
-        false => {
-            Err(Told(format!("the brokers returned no topology description for {}", joined(missing, ", ")))
-                .into())
-        }
+        false => Err(AlreadyReported(format!(
+            "the brokers returned no topology description for {}",
+            joined(missing, ", ")
+        ))
+        .into()),
     }
 }
 
 fn state(group: &DescribedGroup, node: &Node, verbose: bool, out: Output) -> Vec<String> {
     let columns = [
-        grown("GROUP", 15),
-        grown("COORDINATOR (ID)", 25),
-        grown("ASSIGNOR", 15),
+        auto_sized("GROUP", 15),
+        auto_sized("COORDINATOR (ID)", 25),
+        auto_sized("ASSIGNOR", 15),
         fixed("STATE", 25),
-        fixed("GROUP-EPOCH", 15).only(verbose),
-        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
+        fixed("GROUP-EPOCH", 15).only_if(verbose),
+        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only_if(verbose),
         fixed("#MEMBERS", 0),
     ];
 
@@ -94,14 +95,14 @@ fn state(group: &DescribedGroup, node: &Node, verbose: bool, out: Output) -> Vec
 
 fn members(group: &DescribedGroup, verbose: bool, out: Output) -> Vec<String> {
     let columns = [
-        grown("GROUP", 15),
-        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
-        fixed("TOPOLOGY-EPOCH", 14).only(verbose),
-        grown("MEMBER", 15),
-        fixed("MEMBER-PROTOCOL", 15).only(verbose),
-        fixed("MEMBER-EPOCH", 15).only(verbose),
-        grown("PROCESS", 15),
-        grown("CLIENT-ID", 15),
+        auto_sized("GROUP", 15),
+        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only_if(verbose),
+        fixed("TOPOLOGY-EPOCH", 14).only_if(verbose),
+        auto_sized("MEMBER", 15),
+        fixed("MEMBER-PROTOCOL", 15).only_if(verbose),
+        fixed("MEMBER-EPOCH", 15).only_if(verbose),
+        auto_sized("PROCESS", 15),
+        auto_sized("CLIENT-ID", 15),
         fixed("ASSIGNMENTS", 0),
     ];
 
@@ -160,12 +161,12 @@ fn tasks_as_json(assignment: &Assignment) -> Value {
 /// committed offset, so that it shows the lag of a stopped application.
 async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Output) -> Result<Vec<String>> {
     let columns = [
-        grown("GROUP", 15),
-        grown("TOPIC", 15),
+        auto_sized("GROUP", 15),
+        auto_sized("TOPIC", 15),
         fixed("PARTITION", 10),
-        fixed("CURRENT-OFFSET", 15).only(verbose),
-        fixed("LEADER-EPOCH", 15).only(verbose),
-        fixed("LOG-END-OFFSET", 15).only(verbose),
+        fixed("CURRENT-OFFSET", 15).only_if(verbose),
+        fixed("LEADER-EPOCH", 15).only_if(verbose),
+        fixed("LOG-END-OFFSET", 15).only_if(verbose),
         fixed("OFFSET-LAG", if verbose { 15 } else { 0 }),
     ];
 
@@ -175,7 +176,7 @@ async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Ou
     partitions.extend(
         committed
             .keys()
-            .filter(|partition| out == Output::Json && topology::is_read(group, &partition.topic))
+            .filter(|partition| out == Output::Json && topology::is_source(group, &partition.topic))
             .cloned(),
     );
 
@@ -193,7 +194,7 @@ async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Ou
             .get(topic_partition)
             .map_or((None, None), |commit| (Some(commit.offset), commit.leader_epoch));
         let lag = end.zip(offset.or(start)).map(|(end, offset)| end.saturating_sub(offset));
-        out.json(&topic_partition.with(json!({
+        out.json(&topic_partition.json_with(json!({
             "group": &**id, "currentOffset": offset, "leaderEpoch": epoch, "logEndOffset": end, "lag": lag,
         })));
         let topic = topic_partition.topic.to_string();

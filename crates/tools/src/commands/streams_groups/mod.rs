@@ -11,13 +11,15 @@ use ottla_wire::messages::streams_group_describe_response::DescribedGroup;
 use serde_json::json;
 
 use super::Tool;
-use super::group_common::{Kind, Offsets, Verbs, committed, complain, delete, found, is_active};
-use crate::arguments::{Brokers, ensure_usage};
+use super::group_common::{
+    GroupKind, GroupOptions, Offsets, delete, fetch_committed, ignore_not_found, is_active, report_error,
+};
+use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, joined};
 use crate::partition::TopicPartition;
 
-const KIND: Kind = Kind::Streams;
+const KIND: GroupKind = GroupKind::Streams;
 
 /// Lists, describes and deletes streams groups, and resets their offsets.
 #[derive(Debug, Parser)]
@@ -25,7 +27,7 @@ const KIND: Kind = Kind::Streams;
 #[command(mut_arg("all_topics", |arg| arg.long("all-input-topics").help("Use every input topic in which the group has offsets")))]
 pub struct StreamsGroups {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// With --describe: show the topology, if the brokers store its description
     #[arg(long, conflicts_with_all = ["members", "offsets", "state"])]
     topology: bool,
@@ -36,22 +38,22 @@ pub struct StreamsGroups {
     #[arg(long)]
     delete_all_internal_topics: bool,
     #[command(flatten)]
-    verbs: Verbs,
+    verbs: GroupOptions,
 }
 
 impl Tool for StreamsGroups {
-    const FAILURE: Option<&str> = Some("\nError: Executing streams group command failed due to ");
+    const ERROR_PREFIX: Option<&str> = Some("\nError: Executing streams group command failed due to ");
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         self.check()?;
 
         let options = &self.verbs;
-        let client = &options.patient(self.brokers.client()?);
+        let client = &options.apply_timeout(self.brokers.client()?);
         if options.list {
             return options.show_list(client, KIND, out).await;
         }
 
-        let groups = options.chosen(client, KIND).await?;
+        let groups = options.selected_groups(client, KIND).await?;
         match () {
             () if self.topology => describe::topologies(client, &groups, out).await,
             () if options.describe => describe::groups(client, &groups, options, out).await,
@@ -63,14 +65,20 @@ impl Tool for StreamsGroups {
 }
 
 /// Describes a streams group. Fails with `GroupIdNotFound` if it does not exist.
-async fn described(client: &Client, id: &Str, include_topology_description: bool) -> Result<DescribedGroup> {
+async fn describe_group(
+    client: &Client,
+    id: &Str,
+    include_topology_description: bool,
+) -> Result<DescribedGroup> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![id.clone()],
         include_topology_description,
         ..Default::default()
     };
     let mut response = client
-        .ask_coordinator(id, &request, |response| response.groups.first().map_or(0, |group| group.error_code))
+        .send_to_coordinator(id, &request, |response| {
+            response.groups.first().map_or(0, |group| group.error_code)
+        })
         .await?;
 
     let group = response.groups.pop().unwrap_or_default();
@@ -79,8 +87,8 @@ async fn described(client: &Client, id: &Str, include_topology_description: bool
 }
 
 /// The partitions of input topics in which a group has offsets.
-async fn inputs(client: &Client, id: &Str, current: &Offsets) -> Result<Vec<TopicPartition>> {
-    let group = described(client, id, false).await?;
+async fn input_partitions(client: &Client, id: &Str, current: &Offsets) -> Result<Vec<TopicPartition>> {
+    let group = describe_group(client, id, false).await?;
     Ok(current.keys().filter(|partition| topology::is_input(&group, &partition.topic)).cloned().collect())
 }
 
@@ -143,7 +151,8 @@ impl StreamsGroups {
         // Collect the internal topics first, because deleting a group also deletes its topology.
         let mut to_delete = Vec::new();
         for id in groups.iter().filter(|_| self.delete_all_internal_topics) {
-            let group = found(described(client, id, false).await)?.filter(|group| group.members.is_empty());
+            let group = ignore_not_found(describe_group(client, id, false).await)?
+                .filter(|group| group.members.is_empty());
             to_delete.extend(group.map(|group| (id, internal_topics(&group, out))));
         }
 
@@ -163,7 +172,7 @@ impl StreamsGroups {
             }));
         }
 
-        deletion.tell(out)?;
+        deletion.print(out)?;
         if !failures.is_empty() {
             let message =
                 format!("Deletion of some associated internal topics failed:\n{}", failures.join("\n"));
@@ -182,20 +191,20 @@ impl StreamsGroups {
             return delete::offsets(client, group, Vec::new(), &self.verbs.topic, out).await;
         }
 
-        let partitions = inputs(client, group, &committed(client, group).await?).await?;
+        let partitions = input_partitions(client, group, &fetch_committed(client, group).await?).await?;
         delete::offsets(client, group, partitions, &[], out).await
     }
 
     async fn reset(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
         let mut plans = Vec::new();
         for id in groups {
-            let group = found(described(client, id, false).await)?;
+            let group = ignore_not_found(describe_group(client, id, false).await)?;
             if is_active(id, group.as_ref().map_or("Dead", |group| &group.group_state), out)? {
                 plans.push((id, Offsets::new()));
                 continue;
             }
 
-            plans.push((id, self.move_offsets(client, id, out).await?));
+            plans.push((id, self.reset_offsets(client, id, out).await?));
 
             let topics = match group {
                 Some(group) if self.delete_all_internal_topics => internal_topics(&group, out),
@@ -203,7 +212,7 @@ impl StreamsGroups {
                 None => Vec::new(),
             };
             if let Some((topic, reason)) = delete_topics(client, id, topics, out).await?.first() {
-                complain(
+                report_error(
                     out,
                     format!("Deleting internal topics for group '{id}' failed due to {topic}: {reason}"),
                 )?;
@@ -214,19 +223,23 @@ impl StreamsGroups {
         Ok(())
     }
 
-    async fn move_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<Offsets> {
+    async fn reset_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<Offsets> {
         let options = &self.verbs;
-        let current = committed(client, group).await?;
-        let all = if options.reset.all_topics { inputs(client, group, &current).await? } else { Vec::new() };
-        let mut partitions = options.scope(client, all).await?;
+        let current = fetch_committed(client, group).await?;
+        let all = if options.reset.all_topics {
+            input_partitions(client, group, &current).await?
+        } else {
+            Vec::new()
+        };
+        let mut partitions = options.partitions_to_reset(client, all).await?;
 
         client.partitions(&partitions).await?.into_values().try_for_each(|found| found.map(drop))?;
         if !partitions.iter().all(|partition| current.contains_key(partition)) {
-            complain(out, format!("One or more topics are not part of the group '{group}'."))?;
+            report_error(out, format!("One or more topics are not part of the group '{group}'."))?;
             partitions.clear();
         }
 
-        let offsets = options.plan(client, group, &partitions, &current, out).await?;
+        let offsets = options.plan_reset(client, group, &partitions, &current, out).await?;
         options.commit(client, group, &offsets).await?;
         Ok(offsets)
     }

@@ -30,7 +30,7 @@ pub fn is_input(group: &DescribedGroup, topic: &Str) -> bool {
 }
 
 /// Whether this is an input topic or a repartition topic.
-pub fn is_read(group: &DescribedGroup, topic: &Str) -> bool {
+pub fn is_source(group: &DescribedGroup, topic: &Str) -> bool {
     subtopologies(group).flat_map(sources).any(|source| source == topic)
 }
 
@@ -72,9 +72,9 @@ pub fn is_named_as_internal(topic: &str, application: &str) -> bool {
 }
 
 /// Formats a topology description as Kafka Streams does.
-pub fn text(description: &TopologyDescription) -> String {
+pub fn format_description(description: &TopologyDescription) -> String {
     let part = |name: &str, nodes: &[&Node]| {
-        let lines = joined(nodes.iter().map(|current| node(current, nodes)), "\n    ");
+        let lines = joined(nodes.iter().map(|current| format_node(current, nodes)), "\n    ");
         format!("   Sub-topology: {name}\n    {lines}\n\n")
     };
 
@@ -91,7 +91,7 @@ pub fn text(description: &TopologyDescription) -> String {
     text
 }
 
-fn node(node: &Node, all_nodes: &[&Node]) -> String {
+fn format_node(node: &Node, all_nodes: &[&Node]) -> String {
     let sorted = |names: Vec<&Str>| joined(BTreeSet::from_iter(names), ", ");
     let arrow = |arrow: &str, names: Vec<&Str>| {
         format!("\n      {arrow} {}", if names.is_empty() { "none".to_owned() } else { sorted(names) })
@@ -170,6 +170,6 @@ mod tests {
       <-- all
 
 ";
-        assert_eq!(text(&description), expected);
+        assert_eq!(format_description(&description), expected);
     }
 }

@@ -12,23 +12,23 @@ use crate::output::{Output, joined, or};
 use crate::partition::TopicPartition;
 
 /// The config source `DEFAULT_CONFIG`.
-const DEFAULT: i8 = 5;
-const NOT_WITH: [&str; 5] = ["list", "create", "alter", "delete", "topics_with_overrides"];
+const DEFAULT_SOURCE: i8 = 5;
+const FILTER_CONFLICTS: [&str; 5] = ["list", "create", "alter", "delete", "topics_with_overrides"];
 
 /// What is described.
 #[derive(Debug, Args)]
-pub struct Shown {
+pub struct DescribeOptions {
     /// Show only under-replicated partitions
-    #[arg(long, conflicts_with_all = NOT_WITH)]
+    #[arg(long, conflicts_with_all = FILTER_CONFLICTS)]
     under_replicated_partitions: bool,
     /// Show only partitions without a leader
-    #[arg(long, conflicts_with_all = NOT_WITH)]
+    #[arg(long, conflicts_with_all = FILTER_CONFLICTS)]
     unavailable_partitions: bool,
     /// Show only partitions with fewer in-sync replicas than min.insync.replicas
-    #[arg(long, conflicts_with_all = NOT_WITH)]
+    #[arg(long, conflicts_with_all = FILTER_CONFLICTS)]
     under_min_isr_partitions: bool,
     /// Show only partitions with exactly min.insync.replicas in-sync replicas
-    #[arg(long, conflicts_with_all = NOT_WITH)]
+    #[arg(long, conflicts_with_all = FILTER_CONFLICTS)]
     at_min_isr_partitions: bool,
     /// Show only topics with config overrides, without their partitions
     #[arg(long, conflicts_with_all = ["list", "create", "alter", "delete"])]
@@ -39,13 +39,13 @@ pub struct Shown {
 }
 
 /// A partition's state, with its reassignment if one is in progress.
-struct Described<'a> {
+struct PartitionDescription<'a> {
     name: TopicPartition,
     state: &'a Partition,
-    moving: Option<&'a Reassignment>,
+    reassignment: Option<&'a Reassignment>,
 }
 
-impl Shown {
+impl DescribeOptions {
     /// Like Kafka, omits the eligible leader replicas if the topic was selected by ID.
     pub(super) async fn describe(
         &self,
@@ -55,7 +55,7 @@ impl Shown {
         out: Output,
     ) -> anyhow::Result<()> {
         if !by_id {
-            client.describe_fully(&mut topics, self.partition_size_limit_per_response).await?;
+            client.fill_in_elr(&mut topics, self.partition_size_limit_per_response).await?;
         }
 
         let resources: Vec<_> =
@@ -68,25 +68,31 @@ impl Shown {
 
         for (topic, configs) in topics.iter().zip(configs) {
             let describe_partition =
-                |(name, state)| Described { moving: reassignments.get(&name), name, state };
+                |(name, state)| PartitionDescription { reassignment: reassignments.get(&name), name, state };
             let partitions: Vec<_> =
-                topic.names().zip(topic.partitions.values()).map(describe_partition).collect();
+                topic.topic_partitions().zip(topic.partitions.values()).map(describe_partition).collect();
             self.show(topic, partitions, &configs, out);
         }
         Ok(())
     }
 
-    fn show(&self, topic: &Topic, mut partitions: Vec<Described<'_>>, configs: &[Config], out: Output) {
-        let overrides = configs.iter().filter(|config| config.config_source != DEFAULT);
+    fn show(
+        &self,
+        topic: &Topic,
+        mut partitions: Vec<PartitionDescription<'_>>,
+        configs: &[Config],
+        out: Output,
+    ) {
+        let overrides = configs.iter().filter(|config| config.config_source != DEFAULT_SOURCE);
         let overrides: BTreeMap<_, _> =
             overrides.map(|config| (&*config.name, config.value.as_deref())).collect();
-        let factor = partitions.first().map_or(0, Described::replication_factor);
+        let factor = partitions.first().map_or(0, PartitionDescription::replication_factor);
         let min_isr = configs
             .iter()
             .find(|config| config.name == "min.insync.replicas")
             .and_then(|config| config.value.as_ref()?.parse().ok());
 
-        partitions.retain(|partition| self.shows(partition, min_isr.unwrap_or(1)));
+        partitions.retain(|partition| self.matches_filters(partition, min_isr.unwrap_or(1)));
         if (self.topics_with_overrides && overrides.is_empty())
             || (self.is_filtered() && partitions.is_empty())
         {
@@ -104,7 +110,7 @@ impl Shown {
         partitions.iter().for_each(|partition| out.text(partition.line()));
         out.json(&json!({
             "topic": &*topic.name, "topicId": topic.id.to_string(), "partitionCount": topic.partitions.len(),
-            "replicationFactor": factor, "configs": overrides, "partitions": Value::from_iter(partitions.iter().map(Described::json)),
+            "replicationFactor": factor, "configs": overrides, "partitions": Value::from_iter(partitions.iter().map(PartitionDescription::json)),
         }));
     }
 
@@ -115,7 +121,7 @@ impl Shown {
             || self.at_min_isr_partitions
     }
 
-    fn shows(&self, partition: &Described<'_>, min_isr: usize) -> bool {
+    fn matches_filters(&self, partition: &PartitionDescription<'_>, min_isr: usize) -> bool {
         let in_sync = partition.state.isr.len();
         let has_leader = partition.state.leader.is_some();
         (!self.is_filtered() && !self.topics_with_overrides)
@@ -126,17 +132,18 @@ impl Shown {
     }
 }
 
-impl Described<'_> {
+impl PartitionDescription<'_> {
     /// Replicas that are being added do not count yet.
     fn replication_factor(&self) -> usize {
-        let is_new = |id: &&i32| self.moving.is_some_and(|ongoing| ongoing.adding_replicas.contains(id));
+        let is_new =
+            |id: &&i32| self.reassignment.is_some_and(|ongoing| ongoing.adding_replicas.contains(id));
         self.state.replicas.iter().filter(|id| !is_new(id)).count()
     }
 
     fn line(&self) -> String {
         let Partition { leader, replicas, isr, elr, last_known_elr } = self.state;
         let ids = |ids: &Vec<i32>| joined(ids, ",");
-        let reassignment = self.moving.map(|ongoing| {
+        let reassignment = self.reassignment.map(|ongoing| {
             format!(
                 "\tAdding Replicas: {}\tRemoving Replicas: {}",
                 ids(&ongoing.adding_replicas),
@@ -161,8 +168,8 @@ impl Described<'_> {
         let Partition { leader, replicas, isr, elr, last_known_elr } = self.state;
         json!({
             "partition": self.name.partition, "leader": leader, "replicas": replicas, "isr": isr, "elr": elr,
-            "lastKnownElr": last_known_elr, "addingReplicas": self.moving.map(|ongoing| &ongoing.adding_replicas),
-            "removingReplicas": self.moving.map(|ongoing| &ongoing.removing_replicas),
+            "lastKnownElr": last_known_elr, "addingReplicas": self.reassignment.map(|ongoing| &ongoing.adding_replicas),
+            "removingReplicas": self.reassignment.map(|ongoing| &ongoing.removing_replicas),
         })
     }
 }

@@ -13,7 +13,7 @@ use ottla_wire::{ErrorCode, Uuid};
 use serde_json::json;
 
 use super::Tool;
-use crate::arguments::{Brokers, ensure_usage};
+use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Client, Topic, check};
 use crate::java;
 use crate::output::{Output, joined};
@@ -23,7 +23,7 @@ use crate::output::{Output, joined};
 #[command(group = ArgGroup::new("action").required(true))]
 pub struct Topics {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     /// List the names of topics
     #[arg(long, group = "action")]
     list: bool,
@@ -61,7 +61,7 @@ pub struct Topics {
     #[arg(long, value_name = "BROKERS", conflicts_with_all = ["list", "describe", "delete", "replication_factor"])]
     replica_assignment: Option<String>,
     #[command(flatten)]
-    shown: describe::Shown,
+    shown: describe::DescribeOptions,
     /// Do not fail if the topic does not exist
     #[arg(long, conflicts_with_all = ["list", "create"])]
     if_exists: bool,
@@ -74,7 +74,7 @@ pub struct Topics {
 }
 
 impl Tool for Topics {
-    const FAILURE: Option<&str> = Some("Error while executing topic command : ");
+    const ERROR_PREFIX: Option<&str> = Some("Error while executing topic command : ");
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         self.check(out)?;
@@ -84,7 +84,7 @@ impl Tool for Topics {
             return self.create(&client, out).await;
         }
 
-        let topics = self.chosen(&client).await?;
+        let topics = self.selected_topics(&client).await?;
         if self.list {
             topics.iter().for_each(|topic| out.json(&json!({"topic": &*topic.name})));
             out.text(joined(topics.iter().map(|topic| &topic.name), "\n"));
@@ -94,7 +94,7 @@ impl Tool for Topics {
         match () {
             () if topics.is_empty() => Ok(()),
             () if self.describe => self.shown.describe(&client, topics, self.id()?.is_some(), out).await,
-            () if self.alter => self.grow(&client, &topics, out).await,
+            () if self.alter => self.add_partitions(&client, &topics, out).await,
             () => delete(&client, &topics, out).await,
         }
     }
@@ -133,7 +133,7 @@ impl Topics {
     }
 
     /// The topics that match `--topic-id` or `--topic`.
-    async fn chosen(&self, client: &Client) -> anyhow::Result<Vec<Topic>> {
+    async fn selected_topics(&self, client: &Client) -> anyhow::Result<Vec<Topic>> {
         let id = self.id()?;
         let pattern = java::topic_pattern(self.topic.as_deref().unwrap_or(".*"))?;
         let mut topics = client.all_topics().await?;
@@ -163,7 +163,7 @@ impl Topics {
             timeout_ms: client.timeout_ms(),
             ..Default::default()
         };
-        let result = client.ask(&request).await?.topics.pop().unwrap_or_default();
+        let result = client.send(&request).await?.topics.pop().unwrap_or_default();
         match check(result.error_code, result.error_message.as_ref()) {
             Ok(()) => {
                 out.result(&json!({"topic": &*name, "created": true}), format!("Created topic {name}."));
@@ -216,7 +216,7 @@ impl Topics {
         parsed.or_else(|_| bail!("--replica-assignment {text}: expected broker IDs, such as 1:2,2:3"))
     }
 
-    async fn grow(&self, client: &Client, topics: &[Topic], out: Output) -> anyhow::Result<()> {
+    async fn add_partitions(&self, client: &Client, topics: &[Topic], out: Output) -> anyhow::Result<()> {
         let count = self.partitions.unwrap_or_default();
         let assignment = self.assignment()?;
         let brokers =
@@ -232,7 +232,7 @@ impl Topics {
         let request =
             CreatePartitionsRequest { topics, timeout_ms: client.timeout_ms(), ..Default::default() };
 
-        for result in client.ask(&request).await?.results {
+        for result in client.send(&request).await?.results {
             check(result.error_code, result.error_message.as_ref())?;
             out.json(&json!({"topic": &*result.name, "partitions": count}));
         }

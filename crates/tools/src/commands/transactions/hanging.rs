@@ -9,8 +9,8 @@ use ottla_wire::ErrorCode;
 use ottla_wire::messages::ListTransactionsRequest;
 use serde_json::json;
 
-use super::{Named, partitions_of, table};
-use crate::arguments::Usage;
+use super::{PartitionArgs, partitions_of, table};
+use crate::arguments::UsageError;
 use crate::client::{Client, Marker};
 use crate::java;
 use crate::output::Output;
@@ -21,7 +21,7 @@ const MINUTE_MS: i64 = 60_000;
 /// Where to look.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("scope").required(true).multiple(true))]
-pub struct Find {
+pub struct FindHangingOptions {
     /// Search the replicas on this broker
     #[arg(long, group = "scope", value_name = "ID")]
     broker_id: Option<i32>,
@@ -36,7 +36,7 @@ pub struct Find {
     max_transaction_timeout: i32,
 }
 
-impl Find {
+impl FindHangingOptions {
     pub async fn run(self, client: &Client, out: Output) -> anyhow::Result<()> {
         let producers = client.producers(&self.partitions(client).await?, self.broker_id).await?;
         let now = java::now();
@@ -52,7 +52,8 @@ impl Find {
             .collect();
 
         let known =
-            known(client, candidates.iter().map(|(_, producer)| producer.producer_id).collect()).await?;
+            tracked_partitions(client, candidates.iter().map(|(_, producer)| producer.producer_id).collect())
+                .await?;
         let hanging = candidates.into_iter().filter(|(partition, producer)| {
             known.get(&producer.producer_id).is_none_or(|known| !known.contains(partition))
         });
@@ -90,7 +91,7 @@ impl Find {
             (None, _) => client.all_topics().await?,
         };
 
-        let all = topics.iter().flat_map(|topic| topic.names().zip(topic.partitions.values()));
+        let all = topics.iter().flat_map(|topic| topic.topic_partitions().zip(topic.partitions.values()));
         let on_broker =
             all.filter(|(_, partition)| self.broker_id.is_none_or(|id| partition.replicas.contains(&id)));
         Ok(on_broker.map(|(name, _)| name).collect())
@@ -98,7 +99,7 @@ impl Find {
 }
 
 /// For each producer, the partitions to which its coordinator will still send a marker.
-async fn known(
+async fn tracked_partitions(
     client: &Client,
     producers: BTreeSet<i64>,
 ) -> anyhow::Result<BTreeMap<i64, Vec<TopicPartition>>> {
@@ -121,9 +122,9 @@ async fn known(
 
 /// Which transaction to abort.
 #[derive(Debug, Args)]
-pub struct Abort {
+pub struct AbortOptions {
     #[command(flatten)]
-    partition: Named,
+    partition: PartitionArgs,
     /// Offset of the transaction's first record, as shown by find-hanging
     #[arg(long, value_name = "OFFSET")]
     start_offset: Option<i64>,
@@ -138,19 +139,19 @@ pub struct Abort {
     coordinator_epoch: Option<i32>,
 }
 
-impl Abort {
+impl AbortOptions {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let partition = self.partition.name();
         let marker = match (self.start_offset, self.producer_id, self.producer_epoch, self.coordinator_epoch)
         {
-            (Some(offset), ..) => beginning_at(client, &partition, offset).await?,
+            (Some(offset), ..) => marker_for_start_offset(client, &partition, offset).await?,
             (_, Some(producer_id), Some(producer_epoch), Some(coordinator_epoch)) => {
                 Marker { producer_id, producer_epoch, coordinator_epoch }
             }
             _ => {
                 let message =
                     "specify --start-offset, or --producer-id, --producer-epoch and --coordinator-epoch";
-                return Err(Usage(message.to_owned()).into());
+                return Err(UsageError(message.to_owned()).into());
             }
         };
 
@@ -164,7 +165,11 @@ impl Abort {
     }
 }
 
-async fn beginning_at(client: &Client, partition: &TopicPartition, offset: i64) -> anyhow::Result<Marker> {
+async fn marker_for_start_offset(
+    client: &Client,
+    partition: &TopicPartition,
+    offset: i64,
+) -> anyhow::Result<Marker> {
     let mut producers =
         client.producers(std::slice::from_ref(partition), None).await?.into_values().flatten();
     let found = producers.find(|producer| offset >= 0 && producer.current_txn_start_offset == offset);

@@ -10,7 +10,7 @@ use ottla_wire::messages::describe_transactions_response::TransactionState;
 use serde_json::{Value, json};
 
 use super::Tool;
-use crate::arguments::Brokers;
+use crate::arguments::BrokerConnectionArgs;
 use crate::client::Client;
 use crate::java;
 use crate::output::{Output, joined, width};
@@ -21,7 +21,7 @@ use crate::partition::TopicPartition;
 #[command(infer_long_args = true)]
 pub struct Transactions {
     #[command(flatten)]
-    brokers: Brokers,
+    brokers: BrokerConnectionArgs,
     #[command(subcommand)]
     action: Action,
 }
@@ -46,15 +46,15 @@ enum Action {
     /// Show the producer state of a partition
     DescribeProducers {
         #[command(flatten)]
-        partition: Named,
+        partition: PartitionArgs,
         /// Query this replica instead of the leader
         #[arg(long, value_name = "ID")]
         broker_id: Option<i32>,
     },
     /// Abort a hanging transaction in one partition, bypassing its coordinator
-    Abort(hanging::Abort),
+    Abort(hanging::AbortOptions),
     /// Find hanging transactions: open in a partition, but never to be completed by a coordinator
-    FindHanging(hanging::Find),
+    FindHanging(hanging::FindHangingOptions),
     /// Abort the open transaction of a transactional ID through its coordinator, and fence its producer
     #[command(name = "forceTerminateTransaction")]
     ForceTerminate {
@@ -65,7 +65,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct Named {
+struct PartitionArgs {
     /// Topic name
     #[arg(long)]
     topic: String,
@@ -74,7 +74,7 @@ struct Named {
     partition: i32,
 }
 
-impl Named {
+impl PartitionArgs {
     fn name(&self) -> TopicPartition {
         TopicPartition::new(&self.topic.as_str().into(), self.partition)
     }
@@ -104,7 +104,8 @@ impl Tool for Transactions {
             Action::Abort(abort) => abort.run(&client).await,
             Action::FindHanging(find) => find.run(&client, out).await,
             Action::ForceTerminate { transactional_id } => {
-                let result = client.take_over(&transactional_id.as_str().into(), client.timeout_ms()).await;
+                let result =
+                    client.init_producer_id(&transactional_id.as_str().into(), client.timeout_ms()).await;
                 result
                     .map(drop)
                     .with_context(|| format!("failed to terminate the transaction of {transactional_id}"))

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use ottla_wire::batch::BatchError;
 use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 
-use crate::consumer::batches::{Consumed, Fetched};
+use crate::consumer::batches::{ConsumerRecord, FetchedPartition};
 use crate::partition::TopicPartition;
 
 /// The acknowledge type of an offset. The discriminants are the protocol's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     /// The offset has no record.
     Gap = 0,
     /// The record was processed.
@@ -27,11 +27,11 @@ pub enum Verdict {
 
 /// The acknowledgments for one partition, as offset ranges.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Verdicts(pub Vec<(RangeInclusive<i64>, Verdict)>);
+pub struct Acknowledgments(pub Vec<(RangeInclusive<i64>, AcknowledgeType)>);
 
-impl Verdicts {
+impl Acknowledgments {
     /// Adds offsets that have not been acknowledged yet.
-    pub fn add(&mut self, offsets: RangeInclusive<i64>, ack_type: Verdict) {
+    pub fn add(&mut self, offsets: RangeInclusive<i64>, ack_type: AcknowledgeType) {
         match self.0.last_mut() {
             _ if offsets.is_empty() => {}
             Some((range, last_type))
@@ -47,7 +47,7 @@ impl Verdicts {
 /// One partition's data from a ShareFetch response. The batches may include records acquired by other
 /// members.
 pub struct Delivery {
-    fetched: Fetched,
+    fetched: FetchedPartition,
     /// The acquired ranges that have not been consumed yet.
     ranges: VecDeque<AcquiredRecords>,
 }
@@ -61,7 +61,10 @@ impl Delivery {
         ranges.sort_by_key(|range| range.first_offset);
         let first = ranges.first().map_or(0, |range| range.first_offset);
         // The broker archives aborted records if the group's isolation level requires it.
-        Ok(Self { fetched: Fetched::new(partition, first, bytes, Vec::new())?, ranges: ranges.into() })
+        Ok(Self {
+            fetched: FetchedPartition::new(partition, first, bytes, Vec::new())?,
+            ranges: ranges.into(),
+        })
     }
 
     pub fn partition(&self) -> &TopicPartition {
@@ -69,27 +72,31 @@ impl Delivery {
     }
 
     /// Returns the next acquired record. Adds acknowledgments for acquired offsets that have no record.
-    pub fn next(&mut self, checks_crc: bool, acks: &mut Verdicts) -> anyhow::Result<Option<Consumed>> {
+    pub fn next(
+        &mut self,
+        checks_crc: bool,
+        acks: &mut Acknowledgments,
+    ) -> anyhow::Result<Option<ConsumerRecord>> {
         while !self.ranges.is_empty() {
             let Some(consumed) = self.fetched.next(checks_crc)? else {
-                self.pass(self.fetched.position, Verdict::Gap, acks);
+                self.acknowledge_below(self.fetched.position, AcknowledgeType::Gap, acks);
                 // Offsets beyond the received batches may have records, so they are not gaps.
-                self.pass(i64::MAX, Verdict::Release, acks);
+                self.acknowledge_below(i64::MAX, AcknowledgeType::Release, acks);
                 break;
             };
 
             let offset = consumed.record.offset;
-            self.pass(offset, Verdict::Gap, acks);
+            self.acknowledge_below(offset, AcknowledgeType::Gap, acks);
             if let Some(range) = self.ranges.front_mut().filter(|range| range.first_offset == offset) {
                 range.first_offset = offset.saturating_add(1);
-                return Ok(Some(Consumed { delivery_count: Some(range.delivery_count), ..consumed }));
+                return Ok(Some(ConsumerRecord { delivery_count: Some(range.delivery_count), ..consumed }));
             }
         }
         Ok(None)
     }
 
     /// Acknowledges all remaining acquired offsets below `offset`.
-    fn pass(&mut self, offset: i64, ack_type: Verdict, acks: &mut Verdicts) {
+    fn acknowledge_below(&mut self, offset: i64, ack_type: AcknowledgeType, acks: &mut Acknowledgments) {
         while let Some(range) = self.ranges.front_mut() {
             acks.add(range.first_offset..=range.last_offset.min(offset.saturating_sub(1)), ack_type);
             range.first_offset = range.first_offset.max(offset);
@@ -105,7 +112,7 @@ impl Delivery {
 mod tests {
     use ottla_wire::batch::{BatchBuilder, Record};
 
-    use super::Verdict::{Accept, Gap, Release};
+    use super::AcknowledgeType::{Accept, Gap, Release};
     use super::*;
 
     /// Builds a batch of three records.
@@ -125,9 +132,11 @@ mod tests {
         let mut delivery =
             Delivery::new(TopicPartition::new(&"t".into(), 0), &bytes.into(), ranges.into()).unwrap();
 
-        let mut acks = Verdicts::default();
+        let mut acks = Acknowledgments::default();
         let mut delivered = Vec::new();
-        while let Some(Consumed { record, delivery_count, .. }) = delivery.next(true, &mut acks).unwrap() {
+        while let Some(ConsumerRecord { record, delivery_count, .. }) =
+            delivery.next(true, &mut acks).unwrap()
+        {
             acks.add(record.offset..=record.offset, Accept);
             delivered.push((record.offset, delivery_count.unwrap()));
         }

@@ -8,18 +8,18 @@ use ottla_wire::{Str, Uuid};
 
 use crate::client::{Client, ClientError, Result, check};
 use crate::consumer::member::is_outdated;
-use crate::consumer::{Chore, member_id};
+use crate::consumer::{PeriodicTimer, member_id};
 
 /// Special member epochs, to join and to leave.
-const JOIN: i32 = 0;
-const LEAVE: i32 = -1;
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
 
 pub struct Member {
     /// The next heartbeat. It always carries the full member state, so that a lost response does no harm.
     request: ShareGroupHeartbeatRequest,
     /// Whether the coordinator may have registered this member.
-    has_asked: bool,
-    pub heartbeat: Chore,
+    has_sent_heartbeat: bool,
+    pub heartbeat: PeriodicTimer,
     /// The assignment, as topic IDs and partition indexes.
     pub assigned: BTreeSet<(Uuid, i32)>,
 }
@@ -30,12 +30,17 @@ impl Member {
         let request = ShareGroupHeartbeatRequest {
             group_id,
             member_id: member_id(),
-            member_epoch: JOIN,
+            member_epoch: JOIN_EPOCH,
             rack_id,
             subscribed_topic_names: Some(vec![topic]),
             ..Default::default()
         };
-        Self { request, has_asked: false, heartbeat: Chore::new(Duration::ZERO), assigned: BTreeSet::new() }
+        Self {
+            request,
+            has_sent_heartbeat: false,
+            heartbeat: PeriodicTimer::new(Duration::ZERO),
+            assigned: BTreeSet::new(),
+        }
     }
 
     pub fn id(&self) -> &Str {
@@ -43,14 +48,15 @@ impl Member {
     }
 
     /// Sends a heartbeat, which also joins the group. A fenced member rejoins with its next heartbeat.
-    pub async fn beat(&mut self, client: &Client) -> Result<()> {
-        self.has_asked = true;
+    pub async fn send_heartbeat(&mut self, client: &Client) -> Result<()> {
+        self.has_sent_heartbeat = true;
         let response = client
-            .ask_coordinator(&self.request.group_id, &self.request, |response| response.error_code)
+            .send_to_coordinator(&self.request.group_id, &self.request, |response| response.error_code)
             .await?;
         match check(response.error_code, response.error_message.as_ref()).map_err(ClientError::from) {
             Err(error) if is_outdated(&error) => {
-                (self.request.member_epoch, self.heartbeat) = (JOIN, Chore::new(client.backoff));
+                (self.request.member_epoch, self.heartbeat) =
+                    (JOIN_EPOCH, PeriodicTimer::new(client.backoff));
                 self.assigned.clear();
                 return Ok(());
             }
@@ -68,15 +74,16 @@ impl Member {
         // A new group's partitions become assignable shortly after the first heartbeat, so use a shorter
         // interval while the assignment is empty.
         let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
-        let backoff = (self.heartbeat.every * 2).max(client.backoff);
-        self.heartbeat = Chore::new(if self.assigned.is_empty() { interval.min(backoff) } else { interval });
+        let backoff = (self.heartbeat.interval * 2).max(client.backoff);
+        self.heartbeat =
+            PeriodicTimer::new(if self.assigned.is_empty() { interval.min(backoff) } else { interval });
         Ok(())
     }
 
     pub async fn leave(self, client: &Client) -> Result<()> {
-        if self.has_asked {
-            let request = ShareGroupHeartbeatRequest { member_epoch: LEAVE, ..self.request };
-            client.ask_coordinator(&request.group_id, &request, |response| response.error_code).await?;
+        if self.has_sent_heartbeat {
+            let request = ShareGroupHeartbeatRequest { member_epoch: LEAVE_EPOCH, ..self.request };
+            client.send_to_coordinator(&request.group_id, &request, |response| response.error_code).await?;
         }
         Ok(())
     }

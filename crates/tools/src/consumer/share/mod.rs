@@ -19,16 +19,16 @@ use ottla_wire::messages::ShareFetchRequest;
 use ottla_wire::{Str, Uuid};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::Consumed;
+use super::ConsumerRecord;
 use crate::client::{Client, Result};
 use crate::properties::{Properties, PropertyError};
-pub use delivery::Verdict;
+pub use delivery::AcknowledgeType;
 use member::Member;
-pub use session::Acknowledged;
-use session::{Outcome, Session};
+pub use session::AcknowledgeResult;
+use session::{RequestOutcome, ShareSession};
 
 /// Consumer properties that have no effect in a share group. The Java client also rejects them.
-const FOREIGN: [&str; 9] = [
+const UNSUPPORTED_PROPERTIES: [&str; 9] = [
     "auto.offset.reset",
     "enable.auto.commit",
     "group.instance.id",
@@ -52,10 +52,10 @@ pub struct ShareConsumer {
     request: ShareFetchRequest,
     leaders: BTreeMap<i32, i32>,
     /// Backoff: the earliest time for the next leader lookup.
-    patient_until: Instant,
+    next_lookup_at: Instant,
     /// The session of the latest response.
-    current: Option<Session>,
-    under_way: FuturesUnordered<LocalBoxFuture<'static, (Session, Outcome)>>,
+    current: Option<ShareSession>,
+    in_flight: FuturesUnordered<LocalBoxFuture<'static, (ShareSession, RequestOutcome)>>,
     /// The brokers with a request in flight.
     busy: BTreeSet<i32>,
 }
@@ -63,7 +63,7 @@ pub struct ShareConsumer {
 impl ShareConsumer {
     /// Creates a consumer, which connects on the first poll.
     pub fn new(properties: &Properties, topic: &str) -> anyhow::Result<Self> {
-        if let Some(key) = FOREIGN.iter().find(|key| properties.raw(key).is_some()) {
+        if let Some(key) = UNSUPPORTED_PROPERTIES.iter().find(|key| properties.raw(key).is_some()) {
             let reason =
                 "does not apply to share consumers; set the group's share.* configs with kafka-configs";
             return Err(PropertyError::value(key, reason).into());
@@ -95,60 +95,60 @@ impl ShareConsumer {
             checks_crc: properties.get("check.crcs", true)?,
             request,
             leaders: BTreeMap::new(),
-            patient_until: Instant::now(),
+            next_lookup_at: Instant::now(),
             current: None,
-            under_way: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             busy: BTreeSet::new(),
         })
     }
 
     /// Returns the next buffered record.
-    pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
+    pub fn next(&mut self) -> anyhow::Result<Option<ConsumerRecord>> {
         self.current.as_mut().map_or(Ok(None), |session| session.next(self.checks_crc))
     }
 
     /// Acknowledges a record from the last poll. A renewal must be followed by a commit and another
     /// acknowledgment.
-    pub fn acknowledge(&mut self, consumed: &Consumed, ack_type: Verdict) {
+    pub fn acknowledge(&mut self, consumed: &ConsumerRecord, ack_type: AcknowledgeType) {
         if let Some(session) = &mut self.current {
-            let acks = session.verdicts.entry(consumed.partition.partition).or_default();
+            let acks = session.pending_acks.entry(consumed.partition.partition).or_default();
             acks.add(consumed.record.offset..=consumed.record.offset, ack_type);
         }
     }
 
     /// Discards the acknowledgments that have not been sent.
-    pub fn retract(&mut self) {
-        self.current.iter_mut().for_each(|session| session.verdicts.clear());
+    pub fn discard_pending_acks(&mut self) {
+        self.current.iter_mut().for_each(|session| session.pending_acks.clear());
     }
 
     /// Waits until records may be available. Returns the results of earlier acknowledgments. Not cancel safe:
     /// after cancellation, the consumer can only be closed.
-    pub async fn poll(&mut self) -> anyhow::Result<Vec<Acknowledged>> {
-        if self.current.as_ref().is_some_and(Session::has_records) {
+    pub async fn poll(&mut self) -> anyhow::Result<Vec<AcknowledgeResult>> {
+        if self.current.as_ref().is_some_and(ShareSession::has_records) {
             return Ok(Vec::new());
         }
 
-        let due = self.attend().await?;
-        self.ask();
+        let due = self.maintain_membership().await?;
+        self.send_fetches();
         tokio::select! {
-            Some((session, outcome)) = self.under_way.next() => {
+            Some((session, outcome)) = self.in_flight.next() => {
                 self.busy.remove(&session.node);
                 self.current = Some(session);
-                self.take(outcome)
+                self.handle_outcome(outcome)
             }
             () = sleep_until(due) => Ok(Vec::new()),
         }
     }
 
     /// Sends the pending acknowledgments and waits for the response.
-    pub async fn commit(&mut self) -> anyhow::Result<Vec<Acknowledged>> {
+    pub async fn commit(&mut self) -> anyhow::Result<Vec<AcknowledgeResult>> {
         let Some(session) = &mut self.current else { return Ok(Vec::new()) };
         let outcome = session.acknowledge(&self.client, &self.request, false).await;
-        self.take(outcome)
+        self.handle_outcome(outcome)
     }
 
     /// Sends the pending acknowledgments, releases the remaining records, and leaves the group.
-    pub async fn close(mut self, close_timeout: Duration) -> anyhow::Result<Vec<Acknowledged>> {
+    pub async fn close(mut self, close_timeout: Duration) -> anyhow::Result<Vec<AcknowledgeResult>> {
         let closing = async {
             let mut all = Vec::new();
             let mut next = self.current.take();
@@ -156,7 +156,7 @@ impl ShareConsumer {
                 if let Some(mut session) = next {
                     all.extend(session.acknowledge(&self.client, &self.request, true).await.acknowledged);
                 }
-                let Some((session, outcome)) = self.under_way.next().await else { break };
+                let Some((session, outcome)) = self.in_flight.next().await else { break };
                 all.extend(outcome.acknowledged);
                 next = Some(session);
             }
@@ -171,13 +171,13 @@ impl ShareConsumer {
     }
 
     /// Sends a heartbeat and looks up leaders when due. Returns when to run next.
-    async fn attend(&mut self) -> Result<Instant> {
+    async fn maintain_membership(&mut self) -> Result<Instant> {
         if self.member.heartbeat.is_due() {
             // A member without partitions may be waiting for its topic to be created.
             if self.member.assigned.is_empty() {
-                self.find().await?;
+                self.refresh_metadata().await?;
             }
-            self.member.beat(&self.client).await?;
+            self.member.send_heartbeat(&self.client).await?;
         }
 
         let has_leader =
@@ -186,17 +186,17 @@ impl ShareConsumer {
             return Ok(self.member.heartbeat.due);
         }
 
-        if self.patient_until <= Instant::now() {
-            self.find().await?;
+        if self.next_lookup_at <= Instant::now() {
+            self.refresh_metadata().await?;
         }
-        Ok(self.member.heartbeat.due.min(self.patient_until))
+        Ok(self.member.heartbeat.due.min(self.next_lookup_at))
     }
 
     /// Fetches the topic ID and the partition leaders.
-    async fn find(&mut self) -> Result<()> {
+    async fn refresh_metadata(&mut self) -> Result<()> {
         let topics =
             self.client.metadata(Some(std::slice::from_ref(&self.topic)), self.creates_topic).await?;
-        self.patient_until = Instant::now() + self.client.backoff;
+        self.next_lookup_at = Instant::now() + self.client.backoff;
 
         self.leaders.clear();
         for found in topics.into_values() {
@@ -218,7 +218,7 @@ impl ShareConsumer {
     }
 
     /// Sends a fetch to each leader that has none in flight. Closes a session that has no partitions left.
-    fn ask(&mut self) {
+    fn send_fetches(&mut self) {
         let mut by_leader = BTreeMap::<i32, BTreeSet<i32>>::new();
         for (_, partition) in self.member.assigned.iter().filter(|(id, _)| *id == self.topic_id) {
             if let Some(leader) = self.leaders.get(partition) {
@@ -226,18 +226,18 @@ impl ShareConsumer {
             }
         }
 
-        if let Some(session) = self.current.take().filter(Session::is_open) {
+        if let Some(session) = self.current.take().filter(ShareSession::is_open) {
             let partitions = by_leader.remove(&session.node).filter(|_| session.topic_id == self.topic_id);
             self.send(session, partitions);
         }
         for (leader, partitions) in by_leader {
             if !self.busy.contains(&leader) {
-                self.send(Session::new(leader, self.topic.clone(), self.topic_id), Some(partitions));
+                self.send(ShareSession::new(leader, self.topic.clone(), self.topic_id), Some(partitions));
             }
         }
     }
 
-    fn send(&mut self, mut session: Session, partitions: Option<BTreeSet<i32>>) {
+    fn send(&mut self, mut session: ShareSession, partitions: Option<BTreeSet<i32>>) {
         let client = Rc::clone(&self.client);
         let request = self.request.clone();
         self.busy.insert(session.node);
@@ -249,16 +249,16 @@ impl ShareConsumer {
             };
             (session, outcome)
         };
-        self.under_way.push(call.boxed_local());
+        self.in_flight.push(call.boxed_local());
     }
 
-    fn take(&mut self, outcome: Outcome) -> anyhow::Result<Vec<Acknowledged>> {
-        self.leaders.retain(|partition, _| !outcome.lost.contains(partition));
+    fn handle_outcome(&mut self, outcome: RequestOutcome) -> anyhow::Result<Vec<AcknowledgeResult>> {
+        self.leaders.retain(|partition, _| !outcome.stale_leaders.contains(partition));
         outcome.failure.map_or(Ok(outcome.acknowledged), Err)
     }
 }
 
-impl Acknowledged {
+impl AcknowledgeResult {
     /// Prints a warning if the acknowledgment failed.
     pub fn warn(&self) {
         if let Some(error) = &self.error {

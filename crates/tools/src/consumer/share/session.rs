@@ -13,35 +13,35 @@ use ottla_wire::messages::share_fetch_response::PartitionData;
 use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use ottla_wire::{ErrorCode, Request, Str, Uuid};
 
-use super::delivery::{Delivery, Verdict, Verdicts};
-use crate::client::{Client, ClientError, Refusal, Result, check};
-use crate::consumer::Consumed;
+use super::delivery::{AcknowledgeType, Acknowledgments, Delivery};
+use crate::client::{Client, ClientError, Result, ServerError, check};
+use crate::consumer::ConsumerRecord;
 use crate::partition::TopicPartition;
 
 /// The epochs that open and close a session.
-const OPEN: i32 = 0;
-const CLOSE: i32 = -1;
+const INITIAL_EPOCH: i32 = 0;
+const FINAL_EPOCH: i32 = -1;
 
 /// The result of the acknowledgments for one partition.
-pub struct Acknowledged {
+pub struct AcknowledgeResult {
     pub partition: TopicPartition,
-    pub verdicts: Verdicts,
+    pub acks: Acknowledgments,
     /// The error, if the acknowledgments failed. The records will then be redelivered.
     pub error: Option<String>,
 }
 
 /// The result of a ShareFetch or ShareAcknowledge request.
 #[derive(Default)]
-pub struct Outcome {
-    pub acknowledged: Vec<Acknowledged>,
+pub struct RequestOutcome {
+    pub acknowledged: Vec<AcknowledgeResult>,
     /// The partitions whose leader must be looked up again.
-    pub lost: Vec<i32>,
+    pub stale_leaders: Vec<i32>,
     /// A fatal error.
     pub failure: Option<anyhow::Error>,
 }
 
 /// A session for some partitions of one topic.
-pub struct Session {
+pub struct ShareSession {
     pub node: i32,
     pub topic_id: Uuid,
     topic: Str,
@@ -52,27 +52,18 @@ pub struct Session {
     partitions: BTreeSet<i32>,
     deliveries: VecDeque<Delivery>,
     /// The acknowledgments to send with the next request.
-    pub verdicts: BTreeMap<i32, Verdicts>,
+    pub pending_acks: BTreeMap<i32, Acknowledgments>,
 }
 
-impl Session {
+impl ShareSession {
     /// Creates a session. The first fetch opens it on the broker.
     pub fn new(node: i32, topic: Str, topic_id: Uuid) -> Self {
         let (connection, partitions, deliveries, pending_acks) = Default::default();
-        Self {
-            node,
-            topic_id,
-            topic,
-            connection,
-            epoch: OPEN,
-            partitions,
-            deliveries,
-            verdicts: pending_acks,
-        }
+        Self { node, topic_id, topic, connection, epoch: INITIAL_EPOCH, partitions, deliveries, pending_acks }
     }
 
     pub fn is_open(&self) -> bool {
-        self.epoch != OPEN
+        self.epoch != INITIAL_EPOCH
     }
 
     pub fn has_records(&self) -> bool {
@@ -80,9 +71,9 @@ impl Session {
     }
 
     /// Returns the next buffered record.
-    pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<Consumed>> {
+    pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<ConsumerRecord>> {
         while let Some(first) = self.deliveries.front_mut() {
-            let acks = self.verdicts.entry(first.partition().partition).or_default();
+            let acks = self.pending_acks.entry(first.partition().partition).or_default();
             if let Some(next) = first.next(checks_crc, acks).with_context(|| first.partition().to_string())? {
                 return Ok(Some(next));
             }
@@ -97,8 +88,8 @@ impl Session {
         client: &Client,
         template: ShareFetchRequest,
         assigned: BTreeSet<i32>,
-    ) -> Outcome {
-        let mut outcome = self.begin();
+    ) -> RequestOutcome {
+        let mut outcome = self.take_pending_acks();
         let request = self.fetch_request(template, &assigned, &outcome.acknowledged);
         self.partitions = assigned;
 
@@ -111,7 +102,7 @@ impl Session {
             Ok(response) => {
                 for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                     let partition = TopicPartition::new(&self.topic, data.partition_index);
-                    if let Err(error) = self.take(&partition, data, &mut outcome) {
+                    if let Err(error) = self.handle_partition(&partition, data, &mut outcome) {
                         outcome.failure = Some(error.context(partition.to_string()));
                     }
                 }
@@ -128,8 +119,8 @@ impl Session {
         client: &Client,
         template: &ShareFetchRequest,
         closes: bool,
-    ) -> Outcome {
-        let mut outcome = self.begin();
+    ) -> RequestOutcome {
+        let mut outcome = self.take_pending_acks();
         if !self.is_open() || (outcome.acknowledged.is_empty() && !closes) {
             return outcome;
         }
@@ -137,7 +128,7 @@ impl Session {
         let request = ShareAcknowledgeRequest {
             group_id: template.group_id.clone(),
             member_id: template.member_id.clone(),
-            share_session_epoch: if closes { CLOSE } else { self.epoch },
+            share_session_epoch: if closes { FINAL_EPOCH } else { self.epoch },
             ..self.acknowledge_request(&outcome.acknowledged)
         };
 
@@ -148,7 +139,7 @@ impl Session {
             Err(error) => self.fail(client, error, &mut outcome),
             Ok(response) => {
                 for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
-                    outcome.note(
+                    outcome.record_ack_result(
                         partition.partition_index,
                         check(partition.error_code, partition.error_message.as_ref()),
                     );
@@ -157,34 +148,34 @@ impl Session {
         }
 
         if closes {
-            self.end();
+            self.reset();
         }
         outcome
     }
 
     /// Removes the pending acknowledgments and sorts them by offset, as brokers require.
-    fn begin(&mut self) -> Outcome {
+    fn take_pending_acks(&mut self) -> RequestOutcome {
         let mut acknowledged = Vec::new();
-        for (partition, mut acks) in std::mem::take(&mut self.verdicts) {
+        for (partition, mut acks) in std::mem::take(&mut self.pending_acks) {
             if !acks.0.is_empty() {
                 acks.0.sort_by_key(|(offsets, _)| *offsets.start());
                 let partition = TopicPartition::new(&self.topic, partition);
-                acknowledged.push(Acknowledged { partition, verdicts: acks, error: None });
+                acknowledged.push(AcknowledgeResult { partition, acks, error: None });
             }
         }
-        Outcome { acknowledged, ..Outcome::default() }
+        RequestOutcome { acknowledged, ..RequestOutcome::default() }
     }
 
     fn fetch_request(
         &self,
         template: ShareFetchRequest,
         assigned: &BTreeSet<i32>,
-        sent: &[Acknowledged],
+        sent: &[AcknowledgeResult],
     ) -> ShareFetchRequest {
         let mut included: BTreeMap<_, _> =
             assigned.difference(&self.partitions).map(|index| (*index, Vec::new())).collect();
         for pending in sent {
-            let batches = pending.verdicts.0.iter().map(|(offsets, ack_type)| fetch::AcknowledgementBatch {
+            let batches = pending.acks.0.iter().map(|(offsets, ack_type)| fetch::AcknowledgementBatch {
                 first_offset: *offsets.start(),
                 last_offset: *offsets.end(),
                 acknowledge_types: vec![*ack_type as i8],
@@ -212,14 +203,14 @@ impl Session {
         request
     }
 
-    fn acknowledge_request(&self, sent: &[Acknowledged]) -> ShareAcknowledgeRequest {
+    fn acknowledge_request(&self, sent: &[AcknowledgeResult]) -> ShareAcknowledgeRequest {
         let mut request = ShareAcknowledgeRequest::default();
         let mut partitions = Vec::new();
         for pending in sent {
             request.is_renew_ack |=
-                pending.verdicts.0.iter().any(|(_, ack_type)| *ack_type == Verdict::Renew);
+                pending.acks.0.iter().any(|(_, ack_type)| *ack_type == AcknowledgeType::Renew);
             let batches =
-                pending.verdicts.0.iter().map(|(offsets, ack_type)| acknowledge::AcknowledgementBatch {
+                pending.acks.0.iter().map(|(offsets, ack_type)| acknowledge::AcknowledgementBatch {
                     first_offset: *offsets.start(),
                     last_offset: *offsets.end(),
                     acknowledge_types: vec![*ack_type as i8],
@@ -261,13 +252,13 @@ impl Session {
         Ok(response)
     }
 
-    fn take(
+    fn handle_partition(
         &mut self,
         partition: &TopicPartition,
         data: PartitionData,
-        outcome: &mut Outcome,
+        outcome: &mut RequestOutcome,
     ) -> anyhow::Result<()> {
-        outcome.note(
+        outcome.record_ack_result(
             partition.partition,
             check(data.acknowledge_error_code, data.acknowledge_error_message.as_ref()),
         );
@@ -275,7 +266,7 @@ impl Session {
         match check(data.error_code, data.error_message.as_ref()) {
             // Kafka brokers return `UnknownServerError` when they cannot read a share partition's state.
             Err(error) if error.code.is_retriable() || error.code == ErrorCode::UnknownServerError => {
-                outcome.lost.push(partition.partition);
+                outcome.stale_leaders.push(partition.partition);
             }
             Err(error) => return Err(error.into()),
             Ok(()) if data.acquired_records.is_empty() => {}
@@ -288,24 +279,24 @@ impl Session {
     }
 
     /// After a request-level failure the session epoch is unknown, so the next fetch opens a new session.
-    fn fail(&mut self, client: &Client, error: ClientError, outcome: &mut Outcome) {
+    fn fail(&mut self, client: &Client, error: ClientError, outcome: &mut RequestOutcome) {
         outcome.acknowledged.iter_mut().for_each(|result| result.error = Some(error.to_string()));
-        outcome.lost.extend(&self.partitions);
-        self.end();
+        outcome.stale_leaders.extend(&self.partitions);
+        self.reset();
 
         client.warn(&error);
-        if !error.may_pass() {
+        if !error.is_retriable() {
             outcome.failure = Some(error.into());
         }
     }
 
-    fn end(&mut self) {
+    fn reset(&mut self) {
         *self = Self::new(self.node, self.topic.clone(), self.topic_id);
     }
 }
 
-impl Outcome {
-    fn note(&mut self, partition: i32, acknowledged: Result<(), Refusal>) {
+impl RequestOutcome {
+    fn record_ack_result(&mut self, partition: i32, acknowledged: Result<(), ServerError>) {
         if let Some(result) =
             self.acknowledged.iter_mut().find(|result| result.partition.partition == partition)
         {

@@ -14,7 +14,7 @@ pub fn default_of(field: &Field) -> Result<String> {
 
     let value = match &field.kind {
         Type::Fixed(fixed) => fixed_default(*fixed, field)?,
-        Type::String => match text(field).unwrap_or_default().as_str() {
+        Type::String => match default_text(field).unwrap_or_default().as_str() {
             "" => "Str::new()".to_owned(),
             other => bail!("default {other:?} of a string"),
         },
@@ -58,10 +58,10 @@ pub fn differs(field: &Field, name: &str) -> Result<String> {
 }
 
 fn defaults_to_null(field: &Field) -> bool {
-    is_nullable(field) && text(field).as_deref() == Some("null")
+    is_nullable(field) && default_text(field).as_deref() == Some("null")
 }
 
-fn text(field: &Field) -> Option<String> {
+fn default_text(field: &Field) -> Option<String> {
     match field.default.as_ref()? {
         Value::String(text) => Some(text.clone()),
         Value::Null => None,
@@ -70,7 +70,7 @@ fn text(field: &Field) -> Option<String> {
 }
 
 fn fixed_default(fixed: Fixed, field: &Field) -> Result<String> {
-    let text = text(field);
+    let text = default_text(field);
     Ok(match fixed {
         Fixed::Bool => text.unwrap_or_else(|| "false".to_owned()),
         Fixed::Uuid if text.is_none() => "Uuid::ZERO".to_owned(),

@@ -19,10 +19,10 @@ pub fn source(schema: &Schema) -> Result<String> {
         flexible: schema.flexible_versions,
     };
 
-    code.push_str(&structure(&root).with_context(|| schema.name.clone())?);
-    code.push_str(&identity(schema));
+    code.push_str(&struct_source(&root).with_context(|| schema.name.clone())?);
+    code.push_str(&trait_impls(schema));
     for scope in nested(schema, &root) {
-        code.push_str(&structure(&scope).with_context(|| format!("{}.{}", schema.name, scope.name))?);
+        code.push_str(&struct_source(&scope).with_context(|| format!("{}.{}", schema.name, scope.name))?);
     }
     Ok(code)
 }
@@ -32,7 +32,7 @@ fn nested<'a>(schema: &'a Schema, root: &Scope<'a>) -> Vec<Scope<'a>> {
     let mut scopes = Vec::new();
     inline_structs(root.fields, root.versions, root.flexible, &mut scopes);
     for common in &schema.common_structs {
-        let versions = root.versions.and(common.versions);
+        let versions = root.versions.intersect(common.versions);
         let scope = Scope { name: &common.name, fields: &common.fields, versions, flexible: root.flexible };
         scopes.push(scope);
         inline_structs(&common.fields, versions, root.flexible, &mut scopes);
@@ -48,7 +48,7 @@ fn inline_structs<'a>(
 ) {
     for field in fields.iter().filter(|field| !field.fields.is_empty()) {
         if let Some(name) = struct_name(&field.kind) {
-            let versions = within.and(field.versions());
+            let versions = within.intersect(field.versions());
             scopes.push(Scope { name, fields: &field.fields, versions, flexible });
             inline_structs(&field.fields, versions, flexible, scopes);
         }
@@ -63,7 +63,7 @@ fn struct_name(kind: &Type) -> Option<&str> {
     }
 }
 
-fn structure(scope: &Scope) -> Result<String> {
+fn struct_source(scope: &Scope) -> Result<String> {
     let flexible = !scope.flexible.is_empty();
     let mut derivable = true;
     for field in scope.fields {
@@ -96,7 +96,7 @@ fn structure(scope: &Scope) -> Result<String> {
     Ok(code)
 }
 
-fn identity(schema: &Schema) -> String {
+fn trait_impls(schema: &Schema) -> String {
     let Schema { name, valid_versions: Versions { from, to }, .. } = schema;
     let flexible = match schema.flexible_versions {
         versions if versions.is_empty() => "None".to_owned(),

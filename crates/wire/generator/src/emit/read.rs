@@ -10,7 +10,7 @@ pub fn body(scope: &Scope) -> String {
     code.push_str("let mut m = Self::default();\n");
 
     for field in scope.fields {
-        let present = scope.of(field);
+        let present = scope.versions_of(field);
         let tagged = scope.tagged(field);
         if present.is_empty() || tagged.covers(present) {
             continue;
@@ -21,7 +21,7 @@ pub fn body(scope: &Scope) -> String {
     }
 
     if !scope.flexible.is_empty() {
-        let condition = Scope::condition(scope.versions, scope.flexible.and(scope.versions));
+        let condition = Scope::condition(scope.versions, scope.flexible.intersect(scope.versions));
         code.push_str(&guarded(condition.as_deref(), &tags(scope)));
     }
 
@@ -34,7 +34,7 @@ fn tags(scope: &Scope) -> String {
     for field in scope.fields {
         let tagged = scope.tagged(field);
         let Some(tag) = field.tag.filter(|_| !tagged.is_empty()) else { continue };
-        let guard = Scope::condition(scope.versions.and(scope.flexible), tagged);
+        let guard = Scope::condition(scope.versions.intersect(scope.flexible), tagged);
         let guard = guard.map(|condition| format!(" if {condition}")).unwrap_or_default();
         arms.push_str(&format!("{tag}{guard} => {{ {} }}\n", assignment(scope, field, tagged)));
     }
@@ -52,14 +52,14 @@ fn assignment(scope: &Scope, field: &Field, within: Versions) -> String {
     let f = scope.flexible(field);
     let tagged = within == scope.tagged(field);
 
-    if field.kind == Type::Records && within.and(field.nullable_versions).is_empty() {
+    if field.kind == Type::Records && within.intersect(field.nullable_versions).is_empty() {
         return format!("m.{name} = Some(d.bytes({f})?.into());");
     }
     if !is_nullable(field) || field.kind == Type::Records {
         return format!("m.{name} = {};", value(&field.kind, f));
     }
 
-    let nullable = within.and(field.nullable_versions);
+    let nullable = within.intersect(field.nullable_versions);
     match Scope::condition(within, nullable) {
         None => format!("m.{name} = {};", nullable_value(&field.kind, f, tagged)),
         Some(_) if nullable.is_empty() => format!("m.{name} = Some({});", value(&field.kind, f)),

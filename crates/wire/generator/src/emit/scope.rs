@@ -15,13 +15,13 @@ pub struct Scope<'a> {
 
 impl Scope<'_> {
     /// The versions of this struct that have the field.
-    pub fn of(&self, field: &Field) -> Versions {
-        self.versions.and(field.versions())
+    pub fn versions_of(&self, field: &Field) -> Versions {
+        self.versions.intersect(field.versions())
     }
 
     /// The versions of this struct in which the field is tagged.
     pub fn tagged(&self, field: &Field) -> Versions {
-        self.of(field).and(field.tagged_versions)
+        self.versions_of(field).intersect(field.tagged_versions)
     }
 
     /// A condition that tests whether `v` is in `versions`, given that it is in `within`. Returns `None` if
@@ -47,9 +47,9 @@ impl Scope<'_> {
     /// `v`.
     pub fn flexible(&self, field: &Field) -> &'static str {
         let flexible = field.flexible_versions.unwrap_or(self.flexible);
-        if flexible.covers(self.of(field)) {
+        if flexible.covers(self.versions_of(field)) {
             "true"
-        } else if self.of(field).and(flexible).is_empty() {
+        } else if self.versions_of(field).intersect(flexible).is_empty() {
             "false"
         } else {
             "f"
@@ -59,7 +59,7 @@ impl Scope<'_> {
     /// The statement `let f = …;`, if any field needs it.
     pub fn bind_flexible(&self) -> String {
         let needed = self.fields.iter().any(|field| self.flexible(field) == "f" && has_length(&field.kind));
-        match Self::condition(self.versions, self.flexible.and(self.versions)) {
+        match Self::condition(self.versions, self.flexible.intersect(self.versions)) {
             Some(condition) if needed => format!("let f = {condition};\n"),
             _ => String::new(),
         }

@@ -16,7 +16,7 @@ pub fn body(scope: &Scope) -> Result<String> {
     }
 
     if !scope.flexible.is_empty() {
-        let condition = Scope::condition(scope.versions, scope.flexible.and(scope.versions));
+        let condition = Scope::condition(scope.versions, scope.flexible.intersect(scope.versions));
         code.push_str(&guarded(condition.as_deref(), &tags(scope)?));
     }
 
@@ -26,7 +26,7 @@ pub fn body(scope: &Scope) -> Result<String> {
 
 /// Code that writes an untagged field, and rejects a value that would be lost in a version without the field.
 fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
-    let present = scope.of(field);
+    let present = scope.versions_of(field);
     let tagged = scope.tagged(field);
     let reject_non_default = format!(
         "if {} {{ return Err(EncodeFault::NotInVersion(\"{}\")); }}",
@@ -67,7 +67,7 @@ fn tags(scope: &Scope) -> Result<String> {
 
     let mut code = "let mut t = Tags::new();\n".to_owned();
     for field in tagged {
-        let condition = Scope::condition(scope.versions.and(scope.flexible), scope.tagged(field));
+        let condition = Scope::condition(scope.versions.intersect(scope.flexible), scope.tagged(field));
         let differs = differs(field, &field_name(&field.name))?;
         let condition = condition.map(|c| format!("{c} && ({differs})")).unwrap_or(differs);
         let statement = statement(scope, field, scope.tagged(field));
@@ -85,7 +85,7 @@ fn statement(scope: &Scope, field: &Field, within: Versions) -> String {
     let required = format!("required(&self.{name}, \"{}\")?", scope.label(field));
 
     if field.kind == Type::Records {
-        let nullable = Scope::condition(within, within.and(field.nullable_versions));
+        let nullable = Scope::condition(within, within.intersect(field.nullable_versions));
         let check = match nullable {
             None => String::new(),
             Some(condition) => guarded(
@@ -100,7 +100,7 @@ fn statement(scope: &Scope, field: &Field, within: Versions) -> String {
         return non_null(&field.kind, f, &format!("self.{name}"), false);
     }
 
-    let nullable = within.and(field.nullable_versions);
+    let nullable = within.intersect(field.nullable_versions);
     let tagged = within == scope.tagged(field);
     match Scope::condition(within, nullable) {
         None => or_null(&field.kind, f, &name, tagged),

@@ -1,7 +1,7 @@
 //! When the certificates in a cluster's Secrets expire, for the metric.
 
 use crate::{
-    certificates::{Facts, each, text},
+    certificates::{CertificateInfo, split_bundle, text},
     cluster::build::security::SecurityFile,
     telemetry::Expiries,
 };
@@ -22,20 +22,20 @@ pub fn of<'a>(cluster: &str, secrets: impl IntoIterator<Item = &'a Secret>) -> E
 fn in_secret(cluster: &str, secret: &Secret) -> Vec<(&'static str, String, i64)> {
     let name = secret.name_any();
     let (kind, key) = match &name {
-        it if *it == names::authority_secret(cluster) => ("cluster-ca", names::AUTHORITIES_FILE),
-        it if *it == names::clients_authority_secret(cluster) => ("clients-ca", names::AUTHORITIES_FILE),
+        it if *it == names::cluster_ca_secret(cluster) => ("cluster-ca", names::CA_FILE),
+        it if *it == names::clients_ca_secret(cluster) => ("clients-ca", names::CA_FILE),
         it if *it == names::operator_secret(cluster) => ("operator", names::CERTIFICATE_FILE),
         _ => ("node", names::CERTIFICATE_FILE),
     };
 
-    let end = |pem: &str| Some(Facts::read(pem)?.not_after.as_second());
+    let end = |pem: &str| Some(CertificateInfo::read(pem)?.not_after.as_second());
     let mut expiries = Vec::from_iter(text(secret, key).and_then(end).map(|at| (kind, name, at)));
 
     let file = SecurityFile::read(text(secret, names::SECURITY_FILE).unwrap_or_default());
-    let own = text(secret, names::CLIENTS_AUTHORITIES_FILE).unwrap_or_default();
+    let own = text(secret, names::CLIENTS_CA_FILE).unwrap_or_default();
     // A bundle works until its last CA expires. The clients CA is in it too, and has its own series.
     let last = |bundle: String| {
-        each(&bundle)
+        split_bundle(&bundle)
             .filter(|(pem, _)| !own.contains(pem))
             .map(|(_, facts)| facts.not_after.as_second())
             .max()

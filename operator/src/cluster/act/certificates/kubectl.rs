@@ -5,7 +5,7 @@
 //! request that stays behind is never renewed. It has no DNS name, so the admin port rejects it.
 
 use crate::{
-    certificates::{BACKDATED, CertificateAuthority, Wanted, later},
+    certificates::{BACKDATED, CertificateAuthority, DesiredCertificate, later},
     clock,
     context::Context,
     triggers::ClusterKey,
@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::{Api, Resource, ResourceExt};
 use ottla_api::{KafkaCluster, names};
-use ottla_client::admin::Purpose;
+use ottla_client::admin::CertificatePurpose;
 use rcgen::SubjectPublicKeyInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,10 +74,10 @@ async fn write_responses(
     }
 
     let secrets = super::stored::read(client, &key).await?;
-    let ca = secrets.iter().find(|secret| secret.name_any() == names::authority_secret(&key.name));
+    let ca = secrets.iter().find(|secret| secret.name_any() == names::cluster_ca_secret(&key.name));
     let Some(ca) = ca.and_then(CertificateAuthority::read) else { return Ok(()) };
 
-    let mut data = BTreeMap::from([(names::AUTHORITIES_FILE.to_owned(), ca.trusted())]);
+    let mut data = BTreeMap::from([(names::CA_FILE.to_owned(), ca.trusted())]);
     for request in requests {
         let certificate = earlier.remove(request.id).map_or_else(|| sign(request, &ca, &key.name), Ok)?;
         data.insert(request.id.to_owned(), certificate);
@@ -99,11 +99,11 @@ async fn write_responses(
 
 fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Result<String, WriteError> {
     let subject = "kubectl-ottla".to_owned();
-    let wanted = Wanted {
+    let wanted = DesiredCertificate {
         subject,
         names: BTreeSet::new(),
-        purpose: Purpose::Client,
-        life: LIFETIME,
+        purpose: CertificatePurpose::Client,
+        validity: LIFETIME,
         organization: None,
         renewal: None,
     };
@@ -118,7 +118,7 @@ fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Resu
 mod tests {
     use super::*;
     use crate::{
-        certificates::{Facts, text},
+        certificates::{CertificateInfo, text},
         cluster::{act::apply, observe::Observed},
         fixtures::{self, SecretStore},
     };
@@ -151,10 +151,10 @@ mod tests {
         let data: BTreeMap<String, String> = serde_json::from_value(data).unwrap();
         assert_eq!(data.keys().collect::<Vec<_>>(), ["0a", "ca.crt"]);
         assert_eq!(text(&store.get("demo-admin-operator"), "ca.crt"), Some(data["ca.crt"].as_str()));
-        let facts = Facts::read(&data["0a"]).unwrap();
+        let facts = CertificateInfo::read(&data["0a"]).unwrap();
         assert_eq!((facts.not_after, facts.names.len()), (later(now, LIFETIME - 60), 0));
         let identity =
             Identity::read(data["0a"].as_bytes(), key.serialize_pem().as_bytes(), data["ca.crt"].as_bytes());
-        identity.unwrap().check(Purpose::Client, UnixTime::now()).unwrap();
+        identity.unwrap().check(CertificatePurpose::Client, UnixTime::now()).unwrap();
     }
 }

@@ -15,7 +15,7 @@ mod revocation;
 pub mod stored;
 
 use crate::{
-    certificates::{IssueError, authority::AT_TIMES, text},
+    certificates::{IssueError, authority::OPTIONAL_KEYS, text},
     clock,
     cluster::{
         build::address::Addresses, observe::Observed, plan::security_enforcement::Reports,
@@ -28,14 +28,14 @@ use crate::{
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, Client, ResourceExt};
-use node_file::Taken;
+use node_file::SecretUsage;
 use ottla_api::{
-    cluster::{AuthorityStatus, SecurityStatus, Stage},
+    cluster::{CaStatus, SecurityStatus, Stage},
     names,
 };
 use ottla_client::admin::Identity;
 use rcgen::KeyPair;
-use renewal::{Fresh, Renewal, Situation};
+use renewal::{Generators, Renewal, RenewalInputs};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,7 @@ pub fn identity(secret: &Secret) -> Option<Identity> {
     let part = |key| text(secret, key).unwrap_or_default().as_bytes();
     let certificate = part(names::CERTIFICATE_FILE);
     let key = part(names::KEY_FILE);
-    Identity::read(certificate, key, part(names::AUTHORITIES_FILE)).ok()
+    Identity::read(certificate, key, part(names::CA_FILE)).ok()
 }
 
 /// The result of reconciling the certificates.
@@ -53,13 +53,13 @@ pub struct Certificates {
     /// The operator's TLS client identity.
     pub operator: Option<Identity>,
     /// Messages for the user about replaced CAs.
-    pub news: Vec<String>,
+    pub notices: Vec<String>,
     /// The reasons why user-provided Secrets were rejected.
     pub unusable: BTreeSet<String>,
     /// For `status.warnings`.
     pub warnings: BTreeSet<String>,
     /// For the status.
-    pub authorities: Vec<AuthorityStatus>,
+    pub authorities: Vec<CaStatus>,
     /// The nodes' reports on the Secrets that they have loaded. Normally empty for an unsecured cluster.
     pub reports: Reports,
     /// The spec references Secrets. They are not watched, so they must be polled.
@@ -72,7 +72,7 @@ pub struct Certificates {
 ///
 /// # Errors
 /// A request to the API server fails.
-pub async fn carry_out(
+pub async fn reconcile(
     cluster: &ValidatedCluster,
     observed: &Observed,
     addresses: &Addresses,
@@ -80,31 +80,34 @@ pub async fn carry_out(
     context: &Context,
 ) -> Result<Certificates, WriteError> {
     let client = context.writer.client();
-    let referenced = named(cluster);
+    let referenced = referenced_secrets(cluster);
     let is_polled = !referenced.is_empty();
-    let (present, provided) =
-        futures::try_join!(present(client, cluster), read(client, &cluster.namespace, referenced))?;
+    let (present, provided) = futures::try_join!(
+        read_owned_secrets(client, cluster),
+        read(client, &cluster.namespace, referenced)
+    )?;
     retention::update(&cluster.key(), retention::owner(cluster, observed), &present, &context.writer).await?;
 
     let present = &*present;
     let provided = &*provided;
     let now = clock::now();
     let inputs =
-        Situation { cluster, addresses, observed, present, given: provided, nodes_follow: false, now };
-    let mut renewal = write(&inputs, context).await?;
+        RenewalInputs { cluster, addresses, observed, present, provided, nodes_up_to_date: false, now };
+    let mut renewal = renew_and_write(&inputs, context).await?;
     let revoked =
         revocation::distribute(&cluster.key(), (present, &renewal.secrets), observed, context).await?;
 
-    let (mut reports, mut responses) = (Reports::default(), reports::Answers::new());
-    if is_followed(cluster, before, &renewal) {
-        responses = reports::ask(cluster, observed, renewal.operator.as_ref().and_then(identity)).await;
+    let (mut reports, mut responses) = (Reports::default(), reports::NodeResponses::new());
+    if needs_node_reports(cluster, before, &renewal) {
+        responses =
+            reports::query_nodes(cluster, observed, renewal.operator.as_ref().and_then(identity)).await;
         if renewal.secrets.is_empty()
-            && reports::of(cluster, &responses, &renewal.of_nodes).are_complete(cluster)
+            && reports::summarize(cluster, &responses, &renewal.node_fingerprints).are_complete(cluster)
         {
-            renewal = write(&Situation { nodes_follow: true, ..inputs }, context).await?;
+            renewal = renew_and_write(&RenewalInputs { nodes_up_to_date: true, ..inputs }, context).await?;
         }
-        reports = reports::of(cluster, &responses, &renewal.of_nodes);
-        hurry(cluster, &renewal.of_nodes, observed, context).await?;
+        reports = reports::summarize(cluster, &responses, &renewal.node_fingerprints);
+        trigger_secret_refresh(cluster, &renewal.node_fingerprints, observed, context).await?;
     }
     let is_revoking = revoked.report(cluster, &responses, &mut renewal.warnings);
 
@@ -113,10 +116,10 @@ pub async fn carry_out(
     let expiries = expiry::of(&cluster.name, newest.into_values());
     context.metrics.certificates.set(&cluster.namespace, &cluster.name, expiries);
 
-    let Renewal { operator, news, unusable, warnings, authorities, .. } = renewal;
+    let Renewal { operator, notices, unusable, warnings, authorities, .. } = renewal;
     Ok(Certificates {
         operator: operator.as_ref().and_then(identity),
-        news,
+        notices,
         unusable,
         warnings,
         authorities,
@@ -127,8 +130,8 @@ pub async fn carry_out(
 }
 
 /// Issues the certificates that are due and writes their Secrets, the CAs first.
-async fn write(inputs: &Situation<'_>, context: &Context) -> Result<Renewal, WriteError> {
-    let renewal = inputs.renew(&mut Fresh {
+async fn renew_and_write(inputs: &RenewalInputs<'_>, context: &Context) -> Result<Renewal, WriteError> {
+    let renewal = inputs.renew(&mut Generators {
         key: &mut || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
         password: &mut || ids::random().to_string(),
     });
@@ -137,11 +140,11 @@ async fn write(inputs: &Situation<'_>, context: &Context) -> Result<Renewal, Wri
         error => WriteError::Certificate(error.to_string()),
     })?;
 
-    let Situation { cluster, present, .. } = inputs;
-    let is_authority = |secret: &Secret| is_authority(&cluster.name, secret);
+    let RenewalInputs { cluster, present, .. } = inputs;
+    let is_authority = |secret: &Secret| is_ca_secret(&cluster.name, secret);
     let (authorities, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_authority);
     for secret in &authorities {
-        write_authority(secret, inputs, context).await?;
+        write_ca_secret(secret, inputs, context).await?;
     }
 
     let is_first = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
@@ -151,14 +154,14 @@ async fn write(inputs: &Situation<'_>, context: &Context) -> Result<Renewal, Wri
     Ok(renewal)
 }
 
-fn is_authority(cluster: &str, secret: &Secret) -> bool {
-    [names::authority_secret(cluster), names::clients_authority_secret(cluster)].contains(&secret.name_any())
+fn is_ca_secret(cluster: &str, secret: &Secret) -> bool {
+    [names::cluster_ca_secret(cluster), names::clients_ca_secret(cluster)].contains(&secret.name_any())
 }
 
 /// Writes a CA Secret, but never overwrites one that this reconciliation has not read.
-async fn write_authority(
+async fn write_ca_secret(
     secret: &Secret,
-    inputs: &Situation<'_>,
+    inputs: &RenewalInputs<'_>,
     context: &Context,
 ) -> Result<(), WriteError> {
     let namespace = &inputs.cluster.namespace;
@@ -174,26 +177,32 @@ async fn write_authority(
     let is_stale = |key: &&str| {
         text(secret, key).is_none() && written.iter().any(|applied| text(applied, key).is_some())
     };
-    let stale: BTreeMap<_, _> = AT_TIMES.into_iter().filter(is_stale).map(|key| (key, json!(null))).collect();
+    let stale: BTreeMap<_, _> =
+        OPTIONAL_KEYS.into_iter().filter(is_stale).map(|key| (key, json!(null))).collect();
     if !stale.is_empty() {
-        context.writer.amend::<Secret>(namespace, &name, &json!({"data": stale})).await?;
+        context.writer.patch::<Secret>(namespace, &name, &json!({"data": stale})).await?;
     }
     Ok(())
 }
 
 /// Whether any pending step depends on the nodes having loaded their Secrets.
-fn is_followed(cluster: &ValidatedCluster, before: Option<&SecurityStatus>, renewal: &Renewal) -> bool {
+fn needs_node_reports(
+    cluster: &ValidatedCluster,
+    before: Option<&SecurityStatus>,
+    renewal: &Renewal,
+) -> bool {
     let was_secured = before.is_some_and(|status| {
         !status.pending_nodes.is_empty() || status.protections.values().any(|stage| *stage != Stage::Absent)
     });
     let is_rotating = renewal.authorities.iter().any(|ca| ca.next_signs_at.is_some() || ca.trusts_former);
-    cluster.is_protected() || was_secured || is_rotating || !renewal.news.is_empty()
+    cluster.is_secured() || was_secured || is_rotating || !renewal.notices.is_empty()
 }
 
 /// The names of the user-provided Secrets that the spec references.
-fn named(cluster: &ValidatedCluster) -> BTreeSet<String> {
+fn referenced_secrets(cluster: &ValidatedCluster) -> BTreeSet<String> {
     let authorities = [&cluster.security.cluster_ca, &cluster.security.clients_ca].into_iter().flatten();
-    let listener_secrets = cluster.listeners.iter().flat_map(Taken::by).map(|(_, secret)| secret);
+    let listener_secrets =
+        cluster.listeners.iter().flat_map(SecretUsage::for_listener).map(|(_, secret)| secret);
     let adoption_secret = cluster.pending_adoption().and_then(|adoption| adoption.sasl_secret.as_ref());
     authorities
         .flat_map(|ca| &ca.secret_name)
@@ -205,7 +214,7 @@ fn named(cluster: &ValidatedCluster) -> BTreeSet<String> {
 
 /// Annotates pods whose certificates are outdated. The kubelet refreshes the Secret volumes of a changed pod
 /// immediately. Otherwise it takes about a minute, which is too long if connections depend on them.
-async fn hurry(
+async fn trigger_secret_refresh(
     cluster: &ValidatedCluster,
     certificates: &BTreeMap<String, String>,
     observed: &Observed,
@@ -219,14 +228,14 @@ async fn hurry(
     });
 
     let annotate = async |(name, change): (String, serde_json::Value)| {
-        context.writer.amend_if_there::<Pod>(&cluster.namespace, &name, &change).await
+        context.writer.patch_if_exists::<Pod>(&cluster.namespace, &name, &change).await
     };
     try_join_all(due.map(annotate)).await.map(drop)
 }
 
 /// Reads the cluster's Secrets. A foreign Secret with a CA's name fails the reconciliation, so that nothing
 /// is signed by a CA that cannot be stored. Any other foreign Secret causes an error when it is written.
-async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secret>, WriteError> {
+async fn read_owned_secrets(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secret>, WriteError> {
     let names = cluster.nodes.iter().map(|node| names::node_secret(&node.name));
     let names = names.chain(renewal::common_secrets(&cluster.name)).collect();
     let found = read(client, &cluster.namespace, names).await?.into_iter();
@@ -234,10 +243,8 @@ async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secr
     let wanted = names::labels(&cluster.name);
     let (ours, foreign): (Vec<_>, Vec<_>) =
         found.partition(|secret| write::has_same_owner(secret.labels(), &wanted));
-    match foreign.iter().find(|secret| is_authority(&cluster.name, secret)) {
-        Some(secret) => {
-            Err(WriteError::ForeignAuthority { name: secret.name_any(), cluster: cluster.name.clone() })
-        }
+    match foreign.iter().find(|secret| is_ca_secret(&cluster.name, secret)) {
+        Some(secret) => Err(WriteError::ForeignCa { name: secret.name_any(), cluster: cluster.name.clone() }),
         None => Ok(ours),
     }
 }
@@ -246,11 +253,11 @@ async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secr
 async fn read(client: &Client, namespace: &str, names: BTreeSet<String>) -> Result<Vec<Secret>, WriteError> {
     let api = &Api::<Secret>::namespaced(client.clone(), namespace);
     let read_one =
-        |name: String| async move { api.get_opt(&name).await.map_err(|error| unreadable(&name, error)) };
+        |name: String| async move { api.get_opt(&name).await.map_err(|error| read_error(&name, error)) };
     Ok(try_join_all(names.into_iter().map(read_one)).await?.into_iter().flatten().collect())
 }
 
-fn unreadable(name: &str, source: kube::Error) -> WriteError {
+fn read_error(name: &str, source: kube::Error) -> WriteError {
     WriteError::Api { kind: "Secret".to_owned(), name: name.to_owned(), source: Box::new(source) }
 }
 
@@ -258,10 +265,14 @@ fn unreadable(name: &str, source: kube::Error) -> WriteError {
 ///
 /// # Errors
 /// A request to the API server fails.
-pub async fn forget(cluster: &ValidatedCluster, node: &str, context: &Context) -> Result<(), WriteError> {
+pub async fn delete_node_secret(
+    cluster: &ValidatedCluster,
+    node: &str,
+    context: &Context,
+) -> Result<(), WriteError> {
     let name = names::node_secret(node);
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &cluster.namespace);
-    let found = api.get_metadata_opt(&name).await.map_err(|error| unreadable(&name, error))?;
+    let found = api.get_metadata_opt(&name).await.map_err(|error| read_error(&name, error))?;
     let Some(found) = found else { return Ok(()) };
 
     match found.uid() {

@@ -1,14 +1,14 @@
 //! Adds the listener settings from user-provided Secrets to a node's security file. If a Secret is unusable,
 //! the listener keeps its previous settings.
 
-use super::renewal::{Renewal, Situation};
+use super::renewal::{Renewal, RenewalInputs};
 use crate::{
     certificates::{
-        CertificateAuthority, each, public_roots, text,
-        user_provided::{self, Unusable},
+        CertificateAuthority, public_roots, split_bundle, text,
+        user_provided::{self, UnusableSecret},
     },
     cluster::{
-        build::{address::When, security::SecurityFile},
+        build::{address::BrokerPhase, security::SecurityFile},
         observe::pod,
         spec::Node,
     },
@@ -21,22 +21,18 @@ const CHAIN: &str = "ssl.keystore.certificate.chain";
 
 /// The purpose for which a listener references a Secret.
 #[derive(Clone, Copy)]
-pub(super) enum Taken {
+pub(super) enum SecretUsage {
     Certificate,
-    ClientAuthorities,
-    ProviderAuthorities,
+    ClientCas,
+    ProviderCas,
     ProviderLogin,
 }
 
-impl Taken {
+impl SecretUsage {
     /// The Secrets that a listener references, each with its purpose.
-    pub(super) fn by(listener: &Listener) -> impl Iterator<Item = (Self, &String)> {
+    pub(super) fn for_listener(listener: &Listener) -> impl Iterator<Item = (Self, &String)> {
         let authentication = listener.authentication.as_ref();
-        let trust = if listener.asks_for_certificates() {
-            Self::ClientAuthorities
-        } else {
-            Self::ProviderAuthorities
-        };
+        let trust = if listener.requires_client_certificates() { Self::ClientCas } else { Self::ProviderCas };
 
         let named = [
             (Self::Certificate, listener.certificate_secret.as_ref()),
@@ -50,11 +46,11 @@ impl Taken {
     }
 
     /// The spec field that references the Secret, and the prefix of the properties that it sets.
-    fn places(self) -> (&'static str, &'static str) {
+    fn field_and_prefix(self) -> (&'static str, &'static str) {
         match self {
             Self::Certificate => ("certificateSecret", "ssl.keystore."),
-            Self::ClientAuthorities => ("authentication.trustSecret", "ssl.truststore."),
-            Self::ProviderAuthorities => ("authentication.trustSecret", "ottla.oauthbearer.truststore."),
+            Self::ClientCas => ("authentication.trustSecret", "ssl.truststore."),
+            Self::ProviderCas => ("authentication.trustSecret", "ottla.oauthbearer.truststore."),
             Self::ProviderLogin => {
                 ("authentication.oauth.clientSecret", "ottla.oauthbearer.introspection.client.")
             }
@@ -62,9 +58,9 @@ impl Taken {
     }
 }
 
-impl Situation<'_> {
+impl RenewalInputs<'_> {
     /// Builds the security file of a node.
-    pub(super) fn file(
+    pub(super) fn security_file(
         &self,
         node: &Node,
         clients: &CertificateAuthority,
@@ -74,30 +70,35 @@ impl Situation<'_> {
             self.find(&names::node_secret(&node.name)).and_then(|secret| text(secret, names::SECURITY_FILE));
         let before = SecurityFile::read(before.unwrap_or_default());
         let mut file = SecurityFile::of(self.cluster, node);
-        file.keep_leaving(&before, |listener| self.may_bind(node, listener));
+        file.keep_removed_listeners(&before, |listener| self.may_bind(node, listener));
 
         if let Some(secret) =
             self.cluster.pending_adoption().and_then(|adoption| adoption.sasl_secret.as_ref())
         {
-            let text =
-                self.given(secret).and_then(|secret| user_provided::part(secret, names::SECURITY_FILE));
-            let text = text.inspect_err(|why| renewal.refuse("spec.adoption.saslSecret", secret, why));
+            let text = self
+                .provided_secret(secret)
+                .and_then(|secret| user_provided::required_text(secret, names::SECURITY_FILE));
+            let text = text.inspect_err(|why| renewal.reject_secret("spec.adoption.saslSecret", secret, why));
             file.inherit_sasl(&text.map_or_else(|_| before.clone(), SecurityFile::read));
         }
 
         for listener in self.cluster.listeners.iter().filter(|_| node.is_broker()) {
-            for (usage, secret) in Taken::by(listener) {
-                let (field, prefix) = usage.places();
+            for (usage, secret) in SecretUsage::for_listener(listener) {
+                let (field, prefix) = usage.field_and_prefix();
                 match self
-                    .given(secret)
-                    .and_then(|secret| self.values(usage, secret, (listener, node), clients))
+                    .provided_secret(secret)
+                    .and_then(|secret| self.secret_properties(usage, secret, (listener, node), clients))
                 {
                     Ok(values) => values.iter().for_each(|(key, value)| {
-                        file.set_on(&listener.name, &format!("{prefix}{key}"), value);
+                        file.set_for_listener(&listener.name, &format!("{prefix}{key}"), value);
                     }),
                     Err(why) => {
-                        renewal.refuse(&format!("spec.listeners[{}].{field}", listener.name), secret, &why);
-                        file.keep(&before, &listener.name, prefix);
+                        renewal.reject_secret(
+                            &format!("spec.listeners[{}].{field}", listener.name),
+                            secret,
+                            &why,
+                        );
+                        file.copy_from(&before, &listener.name, prefix);
                     }
                 }
             }
@@ -108,16 +109,16 @@ impl Situation<'_> {
 
     /// The trust anchors for the user-provided certificates in a file: the root of each chain, and its last
     /// certificate. ACME issuers leave out the root, and change their intermediate CA between renewals.
-    pub(super) fn anchors(&self, file: &SecurityFile, renewal: &mut Renewal) -> Vec<String> {
+    pub(super) fn trust_anchors(&self, file: &SecurityFile, renewal: &mut Renewal) -> Vec<String> {
         let mut anchors = Vec::new();
         for listener in &self.cluster.listeners {
             let chain = file.pem(&listener.name, CHAIN).unwrap_or_default();
-            let Some((last, facts)) = each(&chain).last() else { continue };
+            let Some((last, facts)) = split_bundle(&chain).last() else { continue };
 
             let mut roots: Vec<_> =
-                each(&chain).filter(|(_, facts)| facts.is_root).map(|(pem, _)| pem).collect();
+                split_bundle(&chain).filter(|(_, facts)| facts.is_root).map(|(pem, _)| pem).collect();
             if roots.is_empty() {
-                roots = each(&chain).flat_map(|(_, facts)| public_roots(&facts)).collect();
+                roots = split_bundle(&chain).flat_map(|(_, facts)| public_roots(&facts)).collect();
             }
             if roots.is_empty() {
                 renewal.warnings.insert(format!(
@@ -133,19 +134,19 @@ impl Situation<'_> {
 
     /// The properties that a Secret sets, without their prefix. Inline PEM is used only if `location` is
     /// empty.
-    fn values(
+    fn secret_properties(
         &self,
-        usage: Taken,
+        usage: SecretUsage,
         secret: &Secret,
         (listener, node): (&Listener, &Node),
         clients: &CertificateAuthority,
-    ) -> Result<Vec<(&'static str, String)>, Unusable> {
+    ) -> Result<Vec<(&'static str, String)>, UnusableSecret> {
         let no_file = ("location", String::new());
         Ok(match usage {
-            Taken::Certificate => {
-                let when = self.pod(node).map_or(When::Start(None), When::Now);
+            SecretUsage::Certificate => {
+                let when = self.pod(node).map_or(BrokerPhase::Starting(None), BrokerPhase::Running);
                 let host =
-                    self.addresses.told(self.cluster, listener, node, when).map(|address| address.host);
+                    self.addresses.advertised(self.cluster, listener, node, when).map(|address| address.host);
                 let signed = user_provided::certificate(
                     secret,
                     host.as_deref().filter(|host| !host.contains('$')),
@@ -153,12 +154,12 @@ impl Situation<'_> {
                 )?;
                 vec![no_file, ("key", signed.key), ("certificate.chain", signed.certificate)]
             }
-            Taken::ClientAuthorities => {
+            SecretUsage::ClientCas => {
                 vec![no_file, ("certificates", clients.trusted() + &user_provided::trusted(secret)?)]
             }
-            Taken::ProviderAuthorities => vec![("certificates", user_provided::trusted(secret)?)],
-            Taken::ProviderLogin => {
-                let part = |key| user_provided::part(secret, key).map(str::to_owned);
+            SecretUsage::ProviderCas => vec![("certificates", user_provided::trusted(secret)?)],
+            SecretUsage::ProviderLogin => {
+                let part = |key| user_provided::required_text(secret, key).map(str::to_owned);
                 vec![("id", part("username")?), ("secret", part("password")?)]
             }
         })

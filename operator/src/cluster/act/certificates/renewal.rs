@@ -3,8 +3,8 @@
 use super::retention;
 use crate::{
     certificates::{
-        CertificateAuthority, DAY, Due, IssueError, Signed, Wanted, authority::AT_TIMES, bytes, text,
-        trust_store, user_provided::Unusable,
+        CertificateAuthority, CertificateWithKey, DAY, DesiredCertificate, IssueError, IssueReason,
+        authority::OPTIONAL_KEYS, bytes, text, trust_store, user_provided::UnusableSecret,
     },
     cluster::{
         build::{self, address::Addresses, certificate_names, security::SecurityFile},
@@ -15,20 +15,20 @@ use crate::{
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::ResourceExt;
-use ottla_api::{cluster::AuthorityStatus, names};
-use ottla_client::admin::{OPERATOR, Purpose, fingerprint};
+use ottla_api::{cluster::CaStatus, names};
+use ottla_client::admin::{CertificatePurpose, OPERATOR, fingerprint};
 use rcgen::KeyPair;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The validity of node and operator certificates, in seconds.
-pub(super) const LIFE: i64 = 90 * DAY;
+pub(super) const VALIDITY_SECONDS: i64 = 90 * DAY;
 /// A reissued certificate keeps its previous SANs only up to this total.
-const MOST_NAMES: usize = 200;
+const MAX_SANS: usize = 200;
 
 pub(super) type Data = BTreeMap<String, ByteString>;
 
 /// The inputs to a certificate renewal.
-pub struct Situation<'a> {
+pub struct RenewalInputs<'a> {
     /// The desired state.
     pub cluster: &'a ValidatedCluster,
     /// The nodes' addresses.
@@ -38,15 +38,15 @@ pub struct Situation<'a> {
     /// The cluster's existing Secrets.
     pub present: &'a [Secret],
     /// The user-provided Secrets that the spec references, except missing ones.
-    pub given: &'a [Secret],
+    pub provided: &'a [Secret],
     /// All nodes have reported that they have loaded the CAs and certificates in their Secrets.
-    pub nodes_follow: bool,
+    pub nodes_up_to_date: bool,
     /// The current time.
     pub now: Timestamp,
 }
 
 /// Generators of private keys and passwords.
-pub struct Fresh<'a> {
+pub struct Generators<'a> {
     /// Generates a private key.
     pub key: &'a mut dyn FnMut() -> Result<KeyPair, rcgen::Error>,
     /// Generates a password.
@@ -61,19 +61,19 @@ pub struct Renewal {
     /// The operator's Secret, whether or not it has changed.
     pub operator: Option<Secret>,
     /// By node, the fingerprint that it reports once it has loaded its whole Secret.
-    pub of_nodes: BTreeMap<String, String>,
+    pub node_fingerprints: BTreeMap<String, String>,
     /// Messages for the user, for example that a lost CA was replaced.
-    pub news: Vec<String>,
+    pub notices: Vec<String>,
     /// The reasons why user-provided Secrets were rejected.
     pub unusable: BTreeSet<String>,
     /// For `status.warnings`.
     pub warnings: BTreeSet<String>,
     /// For the status.
-    pub authorities: Vec<AuthorityStatus>,
+    pub authorities: Vec<CaStatus>,
 }
 
 impl Renewal {
-    pub(super) fn refuse(&mut self, field: &str, secret: &str, why: &Unusable) {
+    pub(super) fn reject_secret(&mut self, field: &str, secret: &str, why: &UnusableSecret) {
         self.unusable.insert(format!("{field}: Secret {secret} {why}"));
     }
 }
@@ -81,28 +81,30 @@ impl Renewal {
 /// Names of the Secrets that every cluster has one of.
 pub fn common_secrets(cluster: &str) -> [String; 4] {
     [
-        names::authority_secret(cluster),
-        names::clients_authority_secret(cluster),
+        names::cluster_ca_secret(cluster),
+        names::clients_ca_secret(cluster),
         names::trust_secret(cluster),
         names::operator_secret(cluster),
     ]
 }
 
-impl Situation<'_> {
+impl RenewalInputs<'_> {
     /// Issues the certificates that are due.
     ///
     /// # Errors
     /// A certificate cannot be issued.
-    pub fn renew(&self, generators: &mut Fresh<'_>) -> Result<Renewal, IssueError> {
+    pub fn renew(&self, generators: &mut Generators<'_>) -> Result<Renewal, IssueError> {
         let mut renewal = Renewal::default();
         let name = &self.cluster.name;
-        let (nodes, clients) = self.authorities(generators, &mut renewal)?;
+        let (nodes, clients) = self.reconcile_cas(generators, &mut renewal)?;
         let files: Vec<_> =
-            self.cluster.nodes.iter().map(|node| self.file(node, &clients, &mut renewal)).collect();
+            self.cluster.nodes.iter().map(|node| self.security_file(node, &clients, &mut renewal)).collect();
 
-        let anchors: BTreeSet<_> = files.iter().flat_map(|file| self.anchors(file, &mut renewal)).collect();
-        let trust = self.trust(nodes.trusted() + &nodes.parents + &String::from_iter(anchors), generators)?;
-        renewal.secrets.extend(self.changed(
+        let anchors: BTreeSet<_> =
+            files.iter().flat_map(|file| self.trust_anchors(file, &mut renewal)).collect();
+        let trust = self
+            .trust_secret_data(nodes.trusted() + &nodes.parents + &String::from_iter(anchors), generators)?;
+        renewal.secrets.extend(self.secret_if_changed(
             &names::trust_secret(name),
             names::labels(name),
             "Opaque",
@@ -111,62 +113,64 @@ impl Situation<'_> {
 
         for (node, file) in self.cluster.nodes.iter().zip(files) {
             let secret = names::node_secret(&node.name);
-            let signed = self.signed(&secret, self.wanted(node), &nodes, generators)?;
-            let (data, file_fingerprint) = of_node(&signed, &file, &nodes, &clients.trusted());
-            renewal.secrets.extend(self.changed(
+            let signed =
+                self.ensure_certificate(&secret, self.node_certificate_spec(node), &nodes, generators)?;
+            let (data, file_fingerprint) = node_secret_data(&signed, &file, &nodes, &clients.trusted());
+            renewal.secrets.extend(self.secret_if_changed(
                 &secret,
                 names::node_labels(name, &node.pool, node.id),
                 TLS,
                 data,
             ));
-            renewal.of_nodes.insert(node.name.clone(), file_fingerprint);
+            renewal.node_fingerprints.insert(node.name.clone(), file_fingerprint);
         }
 
         let secret = names::operator_secret(name);
-        let signed = self.signed(&secret, operators(), &nodes, generators)?;
-        let updated = self.changed(&secret, names::labels(name), TLS, shown(&signed, &nodes));
+        let signed = self.ensure_certificate(&secret, operator_certificate_spec(), &nodes, generators)?;
+        let updated =
+            self.secret_if_changed(&secret, names::labels(name), TLS, tls_secret_data(&signed, &nodes));
         renewal.operator = updated.as_ref().or(self.find(&secret)).cloned();
         renewal.secrets.extend(updated);
         Ok(renewal)
     }
 
     /// The desired properties of a node's certificate.
-    pub(super) fn wanted(&self, node: &Node) -> Wanted {
-        let names = certificate_names::of(self.cluster, node, self.addresses, self.observed);
+    pub(super) fn node_certificate_spec(&self, node: &Node) -> DesiredCertificate {
+        let names = certificate_names::for_node(self.cluster, node, self.addresses, self.observed);
         // Strimzi's nodes authorize each other by this subject.
         let strimzi = self.cluster.pending_adoption().and_then(|adoption| adoption.strimzi_cluster.as_ref());
         let subject = strimzi.map_or_else(|| node.name.clone(), |name| format!("{name}-kafka"));
-        Wanted {
+        DesiredCertificate {
             subject,
             names,
-            purpose: Purpose::Both,
-            life: LIFE,
+            purpose: CertificatePurpose::Both,
+            validity: VALIDITY_SECONDS,
             organization: strimzi.map(|_| STRIMZI),
             renewal: None,
         }
     }
 
     /// Returns the existing certificate, or issues a new one if it is due.
-    fn signed(
+    fn ensure_certificate(
         &self,
         secret: &str,
-        mut wanted: Wanted,
+        mut wanted: DesiredCertificate,
         authority: &CertificateAuthority,
-        generators: &mut Fresh<'_>,
-    ) -> Result<Signed, IssueError> {
+        generators: &mut Generators<'_>,
+    ) -> Result<CertificateWithKey, IssueError> {
         let part = |key| self.find(secret).and_then(|secret| text(secret, key));
         let present = part(names::CERTIFICATE_FILE).zip(part(names::KEY_FILE));
-        let why = match (wanted.due(present, authority, self.now), present) {
+        let why = match (wanted.issue_reason(present, authority, self.now), present) {
             (None, Some((certificate, key))) => {
-                return Ok(Signed { certificate: certificate.to_owned(), key: key.to_owned() });
+                return Ok(CertificateWithKey { certificate: certificate.to_owned(), key: key.to_owned() });
             }
-            (Some(Due::Names(before)), _) => {
+            (Some(IssueReason::Names(before)), _) => {
                 // Clients keep using the previous addresses until they refresh their metadata.
-                let room = MOST_NAMES.saturating_sub(wanted.names.len());
+                let room = MAX_SANS.saturating_sub(wanted.names.len());
                 wanted.names.extend(before.into_iter().take(room));
-                Due::Names(BTreeSet::new())
+                IssueReason::Names(BTreeSet::new())
             }
-            (why, _) => why.unwrap_or(Due::Missing),
+            (why, _) => why.unwrap_or(IssueReason::Missing),
         };
 
         tracing::info!(
@@ -178,7 +182,11 @@ impl Situation<'_> {
 
     /// Builds the data of the clients' trust Secret. The Java truststore differs each time it is generated,
     /// so it is regenerated only if the CAs have changed, and keeps its password.
-    fn trust(&self, trusted: String, generators: &mut Fresh<'_>) -> Result<Data, IssueError> {
+    fn trust_secret_data(
+        &self,
+        trusted: String,
+        generators: &mut Generators<'_>,
+    ) -> Result<Data, IssueError> {
         let existing = self.find(&names::trust_secret(&self.cluster.name));
         let [store, password] = names::TRUST_STORE_FILES;
         let has = |key| {
@@ -187,7 +195,7 @@ impl Situation<'_> {
         if let Some(data) = existing.and_then(|secret| secret.data.clone())
             && has(store)
             && has(password)
-            && data.get(names::AUTHORITIES_FILE) == Some(&bytes(&trusted))
+            && data.get(names::CA_FILE) == Some(&bytes(&trusted))
         {
             return Ok(data);
         }
@@ -196,15 +204,15 @@ impl Situation<'_> {
             .and_then(|secret| text(secret, password))
             .map_or_else(&mut generators.password, str::to_owned);
         let parts = [
-            (names::AUTHORITIES_FILE, bytes(&trusted)),
+            (names::CA_FILE, bytes(&trusted)),
             (store, ByteString(trust_store(&trusted, &secret)?)),
             (password, bytes(&secret)),
         ];
         Ok(parts.map(|(key, value)| (key.to_owned(), value)).into())
     }
 
-    pub(super) fn given(&self, name: &str) -> Result<&Secret, Unusable> {
-        self.given.iter().find(|secret| secret.name_any() == name).ok_or(Unusable::Missing)
+    pub(super) fn provided_secret(&self, name: &str) -> Result<&Secret, UnusableSecret> {
+        self.provided.iter().find(|secret| secret.name_any() == name).ok_or(UnusableSecret::Missing)
     }
 
     pub(super) fn find(&self, name: &str) -> Option<&Secret> {
@@ -213,7 +221,7 @@ impl Situation<'_> {
 
     /// Builds a Secret with this data, or returns `None` if the existing Secret already has it. Ignores keys
     /// that others have added.
-    pub(super) fn changed(
+    pub(super) fn secret_if_changed(
         &self,
         name: &str,
         labels: BTreeMap<String, String>,
@@ -222,13 +230,13 @@ impl Situation<'_> {
     ) -> Option<Secret> {
         let existing = self.find(name).and_then(|secret| secret.data.as_ref());
         let is_same = |key: &str| existing.is_some_and(|existing| existing.get(key) == data.get(key));
-        let has_all = data.keys().map(String::as_str).chain(AT_TIMES).all(is_same);
+        let has_all = data.keys().map(String::as_str).chain(OPTIONAL_KEYS).all(is_same);
 
         let mut metadata = build::metadata(self.cluster, name.to_owned(), labels);
         if retention::is_retained(&self.cluster.name, name) {
             metadata.owner_references =
                 retention::owner(self.cluster, self.observed).map(|owner| vec![owner.clone()]);
-            metadata.annotations = Some(build::pvc::marks());
+            metadata.annotations = Some(build::pvc::keep_annotations());
         }
 
         (!has_all).then(|| Secret {
@@ -245,13 +253,13 @@ pub(super) const STRIMZI: &str = "io.strimzi";
 const TLS: &str = "kubernetes.io/tls";
 
 /// The desired properties of the operator's certificate.
-pub(super) fn operators() -> Wanted {
+pub(super) fn operator_certificate_spec() -> DesiredCertificate {
     let names = BTreeSet::from([OPERATOR.to_owned()]);
-    Wanted {
+    DesiredCertificate {
         subject: OPERATOR.to_owned(),
         names,
-        purpose: Purpose::Client,
-        life: LIFE,
+        purpose: CertificatePurpose::Client,
+        validity: VALIDITY_SECONDS,
         organization: None,
         renewal: None,
     }
@@ -259,16 +267,16 @@ pub(super) fn operators() -> Wanted {
 
 /// Returns the data of a node's Secret and the fingerprint of its security file. That file begins with a
 /// digest of the other files, so its fingerprint covers all of them.
-pub(super) fn of_node(
-    signed: &Signed,
+pub(super) fn node_secret_data(
+    signed: &CertificateWithKey,
     file: &SecurityFile,
     nodes: &CertificateAuthority,
     clients_bundle: &str,
 ) -> (Data, String) {
-    let mut data = shown(signed, nodes);
+    let mut data = tls_secret_data(signed, nodes);
     let key_store = format!("{}{}{}", signed.key, signed.certificate, nodes.chain());
     data.insert(names::KEY_STORE_FILE.to_owned(), bytes(&key_store));
-    data.insert(names::CLIENTS_AUTHORITIES_FILE.to_owned(), bytes(clients_bundle));
+    data.insert(names::CLIENTS_CA_FILE.to_owned(), bytes(clients_bundle));
 
     let others: Vec<u8> = data.values().flat_map(|value| value.0.iter().copied()).collect();
     let text = format!("# beside {}\n{file}", fingerprint(&others));
@@ -280,11 +288,11 @@ pub(super) fn of_node(
 }
 
 /// The data of a TLS Secret: the certificate, its key and the trusted CAs.
-pub(super) fn shown(signed: &Signed, authority: &CertificateAuthority) -> Data {
+pub(super) fn tls_secret_data(signed: &CertificateWithKey, authority: &CertificateAuthority) -> Data {
     let parts = [
         (names::CERTIFICATE_FILE, bytes(&signed.certificate)),
         (names::KEY_FILE, bytes(&signed.key)),
-        (names::AUTHORITIES_FILE, bytes(&authority.trusted())),
+        (names::CA_FILE, bytes(&authority.trusted())),
     ];
     parts.map(|(key, value)| (key.to_owned(), value)).into()
 }

@@ -12,43 +12,48 @@ use ottla_client::admin::{AccessReport, AdminClient, AdminError, Identity};
 use std::{collections::BTreeMap, time::Duration};
 
 /// A request that times out is retried in the next reconciliation.
-const DEADLINE: Duration = Duration::from_secs(2);
-const EARLIER: &str = "was started by an older release and cannot apply security changes until it is \
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const OLDER_RELEASE: &str = "was started by an older release and cannot apply security changes until it is \
                        upgraded (see docs/operations/upgrades.md)";
 
-pub(super) type Answers = BTreeMap<NodeId, Result<AccessReport, AdminError>>;
+pub(super) type NodeResponses = BTreeMap<NodeId, Result<AccessReport, AdminError>>;
 
 /// Queries all ready nodes concurrently.
-pub(super) async fn ask(
+pub(super) async fn query_nodes(
     cluster: &ValidatedCluster,
     observed: &Observed,
     identity: Option<Identity>,
-) -> Answers {
-    let Some(identity) = &identity else { return Answers::new() };
+) -> NodeResponses {
+    let Some(identity) = &identity else { return NodeResponses::new() };
 
     let is_ready = |node: &Node| {
         observed.pods.iter().any(|pod| pod.name_any() == names::pod(&node.name) && pod::is_ready(pod))
     };
     let ready: Vec<_> = cluster.nodes.iter().filter(|node| is_ready(node)).collect();
-    let responses = join_all(ready.iter().map(|node| ask_one(cluster, node, identity))).await;
+    let responses = join_all(ready.iter().map(|node| query_node(cluster, node, identity))).await;
     ready.iter().map(|node| node.id).zip(responses).collect()
 }
 
-async fn ask_one(
+async fn query_node(
     cluster: &ValidatedCluster,
     node: &Node,
     identity: &Identity,
 ) -> Result<AccessReport, AdminError> {
     let address = names::admin_address(&node.name, &cluster.namespace);
-    AdminClient::new(identity, address, &names::service_host(&node.name, &cluster.namespace), DEADLINE)?
-        .access()
-        .await
+    AdminClient::new(
+        identity,
+        address,
+        &names::service_host(&node.name, &cluster.namespace),
+        REQUEST_TIMEOUT,
+    )?
+    .access()
+    .await
 }
 
 /// Classifies the responses by whether each node reports its `wanted` fingerprint.
-pub(super) fn of(
+pub(super) fn summarize(
     cluster: &ValidatedCluster,
-    responses: &Answers,
+    responses: &NodeResponses,
     wanted: &BTreeMap<String, String>,
 ) -> Reports {
     let mut reports = Reports::default();
@@ -56,11 +61,11 @@ pub(super) fn of(
         reports.all.extend(response.as_ref().ok().cloned());
         match response {
             Ok(report) if !report.problems.is_empty() => {
-                reports.refusals.push(format!("node {}: {}", node.id, report.problems.join(", ")));
+                reports.rejections.push(format!("node {}: {}", node.id, report.problems.join(", ")));
             }
             Ok(report) if report.in_force.as_ref() == wanted.get(&node.name) => {}
             Ok(AccessReport { in_force: None, .. }) | Err(AdminError::Refused { code: 404, .. }) => {
-                reports.refusals.push(format!("node {} {EARLIER}", node.id));
+                reports.rejections.push(format!("node {} {OLDER_RELEASE}", node.id));
             }
             Ok(_) | Err(_) => reports.pending.push(node.id.0),
         }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 /// Whether the Secret holds one of the cluster's CAs, or the truststore whose password clients have.
 pub fn is_retained(cluster: &str, secret: &str) -> bool {
-    [names::authority_secret, names::clients_authority_secret, names::trust_secret]
+    [names::cluster_ca_secret, names::clients_ca_secret, names::trust_secret]
         .iter()
         .any(|name| name(cluster) == secret)
 }
@@ -43,7 +43,7 @@ pub async fn update(
 ) -> Result<(), WriteError> {
     for secret in present.iter().filter(|secret| is_retained(&cluster.name, &secret.name_any())) {
         if let Some(patch) = patch(secret, &cluster.name, owner) {
-            writer.amend_if_there::<Secret>(&cluster.namespace, &secret.name_any(), &patch).await?;
+            writer.patch_if_exists::<Secret>(&cluster.namespace, &secret.name_any(), &patch).await?;
         }
     }
     Ok(())
@@ -56,7 +56,7 @@ fn patch(secret: &Secret, cluster: &str, owner: Option<&OwnerReference>) -> Opti
         .owner_references()
         .iter()
         .partition(|reference| reference.kind == "KafkaCluster" && reference.name == cluster);
-    let mut missing = pvc::marks();
+    let mut missing = pvc::keep_annotations();
     missing.retain(|key, _| !secret.annotations().contains_key(key));
     if missing.is_empty() && ours.iter().map(|it| &it.uid).eq(owner.map(|it| &it.uid)) {
         return None;

@@ -3,7 +3,7 @@
 //!
 //! The list is a file of its own, because release bebfa6a rejects a security file with an unknown property.
 
-use super::reports::Answers;
+use super::reports::NodeResponses;
 use crate::{
     certificates::{
         CertificateAuthority, bytes,
@@ -70,7 +70,7 @@ pub async fn distribute(
 
     let namespace = &cluster.namespace;
     let writer = &context.writer;
-    let ca_name = names::clients_authority_secret(&cluster.name);
+    let ca_name = names::clients_ca_secret(&cluster.name);
     let ca = present.iter().find(|secret| secret.name_any() == ca_name);
     let mut list = merged(ca, present, clock::now());
     let correction = ca.and_then(|ca| revocation::patch(ca, &list));
@@ -79,7 +79,7 @@ pub async fn distribute(
     let leaving = leaving(cluster, &nodes, observed, context).await?;
     nodes.extend(&leaving);
     let bundles: BTreeSet<_> =
-        nodes.iter().filter_map(|secret| text(secret, names::CLIENTS_AUTHORITIES_FILE)).collect();
+        nodes.iter().filter_map(|secret| text(secret, names::CLIENTS_CA_FILE)).collect();
     list.issuers = bundles.into_iter().flat_map(revocation::issuers).collect();
     let file = list.to_string();
 
@@ -89,18 +89,18 @@ pub async fn distribute(
     }
     for name in outdated {
         let patch = json!({"data": {REVOCATION_FILE: bytes(&file)}});
-        writer.amend_if_there::<Secret>(namespace, &name, &patch).await?;
+        writer.patch_if_exists::<Secret>(namespace, &name, &patch).await?;
     }
 
     // The kubelet updates the files of a changed pod at once.
     let mark = fingerprint(file.as_bytes());
     for pod in observed.pods.iter().filter(|pod| pod.annotations().get(names::REVOCATIONS) != Some(&mark)) {
         let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {names::REVOCATIONS: mark}}});
-        writer.amend_if_there::<Pod>(namespace, &pod.name_any(), &patch).await?;
+        writer.patch_if_exists::<Pod>(namespace, &pod.name_any(), &patch).await?;
     }
 
     if let Some(patch) = &correction {
-        writer.amend_if_there::<Secret>(namespace, &ca_name, patch).await?;
+        writer.patch_if_exists::<Secret>(namespace, &ca_name, patch).await?;
     }
     Ok(Distributed { list, is_corrected: correction.is_some() || ca.is_none() })
 }
@@ -124,7 +124,7 @@ impl Distributed {
     pub(super) fn report(
         &self,
         cluster: &ValidatedCluster,
-        responses: &Answers,
+        responses: &NodeResponses,
         warnings: &mut BTreeSet<String>,
     ) -> bool {
         let percent = revocation::size(&self.list) * 100 / MAX_BYTES;
@@ -134,7 +134,7 @@ impl Distributed {
             ));
         }
 
-        let is_needed = cluster.listeners.iter().any(Listener::asks_for_certificates)
+        let is_needed = cluster.listeners.iter().any(Listener::requires_client_certificates)
             && self.list.subjects.values().any(|subject| subject.issued_before > 0);
         let wanted = fingerprint(self.list.to_string().as_bytes());
         let mut is_pending = self.is_corrected;

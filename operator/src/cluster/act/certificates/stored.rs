@@ -2,11 +2,14 @@
 
 use super::{
     expiry,
-    renewal::{Data, LIFE, STRIMZI, common_secrets, of_node, operators, shown},
+    renewal::{
+        Data, STRIMZI, VALIDITY_SECONDS, common_secrets, node_secret_data, operator_certificate_spec,
+        tls_secret_data,
+    },
     revocation,
 };
 use crate::{
-    certificates::{CertificateAuthority, Facts, Wanted, text},
+    certificates::{CertificateAuthority, CertificateInfo, DesiredCertificate, text},
     clock,
     cluster::{build::security::SecurityFile, observe::Observed},
     context::Context,
@@ -17,7 +20,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Client, ResourceExt};
 use ottla_api::names;
-use ottla_client::admin::{Identity, Purpose};
+use ottla_client::admin::{CertificatePurpose, Identity};
 use rcgen::KeyPair;
 use serde_json::json;
 
@@ -37,18 +40,18 @@ pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Ide
     let find = |name: String| secrets.iter().find(|secret| secret.name_any() == name);
     let own = find(names::operator_secret(cluster));
     let stored = own.and_then(super::identity);
-    let Some(authority) = find(names::authority_secret(cluster)).and_then(CertificateAuthority::read) else {
+    let Some(authority) = find(names::cluster_ca_secret(cluster)).and_then(CertificateAuthority::read) else {
         return stored;
     };
 
     let present =
         own.and_then(|secret| text(secret, names::CERTIFICATE_FILE).zip(text(secret, names::KEY_FILE)));
-    if stored.is_some() && operators().due(present, &authority, now).is_none() {
+    if stored.is_some() && operator_certificate_spec().issue_reason(present, &authority, now).is_none() {
         return stored;
     }
 
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
-    let signed = operators().issue(&authority, now, &key).ok()?;
+    let signed = operator_certificate_spec().issue(&authority, now, &key).ok()?;
     Identity::read(signed.certificate.as_bytes(), signed.key.as_bytes(), authority.trusted().as_bytes()).ok()
 }
 
@@ -78,7 +81,7 @@ pub async fn renew(
         let metadata = json!({"uid": secret.uid(), "resourceVersion": secret.resource_version()});
         let name = secret.name_any();
         let patch = json!({"metadata": metadata, "data": data});
-        context.writer.amend_if_there::<Secret>(&cluster.namespace, &name, &patch).await?;
+        context.writer.patch_if_exists::<Secret>(&cluster.namespace, &name, &patch).await?;
         tracing::info!(cluster = cluster.name, secret = name, "renewed certificate");
     }
 
@@ -94,21 +97,21 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
             .find(|secret| secret.name_any() == name && CertificateAuthority::damage(secret).is_none())
             .and_then(CertificateAuthority::read)
     };
-    let facts =
-        Facts::read(text(secret, names::CERTIFICATE_FILE)?).filter(|facts| now >= facts.renewed_at())?;
-    let nodes = intact(names::authority_secret(cluster));
-    let nodes = nodes.filter(|ca| now.max(facts.not_after) < ca.current.facts.not_after)?;
+    let facts = CertificateInfo::read(text(secret, names::CERTIFICATE_FILE)?)
+        .filter(|facts| now >= facts.renewal_time())?;
+    let nodes = intact(names::cluster_ca_secret(cluster));
+    let nodes = nodes.filter(|ca| now.max(facts.not_after) < ca.current.info.not_after)?;
 
     let wanted = match names::pool_and_id(secret) {
-        None => operators(),
+        None => operator_certificate_spec(),
         Some((pool, id)) => {
             let strimzi = facts.subject.strip_prefix(&format!("O={STRIMZI}, CN="));
             let subject = strimzi.map_or_else(|| names::node(cluster, &pool, id), str::to_owned);
-            Wanted {
+            DesiredCertificate {
                 subject,
                 names: facts.names,
-                purpose: Purpose::Both,
-                life: LIFE,
+                purpose: CertificatePurpose::Both,
+                validity: VALIDITY_SECONDS,
                 organization: strimzi.map(|_| STRIMZI),
                 renewal: None,
             }
@@ -117,10 +120,12 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
 
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let signed = wanted.issue(&nodes, now, &key).ok()?;
-    let Some(file) = text(secret, names::SECURITY_FILE) else { return Some(shown(&signed, &nodes)) };
+    let Some(file) = text(secret, names::SECURITY_FILE) else {
+        return Some(tls_secret_data(&signed, &nodes));
+    };
 
     // A damaged clients CA must not let the nodes' certificates expire.
-    let clients = intact(names::clients_authority_secret(cluster)).map(|ca| ca.trusted());
-    let clients = clients.or_else(|| text(secret, names::CLIENTS_AUTHORITIES_FILE).map(str::to_owned))?;
-    Some(of_node(&signed, &SecurityFile::read(file), &nodes, &clients).0)
+    let clients = intact(names::clients_ca_secret(cluster)).map(|ca| ca.trusted());
+    let clients = clients.or_else(|| text(secret, names::CLIENTS_CA_FILE).map(str::to_owned))?;
+    Some(node_secret_data(&signed, &SecurityFile::read(file), &nodes, &clients).0)
 }

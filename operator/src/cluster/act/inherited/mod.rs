@@ -29,7 +29,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns warnings for the status. Makes no request for a cluster that was not adopted.
-pub(super) async fn carry_out(
+pub(super) async fn reconcile(
     cluster: &ValidatedCluster,
     observed: &Observed,
     addresses: &Addresses,
@@ -51,7 +51,7 @@ pub(super) async fn carry_out(
 /// A quota or a node port in use must not stop the rest of the reconciliation.
 fn warn_if_refused(result: Result<(), WriteError>) -> Result<Option<String>, WriteError> {
     let Err(error) = result else { return Ok(None) };
-    match error.refusal() {
+    match error.rejection_message() {
         Some(why) => Ok(Some(format!("spec.adoption: cannot maintain what the old clients use: {why}"))),
         None => Err(error),
     }
@@ -164,16 +164,19 @@ async fn update_trust(
         return Ok(());
     }
 
-    let trusted = text(&own, names::AUTHORITIES_FILE);
-    let Some(trusted) = trusted.filter(|_| trusted != text(&old, names::AUTHORITIES_FILE)) else {
+    let trusted = text(&own, names::CA_FILE);
+    let Some(trusted) = trusted.filter(|_| trusted != text(&old, names::CA_FILE)) else {
         return Ok(());
     };
-    let mut data = BTreeMap::from([(names::AUTHORITIES_FILE, bytes(trusted))]);
+    let mut data = BTreeMap::from([(names::CA_FILE, bytes(trusted))]);
     let [store, password] = names::TRUST_STORE_FILES;
     if let Some(password) = text(&old, password) {
         let file =
             trust_store(trusted, password).map_err(|error| WriteError::Certificate(error.to_string()))?;
         data.insert(store, ByteString(file));
     }
-    context.writer.amend_if_there::<Secret>(&cluster.namespace, &old.name_any(), &json!({"data": data})).await
+    context
+        .writer
+        .patch_if_exists::<Secret>(&cluster.namespace, &old.name_any(), &json!({"data": data}))
+        .await
 }

@@ -57,7 +57,7 @@ pub(super) async fn maintain(
     // First, because a Service is no longer recognized by its old labels once it is patched.
     warnings.extend(warn_if_refused(write_record(cluster, observed, &copies, writer).await)?);
     for (name, patch) in patches {
-        let result = writer.amend_if_there::<Service>(&cluster.namespace, name, &patch).await;
+        let result = writer.patch_if_exists::<Service>(&cluster.namespace, name, &patch).await;
         warnings.extend(warn_if_refused(result)?);
     }
     for (name, copy) in &copies {

@@ -16,14 +16,14 @@ use ottla_client::admin::Address;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Longer lists in the status are truncated to this many entries.
-const AT_MOST: usize = 10;
+const MAX_LISTED: usize = 10;
 /// Kubernetes nodes in the bootstrap servers of a NodePort listener.
 const BOOTSTRAP_HOSTS: usize = 3;
 
 /// The addresses that Kubernetes assigned to Services (by Service name) and to Kubernetes nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
-    services: BTreeMap<String, Assigned>,
+    services: BTreeMap<String, ServiceAddresses>,
     kube_nodes: Option<KubeNodes>,
     /// The routes that do not work yet.
     pub routes: RouteStates,
@@ -31,7 +31,7 @@ pub struct Addresses {
 
 /// The addresses that Kubernetes assigned to one Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Assigned {
+struct ServiceAddresses {
     node_port: Option<i32>,
     cluster_ip: Option<String>,
     /// The hostname or IP of its load balancer.
@@ -40,28 +40,32 @@ struct Assigned {
 
 /// The phase of the broker for which an address is computed.
 #[derive(Clone, Copy, Debug)]
-pub enum When<'a> {
+pub enum BrokerPhase<'a> {
     /// At startup, when the broker reads its pod IP and host IP from the environment. The current pod, if it
     /// is scheduled, indicates the likely Kubernetes node.
-    Start(Option<&'a Pod>),
+    Starting(Option<&'a Pod>),
     /// While the broker runs in this pod.
-    Now(&'a Pod),
+    Running(&'a Pod),
 }
 
-impl<'a> When<'a> {
+impl<'a> BrokerPhase<'a> {
     fn pod(self) -> Option<&'a Pod> {
         match self {
-            Self::Start(pod) => pod,
-            Self::Now(pod) => Some(pod),
+            Self::Starting(pod) => pod,
+            Self::Running(pod) => Some(pod),
         }
     }
 
     /// A placeholder for the environment `variable` at startup, or the actual IP from the status of the
     /// running pod.
-    fn own(self, variable: &str, status_field: impl Fn(&PodStatus) -> Option<&String>) -> Option<String> {
+    fn ip_or_placeholder(
+        self,
+        variable: &str,
+        status_field: impl Fn(&PodStatus) -> Option<&String>,
+    ) -> Option<String> {
         match self {
-            Self::Start(_) => Some(format!("${{env:{variable}}}")),
-            Self::Now(pod) => status_field(pod.status.as_ref()?).cloned(),
+            Self::Starting(_) => Some(format!("${{env:{variable}}}")),
+            Self::Running(pod) => status_field(pod.status.as_ref()?).cloned(),
         }
     }
 }
@@ -69,7 +73,7 @@ impl<'a> When<'a> {
 impl Addresses {
     /// Reads the addresses from the applied Services.
     pub fn of(services: &[Service], kube_nodes: Option<KubeNodes>) -> Self {
-        let services = services.iter().map(|s| (s.name_any(), assigned(s))).collect();
+        let services = services.iter().map(|s| (s.name_any(), service_addresses(s))).collect();
         Self { services, kube_nodes, routes: RouteStates::default() }
     }
 
@@ -88,12 +92,12 @@ impl Addresses {
     }
 
     /// The address that a broker advertises on `listener`, or `None` if it is not known yet.
-    pub fn told(
+    pub fn advertised(
         &self,
         cluster: &ValidatedCluster,
         listener: &Listener,
         node: &Node,
-        phase: When<'_>,
+        phase: BrokerPhase<'_>,
     ) -> Option<Address> {
         let service = names::node_listener(&node.name, &listener.name);
         if let Some(previous) = self.routes.unadvertised.get(&service) {
@@ -104,8 +108,8 @@ impl Addresses {
             ListenerType::Internal => Some(names::service_host(&node.name, &cluster.namespace)),
             ListenerType::ClusterIp | ListenerType::Gateway => self.cluster_ip(&service),
             ListenerType::Loadbalancer => self.ingress(&service),
-            ListenerType::Nodeport => self.machine(listener, phase),
-            ListenerType::PodIp => phase.own(names::POD_IP, |s| s.pod_ip.as_ref()),
+            ListenerType::Nodeport => self.kube_node_address(listener, phase),
+            ListenerType::PodIp => phase.ip_or_placeholder(names::POD_IP, |s| s.pod_ip.as_ref()),
         };
         let overrides = listener.advertised_by(node.id);
         let host = listener.host_of(node.id).or_else(default_host)?;
@@ -119,13 +123,13 @@ impl Addresses {
     }
 
     /// The address of the pod's Kubernetes node to advertise on `listener`.
-    pub(super) fn machine(&self, listener: &Listener, phase: When<'_>) -> Option<String> {
-        let preferred = phase.pod().and_then(|pod| self.preferred(listener, pod));
-        preferred.or_else(|| phase.own(names::HOST_IP, |s| s.host_ip.as_ref()))
+    pub(super) fn kube_node_address(&self, listener: &Listener, phase: BrokerPhase<'_>) -> Option<String> {
+        let preferred = phase.pod().and_then(|pod| self.preferred_address(listener, pod));
+        preferred.or_else(|| phase.ip_or_placeholder(names::HOST_IP, |s| s.host_ip.as_ref()))
     }
 
-    fn preferred(&self, listener: &Listener, pod: &Pod) -> Option<String> {
-        let addresses = self.kube_nodes.as_ref()?.of(pod.spec.as_ref()?.node_name.as_ref()?)?;
+    fn preferred_address(&self, listener: &Listener, pod: &Pod) -> Option<String> {
+        let addresses = self.kube_nodes.as_ref()?.addresses(pod.spec.as_ref()?.node_name.as_ref()?)?;
         let address_of_type = |kind: &str| {
             addresses.iter().find(|(type_, _)| type_ == kind).map(|(_, address)| address.clone())
         };
@@ -143,7 +147,9 @@ impl Addresses {
     ) -> Option<String> {
         let service = names::bootstrap(&cluster.name, &listener.name);
         let port = u16::try_from(listener.port).ok()?;
-        let pods = || observed.pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).map(When::Now);
+        let pods = || {
+            observed.pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).map(BrokerPhase::Running)
+        };
         let host_port = |host, port| Address { host, port }.to_string();
 
         if let Some(hosts) = &listener.hosts {
@@ -161,20 +167,22 @@ impl Addresses {
             ListenerType::Loadbalancer => Some(host_port(self.ingress(&service)?, port)),
             ListenerType::Nodeport => {
                 let port = u16::try_from(self.node_port(&service)?).ok()?;
-                let hosts: BTreeSet<_> = pods().filter_map(|pod| self.machine(listener, pod)).collect();
-                joined(hosts.into_iter().take(BOOTSTRAP_HOSTS).map(|host| host_port(host, port)))
+                let hosts: BTreeSet<_> =
+                    pods().filter_map(|pod| self.kube_node_address(listener, pod)).collect();
+                join_addresses(hosts.into_iter().take(BOOTSTRAP_HOSTS).map(|host| host_port(host, port)))
             }
             ListenerType::PodIp => {
-                let hosts = pods().filter_map(|pod| pod.own(names::POD_IP, |s| s.pod_ip.as_ref()));
-                joined(hosts.map(|host| host_port(host, port)))
+                let hosts =
+                    pods().filter_map(|pod| pod.ip_or_placeholder(names::POD_IP, |s| s.pod_ip.as_ref()));
+                join_addresses(hosts.map(|host| host_port(host, port)))
             }
         };
 
         let hosts = cluster.brokers().filter_map(|node| {
             listener.advertised_by(node.id)?.host.as_ref()?;
-            Some(self.told(cluster, listener, node, When::Start(None))?.to_string())
+            Some(self.advertised(cluster, listener, node, BrokerPhase::Starting(None))?.to_string())
         });
-        joined(hosts).or_else(default_servers)
+        join_addresses(hosts).or_else(default_servers)
     }
 
     /// Status messages for the Services or routes of `listener` whose address is needed but not available
@@ -184,10 +192,11 @@ impl Addresses {
             return Vec::new();
         }
         if listener.type_ == ListenerType::Gateway {
-            return abridged(self.routes.of_listener(cluster, listener), "TLSRoutes");
+            return truncate_list(self.routes.of_listener(cluster, listener), "TLSRoutes");
         }
 
-        let is_unknown = |node: &&Node| self.told(cluster, listener, node, When::Start(None)).is_none();
+        let is_unknown =
+            |node: &&Node| self.advertised(cluster, listener, node, BrokerPhase::Starting(None)).is_none();
         let nodes =
             cluster.brokers().filter(is_unknown).map(|n| names::node_listener(&n.name, &listener.name));
 
@@ -206,7 +215,7 @@ impl Addresses {
         };
         let all: Vec<_> =
             bootstrap.into_iter().chain(nodes).map(|name| format!("Service {name}: {message}")).collect();
-        abridged(all, "Services")
+        truncate_list(all, "Services")
     }
 
     /// The brokers that clients cannot reach on a listener that works for others, each with that listener.
@@ -215,7 +224,7 @@ impl Addresses {
         for listener in &cluster.listeners {
             let is_reachable = |node: &&Node| {
                 !self.routes.problems.contains_key(&names::node_listener(&node.name, &listener.name))
-                    && self.told(cluster, listener, node, When::Start(None)).is_some()
+                    && self.advertised(cluster, listener, node, BrokerPhase::Starting(None)).is_some()
             };
             let (reachable, others): (Vec<_>, Vec<_>) = cluster.brokers().partition(is_reachable);
             let others = others.into_iter().filter(|_| !reachable.is_empty());
@@ -240,7 +249,7 @@ impl Addresses {
             let is_placed = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
             let mut brokers =
                 observed.pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).filter(is_placed);
-            let pod = brokers.find(|p| self.preferred(listener, p).is_none())?;
+            let pod = brokers.find(|p| self.preferred_address(listener, p).is_none())?;
             let kube_node = pod.spec.as_ref()?.node_name.as_ref()?;
             Some(format!(
                 "{field}: Kubernetes node {kube_node} has no address of these types, so its internal IP is \
@@ -252,7 +261,7 @@ impl Addresses {
     }
 }
 
-fn assigned(service: &Service) -> Assigned {
+fn service_addresses(service: &Service) -> ServiceAddresses {
     let spec = service.spec.as_ref();
     let is_address = |ip: &String| ip.parse::<std::net::IpAddr>().is_ok();
     let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref()?.ingress.as_ref());
@@ -262,19 +271,19 @@ fn assigned(service: &Service) -> Assigned {
         host.cloned()
     };
 
-    Assigned {
+    ServiceAddresses {
         node_port: spec.and_then(|s| s.ports.as_ref()?.iter().find_map(|p| p.node_port)),
         cluster_ip: spec.and_then(|s| s.cluster_ip.clone()).filter(is_address),
         ingress: balancer.into_iter().flatten().find_map(ingress),
     }
 }
 
-fn abridged(all: Vec<String>, kind: &str) -> Vec<String> {
-    let more = all.len().saturating_sub(AT_MOST);
-    all.into_iter().take(AT_MOST).chain((more > 0).then(|| format!("{more} more {kind}"))).collect()
+fn truncate_list(all: Vec<String>, kind: &str) -> Vec<String> {
+    let more = all.len().saturating_sub(MAX_LISTED);
+    all.into_iter().take(MAX_LISTED).chain((more > 0).then(|| format!("{more} more {kind}"))).collect()
 }
 
-fn joined(addresses: impl Iterator<Item = String>) -> Option<String> {
+fn join_addresses(addresses: impl Iterator<Item = String>) -> Option<String> {
     Some(addresses.collect::<Vec<_>>().join(",")).filter(|a| !a.is_empty())
 }
 
@@ -282,7 +291,7 @@ fn joined(addresses: impl Iterator<Item = String>) -> Option<String> {
 impl Addresses {
     /// Node ports by Service, for tests.
     pub fn node_ports<const N: usize>(ports: [(&str, i32); N]) -> Self {
-        let assigned = |port| Assigned { node_port: Some(port), ..Assigned::default() };
+        let assigned = |port| ServiceAddresses { node_port: Some(port), ..ServiceAddresses::default() };
         let services =
             ports.into_iter().map(|(service, port)| (service.to_owned(), assigned(port))).collect();
         Self { services, ..Self::default() }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 /// A cluster with two brokers and one listener, the addresses assigned to its Services, and one IPv4 and one
 /// IPv6 pod.
-struct World {
+struct Fixture {
     cluster: ValidatedCluster,
     addresses: Addresses,
     observed: Observed,
@@ -17,7 +17,7 @@ fn kube_nodes() -> KubeNodes {
     ])
 }
 
-fn world(listener: Value) -> World {
+fn fixture(listener: Value) -> Fixture {
     let resource = cluster(|s| {
         s["nodePools"][0]["replicas"] = json!(2);
         s["listeners"] = json!([listener]);
@@ -48,25 +48,25 @@ fn world(listener: Value) -> World {
     let pods =
         [("demo-main-0-0", "m0", "172.18.0.2", "10.244.1.5"), ("demo-main-1-0", "m1", "fd00::2", "fd01::5")];
     let observed = Observed { pods: pods.map(pod).into(), ..Observed::default() };
-    World { addresses: Addresses::of(&services, Some(kube_nodes())), cluster, observed }
+    Fixture { addresses: Addresses::of(&services, Some(kube_nodes())), cluster, observed }
 }
 
-impl World {
+impl Fixture {
     /// The advertised addresses of both brokers at startup, and the bootstrap servers.
-    fn told(&self) -> [Option<String>; 3] {
-        let [zero, one] = [0, 1].map(|index| self.at(index, When::Start(None)));
+    fn at_startup(&self) -> [Option<String>; 3] {
+        let [zero, one] = [0, 1].map(|index| self.advertised(index, BrokerPhase::Starting(None)));
         [zero, one, self.addresses.bootstrap(&self.cluster, &self.cluster.listeners[0], &self.observed)]
     }
 
     /// The advertised addresses of both brokers while they run.
-    fn now(&self) -> [Option<String>; 2] {
-        [0, 1].map(|index| self.at(index, When::Now(&self.observed.pods[index])))
+    fn while_running(&self) -> [Option<String>; 2] {
+        [0, 1].map(|index| self.advertised(index, BrokerPhase::Running(&self.observed.pods[index])))
     }
 
-    fn at(&self, index: usize, phase: When<'_>) -> Option<String> {
+    fn advertised(&self, index: usize, phase: BrokerPhase<'_>) -> Option<String> {
         let listener = &self.cluster.listeners[0];
         let node = &self.cluster.nodes[index];
-        self.addresses.told(&self.cluster, listener, node, phase).map(|address| address.to_string())
+        self.addresses.advertised(&self.cluster, listener, node, phase).map(|address| address.to_string())
     }
 
     fn pending(&self) -> Vec<String> {
@@ -103,15 +103,15 @@ fn computes_addresses_for_each_listener_type() {
             ["[${env:OTTLA_POD_IP}]:9092", "[${env:OTTLA_POD_IP}]:9092", "10.244.1.5:9092,[fd01::5]:9092"],
         ),
     ] {
-        let setup = world(listener(type_));
-        assert_eq!(setup.told(), expected.map(|e| Some(e.to_owned())), "{type_}");
+        let setup = fixture(listener(type_));
+        assert_eq!(setup.at_startup(), expected.map(|e| Some(e.to_owned())), "{type_}");
 
         let now = match type_ {
             "nodeport" => ["172.18.0.2:31005", "[fd00::2]:31006"],
             "pod-ip" => ["10.244.1.5:9092", "[fd01::5]:9092"],
             _ => [expected[0], expected[1]],
         };
-        assert_eq!(setup.now(), now.map(|e| Some(e.to_owned())), "{type_}, running");
+        assert_eq!(setup.while_running(), now.map(|e| Some(e.to_owned())), "{type_}, running");
         assert!(setup.pending().is_empty(), "{type_}");
     }
 }
@@ -122,18 +122,18 @@ fn overrides_replace_the_assigned_addresses() {
         let mut spec = listener(type_);
         spec["advertised"] =
             json!([{"node": 0, "host": "zero.example", "port": 443}, {"node": 1, "host": "[fd00::1]"}]);
-        let setup = world(spec);
-        let [zero, one, bootstrap] = setup.told();
+        let setup = fixture(spec);
+        let [zero, one, bootstrap] = setup.at_startup();
         assert_eq!(zero.as_deref(), Some("zero.example:443"), "{type_}");
         let port = if type_ == "nodeport" { 31_006 } else { 9092 };
         assert_eq!(one, Some(format!("[fd00::1]:{port}")), "{type_}");
         assert_eq!(bootstrap, Some(format!("zero.example:443,[fd00::1]:{port}")), "{type_}");
-        assert_eq!(setup.now(), [zero, one], "{type_}, running");
+        assert_eq!(setup.while_running(), [zero, one], "{type_}, running");
     }
 
     let mut mapped = listener("cluster-ip");
     mapped["advertised"] = json!([{"node": 0, "port": 443}]);
-    let [zero, _, bootstrap] = world(mapped).told();
+    let [zero, _, bootstrap] = fixture(mapped).at_startup();
     assert_eq!(zero.as_deref(), Some("10.96.0.5:443"));
     assert_eq!(bootstrap.as_deref(), Some("10.96.0.4:9092"), "a port override does not affect it");
 }
@@ -142,8 +142,8 @@ fn overrides_replace_the_assigned_addresses() {
 fn unassigned_addresses_are_reported_as_pending_and_not_advertised() {
     for type_ in TYPES {
         let is_known = matches!(type_, "internal" | "pod-ip");
-        let setup = World { addresses: Addresses::default(), ..world(listener(type_)) };
-        assert_eq!(setup.told()[0].is_some(), is_known, "{type_}");
+        let setup = Fixture { addresses: Addresses::default(), ..fixture(listener(type_)) };
+        assert_eq!(setup.at_startup()[0].is_some(), is_known, "{type_}");
 
         let pending = setup.pending();
         assert_eq!(pending.len(), if is_known { 0 } else { 3 }, "{type_}");
@@ -154,7 +154,7 @@ fn unassigned_addresses_are_reported_as_pending_and_not_advertised() {
     }
 
     let mut headless =
-        super::super::foundation(&world(listener("internal")).cluster, &Observed::default()).services;
+        super::super::foundation(&fixture(listener("internal")).cluster, &Observed::default()).services;
     headless[0].spec.as_mut().unwrap().cluster_ip = Some("None".to_owned());
     assert_eq!(Addresses::of(&headless[..1], None).cluster_ip("demo-main-0"), None);
 }
@@ -163,11 +163,11 @@ fn unassigned_addresses_are_reported_as_pending_and_not_advertised() {
 fn a_load_balancer_that_is_not_needed_is_not_waited_for() {
     let mut spec = listener("loadbalancer");
     spec["advertised"] = json!([{"node": 0, "host": "zero.example"}]);
-    let setup = World { addresses: Addresses::default(), ..world(spec) };
+    let setup = Fixture { addresses: Addresses::default(), ..fixture(spec) };
 
     let pending = setup.pending();
     assert_eq!(pending, ["Service demo-main-1-clients: waiting for a load balancer address"]);
-    assert_eq!(setup.told()[2].as_deref(), Some("zero.example:9092"));
+    assert_eq!(setup.at_startup()[2].as_deref(), Some("zero.example:9092"));
 }
 
 #[test]
@@ -203,18 +203,21 @@ fn advertises_the_first_preferred_address_of_the_kubernetes_node() {
     let prefers = |types: Value| {
         let mut spec = listener("nodeport");
         spec["preferredAddressTypes"] = types;
-        world(spec)
+        fixture(spec)
     };
 
     let setup = prefers(json!(["ExternalDNS", "ExternalIP", "Hostname"]));
     let unwrap_all = |now: [Option<String>; 2]| now.map(Option::unwrap);
-    assert_eq!(unwrap_all(setup.now()), ["203.0.113.2:31005", "m1:31006"]);
-    assert_eq!(setup.at(0, When::Start(Some(&setup.observed.pods[0]))).as_deref(), Some("203.0.113.2:31005"));
-    assert_eq!(setup.told()[2].as_deref(), Some("203.0.113.2:31004,m1:31004"));
+    assert_eq!(unwrap_all(setup.while_running()), ["203.0.113.2:31005", "m1:31006"]);
+    assert_eq!(
+        setup.advertised(0, BrokerPhase::Starting(Some(&setup.observed.pods[0]))).as_deref(),
+        Some("203.0.113.2:31005")
+    );
+    assert_eq!(setup.at_startup()[2].as_deref(), Some("203.0.113.2:31004,m1:31004"));
     assert!(setup.addresses.warnings(&setup.cluster, &setup.observed).is_empty());
 
     let setup = prefers(json!(["ExternalIP"]));
-    assert_eq!(unwrap_all(setup.now()), ["203.0.113.2:31005", "[fd00::2]:31006"]);
+    assert_eq!(unwrap_all(setup.while_running()), ["203.0.113.2:31005", "[fd00::2]:31006"]);
     let warnings = setup.addresses.warnings(&setup.cluster, &setup.observed);
     assert!(
         warnings.len() == 1 && warnings[0].contains("Kubernetes node m1 has no address of these types"),
@@ -222,8 +225,8 @@ fn advertises_the_first_preferred_address_of_the_kubernetes_node() {
     );
 
     let without_node_access = Addresses { kube_nodes: None, ..setup.addresses.clone() };
-    let setup = World { addresses: without_node_access, ..setup };
-    assert_eq!(unwrap_all(setup.now()), ["172.18.0.2:31005", "[fd00::2]:31006"]);
+    let setup = Fixture { addresses: without_node_access, ..setup };
+    assert_eq!(unwrap_all(setup.while_running()), ["172.18.0.2:31005", "[fd00::2]:31006"]);
     let warnings = setup.addresses.warnings(&setup.cluster, &setup.observed);
     assert!(warnings.len() == 1 && warnings[0].contains("no permission to read Nodes"), "{warnings:?}");
 }

@@ -24,11 +24,11 @@ const ROLES: &str = "process.roles=";
 
 /// The revision from which a node is repaired while it must not receive the pending change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keeps {
+pub enum RepairSource {
     /// The template that its StatefulSet has, or had when it was deleted.
-    Present,
+    Deployed,
     /// The revision with which it was last ready, because the deployed one is neither desired nor working.
-    Served,
+    LastServed,
 }
 
 impl Workload {
@@ -37,14 +37,14 @@ impl Workload {
     pub fn config_maps(
         &self,
         released: &BTreeSet<NodeId>,
-        repairs: &BTreeMap<NodeId, Keeps>,
+        repairs: &BTreeMap<NodeId, RepairSource>,
         observed: &Observed,
     ) -> Vec<ConfigMap> {
         let map = |node: &NodeWorkload| {
             let mut map = node.config_map.clone();
             if !released.contains(&node.id) {
-                let deployed = configuration(node, repairs.get(&node.id).copied(), observed)?;
-                map.data = Some(kept(&deployed, map.data.as_ref()?)?);
+                let deployed = deployed_config(node, repairs.get(&node.id).copied(), observed)?;
+                map.data = Some(refresh_addresses(&deployed, map.data.as_ref()?)?);
             }
             Some(map)
         };
@@ -54,31 +54,32 @@ impl Workload {
 
     /// The StatefulSets of the nodes in `repairs`. Each comes with its raw JSON if it has fields that the
     /// `StatefulSet` type cannot represent.
-    pub fn mended_sets(
+    pub fn repaired_sets(
         &self,
         cluster: &ValidatedCluster,
-        repairs: &BTreeMap<NodeId, Keeps>,
+        repairs: &BTreeMap<NodeId, RepairSource>,
         observed: &Observed,
     ) -> Vec<(StatefulSet, Option<Value>)> {
         let set = |rendered: &NodeWorkload| {
             let node = cluster.nodes.iter().find(|node| node.id == rendered.id)?;
-            let served = noted(rendered, observed);
-            let present = present(&rendered.config_map.name_any(), observed)?;
+            let served = last_served_annotations(rendered, observed);
+            let present = deployed_set(&rendered.config_map.name_any(), observed)?;
 
             let is_current = |annotations: &&BTreeMap<String, String>| {
                 annotations.get(names::SERVED) == present.annotations().get(names::TEMPLATE)
             };
             let served = match repairs.get(&rendered.id)? {
-                Keeps::Present => served.filter(is_current),
-                Keeps::Served => served,
+                RepairSource::Deployed => served.filter(is_current),
+                RepairSource::LastServed => served,
             };
 
             // There is no record if the node was never ready with its deployed template.
-            let revision =
-                served.and_then(LastServed::noted).or_else(|| LastServed::of(present, &BTreeMap::new()))?;
+            let revision = served
+                .and_then(LastServed::from_annotations)
+                .or_else(|| LastServed::of(present, &BTreeMap::new()))?;
             let mut set = revision.stateful_set(&rendered.config_map.metadata);
-            format(&mut set.spec.as_mut()?.template, cluster, node);
-            let raw_json = revision.newer().map(|newer| unknown_fields::whole(&set, newer));
+            update_format_container(&mut set.spec.as_mut()?.template, cluster, node);
+            let raw_json = revision.newer().map(|newer| unknown_fields::merged_json(&set, newer));
             Some((set, raw_json))
         };
 
@@ -87,13 +88,16 @@ impl Workload {
 }
 
 /// The node's StatefulSet, or its reconstruction if it was deleted.
-pub fn present<'a>(name: &str, observed: &'a Observed) -> Option<&'a StatefulSet> {
+pub fn deployed_set<'a>(name: &str, observed: &'a Observed) -> Option<&'a StatefulSet> {
     observed.stateful_sets.iter().chain(&observed.lost_sets).find(|set| set.name_any() == name)
 }
 
 /// The annotations that record the revision with which the node was last ready.
-pub fn noted<'a>(node: &NodeWorkload, observed: &'a Observed) -> Option<&'a BTreeMap<String, String>> {
-    last_served::newest(present(&node.config_map.name_any(), observed), config_map(node, observed))
+pub fn last_served_annotations<'a>(
+    node: &NodeWorkload,
+    observed: &'a Observed,
+) -> Option<&'a BTreeMap<String, String>> {
+    last_served::newest(deployed_set(&node.config_map.name_any(), observed), config_map(node, observed))
 }
 
 fn config_map<'a>(node: &NodeWorkload, observed: &'a Observed) -> Option<&'a ConfigMap> {
@@ -102,18 +106,19 @@ fn config_map<'a>(node: &NodeWorkload, observed: &'a Observed) -> Option<&'a Con
 
 /// The node's deployed configuration. If that is unknown, falls back to the desired one, because a node
 /// cannot start without any.
-fn configuration(
+fn deployed_config(
     node: &NodeWorkload,
-    repair: Option<Keeps>,
+    repair: Option<RepairSource>,
     observed: &Observed,
 ) -> Option<BTreeMap<String, String>> {
-    let set = present(&node.config_map.name_any(), observed);
+    let set = deployed_set(&node.config_map.name_any(), observed);
     let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE));
     let is_wanted = |served: Option<&String>| {
-        repair == Some(Keeps::Served) || (deployed_digest.is_some() && served == deployed_digest)
+        repair == Some(RepairSource::LastServed) || (deployed_digest.is_some() && served == deployed_digest)
     };
-    let served = noted(node, observed).filter(|annotations| is_wanted(annotations.get(names::SERVED)));
-    if let Some(revision) = served.and_then(LastServed::noted) {
+    let served = last_served_annotations(node, observed)
+        .filter(|annotations| is_wanted(annotations.get(names::SERVED)));
+    if let Some(revision) = served.and_then(LastServed::from_annotations) {
         return Some(revision.config().clone());
     }
 
@@ -124,7 +129,7 @@ fn configuration(
 /// The ConfigMap data of a node that the rollout has not released. It keeps the old properties, but with the
 /// current controller list, because all controllers may have been replaced. The advertised addresses are
 /// updated too, unless they were rendered for different roles.
-fn kept(
+fn refresh_addresses(
     before: &BTreeMap<String, String>,
     rendered: &BTreeMap<String, String>,
 ) -> Option<BTreeMap<String, String>> {
@@ -146,7 +151,7 @@ fn kept(
 }
 
 /// The comma-separated IDs of the log directories that a pod with this template must format first.
-pub fn to_format(template: &PodTemplateSpec, node: &Node) -> Option<String> {
+pub fn directories_to_format(template: &PodTemplateSpec, node: &Node) -> Option<String> {
     let volumes = template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let claims: Vec<_> =
         volumes.filter_map(|volume| Some(&volume.persistent_volume_claim.as_ref()?.claim_name)).collect();
@@ -157,9 +162,10 @@ pub fn to_format(template: &PodTemplateSpec, node: &Node) -> Option<String> {
 }
 
 /// Updates the template to format exactly the volumes that are currently unformatted.
-fn format(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &Node) {
-    last_served::unformatted(template);
-    let Some((ids, container)) = to_format(template, node).zip(stateful_set::format_container(cluster, node))
+fn update_format_container(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &Node) {
+    last_served::remove_format_step(template);
+    let Some((ids, container)) =
+        directories_to_format(template, node).zip(stateful_set::format_container(cluster, node))
     else {
         return;
     };
@@ -169,12 +175,12 @@ fn format(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &Nod
 
     let Some(spec) = &mut template.spec else { return };
     let broker = spec.containers.iter().find(|container| container.name == names::BROKER_CONTAINER);
-    let container = broker.map(|broker| beside(broker, container.clone())).unwrap_or(container);
+    let container = broker.map(|broker| align_with_broker(broker, container.clone())).unwrap_or(container);
     spec.init_containers.get_or_insert_default().insert(0, container);
 }
 
 /// Gives the format `container` the image, mounts, resources and security context of the `broker` container.
-fn beside(broker: &Container, container: Container) -> Container {
+fn align_with_broker(broker: &Container, container: Container) -> Container {
     let is_wanted = |name: &str| name == "config" || name.starts_with("data-");
     let mounts = broker.volume_mounts.iter().flatten().filter(|mount| is_wanted(&mount.name)).cloned();
     Container {
@@ -188,7 +194,10 @@ fn beside(broker: &Container, container: Container) -> Container {
 
 /// The last-served annotations to write: the deployed revision if the node is ready with it, otherwise the
 /// existing record.
-pub fn note(rendered: &NodeWorkload, observed: &Observed) -> Option<BTreeMap<String, String>> {
+pub fn next_last_served_annotations(
+    rendered: &NodeWorkload,
+    observed: &Observed,
+) -> Option<BTreeMap<String, String>> {
     let name = rendered.config_map.name_any();
     let set = last_served::named(&observed.stateful_sets, &name);
     let map = last_served::named(&observed.config_maps, &name);
@@ -201,18 +210,18 @@ pub fn note(rendered: &NodeWorkload, observed: &Observed) -> Option<BTreeMap<Str
     let is_serving = deployed_digest.is_some()
         && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE) == deployed_digest);
     if is_current || !is_serving {
-        return recorded.and_then(last_served::noted);
+        return recorded.and_then(last_served::snapshot_annotations);
     }
 
     let (config, newer) = match rendered.stateful_set.annotations().get(names::TEMPLATE) == deployed_digest {
-        true => (rendered.config_map.data.as_ref(), rendered.newer.clone()),
+        true => (rendered.config_map.data.as_ref(), rendered.unknown_fields.clone()),
         false => (map.and_then(|map| map.data.as_ref()), None),
     };
     let revision = LastServed::of(set?, config?)?.with_newer(newer);
 
     let text = serde_json::to_string(&revision).ok()?;
     let entries = [(names::SERVED, deployed_digest?.clone()), (names::FORMER, text)];
-    let is_short = entries.iter().all(|(_, text)| text.len() <= last_served::LONGEST);
+    let is_short = entries.iter().all(|(_, text)| text.len() <= last_served::MAX_SNAPSHOT_BYTES);
     is_short.then(|| entries.map(|(key, value)| (key.to_owned(), value)).into())
 }
 

@@ -2,17 +2,17 @@ use super::*;
 use crate::{
     cluster::build::{
         address::Addresses,
-        tests::{apart, built, config_maps, stateful_sets},
+        tests::{built, config_maps, dedicated_controllers, stateful_sets},
         workload,
     },
-    fixtures::{cluster, validated, volumes_there},
+    fixtures::{cluster, observed_running, validated},
 };
 use serde_json::{Value, json};
 
 /// The observed objects of a ready single-node cluster, and the cluster and workload after `change` to its
 /// spec.
-fn served(change: impl FnOnce(&mut Value)) -> (Observed, ValidatedCluster, Workload) {
-    let mut observed = volumes_there(&cluster(|_| {}));
+fn ready_cluster_with_change(change: impl FnOnce(&mut Value)) -> (Observed, ValidatedCluster, Workload) {
+    let mut observed = observed_running(&cluster(|_| {}));
     let render = |observed: &Observed, wanted: &ottla_api::KafkaCluster| {
         let cluster = validated(wanted, observed).unwrap();
         let workload = workload(&cluster, observed, &Addresses::default());
@@ -30,13 +30,13 @@ fn more_partitions(s: &mut Value) {
     s["config"]["num.partitions"] = json!(3);
 }
 
-fn mended(source: Keeps) -> BTreeMap<NodeId, Keeps> {
+fn repair_from(source: RepairSource) -> BTreeMap<NodeId, RepairSource> {
     BTreeMap::from([(NodeId(0), source)])
 }
 
 #[test]
 fn recreates_deleted_objects_unchanged() {
-    let (observed, cluster, workload) = served(more_partitions);
+    let (observed, cluster, workload) = ready_cluster_with_change(more_partitions);
     let map = observed.config_maps[0].clone();
     let set = observed.stateful_sets[0].clone();
 
@@ -51,7 +51,8 @@ fn recreates_deleted_objects_unchanged() {
     );
 
     let without_set = Observed { stateful_sets: Vec::new(), lost_sets: lost, ..observed };
-    let (recreated, _) = workload.mended_sets(&cluster, &mended(Keeps::Present), &without_set).remove(0);
+    let (recreated, _) =
+        workload.repaired_sets(&cluster, &repair_from(RepairSource::Deployed), &without_set).remove(0);
     let spec = |set: &StatefulSet| set.spec.clone().unwrap();
     assert_eq!((recreated.annotations(), spec(&recreated)), (set.annotations(), spec(&set)));
     assert_eq!(
@@ -62,7 +63,7 @@ fn recreates_deleted_objects_unchanged() {
 
 #[test]
 fn formats_a_volume_with_the_deployed_image() {
-    let (mut observed, ..) = served(|_| {});
+    let (mut observed, ..) = ready_cluster_with_change(|_| {});
     // As after a volume loss, the directory is not formatted yet.
     observed.claims[0].annotations_mut().remove(names::FORMATTED);
     let wanted = cluster(|s| {
@@ -73,7 +74,8 @@ fn formats_a_volume_with_the_deployed_image() {
 
     let cluster = validated(&wanted, &observed).unwrap();
     let workload = workload(&cluster, &observed, &Addresses::default());
-    let (set, _) = workload.mended_sets(&cluster, &mended(Keeps::Present), &observed).remove(0);
+    let (set, _) =
+        workload.repaired_sets(&cluster, &repair_from(RepairSource::Deployed), &observed).remove(0);
 
     let template = set.spec.unwrap().template;
     let first = cluster.nodes[0].volumes[0].directory.id.to_string();
@@ -122,7 +124,7 @@ fn an_unreleased_node_gets_current_controllers_but_no_addresses_for_other_roles(
     let (_, before) = built(|_| {});
     let observed = Observed { config_maps: config_maps(&before), ..Observed::default() };
     let (_, after) = built(|s| {
-        apart(s);
+        dedicated_controllers(s);
         s["nodePools"][0]["name"] = json!("quorum");
         s["nodePools"][1]["name"] = json!("main");
     });

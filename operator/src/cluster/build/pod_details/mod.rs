@@ -17,23 +17,26 @@ pub fn apply(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &
     }
 
     let Some(spec) = &mut template.spec else { return };
-    place(spec, cluster, node);
+    apply_scheduling(spec, cluster, node);
     spec.service_account_name.clone_from(&details.service_account);
     let secret = |name: &String| LocalObjectReference { name: name.clone() };
-    spec.image_pull_secrets = some(details.pull_secrets.iter().map(secret).collect());
-    if details.grace.is_some() {
-        spec.termination_grace_period_seconds = details.grace;
+    spec.image_pull_secrets = non_empty(details.pull_secrets.iter().map(secret).collect());
+    if details.grace_period_seconds.is_some() {
+        spec.termination_grace_period_seconds = details.grace_period_seconds;
     }
 
     let volumes = details.volumes.iter().map(|(volume, _)| volume.clone());
     spec.volumes.get_or_insert_default().extend(volumes);
-    spec.containers.iter_mut().filter(|c| c.name == names::BROKER_CONTAINER).for_each(|c| serve(c, node));
+    spec.containers
+        .iter_mut()
+        .filter(|c| c.name == names::BROKER_CONTAINER)
+        .for_each(|c| configure_broker(c, node));
 }
 
-fn place(spec: &mut PodSpec, cluster: &ValidatedCluster, node: &Node) {
+fn apply_scheduling(spec: &mut PodSpec, cluster: &ValidatedCluster, node: &Node) {
     let details = &node.pods;
     spec.node_selector = Some(details.node_selector.clone()).filter(|m| !m.is_empty());
-    spec.tolerations = some(details.tolerations.clone());
+    spec.tolerations = non_empty(details.tolerations.clone());
     spec.priority_class_name.clone_from(&details.priority_class);
     if let Some(affinity) = &details.affinity {
         spec.affinity = Some(affinity.clone()).filter(|a| *a != Default::default());
@@ -44,22 +47,22 @@ fn place(spec: &mut PodSpec, cluster: &ValidatedCluster, node: &Node) {
             max_skew: setting.max_skew,
             topology_key: setting.topology_key.clone(),
             when_unsatisfiable: setting.when_unsatisfiable.as_str().to_owned(),
-            label_selector: Some(super::stateful_set::alike(cluster, node)),
+            label_selector: Some(super::stateful_set::same_role_selector(cluster, node)),
             ..TopologySpreadConstraint::default()
         };
-        spec.topology_spread_constraints = some(spread.iter().map(constraint).collect());
+        spec.topology_spread_constraints = non_empty(spread.iter().map(constraint).collect());
     }
 }
 
-fn serve(container: &mut Container, node: &Node) {
+fn configure_broker(container: &mut Container, node: &Node) {
     let details = &node.pods;
     container.env.get_or_insert_default().extend(details.env.clone());
     container.volume_mounts.get_or_insert_default().extend(details.volumes.iter().map(|(_, m)| m.clone()));
-    adjust(&mut container.liveness_probe, details.liveness);
-    adjust(&mut container.readiness_probe, details.readiness);
+    adjust_probe(&mut container.liveness_probe, details.liveness);
+    adjust_probe(&mut container.readiness_probe, details.readiness);
 }
 
-fn adjust(probe: &mut Option<Probe>, settings: ProbeSettings) {
+fn adjust_probe(probe: &mut Option<Probe>, settings: ProbeSettings) {
     let Some(probe) = probe else { return };
     probe.initial_delay_seconds = settings.initial_delay_seconds.or(probe.initial_delay_seconds);
     probe.period_seconds = settings.period_seconds.or(probe.period_seconds);
@@ -68,7 +71,7 @@ fn adjust(probe: &mut Option<Probe>, settings: ProbeSettings) {
 }
 
 /// Kubernetes drops empty lists, so omit them to keep the applied and the stored object equal.
-fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
+fn non_empty<T>(list: Vec<T>) -> Option<Vec<T>> {
     Some(list).filter(|list| !list.is_empty())
 }
 

@@ -17,7 +17,7 @@ fn template(change: impl FnOnce(&mut Value)) -> PodTemplateSpec {
 }
 
 /// Renders the template with the `pods` settings and returns the value at `pointer`.
-fn at(pods: Value, pointer: &str) -> Value {
+fn rendered_at(pods: Value, pointer: &str) -> Value {
     let template = serde_json::to_value(template(|s| s["pods"] = pods)).unwrap();
     template.pointer(pointer).cloned().unwrap_or(Value::Null)
 }
@@ -128,7 +128,7 @@ fn every_field_has_its_effect_and_restarts_the_pod() {
     let plain = digest(&template(|_| {}));
 
     for (field, value, pointer, expected) in fields() {
-        assert_eq!(at(json!({field: value}), pointer), expected, "{field}: {value}");
+        assert_eq!(rendered_at(json!({field: value}), pointer), expected, "{field}: {value}");
         assert_ne!(digest(&template(|s| s["pods"] = json!({field: value}))), plain, "{field}");
     }
 }

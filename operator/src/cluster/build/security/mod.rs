@@ -5,7 +5,7 @@
 use super::{names, properties};
 use crate::cluster::spec::{Node, ValidatedCluster, configuration, protections};
 use ottla_api::cluster::{Listener, OAuth, SaslMechanism, Stage};
-use ottla_client::admin::Lack;
+use ottla_client::admin::MissingSecurity;
 use std::{collections::BTreeMap, fmt};
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -14,13 +14,15 @@ const PROTOCOLS: &str = "listener.security.protocol.map";
 /// so that a node never has the mechanism without it.
 const PLAIN_BY_SCRAM: &str = "ottla.sasl.plain.scram.credentials";
 /// The properties that make a listener accept clients without TLS or authentication.
-const PERMISSIVE_KEYS: [(Lack, &str); 2] =
-    [(Lack::Tls, "ottla.plaintext.enable"), (Lack::Authentication, "ottla.anonymous.enable")];
+const PERMISSIVE_KEYS: [(MissingSecurity, &str); 2] = [
+    (MissingSecurity::Tls, "ottla.plaintext.enable"),
+    (MissingSecurity::Authentication, "ottla.anonymous.enable"),
+];
 
 /// Added to the `server.properties` of a secured cluster. An older release that ignores the security file
 /// would accept every client. With these lines it either fails to start or denies everything. Adding them
 /// restarts no node.
-pub const LATCH: [&str; 2] = [
+pub const FAIL_CLOSED_LINES: [&str; 2] = [
     "ottla.security.config.path=/etc/ottla-admin/security.properties",
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 ];
@@ -51,14 +53,14 @@ impl SecurityFile {
         file.set(PROTOCOLS, &protocols.join(","));
 
         file.add_authorizer(cluster);
-        if cluster.has(protections::NODES, Stage::Enforced) {
+        if cluster.has_stage(protections::NODES, Stage::Enforced) {
             file.set(names::PLAINTEXT_BETWEEN_NODES, "false");
         }
         if node.container().is_some_and(|container| container.env_from.iter().flatten().next().is_some()) {
             file.pin_defaults(cluster, node);
         }
 
-        let user_config = configuration::fixed(cluster, node);
+        let user_config = configuration::static_properties(cluster, node);
         file.0.retain(|key, _| !user_config.contains_key(key.as_str()));
         file
     }
@@ -79,32 +81,32 @@ impl SecurityFile {
     }
 
     /// Sets a listener-scoped property.
-    pub fn set_on(&mut self, listener: &str, key: &str, value: &str) {
-        self.set(&key_of(listener, key), value);
+    pub fn set_for_listener(&mut self, listener: &str, key: &str, value: &str) {
+        self.set(&listener_key(listener, key), value);
     }
 
     /// The PEM value of a listener-scoped property.
     pub fn pem(&self, listener: &str, key: &str) -> Option<String> {
-        Some(self.value(&key_of(listener, key))?.replace("\\n", "\n"))
+        Some(self.value(&listener_key(listener, key))?.replace("\\n", "\n"))
     }
 
     /// Copies the listener's properties that start with `prefix` from `before`.
-    pub fn keep(&mut self, before: &Self, listener: &str, prefix: &str) {
-        let prefix = key_of(listener, prefix);
+    pub fn copy_from(&mut self, before: &Self, listener: &str, prefix: &str) {
+        let prefix = listener_key(listener, prefix);
         let kept = before.0.iter().filter(|(key, _)| key.starts_with(&prefix));
         self.0.extend(kept.map(|(key, line)| (key.clone(), line.clone())));
     }
 
     /// Keeps the previous settings of listeners that were removed from the spec, as long as the node `binds`
     /// them.
-    pub fn keep_leaving(&mut self, before: &Self, binds: impl Fn(&str) -> bool) {
+    pub fn keep_removed_listeners(&mut self, before: &Self, binds: impl Fn(&str) -> bool) {
         let mut protocols = self.value(PROTOCOLS).unwrap_or_default().to_owned();
         let pairs = before.value(PROTOCOLS).unwrap_or_default().split(',');
         for (name, protocol) in pairs.filter_map(|pair| pair.split_once(':')) {
             let stays = protocols.split(',').any(|pair| pair.split(':').next() == Some(name));
             if !stays && binds(&name.to_lowercase()) {
                 protocols = format!("{protocols},{name}:{protocol}");
-                self.keep(before, &name.to_lowercase(), "");
+                self.copy_from(before, &name.to_lowercase(), "");
                 if let Some(value) = before.value(PLAIN_BY_SCRAM) {
                     self.set(PLAIN_BY_SCRAM, value);
                 }
@@ -126,7 +128,7 @@ impl SecurityFile {
 
         let prefixes: Vec<_> = self
             .listeners()
-            .map(|listener| key_of(&listener, ""))
+            .map(|listener| listener_key(&listener, ""))
             .chain(["sasl.mechanism.".to_owned()])
             .collect();
         let lines = old.0.iter().filter(|(key, _)| {
@@ -148,13 +150,13 @@ impl SecurityFile {
     }
 
     fn add_listener(&mut self, cluster: &ValidatedCluster, listener: &Listener) {
-        let mut set = |key: &str, value: &str| self.set_on(&listener.name, key, value);
+        let mut set = |key: &str, value: &str| self.set_for_listener(&listener.name, key, value);
         if listener.tls {
             set("ssl.keystore.location", &path(names::KEY_STORE_FILE));
         }
-        if listener.asks_for_certificates() {
+        if listener.requires_client_certificates() {
             set("ssl.client.auth", "required");
-            set("ssl.truststore.location", &path(names::CLIENTS_AUTHORITIES_FILE));
+            set("ssl.truststore.location", &path(names::CLIENTS_CA_FILE));
         }
 
         let mechanisms = listener.mechanisms();
@@ -162,10 +164,10 @@ impl SecurityFile {
             set("sasl.enabled.mechanisms", &mechanisms.join(","));
         }
         let oauth = listener.authentication.iter().flat_map(|authentication| &authentication.oauth);
-        oauth.flat_map(of_provider).for_each(|(key, value)| set(key, value));
+        oauth.flat_map(oauth_properties).for_each(|(key, value)| set(key, value));
 
         for (lack, key) in PERMISSIVE_KEYS {
-            if cluster.has(&protections::name(&listener.name, lack), Stage::Trial) {
+            if cluster.has_stage(&protections::name(&listener.name, lack), Stage::Trial) {
                 set(key, "true");
             }
         }
@@ -174,11 +176,11 @@ impl SecurityFile {
     /// Variables from `envFrom` cannot be validated. This file overrides them, so it states the secure values
     /// that are otherwise left to the broker's defaults.
     fn pin_defaults(&mut self, cluster: &ValidatedCluster, node: &Node) {
-        let is_enforced = |name: &str| cluster.has(name, Stage::Enforced);
+        let is_enforced = |name: &str| cluster.has_stage(name, Stage::Enforced);
         for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
             for (lack, key) in PERMISSIVE_KEYS {
                 if is_enforced(&protections::name(&listener.name, lack)) {
-                    self.set_on(&listener.name, key, "false");
+                    self.set_for_listener(&listener.name, key, "false");
                 }
             }
         }
@@ -196,7 +198,7 @@ impl SecurityFile {
             let users: Vec<_> = authorization.super_users.iter().map(|user| format!("User:{user}")).collect();
             self.set("super.users", &users.join(";"));
         }
-        if cluster.has(protections::AUTHORIZATION, Stage::Trial) {
+        if cluster.has_stage(protections::AUTHORIZATION, Stage::Trial) {
             self.set("ottla.authorizer.trial.enable", "true");
         }
     }
@@ -221,17 +223,17 @@ pub fn client_properties() -> String {
         ("ssl.keystore.type", "PEM"),
         ("ssl.keystore.location", &path(names::KEY_STORE_FILE)),
         ("ssl.truststore.type", "PEM"),
-        ("ssl.truststore.location", &path(names::AUTHORITIES_FILE)),
+        ("ssl.truststore.location", &path(names::CA_FILE)),
         ("ssl.endpoint.identification.algorithm", ""),
     ];
     lines.map(|(key, value)| properties::line(key, value) + "\n").concat()
 }
 
-fn key_of(listener: &str, key: &str) -> String {
+fn listener_key(listener: &str, key: &str) -> String {
     format!("listener.name.{listener}.{key}")
 }
 
-fn of_provider(oauth: &OAuth) -> impl Iterator<Item = (&'static str, &String)> {
+fn oauth_properties(oauth: &OAuth) -> impl Iterator<Item = (&'static str, &String)> {
     let keys = [
         ("sasl.oauthbearer.expected.issuer", Some(&oauth.issuer)),
         ("sasl.oauthbearer.expected.audience", Some(&oauth.audience)),

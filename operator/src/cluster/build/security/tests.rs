@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     cluster::{
         build::{address::Addresses, workload},
-        check::configuration::of_node,
+        check::configuration::load_node_config,
         observe::Observed,
     },
     fixtures::{cluster, validated},
@@ -11,17 +11,17 @@ use kube::ResourceExt;
 use ottla_config::{ClientAuth, Config, ListenerName, Mechanism, Store};
 use serde_json::{Value, json};
 
-fn wanted(change: impl FnOnce(&mut Value)) -> ValidatedCluster {
+fn desired(change: impl FnOnce(&mut Value)) -> ValidatedCluster {
     validated(&cluster(change), &Observed::default()).unwrap()
 }
 
 /// The config that a broker parses from `server.properties` and `security.properties`.
-fn understood(change: impl FnOnce(&mut Value)) -> Config {
-    let cluster = wanted(change);
-    of_node(&cluster, &cluster.nodes[0]).unwrap()
+fn parsed_config(change: impl FnOnce(&mut Value)) -> Config {
+    let cluster = desired(change);
+    load_node_config(&cluster, &cluster.nodes[0]).unwrap()
 }
 
-fn close(spec: &mut Value, type_: &str) {
+fn secure(spec: &mut Value, type_: &str) {
     spec["listeners"][1]["tls"] = json!(true);
     spec["listeners"][1]["authentication"] = json!({"type": type_});
     spec["authorization"] = json!({"type": "simple", "superUsers": ["zoë", "CN=ops\nx=y"]});
@@ -33,30 +33,30 @@ fn external() -> ListenerName {
 
 #[test]
 fn the_broker_config_matches_the_security_spec() {
-    let unsecured = understood(|_| {});
+    let unsecured = parsed_config(|_| {});
     assert!(
         unsecured.tls.is_empty() && unsecured.sasl.listeners.is_empty() && unsecured.authorizer.is_none()
     );
 
-    let encrypted = understood(|spec| spec["listeners"][1]["tls"] = json!(true));
+    let encrypted = parsed_config(|spec| spec["listeners"][1]["tls"] = json!(true));
     assert_eq!((encrypted.tls[&external()].client_auth, encrypted.authorizer), (ClientAuth::None, None));
-    assert_eq!(understood(|spec| close(spec, "tls")).tls[&external()].client_auth, ClientAuth::Required);
+    assert_eq!(parsed_config(|spec| secure(spec, "tls")).tls[&external()].client_auth, ClientAuth::Required);
 
     for (type_, mechanism) in
         [("scram-sha-256", Mechanism::ScramSha256), ("scram-sha-512", Mechanism::ScramSha512)]
     {
-        let secured = understood(|spec| close(spec, type_));
+        let secured = parsed_config(|spec| secure(spec, type_));
         let sasl = &secured.sasl.listeners[&external()];
-        assert!(sasl.mechanisms.keys().eq([&mechanism]) && !sasl.takes_anonymous);
-        assert!(!secured.tls[&external()].takes_plain_text && !secured.takes_plain_text_from_nodes);
+        assert!(sasl.mechanisms.keys().eq([&mechanism]) && !sasl.allows_anonymous);
+        assert!(!secured.tls[&external()].allows_plaintext && !secured.allows_plaintext_from_nodes);
         assert_eq!(secured.authorizer.unwrap().super_users, ["User:zoë", "User:CN=ops\nx=y"]);
     }
 }
 
 #[test]
 fn permissive_mode_rejects_no_client() {
-    let config = understood(|spec| {
-        close(spec, "oauth");
+    let config = parsed_config(|spec| {
+        secure(spec, "oauth");
         let provider = json!({"issuer": "us", "audience": "kafka", "jwksUrl": "file:/keys"});
         spec["listeners"][1]["authentication"]["oauth"] = provider;
         spec["security"] = json!({"target": "open"});
@@ -64,13 +64,13 @@ fn permissive_mode_rejects_no_client() {
 
     let sasl = &config.sasl.listeners[&external()];
     assert_eq!(sasl.oauth.as_ref().unwrap().audiences, ["kafka"]);
-    assert!(sasl.takes_anonymous && config.tls[&external()].takes_plain_text);
-    assert!(config.authorizer.unwrap().is_trial);
+    assert!(sasl.allows_anonymous && config.tls[&external()].allows_plaintext);
+    assert!(config.authorizer.unwrap().is_permissive);
 }
 
 #[test]
 fn enabling_security_restarts_no_pod_and_makes_old_releases_fail_closed() {
-    let [unsecured, secured] = [wanted(|_| {}), wanted(|spec| close(spec, "tls"))].map(|cluster| {
+    let [unsecured, secured] = [desired(|_| {}), desired(|spec| secure(spec, "tls"))].map(|cluster| {
         let node = workload(&cluster, &Observed::default(), &Addresses::default()).nodes.remove(0);
         let file = &node.config_map.data.unwrap()[names::CONFIG_FILE];
         let is_latched = file.contains(AUTHORIZER) && file.contains(&path(names::SECURITY_FILE));
@@ -83,11 +83,11 @@ fn enabling_security_restarts_no_pod_and_makes_old_releases_fail_closed() {
 #[test]
 fn a_removed_listener_stays_secured_while_it_is_bound() {
     let file = |cluster: ValidatedCluster| SecurityFile::of(&cluster, &cluster.nodes[0]);
-    let before = SecurityFile::read(&file(wanted(|spec| close(spec, "tls"))).to_string());
+    let before = SecurityFile::read(&file(desired(|spec| secure(spec, "tls"))).to_string());
 
     for is_bound in [true, false] {
-        let mut after = file(wanted(|spec| spec["listeners"].as_array_mut().unwrap().truncate(1)));
-        after.keep_leaving(&before, |_| is_bound);
+        let mut after = file(desired(|spec| spec["listeners"].as_array_mut().unwrap().truncate(1)));
+        after.keep_removed_listeners(&before, |_| is_bound);
         for part in ["EXTERNAL:SSL", "listener.name.external.ssl.client.auth=required"] {
             assert_eq!(after.to_string().contains(part), is_bound, "{after}");
         }
@@ -96,7 +96,7 @@ fn a_removed_listener_stays_secured_while_it_is_bound() {
 
 #[test]
 fn user_listener_properties_take_precedence() {
-    let config = understood(|spec| {
+    let config = parsed_config(|spec| {
         spec["listeners"][1]["tls"] = json!(true);
         spec["config"]["listener.name.external.ssl.keystore.location"] = json!("/etc/own/both.pem");
     });
@@ -109,8 +109,8 @@ fn user_listener_properties_take_precedence() {
 
 #[test]
 fn variables_from_env_from_cannot_open_a_secured_listener() {
-    let mut cluster = wanted(|spec| {
-        close(spec, "scram-sha-512");
+    let mut cluster = desired(|spec| {
+        secure(spec, "scram-sha-512");
         let container = json!({"name": "broker", "envFrom": [{"configMapRef": {"name": "extra"}}]});
         spec["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}});
     });
@@ -124,8 +124,10 @@ fn variables_from_env_from_cannot_open_a_secured_listener() {
         |kind| json!({"name": format!("KAFKA_LISTENER_NAME_EXTERNAL_OTTLA_{kind}_ENABLE"), "value": "true"}),
     );
     cluster.nodes[0].pods.env = serde_json::from_value(json!(variables)).unwrap();
-    let config = of_node(&cluster, &cluster.nodes[0]).unwrap();
-    assert!(!config.sasl.listeners[&external()].takes_anonymous && !config.tls[&external()].takes_plain_text);
+    let config = load_node_config(&cluster, &cluster.nodes[0]).unwrap();
+    assert!(
+        !config.sasl.listeners[&external()].allows_anonymous && !config.tls[&external()].allows_plaintext
+    );
 }
 
 fn with_sasl(spec: &mut Value, mechanisms: &[&str]) {
@@ -136,7 +138,7 @@ fn with_sasl(spec: &mut Value, mechanisms: &[&str]) {
 fn a_broker_accepts_the_files_of_a_sasl_listener() {
     let all = ["plain", "scram-sha-256", "scram-sha-512"];
     for (mechanisms, tls) in [(&all[..], true), (&all[..1], false), (&all[1..], false)] {
-        let config = understood(|spec| {
+        let config = parsed_config(|spec| {
             with_sasl(spec, mechanisms);
             spec["listeners"][1]["tls"] = json!(tls);
         });
@@ -150,12 +152,12 @@ fn a_broker_accepts_the_files_of_a_sasl_listener() {
 #[test]
 fn plain_uses_scram_credentials_as_long_as_a_bound_listener_offers_it() {
     let file = |cluster: ValidatedCluster| SecurityFile::of(&cluster, &cluster.nodes[0]);
-    assert_eq!(file(wanted(|spec| with_sasl(spec, &["scram-sha-256"]))).value(PLAIN_BY_SCRAM), None);
+    assert_eq!(file(desired(|spec| with_sasl(spec, &["scram-sha-256"]))).value(PLAIN_BY_SCRAM), None);
 
-    let before = file(wanted(|spec| with_sasl(spec, &["plain"])));
+    let before = file(desired(|spec| with_sasl(spec, &["plain"])));
     for is_bound in [true, false] {
-        let mut after = file(wanted(|spec| spec["listeners"].as_array_mut().unwrap().truncate(1)));
-        after.keep_leaving(&before, |_| is_bound);
+        let mut after = file(desired(|spec| spec["listeners"].as_array_mut().unwrap().truncate(1)));
+        after.keep_removed_listeners(&before, |_| is_bound);
         assert_eq!(after.value(PLAIN_BY_SCRAM), is_bound.then_some("true"));
     }
 }

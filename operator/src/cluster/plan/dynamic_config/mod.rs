@@ -17,22 +17,22 @@ pub type Values = BTreeMap<String, String>;
 
 /// The desired dynamic configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct DesiredConfig {
     /// The cluster-wide defaults.
-    pub all: Values,
+    pub cluster_wide: Values,
     /// The per-broker overrides.
-    pub own: BTreeMap<NodeId, Values>,
+    pub per_broker: BTreeMap<NodeId, Values>,
     /// Log levels, which are the same on all nodes.
     pub loggers: Values,
 }
 
 /// The current dynamic configuration of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Present {
+pub struct CurrentConfig {
     /// The cluster-wide defaults, as this node sees them.
-    pub all: Values,
+    pub cluster_wide: Values,
     /// This broker's overrides.
-    pub own: Values,
+    pub per_broker: Values,
     /// The node's log levels.
     pub loggers: Values,
 }
@@ -40,19 +40,23 @@ pub struct Present {
 /// Changes by config resource.
 pub type Changes = BTreeMap<ConfigResource, Vec<ConfigChange>>;
 
-impl Wanted {
+impl DesiredConfig {
     /// Reads the desired configuration from the spec.
     pub fn of(cluster: &ValidatedCluster) -> Self {
         Self {
-            all: configuration::live(cluster),
-            own: cluster.brokers().map(|node| (node.id, configuration::live_of(node))).collect(),
+            cluster_wide: configuration::dynamic_properties(cluster),
+            per_broker: cluster
+                .brokers()
+                .map(|node| (node.id, configuration::node_dynamic_properties(node)))
+                .collect(),
             loggers: cluster.loggers.clone(),
         }
     }
 
     /// The property and logger names to record in the status.
     pub fn record(&self) -> LiveStatus {
-        let keys: BTreeSet<_> = self.own.values().chain([&self.all]).flat_map(Values::keys).collect();
+        let keys: BTreeSet<_> =
+            self.per_broker.values().chain([&self.cluster_wide]).flat_map(Values::keys).collect();
         LiveStatus {
             config: keys.into_iter().cloned().collect(),
             loggers: self.loggers.keys().cloned().collect(),
@@ -60,7 +64,7 @@ impl Wanted {
     }
 }
 
-impl Present {
+impl CurrentConfig {
     /// Reads a broker's configuration from the metadata, which does not include log levels.
     pub fn in_image(image: &MetadataImage, id: NodeId) -> Self {
         let values = |of: &BTreeMap<ottla_wire::Str, ottla_wire::Str>| {
@@ -68,12 +72,12 @@ impl Present {
         };
         let all = image.configs.default_broker();
         let own = image.configs.broker(id.0);
-        Self { all: values(&all), own: values(&own), loggers: Values::new() }
+        Self { cluster_wide: values(&all), per_broker: values(&own), loggers: Values::new() }
     }
 }
 
 /// The union of two records.
-pub fn both(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
+pub fn merge_records(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
     let union = |left: &[String], right: &[String]| {
         left.iter().chain(right).collect::<BTreeSet<_>>().into_iter().cloned().collect()
     };
@@ -82,7 +86,11 @@ pub fn both(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
 
 /// Computes the changes for the nodes in `present`. The spec owns every property in `record`, both
 /// cluster-wide and per broker, so values that are not in the spec are deleted.
-pub fn plan(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeId, Present>) -> Changes {
+pub fn plan(
+    wanted: &DesiredConfig,
+    record: &LiveStatus,
+    present: &BTreeMap<NodeId, CurrentConfig>,
+) -> Changes {
     let is_ours = |key: &str| record.config.iter().any(|ours| ours == key);
     let mut changes: BTreeMap<ConfigResource, BTreeMap<String, Option<String>>> = BTreeMap::new();
     let mut add_diff = |resource, wanted, present, is_ours: &dyn Fn(&str) -> bool| {
@@ -92,9 +100,9 @@ pub fn plan(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeId, Pre
     for (id, current) in present {
         add_diff(configs::loggers(id.0), &wanted.loggers, &current.loggers, &|_| false);
         // A dedicated controller has only log levels.
-        if let Some(own) = wanted.own.get(id) {
-            add_diff(ConfigResource::default_broker(), &wanted.all, &current.all, &is_ours);
-            add_diff(ConfigResource::broker(id.0), own, &current.own, &is_ours);
+        if let Some(own) = wanted.per_broker.get(id) {
+            add_diff(ConfigResource::default_broker(), &wanted.cluster_wide, &current.cluster_wide, &is_ours);
+            add_diff(ConfigResource::broker(id.0), own, &current.per_broker, &is_ours);
         }
     }
 
@@ -104,7 +112,11 @@ pub fn plan(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeId, Pre
 
 /// Resets the log levels that were removed from the spec. A logger without its own level reports its
 /// parent's, so a reset cannot be verified. It is repeated for as long as the logger is in `record`.
-pub fn given_back(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeId, Present>) -> Changes {
+pub fn logger_resets(
+    wanted: &DesiredConfig,
+    record: &LiveStatus,
+    present: &BTreeMap<NodeId, CurrentConfig>,
+) -> Changes {
     let removed = record.loggers.iter().filter(|name| !wanted.loggers.contains_key(*name));
     let removed = removed.map(|name| (name.clone(), (name == ROOT.0).then(|| ROOT.1.to_owned())));
     let removed: Vec<_> = removed.collect();
@@ -113,12 +125,16 @@ pub fn given_back(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeI
 }
 
 /// Describes changes for logs and events.
-pub fn told(resource: &ConfigResource, changes: &[ConfigChange]) -> String {
+pub fn describe_changes(resource: &ConfigResource, changes: &[ConfigChange]) -> String {
     let describe = |(key, value): &ConfigChange| match value {
         Some(value) => format!("{key}={value}"),
         None => format!("{key} reset to its default"),
     };
-    format!("{}: {}", configs::words(resource), changes.iter().map(describe).collect::<Vec<_>>().join(", "))
+    format!(
+        "{}: {}",
+        configs::describe_resource(resource),
+        changes.iter().map(describe).collect::<Vec<_>>().join(", ")
+    )
 }
 
 #[cfg(test)]

@@ -12,18 +12,19 @@ fn record(config: &[&str], loggers: &[&str]) -> LiveStatus {
 }
 
 /// Two brokers with the cluster-wide defaults `all`. The second has the overrides `own`.
-fn brokers(all: &[(&str, &str)], own: &[(&str, &str)]) -> BTreeMap<NodeId, Present> {
-    let present = |own| Present { all: values(all), own: values(own), loggers: Values::new() };
+fn brokers(all: &[(&str, &str)], own: &[(&str, &str)]) -> BTreeMap<NodeId, CurrentConfig> {
+    let present =
+        |own| CurrentConfig { cluster_wide: values(all), per_broker: values(own), loggers: Values::new() };
     BTreeMap::from([(NodeId(0), present(&[])), (NodeId(1), present(own))])
 }
 
-fn wanted(all: &[(&str, &str)], own: &[(&str, &str)]) -> Wanted {
-    let own = BTreeMap::from([(NodeId(0), Values::new()), (NodeId(1), values(own))]);
-    Wanted { all: values(all), own, loggers: Values::new() }
+fn wanted(all: &[(&str, &str)], per_broker: &[(&str, &str)]) -> DesiredConfig {
+    let per_broker = BTreeMap::from([(NodeId(0), Values::new()), (NodeId(1), values(per_broker))]);
+    DesiredConfig { cluster_wide: values(all), per_broker, loggers: Values::new() }
 }
 
-fn words(changes: &Changes) -> Vec<String> {
-    changes.iter().map(|(resource, changes)| told(resource, changes)).collect()
+fn descriptions(changes: &Changes) -> Vec<String> {
+    changes.iter().map(|(resource, changes)| describe_changes(resource, changes)).collect()
 }
 
 #[test]
@@ -64,7 +65,7 @@ fn sets_changed_properties_and_resets_removed_ones() {
             ],
         ),
     ] {
-        assert_eq!(words(&plan(&desired, &ours, &current)), expected, "{name}");
+        assert_eq!(descriptions(&plan(&desired, &ours, &current)), expected, "{name}");
     }
 }
 
@@ -74,15 +75,16 @@ fn sets_and_resets_log_levels_on_each_node() {
     let levels = values(&[("root", "INFO"), ("ottla_broker.net", "DEBUG")]);
     current.get_mut(&NodeId(0)).unwrap().loggers = levels;
     current.get_mut(&NodeId(1)).unwrap().loggers = values(&[("root", "INFO"), ("ottla_broker.net", "INFO")]);
-    let desired = Wanted { loggers: values(&[("ottla_broker.net", "DEBUG")]), ..Wanted::default() };
+    let desired =
+        DesiredConfig { loggers: values(&[("ottla_broker.net", "DEBUG")]), ..DesiredConfig::default() };
     let ours = record(&[], &["ottla_broker.api", "ottla_broker.net", "root"]);
 
-    assert_eq!(words(&plan(&desired, &ours, &current)), ["loggers of node 1: ottla_broker.net=DEBUG"]);
+    assert_eq!(descriptions(&plan(&desired, &ours, &current)), ["loggers of node 1: ottla_broker.net=DEBUG"]);
 
     let resets = "ottla_broker.api reset to its default, root=INFO";
     let expected = [format!("loggers of node 0: {resets}"), format!("loggers of node 1: {resets}")];
-    assert_eq!(words(&given_back(&desired, &ours, &current)), expected);
-    assert!(given_back(&desired, &desired.record(), &current).is_empty());
+    assert_eq!(descriptions(&logger_resets(&desired, &ours, &current)), expected);
+    assert!(logger_resets(&desired, &desired.record(), &current).is_empty());
 }
 
 #[test]
@@ -101,7 +103,7 @@ fn reads_broker_configuration_from_the_metadata() {
 
     let expected = brokers(&[("log.roll.ms", "5")], &[("num.io.threads", "4")]);
     for (id, present) in expected {
-        assert_eq!(Present::in_image(&image, id), present);
+        assert_eq!(CurrentConfig::in_image(&image, id), present);
     }
 }
 
@@ -109,5 +111,8 @@ fn reads_broker_configuration_from_the_metadata() {
 fn records_each_name_once() {
     let desired = wanted(&[("b", "1"), ("a", "1")], &[("b", "2")]);
     assert_eq!(desired.record(), record(&["a", "b"], &[]));
-    assert_eq!(both(&record(&["b", "c"], &["x"]), &desired.record()), record(&["a", "b", "c"], &["x"]));
+    assert_eq!(
+        merge_records(&record(&["b", "c"], &["x"]), &desired.record()),
+        record(&["a", "b", "c"], &["x"])
+    );
 }

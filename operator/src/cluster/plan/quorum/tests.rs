@@ -2,8 +2,8 @@ use super::*;
 
 const NOW: i64 = 1_000_000;
 
-fn replica(id: i32, disk: u8, age_ms: i64) -> Replica {
-    Replica {
+fn replica(id: i32, disk: u8, age_ms: i64) -> QuorumReplica {
+    QuorumReplica {
         id,
         directory: Uuid::from_bytes([disk; 16]),
         caught_up_ms: NOW - age_ms,
@@ -23,19 +23,28 @@ fn wanted(ids: &[i32]) -> BTreeSet<i32> {
     ids.iter().copied().collect()
 }
 
-fn add(id: i32) -> Plan {
-    Plan::Step(Step::Add { id, directory: Uuid::from_bytes([u8::try_from(id + 1).unwrap(); 16]) })
+fn add(id: i32) -> QuorumPlan {
+    QuorumPlan::Step(VoterChange::Add {
+        id,
+        directory: Uuid::from_bytes([u8::try_from(id + 1).unwrap(); 16]),
+    })
 }
 
-fn remove(id: i32) -> Plan {
-    Plan::Step(Step::Remove { id, directory: Uuid::from_bytes([u8::try_from(id + 1).unwrap(); 16]) })
+fn remove(id: i32) -> QuorumPlan {
+    QuorumPlan::Step(VoterChange::Remove {
+        id,
+        directory: Uuid::from_bytes([u8::try_from(id + 1).unwrap(); 16]),
+    })
 }
 
 #[test]
 fn does_nothing_if_the_voters_match() {
-    assert_eq!(plan(&wanted(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 99_999)], &[(5, 0)])), Plan::Settled);
+    assert_eq!(
+        plan(&wanted(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 99_999)], &[(5, 0)])),
+        QuorumPlan::Settled
+    );
     let electing = Quorum { leader: None, ..quorum(&[(0, 0)], &[]) };
-    assert_eq!(plan(&wanted(&[0]), &electing), Plan::Settled);
+    assert_eq!(plan(&wanted(&[0]), &electing), QuorumPlan::Settled);
 }
 
 #[test]
@@ -43,14 +52,14 @@ fn scales_from_one_voter_to_three_one_at_a_time() {
     let all = wanted(&[0, 1, 2]);
     assert_eq!(plan(&all, &quorum(&[(0, 0)], &[(1, 100), (2, 100)])), add(1));
     assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 100)], &[(2, 100)])), add(2));
-    assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 0), (2, 0)], &[])), Plan::Settled);
+    assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 0), (2, 0)], &[])), QuorumPlan::Settled);
 }
 
 #[test]
 fn skips_a_candidate_that_has_not_caught_up() {
     let all = wanted(&[0, 1, 2]);
     assert_eq!(plan(&all, &quorum(&[(0, 0)], &[(1, 60_000), (2, 0)])), add(2));
-    let Plan::Waits(why) = plan(&all, &quorum(&[(0, 0)], &[(1, 60_000)])) else { panic!("waits") };
+    let QuorumPlan::Blocked(why) = plan(&all, &quorum(&[(0, 0)], &[(1, 60_000)])) else { panic!("waits") };
     assert!(why.contains("controller 1"), "{why}");
 }
 
@@ -58,7 +67,7 @@ fn skips_a_candidate_that_has_not_caught_up() {
 fn adds_no_voter_if_that_would_lose_the_majority() {
     // Four voters need three that are up, but only node 0 and the new one are.
     let found = quorum(&[(0, 0), (1, 60_000), (2, 60_000)], &[(3, 0)]);
-    assert!(matches!(plan(&wanted(&[0, 1, 2, 3]), &found), Plan::Waits(_)));
+    assert!(matches!(plan(&wanted(&[0, 1, 2, 3]), &found), QuorumPlan::Blocked(_)));
 }
 
 #[test]
@@ -78,14 +87,14 @@ fn removes_an_unavailable_voter_first() {
 #[test]
 fn removes_no_voter_if_that_would_lose_the_majority() {
     let found = quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]);
-    assert!(matches!(plan(&wanted(&[0, 1]), &found), Plan::Waits(_)), "1 of 2 is no majority");
+    assert!(matches!(plan(&wanted(&[0, 1]), &found), QuorumPlan::Blocked(_)), "1 of 2 is no majority");
     assert_eq!(plan(&wanted(&[0, 2]), &found), remove(1));
 }
 
 #[test]
 fn adds_new_voters_before_removing_old_ones() {
     assert_eq!(plan(&wanted(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[(2, 0)])), add(2));
-    assert!(matches!(plan(&wanted(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[])), Plan::Waits(_)));
+    assert!(matches!(plan(&wanted(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[])), QuorumPlan::Blocked(_)));
 }
 
 #[test]
@@ -96,17 +105,20 @@ fn removes_the_old_voter_entry_of_a_node_with_a_new_disk_first() {
     assert_eq!(plan(&all, &found), remove(2));
 
     found.voters[2] = replica(2, 3, 5_000);
-    assert!(matches!(plan(&all, &found), Plan::Waits(_)), "the old directory fetched recently");
+    assert!(matches!(plan(&all, &found), QuorumPlan::Blocked(_)), "the old directory fetched recently");
 
     found.voters.pop();
-    assert_eq!(plan(&all, &found), Plan::Step(Step::Add { id: 2, directory: Uuid::from_bytes([77; 16]) }));
+    assert_eq!(
+        plan(&all, &found),
+        QuorumPlan::Step(VoterChange::Add { id: 2, directory: Uuid::from_bytes([77; 16]) })
+    );
 }
 
 #[test]
 fn static_voters_are_left_alone() {
     let mut found = quorum(&[(0, 0)], &[(1, 0)]);
     found.voters[0].directory = Uuid::ZERO;
-    assert!(matches!(plan(&wanted(&[0, 1]), &found), Plan::Waits(_)));
+    assert!(matches!(plan(&wanted(&[0, 1]), &found), QuorumPlan::Blocked(_)));
 }
 
 #[test]
@@ -122,13 +134,13 @@ fn every_combination_of_running_nodes_is_safe() {
     for from in 0_u32..32 {
         for to in 1_u32..32 {
             for up in 0_u32..32 {
-                walk(from | 1, to, up | 1);
+                check_transition(from | 1, to, up | 1);
             }
         }
     }
 }
 
-fn walk(from: u32, to: u32, up: u32) {
+fn check_transition(from: u32, to: u32, up: u32) {
     let members = |set: u32| (0..5).filter(move |id| set & (1 << id) != 0);
     let age = |id: i32| if up & (1 << id) != 0 { 0 } else { 60_000 };
     let goal: BTreeSet<i32> = members(to).collect();
@@ -142,16 +154,16 @@ fn walk(from: u32, to: u32, up: u32) {
         let rest: Vec<_> = (0..5).filter(|id| !voters.contains(id)).map(|id| (id, age(id))).collect();
         let leader = voters.iter().copied().find(|id| age(*id) == 0);
         match plan(&goal, &Quorum { leader, ..quorum(&list, &rest) }) {
-            Plan::Settled => {
+            QuorumPlan::Settled => {
                 assert_eq!(voters, goal, "from {from:b} up {up:b}");
                 return;
             }
-            Plan::Waits(_) => {
+            QuorumPlan::Blocked(_) => {
                 assert!(to & !up != 0 || from & !up != 0, "waits with all up: {from:b} to {to:b}");
                 return;
             }
-            Plan::Step(Step::Add { id, .. }) => assert!(voters.insert(id)),
-            Plan::Step(Step::Remove { id, .. }) => assert!(voters.remove(&id)),
+            QuorumPlan::Step(VoterChange::Add { id, .. }) => assert!(voters.insert(id)),
+            QuorumPlan::Step(VoterChange::Remove { id, .. }) => assert!(voters.remove(&id)),
         }
 
         let live = voters.iter().filter(|id| age(**id) == 0).count();

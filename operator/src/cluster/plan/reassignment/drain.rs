@@ -2,34 +2,35 @@
 //! partition's rack spread and hosts the fewest replicas of its topic. Other replicas do not move.
 
 use super::{
-    layout::{Layout, Move, Part},
-    leaders::{lead, of_topic},
-    slots::Room,
+    layout::{Move, PartitionLayout, ReplicaLayout},
+    leaders::{find_path_in_topic, set_preferred_leader},
+    slots::MoveSlots,
 };
 use std::collections::BTreeSet;
 
 /// Plans as many moves as there are free slots.
-pub fn moves(layout: &mut Layout, leaving: &BTreeSet<i32>, slots: &mut Room) -> Vec<Move> {
-    let mut moves = slots.fill(layout, |layout, part, free_slots| without(layout, part, leaving, free_slots));
-    lead_evenly(layout, &mut moves);
+pub fn moves(layout: &mut ReplicaLayout, leaving: &BTreeSet<i32>, slots: &mut MoveSlots) -> Vec<Move> {
+    let mut moves =
+        slots.fill(layout, |layout, part, free_slots| replace_leaving(layout, part, leaving, free_slots));
+    balance_leaders(layout, &mut moves);
     moves.into_iter().map(|(_, planned)| planned).collect()
 }
 
 /// Chooses the leaders of the moving partitions so that each remaining broker leads its share of the topic.
-fn lead_evenly(layout: &mut Layout, moves: &mut [(usize, Move)]) {
-    let eligible: Vec<i32> = layout.takers().collect();
+fn balance_leaders(layout: &mut ReplicaLayout, moves: &mut [(usize, Move)]) {
+    let eligible: Vec<i32> = layout.eligible_brokers().collect();
     for topic in moves.chunk_by_mut(|(_, one), (_, next)| one.topic == next.topic) {
         let indexes: Vec<usize> = topic.iter().map(|(place, _)| *place).collect();
-        let next_path = |layout: &Layout| {
-            let part = |place: &usize| Some((*place, layout.parts.get(*place)?));
-            of_topic(layout, &eligible, || indexes.iter().filter_map(part))
+        let next_path = |layout: &ReplicaLayout| {
+            let part = |place: &usize| Some((*place, layout.partitions.get(*place)?));
+            find_path_in_topic(layout, &eligible, || indexes.iter().filter_map(part))
         };
 
         while let Some(path) = next_path(layout) {
             for (part, leader) in path {
                 let Some((_, planned)) = topic.iter_mut().find(|(index, _)| *index == part) else { continue };
-                lead(&mut planned.to, leader);
-                layout.settle(part, planned.to.clone());
+                set_preferred_leader(&mut planned.to, leader);
+                layout.reassign(part, planned.to.clone());
             }
         }
     }
@@ -37,8 +38,13 @@ fn lead_evenly(layout: &mut Layout, moves: &mut [(usize, Move)]) {
 
 /// The partition's replicas with the leaving brokers replaced. Returns `None` if it has no replica on them,
 /// or if no target broker is available now.
-fn without(layout: &Layout, part: &Part, leaving: &BTreeSet<i32>, slots: &Room) -> Option<Vec<i32>> {
-    let first = part.first().filter(|_| !part.is_moving)?;
+fn replace_leaving(
+    layout: &ReplicaLayout,
+    part: &PartitionLayout,
+    leaving: &BTreeSet<i32>,
+    slots: &MoveSlots,
+) -> Option<Vec<i32>> {
+    let first = part.preferred_leader().filter(|_| !part.is_moving)?;
     let mut replicas = part.replicas.clone();
     let positions: Vec<usize> = (0..replicas.len())
         .filter(|place| replicas.get(*place).is_some_and(|id| leaving.contains(id)))
@@ -49,15 +55,17 @@ fn without(layout: &Layout, part: &Part, leaving: &BTreeSet<i32>, slots: &Room) 
 
     for place in positions {
         let stay: Vec<i32> = replicas.iter().copied().filter(|id| !leaving.contains(id)).collect();
-        let next = layout.taker(part, &stay, slots)?;
+        let next = layout.pick_target(part, &stay, slots)?;
         *replicas.get_mut(place)? = next;
     }
 
     if leaving.contains(&first) {
         // On a tie, prefer an existing replica to a new one as the leader.
-        let order = |id: &i32| (layout.led_of(part, *id), layout.led(*id), !part.replicas.contains(id), *id);
+        let order = |id: &i32| {
+            (layout.topic_leader_count(part, *id), layout.leader_count(*id), !part.replicas.contains(id), *id)
+        };
         let leader = replicas.iter().copied().min_by_key(order)?;
-        lead(&mut replicas, leader);
+        set_preferred_leader(&mut replicas, leader);
     }
     Some(replicas)
 }

@@ -6,9 +6,9 @@
 //! keeps it and reduces the sum of squares of their total counts.
 
 use super::{
-    layout::{Layout, Move, Part},
-    leaders::{Path, lead, of_topic, path},
-    slots::Room,
+    layout::{Move, PartitionLayout, ReplicaLayout},
+    leaders::{LeaderPath, find_path, find_path_in_topic, set_preferred_leader},
+    slots::MoveSlots,
 };
 use std::{
     cmp::{Ordering, Reverse},
@@ -17,125 +17,140 @@ use std::{
 };
 
 /// Plans as many moves as there are free slots. Returns none once the new brokers are as full as possible.
-pub fn moves(layout: &mut Layout, new: &BTreeSet<i32>, slots: &mut Room) -> Vec<Move> {
-    let new: Vec<i32> = layout.takers().filter(|id| new.contains(id)).collect();
+pub fn moves(layout: &mut ReplicaLayout, new: &BTreeSet<i32>, slots: &mut MoveSlots) -> Vec<Move> {
+    let new: Vec<i32> = layout.eligible_brokers().filter(|id| new.contains(id)).collect();
     let mut moves = Vec::new();
     for topic in layout.topics() {
-        while slots.is_left()
-            && let Some(step) = replica_of_topic(layout, &new, &topic, slots)
+        while slots.has_free()
+            && let Some(step) = find_replica_in_topic(layout, &new, &topic, slots)
         {
-            moves.extend(give(layout, step, slots));
+            moves.extend(move_replica(layout, step, slots));
         }
     }
 
-    while slots.is_left()
-        && let Some(step) = replica(layout, &new, slots)
+    while slots.has_free()
+        && let Some(step) = find_replica(layout, &new, slots)
     {
-        moves.extend(give(layout, step, slots));
+        moves.extend(move_replica(layout, step, slots));
     }
 
     // Leaders are balanced only after all replicas are in place.
-    if moves.is_empty() && !layout.parts.iter().any(|part| part.is_moving) {
-        moves = leaders(layout, &new, slots);
+    if moves.is_empty() && !layout.partitions.iter().any(|part| part.is_moving) {
+        moves = balance_leaders(layout, &new, slots);
     }
     moves
 }
 
 /// A move of one replica between two brokers.
-struct Step {
+struct ReplicaMove {
     part: usize,
     from: i32,
     to: i32,
 }
 
-fn give(layout: &mut Layout, Step { part, from, to }: Step, slots: &mut Room) -> Option<Move> {
-    let found = layout.parts.get(part)?;
+fn move_replica(
+    layout: &mut ReplicaLayout,
+    ReplicaMove { part, from, to }: ReplicaMove,
+    slots: &mut MoveSlots,
+) -> Option<Move> {
+    let found = layout.partitions.get(part)?;
     let replicas = found.replicas.iter().map(|id| if *id == from { to } else { *id }).collect();
-    let planned = layout.settle(part, replicas)?;
-    slots.take(&planned);
+    let planned = layout.reassign(part, replicas)?;
+    slots.reserve(&planned);
     Some(planned)
 }
 
 /// Finds a replica for a new broker that has less than an even share of this topic.
-fn replica_of_topic(layout: &Layout, new: &[i32], topic: &Range<usize>, slots: &Room) -> Option<Step> {
-    let any = layout.parts.get(topic.start)?;
-    let count = |id: i32| layout.held_of(any, id);
-    let share = layout.takers().map(count).sum::<usize>() / layout.takers().count().max(1);
-    let to = new.iter().copied().filter(|id| slots.is_left_on(*id)).min_by_key(|id| count(*id))?;
+fn find_replica_in_topic(
+    layout: &ReplicaLayout,
+    new: &[i32],
+    topic: &Range<usize>,
+    slots: &MoveSlots,
+) -> Option<ReplicaMove> {
+    let any = layout.partitions.get(topic.start)?;
+    let count = |id: i32| layout.topic_replica_count(any, id);
+    let share =
+        layout.eligible_brokers().map(count).sum::<usize>() / layout.eligible_brokers().count().max(1);
+    let to = new.iter().copied().filter(|id| slots.has_free_on(*id)).min_by_key(|id| count(*id))?;
 
-    let mut sources: Vec<i32> = layout.takers().filter(|id| count(*id) >= count(to) + 2).collect();
+    let mut sources: Vec<i32> = layout.eligible_brokers().filter(|id| count(*id) >= count(to) + 2).collect();
     sources.sort_by_key(|id| Reverse(count(*id)));
     let mut candidates =
         sources.into_iter().filter(|from| count(to) < share || layout.share_a_rack(*from, to));
-    candidates.find_map(|from| Some(Step { part: given(layout, topic.clone(), from, to)?, from, to }))
+    candidates.find_map(|from| {
+        Some(ReplicaMove { part: pick_partition(layout, topic.clone(), from, to)?, from, to })
+    })
 }
 
 /// Finds a replica of any topic for a new broker that has less than an even share overall.
-fn replica(layout: &Layout, new: &[i32], slots: &Room) -> Option<Step> {
-    let share = layout.share();
-    let mut targets: Vec<i32> = new.iter().copied().filter(|id| slots.is_left_on(*id)).collect();
-    targets.sort_by_key(|id| layout.held(*id));
-    let mut sources: Vec<i32> = layout.takers().collect();
-    sources.sort_by_key(|id| Reverse(layout.held(*id)));
+fn find_replica(layout: &ReplicaLayout, new: &[i32], slots: &MoveSlots) -> Option<ReplicaMove> {
+    let share = layout.replica_share();
+    let mut targets: Vec<i32> = new.iter().copied().filter(|id| slots.has_free_on(*id)).collect();
+    targets.sort_by_key(|id| layout.replica_count(*id));
+    let mut sources: Vec<i32> = layout.eligible_brokers().collect();
+    sources.sort_by_key(|id| Reverse(layout.replica_count(*id)));
 
     let pairs = targets.iter().flat_map(|to| sources.iter().map(|from| (*from, *to)));
     // If rack awareness limits where a broker's replicas can move, more than an even share may be right.
     let is_due = |(from, to): &(i32, i32)| {
-        layout.held(*from) >= layout.held(*to) + 2
-            && (layout.held(*to) < share || layout.share_a_rack(*from, *to))
+        layout.replica_count(*from) >= layout.replica_count(*to) + 2
+            && (layout.replica_count(*to) < share || layout.share_a_rack(*from, *to))
     };
     let mut candidates = pairs.filter(is_due);
-    candidates
-        .find_map(|(from, to)| Some(Step { part: given(layout, 0..layout.parts.len(), from, to)?, from, to }))
+    candidates.find_map(|(from, to)| {
+        Some(ReplicaMove { part: pick_partition(layout, 0..layout.partitions.len(), from, to)?, from, to })
+    })
 }
 
 /// Picks the partition to move from `from` to `to`. Prefers the topic of which `from` has the largest
 /// surplus, and a partition that `from` leads if it leads more than its share of that topic.
-fn given(layout: &Layout, among: Range<usize>, from: i32, to: i32) -> Option<usize> {
-    let surplus = |part: &Part| layout.held_of(part, from).saturating_sub(layout.held_of(part, to));
-    let is_movable = |part: &Part| {
+fn pick_partition(layout: &ReplicaLayout, among: Range<usize>, from: i32, to: i32) -> Option<usize> {
+    let surplus = |part: &PartitionLayout| {
+        layout.topic_replica_count(part, from).saturating_sub(layout.topic_replica_count(part, to))
+    };
+    let is_movable = |part: &PartitionLayout| {
         let has = |id| part.replicas.contains(&id);
         let after = part.replicas.iter().map(|id| if *id == from { to } else { *id });
-        let keeps_racks = || layout.spread(after) >= layout.spread(part.replicas.iter().copied());
+        let keeps_racks = || layout.rack_count(after) >= layout.rack_count(part.replicas.iter().copied());
         !part.is_moving && has(from) && !has(to) && surplus(part) > 0 && keeps_racks()
     };
 
-    let parts = among.filter_map(|index| Some((index, layout.parts.get(index)?)));
+    let parts = among.filter_map(|index| Some((index, layout.partitions.get(index)?)));
     let best = parts.filter(|(_, part)| is_movable(part)).min_by_key(|(_, part)| {
-        let leads_more = layout.led_of(part, from) >= layout.led_of(part, to) + 2
-            && layout.beside_share(part, from) == Ordering::Greater;
-        (Reverse(surplus(part)), (part.first() == Some(from)) != leads_more)
+        let leads_more = layout.topic_leader_count(part, from) >= layout.topic_leader_count(part, to) + 2
+            && layout.compare_to_leader_share(part, from) == Ordering::Greater;
+        (Reverse(surplus(part)), (part.preferred_leader() == Some(from)) != leads_more)
     });
     best.map(|(part, _)| part)
 }
 
 /// Changes only the order of replicas, so no data moves.
-fn leaders(layout: &mut Layout, new: &[i32], slots: &mut Room) -> Vec<Move> {
+fn balance_leaders(layout: &mut ReplicaLayout, new: &[i32], slots: &mut MoveSlots) -> Vec<Move> {
     let mut moves = Vec::new();
     for topic in layout.topics() {
-        while slots.is_left()
-            && let Some(path) = leader_of_topic(layout, new, &topic)
+        while slots.has_free()
+            && let Some(path) = find_leader_path_in_topic(layout, new, &topic)
         {
-            moves.extend(hand_on(layout, path, slots));
+            moves.extend(transfer_leaders(layout, path, slots));
         }
     }
 
-    while slots.is_left()
-        && let Some(path) = leader(layout, new)
+    while slots.has_free()
+        && let Some(path) = find_leader_path(layout, new)
     {
-        moves.extend(hand_on(layout, path, slots));
+        moves.extend(transfer_leaders(layout, path, slots));
     }
     moves
 }
 
-fn hand_on(layout: &mut Layout, path: Path, slots: &mut Room) -> Vec<Move> {
+fn transfer_leaders(layout: &mut ReplicaLayout, path: LeaderPath, slots: &mut MoveSlots) -> Vec<Move> {
     let mut moves = Vec::new();
     for (part, leader) in path {
-        let Some(found) = layout.parts.get(part) else { continue };
+        let Some(found) = layout.partitions.get(part) else { continue };
         let mut replicas = found.replicas.clone();
-        lead(&mut replicas, leader);
-        if let Some(planned) = layout.settle(part, replicas) {
-            slots.take(&planned);
+        set_preferred_leader(&mut replicas, leader);
+        if let Some(planned) = layout.reassign(part, replicas) {
+            slots.reserve(&planned);
             moves.push(planned);
         }
     }
@@ -143,25 +158,30 @@ fn hand_on(layout: &mut Layout, path: Path, slots: &mut Room) -> Vec<Move> {
 }
 
 /// Finds a leadership for a new broker that leads less than an even share of this topic.
-fn leader_of_topic(layout: &Layout, new: &[i32], topic: &Range<usize>) -> Option<Path> {
-    let free = |index: usize| layout.parts.get(index).filter(|part| !part.is_moving);
-    of_topic(layout, new, || topic.clone().filter_map(|index| Some((index, free(index)?))))
+fn find_leader_path_in_topic(
+    layout: &ReplicaLayout,
+    new: &[i32],
+    topic: &Range<usize>,
+) -> Option<LeaderPath> {
+    let free = |index: usize| layout.partitions.get(index).filter(|part| !part.is_moving);
+    find_path_in_topic(layout, new, || topic.clone().filter_map(|index| Some((index, free(index)?))))
 }
 
-fn free(layout: &Layout) -> impl Iterator<Item = (usize, &Part)> {
-    layout.parts.iter().enumerate().filter(|(_, part)| !part.is_moving)
+fn idle_partitions(layout: &ReplicaLayout) -> impl Iterator<Item = (usize, &PartitionLayout)> {
+    layout.partitions.iter().enumerate().filter(|(_, part)| !part.is_moving)
 }
 
 /// Finds a leadership of any topic for a new broker that leads less than an even share overall. A leadership
 /// passes only to a broker that leads fewer partitions of that topic.
-fn leader(layout: &Layout, new: &[i32]) -> Option<Path> {
-    let free = || free(layout);
-    let led = |id: i32| layout.led(id);
-    let share = layout.share_of_leaders();
+fn find_leader_path(layout: &ReplicaLayout, new: &[i32]) -> Option<LeaderPath> {
+    let free = || idle_partitions(layout);
+    let led = |id: i32| layout.leader_count(id);
+    let share = layout.leader_share();
     let mut underloaded: Vec<i32> = new.iter().copied().filter(|id| led(*id) < share).collect();
     underloaded.sort_by_key(|id| led(*id));
 
-    let evens_out_topic =
-        |part: &Part, from: i32, to: i32| layout.led_of(part, from) > layout.led_of(part, to);
-    underloaded.into_iter().find_map(|to| path(free(), to, led, evens_out_topic))
+    let evens_out_topic = |part: &PartitionLayout, from: i32, to: i32| {
+        layout.topic_leader_count(part, from) > layout.topic_leader_count(part, to)
+    };
+    underloaded.into_iter().find_map(|to| find_path(free(), to, led, evens_out_topic))
 }

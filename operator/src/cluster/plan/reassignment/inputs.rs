@@ -1,6 +1,6 @@
 //! The inputs of the reassignment planner.
 
-use super::headed_for;
+use super::target_replica_count;
 use crate::{
     cluster::{
         build::properties,
@@ -26,11 +26,11 @@ const SHARE_STATE: &str = "__share_group_state";
 
 /// The state from which reassignments are planned.
 #[derive(Clone, Debug)]
-pub struct Situation<'a> {
+pub struct ReassignmentInputs<'a> {
     /// The cluster's metadata.
     pub image: &'a MetadataImage,
     /// The reassignment settings and status of the `KafkaCluster`.
-    pub given: Reassignment,
+    pub resource: Reassignment,
     /// The brokers in the spec.
     pub staying: BTreeSet<i32>,
     /// The brokers that were removed from the spec.
@@ -38,7 +38,7 @@ pub struct Situation<'a> {
     /// The removed brokers that are no longer running.
     pub stopped: BTreeSet<i32>,
     /// The replication factors that `KafkaTopic`s request.
-    pub asked: ReplicationFactors,
+    pub requested: ReplicationFactors,
     /// The desired replication factor of the offsets topic, given enough brokers.
     pub offsets: usize,
     /// The desired replication factor of the transaction state topic.
@@ -48,7 +48,7 @@ pub struct Situation<'a> {
     /// The replication factor of the internal topics of tiered storage.
     pub tiering: usize,
     /// A condition that must clear before reassignments start, such as a rolling restart.
-    pub busy: Option<String>,
+    pub blocker: Option<String>,
     /// Brokers that clients cannot reach, each with the listener.
     pub unreachable: BTreeMap<i32, String>,
     /// Whether a pod waits to leave a Kubernetes node that is being drained.
@@ -59,12 +59,12 @@ pub struct Situation<'a> {
     pub today: String,
 }
 
-impl<'a> Situation<'a> {
+impl<'a> ReassignmentInputs<'a> {
     /// Collects the inputs. `requested` has the replication factors from the `KafkaTopic`s.
     pub fn new(
         cluster: &ValidatedCluster,
         observed: &Observed,
-        restart: &restart::Plan,
+        restart: &restart::RestartPlan,
         leaving: &[LeavingNode],
         requested: ReplicationFactors,
         image: &'a MetadataImage,
@@ -73,8 +73,8 @@ impl<'a> Situation<'a> {
         let stopped = brokers().filter(|node| node.set.is_none() && !node.has_pod);
         Self {
             image,
-            given: cluster.reassignment.clone(),
-            asked: requested,
+            resource: cluster.reassignment.clone(),
+            requested,
             offsets: properties::offsets_replicas(cluster),
             transactions: properties::transactions_replicas(cluster),
             share_state: properties::share_state_replicas(cluster),
@@ -86,24 +86,24 @@ impl<'a> Situation<'a> {
             is_draining: restart::is_drain_in_progress(observed),
             load: None,
             today: observed.at.strftime("%F").to_string(),
-            busy: busy(cluster, observed).or_else(|| {
-                let is_first = restart.is_asked && !brokers().any(|node| lags(image, node.id.0));
+            blocker: unready_pod(cluster, observed).or_else(|| {
+                let is_first = restart.is_requested && !brokers().any(|node| lags(image, node.id.0));
                 is_first.then(|| "a rolling restart must finish first".to_owned())
             }),
         }
     }
 
     /// The desired replication factors once the `leaving` brokers are removed.
-    pub fn sizes(&self, leaving: &BTreeSet<i32>) -> ReplicationFactors {
-        let brokers = self.takers().len() + self.leaving.difference(leaving).count();
+    pub fn replication_factors(&self, leaving: &BTreeSet<i32>) -> ReplicationFactors {
+        let brokers = self.eligible_brokers().len() + self.leaving.difference(leaving).count();
         let internal =
             [(OFFSETS, self.offsets), (TRANSACTIONS, self.transactions), (SHARE_STATE, self.share_state)];
-        let internal = internal
-            .into_iter()
-            .chain(INTERNAL_TOPICS.map(|topic| (topic, self.tiering)))
-            .filter_map(|(topic, desired)| Some((topic.into(), self.of_internal(topic, desired, brokers)?)));
+        let internal =
+            internal.into_iter().chain(INTERNAL_TOPICS.map(|topic| (topic, self.tiering))).filter_map(
+                |(topic, desired)| Some((topic.into(), self.internal_topic_factor(topic, desired, brokers)?)),
+            );
 
-        let feasible = self.asked.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
+        let feasible = self.requested.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
         feasible.map(|(topic, size)| (topic.clone(), *size)).chain(internal).collect()
     }
 
@@ -111,38 +111,39 @@ impl<'a> Situation<'a> {
     fn is_feasible(&self, topic: &str, size: usize) -> bool {
         let mut partitions =
             self.image.topics.by_name(topic).into_iter().flat_map(|found| found.partitions.values());
-        size <= self.staying.len() || partitions.all(|partition| headed_for(partition) >= size)
+        size <= self.staying.len() || partitions.all(|partition| target_replica_count(partition) >= size)
     }
 
     /// An internal topic's factor decreases only if there are too few `brokers`, and increases only if
     /// rebalancing is enabled.
-    fn of_internal(&self, topic: &str, desired: usize, brokers: usize) -> Option<usize> {
+    fn internal_topic_factor(&self, topic: &str, desired: usize, brokers: usize) -> Option<usize> {
         let partitions = self.image.topics.by_name(topic)?.partitions.values();
-        let current = partitions.map(|partition| headed_for(partition)).max()?;
-        let wanted = if self.given.rebalance == Rebalance::Never { current } else { current.max(desired) };
+        let current = partitions.map(|partition| target_replica_count(partition)).max()?;
+        let wanted = if self.resource.rebalance == Rebalance::Never { current } else { current.max(desired) };
         Some(wanted.min(brokers)).filter(|size| *size > 0)
     }
 
     /// The brokers that may receive replicas: those in the spec, unless a user has cordoned their
     /// directories.
-    pub fn takers(&self) -> BTreeSet<i32> {
+    pub fn eligible_brokers(&self) -> BTreeSet<i32> {
         let is_eligible = |id: &&i32| {
             let broker = self.image.broker(**id);
-            self.given.record.cordoned.contains(id) || broker.is_none_or(|broker| broker.takes_partitions())
+            self.resource.record.cordoned.contains(id)
+                || broker.is_none_or(|broker| broker.accepts_partitions())
         };
         self.staying.iter().filter(is_eligible).copied().collect()
     }
 
     /// The reason why no reassignment may start now.
-    pub fn waits(&self) -> Option<String> {
+    pub fn wait_reason(&self) -> Option<String> {
         let absent = || self.staying.iter().find(|id| self.image.active_broker(**id).is_none());
         let unreachable = || {
             let (id, listener) =
-                self.unreachable.iter().find(|(id, _)| self.given.record.filling.contains(id))?;
+                self.unreachable.iter().find(|(id, _)| self.resource.record.filling.contains(id))?;
             Some(format!("clients cannot reach broker {id} on listener {listener} yet"))
         };
 
-        self.busy
+        self.blocker
             .clone()
             .or_else(|| absent().map(|id| format!("broker {id} is not active yet")))
             .or_else(unreachable)
@@ -157,7 +158,7 @@ fn lags(image: &MetadataImage, broker: i32) -> bool {
 }
 
 /// Unready nodes must recover before replicas move.
-fn busy(cluster: &ValidatedCluster, observed: &Observed) -> Option<String> {
+fn unready_pod(cluster: &ValidatedCluster, observed: &Observed) -> Option<String> {
     let is_ready = |name: &str| observed.pods.iter().any(|pod| pod.name_any() == name && pod::is_ready(pod));
     let mut pods = cluster.nodes.iter().map(|node| names::pod(&node.name));
     pods.find(|name| !is_ready(name)).map(|name| format!("pod {name} is not ready"))
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
     use crate::{
         cluster::plan::reassignment::world::World,
-        fixtures::{cluster, validated, volumes_there},
+        fixtures::{cluster, observed_running, validated},
     };
     use ottla_api::ids::NodeId;
 
@@ -179,18 +180,18 @@ mod tests {
         world.topic(OFFSETS, &[&[0], &[0]]);
         world.offsets = 3;
         let replicas = |world: &mut World| {
-            world.settled();
+            world.converge();
             world.partition(OFFSETS, 1).replicas.len()
         };
 
-        world.given.rebalance = Rebalance::Never;
+        world.resource.rebalance = Rebalance::Never;
         assert_eq!(replicas(&mut world), 1);
-        world.given.rebalance = Rebalance::Auto;
+        world.resource.rebalance = Rebalance::Auto;
         assert_eq!(replicas(&mut world), 3);
 
-        world.leave(2);
+        world.remove_broker(2);
         assert_eq!(replicas(&mut world), 3, "it cannot leave yet");
-        world.asked = [("orders".into(), 2)].into();
+        world.requested = [("orders".into(), 2)].into();
         assert_eq!(replicas(&mut world), 2);
     }
 
@@ -200,12 +201,12 @@ mod tests {
             let mut world = World::new(&[(0, None), (1, None), (2, None)]);
             world.topic(topic, &[&[0], &[0]]);
             (world.transactions, world.share_state) = factors;
-            world.given.rebalance = Rebalance::Auto;
-            world.settled();
+            world.resource.rebalance = Rebalance::Auto;
+            world.converge();
             assert_eq!(world.partition(topic, 1).replicas.len(), 3, "{topic}");
 
-            world.leave(2);
-            world.settled();
+            world.remove_broker(2);
+            world.converge();
             assert_eq!(world.partition(topic, 1).replicas.len(), 2, "{topic}");
         }
     }
@@ -214,21 +215,21 @@ mod tests {
     fn a_new_broker_gets_no_replicas_while_clients_cannot_reach_it() {
         let mut world = World::new(&[(0, None)]);
         world.topic("orders", &[&[0], &[0]]);
-        world.added(1, None);
+        world.add_broker(1, None);
 
         let unreachable = [(1, "edge".to_owned())].into();
-        let plan = super::super::plan(&Situation { unreachable, ..world.situation() });
+        let plan = super::super::plan(&ReassignmentInputs { unreachable, ..world.inputs() });
         assert_eq!((plan.begin.len(), plan.record.filling), (0, vec![1]));
-        assert_eq!(plan.waits.unwrap(), "clients cannot reach broker 1 on listener edge yet");
+        assert_eq!(plan.wait_reason.unwrap(), "clients cannot reach broker 1 on listener edge yet");
         assert_eq!(world.plan().begin.len(), 1);
     }
 
     #[test]
     fn a_rolling_restart_has_priority_unless_a_removed_broker_blocks_it() {
         let resource = cluster(|_| {});
-        let observed = volumes_there(&resource);
+        let observed = observed_running(&resource);
         let cluster = validated(&resource, &observed).unwrap();
-        let restart = restart::Plan { is_asked: true, ..restart::Plan::default() };
+        let restart = restart::RestartPlan { is_requested: true, ..restart::RestartPlan::default() };
         let removed = LeavingNode {
             id: NodeId(1),
             pool: "main".to_owned(),
@@ -242,12 +243,19 @@ mod tests {
         world.topic("orders", &[&[0, 1]]);
         let blocker = |world: &World| {
             let removed = std::slice::from_ref(&removed);
-            Situation::new(&cluster, &observed, &restart, removed, ReplicationFactors::new(), &world.image)
-                .busy
+            ReassignmentInputs::new(
+                &cluster,
+                &observed,
+                &restart,
+                removed,
+                ReplicationFactors::new(),
+                &world.image,
+            )
+            .blocker
         };
 
         assert_eq!(blocker(&world).as_deref(), Some("a rolling restart must finish first"));
-        world.in_sync("orders", 0, &[0]);
+        world.set_isr("orders", 0, &[0]);
         assert_eq!(blocker(&world), None);
     }
 }

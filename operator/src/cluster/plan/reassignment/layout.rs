@@ -1,7 +1,7 @@
 //! The target replica assignment: each partition's brokers once all ongoing reassignments have finished, and
 //! the resulting counts per broker.
 
-use super::{slots::Room, target_replicas};
+use super::{slots::MoveSlots, target_replicas};
 use ottla_quorum::image::MetadataImage;
 use ottla_wire::Str;
 use std::{
@@ -32,7 +32,7 @@ impl Move {
 
 /// A partition's target assignment.
 #[derive(Clone, Debug)]
-pub struct Part {
+pub struct PartitionLayout {
     /// The topic's name.
     pub topic: Str,
     topic_number: usize,
@@ -43,42 +43,42 @@ pub struct Part {
     pub is_moving: bool,
 }
 
-impl Part {
+impl PartitionLayout {
     /// The preferred leader.
-    pub fn first(&self) -> Option<i32> {
+    pub fn preferred_leader(&self) -> Option<i32> {
         self.replicas.first().copied()
     }
 }
 
 /// The assignment of all partitions, with replica and leader counts per broker.
 #[derive(Clone, Debug)]
-pub struct Layout {
+pub struct ReplicaLayout {
     /// In the order of topics and partitions.
-    pub parts: Vec<Part>,
+    pub partitions: Vec<PartitionLayout>,
     /// The brokers that may receive replicas, with their racks.
-    takers: BTreeMap<i32, Option<Str>>,
+    eligible: BTreeMap<i32, Option<Str>>,
     racks: HashMap<i32, Option<Str>>,
     replicas: HashMap<i32, usize>,
     leaders: HashMap<i32, usize>,
-    of_topic: HashMap<(usize, i32), usize>,
+    replicas_of_topic: HashMap<(usize, i32), usize>,
     leaders_of_topic: HashMap<(usize, i32), usize>,
     /// The partition count of each topic.
-    sizes: Vec<usize>,
+    partition_counts: Vec<usize>,
 }
 
-impl Layout {
+impl ReplicaLayout {
     /// Builds the layout from the metadata. Only the `eligible` brokers may receive replicas.
     pub fn new(image: &MetadataImage, eligible: &BTreeSet<i32>) -> Self {
         let rack = |id: i32| image.broker(id).and_then(|broker| broker.rack.clone());
         let mut layout = Self {
-            parts: Vec::new(),
-            takers: eligible.iter().map(|id| (*id, rack(*id))).collect(),
+            partitions: Vec::new(),
+            eligible: eligible.iter().map(|id| (*id, rack(*id))).collect(),
             racks: image.cluster.brokers.keys().map(|id| (*id, rack(*id))).collect(),
             replicas: HashMap::new(),
             leaders: HashMap::new(),
-            of_topic: HashMap::new(),
+            replicas_of_topic: HashMap::new(),
             leaders_of_topic: HashMap::new(),
-            sizes: image.topics.iter().map(|topic| topic.partitions.len()).collect(),
+            partition_counts: image.topics.iter().map(|topic| topic.partitions.len()).collect(),
         };
 
         for (topic_number, topic) in image.topics.iter().enumerate() {
@@ -86,18 +86,24 @@ impl Layout {
                 let replicas = target_replicas(partition);
                 let topic = topic.name.clone();
                 let is_moving = partition.is_reassigning();
-                layout.count(topic_number, &replicas, true);
-                layout.parts.push(Part { topic, topic_number, index: *index, replicas, is_moving });
+                layout.update_counts(topic_number, &replicas, true);
+                layout.partitions.push(PartitionLayout {
+                    topic,
+                    topic_number,
+                    index: *index,
+                    replicas,
+                    is_moving,
+                });
             }
         }
         layout
     }
 
-    fn count(&mut self, topic: usize, replicas: &[i32], is_added: bool) {
+    fn update_counts(&mut self, topic: usize, replicas: &[i32], is_added: bool) {
         let change = |count: &mut usize| *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
         for id in replicas {
             change(self.replicas.entry(*id).or_default());
-            change(self.of_topic.entry((topic, *id)).or_default());
+            change(self.replicas_of_topic.entry((topic, *id)).or_default());
         }
         if let Some(first) = replicas.first() {
             change(self.leaders.entry(*first).or_default());
@@ -106,27 +112,27 @@ impl Layout {
     }
 
     /// Assigns a partition to the replicas `to`, and returns the move.
-    pub fn settle(&mut self, part: usize, to: Vec<i32>) -> Option<Move> {
-        let found = self.parts.get_mut(part)?;
+    pub fn reassign(&mut self, part: usize, to: Vec<i32>) -> Option<Move> {
+        let found = self.partitions.get_mut(part)?;
         let from = std::mem::replace(&mut found.replicas, to.clone());
         found.is_moving = true;
 
         let topic = found.topic.clone();
         let topic_number = found.topic_number;
         let partition = found.index;
-        self.count(topic_number, &from, false);
-        self.count(topic_number, &to, true);
+        self.update_counts(topic_number, &from, false);
+        self.update_counts(topic_number, &to, true);
         Some(Move { topic, partition, from, to })
     }
 
     /// The brokers that may receive replicas.
-    pub fn takers(&self) -> impl Iterator<Item = i32> {
-        self.takers.keys().copied()
+    pub fn eligible_brokers(&self) -> impl Iterator<Item = i32> {
+        self.eligible.keys().copied()
     }
 
     /// The index range of each topic's partitions.
     pub fn topics(&self) -> Vec<Range<usize>> {
-        let runs = self.parts.chunk_by(|one, next| one.topic_number == next.topic_number);
+        let runs = self.partitions.chunk_by(|one, next| one.topic_number == next.topic_number);
         let ends = runs.scan(0, |end, run| {
             let start = *end;
             *end += run.len();
@@ -138,59 +144,72 @@ impl Layout {
     /// Picks the broker for an additional replica of `part`, given its `existing` replicas. Among the brokers
     /// that maximize the rack spread, it prefers the fewest replicas of the topic, then the fewest overall.
     /// Returns `None` if there is no candidate or the best one has no free slot.
-    pub fn taker(&self, part: &Part, existing: &[i32], slots: &Room) -> Option<i32> {
-        let racks = |id: i32| self.spread(existing.iter().copied().chain([id]));
-        let candidates = || self.takers().filter(|id| !existing.contains(id));
+    pub fn pick_target(&self, part: &PartitionLayout, existing: &[i32], slots: &MoveSlots) -> Option<i32> {
+        let racks = |id: i32| self.rack_count(existing.iter().copied().chain([id]));
+        let candidates = || self.eligible_brokers().filter(|id| !existing.contains(id));
         let most = candidates().map(racks).max()?;
 
         // Wait for a busy broker, because a substitute would permanently host too much of the topic.
-        let order = |id: &i32| (self.held_of(part, *id), self.led_of(part, *id), self.held(*id), *id);
-        candidates().filter(|id| racks(*id) == most).min_by_key(order).filter(|id| slots.is_left_on(*id))
+        let order = |id: &i32| {
+            (
+                self.topic_replica_count(part, *id),
+                self.topic_leader_count(part, *id),
+                self.replica_count(*id),
+                *id,
+            )
+        };
+        candidates().filter(|id| racks(*id) == most).min_by_key(order).filter(|id| slots.has_free_on(*id))
     }
 
     /// The number of replicas on a broker.
-    pub fn held(&self, broker: i32) -> usize {
+    pub fn replica_count(&self, broker: i32) -> usize {
         self.replicas.get(&broker).copied().unwrap_or_default()
     }
 
     /// The number of replicas of `part`'s topic on a broker.
-    pub fn held_of(&self, part: &Part, broker: i32) -> usize {
-        self.of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
+    pub fn topic_replica_count(&self, part: &PartitionLayout, broker: i32) -> usize {
+        self.replicas_of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
     }
 
     /// The number of partitions of which a broker is the preferred leader.
-    pub fn led(&self, broker: i32) -> usize {
+    pub fn leader_count(&self, broker: i32) -> usize {
         self.leaders.get(&broker).copied().unwrap_or_default()
     }
 
     /// The number of partitions of `part`'s topic of which a broker is the preferred leader.
-    pub fn led_of(&self, part: &Part, broker: i32) -> usize {
+    pub fn topic_leader_count(&self, part: &PartitionLayout, broker: i32) -> usize {
         self.leaders_of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
     }
 
     /// Compares a broker's leader count in `part`'s topic with an even share.
-    pub fn beside_share(&self, part: &Part, broker: i32) -> Ordering {
-        let all = self.sizes.get(part.topic_number).copied().unwrap_or_default();
-        (self.led_of(part, broker) * self.takers.len()).cmp(&all)
+    pub fn compare_to_leader_share(&self, part: &PartitionLayout, broker: i32) -> Ordering {
+        let all = self.partition_counts.get(part.topic_number).copied().unwrap_or_default();
+        (self.topic_leader_count(part, broker) * self.eligible.len()).cmp(&all)
     }
 
     /// An even share of the replicas, rounded up.
-    pub fn share(&self) -> usize {
-        self.takers().map(|id| self.held(id)).sum::<usize>().div_ceil(self.takers.len().max(1))
+    pub fn replica_share(&self) -> usize {
+        self.eligible_brokers()
+            .map(|id| self.replica_count(id))
+            .sum::<usize>()
+            .div_ceil(self.eligible.len().max(1))
     }
 
     /// An even share of the leaderships, rounded up.
-    pub fn share_of_leaders(&self) -> usize {
-        self.takers().map(|id| self.led(id)).sum::<usize>().div_ceil(self.takers.len().max(1))
+    pub fn leader_share(&self) -> usize {
+        self.eligible_brokers()
+            .map(|id| self.leader_count(id))
+            .sum::<usize>()
+            .div_ceil(self.eligible.len().max(1))
     }
 
     /// The number of racks that these brokers span.
-    pub fn spread(&self, brokers: impl Iterator<Item = i32>) -> usize {
+    pub fn rack_count(&self, brokers: impl Iterator<Item = i32>) -> usize {
         brokers.map(|id| self.racks.get(&id)).collect::<BTreeSet<_>>().len()
     }
 
     /// Whether both brokers are in the same rack, in a cluster with several racks.
     pub fn share_a_rack(&self, one: i32, other: i32) -> bool {
-        self.racks.get(&one) == self.racks.get(&other) && self.spread(self.takers()) > 1
+        self.racks.get(&one) == self.racks.get(&other) && self.rack_count(self.eligible_brokers()) > 1
     }
 }

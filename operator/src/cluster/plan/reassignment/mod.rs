@@ -17,31 +17,31 @@ mod resize;
 pub mod settings;
 mod slots;
 
-pub use inputs::Situation;
+pub use inputs::ReassignmentInputs;
 pub use layout::Move;
-pub use resize::headed_for;
+pub use resize::target_replica_count;
 
 use crate::{
-    cluster::spec::reassignment::Reassignment, context::ReplicationFactors, kafka::Setting, metadata,
+    cluster::spec::reassignment::Reassignment, context::ReplicationFactors, kafka::ConfigUpdate, metadata,
 };
-use layout::Layout;
-use ongoing::UnderWay;
+use layout::ReplicaLayout;
+use ongoing::OngoingMoves;
 use ottla_api::{
     balance::BalanceStatus,
     reassignment::{ReassignmentStatus, Rebalance},
 };
 use ottla_quorum::{MetadataImage, image::PartitionImage};
 use ottla_wire::Str;
-use slots::Room;
+use slots::MoveSlots;
 use std::collections::BTreeSet;
 
 /// The reassignment actions of one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct ReassignmentPlan {
     /// The record to write to the status before any request is sent.
     pub record: ReassignmentStatus,
     /// Configuration changes to apply before replicas move.
-    pub settings: Vec<Setting>,
+    pub settings: Vec<ConfigUpdate>,
     /// Reassignments to start.
     pub begin: Vec<Move>,
     /// Reassignments to cancel.
@@ -49,22 +49,22 @@ pub struct Plan {
     /// Partitions that need a preferred leader election.
     pub elect: Vec<(Str, i32)>,
     /// The reason why no broker can be removed.
-    pub refused: Option<String>,
+    pub rejection: Option<String>,
     /// The reason why pending work cannot start now.
-    pub waits: Option<String>,
+    pub wait_reason: Option<String>,
     /// More steps will follow soon.
-    pub is_under_way: bool,
+    pub is_in_progress: bool,
     /// For `status.balance`. It is written with the record, because it has the spent budget.
     pub balance: Option<BalanceStatus>,
 }
 
-impl Plan {
+impl ReassignmentPlan {
     /// A plan that does nothing and keeps the existing record.
     pub fn waiting(resource: &Reassignment, why: impl Into<String>) -> Self {
         let record = resource.record.clone();
         let is_in_progress = !resource.record.is_empty();
         let balance = resource.balance.as_ref().and(resource.balance_status.clone());
-        Self { record, waits: Some(why.into()), is_under_way: is_in_progress, balance, ..Self::default() }
+        Self { record, wait_reason: Some(why.into()), is_in_progress, balance, ..Self::default() }
     }
 
     /// Whether the plan sends any request to the brokers.
@@ -77,14 +77,14 @@ impl Plan {
 
     /// Whether the operator has set a cordon or throttle on a broker. These must be removed before it is
     /// unregistered.
-    pub fn holds(&self, broker: i32) -> bool {
+    pub fn has_settings_on(&self, broker: i32) -> bool {
         self.record.cordoned.contains(&broker) || self.record.throttled_brokers.contains(&broker)
     }
 
     /// Describes the reassignments for users, or returns `None` if there are none.
-    pub fn told(&self, rebalance: Rebalance) -> Option<String> {
+    pub fn describe(&self, rebalance: Rebalance) -> Option<String> {
         if let Some(status) = self.balance.as_ref().filter(|_| self.record.balancing) {
-            let error = self.waits.as_ref().map(|why| format!("; waiting: {why}")).unwrap_or_default();
+            let error = self.wait_reason.as_ref().map(|why| format!("; waiting: {why}")).unwrap_or_default();
             return Some(format!("balancing the load; {}{error}", status.message));
         }
 
@@ -95,7 +95,7 @@ impl Plan {
         }
 
         let new = format!("rebalancing partitions onto new brokers ({})", new.join(", "));
-        Some(match (&self.waits, self.record.partitions.len()) {
+        Some(match (&self.wait_reason, self.record.partitions.len()) {
             (Some(why), _) => format!("{new}; waiting: {why}"),
             (None, 0) => new,
             (None, count) => format!("{new}; {count} partition(s) moving"),
@@ -119,20 +119,23 @@ fn target_replicas(partition: &PartitionImage) -> Vec<i32> {
 }
 
 /// Plans the reassignments of one reconciliation.
-pub fn plan(inputs: &Situation<'_>) -> Plan {
-    let Situation { image, given: resource, .. } = inputs;
+pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
+    let ReassignmentInputs { image, resource, .. } = inputs;
     let record = &resource.record;
-    let is_resized = resize::is_due(image, &inputs.sizes(&inputs.leaving));
+    let is_resized = resize::is_due(image, &inputs.replication_factors(&inputs.leaving));
     if record.is_empty() && inputs.leaving.is_empty() && !is_resized && resource.balance.is_none() {
-        return Plan::default();
+        return ReassignmentPlan::default();
     }
     if image.offset().saturating_add(1) < record.metadata_offset {
-        return Plan::waiting(resource, "the operator's metadata does not show its latest reassignments yet");
+        return ReassignmentPlan::waiting(
+            resource,
+            "the operator's metadata does not show its latest reassignments yet",
+        );
     }
 
-    let rejection = misfit(inputs);
+    let rejection = check_remaining_brokers(inputs);
     let leaving = if rejection.is_some() { BTreeSet::new() } else { inputs.leaving.clone() };
-    let factors = inputs.sizes(&leaving);
+    let factors = inputs.replication_factors(&leaving);
     let mut filling: BTreeSet<i32> =
         record.filling.iter().copied().filter(|id| inputs.staying.contains(id)).collect();
 
@@ -141,9 +144,9 @@ pub fn plan(inputs: &Situation<'_>) -> Plan {
     let is_balancing = balance::is_active(inputs, is_shrinking_or_resized || is_filling(&filling));
     // A balancing move to a new broker is not one that fills it.
     let filled = if record.balancing { &BTreeSet::new() } else { &filling };
-    let ongoing = UnderWay::new(image, &record.partitions, &leaving, filled, &factors, is_balancing);
+    let ongoing = OngoingMoves::new(image, &record.partitions, &leaving, filled, &factors, is_balancing);
     let elect = elections(image, &record.partitions);
-    let mut next = next(inputs, &leaving, &filling, &factors, &ongoing, elect.is_empty());
+    let mut next = plan_next_moves(inputs, &leaving, &filling, &factors, &ongoing, elect.is_empty());
     if next.is_filled {
         filling.clear();
     }
@@ -153,10 +156,10 @@ pub fn plan(inputs: &Situation<'_>) -> Plan {
     let balance = balance::plan(inputs, &ongoing, !elect.is_empty(), is_scaling);
     next.begin.extend(balance.begin);
 
-    let moves = [ongoing.going, next.begin.clone()].concat();
+    let moves = [ongoing.active, next.begin.clone()].concat();
     let named = moves.iter().map(|planned| name(&planned.topic, planned.partition));
     let others = ongoing.obsolete.iter().chain(&elect).map(|(topic, index)| name(topic, *index));
-    let mut plan = Plan {
+    let mut plan = ReassignmentPlan {
         record: ReassignmentStatus {
             filling: filling.into_iter().collect(),
             partitions: named.chain(others).collect::<BTreeSet<_>>().into_iter().collect(),
@@ -167,71 +170,76 @@ pub fn plan(inputs: &Situation<'_>) -> Plan {
         begin: next.begin,
         cancel: ongoing.obsolete,
         elect,
-        refused: rejection,
-        waits: next.waits,
+        rejection,
+        wait_reason: next.wait_reason,
         balance: balance.status,
-        ..Plan::default()
+        ..ReassignmentPlan::default()
     };
 
-    set(inputs, &leaving, &moves, &mut plan);
+    plan_settings(inputs, &leaving, &moves, &mut plan);
     if plan.record.is_empty() {
         plan.record.metadata_offset = 0;
     }
 
     let rest = ReassignmentStatus { filling: Vec::new(), ..plan.record.clone() };
-    plan.is_under_way = is_filling || !rest.is_empty();
+    plan.is_in_progress = is_filling || !rest.is_empty();
     plan
 }
 
 /// The reassignments to start in addition to the ongoing ones.
 #[derive(Default)]
-struct Next {
+struct NextMoves {
     begin: Vec<Move>,
-    waits: Option<String>,
+    wait_reason: Option<String>,
     /// The new brokers are as full as possible.
     is_filled: bool,
 }
 
 /// Replication factors change first, because a decrease leaves less to move. Then removed brokers are
 /// drained. New brokers are filled when nothing else is moving.
-fn next(
-    inputs: &Situation<'_>,
+fn plan_next_moves(
+    inputs: &ReassignmentInputs<'_>,
     leaving: &BTreeSet<i32>,
     filling: &BTreeSet<i32>,
     factors: &ReplicationFactors,
-    ongoing: &UnderWay,
+    ongoing: &OngoingMoves,
     are_leaders_elected: bool,
-) -> Next {
+) -> NextMoves {
     let is_resized = resize::is_due(inputs.image, factors);
     let is_due = !leaving.is_empty() || !filling.is_empty() || is_resized;
-    let wait_reason = inputs.waits().filter(|_| is_due);
+    let wait_reason = inputs.wait_reason().filter(|_| is_due);
     if wait_reason.is_some() || !ongoing.obsolete.is_empty() {
-        return Next { waits: wait_reason, ..Next::default() };
+        return NextMoves { wait_reason, ..NextMoves::default() };
     }
 
-    let mut layout = Layout::new(inputs.image, &inputs.takers());
-    let mut slots = Room::beside(ongoing.going.len(), ongoing.going.iter().flat_map(Move::added));
+    let mut layout = ReplicaLayout::new(inputs.image, &inputs.eligible_brokers());
+    let mut slots = MoveSlots::remaining(ongoing.active.len(), ongoing.active.iter().flat_map(Move::added));
     let mut begin = resize::moves(&mut layout, factors, &mut slots);
     begin.extend(drain::moves(&mut layout, leaving, &mut slots));
 
     let is_idle = begin.is_empty() && inputs.leaving.is_empty() && are_leaders_elected;
-    if !is_idle || filling.is_empty() || inputs.given.rebalance == Rebalance::Never {
-        return Next { begin, ..Next::default() };
+    if !is_idle || filling.is_empty() || inputs.resource.rebalance == Rebalance::Never {
+        return NextMoves { begin, ..NextMoves::default() };
     }
-    if let Some(other) = &ongoing.other {
+    if let Some(other) = &ongoing.external {
         let wait_reason =
             Some(format!("partition {other} has a reassignment in progress that the operator did not start"));
-        return Next { waits: wait_reason, ..Next::default() };
+        return NextMoves { wait_reason, ..NextMoves::default() };
     }
 
     let begin = fill::moves(&mut layout, filling, &mut slots);
-    let is_filled = begin.is_empty() && ongoing.going.is_empty();
-    Next { begin, waits: None, is_filled }
+    let is_filled = begin.is_empty() && ongoing.active.is_empty();
+    NextMoves { begin, wait_reason: None, is_filled }
 }
 
 /// Plans the cordons and throttles for these moves.
-fn set(inputs: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan: &mut Plan) {
-    let Situation { image, given: resource, stopped, .. } = inputs;
+fn plan_settings(
+    inputs: &ReassignmentInputs<'_>,
+    leaving: &BTreeSet<i32>,
+    moves: &[Move],
+    plan: &mut ReassignmentPlan,
+) {
+    let ReassignmentInputs { image, resource, stopped, .. } = inputs;
     let record = &resource.record;
     let cordoned = leaving.difference(stopped).copied().collect();
     let copying: BTreeSet<i32> = moves
@@ -242,18 +250,18 @@ fn set(inputs: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan: &m
 
     let ids = |names: &[Str]| names.iter().filter_map(|name| name.parse().ok()).collect();
     let cordons = settings::cordons(image, &cordoned, &record.cordoned);
-    plan.record.cordoned = ids(&cordons.noted);
+    plan.record.cordoned = ids(&cordons.owned);
     let rates = settings::rates(image, &copying, resource.throttle, &record.throttled_brokers);
-    plan.record.throttled_brokers = ids(&rates.noted);
+    plan.record.throttled_brokers = ids(&rates.owned);
     let throttled = settings::throttled(image, moves.iter(), &record.throttled_topics);
-    plan.record.throttled_topics = throttled.noted.iter().map(ToString::to_string).collect();
+    plan.record.throttled_topics = throttled.owned.iter().map(ToString::to_string).collect();
     plan.settings = [cordons.changes, rates.changes, throttled.changes].concat();
 }
 
 /// Reports a topic whose replication factor exceeds the number of remaining brokers.
-fn misfit(inputs: &Situation<'_>) -> Option<String> {
-    let eligible = inputs.takers().len();
-    let sizes = inputs.sizes(&inputs.leaving);
+fn check_remaining_brokers(inputs: &ReassignmentInputs<'_>) -> Option<String> {
+    let eligible = inputs.eligible_brokers().len();
+    let sizes = inputs.replication_factors(&inputs.leaving);
 
     // Count the target replicas, so that ongoing reassignments do not inflate the number.
     let replicas = |partition: &PartitionImage| {
@@ -284,7 +292,7 @@ fn elections(image: &MetadataImage, recorded: &[String]) -> Vec<(Str, i32)> {
     };
 
     let moved = recorded.iter().filter_map(partition);
-    let is_due = |state| metadata::claimant(image, state).is_some();
+    let is_due = |state| metadata::electable_preferred_leader(image, state).is_some();
     moved.filter(|(_, _, state)| is_due(state)).map(|(topic, index, _)| (topic, index)).collect()
 }
 

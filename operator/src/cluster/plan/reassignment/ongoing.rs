@@ -1,7 +1,7 @@
 //! Reads the ongoing reassignments from the metadata. Those recorded in the status are the operator's, and
 //! all others are external.
 
-use super::{layout::Move, name, resize::headed_for};
+use super::{layout::Move, name, resize::target_replica_count};
 use crate::context::ReplicationFactors;
 use ottla_quorum::{MetadataImage, image::PartitionImage};
 use ottla_wire::Str;
@@ -9,16 +9,16 @@ use std::collections::BTreeSet;
 
 /// All ongoing reassignments.
 #[derive(Debug, Default)]
-pub struct UnderWay {
+pub struct OngoingMoves {
     /// The operator's reassignments that are still needed.
-    pub going: Vec<Move>,
+    pub active: Vec<Move>,
     /// The operator's reassignments that are no longer needed.
     pub obsolete: Vec<(Str, i32)>,
     /// A partition with a reassignment that the operator did not start.
-    pub other: Option<String>,
+    pub external: Option<String>,
 }
 
-impl UnderWay {
+impl OngoingMoves {
     /// Classifies the reassignments in `image`. `recorded` names the partitions that the operator is moving.
     pub fn new(
         image: &MetadataImage,
@@ -37,11 +37,11 @@ impl UnderWay {
             {
                 let name = name(&topic.name, *index);
                 if !recorded.contains(name.as_str()) {
-                    found.other.get_or_insert(name);
+                    found.external.get_or_insert(name);
                 } else if is_obsolete(partition, leaving, filling, size, is_balancing) {
                     found.obsolete.push((topic.name.clone(), *index));
                 } else {
-                    found.going.push(as_move(&topic.name, *index, partition));
+                    found.active.push(as_move(&topic.name, *index, partition));
                 }
             }
         }
@@ -69,7 +69,8 @@ fn is_obsolete(
     let has = |ids: &[i32], set: &BTreeSet<i32>| ids.iter().any(|id| set.contains(id));
     let adding = &partition.adding_replicas;
     let removing = &partition.removing_replicas;
-    let is_resized = adding.len() != removing.len() && size.is_none_or(|size| size == headed_for(partition));
+    let is_resized =
+        adding.len() != removing.len() && size.is_none_or(|size| size == target_replica_count(partition));
     let is_wanted = !has(adding, leaving)
         && (has(removing, leaving) || has(adding, filling) || is_resized || is_balancing);
     !is_wanted && partition.isr.iter().any(|id| !adding.contains(id))

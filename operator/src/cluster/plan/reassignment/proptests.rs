@@ -1,7 +1,7 @@
 //! Property tests on random clusters, with added and removed brokers, replication factor changes, operator
 //! crashes and manual reassignments. Invariants are checked after every step and at the end.
 
-use super::{layout::Move, slots::AT_ONCE, world::World, *};
+use super::{layout::Move, slots::MAX_CONCURRENT_MOVES, world::World, *};
 use crate::fixtures::Dice;
 use ottla_quorum::image::ConfigResource;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const RACKS: [Option<&str>; 3] = [Some("a"), Some("b"), Some("c")];
 
 /// Creates topics with Kafka's round-robin placement, from a random start broker.
-fn lay(world: &mut World, dice: &mut Dice, brokers: usize) {
+fn create_topics(world: &mut World, dice: &mut Dice, brokers: usize) {
     for topic in 0..=dice.below(12) {
         let start = dice.below(brokers);
         let shift = dice.below(brokers);
@@ -29,7 +29,7 @@ fn lay(world: &mut World, dice: &mut Dice, brokers: usize) {
 }
 
 /// Runs one reconciliation, during which the operator may crash.
-fn pass(world: &mut World, dice: &mut Dice) -> Plan {
+fn reconcile(world: &mut World, dice: &mut Dice) -> ReassignmentPlan {
     let plan = world.plan();
     let others: Vec<_> =
         world.moving().into_iter().filter(|(topic, index)| is_foreign(world, topic, *index)).collect();
@@ -39,15 +39,15 @@ fn pass(world: &mut World, dice: &mut Dice) -> Plan {
     );
 
     if !dice.one_in(8) {
-        world.take(&plan);
+        world.apply(&plan);
         return plan;
     }
 
     // The operator wrote its record, and crashed after sending only some of the requests.
-    world.given.record = plan.record.clone();
+    world.resource.record = plan.record.clone();
     let settings = dice.below(plan.settings.len() + 1);
     let begun = dice.below(plan.begin.len() + 1);
-    plan.settings.iter().take(settings).for_each(|setting| world.take_setting(setting));
+    plan.settings.iter().take(settings).for_each(|setting| world.apply_setting(setting));
     if settings == plan.settings.len() {
         plan.begin.iter().take(begun).for_each(|planned| world.begin(planned));
     }
@@ -55,16 +55,16 @@ fn pass(world: &mut World, dice: &mut Dice) -> Plan {
 }
 
 fn is_foreign(world: &World, topic: &str, index: i32) -> bool {
-    !world.given.record.partitions.contains(&name(topic, index))
+    !world.resource.record.partitions.contains(&name(topic, index))
 }
 
 /// Checks the invariants that must hold after every step.
-fn check(world: &World, factors: &BTreeMap<(Str, i32), usize>) {
-    assert!(world.moving().len() <= AT_ONCE + 1);
+fn check_invariants(world: &World, factors: &BTreeMap<(Str, i32), usize>) {
+    assert!(world.moving().len() <= MAX_CONCURRENT_MOVES + 1);
     for (topic, index, partition) in world.partitions() {
         let original = factors[&(topic.clone(), index)];
-        let requested = world.asked.get(topic).copied().unwrap_or(original);
-        let target = headed_for(partition);
+        let requested = world.requested.get(topic).copied().unwrap_or(original);
+        let target = target_replica_count(partition);
         assert_eq!(
             partition.replicas.iter().collect::<BTreeSet<_>>().len(),
             partition.replicas.len(),
@@ -86,7 +86,7 @@ fn run(seed: u64) {
     let brokers = 2 + dice.below(6);
     let ids: Vec<_> = (0..brokers).map(|id| (i32::try_from(id).unwrap(), rack(id))).collect();
     let mut world = World::new(&ids);
-    lay(&mut world, &mut dice, brokers);
+    create_topics(&mut world, &mut dice, brokers);
 
     let factors: BTreeMap<_, _> = world
         .partitions()
@@ -109,22 +109,22 @@ fn run(seed: u64) {
     }
 
     let added: Vec<i32> = (brokers..brokers + dice.below(4)).map(|id| i32::try_from(id).unwrap()).collect();
-    added.iter().for_each(|id| world.added(*id, rack(usize::try_from(*id).unwrap())));
+    added.iter().for_each(|id| world.add_broker(*id, rack(usize::try_from(*id).unwrap())));
     let removed: BTreeSet<i32> =
         (0..dice.below(3)).map(|_| i32::try_from(dice.below(brokers)).unwrap()).collect();
     let can_remove = world.staying.len() > removed.len();
-    removed.iter().filter(|_| can_remove).for_each(|id| world.leave(*id));
+    removed.iter().filter(|_| can_remove).for_each(|id| world.remove_broker(*id));
     let is_reverted = dice.one_in(4);
     let topics: Vec<Str> = world.image.topics.iter().map(|topic| topic.name.clone()).collect();
     let resized = topics.into_iter().filter(|_| dice.one_in(4)).collect::<Vec<_>>();
-    world.asked =
+    world.requested =
         resized.into_iter().map(|name| (name, 1 + dice.below(world.staying.len().min(4)))).collect();
 
     let mut quiet = 0;
     for step in 0.. {
         assert!(step < 3000, "seed {seed}: does not converge: {:?}", world.plan());
-        let plan = pass(&mut world, &mut dice);
-        check(&world, &factors);
+        let plan = reconcile(&mut world, &mut dice);
+        check_invariants(&world, &factors);
 
         for (topic, index) in world.moving() {
             if dice.one_in(2) {
@@ -143,7 +143,7 @@ fn run(seed: u64) {
     }
 
     // If a scale-down is reverted, the replicas that have already moved stay on their new brokers.
-    at_rest(&world, seed, &added, if is_reverted { None } else { Some(&spread) });
+    check_final_state(&world, seed, &added, if is_reverted { None } else { Some(&spread) });
     let is_own = |resource: &ConfigResource| has_user_throttle && *resource == user_topic;
     let cordoned =
         |resource: &ConfigResource| world.leaving.iter().any(|id| *resource == ConfigResource::broker(*id));
@@ -156,11 +156,11 @@ fn run(seed: u64) {
     );
 }
 
-fn at_rest(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(Str, i32), usize>>) {
-    let is_rejected = world.plan().refused.is_some();
+fn check_final_state(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(Str, i32), usize>>) {
+    let is_rejected = world.plan().rejection.is_some();
     let staying: Vec<i32> = world.staying.iter().copied().collect();
     for (topic, index, partition) in world.partitions() {
-        let size = world.asked.get(topic).copied().unwrap_or(partition.replicas.len());
+        let size = world.requested.get(topic).copied().unwrap_or(partition.replicas.len());
         assert_eq!(partition.replicas.len(), size, "seed {seed}: {topic}-{index}");
         assert!(
             is_rejected || !partition.replicas.iter().any(|id| world.leaving.contains(id)),
@@ -179,13 +179,14 @@ fn at_rest(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(St
         return;
     }
 
-    let total = |of: fn((usize, usize)) -> usize| staying.iter().map(|id| of(world.has(*id))).sum::<usize>();
+    let total =
+        |of: fn((usize, usize)) -> usize| staying.iter().map(|id| of(world.counts(*id))).sum::<usize>();
     let replicas = total(|counts| counts.0);
     let leaders = total(|counts| counts.1);
     // Of each topic a broker may have one more than an even share.
     let rounded = world.image.topics.iter().count();
     for id in added {
-        let (held, led) = world.has(*id);
+        let (held, led) = world.counts(*id);
         assert!((held + 1) * staying.len() >= replicas, "seed {seed}: {id} has {held} of {replicas}");
         assert!(
             spread.is_none() || held <= replicas / staying.len() + rounded,
@@ -209,13 +210,13 @@ fn scaling_from_three_to_five_brokers_stays_balanced() {
     world.topic("a", &partitions);
     world.topic("b", &partitions[..48]);
 
-    world.added(3, None);
-    world.added(4, None);
-    world.settled();
+    world.add_broker(3, None);
+    world.add_broker(4, None);
+    world.converge();
 
     // 324 replicas and 108 leaders on five brokers.
     for id in 0..5 {
-        let (held, led) = world.has(id);
+        let (held, led) = world.counts(id);
         assert!((59..=71).contains(&held) && (20..=23).contains(&led), "{id} has {held}, leads {led}");
     }
     for topic in ["a", "b"] {
@@ -228,7 +229,7 @@ fn scaling_from_three_to_five_brokers_stays_balanced() {
 }
 
 /// By topic, the difference between the brokers' highest and lowest leader counts.
-fn unevenness(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
+fn leader_imbalance(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
     let of = |topic: &ottla_quorum::image::TopicImage| {
         let leads = |id: &i32| topic.partitions.values().filter(|partition| partition.leader == *id).count();
         let led: Vec<_> = brokers.iter().map(leads).collect();
@@ -242,18 +243,18 @@ fn leaders_stay_balanced_per_topic_when_a_broker_is_added_and_removed() {
     for seed in 0..60 {
         let mut dice = Dice::new(seed);
         let mut world = World::new(&[(0, None), (1, None), (2, None)]);
-        lay(&mut world, &mut dice, 3);
+        create_topics(&mut world, &mut dice, 3);
 
-        world.added(3, None);
-        world.settled();
-        let uneven = unevenness(&world, &[0, 1, 2, 3]);
+        world.add_broker(3, None);
+        world.converge();
+        let uneven = leader_imbalance(&world, &[0, 1, 2, 3]);
         assert!(uneven.values().all(|by| *by <= 1), "seed {seed}: {uneven:?}");
 
-        world.leave(3);
-        world.settled();
+        world.remove_broker(3);
+        world.converge();
         world.stopped.insert(3);
-        world.settled();
-        let uneven = unevenness(&world, &[0, 1, 2]);
+        world.converge();
+        let uneven = leader_imbalance(&world, &[0, 1, 2]);
         assert!(uneven.values().all(|by| *by <= 1), "seed {seed}: {uneven:?}");
     }
 }
@@ -267,8 +268,8 @@ fn a_new_broker_leads_its_share_of_every_topic() {
     world.topic("orders", &partitions[..12]);
     world.topic("payments", &partitions[..24]);
 
-    world.added(3, None);
-    world.settled();
+    world.add_broker(3, None);
+    world.converge();
 
     for (topic, share) in [("orders", 3), ("payments", 6), ("__consumer_offsets", 12)] {
         let partitions = &world.image.topics.by_name(topic).unwrap().partitions;

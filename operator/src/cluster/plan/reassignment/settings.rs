@@ -5,7 +5,7 @@
 //! only those.
 
 use super::layout::Move;
-use crate::kafka::Setting;
+use crate::kafka::ConfigUpdate;
 use ottla_quorum::{
     MetadataImage,
     image::{ConfigResource, resource_type},
@@ -22,15 +22,15 @@ pub const THROTTLED: [&str; 2] =
 
 /// Configuration changes, and the resources whose values the operator owns afterward.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct OwnedSettings {
     /// In the order in which to apply them.
-    pub changes: Vec<Setting>,
+    pub changes: Vec<ConfigUpdate>,
     /// Names of brokers or topics.
-    pub noted: Vec<Str>,
+    pub owned: Vec<Str>,
 }
 
 /// Whether any reassignment is in progress, or any cordon or throttle is set.
-pub fn has_traces(image: &MetadataImage) -> bool {
+pub fn has_reassignment_state(image: &MetadataImage) -> bool {
     let keys = || CORDON.iter().chain(&RATES).chain(&THROTTLED);
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
     image.configs.iter().any(|(_, values)| keys().any(|key| values.contains_key(*key)))
@@ -38,19 +38,19 @@ pub fn has_traces(image: &MetadataImage) -> bool {
 }
 
 /// Cordons `brokers`, and uncordons all other `owned` brokers.
-pub fn cordons(image: &MetadataImage, brokers: &BTreeSet<i32>, owned: &[i32]) -> Settings {
+pub fn cordons(image: &MetadataImage, brokers: &BTreeSet<i32>, owned: &[i32]) -> OwnedSettings {
     let wanted = brokers.iter().map(|id| (ConfigResource::broker(*id), ["*".to_owned()])).collect();
-    own(image, CORDON, &wanted, owned.iter().map(|id| ConfigResource::broker(*id)))
+    diff_owned(image, CORDON, &wanted, owned.iter().map(|id| ConfigResource::broker(*id)))
 }
 
 /// Limits throttled replication on `brokers` to `rate` bytes per second in each direction. A cluster-wide
 /// default rate counts as a user's value, and is not overridden.
-pub fn rates(image: &MetadataImage, brokers: &BTreeSet<i32>, rate: u64, owned: &[i32]) -> Settings {
+pub fn rates(image: &MetadataImage, brokers: &BTreeSet<i32>, rate: u64, owned: &[i32]) -> OwnedSettings {
     let defaults = image.configs.default_broker();
     let is_free = !RATES.iter().any(|key| defaults.contains_key(*key));
     let brokers = brokers.iter().filter(|_| is_free);
     let wanted = brokers.map(|id| (ConfigResource::broker(*id), [rate.to_string(), rate.to_string()]));
-    own(image, RATES, &wanted.collect(), owned.iter().map(|id| ConfigResource::broker(*id)))
+    diff_owned(image, RATES, &wanted.collect(), owned.iter().map(|id| ConfigResource::broker(*id)))
 }
 
 /// Throttles the source and target replicas of `moves`.
@@ -58,7 +58,7 @@ pub fn throttled<'a>(
     image: &MetadataImage,
     moves: impl Iterator<Item = &'a Move>,
     owned: &[String],
-) -> Settings {
+) -> OwnedSettings {
     let mut named: BTreeMap<ConfigResource, [Vec<String>; 2]> = BTreeMap::new();
     for planned_move in moves.filter(|planned| planned.added().next().is_some()) {
         let [sources, targets] = named.entry(ConfigResource::topic(planned_move.topic.clone())).or_default();
@@ -68,17 +68,17 @@ pub fn throttled<'a>(
 
     let wanted = named.into_iter().map(|(topic, lists)| (topic, lists.map(|list| list.join(","))));
     let owned = owned.iter().map(|name| ConfigResource::topic(Str::from(name.as_str())));
-    own(image, THROTTLED, &wanted.collect(), owned)
+    diff_owned(image, THROTTLED, &wanted.collect(), owned)
 }
 
-fn own<const N: usize>(
+fn diff_owned<const N: usize>(
     image: &MetadataImage,
     keys: [&'static str; N],
     wanted: &BTreeMap<ConfigResource, [String; N]>,
     owned: impl Iterator<Item = ConfigResource>,
-) -> Settings {
+) -> OwnedSettings {
     let owned: BTreeSet<ConfigResource> = owned.collect();
-    let mut settings = Settings::default();
+    let mut settings = OwnedSettings::default();
     for resource in owned.iter().chain(wanted.keys().filter(|resource| !owned.contains(resource))) {
         let present = image.configs.get(resource);
         let value = |key: &str| present.and_then(|values| values.get(key)).map(|value| value.to_string());
@@ -97,12 +97,12 @@ fn own<const N: usize>(
             .enumerate()
             .map(|(place, key)| (*key, desired.and_then(|values| values.get(place)).cloned()));
         let changes = entries.filter(|(key, desired_value)| value(key) != *desired_value);
-        settings.changes.extend(changes.map(|(key, value)| Setting {
+        settings.changes.extend(changes.map(|(key, value)| ConfigUpdate {
             resource: resource.clone(),
             key,
             value,
         }));
-        settings.noted.push(resource.name.clone());
+        settings.owned.push(resource.name.clone());
     }
     settings
 }

@@ -1,21 +1,21 @@
 use super::{world::World, *};
-use crate::{cluster::spec::reassignment::Reassignment, fixtures, kafka::Setting};
+use crate::{cluster::spec::reassignment::Reassignment, fixtures, kafka::ConfigUpdate};
 use ottla_quorum::image::ConfigResource;
 use std::sync::Arc;
 
-const PLAIN: [(i32, Option<&str>); 3] = [(0, None), (1, None), (2, None)];
+const NO_RACKS: [(i32, Option<&str>); 3] = [(0, None), (1, None), (2, None)];
 const RATE: &str = "leader.replication.throttled.rate";
 const CORDON: &str = "cordoned.log.dirs";
 
-fn set(resource: ConfigResource, key: &'static str, value: &str) -> Setting {
-    Setting { resource, key, value: Some(value.to_owned()) }
+fn set(resource: ConfigResource, key: &'static str, value: &str) -> ConfigUpdate {
+    ConfigUpdate { resource, key, value: Some(value.to_owned()) }
 }
 
 #[test]
 fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
     let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("orders", &[&[3, 0], &[1, 3], &[0, 1]]);
-    world.leave(3);
+    world.remove_broker(3);
 
     let plan = world.plan();
     let moved: Vec<_> = plan.begin.iter().map(|planned| (planned.partition, planned.to.clone())).collect();
@@ -36,34 +36,34 @@ fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
         assert!(plan.settings.contains(&expected), "{expected:?}: {:?}", plan.settings);
     }
 
-    world.take(&plan);
+    world.apply(&plan);
     assert_eq!(world.plan().begin, [], "ongoing moves finish first");
-    world.settled();
-    assert_eq!(world.has(3).0, 0);
+    world.converge();
+    assert_eq!(world.counts(3).0, 0);
     assert_eq!(world.image.configs.topic("orders").len(), 0);
     assert_eq!(world.image.configs.broker(3).len(), 1, "cordoned as long as it runs");
-    assert!(world.plan().holds(3));
+    assert!(world.plan().has_settings_on(3));
 
     world.stopped.insert(3);
-    world.settled();
-    assert!(!world.plan().holds(3));
+    world.converge();
+    assert!(!world.plan().has_settings_on(3));
     assert_eq!(world.image.configs.iter().count(), 0);
-    assert_eq!(world.plan(), Plan::default());
+    assert_eq!(world.plan(), ReassignmentPlan::default());
 }
 
 #[test]
 fn rejects_a_scale_down_below_the_replication_factor() {
-    let mut world = World::new(&PLAIN);
+    let mut world = World::new(&NO_RACKS);
     world.topic("fine", &[&[0, 1]]);
     world.topic("orders", &[&[0, 1, 2]]);
-    world.leave(2);
+    world.remove_broker(2);
 
     let plan = world.plan();
     assert_eq!(
-        plan.refused.as_deref(),
+        plan.rejection.as_deref(),
         Some("topic orders has replication factor 3, but only 2 eligible brokers would remain")
     );
-    assert!(!plan.has_requests() && !plan.is_under_way);
+    assert!(!plan.has_requests() && !plan.is_in_progress);
 }
 
 #[test]
@@ -72,15 +72,15 @@ fn cancels_reassignments_when_a_scale_down_is_reverted() {
     world.topic("orders", &[&[3, 0], &[1, 3]]);
     let before = world.image.topics.clone();
 
-    world.leave(3);
-    world.take(&world.plan());
+    world.remove_broker(3);
+    world.apply(&world.plan());
     assert_eq!(world.moving().len(), 2);
 
     (world.staying, world.leaving) = ((0..4).collect(), BTreeSet::new());
     let plan = world.plan();
     assert_eq!(plan.cancel.len(), 2);
-    world.take(&plan);
-    world.settled();
+    world.apply(&plan);
+    world.converge();
 
     let replicas = |image: &ottla_quorum::image::TopicsImage| {
         let sorted = |p: &Arc<PartitionImage>| p.replicas.iter().copied().collect::<BTreeSet<_>>();
@@ -88,7 +88,7 @@ fn cancels_reassignments_when_a_scale_down_is_reverted() {
     };
     assert_eq!(replicas(&world.image.topics), replicas(&before));
     assert_eq!(world.image.configs.iter().count(), 0);
-    assert_eq!(world.plan(), Plan::default());
+    assert_eq!(world.plan(), ReassignmentPlan::default());
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn leaves_manual_throttles_and_reassignments_alone() {
     world.set(orders.clone(), "follower.replication.throttled.replicas", Some("*"));
     let moved = Move { topic: "mine".into(), partition: 0, from: vec![0, 1], to: vec![0, 3] };
     world.begin(&moved);
-    world.leave(3);
+    world.remove_broker(3);
 
     let plan = world.plan();
     assert!(
@@ -109,12 +109,12 @@ fn leaves_manual_throttles_and_reassignments_alone() {
         "{plan:?}"
     );
     let is_theirs =
-        |setting: &Setting| setting.resource == orders || setting.resource == ConfigResource::broker(0);
+        |setting: &ConfigUpdate| setting.resource == orders || setting.resource == ConfigResource::broker(0);
     assert!(!plan.settings.iter().any(is_theirs), "{:?}", plan.settings);
 
     world.stopped.insert(3);
-    world.settled();
-    assert_eq!(world.has(3).0, 0, "the manually moved replica is drained too");
+    world.converge();
+    assert_eq!(world.counts(3).0, 0, "the manually moved replica is drained too");
     assert_eq!(world.image.configs.broker(0).get(RATE).map(|rate| &**rate), Some("77"));
     assert_eq!(world.image.configs.topic("orders").len(), 1);
     assert_eq!(world.image.configs.iter().count(), 2);
@@ -122,42 +122,42 @@ fn leaves_manual_throttles_and_reassignments_alone() {
 
 #[test]
 fn filling_a_new_broker_waits_for_manual_reassignments_and_unready_nodes() {
-    let mut world = World::new(&PLAIN);
+    let mut world = World::new(&NO_RACKS);
     world.topic("orders", &[&[0, 1], &[1, 2], &[2, 0], &[0, 1], &[1, 2], &[2, 0]]);
-    world.added(3, None);
-    world.busy = Some("pod demo-main-1-0 is not ready".to_owned());
+    world.add_broker(3, None);
+    world.blocker = Some("pod demo-main-1-0 is not ready".to_owned());
     let plan = world.plan();
     assert!(!plan.has_requests() && plan.record.filling == [3]);
     let expected = "rebalancing partitions onto new brokers (3); waiting: pod demo-main-1-0 is not ready";
-    assert_eq!(plan.told(Rebalance::Auto).as_deref(), Some(expected));
+    assert_eq!(plan.describe(Rebalance::Auto).as_deref(), Some(expected));
 
-    world.busy = None;
+    world.blocker = None;
     world.begin(&Move { topic: "orders".into(), partition: 0, from: vec![0, 1], to: vec![0, 2] });
     let plan = world.plan();
     assert_eq!(
-        plan.waits.as_deref(),
+        plan.wait_reason.as_deref(),
         Some("partition orders-0 has a reassignment in progress that the operator did not start")
     );
     assert!(!plan.has_requests());
 
     world.finish_all();
-    world.settled();
-    assert_eq!(world.has(3).0, 3);
-    assert_eq!(world.given.record, ReassignmentStatus::default());
+    world.converge();
+    assert_eq!(world.counts(3).0, 3);
+    assert_eq!(world.resource.record, ReassignmentStatus::default());
 }
 
 #[test]
 fn a_new_broker_stays_empty_while_rebalance_is_never() {
-    let mut world = World::new(&PLAIN);
+    let mut world = World::new(&NO_RACKS);
     world.topic("orders", &[&[0], &[1], &[2], &[0], &[1], &[2], &[0], &[1], &[2]]);
-    world.added(3, None);
-    world.given.rebalance = Rebalance::Never;
-    assert_eq!(world.settled(), 0);
-    assert_eq!((world.has(3), world.plan().told(Rebalance::Never)), ((0, 0), None));
+    world.add_broker(3, None);
+    world.resource.rebalance = Rebalance::Never;
+    assert_eq!(world.converge(), 0);
+    assert_eq!((world.counts(3), world.plan().describe(Rebalance::Never)), ((0, 0), None));
 
-    world.given.rebalance = Rebalance::Auto;
-    world.settled();
-    assert_eq!(world.has(3), (2, 2));
+    world.resource.rebalance = Rebalance::Auto;
+    world.converge();
+    assert_eq!(world.counts(3), (2, 2));
 }
 
 #[test]
@@ -165,65 +165,66 @@ fn replication_factor_changes_maximize_the_rack_spread() {
     let mut world = World::new(&[(0, Some("a")), (1, Some("a")), (2, Some("b")), (3, Some("b"))]);
     world.topic("orders", &[&[0], &[2]]);
     world.topic("bills", &[&[0, 2, 1]]);
-    world.asked = [("orders".into(), 2), ("bills".into(), 2)].into();
+    world.requested = [("orders".into(), 2), ("bills".into(), 2)].into();
 
     let plan = world.plan();
-    let moved = |plan: &Plan| plan.begin.iter().map(|planned| planned.to.clone()).collect::<Vec<_>>();
+    let moved =
+        |plan: &ReassignmentPlan| plan.begin.iter().map(|planned| planned.to.clone()).collect::<Vec<_>>();
     assert_eq!(moved(&plan), [vec![0, 2], vec![0, 3], vec![2, 1]], "{plan:?}");
     assert_eq!(plan.record.partitions.len(), 3);
 
-    world.take(&plan);
+    world.apply(&plan);
     assert!(!world.plan().has_requests());
-    world.asked = [("orders".into(), 1)].into();
+    world.requested = [("orders".into(), 1)].into();
     assert_eq!(
         world.plan().cancel.len(),
         2,
         "orders is back to one replica, and bills has no requested factor"
     );
 
-    world.asked.clear();
+    world.requested.clear();
     world.finish_all();
-    world.settled();
+    world.converge();
     assert_eq!(
         world.partitions().map(|(.., partition)| partition.replicas.len()).collect::<Vec<_>>(),
         [2, 2, 2]
     );
-    assert_eq!(world.plan(), Plan::default());
+    assert_eq!(world.plan(), ReassignmentPlan::default());
 }
 
 #[test]
 fn lowering_the_replication_factor_unblocks_a_scale_down() {
-    let mut world = World::new(&PLAIN);
+    let mut world = World::new(&NO_RACKS);
     world.topic("orders", &[&[0, 1, 2], &[2, 0, 1]]);
-    world.leave(2);
-    assert!(world.plan().refused.is_some());
+    world.remove_broker(2);
+    assert!(world.plan().rejection.is_some());
 
-    world.asked = [("orders".into(), 2)].into();
+    world.requested = [("orders".into(), 2)].into();
     let plan = world.plan();
-    assert_eq!(plan.refused, None);
+    assert_eq!(plan.rejection, None);
     assert!(plan.begin.iter().all(|planned| planned.to.len() == 2 && !planned.to.contains(&2)), "{plan:?}");
 
-    world.settled();
-    assert_eq!(world.has(2), (0, 0));
+    world.converge();
+    assert_eq!(world.counts(2), (0, 0));
 }
 
 #[test]
 fn keeps_an_uneven_placement_if_no_broker_is_new() {
-    let mut world = World::new(&PLAIN);
+    let mut world = World::new(&NO_RACKS);
     world.topic("orders", &[&[0], &[0], &[0], &[0], &[0], &[0], &[0], &[0]]);
-    assert_eq!(world.plan(), Plan::default(), "no broker is new");
+    assert_eq!(world.plan(), ReassignmentPlan::default(), "no broker is new");
 }
 
 #[test]
 fn waits_until_the_metadata_shows_the_latest_reassignments() {
-    let mut world = World::new(&PLAIN);
+    let mut world = World::new(&NO_RACKS);
     world.topic("orders", &[&[2], &[1]]);
-    world.leave(2);
-    world.given.record.metadata_offset = world.image.offset() + 2;
+    world.remove_broker(2);
+    world.resource.record.metadata_offset = world.image.offset() + 2;
     let plan = world.plan();
-    assert!(!plan.has_requests() && plan.record == world.given.record);
+    assert!(!plan.has_requests() && plan.record == world.resource.record);
 
-    world.given.record.metadata_offset -= 1;
+    world.resource.record.metadata_offset -= 1;
     assert!(world.plan().has_requests());
 }
 
@@ -233,7 +234,7 @@ fn a_broker_is_new_if_it_joins_an_existing_cluster() {
     let brokers = BTreeSet::from([0, 1]);
     let filling = |resource: &ottla_api::KafkaCluster, image: &MetadataImage| {
         let mut reassignment = Reassignment::of(resource).unwrap();
-        reassignment.note_added(&brokers, image);
+        reassignment.mark_added_brokers(&brokers, image);
         reassignment.record.filling
     };
 
@@ -255,14 +256,14 @@ fn a_broker_is_new_if_it_joins_an_existing_cluster() {
 #[test]
 fn an_infeasible_replication_factor_does_not_block_a_scale_down() {
     for requested in [3, 11] {
-        let mut world = World::new(&PLAIN);
+        let mut world = World::new(&NO_RACKS);
         world.topic("orders", &[&[0], &[2]]);
-        world.asked = [("orders".into(), requested)].into();
-        world.leave(2);
-        assert_eq!(world.plan().refused, None);
+        world.requested = [("orders".into(), requested)].into();
+        world.remove_broker(2);
+        assert_eq!(world.plan().rejection, None);
 
-        world.settled();
-        assert_eq!(world.has(2), (0, 0));
+        world.converge();
+        assert_eq!(world.counts(2), (0, 0));
         assert!(world.partitions().all(|(.., partition)| partition.replicas.len() == 1));
     }
 }

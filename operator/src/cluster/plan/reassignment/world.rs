@@ -1,10 +1,10 @@
 //! A simulated cluster for tests, which applies plans to its metadata as the controller would.
 
-use super::{Plan, Situation, layout::Move, plan};
+use super::{ReassignmentInputs, ReassignmentPlan, layout::Move, plan};
 use crate::{
     cluster::spec::reassignment::Reassignment,
     context::{ReplicationFactors, load::ClusterLoad},
-    kafka::Setting,
+    kafka::ConfigUpdate,
 };
 use ottla_quorum::{
     MetadataImage, MetadataRecord,
@@ -20,15 +20,15 @@ use std::{collections::BTreeSet, sync::Arc};
 
 pub struct World {
     pub image: MetadataImage,
-    pub given: Reassignment,
+    pub resource: Reassignment,
     pub staying: BTreeSet<i32>,
     pub leaving: BTreeSet<i32>,
     pub stopped: BTreeSet<i32>,
-    pub asked: ReplicationFactors,
+    pub requested: ReplicationFactors,
     pub offsets: usize,
     pub transactions: usize,
     pub share_state: usize,
-    pub busy: Option<String>,
+    pub blocker: Option<String>,
     pub load: Option<Arc<ClusterLoad>>,
     pub today: String,
 }
@@ -38,15 +38,15 @@ impl World {
     pub fn new(brokers: &[(i32, Option<&str>)]) -> Self {
         let mut world = Self {
             image: MetadataImage::default(),
-            given: Reassignment { throttle: 1000, ..Reassignment::default() },
+            resource: Reassignment { throttle: 1000, ..Reassignment::default() },
             staying: BTreeSet::new(),
             leaving: BTreeSet::new(),
             stopped: BTreeSet::new(),
-            asked: ReplicationFactors::new(),
+            requested: ReplicationFactors::new(),
             offsets: 1,
             transactions: 1,
             share_state: 1,
-            busy: None,
+            blocker: None,
             load: None,
             today: "2027-01-01".to_owned(),
         };
@@ -71,12 +71,12 @@ impl World {
     }
 
     /// Adds a new broker to an existing cluster.
-    pub fn added(&mut self, id: i32, rack: Option<&str>) {
+    pub fn add_broker(&mut self, id: i32, rack: Option<&str>) {
         self.broker(id, rack);
-        self.given.record.filling.push(id);
+        self.resource.record.filling.push(id);
     }
 
-    pub fn leave(&mut self, id: i32) {
+    pub fn remove_broker(&mut self, id: i32) {
         self.staying.remove(&id);
         self.leaving.insert(id);
     }
@@ -109,21 +109,21 @@ impl World {
         });
     }
 
-    pub fn situation(&self) -> Situation<'_> {
-        let mut resource = self.given.clone();
-        resource.note_added(&self.staying, &self.image);
-        Situation {
+    pub fn inputs(&self) -> ReassignmentInputs<'_> {
+        let mut resource = self.resource.clone();
+        resource.mark_added_brokers(&self.staying, &self.image);
+        ReassignmentInputs {
             image: &self.image,
-            given: resource,
+            resource,
             staying: self.staying.clone(),
             leaving: self.leaving.clone(),
             stopped: self.stopped.clone(),
-            asked: self.asked.clone(),
+            requested: self.requested.clone(),
             offsets: self.offsets,
             transactions: self.transactions,
             share_state: self.share_state,
             tiering: 1,
-            busy: self.busy.clone(),
+            blocker: self.blocker.clone(),
             unreachable: Default::default(),
             is_draining: false,
             load: self.load.clone(),
@@ -131,21 +131,21 @@ impl World {
         }
     }
 
-    pub fn plan(&self) -> Plan {
-        plan(&self.situation())
+    pub fn plan(&self) -> ReassignmentPlan {
+        plan(&self.inputs())
     }
 
     /// Stores the plan's record and applies all its requests.
-    pub fn take(&mut self, plan: &Plan) {
-        self.given.record = plan.record.clone();
-        self.given.balance_status = plan.balance.clone();
-        plan.settings.iter().for_each(|setting| self.take_setting(setting));
+    pub fn apply(&mut self, plan: &ReassignmentPlan) {
+        self.resource.record = plan.record.clone();
+        self.resource.balance_status = plan.balance.clone();
+        plan.settings.iter().for_each(|setting| self.apply_setting(setting));
         plan.cancel.iter().for_each(|(topic, index)| self.cancel(topic, *index));
         plan.begin.iter().for_each(|planned| self.begin(planned));
         plan.elect.iter().for_each(|(topic, index)| self.elect(topic, *index));
     }
 
-    pub fn take_setting(&mut self, setting: &Setting) {
+    pub fn apply_setting(&mut self, setting: &ConfigUpdate) {
         self.set(setting.resource.clone(), setting.key, setting.value.as_deref());
     }
 
@@ -170,7 +170,7 @@ impl World {
         let stays = |ids: &[i32]| -> Vec<i32> {
             ids.iter().copied().filter(|id| !before.adding_replicas.contains(id)).collect()
         };
-        self.settle(topic, index, stays(&before.replicas), stays(&before.isr));
+        self.end_reassignment(topic, index, stays(&before.replicas), stays(&before.isr));
     }
 
     /// Completes a reassignment, as if all new replicas had caught up.
@@ -178,14 +178,14 @@ impl World {
         let before = self.partition(topic, index).clone();
         let replicas: Vec<i32> =
             before.replicas.iter().copied().filter(|id| !before.removing_replicas.contains(id)).collect();
-        self.settle(topic, index, replicas.clone(), replicas);
+        self.end_reassignment(topic, index, replicas.clone(), replicas);
     }
 
     pub fn finish_all(&mut self) {
         self.moving().into_iter().for_each(|(topic, index)| self.finish(&topic, index));
     }
 
-    fn settle(&mut self, topic: &str, index: i32, replicas: Vec<i32>, isr: Vec<i32>) {
+    fn end_reassignment(&mut self, topic: &str, index: i32, replicas: Vec<i32>, isr: Vec<i32>) {
         let leader = self.partition(topic, index).leader;
         let next = if isr.contains(&leader) { leader } else { isr[0] };
         self.change(topic, index, |change| {
@@ -199,14 +199,14 @@ impl World {
 
     pub fn elect(&mut self, topic: &str, index: i32) {
         let preferred = self.partition(topic, index).preferred_leader().unwrap();
-        self.lead(topic, index, preferred);
+        self.set_leader(topic, index, preferred);
     }
 
-    pub fn lead(&mut self, topic: &str, index: i32, leader: i32) {
+    pub fn set_leader(&mut self, topic: &str, index: i32, leader: i32) {
         self.change(topic, index, |change| change.leader = leader);
     }
 
-    pub fn in_sync(&mut self, topic: &str, index: i32, isr: &[i32]) {
+    pub fn set_isr(&mut self, topic: &str, index: i32, isr: &[i32]) {
         self.change(topic, index, |change| change.isr = Some(isr.to_vec()));
     }
 
@@ -235,7 +235,7 @@ impl World {
     }
 
     /// A broker's replica count and preferred leader count.
-    pub fn has(&self, broker: i32) -> (usize, usize) {
+    pub fn counts(&self, broker: i32) -> (usize, usize) {
         let replicas =
             self.partitions().filter(|(_, _, partition)| partition.replicas.contains(&broker)).count();
         (
@@ -248,10 +248,10 @@ impl World {
 
     /// Reconciles until nothing is left to do, completing all reassignments after each round. Returns the
     /// number of rounds that sent requests.
-    pub fn settled(&mut self) -> usize {
+    pub fn converge(&mut self) -> usize {
         for round in 0..1000 {
             let plan = self.plan();
-            self.take(&plan);
+            self.apply(&plan);
             self.finish_all();
             if !plan.has_requests() {
                 return round;

@@ -10,51 +10,51 @@ use ottla_api::names;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-const AT_MOST: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// The fields in which `rendered` differs from the node's StatefulSet and ConfigMap.
 ///
 /// The API server fills in defaults, so a field that is present but not rendered does not count as a change.
 /// As a result, a removed field may not be listed.
 pub fn of_set(present: &StatefulSet, map: Option<&ConfigMap>, rendered: &NodeWorkload) -> Vec<String> {
-    let mut found = configuration(map, &rendered.config_map);
+    let mut found = diff_properties(map, &rendered.config_map);
     if let Some(present) = &present.spec {
-        found.extend(between(&present.template, rendered));
+        found.extend(diff_templates(&present.template, rendered));
     }
-    told(found, "pod")
+    summarize(found, "pod")
 }
 
 /// The changed fields of a node whose StatefulSet and ConfigMap are already updated. Its running
 /// configuration is no longer known, so properties cannot be listed.
 pub fn of_pod(pod: &Pod, rendered: &NodeWorkload) -> Vec<String> {
     let template = PodTemplateSpec { metadata: Some(pod.metadata.clone()), spec: pod.spec.clone() };
-    told(between(&template, rendered), "config")
+    summarize(diff_templates(&template, rendered), "config")
 }
 
-fn between(present: &PodTemplateSpec, rendered: &NodeWorkload) -> Vec<String> {
+fn diff_templates(present: &PodTemplateSpec, rendered: &NodeWorkload) -> Vec<String> {
     let mut found = Vec::new();
     if let Some(rendered) = &rendered.stateful_set.spec {
-        differing("", &comparable(present), &comparable(&rendered.template), &mut found);
+        diff_values("", &comparable(present), &comparable(&rendered.template), &mut found);
     }
     found
 }
 
 /// Deduplicates and truncates the list. Uses `fallback` if it is empty.
-fn told(mut found: Vec<String>, fallback: &str) -> Vec<String> {
+fn summarize(mut found: Vec<String>, fallback: &str) -> Vec<String> {
     let mut seen = BTreeSet::new();
     found.retain(|field| seen.insert(field.clone()));
     if found.is_empty() {
         found.push(fallback.to_owned());
     }
 
-    let more = found.len().saturating_sub(AT_MOST);
-    found.truncate(AT_MOST);
+    let more = found.len().saturating_sub(MAX_LISTED);
+    found.truncate(MAX_LISTED);
     found.extend((more > 0).then(|| format!("{more} more")));
     found
 }
 
 /// The properties that were added, removed or changed.
-fn configuration(present: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<String> {
+fn diff_properties(present: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<String> {
     let lines = |map: &ConfigMap| -> BTreeMap<String, String> {
         let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));
         let lines = text.into_iter().flat_map(|text| text.lines()).filter_map(|line| line.split_once('='));
@@ -81,20 +81,20 @@ fn comparable(template: &PodTemplateSpec) -> Value {
     serde_json::to_value(template).unwrap_or_default()
 }
 
-fn differing(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
+fn diff_values(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
     match (old, new) {
         _ if old == new || (is_empty(old) && is_empty(new)) => {}
         (Value::Object(old), Value::Object(new)) => {
             for (key, value) in new {
-                differing(&inner(path, key), old.get(key).unwrap_or(&Value::Null), value, found);
+                diff_values(&child_path(path, key), old.get(key).unwrap_or(&Value::Null), value, found);
             }
         }
-        (Value::Array(old), Value::Array(new)) => match (named(old), named(new)) {
+        (Value::Array(old), Value::Array(new)) => match (by_name(old), by_name(new)) {
             (Some(old), Some(new)) => {
                 let removed = old.keys().filter(|name| !new.contains_key(*name));
-                found.extend(removed.map(|name| format!("{}[{name}]", said(path))));
+                found.extend(removed.map(|name| format!("{}[{name}]", display_path(path))));
                 for (name, item) in new {
-                    differing(
+                    diff_values(
                         &format!("{path}[{name}]"),
                         old.get(name).copied().unwrap_or(&Value::Null),
                         item,
@@ -103,20 +103,20 @@ fn differing(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
                 }
             }
             _ if old.len() == new.len() => {
-                old.iter().zip(new).for_each(|(old, new)| differing(path, old, new, found));
+                old.iter().zip(new).for_each(|(old, new)| diff_values(path, old, new, found));
             }
-            _ => found.push(said(path)),
+            _ => found.push(display_path(path)),
         },
-        _ if said(path) == "image" => {
+        _ if display_path(path) == "image" => {
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
             found.push(format!("image {} to {}", text(old), text(new)));
         }
-        _ => found.push(said(path)),
+        _ => found.push(display_path(path)),
     }
     found.dedup();
 }
 
-fn inner(path: &str, key: &str) -> String {
+fn child_path(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
@@ -130,12 +130,12 @@ fn is_empty(value: &Value) -> bool {
 }
 
 /// Containers, environment variables, ports and volumes are matched by name.
-fn named(list: &[Value]) -> Option<BTreeMap<&str, &Value>> {
+fn by_name(list: &[Value]) -> Option<BTreeMap<&str, &Value>> {
     list.iter().map(|item| Some((item.get("name")?.as_str()?, item))).collect()
 }
 
 /// Shortens a path for display.
-fn said(path: &str) -> String {
+fn display_path(path: &str) -> String {
     let broker = format!("spec.containers[{}].", names::BROKER_CONTAINER);
     let path = path.strip_prefix(&broker).or_else(|| path.strip_prefix("spec.")).unwrap_or(path);
     path.to_owned()
@@ -154,7 +154,7 @@ mod tests {
     use serde_json::json;
 
     /// The first node's changed fields after this change to the spec.
-    fn between(change: impl FnOnce(&mut Value)) -> Vec<String> {
+    fn changed_fields(change: impl FnOnce(&mut Value)) -> Vec<String> {
         let nodes = |cluster: &ottla_api::KafkaCluster| {
             let cluster = validated(cluster, &Observed::default()).unwrap();
             workload(&cluster, &Observed::default(), &Addresses::default()).nodes
@@ -186,30 +186,30 @@ mod tests {
     #[test]
     fn lists_changes_by_field() {
         assert_eq!(
-            between(|s| s["image"] = json!("ottla-broker:2")),
+            changed_fields(|s| s["image"] = json!("ottla-broker:2")),
             ["image ottla-broker:1 to ottla-broker:2"]
         );
 
         let config = json!({"num.partitions": 7, "auto.create.topics.enable": false});
         assert_eq!(
-            between(|s| s["config"] = config),
+            changed_fields(|s| s["config"] = config),
             ["config log.retention.hours", "config num.partitions"]
         );
 
         let resources = json!({"limits": {"memory": "1Gi"}});
-        assert_eq!(between(|s| s["resources"] = resources), ["resources.limits"]);
+        assert_eq!(changed_fields(|s| s["resources"] = resources), ["resources.limits"]);
 
         let volume = json!({"id": 1, "size": "5Gi"});
         let volumes =
-            between(|s| s["nodePools"][0]["storage"]["volumes"].as_array_mut().unwrap().push(volume));
+            changed_fields(|s| s["nodePools"][0]["storage"]["volumes"].as_array_mut().unwrap().push(volume));
         assert!(volumes.contains(&"config log.dirs".to_owned()), "{volumes:?}");
         assert!(volumes.contains(&"volumes[data-1]".to_owned()), "{volumes:?}");
     }
 
     #[test]
     fn falls_back_to_pod_and_truncates_long_lists() {
-        assert_eq!(between(|_| {}), ["pod"]);
-        let many = between(|s| (0..20).for_each(|i| s["config"][format!("a.{i:02}")] = json!(1)));
+        assert_eq!(changed_fields(|_| {}), ["pod"]);
+        let many = changed_fields(|s| (0..20).for_each(|i| s["config"][format!("a.{i:02}")] = json!(1)));
         assert_eq!((many.len(), many.last().unwrap().as_str()), (11, "10 more"));
     }
 }

@@ -3,9 +3,9 @@
 //! one Kafka node at a time, after the same availability checks as for a restart.
 
 use super::{
-    Plan, ephemeral, risk,
+    RestartPlan, ephemeral, risk,
     selection::{can_restart, order},
-    view::View,
+    view::NodeView,
 };
 use crate::{
     cluster::{
@@ -16,7 +16,7 @@ use crate::{
         },
         spec::ValidatedCluster,
     },
-    kafka::Partition,
+    kafka::PartitionPlacement,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -25,26 +25,26 @@ use ottla_api::{ids::NodeId, names};
 use std::collections::BTreeSet;
 
 /// Whether any pod is on a Kubernetes node that is being drained.
-pub fn is_wished(observed: &Observed) -> bool {
-    observed.pods.iter().any(|pod| emptied(pod, observed).is_some())
+pub fn is_in_progress(observed: &Observed) -> bool {
+    observed.pods.iter().any(|pod| draining_host(pod, observed).is_some())
 }
 
 /// Decides which node may be evicted, and records why the others must wait. A planned restart has priority,
 /// unless another node's PDB is already open.
-pub fn take_part(
-    plan: &mut Plan,
+pub fn plan_evictions(
+    plan: &mut RestartPlan,
     cluster: &ValidatedCluster,
-    views: &[View<'_>],
+    views: &[NodeView<'_>],
     observed: &Observed,
     kafka_state: &KafkaState,
 ) {
     if !plan.restarts.is_empty() {
-        let is_other = |v: &View<'_>| plan.restarts.iter().any(|restart| restart.node != v.node.id);
+        let is_other = |v: &NodeView<'_>| plan.restarts.iter().any(|restart| restart.node != v.node.id);
         let mut others = views.iter().filter(|v| is_other(v) && v.is_ready());
         if let Some(other) = others.find(|v| may_be_evicted(v, observed)) {
             let why = format!("pod {} may be evicted at any moment by a drain", names::pod(&other.node.name));
             let nodes: Vec<_> = plan.restarts.iter().map(|restart| restart.node).collect();
-            nodes.into_iter().rev().for_each(|node| plan.refuse(node, &why));
+            nodes.into_iter().rev().for_each(|node| plan.defer_restart(node, &why));
         }
         return;
     }
@@ -52,24 +52,24 @@ pub fn take_part(
     if observed.kube_nodes.is_none() && cluster.has_ephemeral_brokers() {
         // Drains cannot be detected, so one PDB covers all pods. It opens only if every pod is safe to evict.
         let is_spare = |v| ephemeral::can_discard(v, views, kafka_state).is_ok();
-        if views
-            .iter()
-            .all(|v| v.is_ready() && is_spare(v) && risk::unwanted(cluster, kafka_state, v.node).is_none())
-        {
+        if views.iter().all(|v| {
+            v.is_ready() && is_spare(v) && risk::blocking_impact(cluster, kafka_state, v.node).is_none()
+        }) {
             plan.evictable.extend(views.iter().map(|v| v.node.id));
         }
         return;
     }
 
-    let mut leaving: Vec<_> = views.iter().filter_map(|v| Some((v, machine(v, observed)?))).collect();
+    let mut leaving: Vec<_> =
+        views.iter().filter_map(|v| Some((v, draining_kube_node(v, observed)?))).collect();
     leaving.sort_by_key(|(v, _)| order(v, kafka_state));
-    let state = Rest::of(views, &leaving, observed);
+    let state = DrainState::of(views, &leaving, observed);
     let is_waiting = !leaving.is_empty();
 
     for (view, kube_node) in leaving {
-        let may_leave = match risk::unwanted(cluster, kafka_state, view.node) {
+        let may_leave = match risk::blocking_impact(cluster, kafka_state, view.node) {
             Some(cost) => Err(cost),
-            None => state.does_without(view, kube_node, kafka_state, observed.at),
+            None => state.can_evict(view, kube_node, kafka_state, observed.at),
         };
         let message = match may_leave {
             Ok(()) if plan.evictable.is_empty() => {
@@ -87,29 +87,29 @@ pub fn take_part(
 }
 
 /// The state of all nodes, for deciding whether one of them can be evicted.
-struct Rest<'a> {
+struct DrainState<'a> {
     /// Evicted nodes that cannot be scheduled anywhere else. They count as down, but the drain does not wait
     /// for them.
-    stranded: Vec<View<'a>>,
-    others: Vec<View<'a>>,
+    stranded: Vec<NodeView<'a>>,
+    others: Vec<NodeView<'a>>,
     /// Nodes whose PDBs are open. They may already have been evicted.
     open: BTreeSet<NodeId>,
     /// A Kubernetes node that is partly drained.
-    begun: Option<&'a str>,
+    partly_drained: Option<&'a str>,
 }
 
-impl<'a> Rest<'a> {
-    fn of(views: &[View<'a>], leaving: &[(&View<'a>, &str)], observed: &'a Observed) -> Self {
+impl<'a> DrainState<'a> {
+    fn of(views: &[NodeView<'a>], leaving: &[(&NodeView<'a>, &str)], observed: &'a Observed) -> Self {
         let open = views.iter().filter(|v| may_be_evicted(v, observed)).map(|v| v.node.id).collect();
         let (stranded, others): (Vec<_>, Vec<_>) = views.iter().cloned().partition(is_stranded);
         let is_draining = |kube_node: &&str| leaving.iter().any(|(_, of)| of == kube_node);
-        let partly_drained = stranded.iter().filter_map(|v| home(v, observed)).find(is_draining);
-        Self { stranded, others, open, begun: partly_drained }
+        let partly_drained = stranded.iter().filter_map(|v| volume_kube_node(v, observed)).find(is_draining);
+        Self { stranded, others, open, partly_drained }
     }
 
-    fn does_without(
+    fn can_evict(
         &self,
-        view: &View<'_>,
+        view: &NodeView<'_>,
         kube_node: &str,
         kafka_state: &KafkaState,
         now: Timestamp,
@@ -120,7 +120,7 @@ impl<'a> Rest<'a> {
 
         // Finish one drain first. Alternating between two Kubernetes nodes could deadlock, with each keeping
         // a pod whose peer was evicted from the other.
-        if let Some(begun) = self.begun.filter(|first| *first != kube_node) {
+        if let Some(begun) = self.partly_drained.filter(|first| *first != kube_node) {
             return Err(format!("Kubernetes node {begun} is being drained first"));
         }
 
@@ -132,7 +132,11 @@ impl<'a> Rest<'a> {
 
     /// Checks that the two nodes share neither the quorum nor a partition. Kafka's state is not enough,
     /// because a node that has just stopped still appears in sync and caught up.
-    fn shares_nothing(view: &View<'_>, other: &View<'_>, kafka_state: &KafkaState) -> Result<(), String> {
+    fn shares_nothing(
+        view: &NodeView<'_>,
+        other: &NodeView<'_>,
+        kafka_state: &KafkaState,
+    ) -> Result<(), String> {
         let pod = names::pod(&other.node.name);
         if view.node.is_controller() && other.node.is_controller() {
             return Err(format!(
@@ -149,7 +153,7 @@ impl<'a> Rest<'a> {
         )?;
         let partition =
             placement.on(view.node.id.0).find(|partition| partition.replicas.contains(&other.node.id.0));
-        let message = |shared: &Partition| {
+        let message = |shared: &PartitionPlacement| {
             format!("pod {pod} is still unscheduled and also has a replica of partition {}", shared.name)
         };
         partition.map_or(Ok(()), |shared| Err(message(shared)))
@@ -157,28 +161,28 @@ impl<'a> Rest<'a> {
 }
 
 /// The Kubernetes node of a ready pod, if it is being drained.
-pub fn machine<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a str> {
-    view.pod.filter(|pod| is_ready(pod)).and_then(|pod| emptied(pod, observed))
+pub fn draining_kube_node<'a>(view: &NodeView<'a>, observed: &Observed) -> Option<&'a str> {
+    view.pod.filter(|pod| is_ready(pod)).and_then(|pod| draining_host(pod, observed))
 }
 
-fn emptied<'a>(pod: &'a Pod, observed: &Observed) -> Option<&'a str> {
+fn draining_host<'a>(pod: &'a Pod, observed: &Observed) -> Option<&'a str> {
     let kube_node = pod.spec.as_ref()?.node_name.as_deref()?;
-    observed.kube_nodes.as_ref()?.is_emptied(kube_node).then_some(kube_node)
+    observed.kube_nodes.as_ref()?.is_draining(kube_node).then_some(kube_node)
 }
 
 /// The Kubernetes node for which a node's volume was provisioned.
-fn home<'a>(view: &View<'_>, observed: &'a Observed) -> Option<&'a str> {
+fn volume_kube_node<'a>(view: &NodeView<'_>, observed: &'a Observed) -> Option<&'a str> {
     const SELECTED: &str = "volume.kubernetes.io/selected-node";
     let mut volumes = view.node.volumes.iter().map(|volume| volume.claim.clone());
     let claim = volumes.find_map(|name| observed.claims.iter().find(|claim| claim.name_any() == name))?;
     claim.annotations().get(SELECTED).map(String::as_str)
 }
 
-fn may_be_evicted(view: &View<'_>, observed: &Observed) -> bool {
-    observed.budgets.iter().any(|budget| budget.name_any() == view.node.name && pdb::is_open(budget))
+fn may_be_evicted(view: &NodeView<'_>, observed: &Observed) -> bool {
+    observed.budgets.iter().any(|budget| budget.name_any() == view.node.name && pdb::allows_eviction(budget))
 }
 
-fn is_stranded(view: &View<'_>) -> bool {
+fn is_stranded(view: &NodeView<'_>) -> bool {
     view.pod
         .and_then(|pod| condition(pod, "PodScheduled"))
         .is_some_and(|scheduled| scheduled.status == "False")

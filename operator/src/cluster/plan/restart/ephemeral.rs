@@ -1,23 +1,27 @@
 //! Additional checks for nodes with ephemeral storage. Deleting such a pod deletes its replicas and its vote,
 //! even if its process is not running.
 
-use super::view::View;
+use super::view::NodeView;
 use crate::{
     cluster::{
         observe::{KafkaState, pod},
         spec::{Node, ValidatedCluster, identity},
     },
-    kafka::{Quorum, quorum::Replica},
+    kafka::{Quorum, quorum::QuorumReplica},
     metadata,
 };
 use kube::ResourceExt;
 use ottla_api::names;
 
 /// Checks that the other nodes can rebuild this one. The error is the reason to wait.
-pub fn can_discard(view: &View<'_>, views: &[View<'_>], kafka_state: &KafkaState) -> Result<(), String> {
+pub fn can_discard(
+    view: &NodeView<'_>,
+    views: &[NodeView<'_>],
+    kafka_state: &KafkaState,
+) -> Result<(), String> {
     // The quorum is described only if there are other nodes, including those that are being removed.
     let is_alone = views.len() == 1 && kafka_state.quorum.is_none();
-    let fails = |other: &View<'_>| other.pod.and_then(pod::failing).is_some();
+    let fails = |other: &NodeView<'_>| other.pod.and_then(pod::failing).is_some();
     // If no process with data starts, only a new template can help.
     if !has_data(view) || is_alone || views.iter().filter(|other| has_data(other)).all(fails) {
         return Ok(());
@@ -30,7 +34,7 @@ pub fn can_discard(view: &View<'_>, views: &[View<'_>], kafka_state: &KafkaState
 
     let id = view.node.id.0;
     let image = kafka_state.image.as_ref().ok_or("the operator has not loaded the cluster's metadata")?;
-    let needed = metadata::lacking(image).find(|(.., partition)| {
+    let needed = metadata::under_replicated_partitions(image).find(|(.., partition)| {
         let is_last = partition.isr == [id] || (partition.isr.is_empty() && partition.replicas.contains(&id));
         is_last || (view.is_ready() && partition.isr.contains(&id))
     });
@@ -55,18 +59,18 @@ pub fn loss(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Op
 }
 
 /// A node that is to become a controller can vote only after its restart.
-fn runs_controller(view: &View<'_>) -> bool {
+fn runs_controller(view: &NodeView<'_>) -> bool {
     view.node.is_controller() && view.pod.is_none_or(|pod| pod.labels().contains_key(names::CONTROLLER))
 }
 
-fn has_data(view: &View<'_>) -> bool {
+fn has_data(view: &NodeView<'_>) -> bool {
     let has_started = |pod| {
         identity::has_formatted(pod) || pod::container(pod).is_some_and(|status| status.restart_count > 0)
     };
     view.pod.is_some_and(|pod| pod::is_ephemeral(pod) && (view.is_running() || has_started(pod)))
 }
 
-fn keeps_quorum(view: &View<'_>, views: &[View<'_>], quorum: &Quorum) -> Result<(), String> {
+fn keeps_quorum(view: &NodeView<'_>, views: &[NodeView<'_>], quorum: &Quorum) -> Result<(), String> {
     let is_down = |id: i32| views.iter().any(|other| other.node.id.0 == id && !other.is_ready());
     let others = quorum.voters.iter().filter(|voter| voter.id != view.node.id.0);
     let intact: Vec<_> =
@@ -87,8 +91,8 @@ fn keeps_quorum(view: &View<'_>, views: &[View<'_>], quorum: &Quorum) -> Result<
 }
 
 /// The entry of a deleted pod counts as caught up for some seconds, while its successor is an observer.
-fn is_intact(voter: &Replica, quorum: &Quorum) -> bool {
-    let is_successor = |observer: &Replica| {
+fn is_intact(voter: &QuorumReplica, quorum: &Quorum) -> bool {
+    let is_successor = |observer: &QuorumReplica| {
         observer.id == voter.id
             && observer.directory != voter.directory
             && observer.fetched_ms >= voter.fetched_ms
@@ -104,19 +108,19 @@ mod tests {
             build::{self, address::Addresses},
             plan::restart::view::views,
         },
-        fixtures::{ephemeral_cluster, validated, volumes_there},
+        fixtures::{ephemeral_cluster, observed_running, validated},
     };
     use ottla_api::ids::Uuid;
     use ottla_quorum::MetadataImage;
     use ottla_wire::records::metadata::{PartitionRecord, TopicRecord};
     use serde_json::json;
 
-    fn replica(id: i32, directory: u8, at: i64) -> Replica {
-        Replica { id, directory: Uuid::from_bytes([directory; 16]), caught_up_ms: at, fetched_ms: at }
+    fn replica(id: i32, directory: u8, at: i64) -> QuorumReplica {
+        QuorumReplica { id, directory: Uuid::from_bytes([directory; 16]), caught_up_ms: at, fetched_ms: at }
     }
 
     /// Whether node 1 of three can be deleted.
-    fn verdict(has_crashed: bool, observers: &[Replica], isr: &[i32]) -> Result<(), String> {
+    fn verdict(has_crashed: bool, observers: &[QuorumReplica], isr: &[i32]) -> Result<(), String> {
         verdict_with_voters(0, has_crashed, observers, isr)
     }
 
@@ -124,10 +128,10 @@ mod tests {
     fn verdict_with_voters(
         first_voter: usize,
         has_crashed: bool,
-        observers: &[Replica],
+        observers: &[QuorumReplica],
         isr: &[i32],
     ) -> Result<(), String> {
-        let mut observed = volumes_there(&ephemeral_cluster(3));
+        let mut observed = observed_running(&ephemeral_cluster(3));
         for pod in &mut observed.pods[..first_voter] {
             pod.labels_mut().remove(names::CONTROLLER).unwrap();
         }

@@ -12,13 +12,13 @@ const FIRST_MONDAY: i64 = 4 * DAY;
 
 /// The reason why a rollout cannot start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Held {
+pub enum RolloutBlocker {
     /// `spec.rollout.paused`.
     Paused,
     /// The plan with this ID has not been approved.
     Unapproved(String),
     /// No maintenance window is open.
-    Closed {
+    OutsideWindow {
         /// The start of the next window, in minutes since Monday 00:00 UTC.
         until: i64,
         /// The time until then.
@@ -26,14 +26,14 @@ pub enum Held {
     },
 }
 
-impl fmt::Display for Held {
+impl fmt::Display for RolloutBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Paused => write!(f, "paused by spec.rollout.paused"),
             Self::Unapproved(id) => {
                 write!(f, "awaiting approval: annotate the KafkaCluster with ottla.dev/approve={id}")
             }
-            Self::Closed { until, .. } => {
+            Self::OutsideWindow { until, .. } => {
                 let day = usize::try_from(until / DAY).ok().and_then(|day| Day::ALL.get(day));
                 let hour = until % DAY / 60;
                 let minute = until % 60;
@@ -48,21 +48,26 @@ impl fmt::Display for Held {
 }
 
 /// The blocker of plan `id` at `now`, if any. `approved` is the ID of the plan that the user has approved.
-pub fn held(rollout: &Rollout, approved: Option<&str>, id: &str, now: Timestamp) -> Option<Held> {
+pub fn find_blocker(
+    rollout: &Rollout,
+    approved: Option<&str>,
+    id: &str,
+    now: Timestamp,
+) -> Option<RolloutBlocker> {
     if rollout.paused {
-        return Some(Held::Paused);
+        return Some(RolloutBlocker::Paused);
     }
     if approved == Some(id) {
         return None;
     }
     if rollout.approval == Approval::Manual {
-        return Some(Held::Unapproved(id.to_owned()));
+        return Some(RolloutBlocker::Unapproved(id.to_owned()));
     }
-    closed(&rollout.windows, now)
+    check_windows(&rollout.windows, now)
 }
 
 /// When the next window opens, unless one is open or there are none.
-fn closed(windows: &[Window], now: Timestamp) -> Option<Held> {
+fn check_windows(windows: &[Window], now: Timestamp) -> Option<RolloutBlocker> {
     let seconds = (now.as_second() - FIRST_MONDAY * 60).rem_euclid(WEEK * 60);
     let minute = seconds / 60;
     let spans: Vec<(i64, i64)> = windows.iter().flat_map(spans).collect();
@@ -73,7 +78,7 @@ fn closed(windows: &[Window], now: Timestamp) -> Option<Held> {
     let until =
         spans.iter().map(|(begin, _)| *begin).min_by_key(|begin| (begin - minute).rem_euclid(WEEK))?;
     let wait = (until * 60 - seconds).rem_euclid(WEEK * 60);
-    Some(Held::Closed { until, wait: Duration::from_secs(wait.unsigned_abs()) })
+    Some(RolloutBlocker::OutsideWindow { until, wait: Duration::from_secs(wait.unsigned_abs()) })
 }
 
 /// For each of the window's days, its start in minutes since Monday and its length in minutes.
@@ -106,23 +111,23 @@ mod tests {
         serde_json::from_value(value).unwrap()
     }
 
-    fn said(rollout: &Rollout, approved: Option<&str>, now: &str) -> Option<String> {
-        held(rollout, approved, "a1", now.parse().unwrap()).map(|blocker| blocker.to_string())
+    fn blocker_message(rollout: &Rollout, approved: Option<&str>, now: &str) -> Option<String> {
+        find_blocker(rollout, approved, "a1", now.parse().unwrap()).map(|blocker| blocker.to_string())
     }
 
     #[test]
     fn approving_the_current_plan_overrides_everything_except_a_pause() {
         let now = "2026-12-18T12:00:00Z";
-        assert_eq!(said(&Rollout::default(), None, now), None);
+        assert_eq!(blocker_message(&Rollout::default(), None, now), None);
 
         let manual = rollout(json!({"approval": "manual", "windows": [{"from": "01:00", "to": "02:00"}]}));
         assert_eq!(
-            said(&manual, None, now).unwrap(),
+            blocker_message(&manual, None, now).unwrap(),
             "awaiting approval: annotate the KafkaCluster with ottla.dev/approve=a1"
         );
-        assert!(said(&manual, Some("b2"), now).is_some(), "that was another plan");
-        assert_eq!(said(&manual, Some("a1"), now), None);
-        assert!(said(&Rollout { paused: true, ..manual }, Some("a1"), now).is_some());
+        assert!(blocker_message(&manual, Some("b2"), now).is_some(), "that was another plan");
+        assert_eq!(blocker_message(&manual, Some("a1"), now), None);
+        assert!(blocker_message(&Rollout { paused: true, ..manual }, Some("a1"), now).is_some());
     }
 
     #[test]
@@ -139,14 +144,14 @@ mod tests {
             ("2026-12-21T00:00:00Z", true),
             ("2026-12-21T22:00:00Z", false),
         ] {
-            assert_eq!(said(&nights, None, now).is_none(), open, "{now}");
+            assert_eq!(blocker_message(&nights, None, now).is_none(), open, "{now}");
         }
 
-        let message = said(&nights, None, "2026-12-18T23:00:00Z").unwrap();
+        let message = blocker_message(&nights, None, "2026-12-18T23:00:00Z").unwrap();
         assert!(message.ends_with("windows: Saturday, 22:00 UTC"), "{message}");
 
-        let Some(Held::Closed { wait, .. }) =
-            held(&nights, None, "a1", "2026-12-19T21:59:30Z".parse().unwrap())
+        let Some(RolloutBlocker::OutsideWindow { wait, .. }) =
+            find_blocker(&nights, None, "a1", "2026-12-19T21:59:30Z".parse().unwrap())
         else {
             panic!("closed")
         };
@@ -156,11 +161,13 @@ mod tests {
     #[test]
     fn a_window_without_days_is_daily_and_equal_times_mean_a_whole_day() {
         let daily = rollout(json!({"windows": [{"from": "03:00", "to": "05:00"}]}));
-        assert_eq!(said(&daily, None, "2026-12-23T04:00:00Z"), None);
-        assert!(said(&daily, None, "2026-12-23T06:00:00Z").unwrap().ends_with("Thursday, 03:00 UTC"));
+        assert_eq!(blocker_message(&daily, None, "2026-12-23T04:00:00Z"), None);
+        assert!(
+            blocker_message(&daily, None, "2026-12-23T06:00:00Z").unwrap().ends_with("Thursday, 03:00 UTC")
+        );
 
         let monday = rollout(json!({"windows": [{"days": ["Monday"], "from": "00:00", "to": "00:00"}]}));
-        assert_eq!(said(&monday, None, "2026-12-21T23:59:59Z"), None);
-        assert!(said(&monday, None, "2026-12-22T00:00:00Z").is_some());
+        assert_eq!(blocker_message(&monday, None, "2026-12-21T23:59:59Z"), None);
+        assert!(blocker_message(&monday, None, "2026-12-22T00:00:00Z").is_some());
     }
 }

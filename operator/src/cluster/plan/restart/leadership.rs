@@ -1,7 +1,7 @@
 //! Moves leadership back to a restarted broker before the next one restarts. Otherwise the last broker to
 //! restart would lead nothing, because Kafka itself rebalances leaders only every five minutes.
 
-use super::view::View;
+use super::view::NodeView;
 use crate::{cluster::spec::ValidatedCluster, metadata};
 use jiff::{SignedDuration, Timestamp};
 use ottla_quorum::MetadataImage;
@@ -13,9 +13,9 @@ const PREFERRED_LEADER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 /// The partitions that need a preferred leader election now. Empty if `auto.leader.rebalance.enable` is
 /// false.
-pub fn due(
+pub fn due_elections(
     cluster: &ValidatedCluster,
-    views: &[View<'_>],
+    views: &[NodeView<'_>],
     image: Option<&MetadataImage>,
     now: Timestamp,
 ) -> Vec<(Str, i32)> {
@@ -23,7 +23,7 @@ pub fn due(
         cluster.config.get("auto.leader.rebalance.enable").is_some_and(|value| value == "false");
     let is_back = |id: i32| {
         let view = views.iter().find(|v| v.node.id.0 == id);
-        view.is_some_and(|v| v.is_new(PREFERRED_LEADER_TIMEOUT, now) && !v.is_settling(now))
+        view.is_some_and(|v| v.became_ready_within(PREFERRED_LEADER_TIMEOUT, now) && !v.is_settling(now))
     };
     let Some(image) = image.filter(|_| !is_disabled && views.iter().any(|v| is_back(v.node.id.0))) else {
         return Vec::new();
@@ -33,7 +33,7 @@ pub fn due(
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |(i, partition)| (topic, *i, partition)));
-    let is_due = |partition| metadata::claimant(image, partition).is_some_and(is_back);
+    let is_due = |partition| metadata::electable_preferred_leader(image, partition).is_some_and(is_back);
     all.filter(|(_, _, partition)| is_due(partition))
         .map(|(topic, index, _)| (topic.name.clone(), index))
         .collect()

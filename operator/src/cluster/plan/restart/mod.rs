@@ -19,19 +19,19 @@ mod risk;
 mod selection;
 mod view;
 
-pub use drain::is_wished as is_drain_in_progress;
+pub use drain::is_in_progress as is_drain_in_progress;
 
 use super::{roles, size_defaults};
 use crate::{
     cluster::{
-        build::{self, Workload, pinned::Keeps},
+        build::{self, Workload, pinned::RepairSource},
         observe::{KafkaState, Observed, pod},
         spec::ValidatedCluster,
     },
     digest::digest,
     fault_injection::Bug,
 };
-use gate::Held;
+use gate::RolloutBlocker;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use new_nodes::RunningImage;
@@ -42,46 +42,46 @@ use ottla_api::{
     rollout::{PlanStatus, PlannedRestart, RolloutState, RolloutStatus},
 };
 use ottla_wire::Str;
-use selection::{RestartBatch, can_restart, next, order};
+use selection::{RestartBatch, can_restart, next_to_restart, order};
 use std::collections::{BTreeMap, BTreeSet};
-use view::{Change, View, views};
+use view::{NodeView, TemplateChange, views};
 
 /// The restart actions of one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct RestartPlan {
     /// The nodes whose ConfigMap and StatefulSet are written: new, unchanged or cleared to restart.
     pub write: BTreeSet<NodeId>,
     /// The image for new nodes, if it is not the rendered one.
     pub running_image: Option<RunningImage>,
     /// The nodes to repair without applying the pending change.
-    pub mend: BTreeMap<NodeId, Keeps>,
+    pub repair: BTreeMap<NodeId, RepairSource>,
     /// The pods to delete, so that their StatefulSets recreate them. They can all be down at the same time.
     pub restarts: Vec<Restart>,
     /// The partitions to move back to their restarted preferred leaders before the next node restarts.
-    pub lead: Vec<(Str, i32)>,
+    pub elections: Vec<(Str, i32)>,
     /// A broker has just restarted or is waiting to be evicted, so the cluster must be reconciled again soon.
     pub is_settling: bool,
     /// The nodes that are briefly down for a rolling restart, which is not an outage.
-    pub away: BTreeSet<NodeId>,
+    pub restarting: BTreeSet<NodeId>,
     /// The nodes whose PDBs allow eviction.
     pub evictable: BTreeSet<NodeId>,
     /// The nodes that are outdated or need to be evicted, each with its status message.
     pub pending: BTreeMap<NodeId, String>,
     /// A change that the user requested is in progress or queued.
-    pub is_asked: bool,
+    pub is_requested: bool,
     /// The defaults for a new number of brokers wait for the end of scaling.
     pub awaits_scaling: bool,
     /// The reason why a requested change cannot start.
-    pub held: Option<Held>,
+    pub blocker: Option<RolloutBlocker>,
     /// All remaining restarts, in order.
-    pub to_come: Option<PlanStatus>,
+    pub remaining: Option<PlanStatus>,
     /// The progress of the rollout.
     pub rollout: Option<RolloutStatus>,
 }
 
-impl Plan {
+impl RestartPlan {
     /// Withdraws a planned restart and records the reason.
-    pub fn refuse(&mut self, node: NodeId, why: &str) {
+    pub fn defer_restart(&mut self, node: NodeId, why: &str) {
         self.restarts.retain(|restart| restart.node != node);
         self.pending.insert(node, format!("is next to restart for the spec change; waiting: {why}"));
         self.rollout = Some(match self.restarts.first() {
@@ -107,7 +107,7 @@ pub struct Restart {
     /// The pod is ready. A running but unready node may be recovering its logs.
     pub is_ready: bool,
     /// The pod is unready only because its kubelet has stopped reporting.
-    pub is_silent: bool,
+    pub is_kubelet_silent: bool,
     /// When the process started, or `None` if it is about to start.
     pub started: Option<Timestamp>,
     /// Name of the pod.
@@ -118,9 +118,9 @@ pub struct Restart {
 
 /// Whether a running node needs a restart or an eviction, which requires an availability check.
 pub fn is_due(cluster: &ValidatedCluster, workload: &Workload, observed: &Observed) -> bool {
-    let is_due = |v: &View<'_>| v.is_running() && (v.is_released() || v.change != Change::None);
+    let is_due = |v: &NodeView<'_>| v.is_running() && (v.needs_new_pod() || v.change != TemplateChange::None);
     let is_changed = || views(cluster, workload, observed).iter().any(is_due);
-    cluster.mode == Mode::Running && (drain::is_wished(observed) || is_changed())
+    cluster.mode == Mode::Running && (drain::is_in_progress(observed) || is_changed())
 }
 
 /// Plans the restarts of one reconciliation.
@@ -129,28 +129,28 @@ pub fn plan(
     workload: &Workload,
     observed: &Observed,
     kafka_state: &KafkaState,
-) -> Plan {
-    let mut plan = Plan::default();
+) -> RestartPlan {
+    let mut plan = RestartPlan::default();
     if cluster.mode == Mode::Paused {
         return plan;
     }
 
-    let id = id(workload);
+    let id = plan_id(workload);
     let approved = cluster.approved.get(&id).map(String::as_str);
-    let blocker = gate::held(&cluster.rollout, approved, &id, observed.at);
+    let blocker = gate::find_blocker(&cluster.rollout, approved, &id, observed.at);
 
     let mut views = views(cluster, workload, observed);
     let is_scaled = cluster.replication_defaults.pending;
     plan.awaits_scaling = is_scaled && !size_defaults::is_scaling_complete(cluster, observed, kafka_state);
     for view in &mut views {
-        view.held = view.set.and_then(|set| roles::held(view.node, set, kafka_state));
+        view.role_blocker = view.set.and_then(|set| roles::removal_blocker(view.node, set, kafka_state));
         // Scaling does not imply approval of an upgrade.
         let is_resized =
             || is_scaled && !plan.awaits_scaling && build::differs_only_in_size(cluster, view.node, observed);
-        if view.change == Change::Unasked && (approved.is_some() || is_resized()) {
-            view.change = Change::Asked;
+        if view.change == TemplateChange::Implicit && (approved.is_some() || is_resized()) {
+            view.change = TemplateChange::Requested;
         }
-        view.kept = kept(cluster, view, observed, kafka_state);
+        view.skip_reason = skip_reason(cluster, view, observed, kafka_state);
     }
 
     for view in &views {
@@ -158,39 +158,47 @@ pub fn plan(
             plan.pending.insert(view.node.id, why);
         }
 
-        let rolls_back = blocker.is_some() && is_taken_back(view, &views, observed.at);
+        let rolls_back = blocker.is_some() && is_rollback(view, &views, observed.at);
         let blocker = blocker.as_ref().filter(|_| !rolls_back);
         let may_begin = view.may_change() && blocker.is_none();
         // A node that restarts anyway gets the newest spec. If it already runs that spec, this cancels the
         // restart.
-        let restarts = view.is_released() || !view.is_running() || view.is_lost || rolls_back;
-        if view.change == Change::None || (may_begin && restarts) {
+        let restarts = view.needs_new_pod() || !view.is_running() || view.is_lost || rolls_back;
+        if view.change == TemplateChange::None || (may_begin && restarts) {
             plan.write.insert(view.node.id);
-        } else if let Some(source) = view.keeps(!may_begin, observed.at) {
-            plan.mend.insert(view.node.id, source);
+        } else if let Some(source) = view.repair_source(!may_begin, observed.at) {
+            plan.repair.insert(view.node.id, source);
         }
 
-        let is_requested = view.kept.is_none() && (view.is_behind || view.change == Change::Asked);
-        plan.is_asked |= (view.kept.is_none() && view.is_told) || (is_requested && blocker.is_none());
-        plan.held = plan.held.or_else(|| blocker.filter(|_| is_requested).cloned());
+        let is_requested =
+            view.skip_reason.is_none() && (view.is_outdated || view.change == TemplateChange::Requested);
+        plan.is_requested |= (view.skip_reason.is_none() && view.has_restart_annotation)
+            || (is_requested && blocker.is_none());
+        plan.blocker = plan.blocker.or_else(|| blocker.filter(|_| is_requested).cloned());
     }
 
     plan.running_image = new_nodes::running_image(cluster, &views, blocker.is_some());
-    plan.away = away(&views, cluster.rollout.at_a_time(), observed.at);
-    plan.lead = leadership::due(cluster, &views, kafka_state.image.as_deref(), observed.at);
+    plan.restarting = restarting_nodes(&views, cluster.rollout.max_concurrent_restarts(), observed.at);
+    plan.elections = leadership::due_elections(cluster, &views, kafka_state.image.as_deref(), observed.at);
     let mut brokers = views.iter().filter(|v| v.node.is_broker());
-    plan.is_settling = !plan.lead.is_empty() || brokers.any(|v| v.is_settling(observed.at));
+    plan.is_settling = !plan.elections.is_empty() || brokers.any(|v| v.is_settling(observed.at));
 
-    let current = take_turn(&mut plan, &views, kafka_state, cluster.rollout.at_a_time(), observed.at);
-    plan.to_come = to_come(id, cluster, &views, kafka_state);
-    plan.rollout = plan.to_come.as_ref().map(|remaining| rollout(&plan, &views, remaining, current));
-    drain::take_part(&mut plan, cluster, &views, observed, kafka_state);
+    let current = advance_rollout(
+        &mut plan,
+        &views,
+        kafka_state,
+        cluster.rollout.max_concurrent_restarts(),
+        observed.at,
+    );
+    plan.remaining = remaining_restarts(id, cluster, &views, kafka_state);
+    plan.rollout = plan.remaining.as_ref().map(|remaining| rollout_status(&plan, &views, remaining, current));
+    drain::plan_evictions(&mut plan, cluster, &views, observed, kafka_state);
     plan
 }
 
 /// The nodes that are down for a rolling restart, which is not an outage. If more are down than a rolling
 /// restart allows, as after a pause, or if no broker is ready, it is an outage and the result is empty.
-fn away(views: &[View<'_>], at_a_time: usize, now: Timestamp) -> BTreeSet<NodeId> {
+fn restarting_nodes(views: &[NodeView<'_>], at_a_time: usize, now: Timestamp) -> BTreeSet<NodeId> {
     let down: Vec<_> = views.iter().filter(|view| view.is_restarting(now)).map(|view| view.node).collect();
     let is_rolling = down.len() <= at_a_time && down.iter().filter(|node| node.is_controller()).count() <= 1;
     let has_ready_broker = views.iter().any(|view| view.node.is_broker() && view.is_ready());
@@ -201,19 +209,21 @@ fn away(views: &[View<'_>], at_a_time: usize, now: Timestamp) -> BTreeSet<NodeId
 /// Whether the node's new template is a rollback, which needs no approval. That is the case if the node is
 /// down and all ready nodes of its pool have this template. It is also the case if the node is failing with
 /// another template, and was either last ready with this one or never ready at all.
-fn is_taken_back(view: &View<'_>, views: &[View<'_>], now: Timestamp) -> bool {
+fn is_rollback(view: &NodeView<'_>, views: &[NodeView<'_>], now: Timestamp) -> bool {
     let wanted = view.rendered.stateful_set.annotations().get(names::TEMPLATE);
-    if view.is_broken_by_change(now) && (view.served.is_none() || view.served == wanted) {
+    if view.is_broken_by_change(now)
+        && (view.last_ready_template.is_none() || view.last_ready_template == wanted)
+    {
         return true;
     }
 
     let mut others =
         views.iter().filter(|other| other.node.pool == view.node.pool && other.is_ready()).peekable();
-    !view.is_running() && others.peek().is_some() && others.all(View::is_done)
+    !view.is_running() && others.peek().is_some() && others.all(NodeView::is_up_to_date)
 }
 
 /// The plan's ID: a digest of all desired templates, which is stable throughout a rollout.
-fn id(workload: &Workload) -> String {
+fn plan_id(workload: &Workload) -> String {
     let template = |node: &crate::cluster::build::NodeWorkload| {
         node.stateful_set.annotations().get(names::TEMPLATE).cloned()
     };
@@ -224,46 +234,46 @@ fn id(workload: &Workload) -> String {
 
 /// The reason to skip a ready node that needs a restart. Either the restart would cost availability and the
 /// user prefers to wait, or the pod could not be scheduled on its Kubernetes node again.
-fn kept(
+fn skip_reason(
     cluster: &ValidatedCluster,
-    view: &View<'_>,
+    view: &NodeView<'_>,
     observed: &Observed,
     kafka_state: &KafkaState,
 ) -> Option<String> {
-    if !view.is_ready() || !(view.is_released() || view.change == Change::Asked) {
+    if !view.is_ready() || !(view.needs_new_pod() || view.change == TemplateChange::Requested) {
         return None;
     }
 
-    let draining = drain::machine(view, observed)
+    let draining = drain::draining_kube_node(view, observed)
         .map(|kube_node| format!("Kubernetes node {kube_node} is cordoned or being drained"));
-    draining.or_else(|| risk::unwanted(cluster, kafka_state, view.node))
+    draining.or_else(|| risk::blocking_impact(cluster, kafka_state, view.node))
 }
 
 /// Advances the restart of the next node. Returns its ID and, if it must wait, the reason.
-fn take_turn(
-    plan: &mut Plan,
-    views: &[View<'_>],
+fn advance_rollout(
+    plan: &mut RestartPlan,
+    views: &[NodeView<'_>],
     kafka_state: &KafkaState,
     at_a_time: usize,
     now: Timestamp,
 ) -> Option<(NodeId, Option<String>)> {
-    let may_proceed = plan.held.is_none();
-    let batch = RestartBatch { views, is_open: may_proceed, answers: kafka_state, at_a_time, now };
-    let joining = batch.beside();
+    let may_proceed = plan.blocker.is_none();
+    let batch = RestartBatch { views, may_proceed, kafka_state, at_a_time, now };
+    let joining = batch.joining_ongoing();
     if let Some(first) = joining.first() {
-        joining.iter().for_each(|view| release(plan, view));
+        joining.iter().for_each(|view| advance_node(plan, view));
         return Some((first.node.id, None));
     }
 
-    let mut stopped = views.iter().filter(|v| v.is_released() && !v.is_running());
+    let mut stopped = views.iter().filter(|v| v.needs_new_pod() && !v.is_running());
     if let Some(down) = stopped.find(|v| ephemeral::can_discard(v, views, kafka_state).is_ok()) {
-        plan.restarts.extend(restart(down, &plan.write));
+        plan.restarts.extend(pod_to_delete(down, &plan.write));
         return Some((down.node.id, None));
     }
 
-    let next = next(views, may_proceed, kafka_state, now)?;
+    let next = next_to_restart(views, may_proceed, kafka_state, now)?;
     let id = next.node.id;
-    let can_restart = match plan.lead.first() {
+    let can_restart = match plan.elections.first() {
         Some((topic, index)) => {
             Err(format!("partition {topic}-{index} is moving back to its preferred leader"))
         }
@@ -274,15 +284,15 @@ fn take_turn(
         return Some((id, Some(why)));
     }
 
-    release(plan, next);
-    batch.along_with(next).into_iter().for_each(|view| release(plan, view));
+    advance_node(plan, next);
+    batch.along_with(next).into_iter().for_each(|view| advance_node(plan, view));
     Some((id, None))
 }
 
 /// Writes the template first, and deletes the pod in a later reconciliation.
-fn release(plan: &mut Plan, view: &View<'_>) {
-    if view.is_released() {
-        plan.restarts.extend(restart(view, &plan.write));
+fn advance_node(plan: &mut RestartPlan, view: &NodeView<'_>) {
+    if view.needs_new_pod() {
+        plan.restarts.extend(pod_to_delete(view, &plan.write));
     } else {
         plan.write.insert(view.node.id);
     }
@@ -290,8 +300,8 @@ fn release(plan: &mut Plan, view: &View<'_>) {
 
 /// The pod to delete, once the StatefulSet controller has observed the template, unless it is already
 /// terminating.
-fn restart(view: &View<'_>, written: &BTreeSet<NodeId>) -> Option<Restart> {
-    if view.is_lost || (view.change != Change::None && written.contains(&view.node.id)) {
+fn pod_to_delete(view: &NodeView<'_>, written: &BTreeSet<NodeId>) -> Option<Restart> {
+    if view.is_lost || (view.change != TemplateChange::None && written.contains(&view.node.id)) {
         return None;
     }
 
@@ -303,7 +313,7 @@ fn restart(view: &View<'_>, written: &BTreeSet<NodeId>) -> Option<Restart> {
         node: view.node.id,
         is_running: view.is_running(),
         is_ready: view.is_ready(),
-        is_silent: view.is_silent(),
+        is_kubelet_silent: view.is_kubelet_silent(),
         started: pod::started(pod),
         pod: pod.name_any(),
         uid: pod.uid()?,
@@ -311,27 +321,28 @@ fn restart(view: &View<'_>, written: &BTreeSet<NodeId>) -> Option<Restart> {
 }
 
 /// Lists all outdated nodes in restart order.
-fn to_come(
+fn remaining_restarts(
     id: String,
     cluster: &ValidatedCluster,
-    views: &[View<'_>],
+    views: &[NodeView<'_>],
     kafka_state: &KafkaState,
 ) -> Option<PlanStatus> {
-    let mut due: Vec<_> = views.iter().filter(|v| v.is_released() || v.change != Change::None).collect();
+    let mut due: Vec<_> =
+        views.iter().filter(|v| v.needs_new_pod() || v.change != TemplateChange::None).collect();
     due.sort_by_key(|v| order(v, kafka_state));
 
-    let planned = |view: &&View<'_>| PlannedRestart {
+    let planned = |view: &&NodeView<'_>| PlannedRestart {
         node: view.node.id.0,
         changes: match (view.change, view.set, view.pod) {
-            (Change::None, _, Some(pod)) if view.is_behind => changes::of_pod(pod, view.rendered),
-            (Change::None, ..) | (_, None, _) => Vec::new(),
-            (_, Some(set), _) => changes::of_set(set, view.map, view.rendered),
+            (TemplateChange::None, _, Some(pod)) if view.is_outdated => changes::of_pod(pod, view.rendered),
+            (TemplateChange::None, ..) | (_, None, _) => Vec::new(),
+            (_, Some(set), _) => changes::of_set(set, view.config_map, view.rendered),
         },
-        at_risk: risk::at_risk(cluster, kafka_state, view.node),
+        at_risk: risk::impact(cluster, kafka_state, view.node),
     };
-    let lacks_restart = due
-        .iter()
-        .any(|v| v.change != Change::None && v.of_template(names::RESTART) != cluster.restart.as_ref());
+    let lacks_restart = due.iter().any(|v| {
+        v.change != TemplateChange::None && v.template_annotation(names::RESTART) != cluster.restart.as_ref()
+    });
 
     (!due.is_empty()).then(|| PlanStatus {
         nodes: due.iter().map(planned).collect(),
@@ -342,17 +353,18 @@ fn to_come(
 }
 
 /// The rollout's current state, with the reason if it is not progressing.
-fn rollout(
-    plan: &Plan,
-    views: &[View<'_>],
+fn rollout_status(
+    plan: &RestartPlan,
+    views: &[NodeView<'_>],
     remaining: &PlanStatus,
     turn: Option<(NodeId, Option<String>)>,
 ) -> RolloutStatus {
     let status =
         |state, node: Option<NodeId>, reason| RolloutStatus { state, node: node.map(|id| id.0), reason };
-    let begun = views.iter().find(|v| v.change != Change::None && plan.write.contains(&v.node.id));
+    let begun = views.iter().find(|v| v.change != TemplateChange::None && plan.write.contains(&v.node.id));
     let restarting = plan.restarts.first().map(|restart| restart.node).or_else(|| begun.map(|v| v.node.id));
-    let waiting = |of: fn(&View<'_>) -> Option<String>| views.iter().find_map(|v| Some((v.node.id, of(v)?)));
+    let waiting =
+        |of: fn(&NodeView<'_>) -> Option<String>| views.iter().find_map(|v| Some((v.node.id, of(v)?)));
 
     if let Some((node, Some(why))) = turn {
         return status(RolloutState::Waiting, Some(node), Some(why));
@@ -360,13 +372,13 @@ fn rollout(
     if let Some(node) = restarting.or(turn.map(|(node, _)| node)) {
         return status(RolloutState::Restarting, Some(node), None);
     }
-    if let Some(blocker) = &plan.held {
+    if let Some(blocker) = &plan.blocker {
         return status(RolloutState::Held, None, Some(blocker.to_string()));
     }
-    if let Some((node, why)) = waiting(|v| v.held.clone()) {
+    if let Some((node, why)) = waiting(|v| v.role_blocker.clone()) {
         return status(RolloutState::Waiting, Some(node), Some(why));
     }
-    if let Some((node, why)) = waiting(|v| v.kept.clone()) {
+    if let Some((node, why)) = waiting(|v| v.skip_reason.clone()) {
         return status(RolloutState::Held, Some(node), Some(why));
     }
 

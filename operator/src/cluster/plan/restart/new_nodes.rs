@@ -1,6 +1,6 @@
 //! New nodes join with the image that the cluster runs, so that scaling does not begin an upgrade.
 
-use super::view::{Change, View};
+use super::view::{NodeView, TemplateChange};
 use crate::cluster::spec::ValidatedCluster;
 use ottla_api::names;
 
@@ -16,20 +16,20 @@ pub struct RunningImage {
 /// `None` if no node is new, or if the upgrade has begun or may begin now.
 pub fn running_image(
     cluster: &ValidatedCluster,
-    views: &[View<'_>],
+    views: &[NodeView<'_>],
     is_blocked: bool,
 ) -> Option<RunningImage> {
     views.iter().find(|view| view.set.is_none())?;
     let has_own_image =
-        |view: &View<'_>| view.node.container().is_some_and(|container| container.image.is_some());
+        |view: &NodeView<'_>| view.node.container().is_some_and(|container| container.image.is_some());
     let existing: Vec<_> = views.iter().filter(|view| view.set.is_some() && !has_own_image(view)).collect();
     let image = image_of(existing.iter().find(|view| view.has_served())?)?;
-    let is_requested = existing.iter().any(|view| view.change == Change::Asked);
+    let is_requested = existing.iter().any(|view| view.change == TemplateChange::Requested);
     let waits = (is_blocked || !is_requested) && existing.iter().all(|view| image_of(view) == Some(image));
     (waits && image != cluster.image).then(|| RunningImage { image: image.to_owned(), is_requested })
 }
 
-fn image_of<'a>(view: &View<'a>) -> Option<&'a str> {
+fn image_of<'a>(view: &NodeView<'a>) -> Option<&'a str> {
     let containers = &view.set?.spec.as_ref()?.template.spec.as_ref()?.containers;
     containers.iter().find(|container| container.name == names::BROKER_CONTAINER)?.image.as_deref()
 }

@@ -14,7 +14,7 @@ use ottla_quorum::{MetadataImage, image::TopicImage};
 const MIN_ISR: &str = "min.insync.replicas";
 
 /// Describes the impact for users, or returns `None` if there is no known impact.
-pub fn at_risk(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
+pub fn impact(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
     if let Some(loss) = super::ephemeral::loss(cluster, kafka_state, node) {
         return Some(loss);
     }
@@ -33,7 +33,7 @@ pub fn at_risk(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node
 }
 
 /// Describes the impact if it blocks the restart, as with `spec.rollout.unprotected: wait`.
-pub fn unwanted(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
+pub fn blocking_impact(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
     if node.ephemeral.is_some()
         && node.is_controller()
         && cluster.nodes.len() > 1
@@ -48,7 +48,7 @@ pub fn unwanted(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Nod
         return None;
     }
 
-    let cost = at_risk(cluster, kafka_state, node)?;
+    let cost = impact(cluster, kafka_state, node)?;
     Some(format!("{cost}, and spec.rollout.unprotected is set to wait"))
 }
 
@@ -58,7 +58,7 @@ fn unprotected(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> 
     let default = default.unwrap_or_else(|| properties::min_insync_replicas(cluster));
     let found = image.topics.iter().flat_map(|topic| {
         let own = image.configs.topic(&topic.name).get(MIN_ISR).and_then(|value| value.parse().ok());
-        of(topic, node, own.unwrap_or(default))
+        unprotected_in_topic(topic, node, own.unwrap_or(default))
     });
     let found: Vec<String> = found.collect();
 
@@ -71,7 +71,7 @@ fn unprotected(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> 
     })
 }
 
-fn of(topic: &TopicImage, node: i32, min_isr: usize) -> Vec<String> {
+fn unprotected_in_topic(topic: &TopicImage, node: i32, min_isr: usize) -> Vec<String> {
     let partitions = topic.partitions.iter();
     let needs_all = partitions.filter(|(_, partition)| {
         partition.replicas.contains(&node) && partition.replicas.len() <= min_isr.max(1)

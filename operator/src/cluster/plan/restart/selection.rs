@@ -1,10 +1,10 @@
 //! Chooses the next nodes to restart, and checks that the cluster stays available without them.
 
-use super::{ephemeral, view::View};
+use super::{ephemeral, view::NodeView};
 use crate::{
     cluster::observe::KafkaState,
     fault_injection::Bug,
-    kafka::{Partition, Placement},
+    kafka::{PartitionPlacement, Placement},
 };
 use jiff::{SignedDuration, Timestamp};
 use ottla_api::names;
@@ -12,19 +12,25 @@ use ottla_api::names;
 /// How long a pod must be ready before the next one restarts. Clients can reach it only once every Kubernetes
 /// node knows its new address, and kube-proxy syncs once a second, or later on a busy node. Without this
 /// delay, clients would have no working address for a second or two.
-pub const SETTLING: SignedDuration = SignedDuration::from_secs(4);
+pub const MIN_READY: SignedDuration = SignedDuration::from_secs(4);
 
 /// The restart order. Unready or lagging nodes come first, because a restart may fix them and they block the
 /// others. Then come nodes whose template is already updated, then controllers with the active one last, then
 /// brokers.
-pub fn order(view: &View<'_>, kafka_state: &KafkaState) -> impl Ord + use<> {
+pub fn order(view: &NodeView<'_>, kafka_state: &KafkaState) -> impl Ord + use<> {
     let id = view.node.id;
     let leader = kafka_state.quorum.as_ref().and_then(|q| q.leader);
-    (is_well(view, kafka_state), !view.is_released(), !view.node.is_controller(), leader == Some(id.0), id)
+    (
+        is_healthy(view, kafka_state),
+        !view.needs_new_pod(),
+        !view.node.is_controller(),
+        leader == Some(id.0),
+        id,
+    )
 }
 
 /// Whether the node is ready and its replicas are in sync.
-fn is_well(view: &View<'_>, kafka_state: &KafkaState) -> bool {
+fn is_healthy(view: &NodeView<'_>, kafka_state: &KafkaState) -> bool {
     let id = view.node.id.0;
     let lags = |placement: &Placement| placement.on(id).any(|p| !p.isr.contains(&id));
     view.is_ready() && !kafka_state.placement.as_ref().is_some_and(lags)
@@ -32,25 +38,31 @@ fn is_well(view: &View<'_>, kafka_state: &KafkaState) -> bool {
 
 /// The next node to restart. Prefers the first unhealthy node that can restart now, because unhealthy nodes
 /// may block each other. Otherwise returns the first node in restart order.
-pub fn next<'a, 'b>(
-    views: &'b [View<'a>],
+pub fn next_to_restart<'a, 'b>(
+    views: &'b [NodeView<'a>],
     may_proceed: bool,
     kafka_state: &KafkaState,
     now: Timestamp,
-) -> Option<&'b View<'a>> {
-    let due = due(views, may_proceed, kafka_state);
+) -> Option<&'b NodeView<'a>> {
+    let due = due_for_restart(views, may_proceed, kafka_state);
     let unhealthy =
-        due.iter().find(|v| !is_well(v, kafka_state) && can_restart(v, views, kafka_state, now).is_ok());
+        due.iter().find(|v| !is_healthy(v, kafka_state) && can_restart(v, views, kafka_state, now).is_ok());
     unhealthy.or(due.first()).copied()
 }
 
 /// The nodes that need a restart, in order.
-fn due<'a, 'b>(views: &'b [View<'a>], may_proceed: bool, kafka_state: &KafkaState) -> Vec<&'b View<'a>> {
-    let is_changed = |v: &View<'_>| v.is_behind || (v.may_change() && v.is_running());
+fn due_for_restart<'a, 'b>(
+    views: &'b [NodeView<'a>],
+    may_proceed: bool,
+    kafka_state: &KafkaState,
+) -> Vec<&'b NodeView<'a>> {
+    let is_changed = |v: &NodeView<'_>| v.is_outdated || (v.may_change() && v.is_running());
     // An unready node restarts with its StatefulSet's template even if the rollout is blocked.
-    let needs_repair = |v: &View<'_>| v.is_behind && !v.is_ready();
-    let is_due =
-        |v: &&View<'_>| v.kept.is_none() && (v.is_told || needs_repair(v) || (may_proceed && is_changed(v)));
+    let needs_repair = |v: &NodeView<'_>| v.is_outdated && !v.is_ready();
+    let is_due = |v: &&NodeView<'_>| {
+        v.skip_reason.is_none()
+            && (v.has_restart_annotation || needs_repair(v) || (may_proceed && is_changed(v)))
+    };
 
     let mut due: Vec<_> = views.iter().filter(is_due).collect();
     due.sort_by_key(|v| order(v, kafka_state));
@@ -59,10 +71,10 @@ fn due<'a, 'b>(views: &'b [View<'a>], may_proceed: bool, kafka_state: &KafkaStat
 
 /// Selects the brokers that can restart at the same time.
 pub struct RestartBatch<'a, 'b> {
-    pub views: &'b [View<'a>],
+    pub views: &'b [NodeView<'a>],
     /// Whether the rollout may apply a spec change.
-    pub is_open: bool,
-    pub answers: &'b KafkaState,
+    pub may_proceed: bool,
+    pub kafka_state: &'b KafkaState,
     /// The maximum number of nodes that are down at once.
     pub at_a_time: usize,
     pub now: Timestamp,
@@ -71,11 +83,12 @@ pub struct RestartBatch<'a, 'b> {
 impl<'a, 'b> RestartBatch<'a, 'b> {
     /// The brokers that may join the restarts in progress. Empty if any node is stuck, or is down for another
     /// reason than a restart.
-    pub fn beside(&self) -> Vec<&'b View<'a>> {
+    pub fn joining_ongoing(&self) -> Vec<&'b NodeView<'a>> {
         let now = self.now;
         let down: Vec<_> = self.views.iter().filter(|v| !v.is_ready() || v.is_settling(now)).collect();
-        let has_begun =
-            |v: &View<'_>| v.is_going(now) || (v.pod.is_some() && v.is_done() && !v.is_stuck(now));
+        let has_begun = |v: &NodeView<'_>| {
+            v.is_terminating(now) || (v.pod.is_some() && v.is_up_to_date() && !v.is_stuck(now))
+        };
         match !down.is_empty() && down.iter().all(|v| is_only_broker(v) && has_begun(v)) {
             true => self.joining(down),
             false => Vec::new(),
@@ -83,28 +96,30 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
     }
 
     /// The brokers that may restart together with `first`, which is the next node.
-    pub fn along_with(&self, first: &'b View<'a>) -> Vec<&'b View<'a>> {
+    pub fn along_with(&self, first: &'b NodeView<'a>) -> Vec<&'b NodeView<'a>> {
         if self.may_join(first) { self.joining(vec![first]) } else { Vec::new() }
     }
 
     /// Selects brokers that share no partition with the nodes that are `down`, nor with each other. Prefers
     /// the same rack, because replicas are spread over racks. Selects none without an active controller to
     /// grant permits.
-    fn joining(&self, down: Vec<&'b View<'a>>) -> Vec<&'b View<'a>> {
-        let has_leader = self.answers.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
-        let placement = self.answers.placement.as_ref().filter(|_| has_leader);
+    fn joining(&self, down: Vec<&'b NodeView<'a>>) -> Vec<&'b NodeView<'a>> {
+        let has_leader = self.kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
+        let placement = self.kafka_state.placement.as_ref().filter(|_| has_leader);
         let Some(placement) = placement else { return Vec::new() };
 
-        let mut due = due(self.views, self.is_open, self.answers);
+        let mut due = due_for_restart(self.views, self.may_proceed, self.kafka_state);
         due.retain(|v| self.may_join(v) && down.iter().all(|other| other.node.id != v.node.id));
-        due.sort_by_key(|v| !down.iter().any(|other| v.is_near(other)));
+        due.sort_by_key(|v| !down.iter().any(|other| v.is_in_same_rack(other)));
 
         let mut together = down;
         let mut joining = Vec::new();
         for view in due {
             let id = view.node.id.0;
             let is_down = |replica: &i32| together.iter().any(|v| v.node.id.0 == *replica);
-            let is_free = |p: &Partition| !p.lacks_others_than(id) && !p.replicas.iter().any(is_down);
+            let is_free = |p: &PartitionPlacement| {
+                !p.has_lagging_replica_besides(id) && !p.replicas.iter().any(is_down)
+            };
             if together.len() < self.at_a_time && placement.on(id).all(is_free) {
                 together.push(view);
                 joining.push(view);
@@ -115,24 +130,25 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
 
     /// A broker joins a batch only after a canary with the same requested spec is ready with the change. So a
     /// bad change takes down only one node.
-    fn may_join(&self, view: &View<'_>) -> bool {
-        let is_stable = |v: &View<'_>| v.is_ready() && !v.is_settling(self.now);
-        let is_canary = |v: &View<'_>| is_stable(v) && v.is_done() && v.node.request == view.node.request;
+    fn may_join(&self, view: &NodeView<'_>) -> bool {
+        let is_stable = |v: &NodeView<'_>| v.is_ready() && !v.is_settling(self.now);
+        let is_canary =
+            |v: &NodeView<'_>| is_stable(v) && v.is_up_to_date() && v.node.request == view.node.request;
         is_only_broker(view)
             && is_stable(view)
-            && is_well(view, self.answers)
+            && is_healthy(view, self.kafka_state)
             && self.views.iter().any(is_canary)
     }
 }
 
-fn is_only_broker(view: &View<'_>) -> bool {
+fn is_only_broker(view: &NodeView<'_>) -> bool {
     view.node.is_broker() && !view.node.is_controller()
 }
 
 /// Checks that the cluster stays available while this node restarts. The error is the reason to wait.
 pub fn can_restart(
-    view: &View<'_>,
-    views: &[View<'_>],
+    view: &NodeView<'_>,
+    views: &[NodeView<'_>],
     kafka_state: &KafkaState,
     now: Timestamp,
 ) -> Result<(), String> {
@@ -145,11 +161,12 @@ pub fn can_restart(
     let has_leader = kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
     // Several unready nodes may all need the change. So an unready node does not wait for another that lacks
     // the change, nor indefinitely for one that cannot become ready alone.
-    let has_time = |v: &View<'_>| (has_ready_broker && has_leader) || !v.is_stuck(now);
-    let is_awaited = |v: &&View<'_>| view.is_ready() || (!(v.is_released() || v.may_change()) && has_time(v));
+    let has_time = |v: &NodeView<'_>| (has_ready_broker && has_leader) || !v.is_stuck(now);
+    let is_awaited =
+        |v: &&NodeView<'_>| view.is_ready() || (!(v.needs_new_pod() || v.may_change()) && has_time(v));
     if let Some(other) = others.clone().find(|v| !v.is_ready() && is_awaited(v)) {
         let pod = names::pod(&other.node.name);
-        return Err(match other.closed_gate() {
+        return Err(match other.pending_readiness_gate() {
             Some(gate) => format!("pod {pod} is waiting for its readiness gate {gate}"),
             None => format!("pod {pod} is not ready"),
         });
@@ -157,7 +174,7 @@ pub fn can_restart(
 
     if let Some(other) = others.clone().find(|v| v.is_settling(now)) {
         let pod = names::pod(&other.node.name);
-        return Err(format!("pod {pod} has been ready for less than {} s", SETTLING.as_secs()));
+        return Err(format!("pod {pod} has been ready for less than {} s", MIN_READY.as_secs()));
     }
 
     ephemeral::can_discard(view, views, kafka_state)?;
@@ -174,22 +191,22 @@ pub fn can_restart(
         )?;
         // Do not block an unready node that is the last in-sync replica. The others cannot catch up until it
         // is ready.
-        let counts = |p: &&Partition| view.is_ready() || (p.isr.contains(&id) && p.isr.len() > 1);
-        if let Some(partition) = placement.on(id).filter(counts).find(|p| p.lacks_others_than(id)) {
+        let counts = |p: &&PartitionPlacement| view.is_ready() || (p.isr.contains(&id) && p.isr.len() > 1);
+        if let Some(partition) = placement.on(id).filter(counts).find(|p| p.has_lagging_replica_besides(id)) {
             return Err(format!("partition {} has out-of-sync replicas on other brokers", partition.name));
         }
     }
 
     if view.node.is_controller() && others.any(|v| v.node.is_controller()) {
-        may_lack_voter(view, views, kafka_state, now)?;
+        check_quorum_without(view, views, kafka_state, now)?;
     }
     Ok(())
 }
 
 /// Checks that the quorum stays available without this controller.
-fn may_lack_voter(
-    view: &View<'_>,
-    views: &[View<'_>],
+fn check_quorum_without(
+    view: &NodeView<'_>,
+    views: &[NodeView<'_>],
     kafka_state: &KafkaState,
     now: Timestamp,
 ) -> Result<(), String> {
@@ -207,7 +224,8 @@ fn may_lack_voter(
     let (up, majority) = quorum.majority_without(id);
     // With two controllers, any restart loses the majority. It is enough that the other one has caught up.
     let controllers = views.iter().filter(|v| v.node.is_controller()).count().max(quorum.voters.len());
-    let is_counted = quorum.voters.iter().any(|v| v.id == id) && (view.is_ready() || quorum.keeps_up(id));
+    let is_counted =
+        quorum.voters.iter().any(|v| v.id == id) && (view.is_ready() || quorum.is_voter_caught_up(id));
     if is_counted && up < majority.min(controllers.saturating_sub(1)) {
         return Err("too few of the other controllers have caught up to keep a majority".to_owned());
     }

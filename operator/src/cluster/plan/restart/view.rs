@@ -1,10 +1,10 @@
 //! The restart planner's view of one node: its desired state, its observed state, and how they differ.
 
-use super::selection::SETTLING;
+use super::selection::MIN_READY;
 use crate::cluster::{
     build::{
         NodeWorkload, Workload,
-        pinned::{self, Keeps},
+        pinned::{self, RepairSource},
     },
     observe::{
         Observed,
@@ -22,23 +22,23 @@ use ottla_api::names;
 
 /// How long a node may be unready before it counts as stuck. It may depend on other nodes that are also
 /// starting.
-const START: SignedDuration = SignedDuration::from_mins(1);
+const STUCK_AFTER: SignedDuration = SignedDuration::from_mins(1);
 
 /// The cause of a difference between the rendered and the existing StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum TemplateChange {
     /// There is no difference, or no StatefulSet yet.
     None,
     /// An operator upgrade or a new node count. The change waits for the user's next spec change or approval.
     /// If only the node count has changed, it waits until scaling is complete.
-    Unasked,
+    Implicit,
     /// A change that the user requested.
-    Asked,
+    Requested,
 }
 
 /// The desired and observed state of a node.
 #[derive(Clone)]
-pub struct View<'a> {
+pub struct NodeView<'a> {
     /// The desired node.
     pub node: &'a Node,
     /// The rendered StatefulSet and ConfigMap.
@@ -48,23 +48,23 @@ pub struct View<'a> {
     /// The StatefulSet was deleted although the node was not removed.
     pub is_lost: bool,
     /// The digest of the template with which the node was last ready, if known.
-    pub served: Option<&'a String>,
+    pub last_ready_template: Option<&'a String>,
     /// The existing ConfigMap.
-    pub map: Option<&'a ConfigMap>,
+    pub config_map: Option<&'a ConfigMap>,
     /// The existing pod.
     pub pod: Option<&'a Pod>,
     /// The pod's rack, if rack awareness is enabled.
     pub rack: Option<&'a String>,
     /// The difference between `rendered` and `set`.
-    pub change: Change,
+    pub change: TemplateChange,
     /// The pod's template differs from its StatefulSet's.
-    pub is_behind: bool,
+    pub is_outdated: bool,
     /// The user has requested a restart with an annotation on this pod.
-    pub is_told: bool,
+    pub has_restart_annotation: bool,
     /// The reason why the node must keep its current roles for now.
-    pub held: Option<String>,
+    pub role_blocker: Option<String>,
     /// The reason why the rollout skips the node until the user intervenes.
-    pub kept: Option<String>,
+    pub skip_reason: Option<String>,
 }
 
 /// Builds the views of the nodes in the spec.
@@ -72,27 +72,27 @@ pub fn views<'a>(
     cluster: &'a ValidatedCluster,
     workload: &'a Workload,
     observed: &'a Observed,
-) -> Vec<View<'a>> {
+) -> Vec<NodeView<'a>> {
     cluster
         .nodes
         .iter()
         .zip(&workload.nodes)
         .filter(|(node, _)| !workload.unrouted.contains(&node.id))
-        .map(|(node, rendered)| View::new(node, rendered, observed))
-        .map(|view| View { rack: view.pod.and_then(|pod| cluster.rack_of(pod)), ..view })
+        .map(|(node, rendered)| NodeView::new(node, rendered, observed))
+        .map(|view| NodeView { rack: view.pod.and_then(|pod| cluster.rack_of(pod)), ..view })
         .collect()
 }
 
-impl<'a> View<'a> {
+impl<'a> NodeView<'a> {
     fn new(node: &'a Node, rendered: &'a NodeWorkload, observed: &'a Observed) -> Self {
-        let set = pinned::present(&node.name, observed);
+        let set = pinned::deployed_set(&node.name, observed);
         let is_lost = set.is_some() && observed.stateful_sets.iter().all(|s| s.name_any() != node.name);
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name);
         let config_map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
-        let change = set.map_or(Change::None, |set| change(set, &rendered.stateful_set));
-        let last_ready_template =
-            pinned::noted(rendered, observed).and_then(|annotations| annotations.get(names::SERVED));
+        let change = set.map_or(TemplateChange::None, |set| classify_change(set, &rendered.stateful_set));
+        let last_ready_template = pinned::last_served_annotations(rendered, observed)
+            .and_then(|annotations| annotations.get(names::SERVED));
 
         let rack = None;
         let is_outdated = false;
@@ -104,30 +104,31 @@ impl<'a> View<'a> {
             rendered,
             set,
             is_lost,
-            served: last_ready_template,
-            map: config_map,
+            last_ready_template,
+            config_map,
             pod,
             rack,
             change,
-            is_behind: is_outdated,
-            is_told: has_restart_annotation,
-            held: role_blocker,
-            kept: skip_reason,
+            is_outdated,
+            has_restart_annotation,
+            role_blocker,
+            skip_reason,
         };
 
         let template = set.and_then(|s| s.annotations().get(names::TEMPLATE));
         let pod_template = pod.map(|p| p.annotations().get(names::TEMPLATE));
-        view.is_behind =
+        view.is_outdated =
             template.is_some() && pod_template.is_some_and(|pod_template| pod_template != template);
-        view.is_behind |= !view.is_running() && view.lacks_formatting();
+        view.is_outdated |= !view.is_running() && view.lacks_formatting();
 
         let requested = pod.and_then(|p| p.annotations().get(names::RESTART));
-        view.is_told = requested.is_some() && requested != view.of_template(names::RESTART);
+        view.has_restart_annotation =
+            requested.is_some() && requested != view.template_annotation(names::RESTART);
         view
     }
 
     /// An annotation of the set's template.
-    pub fn of_template(&self, key: &str) -> Option<&'a String> {
+    pub fn template_annotation(&self, key: &str) -> Option<&'a String> {
         self.set?.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(key)
     }
 
@@ -138,7 +139,7 @@ impl<'a> View<'a> {
 
     /// Whether the pod became ready less than `span` ago. A timestamp far in the future, from a kubelet with
     /// a skewed clock, does not count.
-    pub fn is_new(&self, span: SignedDuration, now: Timestamp) -> bool {
+    pub fn became_ready_within(&self, span: SignedDuration, now: Timestamp) -> bool {
         let since = self.pod.and_then(readiness).and_then(|c| c.last_transition_time.as_ref());
         since.is_some_and(|since| now.duration_since(since.0).abs() < span)
     }
@@ -148,44 +149,44 @@ impl<'a> View<'a> {
         let condition = self.pod.and_then(|pod| condition(pod, "Ready"));
         let since = condition.and_then(|ready| ready.last_transition_time.as_ref());
         let since = since.or_else(|| self.pod.and_then(|pod| pod.metadata.creation_timestamp.as_ref()));
-        let is_long = since.is_some_and(|since| now.duration_since(since.0).abs() >= START);
-        !self.is_ready() && is_long && self.closed_gate().is_none()
+        let is_long = since.is_some_and(|since| now.duration_since(since.0).abs() >= STUCK_AFTER);
+        !self.is_ready() && is_long && self.pending_readiness_gate().is_none()
     }
 
     /// Whether the pod is crashing, unschedulable or stuck.
-    fn fails(&self, now: Timestamp) -> bool {
+    fn is_failing(&self, now: Timestamp) -> bool {
         let Some(pod) = self.pod else { return false };
         let is_unschedulable =
             || condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled.status == "False");
         // A pod that shuts down is still `Ready` for some seconds, with the transition time of its start.
         let is_stopping =
-            self.is_going(now) && condition(pod, "Ready").is_some_and(|ready| ready.status == "True");
+            self.is_terminating(now) && condition(pod, "Ready").is_some_and(|ready| ready.status == "True");
         !self.is_ready()
             && (pod::failing(pod).is_some() || is_unschedulable() || (self.is_stuck(now) && !is_stopping))
     }
 
     /// Whether the node is down to apply a change, with no sign of failure.
     pub fn is_restarting(&self, now: Timestamp) -> bool {
-        !self.is_ready() && !self.fails(now) && self.served.is_some() && !self.has_served()
+        !self.is_ready() && !self.is_failing(now) && self.last_ready_template.is_some() && !self.has_served()
     }
 
     /// Whether the node is known to have been ready with its StatefulSet's current template.
     pub fn has_served(&self) -> bool {
-        self.served == self.set.and_then(|set| set.annotations().get(names::TEMPLATE))
+        self.last_ready_template == self.set.and_then(|set| set.annotations().get(names::TEMPLATE))
     }
 
     /// Whether the node is failing with a template with which it was never ready, and which the spec no
     /// longer has because the change was reverted.
     pub fn is_broken_by_change(&self, now: Timestamp) -> bool {
-        self.change == Change::Asked && self.fails(now) && !self.has_served()
+        self.change == TemplateChange::Requested && self.is_failing(now) && !self.has_served()
     }
 
     /// The source from which to repair the node without applying the pending change. Returns `None` if it
     /// needs no repair, or if only a change would help. `waits` means that the node may not apply the current
     /// spec yet.
-    pub fn keeps(&self, waits: bool, now: Timestamp) -> Option<Keeps> {
+    pub fn repair_source(&self, waits: bool, now: Timestamp) -> Option<RepairSource> {
         if waits && self.is_broken_by_change(now) {
-            return self.served.map(|_| Keeps::Served);
+            return self.last_ready_template.map(|_| RepairSource::LastServed);
         }
 
         let template = &self.set?.spec.as_ref()?.template;
@@ -193,42 +194,44 @@ impl<'a> View<'a> {
             .metadata
             .as_ref()
             .and_then(|metadata| metadata.annotations.as_ref()?.get(names::FORMATS));
-        let is_due = self.is_lost || formats != pinned::to_format(template, self.node).as_ref();
-        is_due.then_some(Keeps::Present)
+        let is_due = self.is_lost || formats != pinned::directories_to_format(template, self.node).as_ref();
+        is_due.then_some(RepairSource::Deployed)
     }
 
     /// Whether the pod is unready although its containers were ready at the kubelet's last report. Then only
     /// the Kubernetes node is known to be unreachable.
-    pub fn is_silent(&self) -> bool {
+    pub fn is_kubelet_silent(&self) -> bool {
         let ready = self.pod.and_then(|pod| condition(pod, "ContainersReady"));
-        !self.is_ready() && ready.is_some_and(|ready| ready.status == "True") && self.closed_gate().is_none()
+        !self.is_ready()
+            && ready.is_some_and(|ready| ready.status == "True")
+            && self.pending_readiness_gate().is_none()
     }
 
     /// The readiness gate that an otherwise ready pod is waiting for.
-    pub fn closed_gate(&self) -> Option<&'a str> {
-        self.pod.and_then(pod::closed_gate)
+    pub fn pending_readiness_gate(&self) -> Option<&'a str> {
+        self.pod.and_then(pod::pending_readiness_gate)
     }
 
     /// Whether the pod has only just become ready.
     pub fn is_settling(&self, now: Timestamp) -> bool {
-        self.is_new(SETTLING, now)
+        self.became_ready_within(MIN_READY, now)
     }
 
     /// Whether the pod is terminating, and not stuck on an unreachable Kubernetes node.
-    pub fn is_going(&self, now: Timestamp) -> bool {
+    pub fn is_terminating(&self, now: Timestamp) -> bool {
         // `deletionTimestamp` is the end of the grace period.
         let until = self.pod.and_then(|pod| pod.metadata.deletion_timestamp.as_ref());
-        until.is_some_and(|until| now.duration_since(until.0) < START)
+        until.is_some_and(|until| now.duration_since(until.0) < STUCK_AFTER)
     }
 
     /// Whether both pods are in the same rack.
-    pub fn is_near(&self, other: &View<'_>) -> bool {
+    pub fn is_in_same_rack(&self, other: &NodeView<'_>) -> bool {
         self.rack.is_some() && self.rack == other.rack
     }
 
     /// Whether the node needs neither a new template nor a restart.
-    pub fn is_done(&self) -> bool {
-        self.change == Change::None && !self.is_released()
+    pub fn is_up_to_date(&self) -> bool {
+        self.change == TemplateChange::None && !self.needs_new_pod()
     }
 
     /// Whether the process is running or may be about to.
@@ -238,47 +241,47 @@ impl<'a> View<'a> {
 
     /// Whether the node has a requested change, and no blocker of its own.
     pub fn may_change(&self) -> bool {
-        self.change == Change::Asked && self.held.is_none() && self.kept.is_none()
+        self.change == TemplateChange::Requested && self.role_blocker.is_none() && self.skip_reason.is_none()
     }
 
     /// Whether the pod must be recreated from its StatefulSet's current template.
-    pub fn is_released(&self) -> bool {
-        self.is_behind || self.is_told
+    pub fn needs_new_pod(&self) -> bool {
+        self.is_outdated || self.has_restart_annotation
     }
 
     /// Whether a directory must be formatted, but the pod was created without that step.
     fn lacks_formatting(&self) -> bool {
-        let due = self.of_template(names::FORMATS);
+        let due = self.template_annotation(names::FORMATS);
         due.is_some() && self.pod.is_some_and(|pod| pod.annotations().get(names::FORMATS) != due)
     }
 
     /// Describes the node's pending restart for the status.
     pub fn pending(&self) -> Option<String> {
-        if let Some(why) = &self.kept {
+        if let Some(why) = &self.skip_reason {
             return Some(format!("is not being restarted: {why}"));
         }
 
         let message = match self.change {
-            Change::Asked if self.held.is_some() => self.held.as_deref(),
-            _ if self.is_behind => Some("is restarting to apply the spec change"),
-            _ if self.is_told => Some("is restarting as requested by its pod's annotation"),
-            Change::None => None,
-            Change::Unasked => Some(
+            TemplateChange::Requested if self.role_blocker.is_some() => self.role_blocker.as_deref(),
+            _ if self.is_outdated => Some("is restarting to apply the spec change"),
+            _ if self.has_restart_annotation => Some("is restarting as requested by its pod's annotation"),
+            TemplateChange::None => None,
+            TemplateChange::Implicit => Some(
                 "has a pending restart, because the operator was upgraded or the number of nodes changed; \
                  it restarts with the next spec change, or when the annotation ottla.dev/restart or \
                  ottla.dev/approve is set",
             ),
-            Change::Asked => Some("is waiting for its turn to apply the spec change"),
+            TemplateChange::Requested => Some("is waiting for its turn to apply the spec change"),
         };
         message.map(str::to_owned)
     }
 }
 
-fn change(present: &StatefulSet, rendered: &StatefulSet) -> Change {
+fn classify_change(present: &StatefulSet, rendered: &StatefulSet) -> TemplateChange {
     let same = |key| present.annotations().get(key) == rendered.annotations().get(key);
     match (same(names::TEMPLATE), same(names::REQUEST)) {
-        (true, _) => Change::None,
-        (false, true) => Change::Unasked,
-        (false, false) => Change::Asked,
+        (true, _) => TemplateChange::None,
+        (false, true) => TemplateChange::Implicit,
+        (false, false) => TemplateChange::Requested,
     }
 }

@@ -7,15 +7,15 @@ use crate::{
         observe::{KafkaState, Observed, pod},
         spec::Node,
     },
-    kafka::{Quorum, quorum::Replica},
+    kafka::{Quorum, quorum::QuorumReplica},
 };
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use ottla_api::names;
 
 /// The reason why `node` cannot yet drop a role that it has in `set`.
-pub fn held(node: &Node, set: &StatefulSet, kafka_state: &KafkaState) -> Option<String> {
-    if pod::starts(set, names::CONTROLLER) && !node.is_controller() {
+pub fn removal_blocker(node: &Node, set: &StatefulSet, kafka_state: &KafkaState) -> Option<String> {
+    if pod::template_has_role(set, names::CONTROLLER) && !node.is_controller() {
         let Some(quorum) = &kafka_state.quorum else {
             return Some("keeps the controller role until the active controller is known".to_owned());
         };
@@ -24,7 +24,7 @@ pub fn held(node: &Node, set: &StatefulSet, kafka_state: &KafkaState) -> Option<
         }
     }
 
-    if pod::starts(set, names::BROKER) && !node.is_broker() {
+    if pod::template_has_role(set, names::BROKER) && !node.is_broker() {
         let Some(placement) = &kafka_state.placement else {
             return Some(
                 "keeps the broker role until the operator can confirm that it has no replicas".to_owned(),
@@ -43,8 +43,8 @@ pub fn held(node: &Node, set: &StatefulSet, kafka_state: &KafkaState) -> Option<
 
 /// The quorum without the observers that are not running as controllers. Brokers are observers too, but
 /// cannot become voters.
-pub fn of_controllers(quorum: &Quorum, observed: &Observed) -> Quorum {
-    let runs_as_controller = |replica: &&Replica| {
+pub fn without_broker_observers(quorum: &Quorum, observed: &Observed) -> Quorum {
+    let runs_as_controller = |replica: &&QuorumReplica| {
         let id = replica.id.to_string();
         observed.pods.iter().any(|pod| {
             pod.labels().get(names::NODE) == Some(&id) && pod.labels().contains_key(names::CONTROLLER)

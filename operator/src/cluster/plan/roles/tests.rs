@@ -3,13 +3,13 @@ use crate::{
     cluster::{
         build::{address::Addresses, workload},
         plan::{
-            quorum::{self, Step},
+            quorum::{self, VoterChange},
             restart,
         },
         spec::ValidatedCluster,
     },
     fixtures::{cluster, validated},
-    kafka::{Partition, Placement},
+    kafka::{PartitionPlacement, Placement},
 };
 use k8s_openapi::api::core::v1::Pod;
 use ottla_api::ids::NodeId;
@@ -26,7 +26,7 @@ const CONTROLLER: &[&str] = &["controller"];
 struct World {
     cluster: ValidatedCluster,
     observed: Observed,
-    answers: KafkaState,
+    kafka_state: KafkaState,
 }
 
 fn spec(pools: Pools<'_>) -> impl FnOnce(&mut Value) {
@@ -36,8 +36,8 @@ fn spec(pools: Pools<'_>) -> impl FnOnce(&mut Value) {
     move |s| s["nodePools"] = pools
 }
 
-fn replica(id: i32) -> Replica {
-    Replica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
+fn replica(id: i32) -> QuorumReplica {
+    QuorumReplica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
 }
 
 fn pod(set: &StatefulSet) -> Pod {
@@ -64,12 +64,12 @@ impl World {
             ..KafkaState::default()
         };
 
-        let mut world = Self { cluster, observed: Observed::default(), answers: kafka_state };
+        let mut world = Self { cluster, observed: Observed::default(), kafka_state };
         world.restart();
         world
     }
 
-    fn ask(&mut self, pools: Pools<'_>) {
+    fn set_pools(&mut self, pools: Pools<'_>) {
         self.cluster = validated(&cluster(spec(pools)), &self.observed).unwrap();
     }
 
@@ -77,7 +77,7 @@ impl World {
     /// names.
     fn restart(&mut self) -> Vec<String> {
         let workload = workload(&self.cluster, &self.observed, &Addresses::default());
-        let plan = restart::plan(&self.cluster, &workload, &self.observed, &self.answers);
+        let plan = restart::plan(&self.cluster, &workload, &self.observed, &self.kafka_state);
 
         let mut restarted = Vec::new();
         for node in workload.nodes.into_iter().filter(|n| plan.write.contains(&n.id)) {
@@ -97,17 +97,17 @@ impl World {
     }
 
     /// Applies the next voter change, if any. All other running nodes are observers.
-    fn vote(&mut self) -> quorum::Plan {
+    fn change_voters(&mut self) -> quorum::QuorumPlan {
         let wanted: BTreeSet<i32> = self.cluster.controllers().map(|n| n.id.0).collect();
-        let quorum = self.answers.quorum.as_mut().unwrap();
+        let quorum = self.kafka_state.quorum.as_mut().unwrap();
         let ids = self.observed.pods.iter().map(|p| p.labels()[names::NODE].parse::<i32>().unwrap());
         let observers = ids.filter(|id| quorum.voters.iter().all(|v| v.id != *id));
         quorum.observers = observers.map(replica).collect();
 
-        let plan = quorum::plan(&wanted, &of_controllers(quorum, &self.observed));
+        let plan = quorum::plan(&wanted, &without_broker_observers(quorum, &self.observed));
         match plan {
-            quorum::Plan::Step(Step::Add { id, .. }) => quorum.voters.push(replica(id)),
-            quorum::Plan::Step(Step::Remove { id, .. }) => quorum.voters.retain(|v| v.id != id),
+            quorum::QuorumPlan::Step(VoterChange::Add { id, .. }) => quorum.voters.push(replica(id)),
+            quorum::QuorumPlan::Step(VoterChange::Remove { id, .. }) => quorum.voters.retain(|v| v.id != id),
             _ => {}
         }
         quorum.leader = quorum.voters.first().map(|v| v.id);
@@ -115,7 +115,7 @@ impl World {
     }
 
     fn voters(&self) -> BTreeSet<i32> {
-        self.answers.quorum.iter().flat_map(|q| q.voters.iter().map(|v| v.id)).collect()
+        self.kafka_state.quorum.iter().flat_map(|q| q.voters.iter().map(|v| v.id)).collect()
     }
 
     fn has_role(&self, id: i32, role: &str) -> bool {
@@ -135,14 +135,14 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
     ] {
         let mut world = World::new(before);
         let least = world.voters().len();
-        world.ask(after);
+        world.set_pools(after);
         let wanted: BTreeSet<i32> = world.cluster.controllers().map(|n| n.id.0).collect();
 
         let mut rounds = 0;
         loop {
             let restarted = world.restart();
             assert!(restarted.iter().filter(|name| !name.contains("-b-")).count() <= 1, "{restarted:?}");
-            let settled = world.vote() == quorum::Plan::Settled;
+            let settled = world.change_voters() == quorum::QuorumPlan::Settled;
             let voters = world.voters();
             assert!(voters.iter().all(|id| world.has_role(*id, names::CONTROLLER)), "{voters:?}");
             assert!(voters.len() >= least);
@@ -163,33 +163,33 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
 #[test]
 fn a_role_is_kept_until_the_cluster_no_longer_depends_on_it() {
     let mut world = World::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
-    world.ask(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
+    world.set_pools(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     let set = world.observed.stateful_sets[0].clone();
-    let blocker = |world: &World| held(&world.cluster.nodes[0], &set, &world.answers);
+    let blocker = |world: &World| removal_blocker(&world.cluster.nodes[0], &set, &world.kafka_state);
 
     assert!(blocker(&world).unwrap().contains("removed from the voters"));
-    world.answers.quorum.as_mut().unwrap().voters.remove(0);
+    world.kafka_state.quorum.as_mut().unwrap().voters.remove(0);
     assert_eq!(blocker(&world), None);
-    world.answers.quorum = None;
+    world.kafka_state.quorum = None;
     assert!(blocker(&world).unwrap().contains("until the active controller is known"));
 
-    world.ask(&[("a", CONTROLLER, 3), ("b", BOTH, 1)]);
+    world.set_pools(&[("a", CONTROLLER, 3), ("b", BOTH, 1)]);
     assert_eq!(blocker(&world), None);
-    let partition = Partition { name: "orders-0".into(), replicas: vec![0], isr: vec![0] };
-    world.answers.placement = Some(Placement(vec![partition]));
+    let partition = PartitionPlacement { name: "orders-0".into(), replicas: vec![0], isr: vec![0] };
+    world.kafka_state.placement = Some(Placement(vec![partition]));
     assert!(blocker(&world).unwrap().contains("still has a replica of partition orders-0"));
-    world.answers.placement = None;
+    world.kafka_state.placement = None;
     assert!(blocker(&world).unwrap().contains("until the operator can confirm"));
 }
 
 #[test]
 fn a_node_that_must_keep_a_role_keeps_its_template_even_while_it_is_down() {
     let mut world = World::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
-    world.ask(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
+    world.set_pools(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     world.observed.pods.clear();
 
     let workload = workload(&world.cluster, &world.observed, &Addresses::default());
-    let plan = restart::plan(&world.cluster, &workload, &world.observed, &world.answers);
+    let plan = restart::plan(&world.cluster, &workload, &world.observed, &world.kafka_state);
     assert_eq!(plan.write, BTreeSet::from([NodeId(3)]), "node 3 does not change with the other voters");
     assert!(plan.pending[&NodeId(0)].contains("removed from the voters"), "{plan:?}");
 }

@@ -67,7 +67,7 @@ pub fn check(
         let key = normalized(key);
         let value = value.map(str::trim);
         let key = key.strip_prefix("cfg.").unwrap_or(&key);
-        if let Some(reason) = objection(spec, key, value) {
+        if let Some(reason) = rejection_reason(spec, key, value) {
             return Err(Invalid::Spec { field, reason });
         }
         overrides.extend(effect(spec, key, value, is_config).map(|effect| format!("{field}: {effect}")));
@@ -134,7 +134,7 @@ fn is(value: Option<&str>, expected: &str) -> bool {
     value.is_some_and(|value| value.eq_ignore_ascii_case(expected))
 }
 
-fn objection(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<String> {
+fn rejection_reason(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<String> {
     let is_secured = spec.authorization.is_some()
         || spec.listeners.iter().any(|listener| listener.authentication.is_some());
     let is_permissive = spec.security.as_ref().is_some_and(|security| security.target == Some(Target::Open));
@@ -173,7 +173,7 @@ fn of_listener(listener: &Listener, key: &str, value: Option<&str>) -> Option<St
         ANONYMOUS if listener.authentication.is_some() && !is(value, "false") => {
             ("anonymous", "authentication")
         }
-        "ssl.client.auth" if listener.asks_for_certificates() && !is(value, "required") => {
+        "ssl.client.auth" if listener.requires_client_certificates() && !is(value, "required") => {
             ("anonymous", "authentication")
         }
         _ => return None,

@@ -1,7 +1,7 @@
 //! Resolves the `pods` settings of the cluster and its pools into Kubernetes types, and lists the objects
 //! that pods refer to by name.
 
-use super::{Invalid, overrides::strict};
+use super::{Invalid, overrides::parse_strict};
 use k8s_openapi::api::core::v1::{
     self as core, Affinity, ConfigMapKeySelector, EnvVar, EnvVarSource, PodTemplateSpec, SecretKeySelector,
     Volume, VolumeMount,
@@ -39,7 +39,7 @@ pub struct PodDetails {
     /// The name of the ServiceAccount.
     pub service_account: Option<String>,
     /// The termination grace period in seconds.
-    pub grace: Option<i64>,
+    pub grace_period_seconds: Option<i64>,
     /// Extra environment variables of the broker container.
     pub env: Vec<EnvVar>,
     /// Extra volumes, with their mounts.
@@ -52,7 +52,7 @@ pub struct PodDetails {
 
 /// The pool's pod settings, merged over the cluster's.
 pub fn settings(cluster: &KafkaCluster, pool: &NodePool) -> PodSettings {
-    pool.pods.over(&cluster.spec.pods)
+    pool.pods.merged_over(&cluster.spec.pods)
 }
 
 /// Resolves a pool's pod settings. Each level is first validated separately, so that an error names the field
@@ -61,28 +61,28 @@ pub fn settings(cluster: &KafkaCluster, pool: &NodePool) -> PodSettings {
 /// # Errors
 /// The first invalid field.
 pub fn resolve(cluster: &KafkaCluster, pool: &NodePool) -> Result<PodDetails, Invalid> {
-    details("spec.pods", &cluster.spec.pods)?;
+    resolve_settings("spec.pods", &cluster.spec.pods)?;
     let field = format!("spec.nodePools[{}].pods", pool.name);
-    details(&field, &pool.pods)?;
-    details(&field, &settings(cluster, pool))
+    resolve_settings(&field, &pool.pods)?;
+    resolve_settings(&field, &settings(cluster, pool))
 }
 
-fn refuse(field: String, reason: impl Into<String>) -> Invalid {
+fn invalid_field(field: String, reason: impl Into<String>) -> Invalid {
     Invalid::Spec { field, reason: reason.into() }
 }
 
-fn details(field: &str, spec: &PodSettings) -> Result<PodDetails, Invalid> {
+fn resolve_settings(field: &str, spec: &PodSettings) -> Result<PodDetails, Invalid> {
     for (part, map) in [
         ("metadata.labels", &spec.metadata.labels),
         ("metadata.annotations", &spec.metadata.annotations),
         ("nodeSelector", &spec.node_selector),
     ] {
-        keys(&format!("{field}.{part}"), map)?;
+        check_keys(&format!("{field}.{part}"), map)?;
     }
 
     let affinity = spec.affinity.as_ref();
     let affinity =
-        affinity.map(|a| strict(&format!("{field}.affinity"), &serde_json::json!(a), "an affinity"));
+        affinity.map(|a| parse_strict(&format!("{field}.affinity"), &serde_json::json!(a), "an affinity"));
     let env = spec.env.iter().map(|v| variable(&format!("{field}.env[{}]", v.name), v));
     let volumes = spec.volumes.iter().map(|v| volume(&format!("{field}.volumes[{}]", v.name), v));
     let volumes = volumes.collect::<Result<Vec<_>, _>>()?;
@@ -90,7 +90,7 @@ fn details(field: &str, spec: &PodSettings) -> Result<PodDetails, Invalid> {
     let mut paths = BTreeSet::new();
     if let Some((duplicate, mount)) = volumes.iter().find(|(_, mount)| !paths.insert(&mount.mount_path)) {
         let reason = format!("another volume is mounted at {}", mount.mount_path);
-        return Err(refuse(format!("{field}.volumes[{}].mountPath", duplicate.name), reason));
+        return Err(invalid_field(format!("{field}.volumes[{}].mountPath", duplicate.name), reason));
     }
 
     Ok(PodDetails {
@@ -103,7 +103,7 @@ fn details(field: &str, spec: &PodSettings) -> Result<PodDetails, Invalid> {
         priority_class: spec.priority_class_name.clone(),
         pull_secrets: spec.image_pull_secrets.iter().flatten().map(|s| s.name.clone()).collect(),
         service_account: spec.service_account_name.clone(),
-        grace: spec.termination_grace_period_seconds,
+        grace_period_seconds: spec.termination_grace_period_seconds,
         env: env.collect::<Result<_, _>>()?,
         volumes,
         liveness: spec.liveness_probe.unwrap_or_default(),
@@ -112,18 +112,18 @@ fn details(field: &str, spec: &PodSettings) -> Result<PodDetails, Invalid> {
 }
 
 /// Checks that label or annotation keys are valid qualified names, and not reserved by the operator.
-pub fn keys(field: &str, map: &BTreeMap<String, String>) -> Result<(), Invalid> {
+pub fn check_keys(field: &str, map: &BTreeMap<String, String>) -> Result<(), Invalid> {
     map.keys().try_for_each(|key| {
         let at = || format!("{field}[{key}]");
         if !is_qualified(key) {
-            return Err(refuse(
+            return Err(invalid_field(
                 at(),
                 "is not a valid label or annotation key: use an optional DNS prefix and '/', then at most \
                  63 letters, digits, '-', '_' or '.'",
             ));
         }
         if names::is_own_key(key) {
-            return Err(refuse(at(), "is set by the operator"));
+            return Err(invalid_field(at(), "is set by the operator"));
         }
         Ok(())
     })
@@ -160,13 +160,14 @@ fn toleration(spec: &Toleration) -> core::Toleration {
 }
 
 fn variable(field: &str, spec: &Variable) -> Result<EnvVar, Invalid> {
-    is_free(field, &spec.name)?;
+    check_not_reserved(field, &spec.name)?;
 
     let source = spec.value_from.as_ref().map(|from| -> Result<EnvVarSource, Invalid> {
         let at = |part: &str| format!("{field}.valueFrom.{part}");
-        let field_ref = from.field_ref.as_ref().map(|v| strict(&at("fieldRef"), v, "an ObjectFieldSelector"));
+        let field_ref =
+            from.field_ref.as_ref().map(|v| parse_strict(&at("fieldRef"), v, "an ObjectFieldSelector"));
         let resource = from.resource_field_ref.as_ref();
-        let resource = resource.map(|v| strict(&at("resourceFieldRef"), v, "a ResourceFieldSelector"));
+        let resource = resource.map(|v| parse_strict(&at("resourceFieldRef"), v, "a ResourceFieldSelector"));
         Ok(EnvVarSource {
             config_map_key_ref: from
                 .config_map_key_ref
@@ -185,10 +186,10 @@ fn variable(field: &str, spec: &Variable) -> Result<EnvVar, Invalid> {
 }
 
 /// Rejects an environment variable that would override a variable or broker property that the operator sets.
-pub fn is_free(field: &str, variable: &str) -> Result<(), Invalid> {
+pub fn check_not_reserved(field: &str, variable: &str) -> Result<(), Invalid> {
     let Some(rest) = variable.strip_prefix("KAFKA_") else {
         return match variable {
-            names::HOST_IP | names::POD_IP => Err(refuse(field.to_owned(), "is set by the operator")),
+            names::HOST_IP | names::POD_IP => Err(invalid_field(field.to_owned(), "is set by the operator")),
             _ => Ok(()),
         };
     };
@@ -197,7 +198,7 @@ pub fn is_free(field: &str, variable: &str) -> Result<(), Invalid> {
     let owned = owned_hint(&key);
     let owned = owned.or((variable == names::RACK).then_some("set spec.rack"));
     match owned {
-        Some(hint) => Err(refuse(field.to_owned(), format!("is set by the operator: {hint}"))),
+        Some(hint) => Err(invalid_field(field.to_owned(), format!("is set by the operator: {hint}"))),
         None => Ok(()),
     }
 }
@@ -212,14 +213,14 @@ fn volume(field: &str, spec: &ExtraVolume) -> Result<(Volume, VolumeMount), Inva
         "persistentVolumeClaim": spec.persistent_volume_claim,
         "csi": spec.csi,
     });
-    let volume: Volume = strict(field, &source, "a volume")?;
+    let volume: Volume = parse_strict(field, &source, "a volume")?;
 
     let config_map = volume.config_map.as_ref().is_some_and(|c| c.name.is_empty());
     let secret =
         volume.secret.as_ref().is_some_and(|s| s.secret_name.as_deref().unwrap_or_default().is_empty());
     for (is_nameless, part) in [(config_map, "configMap.name"), (secret, "secret.secretName")] {
         if is_nameless {
-            return Err(refuse(format!("{field}.{part}"), "is missing"));
+            return Err(invalid_field(format!("{field}.{part}"), "is missing"));
         }
     }
 

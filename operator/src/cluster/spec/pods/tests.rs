@@ -5,7 +5,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-fn refused(pods: Value) -> String {
+fn rejection(pods: Value) -> String {
     validated(&cluster(|s| s["pods"] = pods), &Observed::default()).unwrap_err().to_string()
 }
 
@@ -58,7 +58,7 @@ fn errors_name_the_field_where_the_value_was_set() {
             "spec.pods.volumes[a].configMap.name: is missing",
         ),
     ] {
-        let found = refused(pods);
+        let found = rejection(pods);
         assert!(found.starts_with(expected), "{found}");
     }
 }

@@ -38,8 +38,8 @@ pub fn validate(
         return Err(Invalid::ClaimTerminating(claim.name_any()));
     }
 
-    let config = rendered("spec.config", &cluster.spec.config)?;
-    listeners(&cluster.spec.listeners)?;
+    let config = render_config("spec.config", &cluster.spec.config)?;
+    check_listeners(&cluster.spec.listeners)?;
     ephemeral::check(cluster, observed)?;
 
     let mut identity =
@@ -51,26 +51,28 @@ pub fn validate(
     if let Some(claim) = terminating().find(is_desired) {
         return Err(Invalid::ClaimTerminating(claim.name_any()));
     }
-    identity.note_formatted(&observed.pods);
+    identity.mark_formatted(&observed.pods);
 
-    let nodes = nodes(cluster, &identity, observed)?;
-    nodes.iter().try_for_each(|node| name_lengths(node, &cluster.spec.listeners))?;
+    let nodes = resolve_nodes(cluster, &identity, observed)?;
+    nodes.iter().try_for_each(|node| check_name_lengths(node, &cluster.spec.listeners))?;
     super::hosts::check(&cluster.spec.listeners, &nodes)?;
     super::adoption::check(cluster, &nodes, observed)?;
     let security_overrides = enforcement::check(&cluster.spec, &config, &nodes)?;
 
     let image = cluster.spec.image.clone();
-    let image = image.unwrap_or_else(|| of_release(default_image, cluster.spec.version.as_deref()));
+    let image = image.unwrap_or_else(|| image_for_version(default_image, cluster.spec.version.as_deref()));
     let overrides_image = |node: &Node| node.container().is_some_and(|c| c.image.is_some());
     let version = cluster.spec.version.as_deref();
-    let inter_node_tls = security::closes_nodes(cluster, &image, &nodes, observed);
+    let inter_node_tls = security::requires_inter_node_tls(cluster, &image, &nodes, observed);
     let has_custom_image =
         version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(overrides_image);
 
     let mut validated = ValidatedCluster {
         name: cluster.name_any(),
         namespace: cluster.namespace().unwrap_or_default(),
-        owner: cluster.controller_owner_ref(&()).ok_or_else(|| spec("metadata.uid", "is missing"))?,
+        owner: cluster
+            .controller_owner_ref(&())
+            .ok_or_else(|| invalid_field("metadata.uid", "is missing"))?,
         mode: cluster.spec.mode,
         cluster_id: ephemeral::cluster_id(&nodes, observed).unwrap_or(identity.cluster_id),
         first_voters: first_voters(cluster, &identity),
@@ -82,8 +84,8 @@ pub fn validate(
         backup: super::backup::AppliedBackup::default(),
         store_problem: None,
         rollout: cluster.spec.rollout.clone(),
-        approved: approved(cluster),
-        restart: wish_to_restart(cluster).cloned(),
+        approved: approved_plans(cluster),
+        restart: requested_restart(cluster).cloned(),
         warnings: [
             warnings::of(&nodes),
             Vec::from_iter(super::adoption::warning(cluster)),
@@ -97,11 +99,11 @@ pub fn validate(
         loggers: cluster.spec.loggers.iter().map(|(k, v)| (k.clone(), v.as_str().to_owned())).collect(),
         network_policies: cluster.spec.network_policies,
         rack: cluster.spec.rack.as_ref().map(|r| r.topology_key),
-        image_is_chosen: has_custom_image,
+        has_custom_image,
         security_overrides,
         authorization: cluster.spec.authorization.clone(),
         security: cluster.spec.security.clone().unwrap_or_default(),
-        protections: protections::of(cluster, inter_node_tls),
+        protections: protections::desired_stages(cluster, inter_node_tls),
         image,
     };
 
@@ -144,7 +146,7 @@ fn replication_defaults(
 }
 
 /// The image with its tag replaced by `version`, if one is set.
-fn of_release(image: &str, version: Option<&str>) -> String {
+fn image_for_version(image: &str, version: Option<&str>) -> String {
     let Some(version) = version else { return image.to_owned() };
     let name = image.split_once('@').map_or(image, |(name, _)| name);
     // A colon before the last slash belongs to the registry's port.
@@ -161,7 +163,7 @@ fn first_voters(cluster: &KafkaCluster, identity: &Identity) -> String {
     voters.collect::<Vec<_>>().join(",")
 }
 
-fn spec(field: impl Into<String>, reason: impl Into<String>) -> Invalid {
+fn invalid_field(field: impl Into<String>, reason: impl Into<String>) -> Invalid {
     Invalid::Spec { field: field.into(), reason: reason.into() }
 }
 
@@ -169,20 +171,20 @@ fn spec(field: impl Into<String>, reason: impl Into<String>) -> Invalid {
 ///
 /// # Errors
 /// The first entry that has an invalid value or is reserved by the operator.
-pub fn rendered(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, String>, Invalid> {
-    let config = config.rendered().map_err(|e| spec(format!("{field}[{}]", e.key), e.reason))?;
+pub fn render_config(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, String>, Invalid> {
+    let config = config.rendered().map_err(|e| invalid_field(format!("{field}[{}]", e.key), e.reason))?;
     for key in config.keys() {
         let owned = owned_hint(key);
         let reserved_prefixes =
             ["controller.quorum.voters", "listener.name.controller.", "listener.name.replication."];
         if let Some(hint) = owned {
-            return Err(spec(format!("{field}[{key}]"), format!("is set by the operator: {hint}")));
+            return Err(invalid_field(format!("{field}[{key}]"), format!("is set by the operator: {hint}")));
         }
         if reserved_prefixes.iter().any(|prefix| key.starts_with(prefix)) {
-            return Err(spec(format!("{field}[{key}]"), "is set by the operator"));
+            return Err(invalid_field(format!("{field}[{key}]"), "is set by the operator"));
         }
         if keys::broker(key).is_some_and(|k| k.visibility == Visibility::DynamicOnly) {
-            return Err(spec(
+            return Err(invalid_field(
                 format!("{field}[{key}]"),
                 "is a replication throttle, which is only set dynamically during a partition reassignment: \
                  remove it",
@@ -195,7 +197,7 @@ pub fn rendered(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, 
 
 /// Checks the constraints that the CEL rules cannot: unique node ports across listeners, and valid label and
 /// annotation keys.
-fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
+fn check_listeners(listeners: &[Listener]) -> Result<(), Invalid> {
     let mut ports = BTreeSet::new();
     for listener in listeners {
         let nodes = listener
@@ -205,17 +207,17 @@ fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
 
         let field = format!("spec.listeners[{}]", listener.name);
         for map in [&listener.metadata.labels, &listener.metadata.annotations] {
-            pods::keys(&format!("{field}.metadata"), map)?;
+            pods::check_keys(&format!("{field}.metadata"), map)?;
         }
         for entry in &listener.advertised {
-            pods::keys(&format!("{field}.advertised[{}].annotations", entry.node), &entry.annotations)?;
+            pods::check_keys(&format!("{field}.advertised[{}].annotations", entry.node), &entry.annotations)?;
         }
 
         let bootstrap = listener.node_port.map(|p| (String::new(), p));
         for (part, port) in bootstrap.into_iter().chain(nodes) {
             if !ports.insert(port) {
                 let field = format!("spec.listeners[{}].{part}nodePort", listener.name);
-                return Err(spec(field, format!("port {port} is used more than once")));
+                return Err(invalid_field(field, format!("port {port} is used more than once")));
             }
         }
     }
@@ -224,7 +226,7 @@ fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
 }
 
 /// Checks the names that grow with the node ID, which admission does not know.
-fn name_lengths(node: &Node, listeners: &[Listener]) -> Result<(), Invalid> {
+fn check_name_lengths(node: &Node, listeners: &[Listener]) -> Result<(), Invalid> {
     let exposed = listeners.iter().filter(|listener| node.is_broker() && listener.type_.has_node_services());
     let services = exposed
         .map(|listener| ("Service", names::node_listener(&node.name, &listener.name), names::MAX_LABEL));
@@ -237,10 +239,14 @@ fn name_lengths(node: &Node, listeners: &[Listener]) -> Result<(), Invalid> {
         name.len(),
         if kind == "Service" { " or a listener" } else { "" }
     );
-    Err(spec(format!("spec.nodePools[{}].name", node.pool), reason))
+    Err(invalid_field(format!("spec.nodePools[{}].name", node.pool), reason))
 }
 
-fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Result<Vec<Node>, Invalid> {
+fn resolve_nodes(
+    cluster: &KafkaCluster,
+    identity: &Identity,
+    observed: &Observed,
+) -> Result<Vec<Node>, Invalid> {
     let pool_of = |name: &str| cluster.spec.node_pools.iter().find(|p| p.name == name);
     let pools = identity.nodes.iter().filter_map(|(id, node)| Some((*id, node, pool_of(&node.pool)?)));
     pools
@@ -249,12 +255,12 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
             let adopted = cluster.spec.adoption.as_ref().and_then(|adoption| adoption.node(&pool.name, id.0));
             let volumes = match pool.storage.is_ephemeral() {
                 true => vec![ephemeral::volume()],
-                false => volumes(pool, (&name, adopted), &node.directories, &observed.claims)?,
+                false => resolve_volumes(pool, (&name, adopted), &node.directories, &observed.claims)?,
             };
 
             let claim_metadata = pool.storage.metadata.clone();
             for map in [&claim_metadata.labels, &claim_metadata.annotations] {
-                pods::keys(&format!("spec.nodePools[{}].storage.metadata", pool.name), map)?;
+                pods::check_keys(&format!("spec.nodePools[{}].storage.metadata", pool.name), map)?;
             }
 
             let config = configuration::overrides(cluster, pool, id)?;
@@ -269,8 +275,8 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
                 resources: resources(cluster, pool)?,
                 pods: pods::resolve(cluster, pool)?,
                 overrides,
-                newer: unknown_fields,
-                restart: restart(cluster, &name, observed),
+                unknown_fields,
+                restart: restart_annotation(cluster, &name, observed),
                 first_voter: identity.first_voters.iter().any(|v| v.id == id),
                 request: request::digest_of(cluster, pool, &config, &volumes),
                 config,
@@ -283,8 +289,8 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
 
 /// The volumes of a node: the metadata log volume first, then by ID. With this order, the pod template is the
 /// same whether a volume is in the spec or being removed. An existing PVC keeps its size and class;
-/// [`crate::cluster::volumes`] handles expansion.
-fn volumes(
+/// [`crate::cluster::resolve_volumes`] handles expansion.
+fn resolve_volumes(
     pool: &NodePool,
     (node, adopted): (&str, Option<&AdoptedNode>),
     directories: &BTreeMap<i32, Directory>,
@@ -294,7 +300,7 @@ fn volumes(
     let first = pool.storage.volumes.first().map(|v| v.id);
     let volume = |(id, directory): (&i32, &Directory)| {
         let adopted = adopted.and_then(|adopted| adopted.volume(*id));
-        let name = adopted.map_or_else(|| names::claim(node, *id), |volume| volume.claim.clone());
+        let name = adopted.map_or_else(|| names::pvc(node, *id), |volume| volume.claim.clone());
         let claim = claims.iter().find(|c| c.name_any() == name);
         let pvc_spec = claim.and_then(|c| c.spec.as_ref());
         let size = desired(*id).map(|v| size(pool, v)).transpose()?;
@@ -303,9 +309,9 @@ fn volumes(
 
         Ok(NodeVolume {
             id: *id,
-            size: current_size
-                .or(size)
-                .ok_or_else(|| spec("spec.nodePools", "a volume has no size; set storage.volumes[].size"))?,
+            size: current_size.or(size).ok_or_else(|| {
+                invalid_field("spec.nodePools", "a volume has no size; set storage.volumes[].size")
+            })?,
             class: match pvc_spec {
                 Some(pvc_spec) => pvc_spec.storage_class_name.clone(),
                 None => desired(*id).and_then(|v| v.class.clone()),
@@ -325,15 +331,15 @@ fn size(pool: &NodePool, volume: &Volume) -> Result<Quantity, Invalid> {
     let field = || format!("spec.nodePools[{}].storage.volumes[{}].size", pool.name, volume.id);
     let requested = Quantity(volume.size.clone());
     match quantity::bytes(&requested) {
-        None => Err(spec(field(), format!("{} is not a valid size, such as 10Gi", volume.size))),
-        Some(0) => Err(spec(field(), "must be greater than zero")),
+        None => Err(invalid_field(field(), format!("{} is not a valid size, such as 10Gi", volume.size))),
+        Some(0) => Err(invalid_field(field(), "must be greater than zero")),
         Some(_) => Ok(requested),
     }
 }
 
 /// The plan that the annotation approves, and the approved plan in the status. A GitOps tool may remove the
 /// annotation while the rollout is in progress.
-fn approved(cluster: &KafkaCluster) -> BTreeSet<String> {
+fn approved_plans(cluster: &KafkaCluster) -> BTreeSet<String> {
     let in_progress =
         cluster.status.as_ref().and_then(|status| status.plan.as_ref()).filter(|plan| plan.approved);
     cluster
@@ -346,17 +352,17 @@ fn approved(cluster: &KafkaCluster) -> BTreeSet<String> {
 }
 
 /// The value of the restart annotation, or else that of the restart in progress.
-pub fn wish_to_restart(cluster: &KafkaCluster) -> Option<&String> {
+pub fn requested_restart(cluster: &KafkaCluster) -> Option<&String> {
     let in_progress = || cluster.status.as_ref()?.plan.as_ref()?.restart.as_ref();
     cluster.annotations().get(names::RESTART).or_else(in_progress)
 }
 
 /// The restart value for a node's pod template. If the annotation is removed, the node keeps its current
 /// value, so that the removal causes no restart.
-fn restart(cluster: &KafkaCluster, node: &str, observed: &Observed) -> Option<String> {
+fn restart_annotation(cluster: &KafkaCluster, node: &str, observed: &Observed) -> Option<String> {
     let set = observed.stateful_sets.iter().find(|set| set.name_any() == node);
     let template = set.and_then(|set| set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref());
-    wish_to_restart(cluster).or_else(|| template?.get(names::RESTART)).cloned()
+    requested_restart(cluster).or_else(|| template?.get(names::RESTART)).cloned()
 }
 
 /// The pool's resources, or else the cluster's.
@@ -371,7 +377,7 @@ fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources
         parts.flat_map(|(part, amounts)| amounts.iter().map(move |(name, amount)| (part, name, amount)));
     if let Some((part, name, amount)) = amounts.find(|(_, _, amount)| quantity::bytes(amount).is_none()) {
         let reason = format!("{} is not a quantity, such as 500m, 2 or 4Gi", amount.0);
-        return Err(spec(format!("{field}.{part}[{name}]"), reason));
+        return Err(invalid_field(format!("{field}.{part}[{name}]"), reason));
     }
 
     Ok(configured.cloned())

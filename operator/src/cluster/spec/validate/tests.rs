@@ -6,7 +6,7 @@ use crate::{
 use ottla_api::ids::NodeId;
 use serde_json::json;
 
-fn refused(change: impl FnOnce(&mut serde_json::Value)) -> String {
+fn rejection(change: impl FnOnce(&mut serde_json::Value)) -> String {
     validated(&cluster(change), &Observed::default()).unwrap_err().to_string()
 }
 
@@ -168,14 +168,14 @@ fn a_directory_is_formatted_once_its_format_container_succeeds() {
 #[test]
 fn errors_name_the_invalid_field() {
     let cases = [
-        (refused(|s| s["config"]["retention"] = json!([1])), "spec.config[retention]: the value must be"),
-        (refused(|s| s["config"]["node.id"] = json!(3)), "spec.config[node.id]: is set by the operator"),
+        (rejection(|s| s["config"]["retention"] = json!([1])), "spec.config[retention]: the value must be"),
+        (rejection(|s| s["config"]["node.id"] = json!(3)), "spec.config[node.id]: is set by the operator"),
         (
-            refused(|s| s["config"]["listener.name.controller.ssl.x"] = json!("y")),
+            rejection(|s| s["config"]["listener.name.controller.ssl.x"] = json!("y")),
             "spec.config[listener.name.controller.ssl.x]",
         ),
         (
-            refused(|s| {
+            rejection(|s| {
                 s["listeners"][1]["nodePort"] = json!(31000);
                 s["listeners"].as_array_mut().unwrap().push(json!({
                     "name": "more", "port": 9095, "type": "nodeport", "advertised": [{"node": 0, "nodePort": 31000}]
@@ -184,11 +184,11 @@ fn errors_name_the_invalid_field() {
             "spec.listeners[more].advertised[0].nodePort: port 31000 is used more than once",
         ),
         (
-            refused(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("0")),
+            rejection(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("0")),
             "spec.nodePools[main].storage.volumes[0].size: must be greater than zero",
         ),
         (
-            refused(|s| s["nodePools"][0]["podOverrides"] = json!({"spec": {"priority": "high"}})),
+            rejection(|s| s["nodePools"][0]["podOverrides"] = json!({"spec": {"priority": "high"}})),
             "spec.nodePools[main].podOverrides: ",
         ),
     ];

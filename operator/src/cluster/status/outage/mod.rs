@@ -85,7 +85,7 @@ pub async fn report(
 
     let generation = findings.resource.metadata.generation;
     let condition = degraded.map(|problem| {
-        conditions::about(ConditionType::Degraded, true, Some(problem), previous, generation, clock::now())
+        conditions::build(ConditionType::Degraded, true, Some(problem), previous, generation, clock::now())
     });
     (condition, left.into_iter().filter(|remaining| !remaining.is_zero()).min())
 }
@@ -106,7 +106,7 @@ fn combine(outcome: &Outcome, mut lasting: BTreeMap<&'static str, &str>) -> Opti
 
 /// The message that `Degraded` has for this reason.
 fn reported<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
-    let degraded = conditions::of(ConditionType::Degraded, conditions)?;
+    let degraded = conditions::find(ConditionType::Degraded, conditions)?;
     conditions::problems(degraded)
         .into_iter()
         .find(|(listed, _)| *listed == reason)
@@ -162,7 +162,7 @@ fn candidates(partition: &PartitionImage) -> Vec<i32> {
 fn down_brokers(findings: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
     let grace = |id: i32| match findings.cluster.nodes.iter().find(|node| node.id.0 == id) {
         Some(node) if nodes::is_stuck(node, findings.observed) => Some(STUCK_POD_GRACE),
-        Some(node) if findings.done.restart.away.contains(&node.id) => None,
+        Some(node) if findings.done.restart.restarting.contains(&node.id) => None,
         _ => Some(LONG_GRACE),
     };
     findings.nodes.iter().filter(|node| !node.ready).map(|node| (node.id, grace(node.id))).collect()

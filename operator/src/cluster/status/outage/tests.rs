@@ -1,6 +1,6 @@
 use super::{super::tests, *};
 use crate::{
-    cluster::{act::Done, observe::Observed, spec::ValidatedCluster},
+    cluster::{act::ActionOutcome, observe::Observed, spec::ValidatedCluster},
     fixtures::{cluster, validated},
 };
 use ottla_api::{KafkaCluster, ids::NodeId};
@@ -15,7 +15,7 @@ struct Situation {
     resource: KafkaCluster,
     cluster: ValidatedCluster,
     observed: Observed,
-    done: Done,
+    done: ActionOutcome,
 }
 
 impl Situation {
@@ -70,7 +70,7 @@ fn the_grace_period_of_an_offline_partition_depends_on_its_brokers_pod() {
 fn a_rolling_restart_is_no_outage_unless_its_pod_is_stuck() {
     for (pod, outages) in [(json!({}), 0), (unschedulable(), 1)] {
         let mut situation = Situation::with_pod(pod);
-        situation.done.restart.away.insert(NodeId(0));
+        situation.done.restart.restarting.insert(NodeId(0));
         assert_eq!(situation.graces(Some(&image(-1)), None).len(), outages);
     }
 }
@@ -105,7 +105,7 @@ fn another_problem_keeps_its_reason_and_does_not_hide_an_outage() {
     ] {
         let why = combine(&outcome, lasting.clone());
         let written =
-            [conditions::about(ConditionType::Degraded, true, why, &[], None, jiff::Timestamp::UNIX_EPOCH)];
+            [conditions::build(ConditionType::Degraded, true, why, &[], None, jiff::Timestamp::UNIX_EPOCH)];
 
         assert_eq!(written[0].reason, expected);
         assert_eq!(written[0].message.matches("no leader").count(), 1);

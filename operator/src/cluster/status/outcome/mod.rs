@@ -3,12 +3,12 @@
 
 use super::{
     Findings, ephemeral,
-    health::Trouble,
+    health::HealthProblem,
     nodes::{UNSCHEDULABLE, pod_not_ready, volume_not_bound},
 };
 use crate::cluster::{
     act::{
-        dynamic_config::{PENDING, UNREACHED},
+        dynamic_config::{PENDING, UNREACHABLE},
         security::NOT_IN_FORCE,
     },
     plan::{pause, quorum},
@@ -34,7 +34,7 @@ const ORDER: [Finding; 16] = [
     volume_not_bound,
     pod_not_ready,
     route_pending,
-    foreign_claim,
+    foreign_pvc,
     scale_down_blocked,
     quorum_changing,
     scaling_down,
@@ -42,7 +42,7 @@ const ORDER: [Finding; 16] = [
     rebalancing,
     defaults_pending,
     configuration_pending,
-    trouble,
+    unhealthy,
     store_not_applied,
 ];
 
@@ -104,7 +104,7 @@ fn route_pending(findings: &Findings<'_>) -> Option<Outcome> {
     })
 }
 
-fn foreign_claim(findings: &Findings<'_>) -> Option<Outcome> {
+fn foreign_pvc(findings: &Findings<'_>) -> Option<Outcome> {
     let claim = findings.observed.foreign_claims.first()?;
     let label = names::CLUSTER;
     let message = format!(
@@ -116,7 +116,7 @@ fn foreign_claim(findings: &Findings<'_>) -> Option<Outcome> {
 
 fn scale_down_blocked(findings: &Findings<'_>) -> Option<Outcome> {
     let done = findings.done;
-    let (id, reason) = done.scale_down.held.iter().find(|(id, _)| done.scale_down.blocked.contains(id))?;
+    let (id, reason) = done.scale_down.pending.iter().find(|(id, _)| done.scale_down.blocked.contains(id))?;
     let pool = done.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
 
     let message = format!(
@@ -128,10 +128,12 @@ fn scale_down_blocked(findings: &Findings<'_>) -> Option<Outcome> {
 
 fn quorum_changing(findings: &Findings<'_>) -> Option<Outcome> {
     let message = match findings.done.quorum.as_ref()? {
-        quorum::Plan::Settled => return None,
-        quorum::Plan::Waits(reason) => format!("waiting to change the controller quorum: {reason}"),
-        quorum::Plan::Step(quorum::Step::Add { id, .. }) => format!("added controller {id} to the voters"),
-        quorum::Plan::Step(quorum::Step::Remove { id, .. }) => {
+        quorum::QuorumPlan::Settled => return None,
+        quorum::QuorumPlan::Blocked(reason) => format!("waiting to change the controller quorum: {reason}"),
+        quorum::QuorumPlan::Step(quorum::VoterChange::Add { id, .. }) => {
+            format!("added controller {id} to the voters")
+        }
+        quorum::QuorumPlan::Step(quorum::VoterChange::Remove { id, .. }) => {
             format!("removed controller {id} from the voters")
         }
     };
@@ -139,22 +141,22 @@ fn quorum_changing(findings: &Findings<'_>) -> Option<Outcome> {
 }
 
 fn scaling_down(findings: &Findings<'_>) -> Option<Outcome> {
-    let (id, reason) = findings.done.scale_down.held.iter().next()?;
+    let (id, reason) = findings.done.scale_down.pending.iter().next()?;
     Some(progressing("ScalingDown", format!("node {id} {reason}")))
 }
 
 fn restarting(findings: &Findings<'_>) -> Option<Outcome> {
     let restart = &findings.done.restart;
-    let starting = restart.away.iter().filter(|id| !restart.pending.contains_key(id));
+    let starting = restart.restarting.iter().filter(|id| !restart.pending.contains_key(id));
     let starting = starting.map(|id| format!("node {id} is starting with the new spec"));
     let message = || starting.chain(pending(findings)).collect::<Vec<_>>().join("; ");
 
-    let is_in_progress = restart.is_asked || !restart.away.is_empty();
+    let is_in_progress = restart.is_requested || !restart.restarting.is_empty();
     is_in_progress.then(|| progressing("Restarting", message()))
 }
 
 fn rebalancing(findings: &Findings<'_>) -> Option<Outcome> {
-    let moves = findings.done.moves.told(findings.cluster.reassignment.rebalance);
+    let moves = findings.done.moves.describe(findings.cluster.reassignment.rebalance);
     moves.map(|message| progressing("Rebalancing", message))
 }
 
@@ -163,8 +165,9 @@ fn defaults_pending(findings: &Findings<'_>) -> Option<Outcome> {
     let restart = &findings.done.restart;
     let message =
         "a rolling restart will follow, to apply the replication defaults for the new number of brokers";
-    let is_next =
-        findings.cluster.replication_defaults.pending && restart.awaits_scaling && restart.to_come.is_some();
+    let is_next = findings.cluster.replication_defaults.pending
+        && restart.awaits_scaling
+        && restart.remaining.is_some();
     is_next.then(|| progressing("Restarting", message.to_owned()))
 }
 
@@ -179,13 +182,15 @@ fn pending(findings: &Findings<'_>) -> impl Iterator<Item = String> {
 fn configuration_pending(findings: &Findings<'_>) -> Option<Outcome> {
     let (reason, message) = findings.done.not_in_effect()?;
     let before = findings.conditions();
-    let was_applied = conditions::holds(ConditionType::ConfigurationApplied, before);
+    let was_applied = conditions::is_true(ConditionType::ConfigurationApplied, before);
 
     match reason {
-        PENDING | UNREACHED if !was_applied && !conditions::is_ready(before) => {
+        PENDING | UNREACHABLE if !was_applied && !conditions::is_ready(before) => {
             Some(Outcome::progressing(reason, message))
         }
-        PENDING | UNREACHED if conditions::carried_out(before) != findings.resource.metadata.generation => {
+        PENDING | UNREACHABLE
+            if conditions::applied_generation(before) != findings.resource.metadata.generation =>
+        {
             Some(progressing(reason, message))
         }
         NOT_IN_FORCE => Some(Outcome::degraded(reason, message, true)),
@@ -193,10 +198,10 @@ fn configuration_pending(findings: &Findings<'_>) -> Option<Outcome> {
     }
 }
 
-fn trouble(findings: &Findings<'_>) -> Option<Outcome> {
-    match findings.trouble.as_ref()? {
-        Trouble::Lasting(outcome) => Some(outcome.clone()),
-        Trouble::Passing { told_before } => told_before.clone(),
+fn unhealthy(findings: &Findings<'_>) -> Option<Outcome> {
+    match findings.health_problem.as_ref()? {
+        HealthProblem::Persistent(outcome) => Some(outcome.clone()),
+        HealthProblem::Transient { last_reported } => last_reported.clone(),
     }
 }
 
@@ -212,7 +217,7 @@ fn store_not_applied(findings: &Findings<'_>) -> Option<Outcome> {
 fn ready(findings: &Findings<'_>) -> Outcome {
     let restart = &findings.done.restart;
     let is_blocked = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
-    let (rest, is_held) = match &restart.held {
+    let (rest, is_held) = match &restart.blocker {
         Some(held) => (vec![format!("the spec change is not applied yet: {held}")], true),
         None => (pending(findings).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
     };
@@ -229,7 +234,7 @@ fn former_controllers(findings: &Findings<'_>) -> Option<String> {
         claim.annotations().get(names::FIRST_VOTER).is_some_and(|value| value == "true")
     };
     let claimed = findings.observed.claims.iter().filter(is_initial_voter).map(ResourceExt::name_any);
-    let nodes = claimed.filter_map(|claim| names::claimed(&cluster.name, &claim));
+    let nodes = claimed.filter_map(|claim| names::parse_pvc_name(&cluster.name, &claim));
     let initial: BTreeSet<_> = nodes.map(|(_, pool, id)| names::node(&cluster.name, &pool, id)).collect();
 
     let is_missing = |node: &&String| cluster.controllers().all(|controller| controller.name != **node);

@@ -1,33 +1,35 @@
 use super::{super::tests, *};
 use crate::{
-    cluster::{act::Done, observe::Observed, plan::restart::gate::Held, spec::ValidatedCluster},
+    cluster::{
+        act::ActionOutcome, observe::Observed, plan::restart::gate::RolloutBlocker, spec::ValidatedCluster,
+    },
     fixtures::{claims, cluster, validated},
 };
 use ottla_api::{KafkaCluster, KafkaClusterStatus};
 use serde_json::json;
 
 /// The inputs of `Findings`.
-struct World {
+struct Fixture {
     resource: KafkaCluster,
     cluster: ValidatedCluster,
     observed: Observed,
-    done: Done,
-    trouble: Option<Trouble>,
+    done: ActionOutcome,
+    health_problem: Option<HealthProblem>,
 }
 
-impl World {
+impl Fixture {
     /// A ready single-node cluster.
     fn ready() -> Self {
         let resource = cluster(|_| {});
         let cluster = validated(&resource, &Observed::default()).unwrap();
         let observed = tests::observed(&cluster, "Bound", Some(tests::ready()), true);
         let done = tests::done(&cluster, &observed);
-        Self { resource, cluster, observed, done, trouble: None }
+        Self { resource, cluster, observed, done, health_problem: None }
     }
 
     fn outcome(&self) -> Outcome {
         let findings = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
-        outcome(&Findings { trouble: self.trouble.clone(), ..findings })
+        outcome(&Findings { health_problem: self.health_problem.clone(), ..findings })
     }
 
     fn set_phase(&mut self, phase: &str) {
@@ -41,7 +43,7 @@ impl World {
 
 #[test]
 fn reports_the_finding_with_the_highest_priority() {
-    let mut fixture = World::ready();
+    let mut fixture = Fixture::ready();
     let node = NodeId(0);
     fixture.cluster.mode = Mode::Paused;
     fixture.resource.status = Some(KafkaClusterStatus { voters: vec![0, 1, 2], ..Default::default() });
@@ -51,16 +53,16 @@ fn reports_the_finding_with_the_highest_priority() {
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},
     }]}));
     fixture.observed.foreign_claims.push("data-0-other-main-0".to_owned());
-    fixture.done.scale_down.held.insert(node, "leaves".to_owned());
+    fixture.done.scale_down.pending.insert(node, "leaves".to_owned());
     fixture.done.scale_down.blocked.insert(node);
-    fixture.done.quorum = Some(quorum::Plan::Waits("x".to_owned()));
-    fixture.done.restart.is_asked = true;
+    fixture.done.quorum = Some(quorum::QuorumPlan::Blocked("x".to_owned()));
+    fixture.done.restart.is_requested = true;
     fixture.done.moves.record.filling = vec![0];
-    fixture.done.configured.lacks = Some((PENDING, "x".to_owned()));
-    fixture.trouble = Some(Trouble::Lasting(Outcome::degraded("BrokerFenced", "x", true)));
-    fixture.done.restart.held = Some(Held::Paused);
+    fixture.done.dynamic_config.not_in_effect = Some((PENDING, "x".to_owned()));
+    fixture.health_problem = Some(HealthProblem::Persistent(Outcome::degraded("BrokerFenced", "x", true)));
+    fixture.done.restart.blocker = Some(RolloutBlocker::Paused);
 
-    type Fix = fn(&mut World);
+    type Fix = fn(&mut Fixture);
     let order: [(&str, Fix); 14] = [
         ("Pausing", |fixture| fixture.cluster.mode = Mode::Running),
         ("QuorumLost", |fixture| fixture.done.voters = Some(vec![0, 1, 2])),
@@ -69,12 +71,12 @@ fn reports_the_finding_with_the_highest_priority() {
         ("ClaimConflict", |fixture| fixture.observed.foreign_claims.clear()),
         ("ScaleDownBlocked", |fixture| fixture.done.scale_down.blocked.clear()),
         ("QuorumChanging", |fixture| fixture.done.quorum = None),
-        ("ScalingDown", |fixture| fixture.done.scale_down.held.clear()),
-        ("Restarting", |fixture| fixture.done.restart.is_asked = false),
+        ("ScalingDown", |fixture| fixture.done.scale_down.pending.clear()),
+        ("Restarting", |fixture| fixture.done.restart.is_requested = false),
         ("Rebalancing", |fixture| fixture.done.moves.record.filling.clear()),
-        (PENDING, |fixture| fixture.done.configured.lacks = None),
-        ("BrokerFenced", |fixture| fixture.trouble = None),
-        ("RolloutHeld", |fixture| fixture.done.restart.held = None),
+        (PENDING, |fixture| fixture.done.dynamic_config.not_in_effect = None),
+        ("BrokerFenced", |fixture| fixture.health_problem = None),
+        ("RolloutHeld", |fixture| fixture.done.restart.blocker = None),
         ("Ready", |_| {}),
     ];
 
@@ -86,36 +88,36 @@ fn reports_the_finding_with_the_highest_priority() {
 
 #[test]
 fn unapplied_dynamic_config_delays_readiness() {
-    let mut fixture = World::ready();
+    let mut fixture = Fixture::ready();
     let ready = |generation| Outcome::ready("x").conditions(&[], generation, jiff::Timestamp::UNIX_EPOCH);
     let mut state = |reason, conditions| {
         fixture.resource.status = Some(KafkaClusterStatus { conditions, ..Default::default() });
-        fixture.done.configured.lacks = Some((reason, "x".to_owned()));
+        fixture.done.dynamic_config.not_in_effect = Some((reason, "x".to_owned()));
         fixture.outcome().state
     };
 
     assert_eq!(state(PENDING, Vec::new()), State::Progressing, "it has never been in effect");
-    assert_eq!(state(UNREACHED, ready(Some(0))), State::ReadyProgressing, "the spec has changed");
-    assert_eq!(state(UNREACHED, ready(Some(1))), State::Ready);
+    assert_eq!(state(UNREACHABLE, ready(Some(0))), State::ReadyProgressing, "the spec has changed");
+    assert_eq!(state(UNREACHABLE, ready(Some(1))), State::Ready);
     assert_eq!(state("ConfigurationRefused", Vec::new()), State::Ready, "waiting would not fix it");
 }
 
 #[test]
 fn a_transient_problem_is_reported_only_if_it_was_before() {
-    let mut fixture = World::ready();
-    fixture.trouble = Some(Trouble::Passing { told_before: None });
+    let mut fixture = Fixture::ready();
+    fixture.health_problem = Some(HealthProblem::Transient { told_before: None });
     assert_eq!(fixture.outcome().reason, "Ready");
 
     let last_reported = Some(Outcome::degraded("BrokerFenced", "x", true));
-    fixture.trouble = Some(Trouble::Passing { told_before: last_reported });
+    fixture.health_problem = Some(HealthProblem::Transient { told_before: last_reported });
     assert_eq!(fixture.outcome().reason, "BrokerFenced");
 }
 
 #[test]
 fn names_missing_controllers_of_retained_pvcs() {
-    let mut fixture = World::ready();
+    let mut fixture = Fixture::ready();
     let hint = "belong to controllers demo-main-0, which are missing from spec.nodePools";
-    let has_hint = |fixture: &World| fixture.outcome().message.contains(hint);
+    let has_hint = |fixture: &Fixture| fixture.outcome().message.contains(hint);
     fixture.observed.claims = claims(&fixture.resource);
     fixture.observed.pods.clear();
     assert!(!has_hint(&fixture), "the controllers are unchanged");
@@ -144,10 +146,10 @@ fn hibernated_and_paused_are_the_same_mode() {
 
 #[test]
 fn a_majority_of_the_voters_on_one_kubernetes_node_is_a_warning() {
-    let mut fixture = World::ready();
+    let mut fixture = Fixture::ready();
     fixture.resource = cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
     fixture.cluster = validated(&fixture.resource, &Observed::default()).unwrap();
-    fixture.observed = crate::fixtures::volumes_there(&fixture.resource);
+    fixture.observed = crate::fixtures::observed_running(&fixture.resource);
     fixture.done.voters = Some(vec![0, 1, 2]);
     let mut warnings = |hosts: [&str; 3]| {
         for (pod, host) in fixture.observed.pods.iter_mut().zip(hosts) {

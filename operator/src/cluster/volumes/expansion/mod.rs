@@ -1,7 +1,7 @@
 //! Expands PVCs to the size in the spec. This works even if the rest of the spec is invalid or no node is
 //! running.
 
-use super::{Note, PresentVolume, present, requested};
+use super::{PresentVolume, VolumeNotice, present, requested};
 use crate::{
     cluster::{observe::Observed, spec::quantity},
     context::{Context, report},
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// A change of a PVC's requested size.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Growth {
+pub struct PvcExpansion {
     /// The PVC's name.
     pub claim: String,
     /// The current request.
@@ -24,16 +24,16 @@ pub struct Growth {
 }
 
 /// Expands the PVCs that are smaller than the spec, and returns any problems.
-pub(super) async fn carry_out(
+pub(super) async fn reconcile(
     cluster: &KafkaCluster,
     observed: &mut Observed,
     context: &Context,
-) -> Vec<Note> {
+) -> Vec<VolumeNotice> {
     let namespace = cluster.namespace().unwrap_or_default();
     let mut problems = Vec::new();
-    for expansion in due(&present(cluster, observed)) {
+    for expansion in due_expansions(&present(cluster, observed)) {
         let size = json!({"spec": {"resources": {"requests": {"storage": expansion.to}}}});
-        match context.writer.amend::<PersistentVolumeClaim>(&namespace, &expansion.claim, &size).await {
+        match context.writer.patch::<PersistentVolumeClaim>(&namespace, &expansion.claim, &size).await {
             Ok(claim) => {
                 super::replace(observed, claim);
                 let message =
@@ -43,41 +43,45 @@ pub(super) async fn carry_out(
                     .await;
             }
             Err(error) => {
-                let why = error.refusal().unwrap_or_else(|| error.to_string());
+                let why = error.rejection_message().unwrap_or_else(|| error.to_string());
                 tracing::warn!(
                     cluster = cluster.name_any(), pvc = expansion.claim, %error,
                     "failed to expand a PVC; retrying at the next reconciliation. The KafkaCluster's \
                      VolumesReady condition has the fix"
                 );
-                problems.push(refused(&expansion.claim, &expansion.to, &why));
+                problems.push(rejection_problem(&expansion.claim, &expansion.to, &why));
             }
         }
     }
 
-    problems.extend(present(cluster, observed).iter().filter_map(told));
+    problems.extend(present(cluster, observed).iter().filter_map(pvc_problem));
     problems
 }
 
 /// The problem to report when the API server rejects an expansion.
-pub fn refused(claim: &str, to: &str, why: &str) -> Note {
+pub fn rejection_problem(claim: &str, to: &str, why: &str) -> VolumeNotice {
     let advice = "set allowVolumeExpansion on its StorageClass if the driver supports expansion; otherwise \
         add a volume or a node pool with another StorageClass";
-    Note::wrong("ExpansionRefused", format!("PVC {claim} cannot be expanded to {to}: {advice} ({why})"))
+    VolumeNotice::warning(
+        "ExpansionRefused",
+        format!("PVC {claim} cannot be expanded to {to}: {advice} ({why})"),
+    )
 }
 
 /// The bound PVCs that request less than the spec. Unbound PVCs cannot be resized. A larger PVC was expanded
 /// externally and is left alone, unless the storage driver has rejected its size, in which case the request
 /// may be lowered again.
-pub fn due(volumes: &[PresentVolume<'_>]) -> Vec<Growth> {
+pub fn due_expansions(volumes: &[PresentVolume<'_>]) -> Vec<PvcExpansion> {
     let expansion_of = |volume: &PresentVolume<'_>| {
         let current = requested(volume.claim)?;
-        let desired = &volume.asked?.size;
+        let desired = &volume.desired?.size;
         let is_bound = volume.claim.status.as_ref()?.phase.as_deref() == Some("Bound");
         let size = quantity::bytes(current)?;
-        let wanted = wanted(volume)?;
-        let needs_resize = wanted > size || (wanted < size && may_go_back(volume));
+        let wanted = desired_bytes(volume)?;
+        let needs_resize = wanted > size || (wanted < size && can_lower_request(volume));
         let is_live = volume.claim.metadata.deletion_timestamp.is_none();
-        let expansion = Growth { claim: volume.claim_name(), from: current.0.clone(), to: desired.clone() };
+        let expansion =
+            PvcExpansion { claim: volume.claim_name(), from: current.0.clone(), to: desired.clone() };
         (is_bound && needs_resize && is_live).then_some(expansion)
     };
 
@@ -89,10 +93,10 @@ pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
     let mut by_field = BTreeMap::new();
     for volume in present(cluster, observed)
         .iter()
-        .filter(|volume| volume.asked.is_some_and(|spec| spec.auto_grow.is_none()))
+        .filter(|volume| volume.desired.is_some_and(|spec| spec.auto_grow.is_none()))
     {
-        let size = requested(volume.claim).filter(|current| quantity::bytes(current) > wanted(volume));
-        let Some(current) = size.filter(|_| capacity(volume) > wanted(volume)) else { continue };
+        let size = requested(volume.claim).filter(|current| quantity::bytes(current) > desired_bytes(volume));
+        let Some(current) = size.filter(|_| capacity(volume) > desired_bytes(volume)) else { continue };
         let field = format!("spec.nodePools[{}].storage.volumes[{}].size", volume.pool.name, volume.id);
         let why =
             format!("PVC {} stays at {}, because volumes cannot shrink", volume.claim_name(), current.0);
@@ -103,8 +107,8 @@ pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
 }
 
 /// The size in the spec, in bytes.
-fn wanted(volume: &PresentVolume<'_>) -> Option<u64> {
-    quantity::bytes(&Quantity(volume.asked?.size.clone()))
+fn desired_bytes(volume: &PresentVolume<'_>) -> Option<u64> {
+    quantity::bytes(&Quantity(volume.desired?.size.clone()))
 }
 
 /// The actual size, in bytes.
@@ -113,15 +117,18 @@ fn capacity(volume: &PresentVolume<'_>) -> Option<u64> {
 }
 
 /// Reports an unfinished or rejected expansion, or a StorageClass that differs from the spec.
-fn told(volume: &PresentVolume<'_>) -> Option<Note> {
+fn pvc_problem(volume: &PresentVolume<'_>) -> Option<VolumeNotice> {
     let name = volume.claim_name();
-    let desired = volume.asked;
-    let size = match is_refused(volume.claim) {
+    let desired = volume.desired;
+    let size = match is_infeasible(volume.claim) {
         false => pending(volume.claim),
-        true if may_go_back(volume) || desired.is_some_and(|spec| spec.auto_grow.is_some()) => {
+        true if can_lower_request(volume) || desired.is_some_and(|spec| spec.auto_grow.is_some()) => {
             let advice = "the storage driver rejected this size; request a size that it supports, or add \
                 another volume or node pool";
-            Some(Note::wrong("ExpansionRefused", format!("PVC {name} cannot be expanded: {advice}")))
+            Some(VolumeNotice::warning(
+                "ExpansionRefused",
+                format!("PVC {name} cannot be expanded: {advice}"),
+            ))
         }
         // The spec no longer requests the rejected size.
         true => None,
@@ -138,7 +145,7 @@ fn told(volume: &PresentVolume<'_>) -> Option<Note> {
             .filter(|current_class| *current_class != desired_class)?;
         let field = format!("spec.nodePools[{}].storage.volumes[{}].class", volume.pool.name, volume.id);
         let advice = "a PVC cannot change its StorageClass: add a volume or a node pool with the new class";
-        Some(Note::wrong(
+        Some(VolumeNotice::warning(
             "ClassKept",
             format!("{field}: PVC {name} has StorageClass {has}, not {desired_class}; {advice}"),
         ))
@@ -146,19 +153,19 @@ fn told(volume: &PresentVolume<'_>) -> Option<Note> {
 }
 
 /// Whether the storage driver has rejected the PVC's requested size.
-fn is_refused(claim: &PersistentVolumeClaim) -> bool {
+fn is_infeasible(claim: &PersistentVolumeClaim) -> bool {
     let statuses = claim.status.as_ref().and_then(|status| status.allocated_resource_statuses.as_ref());
     statuses.and_then(|all| all.get("storage")).is_some_and(|status| status.ends_with("Infeasible"))
 }
 
 /// Whether the request may be lowered to the size in the spec. Kubernetes allows that after a rejected
 /// expansion, as long as the new size is above the actual capacity.
-fn may_go_back(volume: &PresentVolume<'_>) -> bool {
-    is_refused(volume.claim) && wanted(volume) > capacity(volume)
+fn can_lower_request(volume: &PresentVolume<'_>) -> bool {
+    is_infeasible(volume.claim) && desired_bytes(volume) > capacity(volume)
 }
 
 /// Reports an expansion that is waiting for the storage driver, or for the kubelet to resize the file system.
-fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
+fn pending(claim: &PersistentVolumeClaim) -> Option<VolumeNotice> {
     let status = claim.status.as_ref()?;
     let request = requested(claim)?;
     let actual = status.capacity.as_ref()?.get("storage")?;
@@ -183,13 +190,13 @@ fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
             let message = format!(
                 "PVC {name} was expanded to {request}, but its file system is still {actual}: {advice}{error}"
             );
-            Note::lacking("FileSystemResizePending", message)
+            VolumeNotice::not_ready("FileSystemResizePending", message)
         }
         false => {
             let message = format!(
                 "PVC {name} is waiting for the storage driver to expand it from {actual} to {request}{error}"
             );
-            Note::lacking("ExpansionPending", message)
+            VolumeNotice::not_ready("ExpansionPending", message)
         }
     })
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::fixtures::{cluster, volumes_there};
+use crate::fixtures::{cluster, observed_running};
 use serde_json::Value;
 
 fn sized(size: &str) -> KafkaCluster {
@@ -7,7 +7,7 @@ fn sized(size: &str) -> KafkaCluster {
 }
 
 fn with_status(cluster: &KafkaCluster, status: &Value) -> Observed {
-    let mut observed = volumes_there(cluster);
+    let mut observed = observed_running(cluster);
     for claim in &mut observed.claims {
         claim.status = Some(serde_json::from_value(status.clone()).unwrap());
     }
@@ -19,15 +19,15 @@ fn expands_a_bound_pvc_to_the_size_in_the_spec_and_never_shrinks_it() {
     let observed = with_status(&sized("5Gi"), &json!({"phase": "Bound"}));
     let from = "5Gi".to_owned();
     let claim = "data-0-demo-main-0".to_owned();
-    let grown = Growth { claim, from, to: "6Gi".to_owned() };
+    let grown = PvcExpansion { claim, from, to: "6Gi".to_owned() };
 
-    assert_eq!(due(&present(&sized("6Gi"), &observed)), [grown]);
-    assert_eq!(due(&present(&sized("5Gi"), &observed)), []);
-    assert_eq!(due(&present(&sized("5120Mi"), &observed)), [], "the same size in another unit");
-    assert_eq!(due(&present(&sized("4Gi"), &observed)), [], "it was expanded externally");
+    assert_eq!(due_expansions(&present(&sized("6Gi"), &observed)), [grown]);
+    assert_eq!(due_expansions(&present(&sized("5Gi"), &observed)), []);
+    assert_eq!(due_expansions(&present(&sized("5120Mi"), &observed)), [], "the same size in another unit");
+    assert_eq!(due_expansions(&present(&sized("4Gi"), &observed)), [], "it was expanded externally");
 
     let unbound = with_status(&sized("5Gi"), &json!({"phase": "Pending"}));
-    assert_eq!(due(&present(&sized("6Gi"), &unbound)), [], "an unbound PVC cannot be resized");
+    assert_eq!(due_expansions(&present(&sized("6Gi"), &unbound)), [], "an unbound PVC cannot be resized");
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn an_invalid_spec_does_not_block_an_expansion() {
     let mut invalid = sized("6Gi");
     invalid.spec.config.0.insert("num.partitions".to_owned(), json!("none"));
     invalid.spec.image = Some("nowhere/nothing".to_owned());
-    assert_eq!(due(&present(&invalid, &observed)).len(), 1);
+    assert_eq!(due_expansions(&present(&invalid, &observed)).len(), 1);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn reports_the_resize_status_of_a_pvc() {
     ] {
         let cluster = sized("5Gi");
         let observed = with_status(&sized("5Gi"), &status);
-        let found = present(&cluster, &observed).iter().find_map(told);
+        let found = present(&cluster, &observed).iter().find_map(pvc_problem);
         assert_eq!(found.map(|n| n.reason), reason, "{status}");
     }
 }
@@ -68,8 +68,8 @@ fn a_rejected_size_can_be_lowered_again() {
         let cluster = sized(size);
         let volumes = present(&cluster, &observed);
         (
-            due(&volumes).into_iter().map(|expansion| expansion.to).next(),
-            volumes.iter().find_map(told).map(|problem| problem.reason),
+            due_expansions(&volumes).into_iter().map(|expansion| expansion.to).next(),
+            volumes.iter().find_map(pvc_problem).map(|problem| problem.reason),
         )
     };
 
@@ -92,12 +92,12 @@ fn warns_if_the_spec_is_smaller_than_the_volume() {
 fn reports_a_storage_class_mismatch() {
     let slow = cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("slow"));
     let fast = cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast"));
-    let observed = volumes_there(&slow);
+    let observed = observed_running(&slow);
 
-    let problem = present(&fast, &observed).iter().find_map(told).unwrap();
+    let problem = present(&fast, &observed).iter().find_map(pvc_problem).unwrap();
     assert!(
         problem.message.contains("has StorageClass slow, not fast; a PVC cannot change its StorageClass"),
         "{problem:?}"
     );
-    assert_eq!(present(&slow, &observed).iter().find_map(told), None);
+    assert_eq!(present(&slow, &observed).iter().find_map(pvc_problem), None);
 }

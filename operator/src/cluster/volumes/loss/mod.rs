@@ -4,7 +4,7 @@
 //! Its directory gets a new ID and no initial voters, so the node neither votes nor leads until it has caught
 //! up. [`crate::cluster::plan::quorum`] removes its old voter entry.
 
-use super::{Note, PresentVolume, present};
+use super::{PresentVolume, VolumeNotice, present};
 use crate::{
     clock,
     cluster::observe::{Observed, pod},
@@ -28,11 +28,11 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// For the DescribeQuorum request.
-const DEADLINE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The way in which a volume's data was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum LossKind {
     /// The PVC's phase is `Lost`: its PersistentVolume no longer exists.
     Lost,
     /// The volume is empty. The node refuses to start, because it must not vote or lead without the data that
@@ -42,7 +42,7 @@ pub enum Loss {
 
 /// A volume that was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lost {
+pub struct LostVolume {
     /// The PVC's name.
     pub claim: String,
     /// The PVC's UID.
@@ -56,16 +56,16 @@ pub struct Lost {
     /// The node has the controller role.
     pub is_controller: bool,
     /// Whether the volume is gone or empty.
-    pub loss: Loss,
+    pub loss: LossKind,
     /// The user has approved the rebuild, even if it loses data.
-    pub is_asked: bool,
+    pub is_approved: bool,
     /// The name and UID of the pod that needs the volume.
     pub pod: Option<(String, String)>,
 }
 
 /// The cluster state that determines whether a rebuild is safe.
 #[derive(Clone, Debug, Default)]
-pub struct Others {
+pub struct PeerState {
     /// All partitions.
     pub placement: Option<Placement>,
     /// The metadata quorum.
@@ -77,54 +77,56 @@ pub struct Others {
 }
 
 /// Rebuilds at most one node, if that is allowed, and returns the remaining problems.
-pub(super) async fn carry_out(
+pub(super) async fn reconcile(
     cluster: &KafkaCluster,
     observed: &mut Observed,
     context: &Context,
-) -> Vec<Note> {
-    let mut problems = leaving_claims(&present(cluster, observed));
-    let all = lost(&present(cluster, observed));
+) -> Vec<VolumeNotice> {
+    let mut problems = deleted_pvc_problems(&present(cluster, observed));
+    let all = find_lost(&present(cluster, observed));
     if all.is_empty() {
         return problems;
     }
 
-    let peers = ask(cluster, context).await;
+    let peers = fetch_peer_state(cluster, context).await;
     let mut may_rebuild = true;
     for volume in all {
-        let check = judge(&volume, &peers);
+        let check = check_rebuild(&volume, &peers);
         if let (Ok(()), true) = (&check, may_rebuild) {
             may_rebuild = false;
-            let done = begin_anew(cluster, &volume, &peers, observed, context).await;
+            let done = rebuild(cluster, &volume, &peers, observed, context).await;
             problems.extend(done.err());
         } else {
-            let next = || RebuildBlocker::Passing("another node is being rebuilt first".to_owned());
-            problems.push(note(&volume, &check.err().unwrap_or_else(next)));
+            let next = || RebuildBlocker::Transient("another node is being rebuilt first".to_owned());
+            problems.push(blocked_problem(&volume, &check.err().unwrap_or_else(next)));
         }
     }
     problems
 }
 
 /// Volumes that are gone or empty, and that no process uses any more.
-pub fn lost(volumes: &[PresentVolume<'_>]) -> Vec<Lost> {
+pub fn find_lost(volumes: &[PresentVolume<'_>]) -> Vec<LostVolume> {
     let as_lost = |volume: &PresentVolume<'_>| {
         let annotation = |key: &str| volume.claim.annotations().get(key).cloned();
         let is_formatted = annotation(names::FORMATTED).as_deref() == Some("true");
         let loss = match phase(volume) {
             _ if volume.pod.is_some_and(pod::is_ready) => return None,
-            Some("Lost") => Loss::Lost,
-            _ if is_formatted && volume.pod.is_some_and(|p| finds_nothing_in(p, volume.id)) => Loss::Empty,
+            Some("Lost") => LossKind::Lost,
+            _ if is_formatted && volume.pod.is_some_and(|p| reports_unformatted(p, volume.id)) => {
+                LossKind::Empty
+            }
             _ => return None,
         };
 
         let directory = annotation(names::DIRECTORY_ID)?;
-        Some(Lost {
+        Some(LostVolume {
             claim: volume.claim_name(),
             uid: volume.claim.uid()?,
             node: volume.node,
             is_broker: volume.is_broker(),
             is_controller: volume.pool.roles.contains(&Role::Controller),
             loss,
-            is_asked: annotation(names::REBUILD).is_some_and(|id| id == directory),
+            is_approved: annotation(names::REBUILD).is_some_and(|id| id == directory),
             directory,
             pod: volume.pod.and_then(|p| Some((p.name_any(), p.uid()?))),
         })
@@ -143,12 +145,12 @@ fn phase<'a>(volume: &PresentVolume<'a>) -> Option<&'a str> {
 /// being removed. A pod that is not scheduled does not.
 fn is_half_rebuilt(volume: &PresentVolume<'_>) -> bool {
     let is_scheduled = |pod: &Pod| pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
-    let blocks = |pod: &Pod| is_scheduled(pod) && !pod::is_ready(pod) && !pod::is_leaving(pod);
+    let blocks = |pod: &Pod| is_scheduled(pod) && !pod::is_ready(pod) && !pod::is_terminating(pod);
     phase(volume) == Some("Lost") && volume.is_mounted() && volume.pod.is_some_and(blocks)
 }
 
 /// Whether the broker's termination message says that this volume's log directory is not formatted.
-fn finds_nothing_in(pod: &Pod, volume: i32) -> bool {
+fn reports_unformatted(pod: &Pod, volume: i32) -> bool {
     let expected = format!("log directory {} is not formatted", names::log_directory(volume));
     let states =
         pod::container(pod).into_iter().flat_map(|container| [&container.state, &container.last_state]);
@@ -165,29 +167,29 @@ pub enum RebuildBlocker {
     /// The cluster cannot recover without this volume.
     Indispensable(String),
     /// No other node has all of its data. The user can accept the loss.
-    Alone(String),
+    LastCopy(String),
     /// A temporary condition: other nodes are unhealthy or do not respond.
-    Passing(String),
+    Transient(String),
 }
 
 /// Checks that the other nodes have all of this node's data.
 ///
 /// # Errors
 /// Data would be lost, or the cluster's state is unknown.
-pub fn judge(volume: &Lost, peers: &Others) -> Result<(), RebuildBlocker> {
+pub fn check_rebuild(volume: &LostVolume, peers: &PeerState) -> Result<(), RebuildBlocker> {
     let id = volume.node.0;
-    let transient = |why: &str| RebuildBlocker::Passing(why.to_owned());
+    let transient = |why: &str| RebuildBlocker::Transient(why.to_owned());
     if volume.is_controller && peers.controllers == 1 && peers.nodes > 1 {
         let why = "it was the only controller, so no other node has the metadata and the cluster cannot \
             recover without this volume";
         return Err(RebuildBlocker::Indispensable(why.to_owned()));
     }
 
-    if volume.is_asked {
+    if volume.is_approved {
         return Ok(());
     }
     if peers.nodes == 1 {
-        return Err(RebuildBlocker::Alone("there is no other node to replicate from".to_owned()));
+        return Err(RebuildBlocker::LastCopy("there is no other node to replicate from".to_owned()));
     }
 
     if volume.is_broker {
@@ -195,10 +197,10 @@ pub fn judge(volume: &Lost, peers: &Others) -> Result<(), RebuildBlocker> {
             .placement
             .as_ref()
             .ok_or_else(|| transient("the operator has not loaded the cluster's metadata"))?;
-        let is_alone = |p: &&crate::kafka::Partition| !p.isr.iter().any(|r| *r != id);
+        let is_alone = |p: &&crate::kafka::PartitionPlacement| !p.isr.iter().any(|r| *r != id);
         if let Some(partition) = placement.on(id).find(is_alone) {
             let why = format!("partition {} has no other in-sync replica", partition.name);
-            return Err(RebuildBlocker::Alone(why));
+            return Err(RebuildBlocker::LastCopy(why));
         }
     }
 
@@ -212,23 +214,23 @@ pub fn judge(volume: &Lost, peers: &Others) -> Result<(), RebuildBlocker> {
     Ok(())
 }
 
-fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
+fn blocked_problem(volume: &LostVolume, blocker: &RebuildBlocker) -> VolumeNotice {
     let claim = &volume.claim;
     let node = volume.node;
     let (reason, symptom) = match volume.loss {
-        Loss::Lost => ("VolumeLost", "its PersistentVolume no longer exists"),
-        Loss::Empty => ("VolumeEmpty", "its volume was formatted before, but is now empty"),
+        LossKind::Lost => ("VolumeLost", "its PersistentVolume no longer exists"),
+        LossKind::Empty => ("VolumeEmpty", "its volume was formatted before, but is now empty"),
     };
     let (why, advice) = match blocker {
         RebuildBlocker::Indispensable(why) => {
             (why, "Restore the volume, from a backup if necessary".to_owned())
         }
-        RebuildBlocker::Passing(why) => (
+        RebuildBlocker::Transient(why) => (
             why,
             "The rebuild starts once that is resolved; check the other nodes, and do not change this one"
                 .to_owned(),
         ),
-        RebuildBlocker::Alone(why) => {
+        RebuildBlocker::LastCopy(why) => {
             let command =
                 format!("kubectl annotate pvc {claim} {}={} --overwrite", names::REBUILD, volume.directory);
             let cost = "rebuilds the node, and permanently loses the records that only this node had";
@@ -236,7 +238,7 @@ fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
         }
     };
 
-    Note::wrong(
+    VolumeNotice::warning(
         reason,
         format!(
             "PVC {claim}: {symptom}. Node {node} is not being rebuilt automatically, because {why}. {advice}"
@@ -244,14 +246,14 @@ fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
     )
 }
 
-async fn ask(cluster: &KafkaCluster, context: &Context) -> Others {
+async fn fetch_peer_state(cluster: &KafkaCluster, context: &Context) -> PeerState {
     let key = ClusterKey::of(cluster);
     let admin = context.kafka.any_broker(&key);
-    let quorum = tokio::time::timeout(DEADLINE, admin.quorum()).await;
+    let quorum = tokio::time::timeout(REQUEST_TIMEOUT, admin.quorum()).await;
 
     let pools = &cluster.spec.node_pools;
     let controllers = pools.iter().filter(|p| p.roles.contains(&Role::Controller));
-    Others {
+    PeerState {
         placement: context.metadata.image(&key).as_deref().map(Placement::from),
         quorum: quorum.ok().and_then(Result::ok),
         nodes: pools.iter().map(|p| p.replicas).sum(),
@@ -261,7 +263,7 @@ async fn ask(cluster: &KafkaCluster, context: &Context) -> Others {
 
 /// The patch for the PVC of an empty volume: a new directory ID, not formatted, and no longer an initial
 /// voter unless it is the only node.
-pub fn anew(peers: &Others, id: Uuid) -> Value {
+pub fn reformat_patch(peers: &PeerState, id: Uuid) -> Value {
     json!({"metadata": {"annotations": {
         names::DIRECTORY_ID: id.to_string(),
         names::FORMATTED: null,
@@ -270,23 +272,27 @@ pub fn anew(peers: &Others, id: Uuid) -> Value {
     }}})
 }
 
-async fn begin_anew(
+async fn rebuild(
     cluster: &KafkaCluster,
-    volume: &Lost,
-    peers: &Others,
+    volume: &LostVolume,
+    peers: &PeerState,
     observed: &mut Observed,
     context: &Context,
-) -> Result<(), Note> {
+) -> Result<(), VolumeNotice> {
     let namespace = cluster.namespace().unwrap_or_default();
     let writer = &context.writer;
     let done = match volume.loss {
-        Loss::Empty => {
+        LossKind::Empty => {
             let claim = writer
-                .amend::<PersistentVolumeClaim>(&namespace, &volume.claim, &anew(peers, ids::random()))
+                .patch::<PersistentVolumeClaim>(
+                    &namespace,
+                    &volume.claim,
+                    &reformat_patch(peers, ids::random()),
+                )
                 .await;
             claim.map(|claim| super::replace(observed, claim))
         }
-        Loss::Lost => {
+        LossKind::Lost => {
             let claim = writer.delete::<PersistentVolumeClaim>(&namespace, &volume.claim, volume.uid.clone());
             match (claim.await, &volume.pod) {
                 (Ok(()), Some((pod, uid))) => writer.delete::<Pod>(&namespace, pod, uid.clone()).await,
@@ -295,15 +301,16 @@ async fn begin_anew(
         }
     };
 
-    let api_failure = |error| RebuildBlocker::Passing(format!("a request to the API server failed: {error}"));
-    done.map_err(|error| note(volume, &api_failure(error)))?;
-    if volume.loss == Loss::Lost {
+    let api_failure =
+        |error| RebuildBlocker::Transient(format!("a request to the API server failed: {error}"));
+    done.map_err(|error| blocked_problem(volume, &api_failure(error)))?;
+    if volume.loss == LossKind::Lost {
         let gone = observed.claims.iter_mut().find(|c| c.name_any() == volume.claim);
         gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(clock::now())));
     }
 
     let from =
-        if volume.is_asked { "as requested by the PVC's annotation" } else { "from the other replicas" };
+        if volume.is_approved { "as requested by the PVC's annotation" } else { "from the other replicas" };
     let message = format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.claim, volume.node);
     tracing::warn!(cluster = cluster.name_any(), "{message}");
     report::event(context, &cluster.object_ref(&()), EventType::Warning, "VolumeRebuilt", message).await;
@@ -311,7 +318,7 @@ async fn begin_anew(
 }
 
 /// Reports PVCs that were deleted while their node is running.
-fn leaving_claims(volumes: &[PresentVolume<'_>]) -> Vec<Note> {
+fn deleted_pvc_problems(volumes: &[PresentVolume<'_>]) -> Vec<VolumeNotice> {
     let deleted = volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_some() && v.is_mounted());
     let to_problem = |volume: &PresentVolume<'_>| {
         let pod = volume.pod.map(ResourceExt::name_any).unwrap_or_default();
@@ -326,7 +333,7 @@ fn leaving_claims(volumes: &[PresentVolume<'_>]) -> Vec<Note> {
             volume.claim_name(),
             volume.node
         );
-        Note::wrong("ClaimDeleted", message)
+        VolumeNotice::warning("ClaimDeleted", message)
     };
 
     deleted.filter(|v| !is_half_rebuilt(v)).map(to_problem).collect()

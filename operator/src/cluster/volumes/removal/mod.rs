@@ -4,7 +4,7 @@
 //! Progress is recorded on the PVC ([`Removal`]), so each reconciliation resumes where the last one ended,
 //! and reverting the spec cancels the removal.
 
-use super::{Note, PresentVolume, present};
+use super::{PresentVolume, VolumeNotice, present};
 use crate::{
     cluster::{
         observe::{Observed, pod},
@@ -13,7 +13,7 @@ use crate::{
     context::{Context, report},
     kafka::{
         KafkaError, LogDirectory,
-        log_dirs::{Move, Replica},
+        log_dirs::{LogDirMove, LogDirReplica},
     },
     triggers::ClusterKey,
 };
@@ -27,52 +27,57 @@ use std::{
     time::Duration,
 };
 
-const DEADLINE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// One part in this many of a target file system stays free, which is more than the broker's own reserve.
 const MARGIN: u64 = 10;
 
 /// The volume removal actions for one node in one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct VolumeRemovalPlan {
     /// The complete new list of cordoned directories, if it changes.
     pub cordon: Option<Vec<String>>,
     /// The replica moves to start.
-    pub moves: Vec<Move>,
+    pub moves: Vec<LogDirMove>,
     /// The new removal state to record on each PVC, by volume ID.
-    pub marks: BTreeMap<i32, Removal>,
+    pub states: BTreeMap<i32, Removal>,
     /// Progress and problems to report.
-    pub notes: Vec<Note>,
+    pub notices: Vec<VolumeNotice>,
 }
 
 /// Advances all volume removals as far as is possible now.
-pub(super) async fn carry_out(
+pub(super) async fn reconcile(
     cluster: &KafkaCluster,
     observed: &mut Observed,
     context: &Context,
-) -> Vec<Note> {
-    let due = due(cluster, observed);
+) -> Vec<VolumeNotice> {
+    let due = affected_nodes(cluster, observed);
     let requests = due.into_iter().map(async |(name, is_ready_broker)| {
-        let directories = if is_ready_broker { ask(cluster, &name, context).await } else { None };
+        let directories =
+            if is_ready_broker { describe_log_dirs(cluster, &name, context).await } else { None };
         (name, directories)
     });
 
     let mut notices = Vec::new();
     for (name, directories) in join_all(requests).await {
-        notices.extend(one(cluster, &name, directories.as_deref(), observed, context).await);
+        notices.extend(reconcile_node(cluster, &name, directories.as_deref(), observed, context).await);
     }
     notices
 }
 
 /// Describes a node's log directories, or returns `None` if the request fails or times out.
-async fn ask(cluster: &KafkaCluster, node: &str, context: &Context) -> Option<Vec<LogDirectory>> {
+async fn describe_log_dirs(
+    cluster: &KafkaCluster,
+    node: &str,
+    context: &Context,
+) -> Option<Vec<LogDirectory>> {
     let key = ClusterKey::of(cluster);
     let admin = context.kafka.admin(&key, &names::replication_address(node, &key.namespace));
-    tokio::time::timeout(DEADLINE, admin.log_directories(true)).await.ok().and_then(Result::ok)
+    tokio::time::timeout(REQUEST_TIMEOUT, admin.log_directories(true)).await.ok().and_then(Result::ok)
 }
 
 /// The names of the nodes whose volumes differ from the spec, each with whether it is a ready broker. Skips
 /// nodes without a pod.
-fn due(cluster: &KafkaCluster, observed: &Observed) -> BTreeMap<String, bool> {
+fn affected_nodes(cluster: &KafkaCluster, observed: &Observed) -> BTreeMap<String, bool> {
     let all = present(cluster, observed);
     let is_ready_broker = |v: &PresentVolume<'_>| v.is_broker() && v.pod.is_some_and(pod::is_ready);
     all.iter()
@@ -82,19 +87,19 @@ fn due(cluster: &KafkaCluster, observed: &Observed) -> BTreeMap<String, bool> {
 }
 
 fn is_due(volume: &PresentVolume<'_>) -> bool {
-    match volume.asked {
+    match volume.desired {
         Some(_) => volume.removal != Removal::No,
         None => volume.removal != Removal::Gone,
     }
 }
 
-async fn one(
+async fn reconcile_node(
     cluster: &KafkaCluster,
     name: &str,
     directories: Option<&[LogDirectory]>,
     observed: &mut Observed,
     context: &Context,
-) -> Vec<Note> {
+) -> Vec<VolumeNotice> {
     let key = ClusterKey::of(cluster);
     let admin = context.kafka.admin(&key, &names::replication_address(name, &key.namespace));
     let all = present(cluster, observed);
@@ -108,23 +113,23 @@ async fn one(
         .map(|v| (v.id, (v.claim_name(), v.claim.uid(), v.pool.storage.deletion_policy)))
         .collect();
 
-    if let Err(error) = begin(&admin, node.0, &plan).await {
+    if let Err(error) = send_requests(&admin, node.0, &plan).await {
         tracing::warn!(
             cluster = cluster.name_any(), node = node.0, %error,
             "failed to move partitions off a log directory whose volume is being removed; retrying at the \
              next reconciliation"
         );
-        plan.notes.push(Note::harmless(
+        plan.notices.push(VolumeNotice::info(
             "VolumeLeaving",
             format!(
                 "failed to move partitions off a volume of node {node} that is being removed: {error}; will \
                  retry"
             ),
         ));
-        return plan.notes;
+        return plan.notices;
     }
 
-    for (id, mark) in plan.marks {
+    for (id, mark) in plan.states {
         let Some((claim, uid, policy)) = claims.get(&id) else { continue };
         let done = match (mark, policy, uid) {
             (Removal::Gone, DeletionPolicy::Delete, Some(uid)) => {
@@ -133,13 +138,13 @@ async fn one(
             _ => {
                 let mark = json!({"metadata": {"annotations": {names::LEAVING: mark.as_str()}}});
                 let amended =
-                    context.writer.amend::<PersistentVolumeClaim>(&key.namespace, claim, &mark).await;
+                    context.writer.patch::<PersistentVolumeClaim>(&key.namespace, claim, &mark).await;
                 amended.map(|claim| super::replace(observed, claim))
             }
         };
 
         if let Err(error) = done {
-            plan.notes.push(Note::harmless(
+            plan.notices.push(VolumeNotice::info(
                 "VolumeLeaving",
                 format!(
                     "failed to update or delete PVC {claim}, whose volume is being removed: {error}; will \
@@ -155,10 +160,14 @@ async fn one(
                 .await;
         }
     }
-    plan.notes
+    plan.notices
 }
 
-async fn begin(admin: &crate::kafka::Admin, node: i32, plan: &Plan) -> Result<(), KafkaError> {
+async fn send_requests(
+    admin: &crate::kafka::Admin,
+    node: i32,
+    plan: &VolumeRemovalPlan,
+) -> Result<(), KafkaError> {
     if let Some(paths) = &plan.cordon {
         admin.cordon(node, paths).await?;
     }
@@ -169,52 +178,52 @@ async fn begin(admin: &crate::kafka::Admin, node: i32, plan: &Plan) -> Result<()
 }
 
 /// Plans the next steps for the `volumes` of one node. `directories` is `None` if their contents are unknown.
-pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>) -> Plan {
-    let mut plan = Plan::default();
+pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>) -> VolumeRemovalPlan {
+    let mut plan = VolumeRemovalPlan::default();
     let is_broker = volumes.iter().any(PresentVolume::is_broker);
     let is_ready = volumes.iter().any(|v| v.pod.is_some_and(pod::is_ready));
     if is_broker && directories.is_none() {
         // The node may be restarting, so move nothing and leave the removal state unchanged.
         let all: Vec<_> = volumes.iter().filter(|v| is_due(v)).map(PresentVolume::claim_name).collect();
         let message = format!("PVC {}: removal is waiting for its broker to respond", all.join(", "));
-        plan.notes.push(Note::harmless("VolumeLeaving", message));
+        plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
         return plan;
     }
 
     let directories = directories.unwrap_or_default();
-    let cordoned = closed(volumes, directories);
+    let cordoned = desired_cordons(volumes, directories);
     let is_target = |d: &&LogDirectory| !cordoned.contains(&d.path);
     let targets: Vec<&LogDirectory> = directories.iter().filter(is_target).collect();
-    plan.cordon = is_broker.then(|| cordon(volumes, directories, &cordoned)).flatten();
+    plan.cordon = is_broker.then(|| cordon_update(volumes, directories, &cordoned)).flatten();
 
     for volume in volumes.iter().filter(|v| is_due(v)) {
-        match (volume.asked, volume.removal) {
+        match (volume.desired, volume.removal) {
             (Some(_), _) => {
-                plan.marks.insert(volume.id, Removal::No);
+                plan.states.insert(volume.id, Removal::No);
             }
             (None, Removal::Empty) if is_ready && !volume.is_mounted() => {
-                plan.marks.insert(volume.id, Removal::Gone);
+                plan.states.insert(volume.id, Removal::Gone);
             }
             (None, Removal::Empty) => {
                 let message = format!(
                     "PVC {}: the volume is empty, and is removed when its node restarts",
                     volume.claim_name()
                 );
-                plan.notes.push(Note::harmless("VolumeLeaving", message));
+                plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
             }
-            (None, _) => empty(volume, directories, &targets, &mut plan),
+            (None, _) => plan_drain(volume, directories, &targets, &mut plan),
         }
     }
     plan
 }
 
 /// The directories that should be cordoned: those being removed, and those that users have cordoned.
-fn closed(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) -> BTreeSet<String> {
+fn desired_cordons(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) -> BTreeSet<String> {
     let mut cordoned: BTreeSet<String> =
         directories.iter().filter(|d| d.is_cordoned).map(|d| d.path.clone()).collect();
     for volume in volumes.iter().filter(|v| is_due(v)) {
         let path = names::log_directory(volume.id);
-        match volume.asked {
+        match volume.desired {
             None if directories.iter().any(|d| d.path == path) => cordoned.insert(path),
             _ => cordoned.remove(&path),
         };
@@ -223,27 +232,27 @@ fn closed(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) -> BTreeS
 }
 
 /// The list of directories to cordon, if the broker's configuration needs an update.
-fn cordon(
+fn cordon_update(
     volumes: &[PresentVolume<'_>],
     directories: &[LogDirectory],
     cordoned: &BTreeSet<String>,
 ) -> Option<Vec<String>> {
     // The configuration still lists a directory that the node no longer has.
     let is_stale =
-        |v: &PresentVolume<'_>| v.asked.is_none() && v.removal == Removal::Empty && !v.is_mounted();
+        |v: &PresentVolume<'_>| v.desired.is_none() && v.removal == Removal::Empty && !v.is_mounted();
     let is_current = directories.iter().all(|d| d.is_cordoned == cordoned.contains(&d.path));
     (!is_current || volumes.iter().any(is_stale)).then(|| cordoned.iter().cloned().collect())
 }
 
 /// Plans the moves off a volume, or marks it as empty.
-fn empty(
+fn plan_drain(
     volume: &PresentVolume<'_>,
     directories: &[LogDirectory],
     targets: &[&LogDirectory],
-    plan: &mut Plan,
+    plan: &mut VolumeRemovalPlan,
 ) {
     if volume.removal == Removal::No {
-        plan.marks.insert(volume.id, Removal::Emptying);
+        plan.states.insert(volume.id, Removal::Emptying);
     }
 
     let path = names::log_directory(volume.id);
@@ -254,34 +263,34 @@ fn empty(
                 "PVC {claim} cannot be removed: its log directory has failed and may still hold \
                  partitions; repair the volume"
             );
-            plan.notes.push(Note::wrong("VolumeStuck", message));
+            plan.notices.push(VolumeNotice::warning("VolumeStuck", message));
         } else {
-            plan.marks.insert(volume.id, Removal::Empty);
+            plan.states.insert(volume.id, Removal::Empty);
         }
         return;
     };
 
     if directory.replicas.is_empty() {
         if directory.is_cordoned {
-            plan.marks.insert(volume.id, Removal::Empty);
+            plan.states.insert(volume.id, Removal::Empty);
         } else {
             let message = format!(
                 "PVC {claim}: cordoning its log directory before removal, so that it gets no new partitions"
             );
-            plan.notes.push(Note::harmless("VolumeLeaving", message));
+            plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
         }
         return;
     }
 
-    let (moves, unplaced_bytes) = moves(directory, directories, targets);
+    let (moves, unplaced_bytes) = assign_targets(directory, directories, targets);
     plan.moves.extend(moves);
     let count = directory.replicas.len();
-    plan.notes.push(match unplaced_bytes {
-        0 => Note::harmless(
+    plan.notices.push(match unplaced_bytes {
+        0 => VolumeNotice::info(
             "VolumeLeaving",
             format!("PVC {claim}: moving {count} partition(s) to the node's other volumes"),
         ),
-        bytes => Note::wrong(
+        bytes => VolumeNotice::warning(
             "VolumeStuck",
             format!(
                 "PVC {claim} cannot be removed: the node's other volumes have no space for {} MiB of its \
@@ -294,8 +303,12 @@ fn empty(
 
 /// Assigns each replica that is not already moving to the uncordoned directory with the most free space. Also
 /// returns the number of bytes that fit nowhere.
-fn moves(from: &LogDirectory, all: &[LogDirectory], targets: &[&LogDirectory]) -> (Vec<Move>, u64) {
-    let key = |r: &Replica| (r.topic.clone(), r.partition);
+fn assign_targets(
+    from: &LogDirectory,
+    all: &[LogDirectory],
+    targets: &[&LogDirectory],
+) -> (Vec<LogDirMove>, u64) {
+    let key = |r: &LogDirReplica| (r.topic.clone(), r.partition);
     let moving: BTreeSet<_> = all.iter().flat_map(|d| &d.replicas).filter(|r| r.is_future).map(key).collect();
     let mut room: Vec<(u64, &str)> =
         targets.iter().map(|d| (d.usable.saturating_sub(d.total / MARGIN), d.path.as_str())).collect();
@@ -307,7 +320,7 @@ fn moves(from: &LogDirectory, all: &[LogDirectory], targets: &[&LogDirectory]) -
             Some((room, path)) => {
                 *room -= replica.size;
                 let (topic, partition) = key(replica);
-                moves.push(Move { topic, partition, to: (*path).to_owned() });
+                moves.push(LogDirMove { topic, partition, to: (*path).to_owned() });
             }
             None => unplaced_bytes += replica.size.max(1),
         }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::fixtures::{cluster, validated, volumes_there};
+use crate::fixtures::{cluster, observed_running, validated};
 
 fn volumes(ids: &[i32]) -> KafkaCluster {
     let volumes: Vec<_> = ids.iter().map(|id| json!({"id": id, "size": "1Gi"})).collect();
@@ -17,7 +17,7 @@ fn directory(id: i32, replicas: &[(i32, u64, bool)]) -> LogDirectory {
         is_cordoned: false,
         replicas: replicas
             .iter()
-            .map(|(partition, size, is_future)| Replica {
+            .map(|(partition, size, is_future)| LogDirReplica {
                 topic: "orders".to_owned(),
                 partition: *partition,
                 size: *size,
@@ -27,13 +27,13 @@ fn directory(id: i32, replicas: &[(i32, u64, bool)]) -> LogDirectory {
     }
 }
 
-fn closed(directory: LogDirectory) -> LogDirectory {
+fn cordoned(directory: LogDirectory) -> LogDirectory {
     LogDirectory { is_cordoned: true, ..directory }
 }
 
 /// The plan for a node that has volumes 0, 1 and 2, of which the spec lists `desired`.
-fn planned(desired: &[i32], mark: Option<&str>, directories: &[LogDirectory]) -> Plan {
-    let mut observed = volumes_there(&volumes(&[0, 1, 2]));
+fn planned(desired: &[i32], mark: Option<&str>, directories: &[LogDirectory]) -> VolumeRemovalPlan {
+    let mut observed = observed_running(&volumes(&[0, 1, 2]));
     if let Some(mark) = mark {
         observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), mark.into());
     }
@@ -42,10 +42,14 @@ fn planned(desired: &[i32], mark: Option<&str>, directories: &[LogDirectory]) ->
 
 #[test]
 fn leaves_the_volumes_in_the_spec_alone() {
-    let observed = volumes_there(&volumes(&[0, 1]));
-    assert_eq!(due(&volumes(&[0, 1]), &observed), BTreeMap::new());
-    assert_eq!(due(&volumes(&[0, 1, 2]), &observed), BTreeMap::new(), "an added volume is not a removal");
-    assert_eq!(due(&volumes(&[0]), &observed), BTreeMap::from([("demo-main-0".to_owned(), true)]));
+    let observed = observed_running(&volumes(&[0, 1]));
+    assert_eq!(affected_nodes(&volumes(&[0, 1]), &observed), BTreeMap::new());
+    assert_eq!(
+        affected_nodes(&volumes(&[0, 1, 2]), &observed),
+        BTreeMap::new(),
+        "an added volume is not a removal"
+    );
+    assert_eq!(affected_nodes(&volumes(&[0]), &observed), BTreeMap::from([("demo-main-0".to_owned(), true)]));
 }
 
 #[test]
@@ -58,38 +62,42 @@ fn cordons_a_removed_volume_and_moves_its_replicas_to_the_emptiest_one() {
 
     let found = planned(&[0, 2], None, &all);
     assert_eq!(found.cordon, Some(vec![names::log_directory(1)]));
-    assert_eq!(found.marks, BTreeMap::from([(1, Removal::Emptying)]));
-    let to = |partition, volume| Move { topic: "orders".into(), partition, to: names::log_directory(volume) };
+    assert_eq!(found.states, BTreeMap::from([(1, Removal::Emptying)]));
+    let to = |partition, volume| LogDirMove {
+        topic: "orders".into(),
+        partition,
+        to: names::log_directory(volume),
+    };
     assert_eq!(found.moves, [to(1, 2), to(2, 2)], "partition 3 is already moving");
-    assert_eq!(found.notes[0].reason, "VolumeLeaving");
+    assert_eq!(found.notices[0].reason, "VolumeLeaving");
 }
 
 #[test]
 fn reports_replicas_that_fit_on_no_other_volume() {
     let all = [
         directory(0, &[(0, GIB / 10 * 9, false)]),
-        closed(directory(1, &[(1, GIB / 2, false)])),
-        closed(directory(2, &[])),
+        cordoned(directory(1, &[(1, GIB / 2, false)])),
+        cordoned(directory(2, &[])),
     ];
 
     let found = planned(&[0, 2], Some("emptying"), &all);
     assert_eq!((found.cordon, found.moves.len()), (None, 0), "a user has cordoned volume 2");
-    assert!(found.notes[0].message.contains("no space for 512 MiB"), "{:?}", found.notes);
+    assert!(found.notices[0].message.contains("no space for 512 MiB"), "{:?}", found.notices);
 }
 
 #[test]
 fn marks_a_volume_as_empty_only_once_it_is_cordoned() {
     let before_cordon = [directory(0, &[]), directory(1, &[]), directory(2, &[])];
-    assert_eq!(planned(&[0, 2], Some("emptying"), &before_cordon).marks, BTreeMap::new());
+    assert_eq!(planned(&[0, 2], Some("emptying"), &before_cordon).states, BTreeMap::new());
 
-    let after_cordon = [directory(0, &[]), closed(directory(1, &[])), directory(2, &[])];
+    let after_cordon = [directory(0, &[]), cordoned(directory(1, &[])), directory(2, &[])];
     let found = planned(&[0, 2], Some("emptying"), &after_cordon);
-    assert_eq!((found.cordon, found.marks), (None, BTreeMap::from([(1, Removal::Empty)])));
+    assert_eq!((found.cordon, found.states), (None, BTreeMap::from([(1, Removal::Empty)])));
 }
 
 #[test]
 fn a_removed_volume_stays_mounted_until_it_is_empty() {
-    let mut observed = volumes_there(&volumes(&[0, 1, 2]));
+    let mut observed = observed_running(&volumes(&[0, 1, 2]));
     let ids = |observed: &Observed, desired: &[i32]| -> Vec<i32> {
         let found = validated(&volumes(desired), observed).unwrap();
         found.nodes[0].volumes.iter().map(|v| v.id).collect()
@@ -107,28 +115,28 @@ fn a_removed_volume_stays_mounted_until_it_is_empty() {
 
 #[test]
 fn the_removal_completes_once_the_node_runs_without_the_volume() {
-    let mut observed = volumes_there(&volumes(&[0, 1, 2]));
+    let mut observed = observed_running(&volumes(&[0, 1, 2]));
     observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), "empty".into());
     let mounted = plan(&present(&volumes(&[0, 2]), &observed), Some(&[]));
-    assert_eq!(mounted.marks, BTreeMap::new());
+    assert_eq!(mounted.states, BTreeMap::new());
 
-    observed.pods = volumes_there(&volumes(&[0, 2])).pods;
+    observed.pods = observed_running(&volumes(&[0, 2])).pods;
     let found = plan(&present(&volumes(&[0, 2]), &observed), Some(&[directory(0, &[]), directory(2, &[])]));
-    assert_eq!(found.marks, BTreeMap::from([(1, Removal::Gone)]));
+    assert_eq!(found.states, BTreeMap::from([(1, Removal::Gone)]));
     assert_eq!(found.cordon, Some(Vec::new()), "the broker's configuration no longer lists it");
 }
 
 #[test]
 fn reverting_the_spec_uncordons_the_volume() {
-    let all = [directory(0, &[]), closed(directory(1, &[(1, 5, false)])), directory(2, &[])];
+    let all = [directory(0, &[]), cordoned(directory(1, &[(1, 5, false)])), directory(2, &[])];
     let found = planned(&[0, 1, 2], Some("emptying"), &all);
     assert_eq!((found.cordon, found.moves), (Some(Vec::new()), Vec::new()));
-    assert_eq!(found.marks, BTreeMap::from([(1, Removal::No)]));
+    assert_eq!(found.states, BTreeMap::from([(1, Removal::No)]));
 }
 
 #[test]
 fn changes_nothing_while_the_broker_does_not_respond() {
-    let observed = volumes_there(&volumes(&[0, 1]));
+    let observed = observed_running(&volumes(&[0, 1]));
     let found = plan(&present(&volumes(&[0]), &observed), None);
-    assert_eq!((found.marks.len(), found.moves.len(), found.notes.len()), (0, 0, 1));
+    assert_eq!((found.states.len(), found.moves.len(), found.notices.len()), (0, 0, 1));
 }

@@ -6,44 +6,44 @@ const NAME: &str = "ledger";
 
 /// A compacted topic that was created without a resource.
 struct Existing {
-    scene: Arc<Scene>,
+    fixture: Arc<Fixture>,
     address: String,
 }
 
 impl Existing {
     async fn new() -> Self {
-        let (fixture, address) = Scene::new(0).await;
+        let (fixture, address) = Fixture::new(0).await;
         lock(&fixture.world).topic(NAME, &[&[0]]);
-        let setup = Self { scene: fixture, address };
+        let setup = Self { fixture, address };
         setup.set("cleanup.policy", Some("compact"));
         setup.set("retention.ms", Some("-1"));
         setup
     }
 
     fn set(&self, key: &str, value: Option<&str>) {
-        lock(&self.scene.world).set(ConfigResource::topic(NAME.into()), key, value);
+        lock(&self.fixture.world).set(ConfigResource::topic(NAME.into()), key, value);
     }
 
     /// Applies the resource with the status that the API server has. The operator restarts before it
     /// reconciles.
     async fn apply(&self, config: Value) {
         self.store(config);
-        self.scene.pass(&self.address, &mut Memory::default(), 0).await;
+        self.fixture.reconcile(&self.address, &mut TopicState::default(), 0).await;
     }
 
     fn store(&self, config: Value) {
         let mut object = resource(NAME);
         object["spec"]["config"] = config;
         object["status"] = self.status();
-        lock(&self.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+        lock(&self.fixture.topics).apply_event(None, Event::Apply(serde_json::from_value(object).unwrap()));
     }
 
     fn status(&self) -> Value {
-        lock(&self.scene.statuses).get(NAME).cloned().unwrap_or_default()
+        lock(&self.fixture.statuses).get(NAME).cloned().unwrap_or_default()
     }
 
     fn config(&self) -> Value {
-        let present = plan::Present::of(NAME, &lock(&self.scene.world).image).unwrap();
+        let present = plan::ExistingTopic::of(NAME, &lock(&self.fixture.world).image).unwrap();
         present.config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
     }
 }
@@ -65,8 +65,8 @@ async fn overrides_that_protect_data_are_kept_and_listed() {
         assert_eq!(topic.status()["adoptedConfig"], original());
     }
 
-    assert_eq!(lock(&topic.scene.told).len(), 1, "the status is stable");
-    let events = topic.scene.events("TopicConfigChanged", 1).await;
+    assert_eq!(lock(&topic.fixture.status_writes).len(), 1, "the status is stable");
+    let events = topic.fixture.events("TopicConfigChanged", 1).await;
     let changes = "min.insync.replicas from 2 to 1; compression.type from zstd to the cluster default";
     assert!(events[0].ends_with(changes), "{events:?}");
 }
@@ -82,7 +82,7 @@ async fn manual_changes_after_adoption_are_reverted_with_an_event_each_time() {
         topic.set("retention.bytes", Some("5"));
         topic.apply(json!({})).await;
         assert_eq!(topic.config(), original());
-        assert_eq!(topic.scene.events("TopicConfigChanged", count).await.len(), count);
+        assert_eq!(topic.fixture.events("TopicConfigChanged", count).await.len(), count);
     }
 }
 
@@ -110,12 +110,12 @@ async fn removing_a_rejected_value_does_not_reset_the_override() {
 #[tokio::test]
 async fn adoption_repeats_if_the_status_was_not_written_or_is_lost() {
     let topic = Existing::new().await;
-    lock(&topic.scene.responses).insert("/status", (403, Value::Null));
+    lock(&topic.fixture.responses).insert("/status", (403, Value::Null));
     topic.apply(json!({})).await;
-    lock(&topic.scene.responses).clear();
+    lock(&topic.fixture.responses).clear();
 
     for _ in 0..2 {
-        lock(&topic.scene.statuses).clear();
+        lock(&topic.fixture.statuses).clear();
         topic.apply(json!({})).await;
         assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (original(), original()));
     }
@@ -124,19 +124,19 @@ async fn adoption_repeats_if_the_status_was_not_written_or_is_lost() {
 #[tokio::test]
 async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
     let topic = Existing::new().await;
-    let stale = Arc::new(lock(&topic.scene.world).image.clone());
+    let stale = Arc::new(lock(&topic.fixture.world).image.clone());
     topic.set("retention.bytes", Some("-1"));
     topic.store(json!({}));
 
-    let fixture = &topic.scene;
-    let input = topic.scene.input(0);
+    let fixture = &topic.fixture;
+    let input = topic.fixture.input(0);
     let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
     let cluster = input.cluster.as_ref().unwrap();
     let context = &fixture.context;
     let admin = context.kafka.admin(&fixture.key, &topic.address);
-    let reconciler = Pass { input: &input, cluster, claims: &claims, admin, context };
+    let reconciler = TopicReconciler { input: &input, cluster, claims: &claims, admin, context };
 
-    reconciler.reconcile(stale, &mut Memory::default(), &mut Done::default()).await.unwrap();
+    reconciler.reconcile(stale, &mut TopicState::default(), &mut TopicProgress::default()).await.unwrap();
     assert_eq!(topic.status()["adoptedConfig"]["retention.bytes"], "-1");
 }
 
@@ -144,8 +144,15 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
 async fn adopted_overrides_survive_a_missing_cluster() {
     let topic = Existing::new().await;
     topic.apply(json!({})).await;
-    let input = Input { cluster: None, ..topic.scene.input(0) };
-    pass(&input, &mut Memory::default(), &mut Done::default(), &topic.scene.context).await.unwrap();
+    let input = TopicInput { cluster: None, ..topic.fixture.input(0) };
+    reconcile_topics(
+        &input,
+        &mut TopicState::default(),
+        &mut TopicProgress::default(),
+        &topic.fixture.context,
+    )
+    .await
+    .unwrap();
     assert_eq!(topic.status()["conditions"][0]["reason"], "ClusterNotFound");
     topic.apply(json!({})).await;
     assert_eq!(topic.config(), original());
@@ -154,9 +161,9 @@ async fn adopted_overrides_survive_a_missing_cluster() {
 #[tokio::test]
 async fn a_topic_managed_by_an_earlier_release_is_not_adopted_again() {
     let topic = Existing::new().await;
-    let id = lock(&topic.scene.world).image.topics.by_name(NAME).unwrap().id;
+    let id = lock(&topic.fixture.world).image.topics.by_name(NAME).unwrap().id;
     let status = json!({"topicName": NAME, "topicId": id.to_string(), "partitions": 1});
-    lock(&topic.scene.statuses).insert(NAME.into(), status);
+    lock(&topic.fixture.statuses).insert(NAME.into(), status);
     topic.apply(json!({})).await;
     assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (json!({}), Value::Null));
 }
@@ -167,18 +174,18 @@ async fn a_late_status_of_a_deleted_resource_does_not_skip_the_adoption_by_its_s
         let topic = Existing::new().await;
         topic.apply(original()).await;
         let late = topic.status();
-        let topics = &topic.scene.topics;
+        let topics = &topic.fixture.topics;
         assert!(late["topicId"].is_string() && late["adoptedConfig"].is_null());
 
         let mut successor = resource(NAME);
         successor["metadata"]["uid"] = json!("successor");
         successor["status"] = if is_watched { late.clone() } else { Value::Null };
-        lock(topics).take(None, Event::Apply(serde_json::from_value(successor).unwrap()));
+        lock(topics).apply_event(None, Event::Apply(serde_json::from_value(successor).unwrap()));
         let status_digest =
             crate::topic::status::digest::StatusDigest::of(&serde_json::from_value(late).unwrap());
-        lock(topics).set_status_digest(&topic.scene.key, NAME, "uid-ledger", status_digest);
+        lock(topics).set_status_digest(&topic.fixture.key, NAME, "uid-ledger", status_digest);
 
-        topic.scene.pass(&topic.address, &mut Memory::default(), 0).await;
+        topic.fixture.reconcile(&topic.address, &mut TopicState::default(), 0).await;
         assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (original(), original()));
     }
 }

@@ -11,9 +11,9 @@ const CLUSTER: &str = "/kafkaclusters/demo";
 
 /// A cluster with the topics `t0`, `t1` and so on, each with a resource.
 struct Managed {
-    scene: Arc<Scene>,
+    fixture: Arc<Fixture>,
     address: String,
-    memory: Memory,
+    state: TopicState,
     now: u64,
 }
 
@@ -25,15 +25,16 @@ impl Managed {
     }
 
     async fn unreconciled(count: usize) -> Self {
-        let (fixture, address) = Scene::new(0).await;
-        let setup = Self { scene: fixture, address, memory: Memory::default(), now: 0 };
+        let (fixture, address) = Fixture::new(0).await;
+        let setup = Self { fixture, address, state: TopicState::default(), now: 0 };
         setup.apply(0..count);
         setup
     }
 
     fn apply(&self, range: std::ops::Range<usize>) {
         for object in range.map(|index| resource(&format!("t{index}"))) {
-            lock(&self.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+            lock(&self.fixture.topics)
+                .apply_event(None, Event::Apply(serde_json::from_value(object).unwrap()));
         }
     }
 
@@ -41,28 +42,28 @@ impl Managed {
     fn apply_rejected(&self, field: &str, value: Value) {
         let mut object = resource("t0");
         object["spec"][field] = value;
-        lock(&self.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+        lock(&self.fixture.topics).apply_event(None, Event::Apply(serde_json::from_value(object).unwrap()));
     }
 
     fn delete(&self, range: std::ops::Range<usize>) {
-        range.for_each(|index| self.scene.delete(&[&format!("t{index}")]));
+        range.for_each(|index| self.fixture.delete(&[&format!("t{index}")]));
     }
 
     /// Deletes a resource without a delete event, as while the operator is down.
     fn delete_unobserved(&self, index: usize) {
         self.delete(index..index + 1);
-        lock(&self.scene.topics).deletions.remove(&self.scene.key, &format!("t{index}"));
+        lock(&self.fixture.topics).deletions.remove(&self.fixture.key, &format!("t{index}"));
     }
 
     fn delete_with_retain(&self, index: usize) {
         let mut object = resource(&format!("t{index}"));
         object["spec"]["deletionPolicy"] = json!("Retain");
-        lock(&self.scene.topics).take(None, Event::Delete(serde_json::from_value(object).unwrap()));
+        lock(&self.fixture.topics).apply_event(None, Event::Delete(serde_json::from_value(object).unwrap()));
     }
 
     async fn reconcile(&mut self) {
         self.now += 10;
-        self.scene.pass(&self.address, &mut self.memory, self.now).await;
+        self.fixture.reconcile(&self.address, &mut self.state, self.now).await;
     }
 
     /// Returns how many topics Kafka has afterwards.
@@ -70,32 +71,32 @@ impl Managed {
         for _ in 0..3 {
             self.reconcile().await;
         }
-        lock(&self.scene.world).image.topics.len()
+        lock(&self.fixture.world).image.topics.len()
     }
 
     /// The cluster gets a new UID, and the record stays as it was.
     fn restore(&mut self) {
-        lock(&self.scene.cluster).metadata.uid = Some("restored".into());
-        self.memory = Memory::default();
+        lock(&self.fixture.cluster).metadata.uid = Some("restored".into());
+        self.state = TopicState::default();
     }
 
     /// The record as earlier releases wrote it.
     fn upgrade(&mut self) {
-        for map in lock(&self.scene.maps).values_mut() {
+        for map in lock(&self.fixture.maps).values_mut() {
             map["data"].as_object_mut().unwrap().remove("cluster");
         }
-        self.memory = Memory::default();
+        self.state = TopicState::default();
     }
 
     fn limit(&self, max: i32) {
-        lock(&self.scene.cluster).spec.topic_deletion = Some(TopicDeletion { max_unconfirmed: Some(max) });
+        lock(&self.fixture.cluster).spec.topic_deletion = Some(TopicDeletion { max_unconfirmed: Some(max) });
     }
 
     /// Runs the command of the `count`th event.
     async fn confirm(&self, count: usize) {
-        let note = self.scene.events("TopicDeletionHeld", count).await.pop().unwrap();
+        let note = self.fixture.events("TopicDeletionHeld", count).await.pop().unwrap();
         let value = note.rsplit('=').next().unwrap().to_owned();
-        lock(&self.scene.cluster).annotations_mut().insert(CONFIRM.into(), value);
+        lock(&self.fixture.cluster).annotations_mut().insert(CONFIRM.into(), value);
     }
 }
 
@@ -105,15 +106,16 @@ async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_befor
         [("partitions", json!(1)), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
     for ((field, value), was_ready) in rejected.iter().flat_map(|case| [(case, false), (case, true)]) {
         let mut cluster = Managed::unreconciled(0).await;
-        lock(&cluster.scene.world).topic("t0", &[&[0], &[0]]);
+        lock(&cluster.fixture.world).topic("t0", &[&[0], &[0]]);
         let mut valid = resource("t0");
         valid["spec"]["partitions"] = json!(2);
         let mut invalid = valid.clone();
         invalid["spec"][*field] = value.clone();
 
         for mut object in was_ready.then_some(valid).into_iter().chain([invalid]) {
-            object["status"] = lock(&cluster.scene.statuses).get("t0").cloned().unwrap_or_default();
-            lock(&cluster.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+            object["status"] = lock(&cluster.fixture.statuses).get("t0").cloned().unwrap_or_default();
+            lock(&cluster.fixture.topics)
+                .apply_event(None, Event::Apply(serde_json::from_value(object).unwrap()));
             assert_eq!(cluster.settle().await, 1);
         }
 
@@ -133,9 +135,9 @@ async fn a_partial_restore_deletes_nothing() {
         cluster.restore();
         cluster.delete(2..3);
         assert_eq!(cluster.settle().await, 3);
-        assert!(cluster.scene.events("TopicsRetained", 1).await[0].contains(": t2."));
+        assert!(cluster.fixture.events("TopicsRetained", 1).await[0].contains(": t2."));
 
-        cluster.memory = Memory::default();
+        cluster.state = TopicState::default();
         assert_eq!(cluster.settle().await, 3, "after an operator restart");
     }
 }
@@ -144,7 +146,7 @@ async fn a_partial_restore_deletes_nothing() {
 async fn an_old_record_restored_without_its_owner_deletes_nothing() {
     let mut cluster = Managed::new(3).await;
     cluster.upgrade();
-    lock(&cluster.scene.maps).get_mut("demo-topics").unwrap()["metadata"]["ownerReferences"] = json!([]);
+    lock(&cluster.fixture.maps).get_mut("demo-topics").unwrap()["metadata"]["ownerReferences"] = json!([]);
     cluster.restore();
     cluster.delete(2..3);
     assert_eq!(cluster.settle().await, 3);
@@ -180,7 +182,7 @@ async fn nothing_is_deleted_while_the_namespace_cluster_or_crd_is_terminating() 
 
     for (path, response) in cases {
         let mut cluster = Managed::new(3).await;
-        lock(&cluster.scene.responses).insert(path, response.clone());
+        lock(&cluster.fixture.responses).insert(path, response.clone());
         cluster.delete(2..3);
         assert_eq!(cluster.settle().await, 3, "{path}: {response:?}");
     }
@@ -189,7 +191,7 @@ async fn nothing_is_deleted_while_the_namespace_cluster_or_crd_is_terminating() 
 #[tokio::test]
 async fn without_a_cluster_role_every_deletion_needs_confirmation() {
     let mut cluster = Managed::unreconciled(3).await;
-    lock(&cluster.scene.responses).extend([CRD, NAMESPACE].map(|path| (path, (403, Value::Null))));
+    lock(&cluster.fixture.responses).extend([CRD, NAMESPACE].map(|path| (path, (403, Value::Null))));
     cluster.settle().await;
     cluster.delete(2..3);
     assert_eq!(cluster.settle().await, 3);
@@ -206,7 +208,7 @@ async fn a_deletion_over_the_limit_is_held_including_its_last_topics() {
     assert_eq!(cluster.settle().await, 6);
 
     cluster.delete(3..4);
-    cluster.memory = Memory::default();
+    cluster.state = TopicState::default();
     assert_eq!(cluster.settle().await, 6);
 
     cluster.confirm(2).await;
@@ -230,7 +232,7 @@ async fn resources_that_come_back_start_over() {
     cluster.settle().await;
     cluster.apply(0..3);
     cluster.settle().await;
-    assert_eq!(lock(&cluster.scene.maps)["demo-topics"]["data"]["held"], Value::Null);
+    assert_eq!(lock(&cluster.fixture.maps)["demo-topics"]["data"]["held"], Value::Null);
 
     cluster.delete(0..1);
     cluster.reconcile().await;
@@ -238,7 +240,7 @@ async fn resources_that_come_back_start_over() {
     cluster.reconcile().await;
     cluster.delete(0..1);
     cluster.reconcile().await;
-    assert_eq!(lock(&cluster.scene.world).image.topics.len(), 3, "the grace period applies again");
+    assert_eq!(lock(&cluster.fixture.world).image.topics.len(), 3, "the grace period applies again");
     assert_eq!(cluster.settle().await, 2);
 }
 
@@ -246,11 +248,11 @@ async fn resources_that_come_back_start_over() {
 async fn a_lagging_watch_does_not_hide_a_mass_deletion() {
     let mut cluster = Managed::new(3).await;
     cluster.delete(0..1);
-    lock(&cluster.scene.unwatched_deletions).extend(["t1", "t2"]);
+    lock(&cluster.fixture.unwatched_deletions).extend(["t1", "t2"]);
     assert_eq!(cluster.settle().await, 3);
     cluster.delete(1..3);
     assert_eq!(cluster.settle().await, 3);
-    assert!(cluster.scene.events("TopicDeletionHeld", 1).await[0].contains("(t0, t1, t2)"));
+    assert!(cluster.fixture.events("TopicDeletionHeld", 1).await[0].contains("(t0, t1, t2)"));
 }
 
 #[tokio::test]
@@ -259,9 +261,9 @@ async fn the_policy_in_the_delete_event_decides() {
     cluster.delete_with_retain(0);
     cluster.delete(1..2);
     assert_eq!(cluster.settle().await, 2);
-    let record = lock(&cluster.scene.maps)["demo-topics"]["data"].to_string();
+    let record = lock(&cluster.fixture.maps)["demo-topics"]["data"].to_string();
     assert!(!record.contains("t0") && !record.contains("held"), "{record}");
-    assert!(lock(&cluster.scene.world).image.topics.by_name("t0").is_some());
+    assert!(lock(&cluster.fixture.world).image.topics.by_name("t0").is_some());
 }
 
 #[tokio::test]
@@ -269,7 +271,7 @@ async fn an_unobserved_deletion_needs_confirmation() {
     let mut cluster = Managed::new(3).await;
     cluster.delete_unobserved(0);
     assert_eq!(cluster.settle().await, 3);
-    assert!(cluster.scene.events("TopicDeletionHeld", 1).await[0].contains("did not see the deletion"));
+    assert!(cluster.fixture.events("TopicDeletionHeld", 1).await[0].contains("did not see the deletion"));
     cluster.delete(1..2);
     assert_eq!(cluster.settle().await, 2, "an observed one does not");
     cluster.confirm(1).await;
@@ -321,7 +323,7 @@ async fn a_failed_restore_neither_hides_a_mass_deletion_nor_blocks_its_confirmat
     cluster.delete(0..3);
     cluster.apply_rejected("restore", json!({}));
     assert_eq!(cluster.settle().await, 3);
-    assert!(lock(&cluster.scene.statuses)["t0"].to_string().contains("never deleted"));
+    assert!(lock(&cluster.fixture.statuses)["t0"].to_string().contains("never deleted"));
 
     cluster.confirm(1).await;
     assert_eq!(cluster.settle().await, 1);

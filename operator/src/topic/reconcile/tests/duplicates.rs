@@ -7,9 +7,9 @@ const TOPIC: &str = "ledger";
 
 /// A cluster with the topic `ledger`, whose retention is unlimited.
 struct Contested {
-    scene: Arc<Scene>,
+    fixture: Arc<Fixture>,
     address: String,
-    memory: Memory,
+    state: TopicState,
     now: u64,
 }
 
@@ -30,10 +30,10 @@ fn duplicate() -> Value {
 
 impl Contested {
     async fn unmanaged() -> Self {
-        let (fixture, address) = Scene::new(0).await;
+        let (fixture, address) = Fixture::new(0).await;
         lock(&fixture.world).topic(TOPIC, &[&[0]]);
         lock(&fixture.world).set(ConfigResource::topic(TOPIC.into()), "retention.ms", Some("-1"));
-        Self { scene: fixture, address, memory: Memory::default(), now: 0 }
+        Self { fixture, address, state: TopicState::default(), now: 0 }
     }
 
     async fn with_rejected_duplicate() -> Self {
@@ -46,8 +46,8 @@ impl Contested {
 
     async fn apply(&mut self, objects: &[Value]) {
         for object in objects {
-            lock(&self.scene.topics)
-                .take(None, Event::Apply(serde_json::from_value(object.clone()).unwrap()));
+            lock(&self.fixture.topics)
+                .apply_event(None, Event::Apply(serde_json::from_value(object.clone()).unwrap()));
         }
         self.settle().await;
     }
@@ -56,7 +56,8 @@ impl Contested {
         for object in objects {
             let mut object = object.clone();
             object["status"] = self.status(object["metadata"]["name"].as_str().unwrap());
-            lock(&self.scene.topics).take(None, Event::Delete(serde_json::from_value(object).unwrap()));
+            lock(&self.fixture.topics)
+                .apply_event(None, Event::Delete(serde_json::from_value(object).unwrap()));
         }
         self.settle().await;
     }
@@ -64,19 +65,19 @@ impl Contested {
     async fn settle(&mut self) {
         for _ in 0..3 {
             self.now += 1000;
-            self.scene.pass(&self.address, &mut self.memory, self.now).await;
+            self.fixture.reconcile(&self.address, &mut self.state, self.now).await;
         }
     }
 
     fn lose_namespace(&mut self) {
-        *lock(&self.scene.topics) = Topics::default();
-        lock(&self.scene.maps).clear();
-        lock(&self.scene.statuses).clear();
-        self.memory = Memory::default();
+        *lock(&self.fixture.topics) = TopicStore::default();
+        lock(&self.fixture.maps).clear();
+        lock(&self.fixture.statuses).clear();
+        self.state = TopicState::default();
     }
 
     fn status(&self, name: &str) -> Value {
-        lock(&self.scene.statuses)[name].clone()
+        lock(&self.fixture.statuses)[name].clone()
     }
 
     fn reason(&self, name: &str) -> Value {
@@ -87,7 +88,8 @@ impl Contested {
     }
 
     fn retention(&self) -> String {
-        let present = plan::Present::of(TOPIC, &lock(&self.scene.world).image).expect("the topic exists");
+        let present =
+            plan::ExistingTopic::of(TOPIC, &lock(&self.fixture.world).image).expect("the topic exists");
         present.config.get("retention.ms").unwrap().to_string()
     }
 }
@@ -159,7 +161,7 @@ async fn a_renamed_resource_takes_over_unless_it_makes_the_topic_deletable() {
         cluster.apply(&[unlimited("new", new)]).await;
         assert_eq!(cluster.reason("new"), "Conflict");
 
-        cluster.memory = Memory::default();
+        cluster.state = TopicState::default();
         cluster.delete(&[unlimited("old", old)]).await;
         assert_eq!(cluster.reason("new"), reason);
         assert_eq!(cluster.retention(), "-1");

@@ -4,11 +4,11 @@ use super::*;
 use crate::{
     cluster::plan::reassignment::world::World,
     fixtures::{cluster, context},
-    topic::store::Topics,
+    topic::store::TopicStore,
 };
 use http::{Request, Response};
 use kube::{Client, client::Body, runtime::watcher::Event};
-use ottla_client::testing::{framed, serving};
+use ottla_client::testing::{broker_with_body_handler, framed};
 use ottla_quorum::image::ConfigResource;
 use ottla_wire::{
     ApiKey, Decoder, ErrorCode, Message, Uuid,
@@ -34,16 +34,16 @@ mod delete;
 mod duplicates;
 
 /// The state of the mock API server and broker, and the requests that they received.
-struct Scene {
+struct Fixture {
     context: Context,
     key: ClusterKey,
     cluster: Mutex<KafkaCluster>,
-    topics: Mutex<Topics>,
+    topics: Mutex<TopicStore>,
     world: Mutex<World>,
     /// Number of topics in each CreateTopics or DeleteTopics request.
     requests: Mutex<Vec<usize>>,
     /// Names of the resources whose statuses were written, in order.
-    told: Mutex<Vec<String>>,
+    status_writes: Mutex<Vec<String>>,
     /// ConfigMaps by name.
     maps: Mutex<BTreeMap<String, Value>>,
     /// The last status of each resource.
@@ -57,9 +57,9 @@ struct Scene {
 }
 
 /// A resource whose status writes the API server rejects.
-const DEAF: &str = "topic-0003";
+const STATUS_REJECTED: &str = "topic-0003";
 /// A topic that the broker refuses to create.
-const REFUSED: &str = "topic-0005";
+const CREATE_REJECTED: &str = "topic-0005";
 /// A config value that the broker rejects.
 const INVALID: &str = "typo";
 
@@ -74,7 +74,7 @@ fn resource(name: &str) -> Value {
     })
 }
 
-impl Scene {
+impl Fixture {
     /// Creates a fixture with `count` new resources. Also returns the mock broker's address.
     async fn new(count: usize) -> (Arc<Self>, String) {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
@@ -82,10 +82,10 @@ impl Scene {
         let ready = Outcome::ready("x").conditions(&[], Some(1), jiff::Timestamp::UNIX_EPOCH);
         cluster.status = Some(serde_json::from_value(json!({"conditions": ready})).unwrap());
 
-        let mut topics = Topics::default();
+        let mut topics = TopicStore::default();
         for index in 0..count {
             let object = resource(&format!("topic-{index:04}"));
-            topics.take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+            topics.apply_event(None, Event::Apply(serde_json::from_value(object).unwrap()));
         }
 
         let fixture = Arc::new(Self {
@@ -95,7 +95,7 @@ impl Scene {
             topics: Mutex::new(topics),
             world: Mutex::new(World::new(&[(0, None)])),
             requests: Mutex::default(),
-            told: Mutex::default(),
+            status_writes: Mutex::default(),
             maps: Mutex::default(),
             statuses: Mutex::default(),
             unwatched_deletions: Mutex::default(),
@@ -115,9 +115,11 @@ impl Scene {
         });
 
         let broker = Arc::clone(&fixture);
-        let (address, _) =
-            serving(7, Arc::new(move |key, version, id, body| Some(broker.kafka(key, version, id, body))))
-                .await;
+        let (address, _) = broker_with_body_handler(
+            7,
+            Arc::new(move |key, version, id, body| Some(broker.kafka(key, version, id, body))),
+        )
+        .await;
         (fixture, address)
     }
 
@@ -149,10 +151,12 @@ impl Scene {
                 (201, body)
             }
             ("GET", path) if path.contains("/kafkaclusters/") => object(json!(lock(&self.cluster).metadata)),
-            ("PATCH", path) if path.ends_with("/status") && name == DEAF => failure(422, "Invalid"),
+            ("PATCH", path) if path.ends_with("/status") && name == STATUS_REJECTED => {
+                failure(422, "Invalid")
+            }
             ("PATCH", path) if path.ends_with("/status") => {
                 lock(&self.statuses).insert(name.clone(), body["status"].clone());
-                lock(&self.told).push(name);
+                lock(&self.status_writes).push(name);
                 (200, body)
             }
             ("PATCH", _) => {
@@ -185,7 +189,7 @@ impl Scene {
                 let request = CreateTopicsRequest::decode(&mut body, version).unwrap();
                 lock(&self.requests).push(request.topics.len());
                 let result = |topic: &CreatableTopic| {
-                    let is_rejected = *topic.name == *REFUSED;
+                    let is_rejected = *topic.name == *CREATE_REJECTED;
                     if !is_rejected {
                         world.topic(&topic.name, &[&[0]]);
                     }
@@ -249,13 +253,13 @@ impl Scene {
             }
         };
 
-        self.context.metadata.know(&self.key, world.image.clone());
+        self.context.metadata.set_image(&self.key, world.image.clone());
         response
     }
 
-    fn input(&self, at: u64) -> Input {
+    fn input(&self, at: u64) -> TopicInput {
         let deleted = lock(&self.topics).deletions.take(&self.key);
-        Input {
+        TopicInput {
             key: self.key.clone(),
             deleted,
             image: Some(Arc::new(lock(&self.world).image.clone())),
@@ -270,22 +274,23 @@ impl Scene {
 
     /// Reconciles at second `at`. Returns the number of statuses written, and whether it requeued
     /// immediately.
-    async fn pass(&self, address: &str, state: &mut Memory, at: u64) -> (usize, bool) {
+    async fn reconcile(&self, address: &str, state: &mut TopicState, at: u64) -> (usize, bool) {
         let input = self.input(at);
         let claims = tenancy::claims(&input.topics, None, input.image.as_deref(), 1);
-        state.note_deletions(&input.deleted, &claims);
+        state.record_deletions(&input.deleted, &claims);
 
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();
-        let reconciler = Pass { input: &input, cluster, claims: &claims, admin, context: &self.context };
+        let reconciler =
+            TopicReconciler { input: &input, cluster, claims: &claims, admin, context: &self.context };
         let image = Arc::new(lock(&self.world).image.clone());
-        let mut progress = Done::default();
+        let mut progress = TopicProgress::default();
         reconciler.reconcile(image, state, &mut progress).await.unwrap();
 
-        for (name, uid, status_digest) in &progress.told {
+        for (name, uid, status_digest) in &progress.written {
             lock(&self.topics).set_status_digest(&self.key, name, uid, status_digest.clone());
         }
-        (progress.told.len(), progress.again == Some(Duration::ZERO))
+        (progress.written.len(), progress.requeue_after == Some(Duration::ZERO))
     }
 
     /// Waits for `count` events with this reason, which are published in the background. Returns their notes.
@@ -304,47 +309,48 @@ impl Scene {
 
     fn delete(&self, names: &[&str]) {
         for name in names {
-            lock(&self.topics).take(None, Event::Delete(serde_json::from_value(resource(name)).unwrap()));
+            lock(&self.topics)
+                .apply_event(None, Event::Delete(serde_json::from_value(resource(name)).unwrap()));
         }
     }
 }
 
 #[tokio::test]
 async fn creates_a_thousand_topics_in_few_requests_and_writes_each_status_once() {
-    let (fixture, address) = Scene::new(1_000).await;
-    let mut state = Memory::default();
+    let (fixture, address) = Fixture::new(1_000).await;
+    let mut state = TopicState::default();
 
     assert_eq!(
-        fixture.pass(&address, &mut state, 0).await,
+        fixture.reconcile(&address, &mut state, 0).await,
         (499, true),
         "the first statuses are written before the remaining topics are created"
     );
-    assert_eq!(fixture.pass(&address, &mut state, 1).await, (500, false));
+    assert_eq!(fixture.reconcile(&address, &mut state, 1).await, (500, false));
     assert_eq!(*lock(&fixture.requests), [200, 200, 100, 200, 200, 100]);
 
-    let written = lock(&fixture.told).clone();
+    let written = lock(&fixture.status_writes).clone();
     assert_eq!(written.iter().collect::<BTreeSet<_>>().len(), written.len(), "no status is written twice");
     assert_eq!(written.len(), 999, "one rejected status write does not block the others");
-    assert!(!written.contains(&DEAF.to_owned()) && written.contains(&REFUSED.to_owned()));
+    assert!(!written.contains(&STATUS_REJECTED.to_owned()) && written.contains(&CREATE_REJECTED.to_owned()));
 
     // Simulate an operator restart, after all topics were created and their statuses written.
-    assert!(!fixture.pass(&address, &mut Memory::default(), 2).await.1);
+    assert!(!fixture.reconcile(&address, &mut TopicState::default(), 2).await.1);
     assert_eq!(lock(&fixture.requests)[6..], [1], "the rejected topic is retried");
-    assert_eq!(lock(&fixture.told).len(), 999);
+    assert_eq!(lock(&fixture.status_writes).len(), 999);
     assert_eq!(lock(&fixture.maps).len(), 17, "the record is sharded");
 }
 
 #[tokio::test]
 async fn deletes_several_topics_in_one_request() {
-    let (fixture, address) = Scene::new(3).await;
-    let mut state = Memory::default();
-    fixture.pass(&address, &mut state, 0).await;
+    let (fixture, address) = Fixture::new(3).await;
+    let mut state = TopicState::default();
+    fixture.reconcile(&address, &mut state, 0).await;
 
     fixture.delete(&["topic-0000", "topic-0001"]);
-    fixture.pass(&address, &mut state, 10).await;
+    fixture.reconcile(&address, &mut state, 10).await;
     assert_eq!(lock(&fixture.requests).len(), 1, "the settle period has not elapsed");
 
-    fixture.pass(&address, &mut state, 20).await;
+    fixture.reconcile(&address, &mut state, 20).await;
     assert_eq!(*lock(&fixture.requests), [3, 2]);
     let record = lock(&fixture.maps)["demo-topics"]["data"]["topics"].clone();
     assert!(record.as_str().unwrap().starts_with(r#"{"topic-0002""#), "{record}");
@@ -352,23 +358,31 @@ async fn deletes_several_topics_in_one_request() {
 
 #[tokio::test]
 async fn a_ready_cluster_is_reported_unreachable_after_30_seconds() {
-    let (fixture, _) = Scene::new(1).await;
+    let (fixture, _) = Fixture::new(1).await;
     let mut input = fixture.input(0);
-    let first_report = |input: &Input| {
-        let outcome_at = |seconds| unanswered(input, &PassError::Unknown, Duration::from_secs(seconds));
+    let first_report = |input: &TopicInput| {
+        let outcome_at = |seconds| {
+            unreachable_outcome(
+                input,
+                &TopicReconcileError::MetadataUnavailable,
+                Duration::from_secs(seconds),
+            )
+        };
         let first = (0..60).find(|seconds| outcome_at(*seconds).is_some()).unwrap();
         (first, outcome_at(first).unwrap().reason)
     };
 
     assert_eq!(first_report(&input), (30, "ClusterUnreachable"));
     input.cluster.as_mut().unwrap().status = None;
-    assert_eq!(first_report(&input), (TOLD_AFTER.as_secs(), "ClusterNotReady"));
+    assert_eq!(first_report(&input), (REPORT_AFTER.as_secs(), "ClusterNotReady"));
 }
 
 #[tokio::test]
 async fn a_missing_cluster_points_to_the_cluster_namespace() {
-    let (fixture, _) = Scene::new(1).await;
-    let input = Input { cluster: None, ..fixture.input(0) };
-    pass(&input, &mut Memory::default(), &mut Done::default(), &fixture.context).await.unwrap();
+    let (fixture, _) = Fixture::new(1).await;
+    let input = TopicInput { cluster: None, ..fixture.input(0) };
+    reconcile_topics(&input, &mut TopicState::default(), &mut TopicProgress::default(), &fixture.context)
+        .await
+        .unwrap();
     assert!(lock(&fixture.statuses)["topic-0000"].to_string().contains("spec.clusterNamespace"));
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    certificates::authority::{DesiredCa, take},
+    certificates::authority::{DesiredCa, apply_ca_step},
     clock,
     fixtures::{cluster, context, user},
     user::credentials::{
@@ -16,7 +16,7 @@ use http::{Request, Response};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Client, client::Body};
-use ottla_client::testing::{framed, serving};
+use ottla_client::testing::{broker_with_body_handler, framed};
 use ottla_quorum::{MetadataRecord, image::SecurityImage};
 use ottla_wire::{
     ApiKey, Decoder, ErrorCode, Message, Str, Uuid,
@@ -54,7 +54,7 @@ mod secret_checks;
 mod tombstones;
 
 /// The state of the mock API server and broker, and the requests that they received.
-struct Scene {
+struct Fixture {
     context: Context,
     signer: CertificateAuthority,
     /// Objects by plural and name.
@@ -73,12 +73,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap()
 }
 
-impl Scene {
+impl Fixture {
     /// A cluster without users, and the address of its broker.
     async fn new() -> (Arc<Self>, String) {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        let signer = take(None, &DesiredCa::default(), ("Clients", "demo"), clock::now(), &mut key);
+        let signer = apply_ca_step(None, &DesiredCa::default(), ("Clients", "demo"), clock::now(), &mut key);
         let fixture = Arc::new(Self {
             signer: signer.unwrap(),
             context: context(Client::new(service, "shop")),
@@ -105,7 +105,7 @@ impl Scene {
 
         let broker = Arc::clone(&fixture);
         let reply = move |key, version, id, body| Some(broker.kafka(key, version, id, body));
-        let (address, _) = serving(1, Arc::new(reply)).await;
+        let (address, _) = broker_with_body_handler(1, Arc::new(reply)).await;
 
         let (host, port) = address.split_once(':').unwrap();
         let endpoint = BrokerEndpoint {
@@ -125,12 +125,12 @@ impl Scene {
         image.provenance.offset += 1;
     }
 
-    fn note(&self, entry: impl Into<String>) {
+    fn log_write(&self, entry: impl Into<String>) {
         lock(&self.log).push(entry.into());
     }
 
     /// Returns the logged writes, and clears the log.
-    fn done(&self) -> Vec<String> {
+    fn take_writes(&self) -> Vec<String> {
         std::mem::take(&mut *lock(&self.log))
     }
 
@@ -156,7 +156,7 @@ impl Scene {
             return (201, body.clone());
         }
 
-        self.note(format!("{method} {plural} {name}{}", if is_status { " status" } else { "" }));
+        self.log_write(format!("{method} {plural} {name}{}", if is_status { " status" } else { "" }));
         if method == "DELETE" {
             return objects.remove(&key).map_or((404, missing), |object| (200, object));
         }
@@ -185,19 +185,19 @@ impl Scene {
         let response = match key {
             ApiKey::CreateAcls => {
                 let request = CreateAclsRequest::decode(&mut body, version).unwrap();
-                self.note(format!("create {} acls", request.creations.len()));
+                self.log_write(format!("create {} acls", request.creations.len()));
                 framed(&self.create_acls(request), key, version, id)
             }
             ApiKey::DeleteAcls => {
                 let request = DeleteAclsRequest::decode(&mut body, version).unwrap();
-                self.note(format!("delete {} acls", request.filters.len()));
+                self.log_write(format!("delete {} acls", request.filters.len()));
                 framed(&self.delete_acls(&request), key, version, id)
             }
             ApiKey::AlterUserScramCredentials => {
                 let request = AlterUserScramCredentialsRequest::decode(&mut body, version).unwrap();
                 let set = request.upsertions.len();
                 let removed = request.deletions.len();
-                self.note(if set > 0 {
+                self.log_write(if set > 0 {
                     format!("set {set} passwords")
                 } else {
                     format!("remove {removed} passwords")
@@ -206,7 +206,7 @@ impl Scene {
             }
             ApiKey::AlterClientQuotas => {
                 let request = AlterClientQuotasRequest::decode(&mut body, version).unwrap();
-                self.note(format!("alter {} quotas", request.entries.len()));
+                self.log_write(format!("alter {} quotas", request.entries.len()));
                 framed(&self.alter_quotas(&request), key, version, id)
             }
             ApiKey::DescribeAcls => {
@@ -240,7 +240,7 @@ impl Scene {
             }
         };
 
-        self.context.metadata.know(&key_of_demo(), lock(&self.image).clone());
+        self.context.metadata.set_image(&key_of_demo(), lock(&self.image).clone());
         response
     }
 
@@ -377,10 +377,10 @@ impl Scene {
     }
 
     /// Whether the password in the user's Secret matches the credential in Kafka.
-    fn lets_in(&self, name: &str) -> bool {
+    fn can_authenticate(&self, name: &str) -> bool {
         let secret = self.secret(name).unwrap();
         let stored = self.security().scram[&(2, name.into())].clone();
-        Mechanism::Sha512.is_of(&stored, text(&secret, secret::PASSWORD).unwrap())
+        Mechanism::Sha512.matches(&stored, text(&secret, secret::PASSWORD).unwrap())
     }
 
     fn reason(&self, name: &str) -> String {
@@ -388,22 +388,26 @@ impl Scene {
         conditions.iter().find(|condition| condition.type_ == "Ready").unwrap().reason.clone()
     }
 
-    async fn pass(&self, address: &str, cache: &mut Memory, at: u64) -> Option<Duration> {
+    async fn reconcile(&self, address: &str, cache: &mut UserCache, at: u64) -> Option<Duration> {
         let names: Vec<_> =
             lock(&self.objects).keys().filter(|key| key.0 == "kafkausers").map(|key| key.1.clone()).collect();
         let users = names.iter().map(|name| Arc::new(self.user(name))).collect();
-        let input =
-            Input { key: key_of_demo(), cluster: Some(cluster(|_| {})), users, now: Duration::from_secs(at) };
+        let input = UserInput {
+            key: key_of_demo(),
+            cluster: Some(cluster(|_| {})),
+            users,
+            now: Duration::from_secs(at),
+        };
         let client_listener = ClientListener {
             bootstrap: "demo:9094".to_owned(),
             is_encrypted: false,
-            asks_for: Some(AuthenticationType::ScramSha512),
+            user_type: Some(AuthenticationType::ScramSha512),
             mechanisms: Vec::new(),
-            is_inside: true,
+            is_internal: true,
         };
 
-        let remaining = cache.revoke(&input, &self.context).await.unwrap_or(Some(REFUSED_FOR));
-        let reconciler = Pass {
+        let remaining = cache.revoke(&input, &self.context).await.unwrap_or(Some(REJECTION_BACKOFF));
+        let reconciler = UserReconciler {
             input: &input,
             admin: self.context.kafka.admin(&key_of_demo(), address),
             signer: Some(self.signer.clone()),
@@ -442,11 +446,11 @@ fn reader(operations: &Value) -> Value {
 
 #[tokio::test]
 async fn creates_the_user_before_its_secret_and_then_writes_nothing() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     fixture.apply("ada", &reader(&json!(["Read", "Describe"])));
 
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
     let expected = [
         "PATCH kafkausers ada",
         "PATCH kafkausers ada status",
@@ -456,8 +460,8 @@ async fn creates_the_user_before_its_secret_and_then_writes_nothing() {
         "PATCH secrets ada",
         "PATCH kafkausers ada status",
     ];
-    assert_eq!(fixture.done()[..7], expected);
-    assert!(fixture.lets_in("ada"));
+    assert_eq!(fixture.take_writes()[..7], expected);
+    assert!(fixture.can_authenticate("ada"));
     let status = fixture.user("ada").status.unwrap();
     assert_eq!((status.username.as_deref(), status.secret.as_deref()), (Some("ada"), Some("ada")));
     assert_eq!(
@@ -466,18 +470,18 @@ async fn creates_the_user_before_its_secret_and_then_writes_nothing() {
     );
 
     for at in [1, 2, 100, 200] {
-        fixture.pass(&address, &mut cache, at).await;
+        fixture.reconcile(&address, &mut cache, at).await;
     }
-    fixture.pass(&address, &mut Memory::default(), 300).await;
-    assert_eq!(fixture.done(), Vec::<String>::new(), "no writes, even after an operator restart");
+    fixture.reconcile(&address, &mut UserCache::default(), 300).await;
+    assert_eq!(fixture.take_writes(), Vec::<String>::new(), "no writes, even after an operator restart");
 }
 
 #[tokio::test]
 async fn applies_acl_changes_and_keeps_unmanaged_acls() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     fixture.apply("ada", &reader(&json!(["Read", "Describe"])));
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
 
     let unmanaged = AccessControlEntryRecord {
         id: Uuid::from_bytes([9; 16]),
@@ -492,16 +496,16 @@ async fn applies_acl_changes_and_keeps_unmanaged_acls() {
     };
     fixture.commit(unmanaged);
     fixture.apply("ada", &reader(&json!(["Read"])));
-    fixture.done();
+    fixture.take_writes();
 
-    fixture.pass(&address, &mut cache, 1).await;
-    assert!(fixture.done().contains(&"delete 1 acls".to_owned()));
+    fixture.reconcile(&address, &mut cache, 1).await;
+    assert!(fixture.take_writes().contains(&"delete 1 acls".to_owned()));
     let status = fixture.user("ada").status.unwrap();
     assert_eq!(status.made.acls, ["allow Read topic literal * orders"]);
     assert_eq!(status.other_acls, ["allow Write topic literal * by hand"]);
 
     fixture.delete("ada");
-    fixture.pass(&address, &mut cache, 2).await;
+    fixture.reconcile(&address, &mut cache, 2).await;
     let security = fixture.security();
     assert_eq!(security.acls.values().map(|acl| &*acl.resource_name).collect::<Vec<_>>(), ["by hand"]);
     assert!(security.scram.is_empty() && security.quotas.is_empty() && fixture.secret("ada").is_none());
@@ -510,10 +514,10 @@ async fn applies_acl_changes_and_keeps_unmanaged_acls() {
 
 #[tokio::test]
 async fn the_secret_is_the_source_of_truth_for_the_password() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     fixture.apply("ada", &reader(&json!(["Read"])));
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
     let first = fixture.secret("ada").unwrap();
 
     // Change the password manually, first in the Secret and then in Kafka.
@@ -521,8 +525,8 @@ async fn the_secret_is_the_source_of_truth_for_the_password() {
     chosen.data.as_mut().unwrap().insert("password".to_owned(), k8s_openapi::ByteString(b"chosen".to_vec()));
     chosen.metadata.resource_version = Some("1000".to_owned());
     lock(&fixture.objects).insert(("secrets".to_owned(), "ada".to_owned()), json!(chosen));
-    fixture.pass(&address, &mut cache, 100).await;
-    assert!(fixture.lets_in("ada"));
+    fixture.reconcile(&address, &mut cache, 100).await;
+    assert!(fixture.can_authenticate("ada"));
     let updated = fixture.secret("ada").unwrap();
     assert_eq!(text(&updated, "password"), Some("chosen"));
     assert!(text(&updated, "client.properties").unwrap().contains("chosen"));
@@ -533,20 +537,20 @@ async fn the_secret_is_the_source_of_truth_for_the_password() {
         iterations: 4096,
         ..Default::default()
     });
-    fixture.pass(&address, &mut cache, 101).await;
-    assert!(fixture.lets_in("ada"), "the credential is restored immediately");
+    fixture.reconcile(&address, &mut cache, 101).await;
+    assert!(fixture.can_authenticate("ada"), "the credential is restored immediately");
 
     // Deleting the Secret loses the password, so a new one is generated.
     lock(&fixture.objects).remove(&("secrets".to_owned(), "ada".to_owned()));
-    fixture.pass(&address, &mut cache, 200).await;
-    assert!(fixture.lets_in("ada"));
+    fixture.reconcile(&address, &mut cache, 200).await;
+    assert!(fixture.can_authenticate("ada"));
     assert_ne!(text(&fixture.secret("ada").unwrap(), "password"), Some("chosen"));
 }
 
 #[tokio::test]
 async fn does_not_replace_an_unmanaged_password() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     let unmanaged = UserScramCredentialRecord {
         name: "ada".into(),
         mechanism: 2,
@@ -557,7 +561,7 @@ async fn does_not_replace_an_unmanaged_password() {
     fixture.apply("ada", &reader(&json!(["Read"])));
 
     for at in [0, 10, 100] {
-        fixture.pass(&address, &mut cache, at).await;
+        fixture.reconcile(&address, &mut cache, at).await;
         assert_eq!(fixture.reason("ada"), "PasswordExists");
         assert_eq!(fixture.security().scram[&(2, "ada".into())], unmanaged);
         assert!(fixture.secret("ada").is_none());
@@ -568,42 +572,42 @@ async fn does_not_replace_an_unmanaged_password() {
         mechanism: 2,
         ..Default::default()
     });
-    fixture.pass(&address, &mut cache, 101).await;
-    assert!(fixture.lets_in("ada"));
+    fixture.reconcile(&address, &mut cache, 101).await;
+    assert!(fixture.can_authenticate("ada"));
 }
 
 #[tokio::test]
 async fn without_an_authorizer_the_password_is_set_and_acls_are_retried() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     *lock(&fixture.has_authorizer) = false;
     fixture.apply("ada", &reader(&json!(["Read"])));
 
-    assert_eq!(fixture.pass(&address, &mut cache, 0).await, Some(REFUSED_FOR));
-    assert!(fixture.lets_in("ada"));
+    assert_eq!(fixture.reconcile(&address, &mut cache, 0).await, Some(REJECTION_BACKOFF));
+    assert!(fixture.can_authenticate("ada"));
     assert_eq!(fixture.reason("ada"), "AuthorizationDisabled");
 
-    fixture.done();
-    fixture.pass(&address, &mut cache, 1).await;
-    assert_eq!(fixture.done(), Vec::<String>::new(), "the rejected request is in backoff");
+    fixture.take_writes();
+    fixture.reconcile(&address, &mut cache, 1).await;
+    assert_eq!(fixture.take_writes(), Vec::<String>::new(), "the rejected request is in backoff");
 
     *lock(&fixture.has_authorizer) = true;
-    fixture.pass(&address, &mut cache, 9).await;
+    fixture.reconcile(&address, &mut cache, 9).await;
     assert_eq!((fixture.reason("ada"), fixture.security().acls.len()), ("Ready".to_owned(), 1));
 }
 
 #[tokio::test]
 async fn switching_to_tls_renames_the_principal_and_removes_the_old_one() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     fixture.apply("ada", &reader(&json!(["Read"])));
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
 
     let mut external = reader(&json!(["Read"]));
     external["authentication"]["type"] = "tls-external".into();
     fixture.apply("ada", &external);
-    assert_eq!(fixture.pass(&address, &mut cache, 1).await, Some(Duration::ZERO));
-    fixture.pass(&address, &mut cache, 2).await;
+    assert_eq!(fixture.reconcile(&address, &mut cache, 1).await, Some(Duration::ZERO));
+    fixture.reconcile(&address, &mut cache, 2).await;
 
     let security = fixture.security();
     assert_eq!(security.acls.values().map(|acl| &*acl.principal).collect::<Vec<_>>(), ["User:CN=ada"]);
@@ -613,10 +617,10 @@ async fn switching_to_tls_renames_the_principal_and_removes_the_old_one() {
 
 #[tokio::test]
 async fn issues_a_certificate_and_reports_its_expiry() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     fixture.apply("ada", &json!({"authentication": {"type": "tls"}}));
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
 
     let keys: Vec<_> = fixture.secret("ada").unwrap().data.unwrap().into_keys().collect();
     assert_eq!(keys, ["ca.crt", "user.crt", "user.key", "user.p12", "user.password"]);
@@ -628,65 +632,67 @@ async fn issues_a_certificate_and_reports_its_expiry() {
     let not_after: Timestamp = status.certificate_not_after.unwrap().parse().unwrap();
     assert!((not_after.as_second() - clock::now().as_second() - 365 * 86_400).abs() < 600);
 
-    fixture.done();
+    fixture.take_writes();
     for at in [1, 100, 200] {
-        fixture.pass(&address, &mut cache, at).await;
+        fixture.reconcile(&address, &mut cache, at).await;
     }
-    assert_eq!(fixture.done(), Vec::<String>::new(), "the certificate is reused");
+    assert_eq!(fixture.take_writes(), Vec::<String>::new(), "the certificate is reused");
 }
 
 #[tokio::test]
 async fn creates_a_thousand_users_in_few_requests() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     (0..1_000)
         .for_each(|index| fixture.apply(&format!("user-{index:04}"), &reader(&json!(["Read", "Write"]))));
 
     let mut rounds = 1;
-    while fixture.pass(&address, &mut cache, 0).await == Some(Duration::ZERO) {
+    while fixture.reconcile(&address, &mut cache, 0).await == Some(Duration::ZERO) {
         rounds += 1;
     }
 
     let (kubernetes, kafka): (Vec<_>, Vec<_>) =
-        fixture.done().into_iter().partition(|write| write.starts_with("PATCH"));
+        fixture.take_writes().into_iter().partition(|write| write.starts_with("PATCH"));
     assert_eq!((rounds, kafka.len()), (4, 12), "{kafka:?}");
     assert_eq!(kubernetes.len(), 4_000, "finalizer, initial status, Secret, final status");
-    assert!((0..1_000).all(|index| fixture.lets_in(&format!("user-{index:04}"))));
+    assert!((0..1_000).all(|index| fixture.can_authenticate(&format!("user-{index:04}"))));
 }
 
 #[tokio::test]
 async fn a_user_has_a_second_credential_while_a_sasl_listener_needs_it() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     let has_both = |name: &str| {
         let secret = fixture.secret(name).unwrap();
         let stored = &fixture.security().scram[&(1, name.into())];
-        fixture.lets_in(name) && Mechanism::Sha256.is_of(stored, text(&secret, secret::PASSWORD).unwrap())
+        fixture.can_authenticate(name)
+            && Mechanism::Sha256.matches(stored, text(&secret, secret::PASSWORD).unwrap())
     };
     fixture.apply("ada", &reader(&json!(["Read"])));
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
     let before = fixture.secret("ada").unwrap().data;
 
     lock(&fixture.credentials).push(AuthenticationType::ScramSha256);
     fixture.apply("bob", &reader(&json!(["Read"])));
-    fixture.done();
-    fixture.pass(&address, &mut cache, 1).await;
-    let requests: Vec<_> = fixture.done().into_iter().filter(|write| write.ends_with("passwords")).collect();
+    fixture.take_writes();
+    fixture.reconcile(&address, &mut cache, 1).await;
+    let requests: Vec<_> =
+        fixture.take_writes().into_iter().filter(|write| write.ends_with("passwords")).collect();
     assert_eq!(requests, ["set 2 passwords", "set 1 passwords"]);
     assert!(has_both("ada") && has_both("bob"));
     assert_eq!(fixture.secret("ada").unwrap().data, before);
-    fixture.pass(&address, &mut Memory::default(), 2).await;
-    assert_eq!(fixture.done(), Vec::<String>::new());
+    fixture.reconcile(&address, &mut UserCache::default(), 2).await;
+    assert_eq!(fixture.take_writes(), Vec::<String>::new());
 
     fixture.commit(RemoveUserScramCredentialRecord {
         name: "ada".into(),
         mechanism: 1,
         ..Default::default()
     });
-    fixture.pass(&address, &mut cache, 3).await;
+    fixture.reconcile(&address, &mut cache, 3).await;
     assert!(has_both("ada"));
 
     lock(&fixture.credentials).clear();
-    fixture.pass(&address, &mut cache, 4).await;
-    assert!(fixture.lets_in("ada") && fixture.security().scram.len() == 2);
+    fixture.reconcile(&address, &mut cache, 4).await;
+    assert!(fixture.can_authenticate("ada") && fixture.security().scram.len() == 2);
 }

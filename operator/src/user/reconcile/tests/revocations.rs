@@ -1,7 +1,7 @@
 //! Revoking the certificates of users.
 
 use super::*;
-use crate::certificates::{DAY, Facts, revocation as list};
+use crate::certificates::{CertificateInfo, DAY, revocation as list};
 
 const CA: &str = "demo-clients-ca";
 
@@ -10,18 +10,18 @@ fn tls() -> Value {
 }
 
 /// A cluster with the Secret of its clients CA, and the TLS users `ada` and `bob`.
-async fn with_users(spec: &Value) -> (Arc<Scene>, String, Memory) {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+async fn with_users(spec: &Value) -> (Arc<Fixture>, String, UserCache) {
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     let metadata = json!({"name": CA, "labels": names::labels("demo"), "resourceVersion": "0"});
     fixture.put("secrets", CA, json!({"metadata": metadata, "data": fixture.signer.data()}));
     ["ada", "bob"].iter().for_each(|name| fixture.apply(name, spec));
-    fixture.pass(&address, &mut cache, 0).await;
-    fixture.done();
+    fixture.reconcile(&address, &mut cache, 0).await;
+    fixture.take_writes();
     (fixture, address, cache)
 }
 
-impl Scene {
+impl Fixture {
     fn put(&self, plural: &str, name: &str, object: Value) {
         lock(&self.objects).insert((plural.to_owned(), name.to_owned()), object);
     }
@@ -30,25 +30,25 @@ impl Scene {
         lock(&self.objects).remove(&(plural.to_owned(), name.to_owned())).unwrap()
     }
 
-    fn certificate(&self, name: &str) -> Facts {
-        Facts::read(text(&self.secret(name).unwrap(), "user.crt").unwrap()).unwrap()
+    fn certificate(&self, name: &str) -> CertificateInfo {
+        CertificateInfo::read(text(&self.secret(name).unwrap(), "user.crt").unwrap()).unwrap()
     }
 
     fn list(&self) -> RevocationList {
         list::read(self.secret(CA).as_ref())
     }
 
-    fn is_revoked(&self, certificate: &Facts) -> bool {
+    fn is_revoked(&self, certificate: &CertificateInfo) -> bool {
         self.list()
             .valid_from(&certificate.subject)
             .is_some_and(|valid_from| certificate.not_before.as_second() < valid_from)
     }
 
     /// A full reconciliation that cannot reach Kafka.
-    async fn offline_pass(&self, cluster: Option<KafkaCluster>, users: Vec<KafkaUser>) -> bool {
+    async fn reconcile_offline(&self, cluster: Option<KafkaCluster>, users: Vec<KafkaUser>) -> bool {
         let users = users.into_iter().map(Arc::new).collect();
-        let input = Input { key: key_of_demo(), cluster, users, now: Duration::ZERO };
-        pass(&input, &mut Memory::default(), &self.context).await.is_ok()
+        let input = UserInput { key: key_of_demo(), cluster, users, now: Duration::ZERO };
+        reconcile_cluster(&input, &mut UserCache::default(), &self.context).await.is_ok()
     }
 }
 
@@ -57,15 +57,15 @@ async fn a_deleted_user_is_revoked_and_its_successor_is_not() {
     let (fixture, address, mut cache) = with_users(&tls()).await;
     let first = fixture.certificate("ada");
     let backup = fixture.take("secrets", "ada");
-    fixture.pass(&address, &mut cache, 100).await;
+    fixture.reconcile(&address, &mut cache, 100).await;
     let second = fixture.certificate("ada");
     assert!(first != second && !fixture.is_revoked(&first), "a lost Secret revokes nothing");
 
     fixture.delete("ada");
-    fixture.done();
-    fixture.pass(&address, &mut Memory::default(), 101).await;
+    fixture.take_writes();
+    fixture.reconcile(&address, &mut UserCache::default(), 101).await;
     assert_eq!(
-        fixture.done(),
+        fixture.take_writes(),
         ["PATCH secrets demo-clients-ca", "DELETE secrets ada", "PATCH kafkausers ada"]
     );
     assert!(fixture.is_revoked(&first) && fixture.is_revoked(&second));
@@ -74,13 +74,13 @@ async fn a_deleted_user_is_revoked_and_its_successor_is_not() {
 
     fixture.take("kafkausers", "ada");
     fixture.apply("ada", &tls());
-    let mut cache = Memory::default();
-    fixture.pass(&address, &mut cache, 102).await;
+    let mut cache = UserCache::default();
+    fixture.reconcile(&address, &mut cache, 102).await;
     assert!(!fixture.is_revoked(&fixture.certificate("ada")) && fixture.is_revoked(&second));
 
     // A backup brings back a revoked certificate.
     fixture.put("secrets", "ada", backup);
-    fixture.pass(&address, &mut cache, 200).await;
+    fixture.reconcile(&address, &mut cache, 200).await;
     assert!(!fixture.is_revoked(&fixture.certificate("ada")));
 }
 
@@ -95,12 +95,12 @@ async fn another_authentication_type_revokes_even_if_the_secret_or_the_status_is
         drop(fixture.take(if lost == "secret" { "secrets" } else { "kafkausers" }, "ada"));
 
         fixture.apply("ada", spec);
-        fixture.pass(&address, &mut Memory::default(), 1).await;
+        fixture.reconcile(&address, &mut UserCache::default(), 1).await;
         assert!(fixture.is_revoked(&certificate), "{spec}, without {lost}");
 
-        fixture.done();
-        fixture.pass(&address, &mut Memory::default(), 2).await;
-        assert_eq!(fixture.done(), Vec::<String>::new(), "{spec}, without {lost}");
+        fixture.take_writes();
+        fixture.reconcile(&address, &mut UserCache::default(), 2).await;
+        assert_eq!(fixture.take_writes(), Vec::<String>::new(), "{spec}, without {lost}");
     }
 }
 
@@ -113,12 +113,12 @@ async fn a_revocation_lasts_as_long_as_a_replaced_certificate() {
 
     fixture.apply("ada", &lasting(10));
     fixture.take("secrets", "ada");
-    fixture.pass(&address, &mut cache, 1).await;
+    fixture.reconcile(&address, &mut cache, 1).await;
     assert!(fixture.certificate("ada").not_after.as_second() < long.not_after.as_second() - 900 * DAY);
     assert!(!fixture.is_revoked(&long));
 
     fixture.delete("ada");
-    fixture.pass(&address, &mut cache, 2).await;
+    fixture.reconcile(&address, &mut cache, 2).await;
     assert!(fixture.is_revoked(&long));
     assert_eq!(fixture.list().subjects["CN=ada"].expires, long.not_after.as_second());
 }
@@ -131,7 +131,7 @@ async fn a_user_is_revoked_while_its_cluster_is_down_or_deleted() {
         let is_deleted = cluster.is_none();
 
         fixture.delete("ada");
-        assert!(fixture.offline_pass(cluster, vec![fixture.user("ada")]).await);
+        assert!(fixture.reconcile_offline(cluster, vec![fixture.user("ada")]).await);
         assert!(fixture.is_revoked(&certificate));
         assert_eq!(fixture.user("ada").finalizers().is_empty(), is_deleted);
     }
@@ -145,16 +145,16 @@ async fn a_user_keeps_its_finalizer_but_not_its_acls_until_it_is_revoked() {
     let certificate = fixture.certificate("ada");
     let ca = fixture.take("secrets", CA);
     fixture.delete("ada");
-    fixture.pass(&address, &mut cache, 1).await;
-    assert_eq!(fixture.done(), ["delete 1 acls", "alter 1 quotas"]);
+    fixture.reconcile(&address, &mut cache, 1).await;
+    assert_eq!(fixture.take_writes(), ["delete 1 acls", "alter 1 quotas"]);
     fixture.put("secrets", CA, ca);
-    fixture.pass(&address, &mut cache, 2).await;
+    fixture.reconcile(&address, &mut cache, 2).await;
     assert!(fixture.is_revoked(&certificate) && fixture.user("ada").finalizers().is_empty());
 
     // The CA was deleted with the cluster.
     fixture.take("secrets", CA);
     fixture.delete("bob");
-    assert!(fixture.offline_pass(None, vec![fixture.user("bob")]).await);
+    assert!(fixture.reconcile_offline(None, vec![fixture.user("bob")]).await);
     assert!(fixture.user("bob").finalizers().is_empty());
 }
 
@@ -162,16 +162,16 @@ async fn a_user_keeps_its_finalizer_but_not_its_acls_until_it_is_revoked() {
 async fn a_partial_restore_a_stale_watch_or_a_deleted_namespace_revokes_nothing() {
     let (fixture, address, mut cache) = with_users(&tls()).await;
     fixture.take("kafkausers", "bob");
-    fixture.pass(&address, &mut cache, 100).await;
+    fixture.reconcile(&address, &mut cache, 100).await;
 
     let mut stale = fixture.user("ada");
     (stale.spec.authentication, stale.metadata.generation) = (None, Some(0));
-    fixture.offline_pass(Some(cluster(|_| {})), vec![stale]).await;
+    fixture.reconcile_offline(Some(cluster(|_| {})), vec![stale]).await;
 
     let metadata = json!({"name": "shop", "deletionTimestamp": "2026-01-01T00:00:00Z"});
     fixture.put("namespaces", "shop", json!({"metadata": metadata}));
     fixture.delete("ada");
-    fixture.pass(&address, &mut cache, 101).await;
+    fixture.reconcile(&address, &mut cache, 101).await;
     assert!(fixture.user("ada").finalizers().is_empty());
     assert_eq!(fixture.list(), RevocationList::default());
 }
@@ -189,7 +189,7 @@ async fn a_full_list_is_reported() {
     fixture.put("secrets", CA, ca);
 
     fixture.delete("ada");
-    fixture.pass(&address, &mut cache, 1).await;
+    fixture.reconcile(&address, &mut cache, 1).await;
     assert!(fixture.user("ada").finalizers().is_empty() && fixture.list() == full);
 
     let warned = async {
@@ -206,6 +206,6 @@ async fn a_user_that_has_lost_its_finalizer_gets_it_back() {
     let mut ada = fixture.take("kafkausers", "ada");
     ada["metadata"]["finalizers"] = json!([]);
     fixture.put("kafkausers", "ada", ada);
-    fixture.pass(&address, &mut Memory::default(), 1).await;
+    fixture.reconcile(&address, &mut UserCache::default(), 1).await;
     assert_eq!(fixture.user("ada").finalizers(), ["ottla.dev/user"]);
 }

@@ -4,31 +4,31 @@ use super::*;
 
 #[tokio::test]
 async fn a_secret_is_read_again_once_the_watch_shows_a_change() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     let versions = &fixture.context.secret_versions;
     fixture.apply("ada", &reader(&json!(["Read"])));
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
 
     versions.set(None, "shop", "ada", fixture.secret("ada").unwrap().resource_version().as_deref());
     lock(&fixture.objects).remove(&("secrets".into(), "ada".into()));
-    fixture.pass(&address, &mut cache, 60).await;
+    fixture.reconcile(&address, &mut cache, 60).await;
     assert!(fixture.secret("ada").is_none(), "it is not polled");
 
     versions.set(None, "shop", "ada", None);
-    fixture.pass(&address, &mut cache, 120).await;
-    assert!(fixture.lets_in("ada"));
+    fixture.reconcile(&address, &mut cache, 120).await;
+    assert!(fixture.can_authenticate("ada"));
 }
 
 #[tokio::test]
 async fn a_certificate_that_its_ca_shortens_is_reported() {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     for (name, days) in [("long", 36_500), ("short", 90)] {
         fixture.apply(name, &json!({"authentication": {"type": "tls", "validityDays": days}}));
     }
 
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
     let warnings = async {
         while !lock(&fixture.events).iter().any(|event| event["reason"] == "CertificateShortened") {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -41,5 +41,5 @@ async fn a_certificate_that_its_ca_shortens_is_reported() {
     assert_eq!(warned.map(|event| &event["regarding"]["name"]).collect::<Vec<_>>(), ["long"]);
 
     let expiry = cache.expiries()[&("user", "long".to_owned())];
-    assert_eq!(expiry, fixture.signer.current.facts.not_after.as_second());
+    assert_eq!(expiry, fixture.signer.current.info.not_after.as_second());
 }

@@ -3,9 +3,9 @@
 use super::*;
 
 /// Applies `ada` and `bob`, and deletes them after their cluster.
-async fn deleted_with_cluster(has_pvcs: bool) -> (Arc<Scene>, String, Memory) {
-    let (fixture, address) = Scene::new().await;
-    let mut cache = Memory::default();
+async fn deleted_with_cluster(has_pvcs: bool) -> (Arc<Fixture>, String, UserCache) {
+    let (fixture, address) = Fixture::new().await;
+    let mut cache = UserCache::default();
     if has_pvcs {
         let pvc = json!({"metadata": {"name": "data-0-demo-main-0", "uid": "uid-claim"}});
         lock(&fixture.objects).insert(("persistentvolumeclaims".into(), "data-0-demo-main-0".into()), pvc);
@@ -13,19 +13,19 @@ async fn deleted_with_cluster(has_pvcs: bool) -> (Arc<Scene>, String, Memory) {
 
     let names = ["ada", "bob"];
     names.iter().for_each(|name| fixture.apply(name, &reader(&json!(["Read"]))));
-    fixture.pass(&address, &mut cache, 0).await;
+    fixture.reconcile(&address, &mut cache, 0).await;
 
     names.iter().for_each(|name| fixture.delete(name));
     let users = names.iter().map(|name| Arc::new(fixture.user(name))).collect();
-    let input = Input { key: key_of_demo(), cluster: None, users, now: Duration::ZERO };
-    pass(&input, &mut cache, &fixture.context).await.unwrap();
+    let input = UserInput { key: key_of_demo(), cluster: None, users, now: Duration::ZERO };
+    reconcile_cluster(&input, &mut cache, &fixture.context).await.unwrap();
     assert!(names.iter().all(|name| fixture.user(name).finalizers().is_empty()));
 
     lock(&fixture.objects).retain(|(plural, _), _| plural != "kafkausers");
     (fixture, address, cache)
 }
 
-fn has_tombstones(fixture: &Scene) -> bool {
+fn has_tombstones(fixture: &Fixture) -> bool {
     lock(&fixture.objects).keys().any(|(plural, _)| plural == "configmaps")
 }
 
@@ -33,13 +33,13 @@ fn has_tombstones(fixture: &Scene) -> bool {
 async fn a_user_that_is_applied_again_works_and_the_other_is_revoked() {
     for restarts in [false, true] {
         let (fixture, address, cache) = deleted_with_cluster(true).await;
-        let mut cache = if restarts { Memory::default() } else { cache };
+        let mut cache = if restarts { UserCache::default() } else { cache };
 
         fixture.apply("ada", &reader(&json!(["Write"])));
-        assert_eq!(fixture.pass(&address, &mut cache, 1).await, Some(Duration::ZERO));
-        fixture.pass(&address, &mut cache, 2).await;
+        assert_eq!(fixture.reconcile(&address, &mut cache, 1).await, Some(Duration::ZERO));
+        fixture.reconcile(&address, &mut cache, 2).await;
 
-        assert!(fixture.reason("ada") == "Ready" && fixture.lets_in("ada"));
+        assert!(fixture.reason("ada") == "Ready" && fixture.can_authenticate("ada"));
         let security = fixture.security();
         let acls: Vec<_> = security.acls.values().map(|acl| (&*acl.principal, acl.operation)).collect();
         assert_eq!((acls, security.scram.len(), security.quotas.len()), (vec![("User:ada", 4)], 1, 1));
@@ -55,14 +55,14 @@ async fn without_retained_claims_nothing_is_left_behind() {
 
 #[tokio::test]
 async fn a_restored_user_that_is_deleted_before_its_first_reconciliation_is_revoked() {
-    let (fixture, address) = Scene::new().await;
+    let (fixture, address) = Fixture::new().await;
     fixture.apply("ada", &reader(&json!(["Read"])));
-    fixture.pass(&address, &mut Memory::default(), 0).await;
+    fixture.reconcile(&address, &mut UserCache::default(), 0).await;
 
     let key = ("kafkausers".to_owned(), "ada".to_owned());
     lock(&fixture.objects).get_mut(&key).unwrap()["status"] = Value::Null;
     fixture.delete("ada");
-    fixture.pass(&address, &mut Memory::default(), 1).await;
+    fixture.reconcile(&address, &mut UserCache::default(), 1).await;
 
     let security = fixture.security();
     assert_eq!((security.acls.len(), security.scram.len(), security.quotas.len()), (0, 0, 0));

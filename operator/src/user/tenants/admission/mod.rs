@@ -11,7 +11,7 @@ use crate::{
     tenant::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
     user::{
         acl, owners,
-        plan::{self, Present, Wanted},
+        plan::{self, ExistingUsers, UserSettings},
         revocation,
         work::Restriction,
     },
@@ -47,7 +47,7 @@ pub struct UserAdmission<'a> {
     /// The UID of the `KafkaCluster`.
     pub cluster_uid: &'a str,
     /// What Kafka has.
-    pub present: &'a Present<'a>,
+    pub present: &'a ExistingUsers<'a>,
     /// `spec.readers` of the cluster's topics.
     pub readers: Option<&'a Readers>,
     /// The revocation list. It is current if a user is waiting for its first certificate.
@@ -67,7 +67,7 @@ type Problem = (&'static str, String);
 impl UserAdmission<'_> {
     /// The verdicts by qualified name, and the number of users of each tenant. Users that have access come
     /// first, and then the oldest.
-    pub fn judge(
+    pub fn evaluate(
         &self,
         users: &[&KafkaUser],
         records: &mut OwnerRecords,
@@ -93,7 +93,7 @@ impl UserAdmission<'_> {
         let mut allocations = BTreeMap::<_, Allocation>::new();
         for (user, tenant) in granted.iter().filter(|(user, _)| self.has_access(user)) {
             let allocation = allocations.entry(tenant.name_any()).or_default();
-            allocation.add(1, &self.present.held(&user.username()).quotas, &BTreeMap::new());
+            allocation.add(1, &self.present.settings_of(&user.username()).quotas, &BTreeMap::new());
         }
 
         let mut budget = RevocationBudget::new(self.revoked, self.record);
@@ -120,7 +120,7 @@ impl UserAdmission<'_> {
     /// The allow ACLs that the user has in Kafka and may not have.
     pub fn forbidden_acls(&self, user: &KafkaUser) -> Vec<AclEntry> {
         let (Ok(tenant), Some(_)) = (self.tenant_of(user), self.readers) else { return Vec::new() };
-        let held = self.present.held(&user.username()).acls.into_iter();
+        let held = self.present.settings_of(&user.username()).acls.into_iter();
         held.filter(|entry| entry.permission != acl::DENY && self.forbidden(entry, user, tenant).is_some())
             .collect()
     }
@@ -184,9 +184,10 @@ impl UserAdmission<'_> {
     }
 
     fn verdict(&self, user: &KafkaUser, tenant: &KafkaTenant, allocation: &mut Allocation) -> UserVerdict {
-        let wanted = Wanted::of(user);
+        let wanted = UserSettings::of(user);
         let has_access = self.has_access(user);
-        let mut held = if has_access { self.present.held(&user.username()) } else { Wanted::default() };
+        let mut held =
+            if has_access { self.present.settings_of(&user.username()) } else { UserSettings::default() };
         let mut acls = wanted.acls.iter().chain(&held.acls);
         if self.readers.is_none()
             && acls.any(|entry| is_read(entry) && !entry.name.starts_with(&tenant.spec.prefix))
@@ -274,7 +275,13 @@ impl Allocation {
 
     /// The limit that a user would exceed by going from `held` to `wanted`. Only an increase can exceed one.
     #[expect(clippy::cast_precision_loss, reason = "Kafka stores quotas as doubles")]
-    fn excess(&self, is_new: bool, wanted: &Wanted, held: &Wanted, tenant: &KafkaTenant) -> Option<Problem> {
+    fn excess(
+        &self,
+        is_new: bool,
+        wanted: &UserSettings,
+        held: &UserSettings,
+        tenant: &KafkaTenant,
+    ) -> Option<Problem> {
         let name = tenant.name_any();
         let sums = tenant.spec.quotas.unwrap_or_default();
         let too_many = tenant.limits().users.filter(|limit| is_new && self.users >= *limit).map(|limit| {

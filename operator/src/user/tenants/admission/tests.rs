@@ -32,7 +32,7 @@ fn shared_with_red() -> TenantsByTopic {
 
 /// A cluster in which admitted and restricted users get what their verdicts say.
 #[derive(Default)]
-struct Scene {
+struct Fixture {
     tenants: Vec<KafkaTenant>,
     readers: Option<Readers>,
     record: TenantUserRecord,
@@ -40,7 +40,7 @@ struct Scene {
     revoked: RevocationList,
 }
 
-impl Scene {
+impl Fixture {
     fn new(spec: &Value) -> Self {
         let tenants = vec![tenant("red", 1, spec), tenant("blue", 0, &json!({}))];
         Self { tenants, readers: Some(Readers::default()), ..Self::default() }
@@ -52,23 +52,27 @@ impl Scene {
             reserved: ["red.monitor".to_owned()].into(),
             record: &self.record,
             cluster_uid: "restored",
-            present: &Present::new(&self.image),
+            present: &ExistingUsers::new(&self.image),
             readers: self.readers.as_ref(),
             revoked: &self.revoked,
         };
         let mut owners = OwnerRecords::read(OwnedKind::User, &self.image);
-        let mut verdicts = admission.judge(&Vec::from_iter(users), &mut owners).0;
+        let mut verdicts = admission.evaluate(&Vec::from_iter(users), &mut owners).0;
         let verdicts: Vec<_> =
             users.iter().map(|user| verdicts.remove(&user.qualified_name()).unwrap()).collect();
 
         (self.record, self.image) = Default::default();
         for (user, verdict) in users.iter().zip(&verdicts) {
             match verdict {
-                UserVerdict::Admitted => self.give(user, Wanted::of(user)),
+                UserVerdict::Admitted => self.give(user, UserSettings::of(user)),
                 UserVerdict::Restricted(Restriction { acls, quotas, .. }) => {
                     self.give(
                         user,
-                        Wanted { acls: acls.clone(), quotas: quotas.clone(), ..Wanted::default() },
+                        UserSettings {
+                            acls: acls.clone(),
+                            quotas: quotas.clone(),
+                            ..UserSettings::default()
+                        },
                     );
                 }
                 UserVerdict::Rejected(_) | UserVerdict::Undecided(_) | UserVerdict::Pending => {}
@@ -77,7 +81,7 @@ impl Scene {
         verdicts
     }
 
-    fn give(&mut self, user: &KafkaUser, wanted: Wanted) {
+    fn give(&mut self, user: &KafkaUser, wanted: UserSettings) {
         self.record.0.insert(
             user.username(),
             RecordedUser { resource: user.qualified_name(), ..RecordedUser::default() },
@@ -121,7 +125,7 @@ impl Scene {
     }
 
     fn acls(&self, name: &str) -> Vec<String> {
-        Present::new(&self.image).held(name).made().acls
+        ExistingUsers::new(&self.image).settings_of(name).to_managed().acls
     }
 }
 
@@ -147,7 +151,7 @@ fn a_rejection_names_its_cause() {
             "IdempotentWrite",
         ),
     ] {
-        let verdict = Scene::new(&json!({})).apply(&[user]).remove(0);
+        let verdict = Fixture::new(&json!({})).apply(&[user]).remove(0);
         assert!(
             matches!(&verdict, UserVerdict::Rejected(outcome) if outcome.message.contains(cause)),
             "{verdict:?}"
@@ -157,7 +161,7 @@ fn a_rejection_names_its_cause() {
 
 #[test]
 fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl() {
-    let mut fixture = Scene::new(&json!({}));
+    let mut fixture = Fixture::new(&json!({}));
     fixture.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
     let rules = [rule("topic", "prefix", "red.", "Write"), rule("topic", "literal", "blue.x", "Read")];
     assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &rules)]), ["+"]);
@@ -179,7 +183,7 @@ fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl()
 fn a_frozen_reader_keeps_its_acls_and_gets_no_more() {
     let users = ["red.old", "red.new"]
         .map(|name| with_acls("red", name, &[rule("topic", "literal", "blue.x", "Read")]));
-    let mut fixture = Scene::new(&json!({}));
+    let mut fixture = Fixture::new(&json!({}));
     fixture.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
     assert_eq!(fixture.reasons(&users[..1]), ["+"]);
 
@@ -191,7 +195,7 @@ fn a_frozen_reader_keeps_its_acls_and_gets_no_more() {
 fn limits_block_only_new_users_and_higher_quotas() {
     let limits = |users, sum| json!({"limits": {"users": users}, "quotas": {"producerByteRate": sum}});
     let rated = |name, age, rate| user("red", name, age, &json!({"quotas": {"producerByteRate": rate}}));
-    let mut fixture = Scene::new(&limits(2, 100));
+    let mut fixture = Fixture::new(&limits(2, 100));
     let users = [rated("red.a", 3, 60), rated("red.b", 2, 50), rated("red.c", 1, 40), rated("red.d", 0, 1)];
 
     assert_eq!(fixture.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
@@ -208,7 +212,7 @@ fn limits_block_only_new_users_and_higher_quotas() {
 
 #[test]
 fn a_user_name_stays_with_the_resource_that_has_it() {
-    let mut fixture = Scene::new(&json!({}));
+    let mut fixture = Fixture::new(&json!({}));
     let named = |name, age| user("red", name, age, &json!({"userName": "red.app"}));
     assert_eq!(fixture.reasons(&[named("young", 0)]), ["+"]);
     assert_eq!(fixture.reasons(&[named("old", 9), named("young", 0)]), ["Conflict", "+"]);
@@ -216,7 +220,7 @@ fn a_user_name_stays_with_the_resource_that_has_it() {
 
 #[test]
 fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocation_list() {
-    let mut fixture = Scene::new(&json!({}));
+    let mut fixture = Fixture::new(&json!({}));
     let certified = |team: &str, index: usize| {
         user(team, &format!("{team}.{index:056}"), 0, &json!({"authentication": {"type": "tls"}}))
     };
@@ -285,7 +289,8 @@ fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() 
     for seed in 0..3_000 {
         let dice = &mut Dice::new(seed);
         let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[dice.below(6)]}));
-        let mut fixture = Scene { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Scene::default() };
+        let mut fixture =
+            Fixture { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Fixture::default() };
         for _ in 0..6 {
             let granted = NAMES[1..].iter().filter(|_| dice.one_in(2));
             let readers: TenantsByTopic =

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_log::cleaner::{Buffers, Unhurried};
+use ottla_log::cleaner::{CleanerBuffers, Unthrottled};
 use ottla_log::disk::Disk;
 use ottla_log::testing::FaultyDisk;
-use ottla_log::{LeaderEpoch, Offset, Origin, TimestampMs};
+use ottla_log::{AppendOrigin, LeaderEpoch, Offset, TimestampMs};
 use ottla_quorum::MetadataImage;
 use ottla_wire::batch::{BatchBuilder, Record, batches};
 use ottla_wire::records::metadata::{PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
@@ -19,7 +19,7 @@ use ottla_wire::{ErrorCode, Records, Uuid};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
-use super::copy::Step;
+use super::copy::MoveOutcome;
 use super::*;
 use crate::config::Config;
 use crate::partition::{BrokerContext, LeaderBounds, ReplicaManager, RequiredAcks};
@@ -94,24 +94,28 @@ impl Fixture {
         let mut batch = BatchBuilder::new(0).producer(PRODUCER, 0, sequence);
         batch.push(Record { timestamp: NOW.0, value: Some(Bytes::from(value.clone())), ..Record::default() });
 
-        if partition.append(batch.build(), Origin::Client, RequiredAcks::All, NOW).is_err() {
+        if partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::All, NOW).is_err() {
             return false;
         }
         self.expected.push(value);
-        partition.leadership().flushed.then(|| partition.flush(NOW)).is_none_or(|flushed| flushed.is_ok())
+        partition
+            .leadership()
+            .durable_acks
+            .then(|| partition.flush(NOW))
+            .is_none_or(|flushed| flushed.is_ok())
     }
 
     fn move_to(&self, directory: usize) -> Result<(), MoveError> {
         self.partitions.move_to(&self.image, &name(), &self.path(directory), NOW)
     }
 
-    fn step(&self) -> Option<Step> {
+    fn step(&self) -> Option<MoveOutcome> {
         let moving = self.partitions.moves.get(&name())?;
-        Some(self.partitions.step(&moving, NOW, ottla_common::clock::monotonic()))
+        Some(self.partitions.run_move_step(&moving, NOW, ottla_common::clock::monotonic()))
     }
 
     /// Applies the reported directory assignments to the metadata, as the controller would.
-    fn note_places(&mut self) {
+    fn confirm_assignments(&mut self) {
         for (topic_id, partition_id, directory) in self.partitions.misplaced(&self.image) {
             let old = self.image.clone();
             let replicas = old.partition("t", partition_id).unwrap().replicas.len();
@@ -136,7 +140,7 @@ impl Fixture {
             if self.step().is_none() {
                 return true;
             }
-            self.note_places();
+            self.confirm_assignments();
             if append_every > 0 && at % append_every == 0 {
                 self.append();
             }
@@ -184,7 +188,7 @@ impl Fixture {
         assert!(self.partitions.directories().iter().all(|directory| !directory.is_offline()));
     }
 
-    fn lies_in(&self, directory: usize) -> bool {
+    fn is_stored_in(&self, directory: usize) -> bool {
         self.partition().directory().id() == id(directory)
     }
 }
@@ -215,7 +219,7 @@ fn values(partition: &Partition) -> Vec<String> {
     let mut at = partition.log_start_offset();
     let mut all = Vec::new();
     while at < partition.log_end_offset() {
-        let slice = partition.look(|log| log.read(at, 1 << 20, log.end_offset(), true)).unwrap().unwrap();
+        let slice = partition.read_log(|log| log.read(at, 1 << 20, log.end_offset(), true)).unwrap().unwrap();
         let bytes = match slice.records {
             Records::Bytes(bytes) => bytes,
             Records::Region(region) => {
@@ -251,7 +255,7 @@ fn a_partition_moves_while_it_is_written_to() {
     assert_eq!((future.end, future.directory.id()), (Offset::ZERO, id(1)));
 
     assert!(fixture.finish(3));
-    assert!(fixture.lies_in(1) && !fixture.partition().is_cleaning_paused());
+    assert!(fixture.is_stored_in(1) && !fixture.partition().is_cleaning_paused());
     assert!(fixture.append());
     assert_eq!(fixture.values(), fixture.expected);
     assert_eq!(fixture.partition().high_watermark(), fixture.partition().log_end_offset());
@@ -272,7 +276,7 @@ fn a_partition_moves_while_it_is_written_to() {
     assert_eq!(fixture.names(0), Vec::<String>::new());
 
     fixture.stop_and_start();
-    assert!(fixture.lies_in(1));
+    assert!(fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
 }
 
@@ -287,12 +291,12 @@ fn the_assignment_is_confirmed_before_the_swap() {
         fixture.step();
         fixture.append();
     }
-    assert!(fixture.lies_in(0));
+    assert!(fixture.is_stored_in(0));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(1))]);
 
-    fixture.note_places();
+    fixture.confirm_assignments();
     assert!(fixture.partitions.misplaced(&fixture.image).is_empty(), "the assignment is not reverted");
-    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert!(fixture.finish(0) && fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
 }
 
@@ -302,20 +306,20 @@ fn moving_back_cancels_a_move_and_a_new_target_replaces_it() {
     fixture.append();
     fixture.move_to(1).unwrap();
     (0..5).for_each(|_| _ = fixture.step());
-    fixture.note_places();
+    fixture.confirm_assignments();
 
     fixture.move_to(0).unwrap();
-    assert!(fixture.step().is_none() && fixture.lies_in(0) && !fixture.partition().is_cleaning_paused());
+    assert!(fixture.step().is_none() && fixture.is_stored_in(0) && !fixture.partition().is_cleaning_paused());
     assert!(fixture.names(1)[0].ends_with("-delete"));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))], "reverts the assignment");
-    fixture.note_places();
+    fixture.confirm_assignments();
 
     fixture.move_to(1).unwrap();
     fixture.step();
     fixture.move_to(2).unwrap();
     fixture.move_to(2).unwrap();
     assert_eq!(fixture.partitions.moves.all().len(), 1);
-    assert!(fixture.finish(2) && fixture.lies_in(2));
+    assert!(fixture.finish(2) && fixture.is_stored_in(2));
     assert_eq!(fixture.values(), fixture.expected);
     assert!(fixture.names(1).iter().all(|name| name.ends_with("-delete")));
 }
@@ -356,9 +360,9 @@ fn a_move_resumes_after_a_restart() {
             fixture.reload();
         }
 
-        assert!(fixture.lies_in(0) && fixture.partition().is_cleaning_paused());
+        assert!(fixture.is_stored_in(0) && fixture.partition().is_cleaning_paused());
         assert_eq!(fixture.partitions.future_replicas()[0].end, copied);
-        assert!(fixture.finish(5) && fixture.lies_in(1));
+        assert!(fixture.finish(5) && fixture.is_stored_in(1));
         assert_eq!(fixture.values(), fixture.expected);
 
         fixture.stop_and_start();
@@ -416,7 +420,7 @@ fn a_target_that_fails_ends_the_move_until_the_next_start() {
     fixture.append();
     fixture.move_to(1).unwrap();
     (0..5).for_each(|_| _ = fixture.step());
-    fixture.note_places();
+    fixture.confirm_assignments();
 
     fixture.disk.set_broken(Some(&PathBuf::from(fixture.path(1))));
     (0..3).for_each(|_| _ = fixture.step());
@@ -426,13 +430,13 @@ fn a_target_that_fails_ends_the_move_until_the_next_start() {
 
     let metrics = fixture.partitions.move_metrics();
     assert_eq!((metrics.partitions, metrics.failed, metrics.completed), (0, 1, 0), "{metrics:?}");
-    assert!(fixture.append() && fixture.lies_in(0));
+    assert!(fixture.append() && fixture.is_stored_in(0));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
 
-    fixture.note_places();
+    fixture.confirm_assignments();
     fixture.disk.set_broken(None);
     fixture.stop_and_start();
-    assert!(fixture.finish(2) && fixture.lies_in(1));
+    assert!(fixture.finish(2) && fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
 }
 
@@ -442,11 +446,11 @@ fn a_source_failure_reports_the_actual_directory() {
     fixture.append();
     fixture.move_to(1).unwrap();
     (0..5).for_each(|_| _ = fixture.step());
-    fixture.note_places();
+    fixture.confirm_assignments();
 
     fixture.partitions.directories()[0].fence("test");
     fixture.partitions.directories_failed();
-    assert_eq!(fixture.step(), Some(Step::Rest(1_000)));
+    assert_eq!(fixture.step(), Some(MoveOutcome::Backoff(1_000)));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
 
     // If the directory is still unreadable at startup, the copy is not promoted and no empty log is created.
@@ -461,7 +465,7 @@ fn a_source_failure_reports_the_actual_directory() {
     fixture.disk.set_broken(None);
     fixture.image = image;
     fixture.reload();
-    assert!(fixture.finish(2) && fixture.lies_in(1));
+    assert!(fixture.finish(2) && fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
 }
 
@@ -473,18 +477,18 @@ fn a_full_target_makes_the_move_wait() {
     fixture.step();
 
     fixture.disk.set_space_left(Some(100));
-    assert!(matches!(fixture.step(), Some(Step::Rest(_))));
+    assert!(matches!(fixture.step(), Some(MoveOutcome::Backoff(_))));
     assert!(!fixture.partitions.directories()[1].is_offline());
     let metrics = fixture.partitions.move_metrics();
     assert_eq!((metrics.partitions, metrics.waiting, metrics.completed), (1, 1, 0), "{metrics:?}");
-    assert!(metrics.left_bytes > 0 && metrics.max_lag > 0, "{metrics:?}");
+    assert!(metrics.remaining_bytes > 0 && metrics.max_lag > 0, "{metrics:?}");
 
     fixture.disk.set_space_left(None);
-    assert!(fixture.finish(2) && fixture.lies_in(1));
+    assert!(fixture.finish(2) && fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
     let metrics = fixture.partitions.move_metrics();
     assert_eq!((metrics.partitions, metrics.waiting, metrics.completed), (0, 0, 1), "{metrics:?}");
-    assert_eq!((metrics.left_bytes, metrics.failed), (0, 0), "{metrics:?}");
+    assert_eq!((metrics.remaining_bytes, metrics.failed), (0, 0), "{metrics:?}");
 }
 
 #[test]
@@ -496,12 +500,12 @@ fn the_swap_waits_for_a_running_cleaning() {
     let cleaning = partition.begin_cleaning(&cleanable).unwrap().unwrap();
 
     fixture.move_to(1).unwrap();
-    assert!(!fixture.finish(0) && fixture.lies_in(0));
+    assert!(!fixture.finish(0) && fixture.is_stored_in(0));
     assert!(partition.begin_cleaning(&cleanable).unwrap().is_none(), "no new cleaning begins");
 
     drop(cleaning);
     partition.end_cleaning();
-    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert!(fixture.finish(0) && fixture.is_stored_in(1));
     assert!(partition.begin_cleaning(&cleanable).unwrap().is_some());
 }
 
@@ -515,7 +519,7 @@ fn a_copy_is_as_clean_as_its_original_was_when_the_move_began() {
             let mut batch = BatchBuilder::new(0);
             let key = Some(Bytes::from(key.to_string()));
             batch.push(Record { timestamp: NOW.0, key, ..Record::default() });
-            partition.append(batch.build(), Origin::Client, RequiredAcks::Leader, NOW).unwrap();
+            partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::Leader, NOW).unwrap();
         }
         partition.with_log(|log| log.roll(NOW).and_then(|()| log.flush(NOW))).unwrap().unwrap();
     };
@@ -524,9 +528,9 @@ fn a_copy_is_as_clean_as_its_original_was_when_the_move_began() {
         let cleanable = partition.cleanable(NOW).unwrap().unwrap();
         partition.begin_cleaning(&cleanable).unwrap().unwrap()
     };
-    let end = |fixture: &Fixture, cleaning: ottla_log::cleaner::Cleaning| {
+    let end = |fixture: &Fixture, cleaning: ottla_log::cleaner::CompactionJob| {
         let partition = fixture.partition();
-        cleaning.run(&Buffers::default(), &mut Unhurried, &&*partition, NOW).unwrap();
+        cleaning.run(&CleanerBuffers::default(), &mut Unthrottled, &&*partition, NOW).unwrap();
         partition.end_cleaning();
     };
 
@@ -540,7 +544,7 @@ fn a_copy_is_as_clean_as_its_original_was_when_the_move_began() {
     end(&fixture, cleaning);
     assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(9)));
 
-    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert!(fixture.finish(0) && fixture.is_stored_in(1));
     assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(5)));
     fixture.reload();
     assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(5)), "checkpointed in the target");
@@ -554,7 +558,7 @@ fn a_move_preserves_the_log_start_offset() {
     (0..2).for_each(|_| _ = fixture.step());
 
     fixture.partition().delete_records(Some(Offset(7))).unwrap();
-    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert!(fixture.finish(0) && fixture.is_stored_in(1));
     assert_eq!(fixture.partition().log_start_offset(), Offset(7));
 
     fixture.reload();
@@ -563,7 +567,7 @@ fn a_move_preserves_the_log_start_offset() {
 
     fixture.partition().delete_records(Some(Offset(20))).unwrap();
     fixture.move_to(2).unwrap();
-    assert!(fixture.finish(0) && fixture.lies_in(2));
+    assert!(fixture.finish(0) && fixture.is_stored_in(2));
     assert_eq!(
         (fixture.partition().log_start_offset(), fixture.partition().log_end_offset()),
         (Offset(20), Offset(20))
@@ -582,9 +586,9 @@ fn records_that_are_deleted_before_the_copy_has_them_do_not_end_a_move() {
 
     (0..5).for_each(|_| _ = fixture.append());
     fixture.partition().delete_records(Some(Offset(6))).unwrap();
-    fixture.note_places();
+    fixture.confirm_assignments();
 
-    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert!(fixture.finish(0) && fixture.is_stored_in(1));
     assert!(fixture.append());
     assert_eq!(fixture.values(), fixture.expected[6..]);
     assert_eq!(fixture.partition().log_start_offset(), Offset(6));
@@ -623,20 +627,20 @@ fn a_followers_copy_is_truncated_with_its_original() {
     assert_eq!(fixture.partitions.future_replicas()[0].end, Offset(10));
 
     partition.truncate_to_leader(1, (LeaderEpoch(1), Offset(6)), NOW).unwrap();
-    fixture.partitions.note_cuts();
+    fixture.partitions.checkpoint_truncations();
     fixture.apply(PartitionChangeRecord { leader: 2, ..Default::default() });
     follow(2, 6, 20);
-    fixture.note_places();
+    fixture.confirm_assignments();
 
     // Truncate between a chunk and the swap, then refill to the same end offset.
     for _ in 0..2 {
         fixture.step();
     }
     partition.truncate_to_leader(2, (LeaderEpoch(2), Offset(15)), NOW).unwrap();
-    fixture.partitions.note_cuts();
+    fixture.partitions.checkpoint_truncations();
     follow(2, 15, 20);
 
-    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert!(fixture.finish(0) && fixture.is_stored_in(1));
     let expected: Vec<_> = (0..20).map(|at| format!("{}-{at}", if at < 6 { 1 } else { 2 })).collect();
     assert_eq!(fixture.values(), expected);
     assert_eq!(partition.end_offset_for_epoch(LeaderEpoch(1)), Some((LeaderEpoch(1), Offset(6))));
@@ -653,7 +657,7 @@ fn no_empty_log_is_created_after_an_unreported_cancellation() {
     fixture.move_to(1).unwrap();
     while fixture.image.partition("t", 0).unwrap().directories != [id(1)] {
         fixture.step();
-        fixture.note_places();
+        fixture.confirm_assignments();
     }
 
     fixture.move_to(0).unwrap();
@@ -666,7 +670,7 @@ fn no_empty_log_is_created_after_an_unreported_cancellation() {
     fs::rename(fixture.path(9), fixture.path(0)).unwrap();
     fixture.reload();
     assert_eq!(fixture.values(), fixture.expected);
-    assert!(fixture.lies_in(0));
+    assert!(fixture.is_stored_in(0));
 }
 
 #[test]
@@ -704,7 +708,7 @@ fn the_metadata_chooses_between_duplicate_logs() {
     fixture.disk = FaultyDisk::new(fixture.dir.path()).unwrap();
     fixture.reload();
 
-    assert!(fixture.lies_in(1));
+    assert!(fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
     assert!(fixture.names(0)[0].ends_with("-stray"), "the other log is kept");
 }
@@ -736,16 +740,16 @@ fn concurrent_moves_match_the_configured_thread_count() {
 
         // Confirm the assignments, so that every move runs until it blocks on a sync.
         for moving in fixture.partitions.moves.all() {
-            moving.noted.store(true, Ordering::Release);
+            moving.is_confirmed.store(true, Ordering::Release);
             let partition = Arc::clone(moving.partition());
             let mut batch = BatchBuilder::new(0);
             batch.push(Record { value: Some(Bytes::from("x")), ..Record::default() });
-            partition.append(batch.build(), Origin::Client, RequiredAcks::All, NOW).unwrap();
+            partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::All, NOW).unwrap();
         }
 
         let claimed = || {
             let all = fixture.partitions.moves.all();
-            all.iter().filter(|moving| moving.taken.load(Ordering::Acquire)).count()
+            all.iter().filter(|moving| moving.is_claimed.load(Ordering::Acquire)).count()
         };
         let (stopping, tracker) = Default::default();
         fixture.disk.while_syncs_wait(|| {

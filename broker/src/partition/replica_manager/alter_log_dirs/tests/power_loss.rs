@@ -15,7 +15,7 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
     fixture.partitions.directories().iter().for_each(|directory| fixture.partitions.sync_new(directory));
     fixture.partitions.checkpoint_all().unwrap();
 
-    let durable = fixture.partition().leadership().flushed;
+    let durable = fixture.partition().leadership().durable_acks;
     let mut committed = 10;
     fixture.disk.set_changes_left(Some(changes));
     let began = fixture.move_to(1).is_ok();
@@ -25,7 +25,7 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
             break;
         }
         finished = fixture.step().is_none();
-        fixture.note_places();
+        fixture.confirm_assignments();
         if at % append_every == 0 {
             fixture.append();
         }
@@ -50,11 +50,11 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
     assert_eq!((0..3).map(named).sum::<usize>(), 1, "there is one log");
 
     fixture.expected.truncate(found.len());
-    fixture.note_places();
-    if fixture.lies_in(0) && fixture.step().is_none() {
+    fixture.confirm_assignments();
+    if fixture.is_stored_in(0) && fixture.step().is_none() {
         fixture.move_to(1).unwrap();
     }
-    assert!(fixture.finish(4) && fixture.lies_in(1));
+    assert!(fixture.finish(4) && fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
     finished
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ottla_quorum::image::TopicsImage;
 use ottla_wire::Uuid;
 
-use super::{Member, Resolved};
+use super::{ConsumerMember, ResolvedRegex};
 use crate::group::Str;
 use crate::group::modern::Partitions;
 
@@ -36,7 +36,7 @@ impl Assignor {
     }
 
     /// Parses an entry of `group.consumer.assignors`: an assignor name or Kafka's class name.
-    pub fn configured(name: &str) -> Option<Self> {
+    pub fn from_config(name: &str) -> Option<Self> {
         match name.strip_prefix("org.apache.kafka.coordinator.group.assignor.").unwrap_or(name) {
             "uniform" | "UniformAssignor" => Some(Self::Uniform),
             "range" | "RangeAssignor" => Some(Self::Range),
@@ -47,20 +47,20 @@ impl Assignor {
 
 /// The input of an assignor.
 #[derive(Debug)]
-pub struct Spec {
+pub struct AssignmentSpec {
     pub(super) assignor: Assignor,
     /// Sorted by ID.
-    pub(super) members: Vec<Candidate>,
+    pub(super) members: Vec<MemberSpec>,
     pub(super) topics: Arc<TopicsImage>,
 }
 
 /// The assignor's input for one member.
 #[derive(Debug, Clone)]
-pub(super) struct Candidate {
+pub(super) struct MemberSpec {
     pub(super) id: Str,
-    pub(super) member: Arc<Member>,
+    pub(super) member: Arc<ConsumerMember>,
     /// The topics that match the member's regex subscription.
-    pub(super) matched: Option<Arc<Resolved>>,
+    pub(super) regex_matches: Option<Arc<ResolvedRegex>>,
     /// The previous target assignment. It may contain deleted topics, and overlap with other members'
     /// targets.
     pub(super) previous: Arc<Partitions>,
@@ -75,10 +75,10 @@ struct Topic {
     subscribers: Vec<usize>,
 }
 
-impl Spec {
+impl AssignmentSpec {
     /// Computes each member's target assignment.
     pub(super) fn assign(&self) -> BTreeMap<Str, Partitions> {
-        let topics = self.subscribed();
+        let topics = self.subscribed_topics();
         let targets = match self.assignor {
             Assignor::Uniform => uniform::assign(&self.members, &topics),
             Assignor::Range => range::assign(&self.members, &topics),
@@ -86,10 +86,12 @@ impl Spec {
         self.members.iter().map(|member| member.id.clone()).zip(targets).collect()
     }
 
-    fn subscribed(&self) -> Vec<Topic> {
+    fn subscribed_topics(&self) -> Vec<Topic> {
         let mut subscribers = BTreeMap::<&Str, Vec<usize>>::new();
         for (index, spec) in self.members.iter().enumerate() {
-            for name in spec.member.topics.iter().chain(spec.matched.iter().flat_map(|regex| &regex.topics)) {
+            for name in
+                spec.member.topics.iter().chain(spec.regex_matches.iter().flat_map(|regex| &regex.topics))
+            {
                 let indexes = subscribers.entry(name).or_default();
                 indexes.extend(Some(index).filter(|_| indexes.last() != Some(&index)));
             }

@@ -11,16 +11,16 @@ use crate::group::shard::tests::consumers::{image, topic_id};
 const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
 
 /// A member's subscribed topics as a bitmask, and its previous target. The last topic does not exist.
-type Drawn = (u8, Vec<(usize, i32)>);
-type Members = Vec<Drawn>;
+type GeneratedMember = (u8, Vec<(usize, i32)>);
+type Members = Vec<GeneratedMember>;
 
-fn spec(assignor: Assignor, sizes: [i32; 3], members: &Members) -> Spec {
-    let candidate = |(index, (bits, previous)): (usize, &Drawn)| {
+fn spec(assignor: Assignor, sizes: [i32; 3], members: &Members) -> AssignmentSpec {
+    let candidate = |(index, (bits, previous)): (usize, &GeneratedMember)| {
         let topics = (0..4).filter(|bit| bits & (1 << bit) != 0).map(|bit| TOPICS[bit].into()).collect();
-        Candidate {
+        MemberSpec {
             id: format!("m{index:02}").into(),
-            member: Arc::new(Member { topics, ..Member::default() }),
-            matched: None,
+            member: Arc::new(ConsumerMember { topics, ..ConsumerMember::default() }),
+            regex_matches: None,
             previous: Arc::new(
                 previous.iter().map(|(topic, index)| (topic_id(TOPICS[*topic]), *index)).collect(),
             ),
@@ -28,7 +28,7 @@ fn spec(assignor: Assignor, sizes: [i32; 3], members: &Members) -> Spec {
     };
 
     let topics = image(&TOPICS.into_iter().zip(sizes).collect::<Vec<_>>()).topics;
-    Spec { assignor, members: members.iter().enumerate().map(candidate).collect(), topics }
+    AssignmentSpec { assignor, members: members.iter().enumerate().map(candidate).collect(), topics }
 }
 
 fn members(bits: impl Strategy<Value = u8>) -> impl Strategy<Value = Members> {
@@ -39,12 +39,12 @@ fn sizes() -> impl Strategy<Value = [i32; 3]> {
     [1..18, 1..18, 1..18]
 }
 
-fn subscribes(candidate: &Candidate, (topic, _): &TopicPartition) -> bool {
+fn subscribes(candidate: &MemberSpec, (topic, _): &TopicPartition) -> bool {
     candidate.member.topics.iter().any(|name| topic_id(name) == *topic)
 }
 
 /// Runs the assignor, and stores the result as each member's previous target.
-fn settled(mut spec: Spec) -> Spec {
+fn apply_assignment(mut spec: AssignmentSpec) -> AssignmentSpec {
     for (candidate, target) in
         spec.assign().into_values().zip(&mut spec.members).map(|(target, member)| (member, target))
     {
@@ -71,7 +71,7 @@ proptest! {
 
     #[test]
     fn uniform_is_balanced_and_stable(sizes in sizes(), members in members(0..16u8)) {
-        let spec = settled(spec(Assignor::Uniform, sizes, &members));
+        let spec = apply_assignment(spec(Assignor::Uniform, sizes, &members));
         for (from, to) in spec.members.iter().flat_map(|one| spec.members.iter().map(move |other| (one, other))) {
             let can_move = from.previous.iter().any(|partition| subscribes(to, partition));
             prop_assert!(!can_move || from.previous.len() <= to.previous.len() + 1);
@@ -81,16 +81,16 @@ proptest! {
 
     #[test]
     fn uniform_moves_the_minimum_when_a_member_joins_or_leaves(sizes in sizes(), members in members(Just(7u8))) {
-        let mut spec = settled(spec(Assignor::Uniform, sizes, &members));
-        let moved = |spec: &Spec| {
+        let mut spec = apply_assignment(spec(Assignor::Uniform, sizes, &members));
+        let moved = |spec: &AssignmentSpec| {
             let targets = spec.members.iter().zip(spec.assign().into_values());
             targets.map(|(member, target)| member.previous.difference(&target).count()).sum::<usize>()
         };
 
-        spec.members.push(Candidate { id: "new".into(), previous: Arc::default(), ..spec.members[0].clone() });
+        spec.members.push(MemberSpec { id: "new".into(), previous: Arc::default(), ..spec.members[0].clone() });
         prop_assert_eq!(moved(&spec), usize::try_from(sizes.iter().sum::<i32>()).unwrap() / spec.members.len());
 
-        let mut spec = settled(spec);
+        let mut spec = apply_assignment(spec);
         spec.members.remove(0);
         prop_assert_eq!(moved(&spec), 0);
     }

@@ -1,9 +1,9 @@
 //! The `range` assignor: each subscriber gets a contiguous range of each topic's partitions.
 
-use super::{Candidate, Topic};
+use super::{MemberSpec, Topic};
 use crate::group::modern::Partitions;
 
-pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions> {
+pub(super) fn assign(members: &[MemberSpec], topics: &[Topic]) -> Vec<Partitions> {
     // Static members come first, sorted by instance ID, so that they keep their ranges when their member IDs
     // change.
     let rank = |index: &usize| {

@@ -7,23 +7,23 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
-use super::{Candidate, Topic};
+use super::{MemberSpec, Topic};
 use crate::group::modern::Partitions;
 
 /// The maximum number of balancing passes. With different subscriptions, one move can enable another.
-const ROUNDS: usize = 64;
+const MAX_BALANCE_PASSES: usize = 64;
 
 /// A topic, and the index of the member that owns each of its partitions.
-struct Shared<'a> {
+struct TopicAssignment<'a> {
     topic: &'a Topic,
-    holders: Vec<Option<usize>>,
+    owners: Vec<Option<usize>>,
 }
 
 /// The number of partitions assigned to each member.
 struct Loads(Vec<usize>);
 
-pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions> {
-    let (mut assignments, mut loads) = kept(members, topics);
+pub(super) fn assign(members: &[MemberSpec], topics: &[Topic]) -> Vec<Partitions> {
+    let (mut assignments, mut loads) = retain_previous(members, topics);
     if let [first, rest @ ..] = topics
         && rest.iter().all(|topic| topic.subscribers == first.subscribers)
     {
@@ -32,15 +32,15 @@ pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions>
 
     // Assign the most constrained topics first.
     assignments.sort_by_key(|assignment| assignment.topic.subscribers.len());
-    assignments.iter_mut().for_each(|assignment| assignment.place_free(&mut loads));
-    for _ in 0..ROUNDS {
-        if assignments.iter_mut().map(|assignment| assignment.even_out(&mut loads)).sum::<usize>() == 0 {
+    assignments.iter_mut().for_each(|assignment| assignment.assign_unassigned(&mut loads));
+    for _ in 0..MAX_BALANCE_PASSES {
+        if assignments.iter_mut().map(|assignment| assignment.balance(&mut loads)).sum::<usize>() == 0 {
             break;
         }
     }
 
     let mut targets = vec![Partitions::new(); members.len()];
-    for Shared { topic, holders: owners } in assignments {
+    for TopicAssignment { topic, owners } in assignments {
         for (partition, owner) in (0..).zip(owners) {
             if let Some(target) = owner.and_then(|index| targets.get_mut(index)) {
                 target.insert((topic.id, partition));
@@ -51,8 +51,9 @@ pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions>
 }
 
 /// Starts from the parts of the previous assignment that are still valid.
-fn kept<'a>(members: &[Candidate], topics: &'a [Topic]) -> (Vec<Shared<'a>>, Loads) {
-    let empty = |topic: &'a Topic| Shared { topic, holders: (0..topic.partitions).map(|_| None).collect() };
+fn retain_previous<'a>(members: &[MemberSpec], topics: &'a [Topic]) -> (Vec<TopicAssignment<'a>>, Loads) {
+    let empty =
+        |topic: &'a Topic| TopicAssignment { topic, owners: (0..topic.partitions).map(|_| None).collect() };
     let mut assignments: Vec<_> = topics.iter().map(empty).collect();
     let mut by_id: HashMap<_, _> =
         assignments.iter_mut().map(|assignment| (assignment.topic.id, assignment)).collect();
@@ -64,9 +65,9 @@ fn kept<'a>(members: &[Candidate], topics: &'a [Topic]) -> (Vec<Shared<'a>>, Loa
                 .get_mut(id)
                 .filter(|assignment| assignment.topic.subscribers.binary_search(&index).is_ok());
             let owner =
-                topic.and_then(|assignment| assignment.holders.get_mut(usize::try_from(*partition).ok()?));
+                topic.and_then(|assignment| assignment.owners.get_mut(usize::try_from(*partition).ok()?));
             if let Some(owner @ None) = owner {
-                loads.hand(owner, Some(index));
+                loads.reassign(owner, Some(index));
             }
         }
     }
@@ -75,8 +76,8 @@ fn kept<'a>(members: &[Candidate], topics: &'a [Topic]) -> (Vec<Shared<'a>>, Loa
 
 /// Unassigns partitions above each member's quota. If the total does not divide evenly, the most loaded
 /// members keep the extra partitions.
-fn release_surplus(assignments: &mut [Shared<'_>], subscribers: &[usize], loads: &mut Loads) {
-    let mut remaining: usize = assignments.iter().map(|assignment| assignment.holders.len()).sum();
+fn release_surplus(assignments: &mut [TopicAssignment<'_>], subscribers: &[usize], loads: &mut Loads) {
+    let mut remaining: usize = assignments.iter().map(|assignment| assignment.owners.len()).sum();
     let mut order = subscribers.to_vec();
     order.sort_by_key(|index| Reverse(loads.of(*index)));
 
@@ -89,35 +90,35 @@ fn release_surplus(assignments: &mut [Shared<'_>], subscribers: &[usize], loads:
 
     // Interleave the topics by partition number, so that no member keeps all of one topic and loses all of
     // another.
-    let slots = assignments.iter_mut().flat_map(|assignment| assignment.holders.iter_mut().enumerate());
+    let slots = assignments.iter_mut().flat_map(|assignment| assignment.owners.iter_mut().enumerate());
     let mut slots: Vec<_> = slots.collect();
     slots.sort_by_key(|(partition, _)| Reverse(*partition));
     for (_, owner) in slots {
         if owner.is_some_and(|index| Some(&loads.of(index)) > quotas.get(&index)) {
-            loads.hand(owner, None);
+            loads.reassign(owner, None);
         }
     }
 }
 
-impl Shared<'_> {
+impl TopicAssignment<'_> {
     /// Assigns each unassigned partition to the least loaded subscriber.
-    fn place_free(&mut self, loads: &mut Loads) {
+    fn assign_unassigned(&mut self, loads: &mut Loads) {
         let lightest = self.topic.subscribers.iter().map(|index| Reverse((loads.of(*index), *index)));
         let mut lightest: BinaryHeap<_> = lightest.collect();
-        for holder in self.holders.iter_mut().filter(|owner| owner.is_none()) {
+        for holder in self.owners.iter_mut().filter(|owner| owner.is_none()) {
             let Some(Reverse((load, index))) = lightest.pop() else { return };
-            loads.hand(holder, Some(index));
+            loads.reassign(holder, Some(index));
             lightest.push(Reverse((load + 1, index)));
         }
     }
 
     /// Moves partitions from the most loaded owner to the least loaded subscriber while that improves the
     /// balance. Returns the number of moves.
-    fn even_out(&mut self, loads: &mut Loads) -> usize {
+    fn balance(&mut self, loads: &mut Loads) -> usize {
         let mut lightest: BTreeSet<_> =
             self.topic.subscribers.iter().map(|index| (loads.of(*index), *index)).collect();
         let mut owned = HashMap::<usize, Vec<&mut Option<usize>>>::new();
-        for owner in &mut self.holders {
+        for owner in &mut self.owners {
             if let Some(member) = *owner {
                 owned.entry(member).or_default().push(owner);
             }
@@ -129,7 +130,7 @@ impl Shared<'_> {
             && most >= least + 2
         {
             let Some(owner) = owned.get_mut(&from).and_then(Vec::pop) else { continue };
-            loads.hand(owner, Some(to));
+            loads.reassign(owner, Some(to));
             lightest.remove(&(most, from));
             lightest.remove(&(least, to));
             lightest.extend([(most - 1, from), (least + 1, to)]);
@@ -146,7 +147,7 @@ impl Loads {
     }
 
     /// Reassigns or unassigns a partition, and updates the counts.
-    fn hand(&mut self, owner: &mut Option<usize>, to: Option<usize>) {
+    fn reassign(&mut self, owner: &mut Option<usize>, to: Option<usize>) {
         if let Some(load) = std::mem::replace(owner, to).and_then(|from| self.0.get_mut(from)) {
             *load -= 1;
         }

@@ -1,31 +1,38 @@
 //! Tests of the broker and group configs that share groups and streams groups have in common.
 
-use super::streams::{shard, thread};
+use super::streams::{shard, thread_heartbeat};
 use super::*;
 
 /// Sends a heartbeat, and returns the epoch and the interval from the response.
-fn beat(harness: &mut World, kind: &str, member: &str, epoch: i32) -> Result<(i32, i32), ErrorCode> {
+fn send_heartbeat(
+    harness: &mut ShardHarness,
+    kind: &str,
+    member: &str,
+    epoch: i32,
+) -> Result<(i32, i32), ErrorCode> {
     match kind {
-        "share" => harness.shares(member, epoch).map(|(response, _)| (response.epoch, response.interval_ms)),
+        "share" => {
+            harness.share_heartbeat(member, epoch).map(|(response, _)| (response.epoch, response.interval_ms))
+        }
         _ => harness
-            .streams(thread(member, epoch, &[]))
-            .map(|response| (response.beat.epoch, response.beat.interval_ms)),
+            .streams_heartbeat(thread_heartbeat(member, epoch, &[]))
+            .map(|response| (response.common.epoch, response.common.interval_ms)),
     }
 }
 
 /// Creates a shard with these configs. The property names omit the group type prefix.
-fn world(kind: &str, broker_configs: &[(&str, &str)], group_configs: &[(&str, &str)]) -> World {
+fn harness_for(kind: &str, broker_configs: &[(&str, &str)], group_configs: &[(&str, &str)]) -> ShardHarness {
     let keys: Vec<_> = broker_configs.iter().map(|(key, _)| format!("group.{kind}.{key}")).collect();
     let mut harness =
         shard(&Vec::from_iter(keys.iter().zip(broker_configs).map(|(key, (_, value))| (&**key, *value))));
     if kind == "share" {
         // With topics, the group would not become stable until their share state is initialized.
-        harness.has_topics(&[]);
+        harness.set_topics(&[]);
     }
 
     // Let the assignment interval elapse.
-    harness.pass(20_000);
-    group_configs.iter().for_each(|(key, value)| harness.has_config("g", &format!("{kind}.{key}"), value));
+    harness.advance(20_000);
+    group_configs.iter().for_each(|(key, value)| harness.set_config("g", &format!("{kind}.{key}"), value));
     harness
 }
 
@@ -33,14 +40,14 @@ fn world(kind: &str, broker_configs: &[(&str, &str)], group_configs: &[(&str, &s
 fn uses_the_configured_heartbeat_interval_and_session_timeout() {
     for kind in ["share", "streams"] {
         let measure = |broker_configs: &[(&str, &str)], group_configs: &[(&str, &str)]| {
-            let mut harness = world(kind, broker_configs, group_configs);
-            let (epoch, _) = beat(&mut harness, kind, "a", 0).unwrap();
-            harness.pass(25_000);
-            let interval_ms = beat(&mut harness, kind, "a", epoch).unwrap().1;
+            let mut harness = harness_for(kind, broker_configs, group_configs);
+            let (epoch, _) = send_heartbeat(&mut harness, kind, "a", 0).unwrap();
+            harness.advance(25_000);
+            let interval_ms = send_heartbeat(&mut harness, kind, "a", epoch).unwrap().1;
 
             let started_at = harness.clock;
             while harness.machine().progress()[0].members > 0 {
-                harness.pass(1_000);
+                harness.advance(1_000);
             }
             (interval_ms, harness.clock - started_at)
         };
@@ -65,15 +72,15 @@ fn uses_the_configured_heartbeat_interval_and_session_timeout() {
 fn the_assignor_respects_the_assignment_interval() {
     for kind in ["share", "streams"] {
         let measure = |broker_configs: &[(&str, &str)], group_value: Option<&str>| {
-            let mut harness = world(
+            let mut harness = harness_for(
                 kind,
                 broker_configs,
                 &Vec::from_iter(group_value.map(|ms| ("assignment.interval.ms", ms))),
             );
             let started_at = harness.clock;
-            let (first, _) = beat(&mut harness, kind, "a", 0).unwrap();
-            while beat(&mut harness, kind, "b", 0).unwrap().0 == first {
-                harness.pass(100);
+            let (first, _) = send_heartbeat(&mut harness, kind, "a", 0).unwrap();
+            while send_heartbeat(&mut harness, kind, "b", 0).unwrap().0 == first {
+                harness.advance(100);
             }
             harness.clock - started_at
         };
@@ -88,8 +95,8 @@ fn the_assignor_respects_the_assignment_interval() {
 #[test]
 fn enforces_the_maximum_group_size() {
     for kind in ["share", "streams"] {
-        let mut harness = world(kind, &[("max.size", "2")], &[]);
-        let errors = ["a", "b", "c"].map(|member| beat(&mut harness, kind, member, 0).err());
+        let mut harness = harness_for(kind, &[("max.size", "2")], &[]);
+        let errors = ["a", "b", "c"].map(|member| send_heartbeat(&mut harness, kind, member, 0).err());
         assert_eq!(errors, [None, None, Some(ErrorCode::GroupMaxSizeReached)]);
     }
 }

@@ -3,10 +3,11 @@
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, IsCa};
 
-const AUTHORITY: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
+const IS_CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
-/// A user-provided Secret named `mine`, whose PEM has a BOM and CRLF line endings, as if saved on Windows.
-fn mine(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
+/// A user-provided Secret named `user_secret`, whose PEM has a BOM and CRLF line endings, as if saved on
+/// Windows.
+fn user_secret(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     let key = KeyPair::generate().unwrap();
     (params.is_ca, params.not_after) = (is_ca, rcgen::date_time_ymd(last_year, 1, 1));
@@ -17,26 +18,26 @@ fn mine(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
 }
 
 impl World {
-    fn ask(&mut self, security: Value) -> Renewal {
+    fn set_security(&mut self, security: Value) -> Renewal {
         self.cluster = cluster_with(2, |spec| spec["security"] = security);
-        self.pass()
+        self.reconcile()
     }
 
     /// Reconciles after all nodes have loaded their Secrets, and checks that mutual trust is never broken.
-    fn follow(&mut self) {
+    fn reconcile_after_reload(&mut self) {
         let earlier = self.secrets.clone();
-        self.nodes_follow = true;
-        self.pass();
-        self.nodes_follow = false;
-        self.all_trust_all(&earlier);
+        self.nodes_up_to_date = true;
+        self.reconcile();
+        self.nodes_up_to_date = false;
+        self.assert_mutual_trust(&earlier);
     }
 
-    fn is_believed_by(&mut self, trusted: &str) -> bool {
+    fn is_trusted_by(&mut self, trusted: &str) -> bool {
         let at = UnixTime::since_unix_epoch(self.now.as_duration().unsigned_abs());
         let key_store = self.text(NODE, names::KEY_STORE_FILE);
         Identity::read(key_store.as_bytes(), key_store.as_bytes(), trusted.as_bytes())
             .unwrap()
-            .check(Purpose::Server, at)
+            .check(CertificatePurpose::Server, at)
             .is_ok()
     }
 }
@@ -44,40 +45,43 @@ impl World {
 #[test]
 fn a_new_ca_signs_once_nodes_trust_it_and_existing_clients_keep_working() {
     let mut world = World::new();
-    world.given = vec![mine(AUTHORITY, "ca", 2040)];
+    world.provided = vec![user_secret(IS_CA, "ca", 2040)];
     let first = world.text(TRUST, "ca.crt");
     for desired in [json!({"generation": 1}), json!({"secretName": "mine"}), json!({})] {
-        let before = world.authority().current;
-        assert_eq!(world.ask(json!({"clusterCa": desired})).unusable, BTreeSet::new());
-        assert!(world.after(DAY).is_empty() && world.authority().current == before, "no node has reported");
-
-        world.follow();
-        let current = world.authority().current;
+        let before = world.cluster_ca().current;
+        assert_eq!(world.set_security(json!({"clusterCa": desired})).unusable, BTreeSet::new());
         assert!(
-            current != before && world.is_believed_by(&first) && world.is_believed_by(&current.certificate)
+            world.reconcile_after(DAY).is_empty() && world.cluster_ca().current == before,
+            "no node has reported"
+        );
+
+        world.reconcile_after_reload();
+        let current = world.cluster_ca().current;
+        assert!(
+            current != before && world.is_trusted_by(&first) && world.is_trusted_by(&current.certificate)
         );
     }
 
-    assert!(world.ask(json!({"clusterCa": {"trustFormer": false}})).secrets.is_empty());
-    world.follow();
-    assert_eq!(world.text(NODE, "ca.crt"), world.authority().current.certificate);
+    assert!(world.set_security(json!({"clusterCa": {"trustFormer": false}})).secrets.is_empty());
+    world.reconcile_after_reload();
+    assert_eq!(world.text(NODE, "ca.crt"), world.cluster_ca().current.certificate);
 }
 
 #[test]
 fn rotation_waits_for_clients_if_the_ca_cannot_cross_sign() {
     let mut world = World::new();
-    world.given = vec![mine(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
-    world.ask(json!({"clusterCa": {"secretName": "mine"}}));
-    world.follow();
+    world.provided = vec![user_secret(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
+    world.set_security(json!({"clusterCa": {"secretName": "mine"}}));
+    world.reconcile_after_reload();
 
-    let status = world.ask(json!({})).authorities.remove(0);
-    assert_eq!(status.next_signs_at.unwrap().0, later(world.now, LEAD));
-    world.follow();
-    assert!(world.authority().next.is_some());
+    let status = world.set_security(json!({})).authorities.remove(0);
+    assert_eq!(status.next_signs_at.unwrap().0, later(world.now, LEAD_TIME));
+    world.reconcile_after_reload();
+    assert!(world.cluster_ca().next.is_some());
 
-    world.ask(json!({"clusterCa": {"leadSeconds": 0}}));
-    world.follow();
-    assert!(world.authority().next.is_none() && world.authority().cross.is_empty());
+    world.set_security(json!({"clusterCa": {"leadSeconds": 0}}));
+    world.reconcile_after_reload();
+    assert!(world.cluster_ca().next.is_none() && world.cluster_ca().cross.is_empty());
 }
 
 #[test]
@@ -85,11 +89,11 @@ fn a_secret_that_cannot_sign_changes_nothing() {
     let mut world = World::new();
     for (provided, why) in [
         (None, "does not exist"),
-        (Some(mine(IsCa::NoCa, "ca", 2040)), "lacks CA:TRUE"),
-        (Some(mine(AUTHORITY, "ca", 2020)), "expired or not yet valid"),
+        (Some(user_secret(IsCa::NoCa, "ca", 2040)), "lacks CA:TRUE"),
+        (Some(user_secret(IS_CA, "ca", 2020)), "expired or not yet valid"),
     ] {
-        world.given = Vec::from_iter(provided);
-        let renewal = world.ask(json!({"clusterCa": {"secretName": "mine"}}));
+        world.provided = Vec::from_iter(provided);
+        let renewal = world.set_security(json!({"clusterCa": {"secretName": "mine"}}));
         let message = renewal.unusable.first().unwrap();
         assert!(
             message.starts_with("spec.security.clusterCa.secretName: Secret mine") && message.contains(why),
@@ -98,8 +102,9 @@ fn a_secret_that_cannot_sign_changes_nothing() {
         assert!(renewal.secrets.is_empty());
     }
 
-    world.given = vec![mine(AUTHORITY, "ca", 2040)];
-    let both = world.ask(json!({"clusterCa": {"secretName": "mine"}, "clientsCa": {"secretName": "mine"}}));
+    world.provided = vec![user_secret(IS_CA, "ca", 2040)];
+    let both =
+        world.set_security(json!({"clusterCa": {"secretName": "mine"}, "clientsCa": {"secretName": "mine"}}));
     assert!(both.unusable.first().unwrap().contains("could impersonate a node"));
     assert!(!written(&both).contains(&CLIENTS_CA.to_owned()));
 }
@@ -111,9 +116,9 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
         spec["listeners"][0]["tls"] = json!(true);
         spec["listeners"][0]["certificateSecret"] = json!("mine");
     });
-    let good = || mine(IsCa::NoCa, "*.shop.svc", 2040);
-    world.given = vec![good()];
-    assert_eq!(world.pass().unusable, BTreeSet::new());
+    let good = || user_secret(IsCa::NoCa, "*.shop.svc", 2040);
+    world.provided = vec![good()];
+    assert_eq!(world.reconcile().unusable, BTreeSet::new());
     assert!(world.text(NODE, names::SECURITY_FILE).contains("internal.ssl.keystore.key=-----BEGIN"));
     assert_eq!(world.text(TRUST, "ca.crt").matches("BEGIN").count(), 2);
 
@@ -121,11 +126,11 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
     other_key.data.as_mut().unwrap().extend(good().data.unwrap().remove_entry("tls.key"));
     for (wrong, why) in [
         (other_key, "does not match the first certificate"),
-        (mine(IsCa::NoCa, "*.shop.svc", 2020), "expired or not yet valid"),
-        (mine(IsCa::NoCa, "*.svc", 2040), "is not valid for host demo-main-0.shop.svc"),
+        (user_secret(IsCa::NoCa, "*.shop.svc", 2020), "expired or not yet valid"),
+        (user_secret(IsCa::NoCa, "*.svc", 2040), "is not valid for host demo-main-0.shop.svc"),
     ] {
-        world.given = vec![wrong];
-        let renewal = world.pass();
+        world.provided = vec![wrong];
+        let renewal = world.reconcile();
         assert!(renewal.secrets.is_empty() && renewal.unusable.first().unwrap().contains(why), "{why}");
     }
 }
@@ -135,14 +140,14 @@ fn a_missing_user_provided_ca_is_not_replaced_by_a_generated_one() {
     for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
         let mut world = World::new();
         world.cluster = cluster_with(2, |spec| spec["security"] = json!({field: {"secretName": "mine"}}));
-        world.forget(secret);
+        world.delete_secret(secret);
 
-        let error = world.try_pass().map(|renewal| written(&renewal)).unwrap_err().to_string();
+        let error = world.try_reconcile().map(|renewal| written(&renewal)).unwrap_err().to_string();
         let expected = format!("spec.security.{field}.secretName: Secret mine does not exist");
         assert!(error.starts_with(&expected), "{error}");
 
-        world.given = vec![mine(AUTHORITY, "ca", 2040)];
-        world.pass();
+        world.provided = vec![user_secret(IS_CA, "ca", 2040)];
+        world.reconcile();
         assert_eq!(world.text(secret, "origin"), "given");
     }
 }
@@ -152,12 +157,12 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
     for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
         let mut world = World::new();
         world.secrets.clear();
-        world.given = vec![mine(AUTHORITY, "ca", 2028)];
-        world.ask(json!({field: {"secretName": "mine"}}));
+        world.provided = vec![user_secret(IS_CA, "ca", 2028)];
+        world.set_security(json!({field: {"secretName": "mine"}}));
         let before = world.text(secret, "ca.crt");
 
         world.now = "2028-01-02T00:00:00Z".parse().unwrap();
-        let result = world.try_pass();
+        let result = world.try_reconcile();
         assert_eq!(world.text(secret, "ca.crt"), before, "{field}");
         if secret == CA {
             assert!(matches!(result, Err(IssueError::UnusableAuthority(_))));
@@ -167,14 +172,14 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
             assert!(written(&renewal).contains(&NODE.to_owned()), "node certificates are still renewed");
         }
 
-        world.given = vec![mine(AUTHORITY, "ca", 2040)];
-        world.pass();
+        world.provided = vec![user_secret(IS_CA, "ca", 2040)];
+        world.reconcile();
         assert_ne!(world.text(secret, "ca.crt"), before, "{field}");
         assert_eq!(world.text(secret, "origin"), "given");
     }
 }
 
-/// The Secret `mine` with a certificate that `parent` has signed, and without a root.
+/// The Secret `user_secret` with a certificate that `parent` has signed, and without a root.
 fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
     let parent = crate::certificates::user_provided::authority(
         parent,
@@ -194,15 +199,19 @@ fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
 #[test]
 fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
     let mut world = World::new();
-    let root = mine(AUTHORITY, "root", 2040);
-    let trusted: String = crate::certificates::each(text(&root, "tls.crt").unwrap()).map(|it| it.0).collect();
+    let root = user_secret(IS_CA, "root", 2040);
+    let trusted: String =
+        crate::certificates::split_bundle(text(&root, "tls.crt").unwrap()).map(|it| it.0).collect();
     world.secrets.clear();
 
     for name in ["first", "renewed"] {
-        world.given = vec![signed_by(&root, AUTHORITY, name)];
-        assert_eq!(world.ask(json!({"clusterCa": {"secretName": "mine"}})).unusable, BTreeSet::new());
-        world.follow();
-        assert!(world.is_believed_by(&trusted), "{name}");
+        world.provided = vec![signed_by(&root, IS_CA, name)];
+        assert_eq!(
+            world.set_security(json!({"clusterCa": {"secretName": "mine"}})).unusable,
+            BTreeSet::new()
+        );
+        world.reconcile_after_reload();
+        assert!(world.is_trusted_by(&trusted), "{name}");
     }
 }
 
@@ -213,37 +222,39 @@ fn the_bundle_has_the_public_root_of_a_chain_without_one_or_there_is_a_warning()
         spec["listeners"][0]["tls"] = json!(true);
         spec["listeners"][0]["certificateSecret"] = json!("mine");
     });
-    world.given = vec![signed_by(&mine(AUTHORITY, "private", 2040), IsCa::NoCa, "*.shop.svc")];
-    assert!(world.pass().warnings.first().unwrap().contains("lacks the root CA"));
+    world.provided = vec![signed_by(&user_secret(IS_CA, "private", 2040), IsCa::NoCa, "*.shop.svc")];
+    assert!(world.reconcile().warnings.first().unwrap().contains("lacks the root CA"));
 
     // Only the issuer's name selects the root, so any key may sign.
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|der| crate::certificates::pem(der));
-    let root =
-        roots.into_iter().find(|pem| Facts::read(pem).unwrap().subject.ends_with("ISRG Root X1")).unwrap();
+    let root = roots
+        .into_iter()
+        .find(|pem| CertificateInfo::read(pem).unwrap().subject.ends_with("ISRG Root X1"))
+        .unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_pem(&root, KeyPair::generate().unwrap()).unwrap();
     let intermediate =
         CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
-    let chain = format!("{}{}", text(&world.given[0], "tls.crt").unwrap(), intermediate.pem());
-    world.given[0].data.as_mut().unwrap().insert("tls.crt".to_owned(), bytes(&chain));
-    assert!(world.pass().warnings.is_empty() && world.text(TRUST, "ca.crt").contains(&root));
+    let chain = format!("{}{}", text(&world.provided[0], "tls.crt").unwrap(), intermediate.pem());
+    world.provided[0].data.as_mut().unwrap().insert("tls.crt".to_owned(), bytes(&chain));
+    assert!(world.reconcile().warnings.is_empty() && world.text(TRUST, "ca.crt").contains(&root));
 }
 
 #[test]
 fn trust_former_false_does_not_apply_to_a_later_automatic_renewal() {
     let mut world = World::new();
     let trusts_former = |world: &mut World, spec: &Value| {
-        world.ask(json!({"clientsCa": spec}));
-        (0..3).for_each(|_| world.follow());
+        world.set_security(json!({"clientsCa": spec}));
+        (0..3).for_each(|_| world.reconcile_after_reload());
         world.text(NODE, "clients-ca.crt").matches("BEGIN").count() > 1
     };
 
     let strict = json!({"secretName": "mine", "trustFormer": false});
-    world.given = vec![mine(AUTHORITY, "ca", 2040)];
+    world.provided = vec![user_secret(IS_CA, "ca", 2040)];
     assert!(!trusts_former(&mut world, &strict));
 
-    world.given = vec![mine(AUTHORITY, "ca", 2041)];
+    world.provided = vec![user_secret(IS_CA, "ca", 2041)];
     assert!(trusts_former(&mut world, &strict), "users still have certificates of the previous CA");
-    assert!(world.pass().warnings.first().unwrap().contains("has already taken effect"));
+    assert!(world.reconcile().warnings.first().unwrap().contains("has already taken effect"));
 
     assert!(trusts_former(&mut world, &json!({"secretName": "mine"})));
     assert!(!trusts_former(&mut world, &strict), "it was set again");
@@ -259,22 +270,22 @@ fn an_older_copy_of_a_ca_secret_is_reported_and_neither_locks_out_nor_readmits_c
     let first = world.secret(CLIENTS_CA).clone();
     let first_ca = world.text(CLIENTS_CA, "ca.crt");
 
-    world.after(DAY);
-    world.ask(json!({"clientsCa": {"generation": 1}}));
-    world.follow();
+    world.reconcile_after(DAY);
+    world.set_security(json!({"clientsCa": {"generation": 1}}));
+    world.reconcile_after_reload();
     let second = world.secret(CLIENTS_CA).clone();
     let second_ca = world.text(CLIENTS_CA, "ca.crt");
 
-    world.ask(json!({"clientsCa": {"generation": 1, "trustFormer": false}}));
-    world.follow();
-    assert!(world.ask(json!({"clientsCa": {"generation": 1}})).news.is_empty());
+    world.set_security(json!({"clientsCa": {"generation": 1, "trustFormer": false}}));
+    world.reconcile_after_reload();
+    assert!(world.set_security(json!({"clientsCa": {"generation": 1}})).notices.is_empty());
 
     for (copy, is_first_trusted) in [(second, false), (first, true)] {
         *world.secret(CLIENTS_CA) = copy;
-        assert!(world.pass().news[0].contains("older copy"));
+        assert!(world.reconcile().notices[0].contains("older copy"));
         let trusted = world.text(NODE, "clients-ca.crt");
         assert!(trusted.contains(&second_ca) && trusted.contains(&first_ca) == is_first_trusted);
-        assert!(world.pass().news.is_empty());
+        assert!(world.reconcile().notices.is_empty());
     }
 }
 
@@ -292,7 +303,7 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
     let oauth =
         json!({"issuer": "https://localhost", "audience": "kafka", "jwksUrl": "https://localhost/keys"});
     // Both expire before the clients CA, which shares the bundle of an mTLS listener and must not count.
-    let cas = [2027, 2028].map(|year| text(&mine(AUTHORITY, "ca", year), "tls.crt").unwrap().to_owned());
+    let cas = [2027, 2028].map(|year| text(&user_secret(IS_CA, "ca", year), "tls.crt").unwrap().to_owned());
     let bundle = cas.concat();
     let trusted = json!({"metadata": {"name": "trusted"}, "data": {"ca.crt": bytes(&bundle)}});
     let trusted: Secret = serde_json::from_value(trusted).unwrap();
@@ -307,8 +318,8 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
             listener["authentication"] = authentication.clone();
             listener["authentication"]["trustSecret"] = json!("trusted");
         });
-        world.given = vec![mine(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
-        assert_eq!(world.pass().unusable, BTreeSet::new());
+        world.provided = vec![user_secret(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
+        assert_eq!(world.reconcile().unusable, BTreeSet::new());
 
         let all = expiry::of("demo", &world.secrets);
         let found = ["listener", "trusted-ca"].map(|kind| all.get(&(kind, "internal".to_owned())).copied());

@@ -4,21 +4,23 @@ mod revoked;
 
 use super::*;
 use crate::{
-    certificates::{CertificateAuthority, DAY, Facts, Wanted, authority::LEAD, bytes, later},
+    certificates::{
+        CertificateAuthority, CertificateInfo, DAY, DesiredCertificate, authority::LEAD_TIME, bytes, later,
+    },
     fixtures::{cluster, validated},
 };
 use jiff::Timestamp;
-use ottla_client::admin::{Purpose, UnixTime};
+use ottla_client::admin::{CertificatePurpose, UnixTime};
 use serde_json::Value;
 
 /// A simulated cluster with its Secrets and a clock.
 struct World {
     cluster: ValidatedCluster,
     secrets: Vec<Secret>,
-    given: Vec<Secret>,
-    nodes_follow: bool,
+    provided: Vec<Secret>,
+    nodes_up_to_date: bool,
     now: Timestamp,
-    keys: usize,
+    generated_keys: usize,
 }
 
 fn cluster_of(nodes: u32) -> ValidatedCluster {
@@ -40,36 +42,36 @@ impl World {
         let mut world = Self {
             cluster: cluster_of(2),
             secrets: Vec::new(),
-            given: Vec::new(),
-            nodes_follow: false,
+            provided: Vec::new(),
+            nodes_up_to_date: false,
             now,
-            keys: 0,
+            generated_keys: 0,
         };
-        assert!(world.pass().news.is_empty(), "no CA was replaced");
+        assert!(world.reconcile().notices.is_empty(), "no CA was replaced");
         world
     }
 
     /// Runs a renewal and stores the Secrets that it writes.
-    fn pass(&mut self) -> Renewal {
-        self.try_pass().unwrap()
+    fn reconcile(&mut self) -> Renewal {
+        self.try_reconcile().unwrap()
     }
 
-    fn try_pass(&mut self) -> Result<Renewal, IssueError> {
-        let keys = &mut self.keys;
+    fn try_reconcile(&mut self) -> Result<Renewal, IssueError> {
+        let keys = &mut self.generated_keys;
         let mut key = || {
             *keys += 1;
             KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         };
-        let mut generators = Fresh { key: &mut key, password: &mut || "secret".to_owned() };
+        let mut generators = Generators { key: &mut key, password: &mut || "secret".to_owned() };
         let addresses = Addresses::default();
         let observed = Observed::default();
-        let inputs = Situation {
+        let inputs = RenewalInputs {
             cluster: &self.cluster,
             addresses: &addresses,
             observed: &observed,
             present: &self.secrets,
-            given: &self.given,
-            nodes_follow: self.nodes_follow,
+            provided: &self.provided,
+            nodes_up_to_date: self.nodes_up_to_date,
             now: self.now,
         };
 
@@ -81,20 +83,20 @@ impl World {
         Ok(renewal)
     }
 
-    fn after(&mut self, seconds: i64) -> Vec<String> {
+    fn reconcile_after(&mut self, seconds: i64) -> Vec<String> {
         self.now = later(self.now, seconds);
-        written(&self.pass())
+        written(&self.reconcile())
     }
 
     fn secret(&mut self, name: &str) -> &mut Secret {
         self.secrets.iter_mut().find(|s| s.name_any() == name).unwrap()
     }
 
-    fn forget(&mut self, name: &str) {
+    fn delete_secret(&mut self, name: &str) {
         self.secrets.retain(|s| s.name_any() != name);
     }
 
-    fn authority(&self) -> CertificateAuthority {
+    fn cluster_ca(&self) -> CertificateAuthority {
         self.secrets
             .iter()
             .find_map(|s| (s.name_any() == CA).then(|| CertificateAuthority::read(s).unwrap()))
@@ -107,16 +109,16 @@ impl World {
 
     /// Asserts that the operator and the nodes accept each other's certificates, even if one side still uses
     /// its `earlier` Secret.
-    fn all_trust_all(&mut self, earlier: &[Secret]) {
+    fn assert_mutual_trust(&mut self, earlier: &[Secret]) {
         let at = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
             u64::try_from(self.now.as_second()).unwrap(),
         ));
         let ours = self.secrets.clone();
         for (trusting, presented) in [(&ours[..], earlier), (earlier, &ours[..]), (&ours[..], &ours[..])] {
             for (verifier, peer, purpose) in [
-                (OPERATORS, NODE, Purpose::Server),
-                (NODE, OPERATORS, Purpose::Client),
-                (NODE, NODE, Purpose::Both),
+                (OPERATOR_SECRET, NODE, CertificatePurpose::Server),
+                (NODE, OPERATOR_SECRET, CertificatePurpose::Client),
+                (NODE, NODE, CertificatePurpose::Both),
             ] {
                 let find = |all: &[Secret], name| all.iter().find(|s| s.name_any() == name).unwrap().clone();
                 let trusting = find(trusting, verifier);
@@ -125,7 +127,7 @@ impl World {
                 let identity = Identity::read(
                     &part(&presented, names::CERTIFICATE_FILE),
                     &part(&presented, names::KEY_FILE),
-                    &part(&trusting, names::AUTHORITIES_FILE),
+                    &part(&trusting, names::CA_FILE),
                 );
                 identity.unwrap().check(purpose, at).unwrap();
             }
@@ -137,7 +139,7 @@ const CA: &str = "demo-admin-ca";
 const CLIENTS_CA: &str = "demo-clients-ca";
 const TRUST: &str = "demo-cluster-ca-cert";
 const NODE: &str = "demo-main-0-admin";
-const OPERATORS: &str = "demo-admin-operator";
+const OPERATOR_SECRET: &str = "demo-admin-operator";
 
 fn written(renewal: &Renewal) -> Vec<String> {
     renewal.secrets.iter().map(ResourceExt::name_any).collect()
@@ -147,8 +149,8 @@ fn written(renewal: &Renewal) -> Vec<String> {
 fn a_new_cluster_gets_cas_and_certificates_for_the_nodes_and_the_operator() {
     let mut world = World::new();
     let names: Vec<_> = world.secrets.iter().map(ResourceExt::name_any).collect();
-    assert_eq!(names, [CA, CLIENTS_CA, TRUST, NODE, "demo-main-1-admin", OPERATORS]);
-    assert_eq!(world.keys, 5);
+    assert_eq!(names, [CA, CLIENTS_CA, TRUST, NODE, "demo-main-1-admin", OPERATOR_SECRET]);
+    assert_eq!(world.generated_keys, 5);
 
     for secret in &world.secrets {
         let owners: Vec<_> = secret.owner_references().iter().map(|owner| owner.uid.as_str()).collect();
@@ -163,48 +165,48 @@ fn a_new_cluster_gets_cas_and_certificates_for_the_nodes_and_the_operator() {
         );
     }
 
-    let facts = Facts::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap();
+    let facts = CertificateInfo::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap();
     for host in ["demo-main-0.shop.svc", "demo-replication-bootstrap.shop.svc"] {
         assert!(facts.names.contains(host), "{host}");
     }
-    world.all_trust_all(&world.secrets.clone());
+    world.assert_mutual_trust(&world.secrets.clone());
 }
 
 #[test]
 fn issues_nothing_while_no_certificate_is_due() {
     let mut world = World::new();
-    assert!(world.pass().secrets.is_empty());
-    assert!(world.after(59 * DAY).is_empty());
-    assert!(identity(world.secret(OPERATORS)).is_some());
+    assert!(world.reconcile().secrets.is_empty());
+    assert!(world.reconcile_after(59 * DAY).is_empty());
+    assert!(identity(world.secret(OPERATOR_SECRET)).is_some());
 }
 
 #[test]
 fn renews_a_certificate_after_two_thirds_of_its_validity() {
     let mut world = World::new();
     let before = world.text(NODE, names::KEY_FILE);
-    assert_eq!(world.after(60 * DAY + 1), [NODE, "demo-main-1-admin", OPERATORS]);
+    assert_eq!(world.reconcile_after(60 * DAY + 1), [NODE, "demo-main-1-admin", OPERATOR_SECRET]);
     assert_ne!(world.text(NODE, names::KEY_FILE), before, "with another key");
-    assert!(world.after(59 * DAY).is_empty());
+    assert!(world.reconcile_after(59 * DAY).is_empty());
 }
 
 #[test]
 fn rewrites_only_the_deleted_or_damaged_secret() {
     let mut world = World::new();
-    world.forget(NODE);
-    assert_eq!(written(&world.pass()), [NODE]);
+    world.delete_secret(NODE);
+    assert_eq!(written(&world.reconcile()), [NODE]);
 
     let damage = |secret: &mut Secret, key: &str| {
         secret.data.as_mut().unwrap().insert(key.to_owned(), bytes("nonsense"));
     };
-    for key in [names::CERTIFICATE_FILE, names::KEY_FILE, names::AUTHORITIES_FILE] {
+    for key in [names::CERTIFICATE_FILE, names::KEY_FILE, names::CA_FILE] {
         damage(world.secret(NODE), key);
-        assert_eq!(written(&world.pass()), [NODE], "{key}");
+        assert_eq!(written(&world.reconcile()), [NODE], "{key}");
     }
 
     let other = world.text("demo-main-1-admin", names::KEY_FILE);
     world.secret(NODE).data.as_mut().unwrap().insert(names::KEY_FILE.to_owned(), bytes(&other));
-    assert_eq!(written(&world.pass()), [NODE], "another node's key");
-    assert!(world.pass().secrets.is_empty());
+    assert_eq!(written(&world.reconcile()), [NODE], "another node's key");
+    assert!(world.reconcile().secrets.is_empty());
 }
 
 #[test]
@@ -212,29 +214,29 @@ fn reissues_a_certificate_with_the_wrong_sans_or_key_usage() {
     let mut world = World::new();
     let other = world.secret("demo-main-1-admin").data.clone();
     world.secret(NODE).data = other;
-    assert_eq!(written(&world.pass()), [NODE]);
+    assert_eq!(written(&world.reconcile()), [NODE]);
 
-    let operator_data = world.secret(OPERATORS).data.clone();
+    let operator_data = world.secret(OPERATOR_SECRET).data.clone();
     world.secret(NODE).data = operator_data;
-    assert_eq!(written(&world.pass()), [NODE]);
+    assert_eq!(written(&world.reconcile()), [NODE]);
 }
 
 #[test]
 fn replaces_a_lost_ca_reissues_all_certificates_and_reports_it() {
     let mut world = World::new();
-    let before = world.authority();
-    world.forget(CA);
+    let before = world.cluster_ca();
+    world.delete_secret(CA);
 
-    let renewal = world.pass();
-    assert_eq!(written(&renewal), [CA, TRUST, NODE, "demo-main-1-admin", OPERATORS]);
-    assert!(renewal.news[0].contains("was lost"));
-    assert_ne!(world.authority(), before);
-    assert!(world.pass().secrets.is_empty());
+    let renewal = world.reconcile();
+    assert_eq!(written(&renewal), [CA, TRUST, NODE, "demo-main-1-admin", OPERATOR_SECRET]);
+    assert!(renewal.notices[0].contains("was lost"));
+    assert_ne!(world.cluster_ca(), before);
+    assert!(world.reconcile().secrets.is_empty());
 }
 
 #[test]
 fn a_damaged_ca_is_reported_and_left_unchanged() {
-    let other = World::new().authority().current;
+    let other = World::new().cluster_ca().current;
     let truncated = &other.certificate[..200];
     for name in [CA, CLIENTS_CA] {
         for (key, value, named) in [
@@ -250,11 +252,11 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
             let mut world = World::new();
             let intact = world.secret(name).clone();
             world.secret(name).data.as_mut().unwrap().insert(key.to_owned(), bytes(value));
-            let error = world.try_pass().unwrap_err().to_string();
+            let error = world.try_reconcile().unwrap_err().to_string();
             assert!(error.contains(&format!("Secret {name} is damaged: {named} ")), "{error}");
 
             *world.secret(name) = intact;
-            assert!(world.pass().secrets.is_empty());
+            assert!(world.reconcile().secrets.is_empty());
         }
     }
 }
@@ -262,83 +264,83 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
 #[test]
 fn automatic_ca_rotation_never_breaks_mutual_trust() {
     let mut world = World::new();
-    let first = world.authority().current;
+    let first = world.cluster_ca().current;
     let mut signers = vec![first.certificate.clone()];
     let mut trusted = 0;
-    let days = (first.facts.not_after.as_second() - world.now.as_second()) / DAY;
+    let days = (first.info.not_after.as_second() - world.now.as_second()) / DAY;
 
     // Run until a few days after the first CA has expired.
     for _ in 0..=days / 20 {
         let earlier = world.secrets.clone();
-        world.after(20 * DAY);
-        world.all_trust_all(&earlier);
-        let authority = world.authority();
+        world.reconcile_after(20 * DAY);
+        world.assert_mutual_trust(&earlier);
+        let authority = world.cluster_ca();
         if !signers.contains(&authority.current.certificate) {
             signers.push(authority.current.certificate.clone());
         }
         trusted = trusted.max(authority.trusted().matches("BEGIN").count());
-        assert_eq!(world.text(NODE, names::AUTHORITIES_FILE), authority.trusted());
+        assert_eq!(world.text(NODE, names::CA_FILE), authority.trusted());
     }
 
     assert_eq!((signers.len(), trusted), (2, 2));
-    assert!(!world.text(NODE, names::AUTHORITIES_FILE).contains(&first.certificate), "it has expired");
+    assert!(!world.text(NODE, names::CA_FILE).contains(&first.certificate), "it has expired");
 }
 
 #[test]
 fn the_next_ca_is_trusted_long_before_it_signs() {
     let mut world = World::new();
-    let first = world.authority().current;
-    world.after(first.facts.renewed_at().as_second() - world.now.as_second());
-    let next = world.authority().next.unwrap();
+    let first = world.cluster_ca().current;
+    world.reconcile_after(first.info.renewal_time().as_second() - world.now.as_second());
+    let next = world.cluster_ca().next.unwrap();
 
-    world.after(LEAD - 10 * DAY);
-    assert_eq!(world.authority().current, first);
-    world.after(10 * DAY);
-    assert_eq!(world.authority().current, next);
+    world.reconcile_after(LEAD_TIME - 10 * DAY);
+    assert_eq!(world.cluster_ca().current, first);
+    world.reconcile_after(10 * DAY);
+    assert_eq!(world.cluster_ca().current, next);
 }
 
 #[test]
 fn reissues_a_server_only_certificate() {
     let mut world = World::new();
-    let names = Facts::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap().names;
+    let names = CertificateInfo::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap().names;
     let subject = "demo-main-0".to_owned();
-    let before = Wanted {
+    let before = DesiredCertificate {
         subject,
         names,
-        purpose: Purpose::Server,
-        life: 90 * DAY,
+        purpose: CertificatePurpose::Server,
+        validity: 90 * DAY,
         organization: None,
         renewal: None,
     };
     let key = KeyPair::generate().unwrap();
-    let signed = before.issue(&world.authority(), world.now, &key).unwrap();
+    let signed = before.issue(&world.cluster_ca(), world.now, &key).unwrap();
     let data = world.secret(NODE).data.as_mut().unwrap();
     data.insert(names::CERTIFICATE_FILE.to_owned(), bytes(&signed.certificate));
     data.insert(names::KEY_FILE.to_owned(), bytes(&signed.key));
 
-    assert_eq!(written(&world.pass()), [NODE]);
+    assert_eq!(written(&world.reconcile()), [NODE]);
 }
 
 #[test]
 fn more_nodes_get_certificates_and_the_others_keep_theirs() {
     let mut world = World::new();
     world.cluster = cluster_of(3);
-    assert_eq!(written(&world.pass()), ["demo-main-2-admin"]);
+    assert_eq!(written(&world.reconcile()), ["demo-main-2-admin"]);
 }
 
 #[test]
 fn the_trust_secret_has_all_trusted_cas_and_a_java_truststore() {
     let mut world = World::new();
     let store = world.secret(TRUST).data.clone().unwrap()["ca.p12"].clone();
-    assert_eq!(world.text(TRUST, "ca.crt"), world.authority().trusted());
+    assert_eq!(world.text(TRUST, "ca.crt"), world.cluster_ca().trusted());
     assert_eq!(world.text(TRUST, "ca.password"), "secret");
-    assert!(world.pass().secrets.is_empty(), "the truststore is not regenerated");
+    assert!(world.reconcile().secrets.is_empty(), "the truststore is not regenerated");
 
     // The password is kept, because users may have copied it.
     let own = world.secret(TRUST).data.as_mut().unwrap();
     own.insert("ca.password".to_owned(), bytes("chosen"));
     own.remove("ca.p12");
-    assert_eq!(written(&world.pass()), [TRUST]);
+    assert_eq!(written(&world.reconcile()), [TRUST]);
     assert_eq!(world.text(TRUST, "ca.password"), "chosen");
     assert_ne!(world.secret(TRUST).data.clone().unwrap()["ca.p12"], store);
 }
@@ -350,7 +352,7 @@ fn node_secrets_have_the_files_that_the_listeners_need() {
     world.cluster = cluster_with(2, |spec| {
         spec["listeners"][1] = json!({"name": "external", "port": 9094, "type": "internal", "tls": true});
     });
-    world.pass();
+    world.reconcile();
     assert_ne!(world.text(NODE, "tls.crt"), certificate, "it has more SANs");
     let both = world.text(NODE, "tls.key") + &world.text(NODE, "tls.crt");
     assert_eq!(world.text(NODE, "tls.pem"), both);
@@ -360,11 +362,11 @@ fn node_secrets_have_the_files_that_the_listeners_need() {
         spec["listeners"][1] = json!({"name": "external", "port": 9094, "type": "internal", "tls": true, "authentication": authentication});
     });
     let certificate = world.text(NODE, "tls.crt");
-    world.pass();
+    world.reconcile();
     assert_eq!(world.text(NODE, "tls.crt"), certificate);
     let clients = CertificateAuthority::read(world.secret(CLIENTS_CA)).unwrap();
     assert_eq!(world.text(NODE, "clients-ca.crt"), clients.trusted());
-    assert!(world.pass().secrets.is_empty());
+    assert!(world.reconcile().secrets.is_empty());
 }
 
 #[test]
@@ -379,8 +381,8 @@ fn a_certificate_keeps_previous_sans_until_it_is_renewed() {
     };
     let names = |world: &mut World, name: &str| {
         world.cluster = with_san(name);
-        world.pass();
-        let names = Facts::read(&world.text(NODE, "tls.crt")).unwrap().names;
+        world.reconcile();
+        let names = CertificateInfo::read(&world.text(NODE, "tls.crt")).unwrap().names;
         names.into_iter().filter(|san| san.ends_with("example.org")).collect::<Vec<_>>()
     };
 

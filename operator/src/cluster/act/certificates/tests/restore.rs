@@ -20,7 +20,7 @@ async fn pass(
     cluster: &ValidatedCluster,
     observed: &Observed,
 ) -> Result<Vec<Value>, WriteError> {
-    carry_out(cluster, observed, &Addresses::default(), None, &store.context(Vec::new())).await?;
+    reconcile(cluster, observed, &Addresses::default(), None, &store.context(Vec::new())).await?;
     Ok(store.take_writes())
 }
 
@@ -59,7 +59,7 @@ async fn a_recreated_cluster_adopts_its_cas_and_other_owners_stay() {
     store.patch(CA, &json!({"metadata": {"ownerReferences": owners, "annotations": null}}));
     let before = [CA, CLIENTS_CA, TRUST].map(|name| store.get(name).data);
 
-    [NODE, OPERATORS].into_iter().for_each(|name| store.remove(name));
+    [NODE, OPERATOR_SECRET].into_iter().for_each(|name| store.remove(name));
     cluster.owner.uid = "second".to_owned();
     pass(&store, &cluster, &Observed::default()).await.unwrap();
 
@@ -81,7 +81,13 @@ async fn a_ca_secret_with_a_changed_label_is_never_overwritten() {
 
         let result = pass(&store, &cluster, &Observed::default()).await;
         if [names::CLUSTER, "app.kubernetes.io/managed-by"].contains(&label.as_str()) {
-            assert!(result.unwrap_err().refusal().unwrap().contains(&format!("kubectl label secret {name}")));
+            assert!(
+                result
+                    .unwrap_err()
+                    .rejection_message()
+                    .unwrap()
+                    .contains(&format!("kubectl label secret {name}"))
+            );
             assert!(store.take_writes().is_empty(), "{name}: {label}");
         } else {
             assert!(result.unwrap().is_empty(), "{name}: {label}");
@@ -95,18 +101,18 @@ async fn a_ca_secret_that_is_restored_during_a_reconciliation_is_not_overwritten
     let addresses = Addresses::default();
     let observed = Observed::default();
     let store = created(&cluster).await;
-    let inputs = Situation {
+    let inputs = RenewalInputs {
         cluster: &cluster,
         addresses: &addresses,
         observed: &observed,
         present: &[],
-        given: &[],
-        nodes_follow: false,
+        provided: &[],
+        nodes_up_to_date: false,
         now: clock::now(),
     };
 
-    let result = write(&inputs, &store.context(Vec::new())).await;
-    assert!(matches!(result, Err(WriteError::Appeared { .. })));
+    let result = renew_and_write(&inputs, &store.context(Vec::new())).await;
+    assert!(matches!(result, Err(WriteError::CreatedConcurrently { .. })));
     assert!(store.take_writes().is_empty());
 }
 
@@ -128,14 +134,14 @@ async fn the_operator_has_a_valid_certificate_even_if_its_secret_is_lost_or_expi
     let key = ClusterKey::of(&cluster(|_| {}));
     let mut secrets = stored::read(store.context(Vec::new()).writer.client(), &key).await.unwrap();
     let now = clock::now();
-    assert!(stored::identity(&secrets, "demo", now) == identity(&store.get(OPERATORS)));
+    assert!(stored::identity(&secrets, "demo", now) == identity(&store.get(OPERATOR_SECRET)));
 
     let check = |secrets: &[Secret], at: Timestamp| {
         let time = UnixTime::since_unix_epoch(at.as_duration().unsigned_abs());
-        stored::identity(secrets, "demo", at).unwrap().check(Purpose::Client, time).unwrap();
+        stored::identity(secrets, "demo", at).unwrap().check(CertificatePurpose::Client, time).unwrap();
     };
     check(&secrets, later(now, 100 * DAY));
 
-    secrets.retain(|secret| secret.name_any() != OPERATORS);
+    secrets.retain(|secret| secret.name_any() != OPERATOR_SECRET);
     check(&secrets, now);
 }

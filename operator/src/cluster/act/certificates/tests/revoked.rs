@@ -16,7 +16,7 @@ fn with_mtls(nodes: u32) -> ValidatedCluster {
 /// One pass over a cluster of so many nodes.
 async fn pass(store: &SecretStore, nodes: u32, observed: &Observed) {
     let context = store.context(Vec::new());
-    carry_out(&with_mtls(nodes), observed, &Addresses::default(), None, &context).await.unwrap();
+    reconcile(&with_mtls(nodes), observed, &Addresses::default(), None, &context).await.unwrap();
 }
 
 /// Sets the CA's list to one subject, whose certificates expire in so many days.
@@ -76,7 +76,7 @@ async fn all_nodes_get_the_list_and_the_files_that_earlier_releases_read_stay_th
 }
 
 fn operators_certificate(ca: &CertificateAuthority) -> String {
-    renewal::operators().sign(ca, clock::now(), &KeyPair::generate().unwrap()).unwrap()
+    renewal::operator_certificate_spec().sign(ca, clock::now(), &KeyPair::generate().unwrap()).unwrap()
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn an_older_ca_secret_ends_no_revocation_and_expired_entries_are_dropped()
     }
 
     // The cluster is deleted and applied again.
-    [NODE, OTHER_NODE, OPERATORS].iter().for_each(|name| store.remove(name));
+    [NODE, OTHER_NODE, OPERATOR_SECRET].iter().for_each(|name| store.remove(name));
     pass(&store, 2, &Observed::default()).await;
     assert_eq!(subjects(&store, NODE), ["CN=ada", "CN=bob"]);
 }

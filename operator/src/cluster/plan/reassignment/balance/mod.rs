@@ -5,7 +5,9 @@ mod model;
 mod report;
 mod search;
 
-use super::{Move, Situation, headed_for, name, ongoing::UnderWay, parse_name, slots::Room};
+use super::{
+    Move, ReassignmentInputs, name, ongoing::OngoingMoves, parse_name, slots::MoveSlots, target_replica_count,
+};
 use crate::cluster::spec::reassignment::BalanceSettings;
 use model::{BalanceStep, Goal, LoadModel};
 use ottla_api::balance::{BalanceMode, BalanceStatus};
@@ -26,28 +28,33 @@ pub struct BalancePlan {
 /// Whether the reassignments in the operator's record are balancing steps that are still wanted. A copy
 /// keeps the partition's brokers from restarting, so it yields to everything else. `is_scaling` says that
 /// replicas are to move for another reason.
-pub fn is_active(inputs: &Situation<'_>, is_scaling: bool) -> bool {
-    let settings = &inputs.given;
+pub fn is_active(inputs: &ReassignmentInputs<'_>, is_scaling: bool) -> bool {
+    let settings = &inputs.resource;
     let is_too_fast = |name: &String| {
         let (topic, index) = parse_name(name)?;
         let partition =
             inputs.image.partition(topic, index).filter(|partition| partition.is_reassigning())?;
         let load = inputs.load.as_ref()?.partitions.get(topic)?.get(&index)?;
-        Some(load.rate_in.saturating_mul(headed_for(partition) as u64) >= settings.throttle)
+        Some(load.rate_in.saturating_mul(target_replica_count(partition) as u64) >= settings.throttle)
     };
 
     settings.record.balancing
         && settings.balance.as_ref().is_some_and(|balance| balance.mode == BalanceMode::Auto)
-        && !(is_scaling || inputs.is_draining || inputs.busy.is_some())
+        && !(is_scaling || inputs.is_draining || inputs.blocker.is_some())
         && !settings.record.partitions.iter().filter_map(is_too_fast).any(|too_fast| too_fast)
 }
 
 /// Plans the balancing. `is_electing` says that moved partitions still wait for their preferred leaders.
-pub fn plan(inputs: &Situation<'_>, ongoing: &UnderWay, is_electing: bool, is_scaling: bool) -> BalancePlan {
-    let Some(settings) = &inputs.given.balance else { return BalancePlan::default() };
+pub fn plan(
+    inputs: &ReassignmentInputs<'_>,
+    ongoing: &OngoingMoves,
+    is_electing: bool,
+    is_scaling: bool,
+) -> BalancePlan {
+    let Some(settings) = &inputs.resource.balance else { return BalancePlan::default() };
 
     let was_active = is_active(inputs, is_scaling);
-    let is_running = was_active && (is_electing || !ongoing.going.is_empty());
+    let is_running = was_active && (is_electing || !ongoing.active.is_empty());
     let mut plan = BalancePlan { is_active: is_running, ..BalancePlan::default() };
     let mut status = report::with_budget(inputs);
     let model = inputs.load.as_ref().and_then(|load| LoadModel::new(inputs, settings, load));
@@ -56,7 +63,7 @@ pub fn plan(inputs: &Situation<'_>, ongoing: &UnderWay, is_electing: bool, is_sc
         return BalancePlan { status: Some(status), ..plan };
     };
 
-    let search = || BalanceSearch::new(model.clone(), settings.tolerance(), inputs.given.throttle);
+    let search = || BalanceSearch::new(model.clone(), settings.tolerance(), inputs.resource.throttle);
     let mut proposal = search();
     let goals = Vec::from_iter(
         [Goal::Traffic, Goal::Disk].into_iter().filter(|goal| was_active || proposal.is_due(*goal)),
@@ -67,7 +74,7 @@ pub fn plan(inputs: &Situation<'_>, ongoing: &UnderWay, is_electing: bool, is_sc
         steps.extend(proposal.run(Goal::Traffic));
     }
 
-    let in_progress = if was_active { ongoing.going.as_slice() } else { &[] };
+    let in_progress = if was_active { ongoing.active.as_slice() } else { &[] };
     report::describe(&mut status, (&model, &proposal.model), &steps, in_progress);
     let obstacle = obstacle(inputs, ongoing, is_scaling || is_electing);
     if !is_running && !steps.is_empty() && settings.mode == BalanceMode::Auto && obstacle.is_none() {
@@ -77,7 +84,7 @@ pub fn plan(inputs: &Situation<'_>, ongoing: &UnderWay, is_electing: bool, is_sc
 
     let (state, message) = match settings.mode {
         _ if plan.is_active => ("Moving", report::remaining(&status)),
-        _ if steps.is_empty() => report::settled(&proposal, settings, inputs.given.throttle),
+        _ if steps.is_empty() => report::settled(&proposal, settings, inputs.resource.throttle),
         BalanceMode::Propose => ("Proposed", report::remaining(&status)),
         BalanceMode::Auto => ("Waiting", obstacle.unwrap_or_else(|| report::over_budget(&status, settings))),
     };
@@ -85,10 +92,10 @@ pub fn plan(inputs: &Situation<'_>, ongoing: &UnderWay, is_electing: bool, is_sc
 }
 
 /// Why no step may start now.
-fn obstacle(inputs: &Situation<'_>, ongoing: &UnderWay, is_scaling: bool) -> Option<String> {
+fn obstacle(inputs: &ReassignmentInputs<'_>, ongoing: &OngoingMoves, is_scaling: bool) -> Option<String> {
     let draining = || inputs.is_draining.then(|| "a Kubernetes node is being drained".to_owned());
     let scaling = || {
-        let is_moving = is_scaling || !ongoing.going.is_empty() || !ongoing.obsolete.is_empty();
+        let is_moving = is_scaling || !ongoing.active.is_empty() || !ongoing.obsolete.is_empty();
         is_moving.then(|| "scaling or a replication factor change must finish first".to_owned())
     };
     let unreachable = || {
@@ -96,7 +103,7 @@ fn obstacle(inputs: &Situation<'_>, ongoing: &UnderWay, is_scaling: bool) -> Opt
         Some(format!("clients cannot reach broker {id} on listener {listener}"))
     };
     let foreign = || {
-        let partition = ongoing.other.as_ref()?;
+        let partition = ongoing.external.as_ref()?;
         Some(format!("partition {partition} has a reassignment in progress that the operator did not start"))
     };
     let behind = || {
@@ -109,7 +116,13 @@ fn obstacle(inputs: &Situation<'_>, ongoing: &UnderWay, is_scaling: bool) -> Opt
         })
     };
 
-    inputs.waits().or_else(draining).or_else(scaling).or_else(unreachable).or_else(foreign).or_else(behind)
+    inputs
+        .wait_reason()
+        .or_else(draining)
+        .or_else(scaling)
+        .or_else(unreachable)
+        .or_else(foreign)
+        .or_else(behind)
 }
 
 /// The steps that start now. Their bytes are charged to the budget in `status`.
@@ -120,8 +133,11 @@ fn batch(
     status: &mut BalanceStatus,
 ) -> Vec<Move> {
     let budget = settings.max_moved_per_day.saturating_sub(status.moved_bytes.unsigned_abs());
-    search.batch =
-        Some(BatchLimits { room: Room::beside(0, std::iter::empty()), budget, taken: BTreeSet::new() });
+    search.batch = Some(BatchLimits {
+        room: MoveSlots::remaining(0, std::iter::empty()),
+        budget,
+        taken: BTreeSet::new(),
+    });
 
     let before = search.model.clone();
     let steps =

@@ -1,6 +1,6 @@
 //! Partitions and brokers with their load, as they will be when all reassignments are complete.
 
-use super::super::{Situation, leaders, target_replicas};
+use super::super::{ReassignmentInputs, leaders, target_replicas};
 use crate::{
     cluster::spec::reassignment::BalanceSettings,
     context::load::{BrokerSpace, ClusterLoad, PartitionLoad},
@@ -99,7 +99,11 @@ pub struct LoadModel {
 
 impl LoadModel {
     /// `None` if a broker has not been measured.
-    pub fn new(inputs: &Situation<'_>, settings: &BalanceSettings, load: &ClusterLoad) -> Option<Self> {
+    pub fn new(
+        inputs: &ReassignmentInputs<'_>,
+        settings: &BalanceSettings,
+        load: &ClusterLoad,
+    ) -> Option<Self> {
         let broker = |id| {
             Some((
                 id,
@@ -111,7 +115,7 @@ impl LoadModel {
         };
         let mut model = Self {
             partitions: Vec::new(),
-            brokers: inputs.takers().into_iter().map(broker).collect::<Option<_>>()?,
+            brokers: inputs.eligible_brokers().into_iter().map(broker).collect::<Option<_>>()?,
             racks: inputs
                 .image
                 .cluster
@@ -159,7 +163,7 @@ impl LoadModel {
         self.count(step.partition, false);
         if let Some(PartitionModel { replicas, .. }) = self.partitions.get_mut(step.partition) {
             match step.goal {
-                Goal::Traffic => leaders::lead(replicas, step.to),
+                Goal::Traffic => leaders::set_preferred_leader(replicas, step.to),
                 Goal::Disk => replicas.iter_mut().filter(|id| **id == step.from).for_each(|id| *id = step.to),
             }
         }

@@ -1,7 +1,7 @@
 //! Fills `status.balance`.
 
 use super::{
-    super::{Move, Situation, name},
+    super::{Move, ReassignmentInputs, name},
     model::{BalanceStep, Goal, LoadModel, PartitionModel},
     search::BalanceSearch,
 };
@@ -19,8 +19,8 @@ fn mebibytes(bytes: impl TryInto<i64>) -> String {
 }
 
 /// An empty status with what was moved today.
-pub fn with_budget(inputs: &Situation<'_>) -> BalanceStatus {
-    let spent = inputs.given.balance_status.as_ref().filter(|status| status.day == inputs.today);
+pub fn with_budget(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
+    let spent = inputs.resource.balance_status.as_ref().filter(|status| status.day == inputs.today);
     let has_started = |copy: &&RequestedCopy| {
         inputs
             .image

@@ -4,7 +4,7 @@
 //! change lowers those of traffic without changing disk usage.
 
 use super::{
-    super::slots::Room,
+    super::slots::MoveSlots,
     model::{BalanceStep, Goal, LoadLevel, LoadModel, PartitionModel},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ const IDLE_BYTES_PER_SECOND: u64 = 1024;
 /// The limits of the steps that start now. A proposal has none of them.
 #[derive(Debug)]
 pub struct BatchLimits {
-    pub room: Room,
+    pub room: MoveSlots,
     /// What is left of the daily budget.
     pub budget: u64,
     /// The partitions that have a step.
@@ -98,16 +98,16 @@ impl BalanceSearch {
         let mut steps = Vec::new();
         let mut stuck = BTreeSet::new();
         while steps.len() < MAX_STEPS
-            && self.batch.as_ref().is_none_or(|batch| batch.room.is_left())
+            && self.batch.as_ref().is_none_or(|batch| batch.room.has_free())
             && let Some(step) = self.next(self.final_band(goal), &mut stuck)
         {
-            self.take(step);
+            self.apply_step(step);
             steps.push(step);
         }
         steps
     }
 
-    fn take(&mut self, step: BalanceStep) {
+    fn apply_step(&mut self, step: BalanceStep) {
         let Some(partition) = self.model.partitions.get(step.partition) else { return };
         let copy = (step.goal == Goal::Disk).then_some(partition.load);
         if let Some(load) = copy {
@@ -116,7 +116,7 @@ impl BalanceSearch {
 
         if let Some(batch) = &mut self.batch {
             batch.taken.insert(step.partition);
-            batch.room.take_copies(copy.map(|_| step.to).into_iter());
+            batch.room.reserve_replicas(copy.map(|_| step.to).into_iter());
             if let Some(load) = copy {
                 batch.budget = batch.budget.saturating_sub(load.size);
                 for id in partition.replicas.first().into_iter().chain([&step.to]) {
@@ -214,7 +214,7 @@ impl BalanceSearch {
             Some(batch) => {
                 received + load.size <= space.headroom
                     && load.size <= batch.budget
-                    && batch.room.is_left_on(to)
+                    && batch.room.has_free_on(to)
             }
             None => {
                 load.size <= space.headroom

@@ -1,4 +1,4 @@
-use super::super::{Plan, Situation, world::World};
+use super::super::{ReassignmentInputs, ReassignmentPlan, world::World};
 use crate::{
     cluster::spec::reassignment::BalanceSettings,
     context::load::{BrokerSpace, ClusterLoad, PartitionLoad},
@@ -17,8 +17,8 @@ const RACKS: [&str; 3] = ["a", "b", "c"];
 fn world(brokers: i32, has_racks: bool, settings: Value) -> World {
     let racks = RACKS.iter().cycle().map(|rack| has_racks.then_some(*rack));
     let mut world = World::new(&(0..brokers).zip(racks).collect::<Vec<_>>());
-    world.given.throttle = 50 * MIB;
-    world.given.balance = Some(BalanceSettings::of(&serde_json::from_value(settings).unwrap()).unwrap());
+    world.resource.throttle = 50 * MIB;
+    world.resource.balance = Some(BalanceSettings::of(&serde_json::from_value(settings).unwrap()).unwrap());
     let space = BrokerSpace { capacity: 8000 * GIB, headroom: 4000 * GIB, file_systems: 1 };
     let space = (0..brokers).map(|id| (id, space)).collect();
     world.load = Some(Arc::new(ClusterLoad { space, ..ClusterLoad::default() }));
@@ -67,7 +67,11 @@ fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
     for _ in 0..1000 {
         let plan = world.plan();
         if is_killed() {
-            world.take(&Plan { record: plan.record, balance: plan.balance, ..Plan::default() });
+            world.apply(&ReassignmentPlan {
+                record: plan.record,
+                balance: plan.balance,
+                ..ReassignmentPlan::default()
+            });
             continue;
         }
 
@@ -76,9 +80,9 @@ fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
                 world.load.as_ref().unwrap().partitions[&*planned_move.topic][&planned_move.partition].size;
         }
 
-        world.take(&plan);
+        world.apply(&plan);
         world.finish_all();
-        if !plan.has_requests() && !plan.is_under_way {
+        if !plan.has_requests() && !plan.is_in_progress {
             return copied;
         }
     }
@@ -121,7 +125,9 @@ fn assert_converges(world: &mut World, seed: u64, is_killed: impl FnMut() -> boo
         let racks: BTreeSet<_> = partition.replicas.iter().map(|id| id % 3).collect();
         assert_eq!((racks.len(), partition.replicas.len()), (3, 3), "seed {seed}: {topic}-{index}");
     }
-    assert!(world.given.record.is_empty() && world.image.configs.iter().all(|(_, values)| values.is_empty()));
+    assert!(
+        world.resource.record.is_empty() && world.image.configs.iter().all(|(_, values)| values.is_empty())
+    );
 
     let mut random = fastrand::Rng::with_seed(seed);
     for measured in load(world).partitions.values_mut().flat_map(|topic| topic.values_mut()) {
@@ -167,7 +173,7 @@ fn uneven(settings: Value) -> World {
 #[test]
 fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
     let plan = uneven(json!({})).plan();
-    assert!(!plan.has_requests() && !plan.is_under_way && plan.record.is_empty());
+    assert!(!plan.has_requests() && !plan.is_in_progress && plan.record.is_empty());
 
     let status = plan.balance.unwrap();
     assert_eq!(
@@ -187,27 +193,32 @@ fn leaders_change_first_and_copies_are_throttled() {
     assert!(first.settings.is_empty() && first.begin.iter().all(|planned| planned.to == [1, 0]), "{first:?}");
     while world.plan().begin.iter().all(|planned| planned.added().next().is_none()) {
         assert!(world.plan().has_requests());
-        world.take(&world.plan());
+        world.apply(&world.plan());
     }
     let copying = world.plan();
     assert_eq!(copying.record.throttled_brokers, [0, 1, 2]);
-    world.take(&copying);
+    world.apply(&copying);
     let running = world.plan();
-    assert!(running.begin.is_empty() && running.cancel.is_empty() && running.is_under_way);
-    assert!(running.told(world.given.rebalance).unwrap().contains("7 replica move(s) of 7168 MiB remain"));
+    assert!(running.begin.is_empty() && running.cancel.is_empty() && running.is_in_progress);
+    assert!(
+        running.describe(world.resource.rebalance).unwrap().contains("7 replica move(s) of 7168 MiB remain")
+    );
 
-    let cancelled = |situation: Situation<'_>| super::super::plan(&situation).cancel.len();
-    assert_eq!(cancelled(Situation { is_draining: true, ..world.situation() }), 7);
-    assert_eq!(cancelled(Situation { busy: Some("a rolling restart".to_owned()), ..world.situation() }), 7);
+    let cancelled = |situation: ReassignmentInputs<'_>| super::super::plan(&situation).cancel.len();
+    assert_eq!(cancelled(ReassignmentInputs { is_draining: true, ..world.inputs() }), 7);
+    assert_eq!(
+        cancelled(ReassignmentInputs { blocker: Some("a rolling restart".to_owned()), ..world.inputs() }),
+        7
+    );
     let mut faster = (*world.load.clone().unwrap()).clone();
     faster
         .partitions
         .values_mut()
         .flat_map(|topic| topic.values_mut())
         .for_each(|partition| partition.rate_in = 25 * MIB);
-    assert_eq!(cancelled(Situation { load: Some(Arc::new(faster)), ..world.situation() }), 7);
+    assert_eq!(cancelled(ReassignmentInputs { load: Some(Arc::new(faster)), ..world.inputs() }), 7);
 
-    world.given.balance.as_mut().unwrap().mode = BalanceMode::Propose;
+    world.resource.balance.as_mut().unwrap().mode = BalanceMode::Propose;
     assert_eq!(world.plan().cancel.len(), 7, "leaving the mode auto cancels the copies");
 }
 
@@ -227,8 +238,8 @@ fn the_budget_lasts_for_one_day() {
 fn balancing_waits_for_all_other_operations() {
     type Change = fn(&mut World);
     let cases: [(Change, &str); 5] = [
-        (|world| world.busy = Some("a rolling restart must finish first".to_owned()), "rolling restart"),
-        (|world| world.in_sync("orders", 3, &[0]), "orders-3 is under-replicated"),
+        (|world| world.blocker = Some("a rolling restart must finish first".to_owned()), "rolling restart"),
+        (|world| world.set_isr("orders", 3, &[0]), "orders-3 is under-replicated"),
         (
             |world| {
                 world.begin(&super::Move {
@@ -240,7 +251,7 @@ fn balancing_waits_for_all_other_operations() {
             },
             "did not start",
         ),
-        (|world| world.asked = [("orders".into(), 3)].into(), "replication factor change"),
+        (|world| world.requested = [("orders".into(), 3)].into(), "replication factor change"),
         (|world| load(world).space.retain(|id, _| *id != 2), "load reports from all brokers"),
     ];
 
@@ -303,7 +314,7 @@ fn disk_usage_follows_capacity_and_an_idle_cluster_is_left_alone() {
     topic(&mut uneven, "two", &[(&[1][..], GIB, 0); 20]);
     load(&mut uneven).space.get_mut(&1).unwrap().capacity *= 3;
     settle(&mut uneven, || false);
-    assert_eq!(uneven.has(0).0, 11);
+    assert_eq!(uneven.counts(0).0, 11);
 
     let mut idle = world(3, false, json!({"mode": "auto"}));
     topic(&mut idle, "small", &[(&[0, 1][..], MIB, 100); 12]);
@@ -319,12 +330,12 @@ fn four_replicas_in_two_racks_stay_two_and_two() {
     };
     topic(&mut world, "wide", &[(&[0, 1, 2, 3][..], GIB, 0); 12]);
     assert!(settle(&mut world, || false) > 0);
-    assert_eq!((world.has(0).0, world.has(1).0), (12, 12));
+    assert_eq!((world.counts(0).0, world.counts(1).0), (12, 12));
 }
 
 #[test]
 fn more_replicas_than_brokers_do_not_block_balancing() {
     let mut world = uneven(json!({"mode": "auto"}));
-    world.asked = [("orders".into(), 33)].into();
+    world.requested = [("orders".into(), 33)].into();
     assert!(world.plan().record.balancing);
 }

@@ -11,8 +11,8 @@ fn a_blocked_rollout_does_not_even_change_a_crashed_node() {
     world.crash(2);
 
     let blocked = world.plan();
-    assert!(blocked.write.is_empty() && blocked.restart().is_none() && !blocked.is_asked);
-    let id = blocked.to_come.unwrap().id;
+    assert!(blocked.write.is_empty() && blocked.restart().is_none() && !blocked.is_requested);
+    let id = blocked.remaining.unwrap().id;
     let rollout = blocked.rollout.unwrap();
     assert_eq!(rollout.state, RolloutState::Held);
     assert!(rollout.reason.unwrap().ends_with(&format!("ottla.dev/approve={id}")));
@@ -20,7 +20,7 @@ fn a_blocked_rollout_does_not_even_change_a_crashed_node() {
     world.cluster.approved.insert("another".to_owned());
     assert!(world.plan().write.is_empty());
     world.cluster.approved.insert(id);
-    assert_eq!(ids(&world.plan()), [2]);
+    assert_eq!(written_ids(&world.plan()), [2]);
 }
 
 #[test]
@@ -32,12 +32,12 @@ fn rolling_back_a_broken_node_needs_no_approval() {
             broken.insert(key.to_owned(), "what broke it".to_owned());
         }
         world.observed.pods[2] = pod(&world.observed.stateful_sets[2], true);
-        assert_eq!(ids(&world.plan()), [0, 1], "node 2 is still ready");
+        assert_eq!(written_ids(&world.plan()), [0, 1], "node 2 is still ready");
 
         world.crash(2);
         let undone = world.plan();
-        assert_eq!(ids(&undone), [0, 1, 2]);
-        world.written(&undone);
+        assert_eq!(written_ids(&undone), [0, 1, 2]);
+        world.apply(&undone);
         assert_eq!(world.plan().restart().unwrap().node, NodeId(2));
     }
 }
@@ -47,11 +47,11 @@ fn approval_starts_the_restarts_after_an_operator_upgrade() {
     let mut world = world(three, |_| {});
     world.made_by_another_release();
     let plan = world.plan();
-    assert!(plan.write.is_empty() && !plan.is_asked && plan.held.is_none());
+    assert!(plan.write.is_empty() && !plan.is_requested && plan.blocker.is_none());
     assert_eq!(plan.rollout.unwrap().state, RolloutState::Held);
 
-    world.cluster.approved.insert(plan.to_come.unwrap().id);
-    assert_eq!(ids(&world.plan()), [1]);
+    world.cluster.approved.insert(plan.remaining.unwrap().id);
+    assert_eq!(written_ids(&world.plan()), [1]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn changing_the_restart_annotation_restarts_all_nodes_but_removing_it_does_not()
         world.plan()
     };
 
-    assert_eq!(ids(&annotate(&mut world, Some("monday"))), [1]);
+    assert_eq!(written_ids(&annotate(&mut world, Some("monday"))), [1]);
 
     world.observed.stateful_sets.iter_mut().zip(&world.workload.nodes).for_each(|(set, node)| {
         let status = set.status.take();
@@ -96,6 +96,6 @@ fn changing_the_restart_annotation_restarts_all_nodes_but_removing_it_does_not()
     }
 
     let after = annotate(&mut world, None);
-    assert_eq!((ids(&after), after.is_asked, after.to_come), (vec![0, 1, 2], false, None));
-    assert!(annotate(&mut world, Some("tuesday")).is_asked);
+    assert_eq!((written_ids(&after), after.is_requested, after.remaining), (vec![0, 1, 2], false, None));
+    assert!(annotate(&mut world, Some("tuesday")).is_requested);
 }

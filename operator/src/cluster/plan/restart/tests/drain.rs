@@ -5,7 +5,7 @@ use crate::{cluster::build::pdb, kube_nodes::KubeNodes};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
 /// The spec of a pod that is scheduled on this Kubernetes node.
-pub(super) fn on(kube_node: &str) -> Option<PodSpec> {
+pub(super) fn scheduled_on(kube_node: &str) -> Option<PodSpec> {
     serde_json::from_value(json!({"nodeName": kube_node, "containers": []})).unwrap()
 }
 
@@ -20,17 +20,17 @@ pub(super) fn strand(pod: &mut Pod) {
 
 impl World {
     /// Places the pods on `hosts`, in order, and marks the `draining` Kubernetes nodes.
-    fn emptied(mut self, hosts: &[&str], draining: &[&str]) -> Self {
+    fn with_drain(mut self, hosts: &[&str], draining: &[&str]) -> Self {
         for (pod, kube_node) in self.observed.pods.iter_mut().zip(hosts) {
-            pod.spec = on(kube_node);
+            pod.spec = scheduled_on(kube_node);
         }
-        self.observed.kube_nodes = Some(KubeNodes::emptied(draining));
+        self.observed.kube_nodes = Some(KubeNodes::draining(draining));
         self
     }
 
     /// Binds the node's volume to a Kubernetes node.
-    pub(super) fn tie(&mut self, index: usize, kube_node: &str) {
-        let claim = names::claim(&self.cluster.nodes[index].name, 0);
+    pub(super) fn bind_volume(&mut self, index: usize, kube_node: &str) {
+        let claim = names::pvc(&self.cluster.nodes[index].name, 0);
         let annotations = json!({"volume.kubernetes.io/selected-node": kube_node});
         let claim = json!({"metadata": {"name": claim, "annotations": annotations}});
         self.observed.claims.push(serde_json::from_value(claim).unwrap());
@@ -41,7 +41,7 @@ impl World {
         let kube_node = self.observed.pods[index].spec.take().unwrap().node_name.unwrap();
         self.unready(index);
         strand(&mut self.observed.pods[index]);
-        self.tie(index, &kube_node);
+        self.bind_volume(index, &kube_node);
     }
 
     fn evictable(&self) -> Vec<i32> {
@@ -51,7 +51,7 @@ impl World {
 
 #[test]
 fn evicts_one_node_at_a_time() {
-    let mut world = world(three, |_| {}).emptied(&["a", "b", "c"], &["a", "b"]);
+    let mut world = world(three, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
     // Node 0 is the active controller, so it is evicted last.
     assert_eq!(world.evictable(), [1]);
     assert!(
@@ -67,7 +67,7 @@ fn evicts_one_node_at_a_time() {
 #[test]
 fn evicts_a_node_that_shares_nothing_with_an_unschedulable_one() {
     // Brokers 0 and 1, controllers 2, 3 and 4.
-    let mut world = world(apart, |_| {}).emptied(&["a", "b", "a", "b", "c"], &["b"]);
+    let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
     assert_eq!(world.evictable(), [3], "controllers go first");
 
     world.strand(3);
@@ -76,18 +76,18 @@ fn evicts_a_node_that_shares_nothing_with_an_unschedulable_one() {
 
 #[test]
 fn a_controller_that_the_quorum_needs_stays_even_if_no_broker_is_left() {
-    let mut world = world(apart, |_| {}).emptied(&["a", "a", "b", "c", "d"], &["a", "b"]);
+    let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "a", "b", "c", "d"], &["a", "b"]);
     world.strand(0);
     world.strand(1);
     assert_eq!(world.evictable(), [2]);
 
-    world.answers.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
+    world.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
     assert_eq!(world.evictable(), [0; 0], "one of the others is behind");
 }
 
 #[test]
 fn finishes_one_drain_before_starting_another() {
-    let mut world = world(apart, |_| {}).emptied(&["a", "b", "c", "a", "b"], &["a", "b"]);
+    let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "b", "c", "a", "b"], &["a", "b"]);
     assert_eq!(world.evictable(), [3]);
 
     world.strand(3);
@@ -105,13 +105,13 @@ fn finishes_one_drain_before_starting_another() {
 
 #[test]
 fn allows_no_eviction_without_a_drain() {
-    assert_eq!(world(three, |_| {}).emptied(&["a", "b", "c"], &["d"]).evictable(), [0; 0]);
+    assert_eq!(world(three, |_| {}).with_drain(&["a", "b", "c"], &["d"]).evictable(), [0; 0]);
     assert_eq!(world(three, |_| {}).evictable(), [0; 0]);
 }
 
 #[test]
 fn opens_no_other_pdb_while_one_is_open() {
-    let mut world = world(three, |_| {}).emptied(&["a", "b", "c"], &["a", "b"]);
+    let mut world = world(three, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
     world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
     assert_eq!(world.evictable(), [0], "its PDB is already open");
 
@@ -121,7 +121,7 @@ fn opens_no_other_pdb_while_one_is_open() {
 
 #[test]
 fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
-    let world = world(three, more_partitions).emptied(&["a", "b", "c"], &["b"]);
+    let world = world(three, more_partitions).with_drain(&["a", "b", "c"], &["b"]);
     let plan = world.plan();
     assert!(!plan.write.contains(&NodeId(1)) && plan.write.contains(&NodeId(2)));
     assert!(
@@ -132,9 +132,9 @@ fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
 
 #[test]
 fn a_restart_has_priority_but_waits_for_open_pdbs_to_close() {
-    let mut world = world(three, more_partitions).emptied(&["a", "b", "c"], &["c"]);
+    let mut world = world(three, more_partitions).with_drain(&["a", "b", "c"], &["c"]);
     let plan = world.plan();
-    world.written(&plan);
+    world.apply(&plan);
 
     world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(2)]));
     let plan = world.plan();
@@ -149,10 +149,10 @@ fn a_restart_has_priority_but_waits_for_open_pdbs_to_close() {
 #[test]
 fn unprotected_wait_blocks_evictions_that_would_violate_min_isr() {
     let wait = |s: &mut Value| s["rollout"] = json!({"unprotected": "wait"});
-    let mut world = world(apart, wait).emptied(&["a", "b", "a", "b", "c"], &["b"]);
+    let mut world = world(dedicated_roles, wait).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
     let mut metadata = Metadata::new(&[(0, None), (1, None)]);
     metadata.topic("audit", &[&[1]]);
-    world.answers.image = Some(Arc::new(metadata.image));
+    world.kafka_state.image = Some(Arc::new(metadata.image));
 
     assert_eq!(world.evictable(), [3]);
     assert!(

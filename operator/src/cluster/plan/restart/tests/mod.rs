@@ -5,7 +5,7 @@ use crate::{
         plan::reassignment::world::World as Metadata,
     },
     fixtures::{cluster, validated},
-    kafka::{Partition, Placement, Quorum, quorum::Replica},
+    kafka::{PartitionPlacement, Placement, Quorum, quorum::QuorumReplica},
 };
 use jiff::SignedDuration;
 use k8s_openapi::{
@@ -26,7 +26,7 @@ struct World {
     cluster: ValidatedCluster,
     workload: Workload,
     observed: Observed,
-    answers: KafkaState,
+    kafka_state: KafkaState,
 }
 
 fn three(s: &mut Value) {
@@ -34,7 +34,7 @@ fn three(s: &mut Value) {
 }
 
 /// Brokers 0 and 1, controllers 2, 3 and 4.
-fn apart(s: &mut Value) {
+fn dedicated_roles(s: &mut Value) {
     let mut controllers = s["nodePools"][0].clone();
     s["nodePools"][0]["roles"] = json!(["broker"]);
     s["nodePools"][0]["replicas"] = json!(2);
@@ -58,7 +58,7 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
         observed.stateful_sets.push(set);
         observed.config_maps.push(node.config_map);
     }
-    note(&old, &mut observed);
+    record_snapshots(&old, &mut observed);
 
     let mut new = cluster(|s| {
         before(s);
@@ -76,17 +76,17 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
     let voters: Vec<_> = cluster.controllers().map(|n| replica(n.id.0)).collect();
     let quorum = Quorum { leader: voters.first().map(|v| v.id), voters, observers: Vec::new() };
     let brokers: Vec<_> = cluster.brokers().map(|n| n.id.0).collect();
-    let partition = Partition { name: "orders-0".into(), replicas: brokers.clone(), isr: brokers };
+    let partition = PartitionPlacement { name: "orders-0".into(), replicas: brokers.clone(), isr: brokers };
     let kafka_state = KafkaState {
         quorum: Some(quorum),
         placement: Some(Placement(vec![partition])),
         ..KafkaState::default()
     };
-    World { cluster, workload, observed, answers: kafka_state }
+    World { cluster, workload, observed, kafka_state }
 }
 
 /// Records the last-served snapshot of each ready node.
-fn note(cluster: &ValidatedCluster, observed: &mut Observed) {
+fn record_snapshots(cluster: &ValidatedCluster, observed: &mut Observed) {
     let is_recorded =
         |set: &StatefulSet| set.annotations().get(names::SERVED) == set.annotations().get(names::TEMPLATE);
     if observed.stateful_sets.iter().all(is_recorded) {
@@ -108,8 +108,8 @@ fn note(cluster: &ValidatedCluster, observed: &mut Observed) {
     }
 }
 
-fn replica(id: i32) -> Replica {
-    Replica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
+fn replica(id: i32) -> QuorumReplica {
+    QuorumReplica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
 }
 
 fn pod(set: &StatefulSet, ready: bool) -> Pod {
@@ -136,15 +136,15 @@ fn more_partitions(s: &mut Value) {
 }
 
 impl World {
-    fn plan(&self) -> Plan {
-        plan(&self.cluster, &self.workload, &self.observed, &self.answers)
+    fn plan(&self) -> RestartPlan {
+        plan(&self.cluster, &self.workload, &self.observed, &self.kafka_state)
     }
 
     /// Applies the plan's writes, as already observed by the StatefulSet controller.
-    fn written(&mut self, plan: &Plan) {
+    fn apply(&mut self, plan: &RestartPlan) {
         let chosen = self.workload.nodes.iter().filter(|n| plan.write.contains(&n.id));
         let chosen = chosen.map(|node| node.stateful_set.clone());
-        let repaired = self.workload.mended_sets(&self.cluster, &plan.mend, &self.observed);
+        let repaired = self.workload.repaired_sets(&self.cluster, &plan.repair, &self.observed);
         let repaired = repaired.into_iter().map(|(set, _)| set);
         for new in chosen.chain(repaired).collect::<Vec<_>>() {
             let sets = &mut self.observed.stateful_sets;
@@ -154,13 +154,13 @@ impl World {
             }
         }
 
-        self.observed.config_maps = self.workload.config_maps(&plan.write, &plan.mend, &self.observed);
+        self.observed.config_maps = self.workload.config_maps(&plan.write, &plan.repair, &self.observed);
         self.observed.lost_sets.clear();
-        note(&self.cluster, &mut self.observed);
+        record_snapshots(&self.cluster, &mut self.observed);
     }
 
     /// Plans at this many seconds after the pod became ready.
-    fn plan_after_ready(&mut self, index: usize, seconds: i64) -> Plan {
+    fn plan_after_ready(&mut self, index: usize, seconds: i64) -> RestartPlan {
         let readied: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
         let status = self.observed.pods[index].status.as_mut().unwrap();
         status.conditions.as_mut().unwrap()[0].last_transition_time = Some(Time(readied));
@@ -185,10 +185,10 @@ impl World {
 
     /// Puts the pod into `CrashLoopBackOff`.
     fn crash(&mut self, index: usize) {
-        self.ends(index, json!({"waiting": {"reason": "CrashLoopBackOff"}}));
+        self.set_container_state(index, json!({"waiting": {"reason": "CrashLoopBackOff"}}));
     }
 
-    fn ends(&mut self, index: usize, state: Value) {
+    fn set_container_state(&mut self, index: usize, state: Value) {
         self.unready(index);
         let status = self.observed.pods[index].status.as_mut().unwrap();
         let containers = status.container_statuses.as_mut().unwrap();
@@ -196,7 +196,7 @@ impl World {
     }
 }
 
-impl Plan {
+impl RestartPlan {
     /// The planned restart, of which there must be at most one.
     fn restart(&self) -> Option<Restart> {
         assert!(self.restarts.len() <= 1, "{:?}", self.restarts);
@@ -204,25 +204,25 @@ impl Plan {
     }
 }
 
-fn ids(plan: &Plan) -> Vec<i32> {
+fn written_ids(plan: &RestartPlan) -> Vec<i32> {
     plan.write.iter().map(|id| id.0).collect()
 }
 
 #[test]
 fn an_unchanged_cluster_is_left_alone() {
     let plan = world(three, |_| {}).plan();
-    assert_eq!((ids(&plan), plan.restart(), plan.pending.len()), (vec![0, 1, 2], None, 0));
+    assert_eq!((written_ids(&plan), plan.restart(), plan.pending.len()), (vec![0, 1, 2], None, 0));
 }
 
 #[test]
 fn restarts_one_node_at_a_time_and_the_active_controller_last() {
-    for (shape, order) in [(three as fn(&mut Value), vec![1, 2, 0]), (apart, vec![3, 4, 2, 0, 1])] {
+    for (shape, order) in [(three as fn(&mut Value), vec![1, 2, 0]), (dedicated_roles, vec![3, 4, 2, 0, 1])] {
         let mut world = world(shape, more_partitions);
         let mut restarted = Vec::new();
         for _ in 0..order.len() {
             let update = world.plan();
             assert_eq!(update.restart(), None, "first the template, then the pod");
-            world.written(&update);
+            world.apply(&update);
 
             let restart = world.plan().restart().expect("an updated node restarts");
             let index = world.observed.pods.iter().position(|p| p.name_any() == restart.pod).unwrap();
@@ -234,7 +234,7 @@ fn restarts_one_node_at_a_time_and_the_active_controller_last() {
             world.observed.pods[index] = pod(&set, false);
             let meanwhile = world.plan();
             assert_eq!(meanwhile.restart(), None);
-            assert_eq!(meanwhile.away, BTreeSet::from([restart.node]), "this is not an outage");
+            assert_eq!(meanwhile.restarting, BTreeSet::from([restart.node]), "this is not an outage");
             assert!(meanwhile.write.len() <= restarted.len(), "{:?}", meanwhile.write);
             world.observed.pods[index] = pod(&set, true);
         }
@@ -248,11 +248,11 @@ fn restarts_one_node_at_a_time_and_the_active_controller_last() {
 fn reports_the_waiting_node_and_the_reason() {
     let mut world = world(three, more_partitions);
     let update = world.plan();
-    world.written(&update);
+    world.apply(&update);
     world.unready(1);
 
     let plan = world.plan();
-    assert!(plan.is_asked && plan.restart().is_none() && ids(&plan) == [1]);
+    assert!(plan.is_requested && plan.restart().is_none() && written_ids(&plan) == [1]);
     assert_eq!(plan.pending.len(), 2);
     let why = "pod demo-main-1-0 is not ready";
     assert!(plan.pending[&NodeId(2)].contains(why), "{plan:?}");
@@ -265,9 +265,9 @@ fn restarts_an_unready_node_first() {
     let mut world = world(three, more_partitions);
     world.unready(2);
     let update = world.plan();
-    assert_eq!(ids(&update), [2]);
+    assert_eq!(written_ids(&update), [2]);
 
-    world.written(&update);
+    world.apply(&update);
     let restart = world.plan().restart().unwrap();
     assert!(restart.is_running && !restart.is_ready && restart.node == NodeId(2), "{restart:?}");
 }
@@ -276,46 +276,46 @@ fn restarts_an_unready_node_first() {
 fn restarts_one_node_at_a_time_even_if_none_is_ready() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.unready(index));
-    let kafka_state = std::mem::take(&mut world.answers);
+    let kafka_state = std::mem::take(&mut world.kafka_state);
 
     for (index, id) in [0, 1, 2].into_iter().enumerate() {
         let update = world.plan();
         assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
-        world.written(&update);
+        world.apply(&update);
         assert_eq!(world.plan().restart().unwrap().node, NodeId(id));
         world.unready(index);
         assert_eq!(
-            (ids(&world.plan()).len(), world.plan().restart()),
+            (written_ids(&world.plan()).len(), world.plan().restart()),
             (index + 1, None),
             "the rollout waits"
         );
 
         let set = world.observed.stateful_sets[index].clone();
         world.observed.pods[index] = pod(&set, true);
-        world.answers = kafka_state.clone();
+        world.kafka_state = kafka_state.clone();
     }
-    assert_eq!(world.plan().to_come, None);
+    assert_eq!(world.plan().remaining, None);
 }
 
 #[test]
 fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.unready(index));
-    world.answers = KafkaState::default();
+    world.kafka_state = KafkaState::default();
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
 
     for id in 0..3 {
         world.observed.at = created + SignedDuration::from_secs(61);
         let update = world.plan();
         assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
-        world.written(&update);
+        world.apply(&update);
         let index = usize::try_from(id).unwrap();
         world.unready(index);
         world.observed.pods[index].metadata.creation_timestamp = Some(Time(created));
         world.observed.at = created + SignedDuration::from_secs(59);
         assert!(id == 2 || world.plan().pending[&NodeId(id + 1)].contains("is not ready"));
     }
-    assert_eq!(world.plan().to_come, None);
+    assert_eq!(world.plan().remaining, None);
 }
 
 #[test]
@@ -326,19 +326,19 @@ fn restarts_stuck_voters_without_an_active_controller() {
     for pod in &mut world.observed.pods {
         pod.metadata.creation_timestamp = Some(Time(created));
     }
-    world.answers.quorum = None;
-    world.answers.placement.as_mut().unwrap().0[0].isr = vec![0];
+    world.kafka_state.quorum = None;
+    world.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0];
 
     world.observed.at = created + SignedDuration::from_secs(59);
     assert!(world.plan().write.is_empty());
     world.observed.at = created + SignedDuration::from_secs(61);
-    assert_eq!(ids(&world.plan()), [1]);
+    assert_eq!(written_ids(&world.plan()), [1]);
 }
 
 #[test]
 fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
     let shape = |s: &mut Value| {
-        apart(s);
+        dedicated_roles(s);
         s["nodePools"][0]["replicas"] = json!(4);
         s["nodePools"][1]["replicas"] = json!(1);
     };
@@ -347,12 +347,13 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
         s["rollout"] = json!({"maxUnavailable": 2});
     });
     let pairs = [vec![0, 1], vec![2, 3]];
-    let partition = |replicas: Vec<i32>| Partition { name: "pairs".into(), isr: replicas.clone(), replicas };
-    world.answers.placement = Some(Placement(pairs.map(partition).into()));
+    let partition =
+        |replicas: Vec<i32>| PartitionPlacement { name: "pairs".into(), isr: replicas.clone(), replicas };
+    world.kafka_state.placement = Some(Placement(pairs.map(partition).into()));
 
     let expect_restarts = |world: &mut World, together: &[usize]| {
         let update = world.plan();
-        world.written(&update);
+        world.apply(&update);
         let restarts: Vec<_> = world.plan().restarts.iter().map(|restart| restart.node.0).collect();
         assert_eq!(restarts, together.iter().map(|id| i32::try_from(*id).unwrap()).collect::<Vec<_>>());
         together.iter().for_each(|id| world.unready(*id));
@@ -379,7 +380,7 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
 fn prefers_brokers_of_the_same_rack_for_a_batch() {
     const ZONE: &str = "topology.kubernetes.io/zone";
     let shape = |s: &mut Value| {
-        apart(s);
+        dedicated_roles(s);
         s["nodePools"][0]["replicas"] = json!(4);
         s["nodePools"][1]["replicas"] = json!(1);
         s["rack"] = json!({"topologyKey": ZONE});
@@ -388,11 +389,11 @@ fn prefers_brokers_of_the_same_rack_for_a_batch() {
         more_partitions(s);
         s["rollout"] = json!({"maxUnavailable": 2});
     });
-    world.answers.placement = Some(Placement(Vec::new()));
+    world.kafka_state.placement = Some(Placement(Vec::new()));
 
     for node in [4, 0] {
         let update = world.plan();
-        world.written(&update);
+        world.apply(&update);
         world.observed.pods[node] = pod(&world.observed.stateful_sets[node].clone(), true);
     }
 
@@ -400,23 +401,23 @@ fn prefers_brokers_of_the_same_rack_for_a_batch() {
         let labels = [(names::BROKER, "true"), (ZONE, rack)];
         pod.labels_mut().extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
-    assert_eq!(ids(&world.plan()), [0, 1, 3, 4]);
+    assert_eq!(written_ids(&world.plan()), [0, 1, 3, 4]);
 }
 
 #[test]
 fn unaffected_brokers_do_not_count_as_canaries() {
     let shape = |s: &mut Value| {
-        apart(s);
+        dedicated_roles(s);
         let mut other = s["nodePools"][0].clone();
         other["name"] = json!("other");
         s["nodePools"].as_array_mut().unwrap().push(other);
         s["rollout"] = json!({"maxUnavailable": 2});
     };
     let mut world = world(shape, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
-    world.answers.placement = Some(Placement(Vec::new()));
+    world.kafka_state.placement = Some(Placement(Vec::new()));
 
     let update = world.plan();
-    world.written(&update);
+    world.apply(&update);
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
     world.unready(0);
     assert!(!world.plan().write.contains(&NodeId(1)));
@@ -431,18 +432,18 @@ fn a_skipped_node_does_not_block_the_others() {
     let mut world = world(three, wait);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("audit", &[&[1]]);
-    world.answers.image = Some(Arc::new(metadata.image));
+    world.kafka_state.image = Some(Arc::new(metadata.image));
 
     for id in [2, 0] {
         let update = world.plan();
-        assert!(update.is_asked && update.write.contains(&NodeId(id)), "{update:?}");
-        world.written(&update);
+        assert!(update.is_requested && update.write.contains(&NodeId(id)), "{update:?}");
+        world.apply(&update);
         let index = usize::try_from(id).unwrap();
         world.observed.pods[index] = pod(&world.observed.stateful_sets[index].clone(), true);
     }
 
     let rest = world.plan();
-    assert!(!rest.is_asked && !rest.write.contains(&NodeId(1)));
+    assert!(!rest.is_requested && !rest.write.contains(&NodeId(1)));
     let expected = "is not being restarted: partition audit-0 would drop below min.insync.replicas without \
         this node, and spec.rollout.unprotected is set to wait";
     assert_eq!(rest.pending[&NodeId(1)], expected);
@@ -451,28 +452,28 @@ fn a_skipped_node_does_not_block_the_others() {
 
 #[test]
 fn the_plan_lists_the_order_changes_and_risks() {
-    let mut world = world(apart, more_partitions);
-    let plan = world.plan().to_come.unwrap();
+    let mut world = world(dedicated_roles, more_partitions);
+    let plan = world.plan().remaining.unwrap();
     let order: Vec<_> = plan.nodes.iter().map(|planned| planned.node).collect();
     assert_eq!(order, [3, 4, 2, 0, 1]);
     assert_eq!(plan.nodes[0].changes, ["config num.partitions"]);
     assert_eq!(plan.nodes[0].at_risk, None);
 
-    world.answers.quorum.as_mut().unwrap().voters.truncate(2);
-    let cost = world.plan().to_come.unwrap().nodes[1].at_risk.clone();
+    world.kafka_state.quorum.as_mut().unwrap().voters.truncate(2);
+    let cost = world.plan().remaining.unwrap().nodes[1].at_risk.clone();
     assert_eq!(cost, None, "4 does not vote");
-    let cost = world.plan().to_come.unwrap().nodes[0].at_risk.clone();
+    let cost = world.plan().remaining.unwrap().nodes[0].at_risk.clone();
     assert!(cost.unwrap().contains("no majority"));
 }
 
 #[test]
 fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
     let mut world = world(three, more_partitions);
-    let id = |world: &World| world.plan().to_come.unwrap().id;
+    let id = |world: &World| world.plan().remaining.unwrap().id;
     let first = id(&world);
 
     let update = world.plan();
-    world.written(&update);
+    world.apply(&update);
     assert_eq!(id(&world), first);
     assert_ne!(
         id(&crate::cluster::plan::restart::tests::world(three, |s| s["image"] = json!("another"))),
@@ -491,7 +492,7 @@ fn waits_until_the_previous_node_has_been_ready_for_a_while() {
 
     for settled in [4, 3600, -3600] {
         assert_eq!(
-            ids(&world.plan_after_ready(2, settled)),
+            written_ids(&world.plan_after_ready(2, settled)),
             vec![1],
             "a clock that is far off does not block"
         );
@@ -503,36 +504,36 @@ fn restores_preferred_leaders_before_the_next_restart() {
     let mut world = world(three, more_partitions);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("orders", &[&[2, 0, 1], &[0, 1, 2], &[1, 2, 0]]);
-    metadata.lead("orders", 0, 1);
-    metadata.lead("orders", 1, 2);
-    world.answers.image = Some(Arc::new(metadata.image));
+    metadata.set_leader("orders", 0, 1);
+    metadata.set_leader("orders", 1, 2);
+    world.kafka_state.image = Some(Arc::new(metadata.image));
 
     let settling = world.plan_after_ready(2, 3);
-    assert!(settling.lead.is_empty() && settling.is_settling);
+    assert!(settling.elections.is_empty() && settling.is_settling);
 
     let plan = world.plan_after_ready(2, 4);
-    assert_eq!(plan.lead, [("orders".into(), 0)], "the preferred leader of orders-1 has not restarted");
+    assert_eq!(plan.elections, [("orders".into(), 0)], "the preferred leader of orders-1 has not restarted");
     assert!(plan.is_settling && plan.write.is_empty());
     assert!(plan.pending[&NodeId(1)].contains("partition orders-0 is moving back"), "{plan:?}");
-    assert_eq!(world.plan_after_ready(2, 299).lead, plan.lead, "catching up may take long");
+    assert_eq!(world.plan_after_ready(2, 299).elections, plan.elections, "catching up may take long");
     let later = world.plan_after_ready(2, 300);
-    assert!(later.lead.is_empty() && !later.is_settling && ids(&later) == [1], "left to Kafka");
+    assert!(later.elections.is_empty() && !later.is_settling && written_ids(&later) == [1], "left to Kafka");
 
     world.cluster.config.insert("auto.leader.rebalance.enable".into(), "false".into());
-    assert!(world.plan_after_ready(2, 4).lead.is_empty());
+    assert!(world.plan_after_ready(2, 4).elections.is_empty());
 }
 
 #[test]
 fn waits_while_another_replica_is_out_of_sync() {
     let mut world = world(three, more_partitions);
-    world.answers.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
+    world.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
     let first = world.plan();
-    assert_eq!(ids(&first), [2], "its own restart may fix that");
+    assert_eq!(written_ids(&first), [2], "its own restart may fix that");
 
-    world.written(&first);
+    world.apply(&first);
     world.observed.pods[2] = pod(&world.observed.stateful_sets[2].clone(), true);
     let plan = world.plan();
-    assert_eq!(ids(&plan), [2]);
+    assert_eq!(written_ids(&plan), [2]);
     assert!(plan.pending[&NodeId(1)].contains("orders-0"), "{plan:?}");
 }
 
@@ -540,7 +541,7 @@ fn waits_while_another_replica_is_out_of_sync() {
 fn waits_while_the_placement_or_quorum_is_unknown() {
     for clear in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
         let mut world = world(three, more_partitions);
-        clear(&mut world.answers);
+        clear(&mut world.kafka_state);
         assert!(world.plan().write.is_empty());
     }
 }
@@ -548,7 +549,7 @@ fn waits_while_the_placement_or_quorum_is_unknown() {
 #[test]
 fn does_not_restart_a_voter_that_the_quorum_needs() {
     let mut world = world(three, more_partitions);
-    world.answers.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
+    world.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
     let plan = world.plan();
     assert!(plan.write.is_empty() && plan.pending[&NodeId(1)].contains("controllers"), "{plan:?}");
 }
@@ -556,21 +557,21 @@ fn does_not_restart_a_voter_that_the_quorum_needs() {
 #[test]
 fn restarts_one_of_two_controllers_only_if_the_other_has_caught_up() {
     let mut world = world(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
-    assert_eq!(ids(&world.plan()), [1]);
+    assert_eq!(written_ids(&world.plan()), [1]);
 
     let update = world.plan();
-    world.written(&update);
+    world.apply(&update);
     world.observed.pods[1] = pod(&world.observed.stateful_sets[1], true);
-    world.answers.quorum.as_mut().unwrap().voters[1].caught_up_ms = -1;
+    world.kafka_state.quorum.as_mut().unwrap().voters[1].caught_up_ms = -1;
     let plan = world.plan();
-    assert!(ids(&plan) == [1] && plan.pending[&NodeId(0)].contains("controllers"), "{plan:?}");
+    assert!(written_ids(&plan) == [1] && plan.pending[&NodeId(0)].contains("controllers"), "{plan:?}");
 }
 
 #[test]
 fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
     let mut world = world(three, more_partitions);
     let update = world.plan();
-    world.written(&update);
+    world.apply(&update);
 
     let change_spec = |world: &mut World, change: fn(&mut Value)| {
         let wanted = cluster(|s| {
@@ -583,24 +584,24 @@ fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
     };
 
     let again = change_spec(&mut world, |s| s["image"] = json!("ottla-broker:2"));
-    assert_eq!((ids(&again), again.restart()), (vec![1], None), "the template first");
+    assert_eq!((written_ids(&again), again.restart()), (vec![1], None), "the template first");
 
     let reverted = change_spec(&mut world, |_| {});
-    world.written(&reverted);
-    assert_eq!((ids(&reverted), reverted.restart()), (vec![0, 1, 2], None));
-    assert_eq!(world.plan().to_come, None, "no node had to restart");
+    world.apply(&reverted);
+    assert_eq!((written_ids(&reverted), reverted.restart()), (vec![0, 1, 2], None));
+    assert_eq!(world.plan().remaining, None, "no node had to restart");
 }
 
 #[test]
 fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
     let mut world = world(three, more_partitions);
     let first = world.plan();
-    world.written(&first);
+    world.apply(&first);
     world.unready(1);
 
     world.crash(2);
     assert!(world.plan().write.contains(&NodeId(2)), "it does not come up by itself");
-    world.ends(2, json!({"terminated": {"exitCode": 137}}));
+    world.set_container_state(2, json!({"terminated": {"exitCode": 137}}));
     assert!(!world.plan().write.contains(&NodeId(2)));
 }
 
@@ -608,7 +609,7 @@ fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
 fn waits_indefinitely_for_a_readiness_gate() {
     let mut world = world(three, more_partitions);
     let update = world.plan();
-    world.written(&update);
+    world.apply(&update);
     world.unready(1);
 
     let pod = &mut world.observed.pods[1];
@@ -622,7 +623,7 @@ fn waits_indefinitely_for_a_readiness_gate() {
     world.observed.at = "2026-03-01T12:30:00Z".parse().unwrap();
 
     let plan = world.plan();
-    assert!(plan.restarts.is_empty() && plan.away.contains(&NodeId(1)), "{plan:?}");
+    assert!(plan.restarts.is_empty() && plan.restarting.contains(&NodeId(1)), "{plan:?}");
     assert!(
         plan.pending[&NodeId(2)].contains("demo-main-1-0 is waiting for its readiness gate balancer/target"),
         "{plan:?}"
@@ -633,23 +634,23 @@ fn waits_indefinitely_for_a_readiness_gate() {
 fn crashed_nodes_get_a_spec_change_immediately() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.crash(index));
-    world.answers = KafkaState::default();
+    world.kafka_state = KafkaState::default();
 
     let update = world.plan();
-    assert_eq!(ids(&update), [0, 1, 2], "a spec that kept all of them from starting is fixed");
-    world.written(&update);
+    assert_eq!(written_ids(&update), [0, 1, 2], "a spec that kept all of them from starting is fixed");
+    world.apply(&update);
     assert_eq!(world.plan().restart().unwrap().pod, "demo-main-0-0");
 }
 
 #[test]
 fn a_single_node_restarts_without_availability_checks() {
     let mut world = world(|_| {}, more_partitions);
-    world.answers = KafkaState::default();
+    world.kafka_state = KafkaState::default();
     world.unready(0);
 
     let update = world.plan();
-    assert_eq!(ids(&update), [0]);
-    world.written(&update);
+    assert_eq!(written_ids(&update), [0]);
+    world.apply(&update);
     assert_eq!(world.plan().restart().unwrap().pod, "demo-main-0-0");
 }
 
@@ -657,7 +658,7 @@ fn a_single_node_restarts_without_availability_checks() {
 fn waits_until_the_statefulset_controller_has_observed_the_template() {
     let mut world = world(|_| {}, more_partitions);
     let update = world.plan();
-    world.written(&update);
+    world.apply(&update);
 
     world.observed.stateful_sets[0].metadata.generation = Some(2);
     assert_eq!(world.plan().restart(), None);
@@ -669,7 +670,7 @@ fn waits_until_the_statefulset_controller_has_observed_the_template() {
 fn a_terminating_pod_is_not_deleted_again() {
     let mut world = world(|_| {}, more_partitions);
     let update = world.plan();
-    world.written(&update);
+    world.apply(&update);
     world.observed.pods[0].metadata.deletion_timestamp =
         Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
     assert_eq!(world.plan().restart(), None);
@@ -679,8 +680,8 @@ fn a_terminating_pod_is_not_deleted_again() {
 fn scaling_up_creates_new_nodes_without_restarting_existing_ones() {
     let world = world(|_| {}, three);
     let plan = world.plan();
-    assert_eq!(ids(&plan), [1, 2], "updating node 0 with the new nodes can wait");
-    assert!(!plan.is_asked && plan.pending[&NodeId(0)].contains("number of nodes"), "{plan:?}");
+    assert_eq!(written_ids(&plan), [1, 2], "updating node 0 with the new nodes can wait");
+    assert!(!plan.is_requested && plan.pending[&NodeId(0)].contains("number of nodes"), "{plan:?}");
 }
 
 #[test]
@@ -691,7 +692,7 @@ fn adding_a_pool_restarts_no_node() {
         other["roles"] = json!(["broker"]);
         s["nodePools"].as_array_mut().unwrap().push(other);
     });
-    assert!(!world.plan().is_asked);
+    assert!(!world.plan().is_requested);
 }
 
 #[test]
@@ -699,11 +700,11 @@ fn an_operator_upgrade_alone_restarts_no_node() {
     let mut world = world(three, |_| {});
     world.made_by_another_release();
     let waiting = world.plan();
-    assert!(waiting.write.is_empty() && waiting.restart().is_none() && !waiting.is_asked);
+    assert!(waiting.write.is_empty() && waiting.restart().is_none() && !waiting.is_requested);
     assert_eq!(waiting.pending.len(), 3);
 
     world.observed.stateful_sets[1].annotations_mut().insert(names::REQUEST.into(), "another".into());
-    assert_eq!(ids(&world.plan()), [1]);
+    assert_eq!(written_ids(&world.plan()), [1]);
 }
 
 #[test]
@@ -715,25 +716,25 @@ fn an_address_change_restarts_no_node() {
         ("metadata", json!({"annotations": {"a": "b"}})),
     ] {
         let world = world(three, |s| s["listeners"][1][field] = value.clone());
-        let plan = plan(&world.cluster, &world.workload, &world.observed, &world.answers);
-        assert_eq!((plan.restart(), plan.is_asked), (None, false), "{field}");
+        let plan = plan(&world.cluster, &world.workload, &world.observed, &world.kafka_state);
+        assert_eq!((plan.restart(), plan.is_requested), (None, false), "{field}");
         assert!(plan.pending.is_empty() && plan.write.len() == 3, "{field}");
     }
 }
 
 #[test]
 fn restarts_stuck_brokers_if_only_controllers_are_ready() {
-    let mut world = world(apart, more_partitions);
+    let mut world = world(dedicated_roles, more_partitions);
     [0, 1].into_iter().for_each(|index| world.unready(index));
-    world.answers = KafkaState::default();
-    assert_eq!(ids(&world.plan()), [0]);
+    world.kafka_state = KafkaState::default();
+    assert_eq!(written_ids(&world.plan()), [0]);
 }
 
 #[test]
 fn restarts_stuck_controllers_if_only_brokers_are_ready() {
-    let mut world = world(apart, more_partitions);
+    let mut world = world(dedicated_roles, more_partitions);
     (2..5).for_each(|index| world.unready(index));
-    world.answers.quorum = None;
+    world.kafka_state.quorum = None;
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     world.observed.at = created + SignedDuration::from_secs(61);
 
@@ -741,7 +742,7 @@ fn restarts_stuck_controllers_if_only_brokers_are_ready() {
         world.observed.pods.iter_mut().for_each(|pod| pod.metadata.creation_timestamp = Some(Time(created)));
         let update = world.plan();
         assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
-        world.written(&update);
+        world.apply(&update);
         world.unready(index);
     }
 }

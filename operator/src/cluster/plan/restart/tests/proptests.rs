@@ -3,7 +3,7 @@
 //! end, every node must reach the latest spec with at most one restart.
 
 use super::{
-    drain::{on, strand},
+    drain::{scheduled_on, strand},
     *,
 };
 use crate::{
@@ -16,11 +16,11 @@ use k8s_openapi::api::core::v1::Pod;
 /// The specs that the user switches between.
 const SPECS: [fn(&mut Value); 3] = [|_| {}, more_partitions, |s| s["image"] = json!("ottla-broker:2")];
 /// Pods are placed on them round-robin, and bound to them by their volumes.
-const MACHINES: [&str; 3] = ["a", "b", "c"];
+const KUBE_NODES: [&str; 3] = ["a", "b", "c"];
 /// The number of reconciliations with faults.
-const UNREST: usize = 60;
+const FAULTY_ROUNDS: usize = 60;
 
-struct Rolling {
+struct Simulation {
     world: World,
     /// Each spec, validated and rendered.
     specs: Vec<(ValidatedCluster, Workload)>,
@@ -30,7 +30,7 @@ struct Rolling {
     behind: BTreeSet<i32>,
 }
 
-impl Rolling {
+impl Simulation {
     fn new(dice: &mut Dice) -> Self {
         let nodes = 1 + dice.below(5);
         let controllers = dice.below(4);
@@ -69,14 +69,14 @@ impl Rolling {
 
         let mut simulation = Self { world, specs: specs.into(), replicas, behind: BTreeSet::new() };
         for index in 0..simulation.world.cluster.nodes.len() {
-            simulation.world.tie(index, machine(index));
-            simulation.world.observed.pods[index].spec = on(machine(index));
+            simulation.world.bind_volume(index, kube_node(index));
+            simulation.world.observed.pods[index].spec = scheduled_on(kube_node(index));
         }
         simulation.drain(&[]);
         simulation
     }
 
-    fn ask(&mut self, spec: usize) {
+    fn set_spec(&mut self, spec: usize) {
         (self.world.cluster, self.world.workload) = self.specs[spec].clone();
     }
 
@@ -85,31 +85,31 @@ impl Rolling {
     }
 
     /// Whether the node at `index` is ready and in sync.
-    fn is_whole(&self, index: usize) -> bool {
+    fn is_healthy(&self, index: usize) -> bool {
         is_ready(&self.world.observed.pods[index]) && !self.behind.contains(&self.id(index))
     }
 
-    fn whole(&self) -> BTreeSet<i32> {
-        (0..self.world.cluster.nodes.len()).filter(|i| self.is_whole(*i)).map(|i| self.id(i)).collect()
+    fn healthy_nodes(&self) -> BTreeSet<i32> {
+        (0..self.world.cluster.nodes.len()).filter(|i| self.is_healthy(*i)).map(|i| self.id(i)).collect()
     }
 
     /// Drains these Kubernetes nodes and uncordons all others.
     fn drain(&mut self, kube_nodes: &[&str]) {
-        self.world.observed.kube_nodes = Some(KubeNodes::emptied(kube_nodes));
+        self.world.observed.kube_nodes = Some(KubeNodes::draining(kube_nodes));
     }
 
-    fn is_emptied(&self, index: usize) -> bool {
-        self.world.observed.kube_nodes.as_ref().is_some_and(|all| all.is_emptied(machine(index)))
+    fn is_draining(&self, index: usize) -> bool {
+        self.world.observed.kube_nodes.as_ref().is_some_and(|all| all.is_draining(kube_node(index)))
     }
 
     /// Simulates one eviction request of `kubectl drain`. It is denied for a ready pod whose PDB is closed.
     fn evict(&mut self, dice: &mut Dice) {
         let index = dice.below(self.world.cluster.nodes.len());
-        let is_draining = self.is_emptied(index);
+        let is_draining = self.is_draining(index);
         let observed = &mut self.world.observed;
         let name = &self.world.cluster.nodes[index].name;
         let is_open =
-            observed.budgets.iter().any(|budget| budget.name_any() == *name && pdb::is_open(budget));
+            observed.budgets.iter().any(|budget| budget.name_any() == *name && pdb::allows_eviction(budget));
 
         let pod = &mut observed.pods[index];
         let is_scheduled = pod.spec.is_some() && pod.metadata.deletion_timestamp.is_none();
@@ -119,26 +119,29 @@ impl Rolling {
     }
 
     /// Recreates the pod, which is unschedulable if its Kubernetes node is being drained.
-    fn begin(&mut self, index: usize) {
+    fn recreate_pod(&mut self, index: usize) {
         let mut new = pod(&self.world.observed.stateful_sets[index], false);
         new.metadata.creation_timestamp = Some(Time(self.world.observed.at));
-        match self.is_emptied(index) {
+        match self.is_draining(index) {
             true => strand(&mut new),
-            false => new.spec = on(machine(index)),
+            false => new.spec = scheduled_on(kube_node(index)),
         }
         self.world.observed.pods[index] = new;
     }
 
     /// The state that Kafka would report now.
-    fn answers(&self) -> KafkaState {
-        let healthy = self.whole();
+    fn kafka_state(&self) -> KafkaState {
+        let healthy = self.healthy_nodes();
         let controllers = self.world.cluster.controllers().map(|n| n.id.0);
         let voters: Vec<_> = controllers
-            .map(|id| Replica { caught_up_ms: if healthy.contains(&id) { 0 } else { -1 }, ..replica(id) })
+            .map(|id| QuorumReplica {
+                caught_up_ms: if healthy.contains(&id) { 0 } else { -1 },
+                ..replica(id)
+            })
             .collect();
         let leader = voters.iter().find(|v| v.caught_up_ms == 0).map(|v| v.id);
 
-        let partitions = self.replicas.iter().enumerate().map(|(index, replicas)| Partition {
+        let partitions = self.replicas.iter().enumerate().map(|(index, replicas)| PartitionPlacement {
             name: format!("orders-{index}"),
             replicas: replicas.clone(),
             isr: replicas.iter().copied().filter(|id| healthy.contains(id)).collect(),
@@ -148,15 +151,15 @@ impl Rolling {
     }
 
     /// Advances a random node: it is recreated, becomes ready, catches up or fails.
-    fn lives(&mut self, dice: &mut Dice, has_faults: bool) {
+    fn step_node(&mut self, dice: &mut Dice, has_faults: bool) {
         let index = dice.below(self.world.cluster.nodes.len());
         let id = self.id(index);
         let set = self.world.observed.stateful_sets[index].clone();
-        let is_draining = self.is_emptied(index);
+        let is_draining = self.is_draining(index);
         let current = &mut self.world.observed.pods[index];
 
         if current.metadata.deletion_timestamp.is_some() || (current.spec.is_none() && !is_draining) {
-            self.begin(index);
+            self.recreate_pod(index);
         } else if current.spec.is_none() {
             // The pod is still unschedulable.
         } else if !is_ready(current) {
@@ -178,18 +181,18 @@ impl Rolling {
     }
 
     /// Runs one reconciliation and returns the restarted nodes.
-    fn pass(&mut self, dice: &mut Dice, has_faults: bool) -> Vec<i32> {
+    fn reconcile(&mut self, dice: &mut Dice, has_faults: bool) -> Vec<i32> {
         let mut fails = |sides| has_faults && dice.one_in(sides);
         self.world.observed.at += SignedDuration::from_secs(2);
-        self.world.answers = if fails(6) { KafkaState::default() } else { self.answers() };
+        self.world.kafka_state = if fails(6) { KafkaState::default() } else { self.kafka_state() };
 
         let plan = self.world.plan();
-        plan.evictable.iter().for_each(|id| self.judge(id.0));
+        plan.evictable.iter().for_each(|id| self.assert_safe_to_stop(id.0));
         if fails(8) {
             return Vec::new();
         }
 
-        self.world.written(&plan);
+        self.world.apply(&plan);
         let budgets = pdb::build(&self.world.cluster, &self.world.observed, &plan.evictable);
         let begun = plan.restarts.iter().take_while(|_| !fails(8));
         let restarted = begun.map(|restart| self.stop(restart)).collect();
@@ -199,7 +202,7 @@ impl Rolling {
 
     fn stop(&mut self, restart: &Restart) -> i32 {
         if restart.is_ready {
-            self.judge_restart(restart);
+            self.assert_safe_restart(restart);
         }
 
         let pods = &mut self.world.observed.pods;
@@ -210,24 +213,24 @@ impl Rolling {
 
     /// Asserts that the restart respects `maxUnavailable`, and that no other ready node can be evicted
     /// meanwhile.
-    fn judge_restart(&self, restart: &Restart) {
+    fn assert_safe_restart(&self, restart: &Restart) {
         let id = restart.node.0;
         let observed = &self.world.observed;
         let down = observed.pods.iter().filter(|pod| !is_ready(pod)).count();
-        assert!(down < self.world.cluster.rollout.at_a_time(), "{id} stops, {down} are away");
+        assert!(down < self.world.cluster.rollout.max_concurrent_restarts(), "{id} stops, {down} are away");
 
         let nodes = self.world.cluster.nodes.iter().zip(&observed.pods);
         let mut others = nodes.filter(|(node, pod)| node.id != restart.node && is_ready(pod));
         let is_open = |name: &str| {
-            observed.budgets.iter().any(|budget| budget.name_any() == name && pdb::is_open(budget))
+            observed.budgets.iter().any(|budget| budget.name_any() == name && pdb::allows_eviction(budget))
         };
         assert!(!others.any(|(node, _)| is_open(&node.name)), "{id} stops, another one may be evicted");
-        self.judge(id);
+        self.assert_safe_to_stop(id);
     }
 
     /// Asserts that the partitions and the quorum stay available without this node.
-    fn judge(&self, id: i32) {
-        let healthy = self.whole();
+    fn assert_safe_to_stop(&self, id: i32) {
+        let healthy = self.healthy_nodes();
         let are_healthy = |others: &mut dyn Iterator<Item = i32>| {
             others.filter(|other| *other != id).all(|other| healthy.contains(&other))
         };
@@ -244,46 +247,46 @@ impl Rolling {
         assert!(!voters.contains(&id) || is_enough, "{id} stops, {up} of {} controllers stay", voters.len());
     }
 
-    fn is_at_rest(&self) -> bool {
+    fn has_converged(&self) -> bool {
         let template = |pod: &Pod| pod.annotations().get(names::TEMPLATE).cloned();
         let wanted =
             self.world.workload.nodes.iter().map(|n| n.stateful_set.annotations().get(names::TEMPLATE));
         let has = self.world.observed.pods.iter().map(template);
         has.zip(wanted).all(|(has, wanted)| has.as_ref() == wanted)
-            && self.whole().len() == self.specs[0].0.nodes.len()
+            && self.healthy_nodes().len() == self.specs[0].0.nodes.len()
     }
 }
 
-fn machine(index: usize) -> &'static str {
-    MACHINES[index % MACHINES.len()]
+fn kube_node(index: usize) -> &'static str {
+    KUBE_NODES[index % KUBE_NODES.len()]
 }
 
 fn run(seed: u64) {
     let mut dice = Dice::new(seed);
-    let mut simulation = Rolling::new(&mut dice);
+    let mut simulation = Simulation::new(&mut dice);
 
-    for _ in 0..UNREST {
+    for _ in 0..FAULTY_ROUNDS {
         if dice.one_in(12) {
-            simulation.ask(dice.below(SPECS.len()));
+            simulation.set_spec(dice.below(SPECS.len()));
         }
         if dice.one_in(12) {
-            let drained: Vec<_> = MACHINES.into_iter().filter(|_| dice.one_in(3)).collect();
+            let drained: Vec<_> = KUBE_NODES.into_iter().filter(|_| dice.one_in(3)).collect();
             simulation.drain(&drained);
         }
-        simulation.lives(&mut dice, true);
+        simulation.step_node(&mut dice, true);
         simulation.evict(&mut dice);
-        simulation.pass(&mut dice, true);
+        simulation.reconcile(&mut dice, true);
     }
 
     simulation.drain(&[]);
     let mut restarted = Vec::new();
     for round in 0.. {
-        if simulation.is_at_rest() {
+        if simulation.has_converged() {
             break;
         }
         assert!(round < 500, "seed {seed}: does not converge: {:?}", simulation.world.plan());
-        simulation.lives(&mut dice, false);
-        restarted.extend(simulation.pass(&mut dice, false));
+        simulation.step_node(&mut dice, false);
+        restarted.extend(simulation.reconcile(&mut dice, false));
     }
 
     let once: BTreeSet<_> = restarted.iter().collect();

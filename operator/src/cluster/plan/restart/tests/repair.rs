@@ -4,7 +4,7 @@
 use super::*;
 use crate::{cluster::observe::last_served, fixtures::Dice};
 
-fn held(s: &mut Value) {
+fn blocked_change(s: &mut Value) {
     more_partitions(s);
     s["rollout"] = json!({"approval": "manual", "windows": [{"from": "03:00", "to": "03:01"}]});
 }
@@ -28,7 +28,7 @@ impl World {
     /// The properties file that the current plan writes for the node.
     fn configuration(&self, node: usize) -> String {
         let plan = self.plan();
-        let maps = self.workload.config_maps(&plan.write, &plan.mend, &self.observed);
+        let maps = self.workload.config_maps(&plan.write, &plan.repair, &self.observed);
         let name = &self.cluster.nodes[node].name;
         let map = maps.into_iter().find(|map| map.name_any() == *name).unwrap();
         map.data.unwrap()[names::CONFIG_FILE].clone()
@@ -37,28 +37,31 @@ impl World {
 
 #[test]
 fn recreates_a_deleted_stateful_set_unchanged_until_the_plan_is_approved() {
-    let mut world = world(three, held);
+    let mut world = world(three, blocked_change);
     let before = world.templates();
 
     world.lose_set(1);
     let plan = world.plan();
-    assert_eq!((ids(&plan), &plan.mend), (vec![], &BTreeMap::from([(NodeId(1), Keeps::Present)])));
-    assert!(!plan.is_asked && plan.restarts.is_empty(), "{plan:?}");
-    world.written(&plan);
+    assert_eq!(
+        (written_ids(&plan), &plan.repair),
+        (vec![], &BTreeMap::from([(NodeId(1), RepairSource::Deployed)]))
+    );
+    assert!(!plan.is_requested && plan.restarts.is_empty(), "{plan:?}");
+    world.apply(&plan);
     assert_eq!(world.templates(), before);
 
     world.lose_set(1);
-    world.cluster.approved.insert(world.plan().to_come.unwrap().id);
+    world.cluster.approved.insert(world.plan().remaining.unwrap().id);
     assert!(world.plan().write.contains(&NodeId(1)), "it is recreated anyway");
 }
 
 #[test]
 fn recreates_a_deleted_config_map_unchanged() {
-    let mut world = world(three, held);
+    let mut world = world(three, blocked_change);
     world.observed.config_maps.remove(1);
     assert!(!world.configuration(1).contains("num.partitions=7"));
 
-    world.cluster.approved.insert(world.plan().to_come.unwrap().id);
+    world.cluster.approved.insert(world.plan().remaining.unwrap().id);
     world.unready(1);
     world.crash(1);
     assert!(world.configuration(1).contains("num.partitions=7"));
@@ -66,10 +69,10 @@ fn recreates_a_deleted_config_map_unchanged() {
 
 #[test]
 fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
-    let mut world = world(three, held);
+    let mut world = world(three, blocked_change);
     let before = world.templates();
     let wrong = super::world(three, |s| {
-        held(s);
+        blocked_change(s);
         s["image"] = json!("missing");
     });
     (world.observed.stateful_sets[2].metadata.annotations, world.observed.stateful_sets[2].spec) = {
@@ -82,43 +85,49 @@ fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
     let snapshot = snapshot.into_iter().filter(|(key, _)| is_snapshot_key(&key.as_str()));
     world.observed.stateful_sets[2].annotations_mut().extend(snapshot);
 
-    world.ends(2, json!({"waiting": {"reason": "ContainerCreating"}}));
-    assert!(world.plan().mend.is_empty(), "it may still start");
+    world.set_container_state(2, json!({"waiting": {"reason": "ContainerCreating"}}));
+    assert!(world.plan().repair.is_empty(), "it may still start");
 
-    world.ends(2, json!({"waiting": {"reason": "ImagePullBackOff"}}));
+    world.set_container_state(2, json!({"waiting": {"reason": "ImagePullBackOff"}}));
     let plan = world.plan();
-    assert_eq!((ids(&plan), &plan.mend), (vec![], &BTreeMap::from([(NodeId(2), Keeps::Served)])));
+    assert_eq!(
+        (written_ids(&plan), &plan.repair),
+        (vec![], &BTreeMap::from([(NodeId(2), RepairSource::LastServed)]))
+    );
 
-    world.written(&plan);
+    world.apply(&plan);
     assert_eq!(world.templates(), before);
     assert!(!world.configuration(2).contains("num.partitions=7"));
     let next = world.plan();
-    assert_eq!((next.restart().unwrap().node, next.mend.len()), (NodeId(2), 0));
+    assert_eq!((next.restart().unwrap().node, next.repair.len()), (NodeId(2), 0));
 }
 
 #[test]
 fn a_cluster_that_was_never_ready_is_fixed_without_approval() {
-    let mut world = world(three, held);
+    let mut world = world(three, blocked_change);
     for set in &mut world.observed.stateful_sets {
         set.annotations_mut().retain(|key, _| ![names::SERVED, names::FORMER].contains(&key.as_str()));
     }
     world.observed.config_maps.iter_mut().for_each(|map| map.metadata.annotations = None);
     (0..3).for_each(|index| world.crash(index));
-    world.answers = KafkaState::default();
-    assert_eq!(ids(&world.plan()), [0, 1, 2]);
+    world.kafka_state = KafkaState::default();
+    assert_eq!(written_ids(&world.plan()), [0, 1, 2]);
 }
 
 #[test]
 fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
-    let mut world = world(three, held);
+    let mut world = world(three, blocked_change);
     let before = world.templates();
 
     world.cluster.nodes[1].volumes[0].directory.id = ottla_api::ids::Uuid::from_bytes([77; 16]);
     world.crash(1);
     let plan = world.plan();
-    assert_eq!((ids(&plan), &plan.mend), (vec![], &BTreeMap::from([(NodeId(1), Keeps::Present)])));
+    assert_eq!(
+        (written_ids(&plan), &plan.repair),
+        (vec![], &BTreeMap::from([(NodeId(1), RepairSource::Deployed)]))
+    );
 
-    world.written(&plan);
+    world.apply(&plan);
     assert_eq!(world.templates(), before);
     assert_eq!(world.plan().restart().unwrap().node, NodeId(1));
 }
@@ -129,7 +138,7 @@ fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
 fn repairs_never_apply_the_blocked_change() {
     for seed in 0..10 {
         let mut dice = Dice::new(seed);
-        let mut world = world(if dice.one_in(2) { three } else { apart }, held);
+        let mut world = world(if dice.one_in(2) { three } else { dedicated_roles }, blocked_change);
         let before = world.templates();
         let nodes = world.cluster.nodes.len();
 
@@ -147,7 +156,7 @@ fn repairs_never_apply_the_blocked_change() {
             assert!(plan.write.is_empty(), "seed {seed}: {plan:?}");
             assert!(plan.restarts.iter().all(|restart| !restart.is_ready), "seed {seed}: {plan:?}");
 
-            world.written(&plan);
+            world.apply(&plan);
             for index in 0..nodes {
                 let set = world
                     .observed

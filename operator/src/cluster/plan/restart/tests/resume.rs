@@ -6,8 +6,8 @@ use super::*;
 fn resumed(shape: impl Fn(&mut Value)) -> World {
     let mut world = world(shape, more_partitions);
     world.observed.pods.clear();
-    world.written(&world.plan());
-    assert!(world.plan().away.is_empty(), "there are no pods");
+    world.apply(&world.plan());
+    assert!(world.plan().restarting.is_empty(), "there are no pods");
     world.observed.pods = world.observed.stateful_sets.iter().map(|set| pod(set, false)).collect();
     world
 }
@@ -15,7 +15,7 @@ fn resumed(shape: impl Fn(&mut Value)) -> World {
 impl World {
     fn away_once_ready(&mut self, index: usize) -> Vec<i32> {
         self.observed.pods[index] = pod(&self.observed.stateful_sets[index], true);
-        self.plan().away.iter().map(|id| id.0).collect()
+        self.plan().restarting.iter().map(|id| id.0).collect()
     }
 }
 
@@ -27,7 +27,7 @@ fn nodes_that_start_together_are_an_outage() {
             spec["rollout"] = json!({"maxUnavailable": max_unavailable});
         });
 
-        assert!(world.plan().away.is_empty(), "no pod is ready");
+        assert!(world.plan().restarting.is_empty(), "no pod is ready");
         assert!(world.away_once_ready(0).is_empty(), "there is no quorum");
         assert_eq!(world.away_once_ready(1), [2]);
     }
@@ -36,7 +36,7 @@ fn nodes_that_start_together_are_an_outage() {
 #[test]
 fn ready_controllers_without_a_broker_are_an_outage() {
     let mut world = resumed(|spec| {
-        apart(spec);
+        dedicated_roles(spec);
         spec["rollout"] = json!({"maxUnavailable": 2});
     });
     for controller in 2..5 {
@@ -48,29 +48,29 @@ fn ready_controllers_without_a_broker_are_an_outage() {
 #[test]
 fn a_pod_that_shuts_down_in_a_rolling_restart_is_no_outage_however_long_it_has_run() {
     let mut world = world(three, more_partitions);
-    world.written(&world.plan());
+    world.apply(&world.plan());
     assert_eq!(world.plan_after_ready(1, 3600).restart().unwrap().node, NodeId(1));
     let grace_ends = world.observed.at + SignedDuration::from_secs(120);
     world.observed.pods[1].metadata.deletion_timestamp = Some(Time(grace_ends));
-    assert_eq!(world.plan().away, [NodeId(1)].into());
+    assert_eq!(world.plan().restarting, [NodeId(1)].into());
     world.observed.at = grace_ends + SignedDuration::from_secs(60);
-    assert!(world.plan().away.is_empty(), "it is stuck in termination");
+    assert!(world.plan().restarting.is_empty(), "it is stuck in termination");
 }
 
 #[test]
 fn nodes_take_the_defaults_for_a_new_size_once_scaling_is_complete() {
     let mut world = world(|_| {}, three);
-    world.written(&world.plan());
+    world.apply(&world.plan());
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
     world.cluster.reassignment.known = [0, 1, 2].into();
-    assert!(!world.plan().is_asked, "an earlier release has scaled it, and an upgrade restarts no node");
+    assert!(!world.plan().is_requested, "an earlier release has scaled it, and an upgrade restarts no node");
 
     world.cluster.replication_defaults.pending = true;
     world.cluster.reassignment.record.filling = vec![1, 2];
-    assert!(world.plan().awaits_scaling && !world.plan().is_asked, "replicas move first");
+    assert!(world.plan().awaits_scaling && !world.plan().is_requested, "replicas move first");
 
     world.cluster.reassignment.record.filling.clear();
-    world.written(&world.plan());
+    world.apply(&world.plan());
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
 }
 
@@ -97,7 +97,7 @@ fn add_nodes(world: &mut World) -> Vec<String> {
         world.workload.start_new_nodes_with(image, &world.cluster, &world.observed, &none);
     }
 
-    world.written(&plan);
+    world.apply(&plan);
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
     world.workload = workload(&world.cluster, &world.observed, &none);
     world.cluster.reassignment.known = [0, 1, 2].into();
@@ -112,11 +112,11 @@ fn scaling_does_not_begin_an_upgrade_that_awaits_approval() {
     let mut world = scaled_after_an_upgrade(|_| {});
     assert_eq!(add_nodes(&mut world), ["ottla-broker:1"; 2]);
     let plan = world.plan();
-    assert!(!plan.awaits_scaling && !plan.is_asked && plan.write.is_empty(), "{plan:?}");
-    let to_come = plan.to_come.unwrap();
+    assert!(!plan.awaits_scaling && !plan.is_requested && plan.write.is_empty(), "{plan:?}");
+    let to_come = plan.remaining.unwrap();
     assert_eq!(to_come.nodes.len(), 3);
     world.cluster.approved.insert(to_come.id);
-    assert!(world.plan().is_asked && !world.plan().write.is_empty());
+    assert!(world.plan().is_requested && !world.plan().write.is_empty());
 }
 
 #[test]
@@ -127,5 +127,8 @@ fn new_nodes_follow_a_requested_upgrade_when_its_rollout_does() {
     world.cluster.rollout.paused = true;
     assert_eq!(add_nodes(&mut world), ["ottla-broker:1"; 2]);
     let views = views(&world.cluster, &world.workload, &world.observed);
-    assert!(views.iter().all(|view| view.change == Change::Asked), "no node needs an approval afterwards");
+    assert!(
+        views.iter().all(|view| view.change == TemplateChange::Requested),
+        "no node needs an approval afterwards"
+    );
 }

@@ -3,33 +3,33 @@
 use super::*;
 
 /// Measures the heartbeat interval and the session timeout of the only member of a stable group.
-fn times(mut harness: World) -> (i32, i64) {
-    harness.beats(joining("a")).unwrap();
-    harness.pass(25_000);
-    let interval = harness.beats(beat("a", 2)).unwrap().interval_ms;
+fn measure_timeouts(mut harness: ShardHarness) -> (i32, i64) {
+    harness.send(join_heartbeat("a")).unwrap();
+    harness.advance(25_000);
+    let interval = harness.send(heartbeat("a", 2)).unwrap().interval_ms;
 
     let started_at = harness.clock;
     while !harness.group().members().is_empty() {
-        harness.pass(1_000);
+        harness.advance(1_000);
     }
     (interval, harness.clock - started_at)
 }
 
 #[test]
 fn broker_configs_set_the_heartbeat_interval_and_session_timeout() {
-    assert_eq!(times(shard(&[])), (5_000, 45_000));
+    assert_eq!(measure_timeouts(shard(&[])), (5_000, 45_000));
     let settings =
         [("group.consumer.heartbeat.interval.ms", "6000"), ("group.consumer.session.timeout.ms", "50000")];
-    assert_eq!(times(shard(&settings)), (6_000, 50_000));
+    assert_eq!(measure_timeouts(shard(&settings)), (6_000, 50_000));
 }
 
 #[test]
 fn group_configs_are_clamped_to_the_brokers_bounds() {
     let with_overrides = |settings: &[(&str, &str)], heartbeat, session| {
         let harness = shard(settings);
-        harness.has_config("g", "consumer.heartbeat.interval.ms", heartbeat);
-        harness.has_config("g", "consumer.session.timeout.ms", session);
-        times(harness)
+        harness.set_config("g", "consumer.heartbeat.interval.ms", heartbeat);
+        harness.set_config("g", "consumer.session.timeout.ms", session);
+        measure_timeouts(harness)
     };
 
     assert_eq!(with_overrides(&[], "7000", "55000"), (7_000, 55_000));
@@ -51,13 +51,13 @@ fn group_configs_are_clamped_to_the_brokers_bounds() {
 fn the_assignor_respects_the_assignment_interval() {
     let measure_interval = |settings: &[(&str, &str)], config: Option<(&str, &str, &str)>| {
         let mut harness = shard(settings);
-        config.into_iter().for_each(|(group, key, value)| harness.has_config(group, key, value));
-        harness.pass(20_000);
-        harness.beats(joining("a")).unwrap();
+        config.into_iter().for_each(|(group, key, value)| harness.set_config(group, key, value));
+        harness.advance(20_000);
+        harness.send(join_heartbeat("a")).unwrap();
 
         let started_at = harness.clock;
-        while harness.beats(joining("b")).unwrap().epoch < 3 {
-            harness.pass(500);
+        while harness.send(join_heartbeat("b")).unwrap().epoch < 3 {
+            harness.advance(500);
         }
         harness.clock - started_at
     };
@@ -89,11 +89,11 @@ fn the_assignor_runs_inline_if_offloading_is_disabled() {
         [(&[("group.consumer.assignor.offload.enable", "false")][..], None), (&[], Some("false"))]
     {
         let mut harness = shard(settings);
-        harness.has_topics(&[("t", 6_000)]);
+        harness.set_topics(&[("t", 6_000)]);
         group_config
             .into_iter()
-            .for_each(|value| harness.has_config("g", "consumer.assignor.offload.enable", value));
-        assert_eq!((harness.beats(joining("a")).unwrap().epoch, harness.works()), (2, 0));
+            .for_each(|value| harness.set_config("g", "consumer.assignor.offload.enable", value));
+        assert_eq!((harness.send(join_heartbeat("a")).unwrap().epoch, harness.run_background_work()), (2, 0));
     }
 }
 
@@ -104,17 +104,20 @@ fn the_first_configured_assignor_is_the_default() {
         [("uniform,range", "uniform"), (range, "range"), ("com.example.Own", "uniform")]
     {
         let mut harness = shard(&[("group.consumer.assignors", configured)]);
-        harness.beats(Heartbeat { assignor: None, ..joining("a") }).unwrap();
-        assert_eq!(harness.group().assignor(&harness.machine().config.consumer.usual.own).name(), expected);
+        harness.send(ConsumerHeartbeat { assignor: None, ..join_heartbeat("a") }).unwrap();
+        assert_eq!(
+            harness.group().assignor(&harness.machine().config.consumer.defaults.specific).name(),
+            expected
+        );
     }
 }
 
 #[test]
 fn enforces_the_maximum_group_size() {
     let mut harness = shard(&[("group.consumer.max.size", "2")]);
-    harness.has_two_members();
+    harness.add_two_members();
     assert_eq!(
-        (harness.beats(joining("c")), harness.beats(joining("a")).is_ok()),
+        (harness.send(join_heartbeat("c")), harness.send(join_heartbeat("a")).is_ok()),
         (Err(ErrorCode::GroupMaxSizeReached), true)
     );
 }
@@ -123,12 +126,12 @@ fn enforces_the_maximum_group_size() {
 fn regexes_are_refreshed_at_the_configured_interval() {
     for (settings, runs) in [(&[][..], 0), (&[("group.consumer.regex.refresh.interval.ms", "20000")], 1)] {
         let mut harness = shard(settings);
-        harness.beats(Heartbeat { expression: Some("t".into()), ..joining("a") }).unwrap();
-        harness.works();
+        harness.send(ConsumerHeartbeat { regex: Some("t".into()), ..join_heartbeat("a") }).unwrap();
+        harness.run_background_work();
 
-        harness.pass(20_000);
-        harness.beats(beat("a", 2)).unwrap();
-        assert_eq!(harness.works(), runs);
+        harness.advance(20_000);
+        harness.send(heartbeat("a", 2)).unwrap();
+        assert_eq!(harness.run_background_work(), runs);
     }
 }
 
@@ -141,13 +144,13 @@ fn upgrades_and_downgrades_follow_the_migration_policy() {
         ("disabled", false, false),
     ] {
         let mut harness = shard(&[("group.consumer.migration.policy", policy)]);
-        harness.has_classic_member(b"");
-        assert_eq!(harness.beats(joining("a")).is_ok(), upgrades, "{policy}");
+        harness.create_classic_group(b"");
+        assert_eq!(harness.send(join_heartbeat("a")).is_ok(), upgrades, "{policy}");
 
         let mut harness = shard(&[("group.consumer.migration.policy", policy)]);
-        harness.beats(joining("a")).unwrap();
-        assert_eq!(harness.classic_rejoins().is_ok(), upgrades || downgrades, "{policy}");
-        harness.beats(beat("a", -1)).unwrap();
+        harness.send(join_heartbeat("a")).unwrap();
+        assert_eq!(harness.rejoin_classic().is_ok(), upgrades || downgrades, "{policy}");
+        harness.send(heartbeat("a", -1)).unwrap();
         assert_eq!(harness.states().len(), usize::from(downgrades), "{policy}");
     }
 }

@@ -10,46 +10,46 @@ use super::*;
 
 pub(super) const CLASSIC: &str = "classic";
 
-fn classic_join(member_id: &str) -> Join {
+fn classic_join(member_id: &str) -> JoinRequest {
     let subscription = ConsumerProtocolSubscription { topics: vec!["t".into()], ..Default::default() };
     let protocols =
         vec![Protocol { name: "range".into(), metadata: encode_value(&subscription, 3).unwrap() }];
-    Join { member_id: member_id.into(), protocols, ..join(CLASSIC, None) }
+    JoinRequest { member_id: member_id.into(), protocols, ..join(CLASSIC, None) }
 }
 
-impl World {
+impl ShardHarness {
     /// Creates a stable classic group at generation 1, whose only member owns all partitions of `t`.
-    pub(super) fn has_classic_member(&mut self, user_data: &'static [u8]) {
-        self.joins(classic_join(""));
-        self.pass(1);
+    pub(super) fn create_classic_group(&mut self, user_data: &'static [u8]) {
+        self.send_join(classic_join(""));
+        self.advance(1);
 
         let assigned_partitions = vec![TopicPartition { topic: "t".into(), partitions: vec![0, 1, 2, 3] }];
         let assignment =
             ConsumerProtocolAssignment { assigned_partitions, user_data: Some(user_data.into()) };
         let assignments = [(CLASSIC.into(), encode_value(&assignment, 3).unwrap())].into();
-        let sync = Sync { assignments, ..sync(&CLASSIC.into(), 1) };
-        self.ask(|shard, context, reply| shard.sync(&"g".into(), sync, reply, context));
-        self.settle();
+        let sync = SyncRequest { assignments, ..sync(&CLASSIC.into(), 1) };
+        self.submit(|shard, context, reply| shard.sync(&"g".into(), sync, reply, context));
+        self.replicate_all();
     }
 
     /// The classic member completes a rebalance with an empty assignment.
-    fn assigns_nothing(&mut self, generation: i32) {
-        let sync = Sync { assignments: [].into(), ..sync(&CLASSIC.into(), generation) };
-        self.ask(|shard, context, reply| shard.sync(&"g".into(), sync, reply, context));
-        self.settle();
+    fn sync_empty_assignment(&mut self, generation: i32) {
+        let sync = SyncRequest { assignments: [].into(), ..sync(&CLASSIC.into(), generation) };
+        self.submit(|shard, context, reply| shard.sync(&"g".into(), sync, reply, context));
+        self.replicate_all();
     }
 
     /// Rejoins and syncs the classic member without any owned partitions. Returns its generation and
     /// assignment.
-    pub(super) fn classic_rejoins(&mut self) -> Result<(i32, Vec<i32>), ErrorCode> {
-        let mut join_response = self.joins(classic_join(CLASSIC));
-        self.settle();
-        let generation = join_response.answer().unwrap()?.map_err(|rejection| rejection.error)?.generation;
+    pub(super) fn rejoin_classic(&mut self) -> Result<(i32, Vec<i32>), ErrorCode> {
+        let mut join_response = self.send_join(classic_join(CLASSIC));
+        self.replicate_all();
+        let generation = join_response.response().unwrap()?.map_err(|rejection| rejection.error)?.generation;
 
-        let mut sync_response = self.syncs(&CLASSIC.into(), generation);
-        self.settle();
+        let mut sync_response = self.send_sync(&CLASSIC.into(), generation);
+        self.replicate_all();
         let assignment: ConsumerProtocolAssignment =
-            decode_value(sync_response.answer().unwrap()?.assignment).unwrap();
+            decode_value(sync_response.response().unwrap()?.assignment).unwrap();
         Ok((
             generation,
             assignment.assigned_partitions.into_iter().flat_map(|topic| topic.partitions).collect(),
@@ -60,47 +60,50 @@ impl World {
 #[test]
 fn a_classic_member_keeps_its_partitions_until_it_rejoins() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
+    harness.create_classic_group(b"");
 
-    assert_eq!(told(harness.beats(joining("a"))), (2, Some(vec![])));
+    assert_eq!(assignment_of(harness.send(join_heartbeat("a"))), (2, Some(vec![])));
     assert_eq!(harness.heartbeat(&CLASSIC.into(), 1), Err(ErrorCode::RebalanceInProgress));
-    assert_eq!((harness.commits_for(CLASSIC, 1, 0), told(harness.beats(beat("a", 2)))), (Ok(()), (2, None)));
+    assert_eq!(
+        (harness.commit_as(CLASSIC, 1, 0), assignment_of(harness.send(heartbeat("a", 2)))),
+        (Ok(()), (2, None))
+    );
 
-    assert_eq!(harness.classic_rejoins(), Ok((2, vec![2, 3])));
-    assert_eq!(told(harness.beats(beat("a", 2))), (2, Some(vec![0, 1])));
+    assert_eq!(harness.rejoin_classic(), Ok((2, vec![2, 3])));
+    assert_eq!(assignment_of(harness.send(heartbeat("a", 2))), (2, Some(vec![0, 1])));
     assert_eq!((harness.heartbeat(&CLASSIC.into(), 2), harness.offset(0)), (Ok(()), Some(1)));
 }
 
 #[test]
 fn a_downgraded_group_rebalances_even_after_a_failover() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
-    harness.beats(joining("a")).unwrap();
-    harness.classic_rejoins().unwrap();
+    harness.create_classic_group(b"");
+    harness.send(join_heartbeat("a")).unwrap();
+    harness.rejoin_classic().unwrap();
 
-    harness.beats(beat("a", -1)).unwrap();
+    harness.send(heartbeat("a", -1)).unwrap();
     assert_eq!(harness.tombstones(), [2, 8, 8, 7, 7, 6, 5, 5, 4, 3]);
-    for mut harness in [harness.successor(), harness] {
+    for mut harness in [harness.failover(), harness] {
         assert_eq!(
             (harness.states(), harness.machine().groups_of::<Consumer>().count()),
             (vec![ClassicGroupState::PreparingRebalance], 0)
         );
-        assert_eq!(harness.commits_for(CLASSIC, 2, 2), Ok(()));
+        assert_eq!(harness.commit_as(CLASSIC, 2, 2), Ok(()));
     }
 }
 
 #[test]
 fn a_classic_member_one_epoch_behind_keeps_its_partitions_after_a_downgrade() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
-    harness.beats(joining("a")).unwrap();
-    harness.beats(beat("a", -1)).unwrap();
+    harness.create_classic_group(b"");
+    harness.send(join_heartbeat("a")).unwrap();
+    harness.send(heartbeat("a", -1)).unwrap();
 
-    for mut harness in [harness.successor(), harness] {
+    for mut harness in [harness.failover(), harness] {
         assert_eq!(harness.heartbeat(&CLASSIC.into(), 1), Err(ErrorCode::RebalanceInProgress));
-        assert_eq!(harness.commits_for(CLASSIC, 1, 0), Ok(()));
-        harness.joins(classic_join(CLASSIC));
-        harness.settle();
+        assert_eq!(harness.commit_as(CLASSIC, 1, 0), Ok(()));
+        harness.send_join(classic_join(CLASSIC));
+        harness.replicate_all();
         assert_eq!(harness.heartbeat(&CLASSIC.into(), 1), Err(ErrorCode::IllegalGeneration));
     }
 }
@@ -108,33 +111,33 @@ fn a_classic_member_one_epoch_behind_keeps_its_partitions_after_a_downgrade() {
 #[test]
 fn a_failed_append_rolls_back_an_upgrade_or_downgrade() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
+    harness.create_classic_group(b"");
 
-    harness.refuse(Some(ErrorCode::CoordinatorNotAvailable));
-    harness.beats(joining("a")).unwrap_err();
+    harness.fail_appends(Some(ErrorCode::CoordinatorNotAvailable));
+    harness.send(join_heartbeat("a")).unwrap_err();
     assert_eq!(
         (harness.states(), harness.machine().groups_of::<Consumer>().count()),
         (vec![ClassicGroupState::Stable], 0)
     );
 
-    harness.refuse(None);
-    harness.beats(joining("a")).unwrap();
+    harness.fail_appends(None);
+    harness.send(join_heartbeat("a")).unwrap();
     let before = harness.group().entries();
-    harness.refuse(Some(ErrorCode::CoordinatorNotAvailable));
-    harness.beats(beat("a", -1)).unwrap_err();
+    harness.fail_appends(Some(ErrorCode::CoordinatorNotAvailable));
+    harness.send(heartbeat("a", -1)).unwrap_err();
     assert_eq!((harness.states(), harness.group().entries()), (vec![], before));
 }
 
 #[test]
 fn an_upgrade_waits_until_the_coordinator_knows_every_assigned_topic() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
-    harness.has_topics(&[]);
-    assert_eq!(harness.beats(joining("a")), Err(ErrorCode::CoordinatorLoadInProgress));
+    harness.create_classic_group(b"");
+    harness.set_topics(&[]);
+    assert_eq!(harness.send(join_heartbeat("a")), Err(ErrorCode::CoordinatorLoadInProgress));
 
-    harness.has_topics(&[("t", 4)]);
+    harness.set_topics(&[("t", 4)]);
     assert_eq!(
-        told(harness.beats(joining("a"))),
+        assignment_of(harness.send(join_heartbeat("a"))),
         (2, Some(vec![])),
         "the classic member still reads all of t"
     );
@@ -143,20 +146,20 @@ fn an_upgrade_waits_until_the_coordinator_knows_every_assigned_topic() {
 #[test]
 fn a_deleted_topic_delays_an_upgrade_by_one_rebalance() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
-    harness.has_topics(&[]);
-    assert_eq!(harness.beats(joining("a")), Err(ErrorCode::CoordinatorLoadInProgress));
+    harness.create_classic_group(b"");
+    harness.set_topics(&[]);
+    assert_eq!(harness.send(join_heartbeat("a")), Err(ErrorCode::CoordinatorLoadInProgress));
     assert_eq!(harness.heartbeat(&CLASSIC.into(), 1), Err(ErrorCode::RebalanceInProgress));
 
-    harness.joins(classic_join(CLASSIC));
-    harness.assigns_nothing(2);
-    assert_eq!(told(harness.beats(joining("a"))), (3, Some(vec![])));
+    harness.send_join(classic_join(CLASSIC));
+    harness.sync_empty_assignment(2);
+    assert_eq!(assignment_of(harness.send(join_heartbeat("a"))), (3, Some(vec![])));
 }
 
 #[test]
 fn an_upgrade_waits_for_a_cooperative_member_to_revoke_its_partitions() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
+    harness.create_classic_group(b"");
 
     let owned =
         consumer_protocol_subscription::TopicPartition { topic: "t".into(), partitions: vec![0, 1, 2, 3] };
@@ -167,22 +170,22 @@ fn an_upgrade_waits_for_a_cooperative_member_to_revoke_its_partitions() {
     };
     let protocols =
         vec![Protocol { name: "range".into(), metadata: encode_value(&subscription, 3).unwrap() }];
-    harness.joins(Join { protocols, ..classic_join(CLASSIC) });
+    harness.send_join(JoinRequest { protocols, ..classic_join(CLASSIC) });
     // The new assignment is empty, and the member has not acted on it yet.
-    harness.assigns_nothing(2);
+    harness.sync_empty_assignment(2);
 
-    assert_eq!(told(harness.beats(joining("a"))), (3, Some(vec![])));
+    assert_eq!(assignment_of(harness.send(join_heartbeat("a"))), (3, Some(vec![])));
     assert_eq!(harness.heartbeat(&CLASSIC.into(), 2), Err(ErrorCode::RebalanceInProgress));
-    assert_eq!(harness.classic_rejoins().unwrap().1.len(), 2);
-    assert_eq!(told(harness.beats(beat("a", 3))).1.unwrap().len(), 2);
+    assert_eq!(harness.rejoin_classic().unwrap().1.len(), 2);
+    assert_eq!(assignment_of(harness.send(heartbeat("a", 3))).1.unwrap().len(), 2);
 }
 
 #[test]
 fn custom_assignor_user_data_prevents_an_upgrade() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"tasks");
+    harness.create_classic_group(b"tasks");
     assert_eq!(
-        (harness.beats(joining("a")), harness.states()),
+        (harness.send(join_heartbeat("a")), harness.states()),
         (Err(ErrorCode::GroupIdNotFound), vec![ClassicGroupState::Stable])
     );
 }
@@ -190,13 +193,13 @@ fn custom_assignor_user_data_prevents_an_upgrade() {
 #[test]
 fn a_classic_member_that_does_not_rejoin_is_fenced() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
-    harness.beats(joining("a")).unwrap();
+    harness.create_classic_group(b"");
+    harness.send(join_heartbeat("a")).unwrap();
 
     for _ in 0..2 {
         harness.heartbeat(&CLASSIC.into(), 1).unwrap_err();
-        harness.beats(beat("a", 2)).unwrap();
-        harness.pass(30_000);
+        harness.send(heartbeat("a", 2)).unwrap();
+        harness.advance(30_000);
     }
     assert_eq!(harness.member_ids(), ["a"]);
 }
@@ -204,42 +207,43 @@ fn a_classic_member_that_does_not_rejoin_is_fenced() {
 #[test]
 fn an_empty_group_can_change_type_and_keeps_its_offsets() {
     let mut harness = shard(&[("group.consumer.migration.policy", "disabled")]);
-    harness.commits_for("", -1, 0).unwrap();
-    harness.beats(joining("a")).unwrap();
-    harness.beats(beat("a", -1)).unwrap();
-    harness.has_classic_member(b"");
+    harness.commit_as("", -1, 0).unwrap();
+    harness.send(join_heartbeat("a")).unwrap();
+    harness.send(heartbeat("a", -1)).unwrap();
+    harness.create_classic_group(b"");
 
-    let mut next = harness.successor();
+    let mut next = harness.failover();
     assert_eq!((next.states(), next.offset(0)), (vec![ClassicGroupState::Stable], Some(1)));
 }
 
 /// The first join of the classic member `s`, with the instance ID `i`.
-fn static_classic_join() -> Join {
-    Join { fresh_member_id: "s".into(), instance_id: Some("i".into()), ..classic_join("") }
+fn static_classic_join() -> JoinRequest {
+    JoinRequest { fresh_member_id: "s".into(), instance_id: Some("i".into()), ..classic_join("") }
 }
 
 #[test]
 fn a_rebalance_interrupted_by_an_upgrade_is_completed_afterward() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
-    harness.joins(static_classic_join());
+    harness.create_classic_group(b"");
+    harness.send_join(static_classic_join());
     harness.leave(&CLASSIC.into());
-    harness.settle();
+    harness.replicate_all();
     assert_eq!(harness.states(), [ClassicGroupState::CompletingRebalance]);
 
-    let replacement = Heartbeat { instance_id: Some("i".into()), assignor: None, ..joining("a") };
-    assert_eq!(told(harness.beats(replacement)), (3, Some(vec![0, 1, 2, 3])));
+    let replacement =
+        ConsumerHeartbeat { instance_id: Some("i".into()), assignor: None, ..join_heartbeat("a") };
+    assert_eq!(assignment_of(harness.send(replacement)), (3, Some(vec![0, 1, 2, 3])));
 }
 
 #[test]
 fn an_upgrade_rejects_pending_joins() {
     let mut harness = shard(&[]);
-    harness.has_classic_member(b"");
-    let mut waiting = harness.joins(Join { fresh_member_id: "k".into(), ..classic_join("") });
-    assert!(waiting.answer().is_none());
+    harness.create_classic_group(b"");
+    let mut waiting = harness.send_join(JoinRequest { fresh_member_id: "k".into(), ..classic_join("") });
+    assert!(waiting.response().is_none());
 
-    harness.beats(joining("a")).unwrap();
-    let response = waiting.answer().unwrap().unwrap().map(drop).map_err(|rejection| rejection.error);
+    harness.send(join_heartbeat("a")).unwrap();
+    let response = waiting.response().unwrap().unwrap().map(drop).map_err(|rejection| rejection.error);
     assert_eq!(response, Err(ErrorCode::RebalanceInProgress));
     assert_eq!(harness.member_ids(), ["a", CLASSIC, "k"]);
 }
@@ -248,16 +252,16 @@ fn an_upgrade_rejects_pending_joins() {
 fn a_group_is_downgraded_when_its_last_consumer_protocol_member_expires_or_is_removed() {
     for is_removed in [false, true] {
         let mut harness = shard(&[]);
-        harness.has_classic_member(b"");
-        harness.beats(joining("a")).unwrap();
-        harness.classic_rejoins().unwrap();
+        harness.create_classic_group(b"");
+        harness.send(join_heartbeat("a")).unwrap();
+        harness.rejoin_classic().unwrap();
 
         if is_removed {
             assert_eq!(harness.leave(&"a".into()), [ErrorCode::None]);
         } else {
-            harness.pass(45_000);
+            harness.advance(45_000);
         }
-        harness.settle();
+        harness.replicate_all();
 
         assert_eq!(harness.states(), [ClassicGroupState::PreparingRebalance], "{is_removed}");
         assert_eq!(harness.heartbeat(&CLASSIC.into(), 2), Err(ErrorCode::RebalanceInProgress));
@@ -268,13 +272,13 @@ fn a_group_is_downgraded_when_its_last_consumer_protocol_member_expires_or_is_re
 fn a_classic_member_uses_its_own_session_and_rebalance_timeouts() {
     for (session_timeout_ms, rebalance_timeout_ms) in [(10_000, 60_000), (60_000, 10_000)] {
         let mut harness = shard(&[]);
-        harness.beats(joining("a")).unwrap();
-        harness.joins(Join { session_timeout_ms, rebalance_timeout_ms, ..classic_join(CLASSIC) });
-        harness.settle();
+        harness.send(join_heartbeat("a")).unwrap();
+        harness.send_join(JoinRequest { session_timeout_ms, rebalance_timeout_ms, ..classic_join(CLASSIC) });
+        harness.replicate_all();
 
-        harness.pass(9_999);
+        harness.advance(9_999);
         assert_eq!(harness.member_ids(), ["a", CLASSIC]);
-        harness.pass(1);
+        harness.advance(1);
         assert_eq!(harness.member_ids(), ["a"]);
     }
 }
@@ -285,28 +289,28 @@ fn a_downgrade_by_a_static_member_skips_the_rebalance_only_if_the_group_is_stabl
         [(true, ClassicGroupState::Stable), (false, ClassicGroupState::PreparingRebalance)]
     {
         let mut harness = shard(&[]);
-        harness.beats(Heartbeat { instance_id: Some("i".into()), ..joining("a") }).unwrap();
-        assert_eq!(harness.classic_rejoins(), Ok((3, vec![])));
+        harness.send(ConsumerHeartbeat { instance_id: Some("i".into()), ..join_heartbeat("a") }).unwrap();
+        assert_eq!(harness.rejoin_classic(), Ok((3, vec![])));
         if is_stable {
-            harness.beats(reading("a", 2, &[0, 1])).unwrap();
-            assert_eq!(harness.classic_rejoins(), Ok((3, vec![2, 3])));
+            harness.send(heartbeat_owning("a", 2, &[0, 1])).unwrap();
+            assert_eq!(harness.rejoin_classic(), Ok((3, vec![2, 3])));
         }
 
-        harness.joins(static_classic_join());
-        harness.settle();
-        assert_eq!((harness.states(), harness.successor().states()), (vec![state], vec![state]));
+        harness.send_join(static_classic_join());
+        harness.replicate_all();
+        assert_eq!((harness.states(), harness.failover().states()), (vec![state], vec![state]));
     }
 }
 
 #[test]
 fn the_member_that_triggers_a_downgrade_receives_the_groups_selected_protocol() {
     let mut harness = shard(&[]);
-    harness.beats(Heartbeat { instance_id: Some("i".into()), ..joining("a") }).unwrap();
-    harness.classic_rejoins().unwrap();
+    harness.send(ConsumerHeartbeat { instance_id: Some("i".into()), ..join_heartbeat("a") }).unwrap();
+    harness.rejoin_classic().unwrap();
 
     let mut request = static_classic_join();
     request.protocols.insert(0, Protocol { name: "its own".into(), ..request.protocols[0].clone() });
-    let mut joined = harness.joins(request);
-    harness.settle();
-    assert_eq!(joined.answer().unwrap().unwrap().unwrap().protocol_name.as_deref(), Some("range"));
+    let mut joined = harness.send_join(request);
+    harness.replicate_all();
+    assert_eq!(joined.response().unwrap().unwrap().unwrap().protocol_name.as_deref(), Some("range"));
 }

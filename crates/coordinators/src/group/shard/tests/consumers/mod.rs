@@ -11,8 +11,8 @@ use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_wire::records::metadata::{ConfigRecord, PartitionRecord, TopicRecord};
 
 use super::*;
-use crate::group::consumer::{ConsumerGroup, Heartbeat};
-use crate::group::modern::{Beat, GroupState, Partitions};
+use crate::group::consumer::{ConsumerGroup, ConsumerHeartbeat};
+use crate::group::modern::{GroupState, HeartbeatResult, Partitions};
 
 pub(crate) fn topic_id(name: &str) -> Uuid {
     Uuid::from_bytes([name.as_bytes()[0]; 16])
@@ -57,81 +57,89 @@ pub(crate) fn with_config(mut image: MetadataImage, group: &str, key: &str, valu
 }
 
 /// Creates a shard with these broker settings, no assignment interval, and a topic `t` with four partitions.
-fn shard(settings: &[(&str, &str)]) -> World {
+fn shard(settings: &[(&str, &str)]) -> ShardHarness {
     let defaults =
         [("group.consumer.assignment.interval.ms", "0"), ("group.initial.rebalance.delay.ms", "0")];
-    let harness = configured(&[&defaults, settings].concat());
-    harness.has_topics(&[("t", 4)]);
+    let harness = harness_with(&[&defaults, settings].concat());
+    harness.set_topics(&[("t", 4)]);
     harness
 }
 
-fn of_t(partitions: &[i32]) -> Partitions {
+fn partitions_of_t(partitions: &[i32]) -> Partitions {
     partitions.iter().map(|partition| (topic_id("t"), *partition)).collect()
 }
 
 /// A heartbeat that changes nothing.
-fn beat(member: &str, epoch: i32) -> Heartbeat {
-    Heartbeat { member_id: member.into(), epoch, ..Heartbeat::default() }
+fn heartbeat(member: &str, epoch: i32) -> ConsumerHeartbeat {
+    ConsumerHeartbeat { member_id: member.into(), epoch, ..ConsumerHeartbeat::default() }
 }
 
 /// A heartbeat that reports the partitions of `t` that the member owns.
-fn reading(member: &str, epoch: i32, partitions: &[i32]) -> Heartbeat {
-    Heartbeat { owned: Some(of_t(partitions)), ..beat(member, epoch) }
+fn heartbeat_owning(member: &str, epoch: i32, partitions: &[i32]) -> ConsumerHeartbeat {
+    ConsumerHeartbeat { owned: Some(partitions_of_t(partitions)), ..heartbeat(member, epoch) }
 }
 
 /// The first heartbeat of a member that subscribes to `t` and prefers the range assignor.
-fn joining(member: &str) -> Heartbeat {
+fn join_heartbeat(member: &str) -> ConsumerHeartbeat {
     let topics = Some(["t".into()].into());
     let assignor = Some("range".into());
-    Heartbeat { rebalance_timeout_ms: Some(20_000), topics, assignor, ..reading(member, 0, &[]) }
+    ConsumerHeartbeat {
+        rebalance_timeout_ms: Some(20_000),
+        topics,
+        assignor,
+        ..heartbeat_owning(member, 0, &[])
+    }
 }
 
 /// Extracts the epoch and the assigned partitions from a response.
-fn told(response: Result<Beat<(Uuid, i32)>, ErrorCode>) -> (i32, Option<Vec<i32>>) {
-    let Beat { epoch, assignment, .. } = response.unwrap();
+fn assignment_of(response: Result<HeartbeatResult<(Uuid, i32)>, ErrorCode>) -> (i32, Option<Vec<i32>>) {
+    let HeartbeatResult { epoch, assignment, .. } = response.unwrap();
     (epoch, assignment.map(|all| all.into_iter().map(|(_, partition)| partition).collect()))
 }
 
-impl World {
-    pub(super) fn has_topics(&self, topics: &[(&str, i32)]) {
+impl ShardHarness {
+    pub(super) fn set_topics(&self, topics: &[(&str, i32)]) {
         self.image.store(Arc::new(image(topics)));
     }
 
-    pub(super) fn has_config(&self, group: &str, key: &str, value: &str) {
+    pub(super) fn set_config(&self, group: &str, key: &str, value: &str) {
         self.image.store(Arc::new(with_config((**self.image.load()).clone(), group, key, value)));
     }
 
-    fn begins_beat(&mut self, request: Heartbeat) -> Asked<Beat<(Uuid, i32)>> {
-        self.decide(|shard, context| {
+    fn send_unreplicated(
+        &mut self,
+        request: ConsumerHeartbeat,
+    ) -> PendingResponse<HeartbeatResult<(Uuid, i32)>> {
+        self.execute(|shard, context| {
             shard.consumer_heartbeat(&"g".into(), request, context).map_err(|error| error.0)
         })
     }
 
-    fn beats(&mut self, request: Heartbeat) -> Result<Beat<(Uuid, i32)>, ErrorCode> {
-        let mut pending = self.begins_beat(request);
-        self.settle();
-        pending.answer().unwrap()
+    fn send(&mut self, request: ConsumerHeartbeat) -> Result<HeartbeatResult<(Uuid, i32)>, ErrorCode> {
+        let mut pending = self.send_unreplicated(request);
+        self.replicate_all();
+        pending.response().unwrap()
     }
 
     /// Runs the queued background work. Returns the number of jobs.
-    fn works(&mut self) -> usize {
+    fn run_background_work(&mut self) -> usize {
         let outcomes: Vec<_> = self.commands.drain(..).map(|(id, work)| (id, work.run())).collect();
         let count = outcomes.len();
         for (id, outcome) in outcomes {
-            self.read(|shard, context| shard.on_outcome(&id, outcome, context));
+            self.run_now(|shard, context| shard.on_work_finished(&id, outcome, context));
         }
 
-        self.settle();
+        self.replicate_all();
         count
     }
 
     /// Adds member `a` with partitions 0 and 1, and `b` with the others, both at epoch 3.
-    fn has_two_members(&mut self) {
-        self.beats(joining("a")).unwrap();
-        self.beats(joining("b")).unwrap();
-        self.beats(beat("a", 2)).unwrap();
-        self.beats(reading("a", 2, &[0, 1])).unwrap();
-        assert_eq!(told(self.beats(beat("b", 3))), (3, Some(vec![2, 3])));
+    fn add_two_members(&mut self) {
+        self.send(join_heartbeat("a")).unwrap();
+        self.send(join_heartbeat("b")).unwrap();
+        self.send(heartbeat("a", 2)).unwrap();
+        self.send(heartbeat_owning("a", 2, &[0, 1])).unwrap();
+        assert_eq!(assignment_of(self.send(heartbeat("b", 3))), (3, Some(vec![2, 3])));
     }
 
     fn group(&self) -> &ConsumerGroup {
@@ -142,12 +150,12 @@ impl World {
         self.group().members().keys().map(ToString::to_string).collect()
     }
 
-    fn commits_for(&mut self, member: &str, epoch: i32, partition: i32) -> Result<(), ErrorCode> {
+    fn commit_as(&mut self, member: &str, epoch: i32, partition: i32) -> Result<(), ErrorCode> {
         let mut commit = commit(member, epoch, partition, 1);
         commit.partitions[0].topic_id = topic_id("t");
 
-        let mut pending = self.commits(commit);
-        self.settle();
-        pending.answer().unwrap().map(drop)
+        let mut pending = self.send_commit(commit);
+        self.replicate_all();
+        pending.response().unwrap().map(drop)
     }
 }

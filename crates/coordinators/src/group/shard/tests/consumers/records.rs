@@ -3,12 +3,12 @@
 use ottla_wire::records::split_prefix;
 
 use super::*;
-use crate::testing::parsed;
+use crate::testing::parse_batch;
 
-impl World {
+impl ShardHarness {
     /// Key and value of all records in the log.
     fn records(&self) -> Vec<KeyValue> {
-        let batches = self.log.lock().batches.iter().map(parsed).collect::<Vec<_>>();
+        let batches = self.log.lock().batches.iter().map(parse_batch).collect::<Vec<_>>();
         let records = batches.iter().flat_map(|batch| batch.records().unwrap().map(Result::unwrap));
         records.map(|record| (record.key.unwrap(), record.value)).collect()
     }
@@ -26,25 +26,25 @@ impl World {
 #[test]
 fn a_new_coordinator_writes_nothing_and_restarts_all_sessions() {
     let mut harness = shard(&[]);
-    harness.has_two_members();
-    harness.pass(44_000);
+    harness.add_two_members();
+    harness.advance(44_000);
 
-    let mut next = harness.successor();
-    next.pass(44_999);
-    assert_eq!((told(next.beats(beat("a", 3))), next.records()), ((3, None), harness.records()));
+    let mut next = harness.failover();
+    next.advance(44_999);
+    assert_eq!((assignment_of(next.send(heartbeat("a", 3))), next.records()), ((3, None), harness.records()));
 
-    next.pass(1);
+    next.advance(1);
     assert_eq!(next.member_ids(), ["a"]);
 }
 
 #[test]
 fn replay_yields_the_same_group_at_every_compaction_point() {
     let mut harness = shard(&[]);
-    harness.has_two_members();
-    harness.beats(beat("a", -1)).unwrap();
-    harness.beats(Heartbeat { expression: Some("t".into()), ..joining("c") }).unwrap();
-    harness.works();
-    harness.beats(beat("b", 3)).unwrap();
+    harness.add_two_members();
+    harness.send(heartbeat("a", -1)).unwrap();
+    harness.send(ConsumerHeartbeat { regex: Some("t".into()), ..join_heartbeat("c") }).unwrap();
+    harness.run_background_work();
+    harness.send(heartbeat("b", 3)).unwrap();
 
     let records = harness.records();
     for cleaned in 0..=records.len() {
@@ -66,44 +66,44 @@ fn replay_yields_the_same_group_at_every_compaction_point() {
 #[test]
 fn a_failed_append_is_rolled_back() {
     let mut harness = shard(&[]);
-    harness.has_two_members();
+    harness.add_two_members();
     let before = harness.group().entries();
 
-    harness.refuse(Some(ErrorCode::CoordinatorNotAvailable));
-    for request in [joining("c"), beat("a", -1)] {
-        assert_eq!(harness.beats(request), Err(ErrorCode::CoordinatorNotAvailable));
+    harness.fail_appends(Some(ErrorCode::CoordinatorNotAvailable));
+    for request in [join_heartbeat("c"), heartbeat("a", -1)] {
+        assert_eq!(harness.send(request), Err(ErrorCode::CoordinatorNotAvailable));
     }
-    harness.pass(45_000);
+    harness.advance(45_000);
     assert_eq!(harness.group().entries(), before);
 
-    harness.refuse(None);
-    harness.pass(45_000);
+    harness.fail_appends(None);
+    harness.advance(45_000);
     assert_eq!(harness.group().state(), GroupState::Empty, "sessions still expire");
 }
 
 #[test]
 fn a_member_is_not_visible_until_its_records_are_replicated() {
     let mut harness = shard(&[]);
-    let members = |harness: &mut World| {
-        harness.read(|shard, context| {
+    let members = |harness: &mut ShardHarness| {
+        harness.run_now(|shard, context| {
             shard.describe_modern::<Consumer>(&"g".into(), context).ok().map(|group| group.members().len())
         })
     };
 
-    let mut first = harness.begins_beat(joining("a"));
-    assert_eq!((first.answer(), members(&mut harness)), (None, None));
-    assert_eq!(harness.read(|shard, context| shard.list(&ListFilter::default(), context)), []);
+    let mut first = harness.send_unreplicated(join_heartbeat("a"));
+    assert_eq!((first.response(), members(&mut harness)), (None, None));
+    assert_eq!(harness.run_now(|shard, context| shard.list(&ListFilter::default(), context)), []);
 
-    harness.settle();
-    harness.begins_beat(joining("b"));
-    assert_eq!((first.answer().is_some(), members(&mut harness)), (true, Some(1)));
+    harness.replicate_all();
+    harness.send_unreplicated(join_heartbeat("b"));
+    assert_eq!((first.response().is_some(), members(&mut harness)), (true, Some(1)));
 }
 
 #[test]
 pub(crate) fn tombstones_are_in_the_order_that_apache_kafka_loads() {
     let mut harness = shard(&[]);
-    harness.beats(joining("a")).unwrap();
-    harness.beats(beat("a", -1)).unwrap();
-    harness.decide(|shard, context| shard.delete(&"g".into(), context));
+    harness.send(join_heartbeat("a")).unwrap();
+    harness.send(heartbeat("a", -1)).unwrap();
+    harness.execute(|shard, context| shard.delete(&"g".into(), context));
     assert_eq!(harness.tombstones(), [8, 7, 5, 6, 4, 3]);
 }

@@ -45,17 +45,17 @@ macro_rules! controller_apis {
         pub(crate) const CONTROLLER_APIS: &[ApiKey] = &[$(ApiKey::$api),+];
 
         $(impl ControllerApi for $request {
-            const CHANGES: bool = controller_apis!(@changes $kind);
+            const CHANGES_METADATA: bool = controller_apis!(@changes $kind);
 
-            async fn decide(node: &NodeContext, context: &RequestContext, request: Self) -> Self::Response {
+            async fn handle_on_controller(node: &NodeContext, context: &RequestContext, request: Self) -> Self::Response {
                 $handler(node, context, request).await
             }
 
-            fn refused(&self, error: &TopicError) -> Self::Response {
+            fn error_response(&self, error: &TopicError) -> Self::Response {
                 $on_error(self, error)
             }
 
-            fn is_elsewhere($response: &Self::Response) -> bool {
+            fn is_not_controller($response: &Self::Response) -> bool {
                 has_not_controller_error($codes)
             }
 
@@ -69,7 +69,7 @@ macro_rules! controller_apis {
         })+
 
         /// Starts handling a request to one of the [`CONTROLLER_APIS`].
-        pub(crate) fn decide<'a>(node: &'a NodeContext, call: Call, body: Decoder) -> Result<ControllerFuture<'a>, FatalRequestError> {
+        pub(crate) fn dispatch<'a>(node: &'a NodeContext, call: Call, body: Decoder) -> Result<ControllerFuture<'a>, FatalRequestError> {
             match call.api {
                 $(ApiKey::$api => start_handler::<$request>(node, call, body),)+
                 other => Err(FatalRequestError::UnknownApi(other.code())),

@@ -19,7 +19,7 @@ pub enum OtlpError {
     #[error("the pushed metrics are not valid OTLP protobuf")]
     Malformed,
     /// The samples exceed the memory limit.
-    #[error("the pushed metrics exceed {MOST_BYTES} bytes")]
+    #[error("the pushed metrics exceed {MAX_PUSH_BYTES} bytes")]
     TooLarge,
 }
 

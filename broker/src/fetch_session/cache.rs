@@ -121,7 +121,7 @@ impl FetchSessionContext {
 
     /// Marks the request as coming from a follower.
     pub(crate) fn for_follower(self) -> Self {
-        if matches!(self, Self::Full { .. }) { Self::Full { of_replica: true } } else { self }
+        if matches!(self, Self::Full { .. }) { Self::Full { is_follower: true } } else { self }
     }
 }
 
@@ -180,7 +180,7 @@ impl FetchSessionCache {
             let context = if epoch == FINAL_EPOCH {
                 FetchSessionContext::Sessionless
             } else {
-                FetchSessionContext::Full { of_replica: false }
+                FetchSessionContext::Full { is_follower: false }
             };
             return Ok((context, requested));
         }

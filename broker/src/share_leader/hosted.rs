@@ -221,7 +221,7 @@ impl HostedSharePartition {
                 let succeeded = Box::pin(hosted.flush_once()).await.is_ok();
                 hosted.inner.lock().is_flushing = false;
                 if succeeded {
-                    hosted.settle();
+                    hosted.flush_in_background();
                 }
             });
         }

@@ -109,7 +109,7 @@ macro_rules! state_request {
                 Self::ResponseRow { partition, ..result.unwrap_or_else(error_row) }
             }
 
-            fn decide(
+            fn apply(
                 states: &mut ShareState,
                 key: &SharePartitionKey,
                 data: Self::RequestRow,

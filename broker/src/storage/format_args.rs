@@ -25,7 +25,7 @@ pub struct FormatArgs {
     #[arg(short = 'f', long = "feature", value_name = "FEATURE=LEVEL", value_parser = feature_and_level)]
     pub features: Vec<(String, i16)>,
     /// Initial SCRAM user, for example SCRAM-SHA-512=[name=admin,password=secret]. Can be repeated.
-    #[arg(short = 'S', long, value_name = "MECHANISM=[name=…,password=…]", value_parser = FirstUser::parse)]
+    #[arg(short = 'S', long, value_name = "MECHANISM=[name=…,password=…]", value_parser = InitialScramUser::parse)]
     pub add_scram: Vec<InitialScramUser>,
     /// Create a new quorum with this controller as its only voter.
     #[arg(short = 's', long, conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]

@@ -25,7 +25,7 @@ pub(super) async fn handle(node: &NodeContext, call: &Call, request: EnvelopeReq
         Ok(unwrapped) => unwrapped,
         Err(code) => return error_response(code),
     };
-    let handler = match controller_apis::decide(node, inner, body) {
+    let handler = match controller_apis::dispatch(node, inner, body) {
         Ok(handler) => handler,
         Err(reason) => {
             warn!(%reason, "failed to decode a forwarded request; \

@@ -234,7 +234,7 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<HandlerFut
             }))
         }
         api if CONTROLLER_APIS.contains(&api) => Ok(Box::pin(async move {
-            let outcome = controller_apis::decide(&node, call, body)?.await?;
+            let outcome = controller_apis::dispatch(&node, call, body)?.await?;
             Ok(HandlerOutcome::Now(outcome.response))
         })),
         _ => inter_node::route(node, call, body),

@@ -105,11 +105,11 @@ fn unapplied_dynamic_config_delays_readiness() {
 #[test]
 fn a_transient_problem_is_reported_only_if_it_was_before() {
     let mut fixture = Fixture::ready();
-    fixture.health_problem = Some(HealthProblem::Transient { told_before: None });
+    fixture.health_problem = Some(HealthProblem::Transient { last_reported: None });
     assert_eq!(fixture.outcome().reason, "Ready");
 
     let last_reported = Some(Outcome::degraded("BrokerFenced", "x", true));
-    fixture.health_problem = Some(HealthProblem::Transient { told_before: last_reported });
+    fixture.health_problem = Some(HealthProblem::Transient { last_reported });
     assert_eq!(fixture.outcome().reason, "BrokerFenced");
 }
 

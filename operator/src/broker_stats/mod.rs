@@ -96,6 +96,7 @@ async fn activity_loop(context: &Context) {
         states = join_all(polls).await.into_iter().collect();
 
         context.clusters.retain_readings(|key| states.contains_key(key));
+        context.sweep_deleted_clusters();
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

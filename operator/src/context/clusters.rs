@@ -86,6 +86,10 @@ impl ClusterStates {
         self.0.lock().remove(key);
     }
 
+    pub(super) fn retain(&self, keep: impl Fn(&ClusterKey) -> bool) {
+        self.0.lock().retain(|key, _| keep(key));
+    }
+
     /// Reads what the brokers of a cluster have reported.
     pub fn reading<T>(&self, key: &ClusterKey, read: impl FnOnce(&ClusterReading) -> T) -> Option<T> {
         self.read(key, |state| state.reading.as_ref().map(read))?

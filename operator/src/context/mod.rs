@@ -1,6 +1,7 @@
 //! State shared by all reconcilers: the Kubernetes writer, the event publisher, Kafka connections and retry
 //! backoff.
 
+mod backoff;
 mod clusters;
 pub mod load;
 mod outages;
@@ -11,6 +12,7 @@ pub mod rolls;
 mod secret_versions;
 pub mod tenants;
 
+pub use backoff::{Backoff, BackoffKey};
 pub use clusters::{ClusterState, ClusterStates, ReplicationFactors};
 pub use outages::{OutageKey, Outages};
 pub use problem_timers::ProblemTimers;
@@ -30,9 +32,8 @@ use crate::{
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::runtime::events::EventType;
 use ottla_api::conditions::{Outcome, State};
-use parking_lot::Mutex;
-use std::{collections::HashMap, sync::Arc, time::Duration};
-use tokio::{sync::Notify, time::Instant};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::Notify;
 
 /// A reconciliation that takes longer is cancelled and retried, so that it cannot starve others. Each request
 /// also has its own timeout, and the retry does not repeat completed writes.
@@ -90,10 +91,21 @@ impl Context {
     /// Drops the state of a deleted cluster, and releases its metadata follower, TLS identity and metrics.
     pub fn remove_cluster(&self, key: &ClusterKey) {
         self.clusters.remove(key);
+        self.backoff.remove_cluster(key);
 
         self.metadata.unfollow(key);
         self.kafka.identities.remove(key);
         self.metrics.certificates.forget(&key.namespace, &key.name);
+    }
+
+    /// Drops what reconciliations and polls have stored after their cluster was removed.
+    ///
+    /// This need not wait for the caches to sync: a cluster gets state only once it is cached, and a relist
+    /// replaces a cache atomically.
+    pub fn sweep_deleted_clusters(&self) {
+        let exists = |key: &ClusterKey| self.metrics.clusters.contains(&key.namespace, &key.name);
+        self.clusters.retain(exists);
+        self.backoff.retain_clusters(exists);
     }
 
     /// Publishes an event if the reason of the `Ready` condition has changed. Failures are only logged.
@@ -111,90 +123,46 @@ impl Context {
     }
 }
 
-/// Exponential delays by key, with jitter.
-#[derive(Debug, Default)]
-pub struct Backoff(Mutex<HashMap<String, Failures>>);
-
-/// Consecutive failures.
-#[derive(Debug)]
-struct Failures {
-    count: u32,
-    since: Instant,
-}
-
-impl Backoff {
-    const INITIAL_DELAY: Duration = Duration::from_millis(500);
-    /// Kept short, because the cause of a failure can disappear without a watch event.
-    const MAX_DELAY: Duration = Duration::from_secs(10);
-
-    /// The delay after one more failure of `key`.
-    pub fn failed(&self, key: &str) -> Duration {
-        let mut all = self.0.lock();
-        let first = || Failures { count: 0, since: Instant::now() };
-        let failures = all.entry(key.to_owned()).or_insert_with(first);
-        failures.count = failures.count.saturating_add(1);
-        delay(failures.count, crate::ids::jitter())
-    }
-
-    /// How long `key` has failed continuously. The failure count does not show this, because watch events
-    /// trigger early retries.
-    pub fn failing_for(&self, key: &str) -> Duration {
-        let all = self.0.lock();
-        all.get(key).map_or(Duration::ZERO, |failures| failures.since.elapsed())
-    }
-
-    /// Resets the backoff of `key`.
-    pub fn succeeded(&self, key: &str) {
-        self.0.lock().remove(key);
-    }
-}
-
-/// Delay after the `attempt`th failure in a row (from 1); `jitter` in 0..256 spreads it over the upper half.
-fn delay(attempt: u32, jitter: u8) -> Duration {
-    let doubled =
-        Backoff::INITIAL_DELAY.saturating_mul(1 << attempt.saturating_sub(1).min(16)).min(Backoff::MAX_DELAY);
-    doubled / 2 + doubled / 2 * u32::from(jitter) / 255
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::{self, SecretStore};
+    use kube::runtime::{reflector, watcher::Event};
+    use ottla_api::Guarded;
 
-    #[test]
-    fn delays_double_up_to_a_bound() {
-        let all: Vec<_> = (1..20).map(|attempt| delay(attempt, 255)).collect();
-        assert!(all.is_sorted());
-        assert_eq!(all.first(), Some(&Duration::from_millis(500)));
-        assert_eq!(all.last(), Some(&Backoff::MAX_DELAY));
-        assert_eq!(delay(3, 0), Duration::from_secs(1));
+    async fn add_state(context: &Context, key: &ClusterKey) {
+        context.clusters.set_requested_replication(key, ReplicationFactors::new());
+        context.clusters.set_volume_full(key, "data-0", true);
+        context.backoff.failed(&BackoffKey::new("KafkaCluster", key));
+        tokio::time::advance(Duration::from_secs(1)).await;
     }
 
-    #[test]
-    fn success_resets_the_backoff() {
-        let backoff = Backoff::default();
-        for _ in 0..10 {
-            backoff.failed("a");
-        }
-        assert!(backoff.failed("a") >= Backoff::MAX_DELAY / 2);
-        assert!(backoff.failed("b") < Duration::from_secs(1));
-
-        backoff.succeeded("a");
-        assert!(backoff.failed("a") < Duration::from_secs(1));
+    fn has_state_and_backoff(context: &Context, key: &ClusterKey) -> (bool, bool) {
+        let failing_for = context.backoff.failing_for(&BackoffKey::new("KafkaCluster", key));
+        (context.clusters.read(key, |_| ()).is_some(), !failing_for.is_zero())
     }
 
-    #[test]
-    fn failure_duration_is_independent_of_the_failure_count() {
-        let backoff = Backoff::default();
-        for _ in 0..100 {
-            backoff.failed("a");
-        }
-        assert!(backoff.failing_for("a") < Duration::from_secs(1));
+    #[tokio::test(start_paused = true)]
+    async fn no_state_remains_after_a_deletion() {
+        let context = SecretStore::default().context(Vec::new());
+        let cluster: Guarded = serde_json::from_value(fixtures::cluster_json(|_| {})).unwrap();
+        let key = ClusterKey::of(&cluster);
+        let (store, mut writer) = reflector::store::<Guarded>();
+        context.metrics.clusters.set_stores(vec![store]);
+        writer.apply_watcher_event(&Event::Apply(cluster.clone()));
+        add_state(&context, &key).await;
 
-        std::thread::sleep(Duration::from_millis(20));
-        backoff.failed("a");
-        assert!(backoff.failing_for("a") >= Duration::from_millis(20), "since the first failure");
+        writer.apply_watcher_event(&Event::Init);
+        context.sweep_deleted_clusters();
+        assert_eq!(has_state_and_backoff(&context, &key), (true, true), "a relist is not a deletion");
 
-        backoff.succeeded("a");
-        assert_eq!(backoff.failing_for("a"), Duration::ZERO);
+        writer.apply_watcher_event(&Event::Delete(cluster));
+        context.remove_cluster(&key);
+        assert_eq!(has_state_and_backoff(&context, &key), (false, false));
+
+        // Reconciliations that were still running.
+        add_state(&context, &key).await;
+        context.sweep_deleted_clusters();
+        assert_eq!(has_state_and_backoff(&context, &key), (false, false));
     }
 }

@@ -2,7 +2,10 @@
 //! scrape, so every operator instance reports the same values.
 
 use super::ClusterLabels;
-use kube::{ResourceExt, runtime::reflector::Store};
+use kube::{
+    ResourceExt,
+    runtime::reflector::{ObjectRef, Store},
+};
 use ottla_api::{Guarded, KafkaClusterStatus, cluster::Stage, rollout::RolloutState};
 use prometheus_client::{
     collector::Collector,
@@ -23,6 +26,12 @@ impl KafkaClusters {
     pub fn set_stores(&self, stores: Vec<Store<Guarded>>) {
         // Only the first call has an effect.
         drop(self.0.set(stores));
+    }
+
+    /// Whether a cluster is cached, even if it does not parse.
+    pub fn contains(&self, namespace: &str, name: &str) -> bool {
+        let reference = ObjectRef::<Guarded>::new(name).within(namespace);
+        self.0.get().into_iter().flatten().any(|store| store.get(&reference).is_some())
     }
 
     /// All cached clusters, in arbitrary order.

@@ -5,7 +5,7 @@ use crate::{
     batch::{BatchController, BatchLoop},
     cluster::observe::api,
     context::{
-        Context, RECONCILE_DEADLINE, report,
+        BackoffKey, Context, RECONCILE_DEADLINE, report,
         tenants::{GuardedTenant, cluster_of},
     },
     triggers::ClusterKey,
@@ -137,7 +137,7 @@ impl TenantController {
         let cluster = cluster.and_then(|guarded| context.clusters.parsed_or_substitute(&guarded));
 
         let start = Instant::now();
-        let name = format!("KafkaTenant/{}/{}", key.namespace, key.name);
+        let backoff_key = BackoffKey::new("KafkaTenant", &key);
         let result =
             tokio::time::timeout(RECONCILE_DEADLINE, reconcile(&key, cluster, &self.watched, context));
         let error = result
@@ -151,9 +151,9 @@ impl TenantController {
         );
 
         match error {
-            None => context.backoff.succeeded(&name),
+            None => context.backoff.succeeded(&backoff_key),
             Some(error) => {
-                let delay = context.backoff.failed(&name);
+                let delay = context.backoff.failed(&backoff_key);
                 tracing::warn!(
                     cluster = key.name, namespace = key.namespace, error, retry_in = ?delay,
                     "failed to reconcile KafkaTenants; will retry"

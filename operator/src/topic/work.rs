@@ -5,7 +5,7 @@ use super::{
     reconcile::{self, TopicInput, TopicProgress, TopicReconcileError, TopicState},
 };
 use crate::{
-    context::{Context, RECONCILE_DEADLINE},
+    context::{BackoffKey, Context, RECONCILE_DEADLINE},
     triggers::ClusterKey,
     write::REPORT_AFTER,
 };
@@ -50,14 +50,15 @@ pub async fn run_reconcile(
         .await
         .unwrap_or(Err(TopicReconcileError::Deadline));
 
-    let name = format!("KafkaTopic/{}/{}", key.namespace, key.name);
+    let backoff_key = BackoffKey::new("KafkaTopic", &key);
     let (label, requeue_after) = match &result {
         Ok(()) => {
-            context.backoff.succeeded(&name);
+            context.backoff.succeeded(&backoff_key);
             ("ok", progress.requeue_after)
         }
         Err(error) => {
-            let delay = handle_failure(&input, error, &name, &mut state, &mut progress, &context).await;
+            let delay =
+                handle_failure(&input, error, &backoff_key, &mut state, &mut progress, &context).await;
             ("failed", Some(delay))
         }
     };
@@ -70,13 +71,13 @@ pub async fn run_reconcile(
 async fn handle_failure(
     input: &TopicInput,
     error: &TopicReconcileError,
-    name: &str,
+    backoff_key: &BackoffKey,
     state: &mut TopicState,
     progress: &mut TopicProgress,
     context: &Context,
 ) -> Duration {
-    let failing_for = context.backoff.failing_for(name);
-    let delay = context.backoff.failed(name);
+    let failing_for = context.backoff.failing_for(backoff_key);
+    let delay = context.backoff.failed(backoff_key);
     let key = &input.key;
 
     // Missing metadata is normal right after the operator starts.

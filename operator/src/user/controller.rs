@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     batch::{self, BatchController, BatchLoop, Sources},
-    context::{Context, RECONCILE_DEADLINE, report},
+    context::{BackoffKey, Context, RECONCILE_DEADLINE, report},
     lease::Leadership,
     triggers::{ClusterKey, Triggers},
     write::REPORT_AFTER,
@@ -241,13 +241,15 @@ async fn run_reconcile(input: UserInput, mut cache: UserCache, context: Arc<Cont
         .await
         .unwrap_or(Err(UserReconcileError::Deadline));
 
-    let name = format!("KafkaUser/{}/{}", key.namespace, key.name);
+    let backoff_key = BackoffKey::new("KafkaUser", &key);
     let (label, requeue_after) = match result {
         Ok(requeue_after) => {
-            context.backoff.succeeded(&name);
+            context.backoff.succeeded(&backoff_key);
             ("ok", requeue_after)
         }
-        Err(error) => ("failed", Some(handle_failure(&input, &error, &name, &mut cache, &context).await)),
+        Err(error) => {
+            ("failed", Some(handle_failure(&input, &error, &backoff_key, &mut cache, &context).await))
+        }
     };
 
     context.metrics.reconciled("KafkaUser", label, start.elapsed());
@@ -258,12 +260,12 @@ async fn run_reconcile(input: UserInput, mut cache: UserCache, context: Arc<Cont
 async fn handle_failure(
     input: &UserInput,
     error: &UserReconcileError,
-    name: &str,
+    backoff_key: &BackoffKey,
     cache: &mut UserCache,
     context: &Context,
 ) -> Duration {
-    let failing_for = context.backoff.failing_for(name);
-    let delay = context.backoff.failed(name);
+    let failing_for = context.backoff.failing_for(backoff_key);
+    let delay = context.backoff.failed(backoff_key);
     let key = &input.key;
 
     // Missing metadata is normal right after the operator starts.

@@ -162,7 +162,7 @@ async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action
 fn on_error(object: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>) -> Action {
     let delay = context.backoff.failed(&backoff_key(&*object));
     tracing::warn!(
-        cluster = backoff_key(&*object), %error, retry_in = ?delay,
+        cluster = backoff_key(&*object).to_string(), %error, retry_in = ?delay,
         "failed to reconcile a KafkaCluster; will retry"
     );
     Action::requeue(delay)

@@ -8,7 +8,7 @@ use crate::{
         spec::Invalid,
     },
     context::{
-        Context, RECONCILE_DEADLINE,
+        BackoffKey, Context, RECONCILE_DEADLINE,
         report::{self, ReportError},
     },
     kafka::KafkaError,
@@ -158,8 +158,8 @@ pub async fn report_interruption(
 }
 
 /// The key under which the backoff counts this object's failures.
-pub fn backoff_key<K: Resource<DynamicType = ()>>(object: &K) -> String {
-    format!("KafkaCluster/{}/{}", object.namespace().unwrap_or_default(), object.name_any())
+pub fn backoff_key<K: Resource<DynamicType = ()>>(object: &K) -> BackoffKey {
+    BackoffKey::new("KafkaCluster", &ClusterKey::of(object))
 }
 
 /// Reports a spec that cannot be applied.

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`observe`] | reads the objects of the cluster |
 //! | [`spec`] | resolves the spec into a [`spec::ValidatedCluster`], or names the field that is wrong |
+//! | [`resolve`] | reads the object stores that the spec refers to |
 //! | [`build`] | renders the desired objects |
 //! | [`volumes`] | expands, removes and rebuilds volumes |
 //! | [`check`] | verifies that the rendered nodes would start, before anything is changed |
@@ -19,6 +20,7 @@ pub mod check;
 pub mod controller;
 pub mod observe;
 pub mod plan;
+pub mod resolve;
 pub mod spec;
 pub mod status;
 pub mod volumes;

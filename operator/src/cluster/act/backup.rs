@@ -1,105 +1,14 @@
-//! Reads the stores of `spec.backup` and `spec.restore`, and records the applied settings. It makes no
-//! request for a cluster without them.
+//! Records the applied backup settings, and schedules the restore drill.
 
-use super::object_store;
 use crate::{
-    cluster::{
-        build::drill,
-        observe::{Observed, backup::mismatched_ca, resource},
-        spec::{
-            Invalid, ValidatedCluster,
-            backup::{self, AppliedBackup, BackupChoice, Requested, WithStore},
-        },
-    },
+    cluster::{build::drill, observe::Observed, spec::ValidatedCluster},
     context::Context,
     write::{self, WriteError},
 };
 use k8s_openapi::api::batch::v1::CronJob;
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, ResourceExt};
 use ottla_api::{KafkaCluster, names};
-use ottla_backup::state::{self, PlanId};
-use ottla_quorum::MetadataImage;
 use serde_json::json;
-
-/// Sets the backup settings of `cluster`. Returns whether they differ from the recorded ones.
-///
-/// # Errors
-/// The API server does not respond; within that, the settings cannot be applied.
-pub async fn resolve(
-    cluster: &mut ValidatedCluster,
-    resource: &KafkaCluster,
-    observed: &Observed,
-    context: &Context,
-) -> Result<Result<bool, Invalid>, kube::Error> {
-    let key = cluster.key();
-    let client = context.writer.client();
-    let spec = &resource.spec;
-    let has_record = resource.status.as_ref().is_some_and(|status| status.applied_backup.is_some());
-    if spec.backup.is_none() && spec.restore.is_none() && !has_record {
-        return Ok(Ok(false));
-    }
-    // The status of `resource` comes from a watch, which may lag.
-    let status = resource::status(&key, client).await?.unwrap_or_default();
-    let applied: AppliedBackup =
-        status.applied_backup.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
-    if let Err(invalid) = backup::check(resource, &applied, observed) {
-        return Ok(Err(invalid));
-    }
-
-    let starts_restore = spec.restore.is_some() && applied.restore.is_none() && observed.claims.is_empty();
-    if starts_restore && let Some(secret) = mismatched_ca(resource, client).await? {
-        return Ok(Err(Invalid::RestoreCaMismatch(secret)));
-    }
-
-    let image = context.metadata.image(&key);
-    let reported = status.restore.unwrap_or_default();
-    let own_id = cluster.cluster_id.to_string();
-    let plans = image.as_deref().map(unfinished_plans);
-    let reads = |is_own| {
-        plans.as_ref().map_or(reported.downloading_topics > 0, |all| {
-            all.iter().any(|it| (it.source == own_id) == is_own)
-        })
-    };
-    let choice = BackupChoice {
-        backup: read(
-            "spec.backup",
-            spec.backup.as_ref().map(|backup| (backup, &backup.store)),
-            cluster,
-            client,
-        )
-        .await?,
-        restore: read(
-            "spec.restore",
-            spec.restore.as_ref().map(|restore| (restore, &restore.store)),
-            cluster,
-            client,
-        )
-        .await?,
-        applied: applied.clone(),
-        is_restored: reported.point.is_some()
-            || image.as_ref().is_some_and(|image| image.configs.is_restored()),
-        reads_own: reads(true),
-        reads_other: reads(false),
-    };
-    Ok(backup::resolve(cluster, resource, choice).map(|()| cluster.backup != applied))
-}
-
-fn unfinished_plans(image: &MetadataImage) -> Vec<PlanId> {
-    let of_cluster =
-        state::get(image, state::CLUSTER, state::PLAN).filter(|_| state::restored_point(image).is_none());
-    state::topics_with(image, state::PLAN).into_iter().map(|(_, plan)| plan).chain(of_cluster).collect()
-}
-
-async fn read<T: Clone>(
-    field: &'static str,
-    wanted: Option<(&T, &String)>,
-    cluster: &ValidatedCluster,
-    client: &Client,
-) -> Result<Requested<T>, kube::Error> {
-    let Some((spec, name)) = wanted else { return Ok(Ok(None)) };
-    let store = object_store::requested(field, name, None, cluster, client).await?;
-    Ok(store.map(|store| Some(WithStore { spec: spec.clone(), store })))
-}
 
 /// Records the settings of `cluster`, before any node gets them.
 ///

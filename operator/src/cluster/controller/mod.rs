@@ -5,6 +5,7 @@ use super::{
     build::{self, address::Addresses},
     check,
     observe::{self, Observed, api, resource::Unparsed},
+    resolve,
     spec::{self, Invalid, ValidatedCluster},
     status::{
         self, Findings, Rejection,
@@ -359,8 +360,8 @@ async fn resolve_spec(
     check_policy(cluster, context)?;
 
     let mut wanted = act::node_ids::validate(cluster, observed, context).await??;
-    let is_new_store = act::object_store::resolve(&mut wanted, cluster, observed, context).await??;
-    let is_new_backup = Box::pin(act::backup::resolve(&mut wanted, cluster, observed, context)).await??;
+    let is_new_store = resolve::object_store::resolve(&mut wanted, cluster, observed, context).await??;
+    let is_new_backup = Box::pin(resolve::backup::resolve(&mut wanted, cluster, observed, context)).await??;
 
     check::configuration::validate(&wanted)?;
     Ok(Candidate { wanted, is_new_store, is_new_backup })

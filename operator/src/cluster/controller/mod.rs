@@ -3,7 +3,7 @@
 use super::{
     act::{self, dynamic_config, spec_record},
     build::{self, address::Addresses},
-    check,
+    check::{self, configuration::NewProperty},
     observe::{self, Observed, api, resource::Unparsed},
     resolve,
     spec::{self, Invalid, ValidatedCluster},
@@ -42,7 +42,7 @@ use ottla_api::{
     cluster::{AdoptionPhase, Mode},
     names,
 };
-use std::{fmt::Debug, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -231,8 +231,19 @@ async fn reconcile_cluster(
     act::resume::restore_connections(cluster, observed, context).await?;
     let volumes = volumes::reconcile(cluster, observed, context).await;
 
-    let (wanted, rejected) = choose_spec(cluster, rejected, observed, context).await?;
+    let (candidate, rejected) = choose_spec(cluster, rejected, observed, context).await?;
     let (rejection, cause) = rejected.unzip();
+
+    // Record the stores before any node gets them, so that the status never misses one that holds data.
+    if let Err(error) = record_stores(cluster, &candidate, context).await {
+        return Err(cause.unwrap_or(error));
+    }
+    let wanted = candidate.wanted;
+
+    // Record the spec before applying it, or a later fallback to the previous one would undo it.
+    if rejection.is_none() {
+        spec_record::write(cluster, &wanted, observed, context).await?;
+    }
 
     dynamic_config::record_intent(cluster, &wanted, context).await.map_err(ReconcileError::from)?;
     let done = act::execute(&wanted, observed, cluster, context).await?;
@@ -253,31 +264,20 @@ async fn choose_spec(
     rejected: Option<Invalid>,
     observed: &Observed,
     context: &Context,
-) -> Result<(ValidatedCluster, Option<(Rejection, Interruption)>), Interruption> {
+) -> Result<(Candidate, Option<(Rejection, Interruption)>), Interruption> {
     let current = match rejected {
-        None => current_spec(cluster, observed, context).await,
+        None => prepare_spec(cluster, SpecSource::Current, observed, context).await,
         Some(cause) => Err(cause.into()),
     };
     let cause = match current {
-        Ok(wanted) => return Ok((wanted, None)),
+        Ok(candidate) => return Ok((candidate, None)),
         Err(cause) => cause,
     };
 
     match last_valid_spec(cluster, observed, &cause, context).await {
-        Some((wanted, rejection)) => Ok((wanted, Some((rejection, cause)))),
+        Some((candidate, rejection)) => Ok((candidate, Some((rejection, cause)))),
         None => Err(cause),
     }
-}
-
-/// The current spec, checked and recorded as the last valid one.
-async fn current_spec(
-    cluster: &KafkaCluster,
-    observed: &Observed,
-    context: &Context,
-) -> Result<ValidatedCluster, Interruption> {
-    let wanted = accept_spec(cluster, SpecSource::Current, observed, context).await?;
-    spec_record::write(cluster, &wanted, observed, context).await?;
-    Ok(wanted)
 }
 
 /// The spec to reconcile instead of a rejected one, if one is recorded and still passes the checks.
@@ -286,15 +286,15 @@ async fn last_valid_spec(
     observed: &Observed,
     cause: &Interruption,
     context: &Context,
-) -> Option<(ValidatedCluster, Rejection)> {
+) -> Option<(Candidate, Rejection)> {
     if Bug::CertificateLoadedLate.is_injected() || Bug::InvalidSpecStopsRenewal.is_injected() {
         return None;
     }
 
     let (reason, message) = cause.rejection()?;
     let last = spec_record::read(cluster, observed, context).await.ok()??;
-    let wanted = accept_spec(&last, SpecSource::LastValid, observed, context).await.ok()?;
-    Some((wanted, Rejection { reason, message, last_valid: last.metadata.generation }))
+    let candidate = prepare_spec(&last, SpecSource::LastValid, observed, context).await.ok()?;
+    Some((candidate, Rejection { reason, message, last_valid: last.metadata.generation }))
 }
 
 /// Checks a spec against the operator's policy, which may have changed since the spec was last applied.
@@ -311,7 +311,7 @@ enum SpecSource {
     LastValid,
 }
 
-/// A valid spec that has not been checked against the running cluster yet.
+/// A validated spec whose object stores are resolved, but not recorded yet.
 struct Candidate {
     wanted: ValidatedCluster,
     /// The object store differs from the one in the status.
@@ -320,51 +320,60 @@ struct Candidate {
     is_new_backup: bool,
 }
 
-/// Resolves and checks a spec, and records its object stores if it passes.
-async fn accept_spec(
+/// The steps that the current spec, and then possibly the last valid one, must pass. Only the two commented
+/// steps write.
+async fn prepare_spec(
     cluster: &KafkaCluster,
     source: SpecSource,
-    observed: &Observed,
-    context: &Context,
-) -> Result<ValidatedCluster, Interruption> {
-    let mut candidate = resolve_spec(cluster, observed, context).await?;
-    let wanted = &candidate.wanted;
-
-    // Only a running broker can check settings that are new to it, and the operator has to reach it first.
-    let new_settings = check::configuration::new_properties(wanted, observed);
-    if !new_settings.is_empty() && wanted.mode == Mode::Running {
-        apply_network_policies(cluster, wanted, observed, context).await?;
-        match check::configuration::fetch_property_types(wanted, observed, &context.kafka)
-            .await
-            .map_err(Interruption::from)
-        {
-            Ok(keys) => check::configuration::validate_types(&new_settings, &keys)?,
-            // It has passed this check before, and applying it may be what makes the broker reachable again.
-            Err(Interruption::Unchecked(_)) if source == SpecSource::LastValid => {}
-            Err(cause) => return Err(cause),
-        }
-    }
-    check_workload(cluster, &mut candidate.wanted, observed, context).await?;
-
-    record_stores(cluster, &candidate, context).await?;
-    Ok(candidate.wanted)
-}
-
-/// Validates a spec, and resolves its node IDs and object stores. It changes no resource, but reports a
-/// skipped node ID in an event.
-async fn resolve_spec(
-    cluster: &KafkaCluster,
     observed: &Observed,
     context: &Context,
 ) -> Result<Candidate, Interruption> {
     check_policy(cluster, context)?;
 
-    let mut wanted = act::node_ids::validate(cluster, observed, context).await??;
+    // Publishes an event for each skipped node ID. All later steps need the IDs.
+    let wanted = act::node_ids::validate(cluster, observed, context).await??;
+
+    let mut candidate = resolve_stores(cluster, wanted, observed, context).await?;
+    let wanted = &mut candidate.wanted;
+    check::configuration::validate(wanted)?;
+
+    let new_properties = check::configuration::new_properties(wanted, observed);
+    if !new_properties.is_empty() && wanted.mode == Mode::Running {
+        // Only a running broker can check properties that are new to it, so the operator has to reach it.
+        apply_network_policies(cluster, wanted, observed, context).await?;
+        check_property_types(&new_properties, wanted, source, observed, context).await?;
+    }
+
+    check_workload(cluster, wanted, observed, context).await?;
+    Ok(candidate)
+}
+
+/// Reads the object stores of tiered storage and backups.
+async fn resolve_stores(
+    cluster: &KafkaCluster,
+    mut wanted: ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<Candidate, Interruption> {
     let is_new_store = resolve::object_store::resolve(&mut wanted, cluster, observed, context).await??;
     let is_new_backup = Box::pin(resolve::backup::resolve(&mut wanted, cluster, observed, context)).await??;
-
-    check::configuration::validate(&wanted)?;
     Ok(Candidate { wanted, is_new_store, is_new_backup })
+}
+
+/// Checks new properties against the types that a running broker reports.
+async fn check_property_types(
+    properties: &BTreeSet<NewProperty>,
+    wanted: &ValidatedCluster,
+    source: SpecSource,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), Interruption> {
+    match check::configuration::fetch_property_types(wanted, observed, &context.kafka).await {
+        Ok(types) => Ok(check::configuration::validate_types(properties, &types)?),
+        // It has passed this check before, and applying it may be what makes the broker reachable again.
+        Err(_) if source == SpecSource::LastValid => Ok(()),
+        Err(error) => Err(Interruption::Unchecked(error)),
+    }
 }
 
 /// Checks that the pods would start, and adds the warnings to `wanted`. It changes no resource.

@@ -41,6 +41,19 @@ fn restarted(store: &SecretStore) -> Context {
     store.context(fixtures::claims(&fixtures::cluster(|_| {})))
 }
 
+#[tokio::test]
+async fn choosing_a_spec_does_not_record_it() {
+    let store = SecretStore::default();
+    let context = restarted(&store);
+    let cluster = fixtures::cluster(|_| {});
+    let observed = observe::observe(&cluster, &context).await.unwrap();
+
+    let (_, rejected) = choose_spec(&cluster, None, &observed, &context).await.unwrap();
+
+    assert!(rejected.is_none());
+    assert!(store.take(RECORD).is_none() && store.take(STATUS).is_none());
+}
+
 fn with_typo() -> KafkaCluster {
     let mut cluster = fixtures::cluster(|spec| {
         spec["config"]["num.partition"] = json!(3);

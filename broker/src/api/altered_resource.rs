@@ -61,8 +61,8 @@ pub(super) fn check_cordoned_dirs<'a>(
     Some(TopicError { code: ErrorCode::InvalidRequest, message: message.into() })
 }
 
-/// Returns an error if this broker's listeners could not use the dynamic configs that `after` returns. Only
-/// the broker itself can read the files that they refer to.
+/// Returns an error if this broker's listeners could not use the dynamic configs that `new_configs` returns.
+/// Only the broker itself can read the files that they refer to.
 pub(super) async fn check_listener_configs(
     node: &Arc<NodeContext>,
     context: &RequestContext,

@@ -19,7 +19,7 @@ const FEATURES_FROM_ZERO_AFTER: i16 = 3;
 /// The node ID that a client sends if it expects no particular node.
 const NO_NODE: i32 = -1;
 
-/// Responds with the `served` APIs and the cluster's features. Forwarded APIs are limited to the versions
+/// Responds with the supported APIs and the cluster's features. Forwarded APIs are limited to the versions
 /// that the active controller also supports, because it may run another release, or Apache Kafka.
 pub async fn handle(
     broker: &Arc<Broker>,

@@ -1,4 +1,6 @@
-//! The requests of backup and restore, which DescribeCluster carries ([`ottla_backup::protocol`]).
+//! Ottla's backup and restore requests, which travel in tagged fields of DescribeCluster
+//! ([`ottla_backup::protocol`]). To take a consistent restore point, the backup briefly pauses the
+//! transaction coordinators (`Hold`, `Release`) and reads the partitions' offsets (`Sample`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -97,7 +99,8 @@ async fn route(
     })
 }
 
-/// A restore can copy any topic, so it needs the permission with which brokers read all topics.
+/// Authorizes and decodes the request. A restore can copy any topic, so all requests but the status need
+/// `ClusterAction`, with which brokers read all topics.
 fn authorized(
     node: &NodeContext,
     context: &RequestContext,
@@ -122,7 +125,8 @@ async fn wait_for_metadata(broker: &Broker, offset: i64) -> Result<(), BackupErr
     waited.map_err(|_| BackupError::unavailable("its metadata is behind"))
 }
 
-/// Returns the groups that took their offsets. A group with members refuses a commit without a generation.
+/// Returns the groups whose offsets were committed. A group with members rejects a commit without a
+/// generation.
 async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) -> Vec<String> {
     let mut groups = BTreeMap::<String, Vec<_>>::new();
     for GroupOffset { group, partition, offset, leader_epoch, metadata } in offsets {
@@ -159,7 +163,7 @@ async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) 
     committed
 }
 
-/// Returns the share groups that took their start offsets. A group with members refuses them.
+/// Returns the share groups whose start offsets were reset. A group with members rejects the reset.
 async fn reset_share_offsets(broker: &Broker, offsets: Vec<GroupOffset>) -> Vec<String> {
     let mut groups = BTreeMap::<String, BTreeMap<_, _>>::new();
     for GroupOffset { group, partition, offset, .. } in offsets {

@@ -33,9 +33,11 @@ pub async fn handle(
     request.resources.retain(|_| is_valid.next().unwrap_or_default());
     let forwarded = forward::handle(broker, context, request).await;
 
-    let mut others = forwarded.responses.into_iter();
-    let responses =
-        rejections.into_iter().filter_map(|rejection| rejection.or_else(|| others.next())).collect();
+    let mut controller_results = forwarded.responses.into_iter();
+    let responses = rejections
+        .into_iter()
+        .filter_map(|rejection| rejection.or_else(|| controller_results.next()))
+        .collect();
     AlterConfigsResponse { responses, ..forwarded }
 }
 
@@ -46,9 +48,9 @@ async fn validate_locally(
 ) -> Option<TopicError> {
     let id = (resource.resource_type, &*resource.resource_name);
     let values = || resource.configs.iter().filter_map(|config| Some((&config.name, config.value.as_ref()?)));
-    let after = || values().map(|(key, value)| (key.clone(), value.clone())).collect();
-    let unusable = check_listener_configs(node, context, id, after).await;
-    unusable.or_else(|| check_cordoned_dirs(node, context, id, values()))
+    let new_configs = || values().map(|(key, value)| (key.clone(), value.clone())).collect();
+    let listener_error = check_listener_configs(node, context, id, new_configs).await;
+    listener_error.or_else(|| check_cordoned_dirs(node, context, id, values()))
 }
 
 /// Replaces the configs of the resources that the principal may alter. Results are in request order.

@@ -41,7 +41,7 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
 
     let group = owned(&request.group_id);
     let image = broker.image();
-    let mut starts = BTreeMap::new();
+    let mut start_offsets = BTreeMap::new();
     let can_read =
         |topic: &RequestTopic| broker.allows(context, Operation::Read, Resource::Topic(&topic.topic_name));
     let topics: Vec<_> = request
@@ -57,7 +57,7 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
             .partitions
             .iter()
             .filter(|partition| topic.partitions.contains_key(&partition.partition_index));
-        starts.extend(
+        start_offsets.extend(
             existing.map(|partition| ((topic.id, partition.partition_index), partition.start_offset)),
         );
     }
@@ -65,7 +65,9 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
     let id = group.clone();
     let requested = broker
         .groups
-        .execute(&group, move |shard, write_context| shard.reset_share_offsets(&id, starts, write_context))
+        .execute(&group, move |shard, write_context| {
+            shard.reset_share_offsets(&id, start_offsets, write_context)
+        })
         .await?;
     let outcomes = initialize_state(broker, &group, requested).await;
 

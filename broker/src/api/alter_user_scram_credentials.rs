@@ -42,13 +42,13 @@ fn alter(
     image: &MetadataImage,
     request: &AlterUserScramCredentialsRequest,
 ) -> Decision<AlterUserScramCredentialsResponse> {
-    let removed = request
+    let deletions = request
         .deletions
         .iter()
         .map(|deletion| (&deletion.name, remove(image, &deletion.name, deletion.mechanism)));
-    let set = request.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(image, upsertion)));
+    let upsertions = request.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(image, upsertion)));
     let mut outcomes = BTreeMap::new();
-    for (user, outcome) in removed.chain(set) {
+    for (user, outcome) in deletions.chain(upsertions) {
         let duplicate_error = || {
             let message = "A user credential cannot be altered twice in the same request";
             Err(TopicError::new(ErrorCode::DuplicateResource, message))
@@ -178,10 +178,10 @@ mod tests {
         decision.records.iter().for_each(|record| image.apply(record).unwrap());
         assert_eq!(image.security.scram.len(), 1);
 
-        let removed =
+        let deletion =
             |name: &str| ScramCredentialDeletion { name: name.into(), mechanism: 1, ..Default::default() };
         let request = AlterUserScramCredentialsRequest {
-            deletions: vec![removed("ada"), removed("bob"), removed("carl")],
+            deletions: vec![deletion("ada"), deletion("bob"), deletion("carl")],
             upsertions: vec![set("carl", 1, 4096)],
             ..Default::default()
         };

@@ -67,20 +67,20 @@ pub(super) async fn check_listener_configs(
     node: &Arc<NodeContext>,
     context: &RequestContext,
     resource: (i8, &str),
-    after: impl FnOnce() -> BTreeMap<Str, Str>,
+    new_configs: impl FnOnce() -> BTreeMap<Str, Str>,
 ) -> Option<TopicError> {
-    let after = should_validate_locally(node, context, resource).then(after)?;
-    let before = node.controller.image().configs.broker(node.node_id);
-    let is_changed = |key: &Str| is_dynamic_security_key(key) && before.get(key) != after.get(key);
+    let new_configs = should_validate_locally(node, context, resource).then(new_configs)?;
+    let old_configs = node.controller.image().configs.broker(node.node_id);
+    let is_changed = |key: &Str| is_dynamic_security_key(key) && old_configs.get(key) != new_configs.get(key);
 
-    for key in after.keys().filter(|key| is_changed(key) && node.config.is_for_unknown_listener(key)) {
+    for key in new_configs.keys().filter(|key| is_changed(key) && node.config.is_for_unknown_listener(key)) {
         warn!(
             "{key} has no effect: this broker has no such listener. Check its name, and write it in lower case"
         );
     }
 
-    let node = before.keys().chain(after.keys()).any(is_changed).then(|| Arc::clone(node))?;
-    let error = tokio::task::spawn_blocking(move || node.access.check(&after)).await.ok()?.err()?;
+    let node = old_configs.keys().chain(new_configs.keys()).any(is_changed).then(|| Arc::clone(node))?;
+    let error = tokio::task::spawn_blocking(move || node.access.check(&new_configs)).await.ok()?.err()?;
     Some(TopicError::new(ErrorCode::InvalidRequest, error.to_string()))
 }
 

@@ -25,7 +25,7 @@ pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ApiVersionsRequest,
-    served: &[ApiKey],
+    supported_apis: &[ApiKey],
 ) -> ApiVersionsResponse {
     if is_valid(&request) && is_misrouted(&request, &broker.node.cluster_id, broker.node.node_id) {
         return error_response(ErrorCode::RebootstrapRequired);
@@ -33,28 +33,31 @@ pub async fn handle(
 
     context.lifetime.record_software(&request.client_software_name, &request.client_software_version);
     let controller = broker.channel.api_versions();
-    let offered = served.iter().filter_map(|api| advertised_versions(*api, controller.as_deref()));
-    build_response(offered, &broker.image(), context, &request)
+    let api_versions =
+        supported_apis.iter().filter_map(|api| advertised_versions(*api, controller.as_deref()));
+    build_response(api_versions, &broker.image(), context, &request)
 }
 
 /// The versions of an API that clients may use. `controller` has the versions that the active controller
 /// serves, if that is another node.
 fn advertised_versions(api: ApiKey, controller: Option<&Versions>) -> Option<ApiVersion> {
-    let own = range(api);
-    let Some(served) = controller.filter(|_| CONTROLLER_APIS.contains(&api)) else { return Some(own) };
+    let local_versions = range(api);
+    let Some(controller_versions) = controller.filter(|_| CONTROLLER_APIS.contains(&api)) else {
+        return Some(local_versions);
+    };
 
-    let (lowest, highest) = *served.get(&api.code())?;
+    let (lowest, highest) = *controller_versions.get(&api.code())?;
     let common = ApiVersion {
-        min_version: own.min_version.max(lowest),
-        max_version: own.max_version.min(highest),
-        ..own
+        min_version: local_versions.min_version.max(lowest),
+        max_version: local_versions.max_version.min(highest),
+        ..local_versions
     };
     (common.min_version <= common.max_version).then_some(common)
 }
 
 /// Builds the response of a listener that serves these APIs.
 pub(crate) fn build_response(
-    served: impl Iterator<Item = ApiVersion>,
+    api_versions: impl Iterator<Item = ApiVersion>,
     image: &MetadataImage,
     context: &RequestContext,
     request: &ApiVersionsRequest,
@@ -64,7 +67,7 @@ pub(crate) fn build_response(
     }
 
     ApiVersionsResponse {
-        api_keys: served.collect(),
+        api_keys: api_versions.collect(),
         supported_features: supported_features(context.api_version),
         finalized_features_epoch: image.offset(),
         finalized_features: finalized_features(image),
@@ -132,8 +135,10 @@ fn is_valid(request: &ApiVersionsRequest) -> bool {
         ends.iter().all(|end| end.is_some_and(|c| c.is_ascii_alphanumeric()))
             && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
     };
-    let names_both = request.cluster_id.is_some() == (request.node_id != NO_NODE);
-    names_both && identifier(&request.client_software_name) && identifier(&request.client_software_version)
+    let has_both_ids_or_neither = request.cluster_id.is_some() == (request.node_id != NO_NODE);
+    has_both_ids_or_neither
+        && identifier(&request.client_software_name)
+        && identifier(&request.client_software_version)
 }
 
 #[cfg(test)]

@@ -35,13 +35,13 @@ pub async fn create(
     let mut errors: Vec<_> =
         forbidden.into_iter().map(|name| (name, ErrorCode::TopicAuthorizationFailed)).collect();
 
-    let waiting: Vec<Str> = allowed.clone();
+    let pending_names: Vec<Str> = allowed.clone();
     // The topics are created on the client's behalf, but without throttling its connection.
     let context = RequestContext { api_version: VERSION, mute: Mute::default(), ..context.clone() };
     let creation = tokio::spawn(create_allowed(Arc::clone(broker), context, allowed));
     match tokio::time::timeout(CREATE_TIMEOUT, creation).await {
         Ok(Ok(failed)) => errors.extend(failed),
-        _ => errors.extend(waiting.into_iter().map(|name| (name, ErrorCode::LeaderNotAvailable))),
+        _ => errors.extend(pending_names.into_iter().map(|name| (name, ErrorCode::LeaderNotAvailable))),
     }
 
     errors

@@ -63,7 +63,7 @@ async fn route(
         BackupRequest::Release(ReleaseRequest { nonce }) => {
             ReleaseRequest::respond(&Ok(leader::release(&broker.transactions, nonce).await))
         }
-        BackupRequest::Epochs(wanted) => EpochsRequest::respond(&Ok(backup.logs().epochs(&wanted.0))),
+        BackupRequest::Epochs(partitions) => EpochsRequest::respond(&Ok(backup.logs().epochs(&partitions.0))),
         BackupRequest::Upload(request) => UploadRequest::respond(&backup.upload(request).await),
         BackupRequest::Downloaded(DownloadedRequest { metadata_offset }) => {
             wait_for_metadata(broker, metadata_offset).await?;
@@ -119,10 +119,10 @@ fn authorized(
 }
 
 async fn wait_for_metadata(broker: &Broker, offset: i64) -> Result<(), BackupError> {
-    let waited =
+    let result =
         tokio::time::timeout(METADATA_TIMEOUT, broker.wait_for_metadata(|image| image.offset() >= offset))
             .await;
-    waited.map_err(|_| BackupError::unavailable("its metadata is behind"))
+    result.map_err(|_| BackupError::unavailable("its metadata is behind"))
 }
 
 /// Returns the groups whose offsets were committed. A group with members rejects a commit without a
@@ -171,15 +171,15 @@ async fn reset_share_offsets(broker: &Broker, offsets: Vec<GroupOffset>) -> Vec<
     }
 
     let mut restored = Vec::new();
-    for (group, starts) in groups {
+    for (group, start_offsets) in groups {
         let id = Str::from(group.as_str());
-        let own = id.clone();
-        let begun = broker
-            .groups
-            .execute(&id, move |shard, write_context| shard.reset_share_offsets(&own, starts, write_context));
-        let Ok(begun) = begun.await else { continue };
+        let group_id = id.clone();
+        let pending_states = broker.groups.execute(&id, move |shard, write_context| {
+            shard.reset_share_offsets(&group_id, start_offsets, write_context)
+        });
+        let Ok(pending_states) = pending_states.await else { continue };
 
-        if initialize_state(broker, &id, begun).await.values().all(Result::is_ok) {
+        if initialize_state(broker, &id, pending_states).await.values().all(Result::is_ok) {
             restored.push(group);
         }
     }
@@ -195,14 +195,14 @@ async fn abort_writers(broker: &Broker, topic: &str) -> Result<BTreeMap<i32, Vec
     let mut aborted = BTreeMap::new();
     for index in broker.transactions.hosted_partitions() {
         let topic = topic.to_owned();
-        let answer = broker.transactions.submit_to_partition::<Vec<Str>, _>(
+        let response = broker.transactions.submit_to_partition::<Vec<Str>, _>(
             index,
             move |transactions, write_context, reply| {
                 let ids = transactions.abort_writers_of(&topic, write_context);
                 write_context.respond(reply, Ok(ids));
             },
         );
-        if let Ok(ids) = answer.await {
+        if let Ok(ids) = response.await {
             aborted.insert(index, ids.iter().map(ToString::to_string).collect());
         }
     }

@@ -32,7 +32,7 @@ impl Call {
         &self,
         api: ApiKey,
         header: RequestHeader,
-        (principal, evidence): (Principal, AuthMethod),
+        (principal, auth_method): (Principal, AuthMethod),
         address: IpAddr,
         bytes: usize,
     ) -> Self {
@@ -43,7 +43,7 @@ impl Call {
             correlation_id: header.correlation_id,
             client_id: header.client_id,
             principal,
-            evidence,
+            evidence: auth_method,
             listener: self.context.listener.clone(),
             client_address: address,
             client_host: Str::from(format!("/{address}")),

@@ -46,13 +46,17 @@ pub async fn handle(
         }
     };
 
-    let all =
+    let results =
         describe_all(broker, context, (request.group_ids, request.include_authorized_operations), describe)
             .await;
-    ConsumerGroupDescribeResponse { groups: all.into_iter().map(row).collect(), ..Default::default() }
+    ConsumerGroupDescribeResponse { groups: results.into_iter().map(row).collect(), ..Default::default() }
 }
 
-fn describe_group(group: &ConsumerGroup, limits: &ConsumerSettings, image: &MetadataImage) -> DescribedGroup {
+fn describe_group(
+    group: &ConsumerGroup,
+    settings: &ConsumerSettings,
+    image: &MetadataImage,
+) -> DescribedGroup {
     let member = |(id, member): (&Str, &Arc<ConsumerMember>)| {
         let current = group.current(id);
         DescribedMember {
@@ -75,7 +79,7 @@ fn describe_group(group: &ConsumerGroup, limits: &ConsumerSettings, image: &Meta
         group_state: group.state().name().into(),
         group_epoch: group.epoch(),
         assignment_epoch: group.target_epoch(),
-        assignor_name: group.assignor(limits).name().into(),
+        assignor_name: group.assignor(settings).name().into(),
         members: group.members().iter().map(member).collect(),
         ..Default::default()
     }
@@ -83,12 +87,12 @@ fn describe_group(group: &ConsumerGroup, limits: &ConsumerSettings, image: &Meta
 
 /// Deleted topics are left out.
 fn assignment(partitions: &Partitions, image: &MetadataImage) -> Assignment {
-    let named = |(topic_id, partitions)| {
+    let with_topic_name = |(topic_id, partitions)| {
         let topic_name = image.topics.by_id(&topic_id)?.name.clone();
         Some(TopicPartitions { topic_id, topic_name, partitions, ..Default::default() })
     };
     Assignment {
-        topic_partitions: by_topic(partitions).into_iter().filter_map(named).collect(),
+        topic_partitions: by_topic(partitions).into_iter().filter_map(with_topic_name).collect(),
         ..Default::default()
     }
 }

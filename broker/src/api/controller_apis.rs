@@ -238,8 +238,9 @@ fn start_handler<R: ControllerApi>(
 ) -> Result<ControllerFuture<'_>, FatalRequestError> {
     let request = call.decode::<R>(body)?;
     Ok(Box::pin(async move {
-        let (mut response, spent) = timed(pin!(R::handle_on_controller(node, &call.context, request))).await;
-        let throttle_ms = call.context.throttle_time(&node.quotas, spent);
+        let (mut response, handler_time) =
+            timed(pin!(R::handle_on_controller(node, &call.context, request))).await;
+        let throttle_ms = call.context.throttle_time(&node.quotas, handler_time);
         if let Some(time) = R::throttle_time(&mut response) {
             *time = throttle_ms.max(*time);
         }

@@ -44,12 +44,12 @@ fn create(
     request: &CreateAclsRequest,
     new_id: &mut impl FnMut() -> Result<Uuid, TopicError>,
 ) -> Decision<CreateAclsResponse> {
-    let has_ranges = image.metadata_version().is_some_and(|level| level.has_host_ranges());
+    let supports_cidr = image.metadata_version().is_some_and(|level| level.has_host_ranges());
     let mut existing: HashSet<_> = image.security.acls.values().map(key).collect();
     let mut records = Vec::new();
     let mut results = Vec::new();
     for creation in &request.creations {
-        let added = record(creation, has_ranges).and_then(|record| {
+        let added = record(creation, supports_cidr).and_then(|record| {
             if existing.insert(key(&record)) {
                 records.push(MetadataRecord::from(AccessControlEntryRecord { id: new_id()?, ..record }));
             }
@@ -77,9 +77,9 @@ fn key(record: &AccessControlEntryRecord) -> impl Eq + std::hash::Hash + use<> {
 }
 
 /// Validates an ACL and builds its record, without an ID.
-fn record(creation: &AclCreation, has_ranges: bool) -> Result<AccessControlEntryRecord, TopicError> {
+fn record(creation: &AclCreation, supports_cidr: bool) -> Result<AccessControlEntryRecord, TopicError> {
     let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
-    let any = |code: i8| if code == 1 { "ANY" } else { "UNKNOWN" };
+    let code_name = |code: i8| if code == 1 { "ANY" } else { "UNKNOWN" };
     let name = &creation.resource_name;
     let kind = ResourceType::from_code(creation.resource_type);
 
@@ -90,24 +90,24 @@ fn record(creation: &AclCreation, has_ranges: bool) -> Result<AccessControlEntry
         return invalid("Invalid empty resource name".to_owned());
     }
     if kind.is_none() {
-        return invalid(format!("Invalid resourceType {}", any(creation.resource_type)));
+        return invalid(format!("Invalid resourceType {}", code_name(creation.resource_type)));
     }
     match creation.resource_pattern_type {
         3 | 4 => {}
         2 => return invalid("Invalid patternType MATCH".to_owned()),
-        other => return invalid(format!("Invalid patternType {}", any(other))),
+        other => return invalid(format!("Invalid patternType {}", code_name(other))),
     }
     if Operation::from_code(creation.operation).is_none() {
-        return invalid(format!("Invalid operation {}", any(creation.operation)));
+        return invalid(format!("Invalid operation {}", code_name(creation.operation)));
     }
     if ![2, 3].contains(&creation.permission_type) {
-        return invalid(format!("Invalid permissionType {}", any(creation.permission_type)));
+        return invalid(format!("Invalid permissionType {}", code_name(creation.permission_type)));
     }
     if Principal::parse(&creation.principal).is_none() {
         let reason = "(no colon is present separating the principal type from the principal name)";
         return invalid(format!("Could not parse principal from `{}` {reason}", creation.principal));
     }
-    check_host(&creation.host, has_ranges)?;
+    check_host(&creation.host, supports_cidr)?;
 
     Ok(AccessControlEntryRecord {
         resource_type: creation.resource_type,
@@ -123,7 +123,7 @@ fn record(creation: &AclCreation, has_ranges: bool) -> Result<AccessControlEntry
 
 /// As in Kafka, any nonempty host is accepted, even if no client could match it. Only CIDR ranges are
 /// validated.
-fn check_host(host: &str, has_ranges: bool) -> Result<(), TopicError> {
+fn check_host(host: &str, supports_cidr: bool) -> Result<(), TopicError> {
     if host.is_empty() {
         return Err(TopicError::new(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty"));
     }
@@ -131,7 +131,7 @@ fn check_host(host: &str, has_ranges: bool) -> Result<(), TopicError> {
         return Ok(());
     }
 
-    if !has_ranges {
+    if !supports_cidr {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(TopicError::new(ErrorCode::UnsupportedVersion, message));
     }

@@ -16,7 +16,7 @@ use crate::api::{Call, FatalRequestError};
 use crate::broker::NodeContext;
 use crate::net::{HandlerFuture, HandlerOutcome};
 
-macro_rules! among_nodes {
+macro_rules! inter_node_apis {
     ($($api:ident: $request:ident, $response:ident => |$node:ident, $call:ident, $decoded:ident| $handler:expr;)+) => {
         /// The inter-node APIs. They require `ClusterAction` on the cluster.
         pub(super) const SERVED: &[ApiKey] = &[$(ApiKey::$api),+];
@@ -57,7 +57,7 @@ macro_rules! quorum {
     };
 }
 
-among_nodes! {
+inter_node_apis! {
     Vote: VoteRequest, VoteResponse => |node, _call, request| quorum!(node, Vote, VoteResponse, request);
     BeginQuorumEpoch: BeginQuorumEpochRequest, BeginQuorumEpochResponse => |node, _call, request|
         quorum!(node, BeginQuorumEpoch, BeginQuorumEpochResponse, request);
@@ -103,12 +103,12 @@ async fn heartbeat(
     let epoch = request.broker_epoch;
     let response = node.controller.broker_heartbeat(request, arrived_ms(call)).await;
 
-    let lifetime = &call.context.lifetime;
-    if response.error_code == 0 && lifetime.is_first_heartbeat(epoch) {
+    let connection = &call.context.lifetime;
+    if response.error_code == 0 && connection.is_first_heartbeat(epoch) {
         let node = Arc::clone(node);
-        let lifetime = Arc::clone(lifetime);
+        let connection = Arc::clone(connection);
         tokio::spawn(async move {
-            lifetime.ended().await;
+            connection.ended().await;
             on_heartbeat_connection_closed(&node.controller, id, epoch).await;
         });
     }

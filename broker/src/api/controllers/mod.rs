@@ -191,8 +191,8 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<HandlerFut
             let request: ApiVersionsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
                 let image = node.controller.image();
-                let served = SERVED.iter().copied().map(api_versions::range);
-                let response = api_versions::build_response(served, &image, &call.context, &request);
+                let versions = SERVED.iter().copied().map(api_versions::range);
+                let response = api_versions::build_response(versions, &image, &call.context, &request);
                 call.encode(&response).map(HandlerOutcome::Now)
             }))
         }
@@ -200,29 +200,29 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<HandlerFut
             let request: DescribeConfigsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
                 let image = node.controller.image();
-                let (mut response, spent) = timed(pin!(async {
+                let (mut response, handler_time) = timed(pin!(async {
                     describe_configs::build_response(&node, &image, &call.context, request)
                 }))
                 .await;
-                response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
+                response.throttle_time_ms = call.context.throttle_time(&node.quotas, handler_time);
                 call.encode(&response).map(HandlerOutcome::Now)
             }))
         }
         ApiKey::DescribeAcls => {
             let request: DescribeAclsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
-                let (mut response, spent) =
+                let (mut response, handler_time) =
                     timed(pin!(async { describe_acls::build_response(&node, &call.context, request) })).await;
-                response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
+                response.throttle_time_ms = call.context.throttle_time(&node.quotas, handler_time);
                 call.encode(&response).map(HandlerOutcome::Now)
             }))
         }
         ApiKey::DescribeCluster => {
             let request: DescribeClusterRequest = call.decode(body)?;
             Ok(Box::pin(async move {
-                let (mut response, spent) =
+                let (mut response, handler_time) =
                     timed(pin!(describe_cluster::controllers(&node, &call.context, request))).await;
-                response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
+                response.throttle_time_ms = call.context.throttle_time(&node.quotas, handler_time);
                 call.encode(&response).map(HandlerOutcome::Now)
             }))
         }

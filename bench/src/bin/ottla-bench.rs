@@ -1,4 +1,8 @@
 //! `ottla-bench`: runs Apache Kafka and Ottla alternately under the same load.
+//!
+//! `pour` and `drain` are the producer and consumer load generators, `flood` produces at peak rate, `strain`
+//! is the noisy-neighbor test, and `closed` benchmarks a secured cluster. `floor` is a minimal baseline
+//! server that shows the lowest possible CPU cost.
 
 use std::process::ExitCode;
 

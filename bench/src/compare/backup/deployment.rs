@@ -1,4 +1,5 @@
-//! Starts brokers with and without backup, and checks that a load is backed up.
+//! Starts brokers with and without backup, and checks that a load is backed up. Once per backup interval, a
+//! broker writes a restore point: a consistent state that the cluster can be restored to.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -19,7 +20,7 @@ use crate::compare::{BrokerKind, BrokerOptions, Cluster, Node, READY_TIMEOUT};
 const NEWEST_POINT: &str = "ottla_backup_newest_point_timestamp_seconds ";
 const METRICS_POLL: Duration = Duration::from_millis(100);
 
-/// Selects the ports and the directory, so that both brokers of a pair can keep running.
+/// Selects the ports and the directory, so that the two compared brokers can run at the same time.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Side {
     Measured,
@@ -32,7 +33,7 @@ pub(super) struct Broker {
     pub home: Scratch,
 }
 
-/// A MinIO with one backup.
+/// A MinIO server that stores one backup.
 pub(super) struct Bucket {
     pub client: Arc<dyn Store>,
     pub runtime: Runtime,
@@ -44,7 +45,7 @@ pub(super) struct BackedUpBroker {
     pub bucket: Bucket,
 }
 
-/// The work from the last point before a load to the first point after it.
+/// Backup activity from the last restore point before a load to the first restore point after it.
 pub(super) struct BackupWork {
     pub points: usize,
     pub points_under_load: usize,
@@ -114,8 +115,8 @@ impl BackedUpBroker {
         Ok(Self { broker: Broker::start(options, side, cpu, &properties)?, bucket })
     }
 
-    /// Starts `load` just after a point, so that all runs meet the same number of uploads, and waits until it
-    /// is backed up. `load` returns its result and the bytes that it has produced.
+    /// Starts `load` just after a restore point, so that every run overlaps the same number of uploads. Then
+    /// waits until its records are backed up. `load` returns its result and the bytes produced.
     pub fn run<T>(
         &mut self,
         load: impl FnOnce(&mut Broker) -> anyhow::Result<(T, f64)>,
@@ -150,7 +151,7 @@ impl BackedUpBroker {
         })
     }
 
-    /// The Unix time of the newest complete point in seconds, or 0.
+    /// The Unix time of the newest complete restore point in seconds, or 0.
     fn newest_point(&mut self) -> anyhow::Result<u64> {
         self.broker.cluster.pids()?;
         let address = self.broker.node()?.http_address();

@@ -1,4 +1,5 @@
-//! Measures continuous backup and restore on single nodes. Each result is a ratio from pairs of runs.
+//! Benchmarks continuous backup and restore on single nodes. Each result is the ratio of a measured run to a
+//! baseline run. The two form a pair, which is repeated `--pairs` times.
 
 mod deployment;
 mod overhead;
@@ -95,11 +96,11 @@ enum Measure {
     Download,
 }
 
-/// Runs the measures, writes the results after each, and prints the final table.
+/// Runs the selected benchmarks, writes the results after each, and prints the final table.
 ///
 /// # Errors
 ///
-/// A measure failed. The others still run.
+/// Fails if any benchmark fails, after running the remaining ones.
 pub fn run(mut options: Options) -> anyhow::Result<()> {
     if options.quick {
         (options.pairs, options.seconds, options.producers) = (1, INTERVAL_SECONDS, 1);

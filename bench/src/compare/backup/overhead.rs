@@ -1,4 +1,5 @@
-//! Runs the same load in turn on a broker with backup and on one without.
+//! Measures the overhead of backup by running the same load alternately on brokers with and without it. In
+//! the results, "points" are restore points, which the broker uploads once per backup interval.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::compare::store::join;
 use crate::compare::store::report::Report;
 
 const PARTITIONS: i32 = 8;
-/// The ramp also moves both ends of a measurement between two points, so that it has whole uploads.
+/// The ramp-up also makes the measurement start and end between restore points, so that it covers only
+/// complete uploads.
 const RAMP_SECONDS: u16 = 2;
 
 pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<()> {
@@ -36,7 +38,7 @@ pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<
     Ok(())
 }
 
-/// The broker and the clients have one CPU each. If they filled both, the store would starve.
+/// Pins the broker and the clients to one CPU each. If they saturated both CPUs, MinIO would starve.
 pub(super) fn transactions(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let (mut backed_up, mut plain) = start(options, Some(BROKER_CPU))?;
     let pairs = || {
@@ -52,7 +54,7 @@ pub(super) fn transactions(options: &Options, report: &mut Report) -> anyhow::Re
         Ok(())
     };
 
-    // Later measures must not inherit the affinity.
+    // Use a separate thread, so that later benchmarks do not inherit the CPU affinity.
     std::thread::scope(|scope| join(scope.spawn(pairs)))
 }
 
@@ -69,6 +71,7 @@ fn start(options: &Options, cpu: Option<usize>) -> anyhow::Result<(BackedUpBroke
 fn produce(options: &Options, broker: &mut Broker) -> anyhow::Result<(LoadRun, f64)> {
     let seconds = options.seconds + RAMP_SECONDS;
     let rate = options.latency_rate;
+    // `pour` is the producer load generator.
     let command = format!("pour --topic={TOPIC} --rate={rate} --seconds={seconds} --ramp={RAMP_SECONDS}");
     let arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
 

@@ -1,5 +1,6 @@
-//! Counts the PUTs for the same batches in many partitions and in few. Both sides run at once, because the
-//! counts do not depend on speed while the rate is kept.
+//! Compares the number of object store PUTs when the same data goes to many partitions and to few. Both
+//! brokers run concurrently, because CPU contention does not affect the counts as long as the producers
+//! sustain their rate.
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -53,8 +54,8 @@ fn start(options: &Options, name: &str, side: Side, partitions: i32) -> anyhow::
     Ok(backed_up)
 }
 
-/// Writes batches of one record to the partitions in turn. A client library would make larger batches for
-/// fewer partitions. Returns the MB/s and the bytes produced.
+/// Writes single-record batches to the partitions round-robin. A client library would build larger batches
+/// for fewer partitions. Returns the MB/s and the bytes produced.
 fn produce(options: &Options, broker: &Broker, partitions: i32, bytes: f64) -> anyhow::Result<(f64, f64)> {
     let mut connection = Connection::open(broker.cluster.first_address()?, "backup")?;
     let mut batch = BatchBuilder::new(0);

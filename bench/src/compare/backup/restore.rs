@@ -1,4 +1,5 @@
-//! Restores a backup of one partition into new brokers, and times the first requests and the download.
+//! Restores a backup of one partition into new brokers, and times the first requests and the download. A
+//! backup stores its record batches in objects called packs.
 
 use std::time::Instant;
 
@@ -19,7 +20,7 @@ const NEW_CLUSTER_ID: &str = "q1Sh-9_ISia_zwGINzRvyQ";
 const SEGMENT_BYTES: u64 = 1 << 30;
 const MAX_PACK_BYTES: usize = 64 << 20;
 
-/// A backup whose cluster is gone.
+/// A backup whose source cluster has been deleted.
 pub(super) struct StoredBackup {
     bucket: Bucket,
     log_bytes: u64,
@@ -69,10 +70,11 @@ impl StoredBackup {
         Ok(Self { end_offset: partition.end_offset()?, log_bytes, bucket: source.bucket })
     }
 
-    /// Starts a broker on an empty disk. Returns it, its future partition and the time of its start.
+    /// Starts a restoring broker on an empty disk. Returns the broker, the partition that it will restore,
+    /// and the start time.
     fn restore(&self, options: &Options) -> anyhow::Result<(Broker, Partition, Instant)> {
         let Bucket { client, runtime, minio } = &self.bucket;
-        // A killed broker leaves its plan behind.
+        // Delete the restore plan that the previous, killed broker left in the bucket.
         runtime.block_on(client.delete(&self.bucket.list("restores")?))?;
 
         let mut properties = minio.properties("ottla.restore.store.");
@@ -88,7 +90,8 @@ impl StoredBackup {
         Ok((broker, partition, start))
     }
 
-    /// Seconds until a record is acknowledged, and until offset 0 is fetched too. Then it kills the broker.
+    /// Returns the seconds until the first produce is acknowledged, and until offset 0 is fetched. Kills the
+    /// broker afterward.
     fn time_first_requests(&self, options: &Options) -> anyhow::Result<(f64, f64)> {
         let (mut broker, partition, start) = self.restore(options)?;
         let acknowledged = first_ack::wait(partition.leader, TOPIC, start + READY_TIMEOUT);
@@ -108,8 +111,9 @@ impl StoredBackup {
         Ok((produced, fetched))
     }
 
-    /// Seconds from the download's start until the store has sent the log, and until it is synced and in
-    /// place. The third time is from the broker's start until then.
+    /// Returns three durations in seconds: from the start of the download until all bytes are received, from
+    /// the start of the download until the segments are synced, and from broker startup until they are
+    /// synced.
     fn time_download(&self, options: &Options) -> anyhow::Result<[f64; 3]> {
         let (mut broker, partition, start) = self.restore(options)?;
         let mut time_of = |what, condition: &mut dyn FnMut() -> bool| {
@@ -134,7 +138,7 @@ impl StoredBackup {
         Ok([received - began, synced - began, synced])
     }
 
-    /// MB/s of GETs of all packs.
+    /// The baseline download rate in MB/s, using parallel GETs of all pack objects.
     fn raw_rate(&self, options: &Options) -> anyhow::Result<f64> {
         let packs = self.bucket.list("packs")?;
         let start = Instant::now();

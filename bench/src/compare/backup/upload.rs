@@ -14,7 +14,7 @@ use crate::load::MB;
 const CONNECTION_BYTES_PER_SECOND: u64 = 5_000_000;
 const TARGET_MB_PER_SECOND: f64 = 60.0;
 const SEGMENT_BYTES: u64 = 1 << 30;
-/// More than the points of an idle broker add up to.
+/// The upload counts as started after this many bytes, which is more than an idle broker uploads.
 const FIRST_BYTES: u64 = 100_000;
 
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
@@ -24,7 +24,8 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
     Ok(())
 }
 
-/// Times what is left when the producer has finished, including the pauses between points.
+/// Returns the MB/s at which the backlog is uploaded after the producer finishes, including the pauses
+/// between restore points.
 fn rate(options: &Options) -> anyhow::Result<f64> {
     let mut source = BackedUpBroker::start(options, "upload", Side::Measured, None)?;
     source.bucket.minio.proxy.set_upload_rate(CONNECTION_BYTES_PER_SECOND);
@@ -45,7 +46,7 @@ fn rate(options: &Options) -> anyhow::Result<f64> {
     wait_for_bytes(log_bytes)?;
     let seconds = start.elapsed().as_secs_f64();
 
-    // Repeated requests would count as progress.
+    // Check that little was uploaded twice, because retries would inflate the rate.
     source.wait_until_backed_up()?;
     received += source.bucket.minio.proxy.take_traffic().uploaded;
     ensure!(received <= log_bytes + log_bytes / 20, "the store received {received} bytes for {log_bytes}");

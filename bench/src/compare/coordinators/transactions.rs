@@ -65,7 +65,8 @@ fn peak_rate(target: &Target, interval: Duration, partitions: i32) -> anyhow::Re
     rate(target, count, interval, partitions)
 }
 
-/// Transactions per second of producers that never pause. Each has one record of 1 KiB for [`TOPIC`].
+/// Measures transactions per second without rate limiting. Each transaction writes one 1 KiB record to
+/// [`TOPIC`].
 pub(crate) fn unpaced(node: &mut Node, producers: u64, time: Duration) -> anyhow::Result<f64> {
     let target = Target { address: node.address(), pid: node.pid()?, time, round: 0, share_topics: 0 };
     target.find_coordinator(1)?;

@@ -184,12 +184,16 @@ impl Target {
 
     fn ready_partition_count(&self, topic: &str) -> anyhow::Result<i32> {
         let metadata = self.admin()?.inner().fetch_metadata(Some(topic), Duration::from_secs(10))?;
-        let found =
-            metadata.topics().iter().find(|found| found.name() == topic).context("not in the metadata")?;
+        let topic_metadata = metadata
+            .topics()
+            .iter()
+            .find(|topic_metadata| topic_metadata.name() == topic)
+            .context("not in the metadata")?;
 
-        let with_leader = found.partitions().iter().filter(|partition| partition.leader() >= 0).count();
+        let with_leader =
+            topic_metadata.partitions().iter().filter(|partition| partition.leader() >= 0).count();
         anyhow::ensure!(
-            with_leader > 0 && with_leader == found.partitions().len(),
+            with_leader > 0 && with_leader == topic_metadata.partitions().len(),
             "partitions have no leader yet"
         );
         Ok(i32::try_from(with_leader)?)

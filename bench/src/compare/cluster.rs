@@ -22,11 +22,11 @@ impl Cluster {
     pub fn format(
         kind: BrokerKind,
         home: &Path,
-        programs: &BrokerOptions,
+        broker_options: &BrokerOptions,
         nodes: u16,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let cluster = Self::configure(kind, home, programs, nodes, extra_properties)?;
+        let cluster = Self::configure(kind, home, broker_options, nodes, extra_properties)?;
         cluster.nodes.iter().try_for_each(Node::format_storage)?;
         Ok(cluster)
     }
@@ -35,14 +35,14 @@ impl Cluster {
     pub(super) fn configure(
         kind: BrokerKind,
         home: &Path,
-        programs: &BrokerOptions,
+        broker_options: &BrokerOptions,
         nodes: u16,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
         let slot = |index| NodeSlot { index, nodes };
         let home = |index: u16| home.with_extension(index.to_string());
         let nodes = (0..nodes)
-            .map(|index| Node::configure(kind, home(index), programs, slot(index), extra_properties));
+            .map(|index| Node::configure(kind, home(index), broker_options, slot(index), extra_properties));
         Ok(Self { nodes: nodes.collect::<Result<_, _>>()? })
     }
 

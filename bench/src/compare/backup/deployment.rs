@@ -61,12 +61,12 @@ impl Broker {
         properties: &[(String, String)],
     ) -> anyhow::Result<Self> {
         let home = Scratch::create(&options.disk, &format!("backup-{side:?}"))?;
-        let programs =
+        let broker_options =
             BrokerOptions { port: options.programs.port + 3 * side as u16, ..options.programs.clone() };
         let mut cluster = Cluster::configure(
             BrokerKind::Ottla,
             &home.path().join("node"),
-            &programs,
+            &broker_options,
             1,
             &borrowed(properties),
         )?;

@@ -109,7 +109,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
     }
 
     let options = &options;
-    let mut shared = None;
+    let mut cached_backup = None;
     Report::collect(&options.output, "backup", &options.measures, |measure, report| {
         let measure = match measure {
             Measure::Latency => return overhead::latency(options, report),
@@ -121,7 +121,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
         };
 
         let write = || restore::StoredBackup::write(options, "small", options.backup_mb);
-        let small = shared.take().map_or_else(write, Ok)?;
-        measure(options, shared.insert(small), report)
+        let small_backup = cached_backup.take().map_or_else(write, Ok)?;
+        measure(options, cached_backup.insert(small_backup), report)
     })
 }

@@ -20,12 +20,12 @@ const PARTITIONS: i32 = 8;
 const RAMP_SECONDS: u16 = 2;
 
 pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let (mut backed_up, mut plain) = start(options, None)?;
+    let (mut backed_up, mut baseline) = start(options, None)?;
     for _ in 0..options.pairs {
-        let (without, _) = produce(options, &mut plain)?;
-        let (with, work) = backed_up.run(|broker| produce(options, broker))?;
+        let (without_backup, _) = produce(options, &mut baseline)?;
+        let (with_backup, work) = backed_up.run(|broker| produce(options, broker))?;
 
-        let sides = [&with, &without];
+        let sides = [&with_backup, &without_backup];
         report
             .pair("latency: p99 ms, with backup / without", sides.map(|phase| phase.outcome.latency.p99_ms));
         report.pair("latency: p50 ms", sides.map(|phase| phase.outcome.latency.p50_ms));
@@ -40,13 +40,13 @@ pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<
 
 /// Pins the broker and the clients to one CPU each. If they saturated both CPUs, MinIO would starve.
 pub(super) fn transactions(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let (mut backed_up, mut plain) = start(options, Some(BROKER_CPU))?;
-    let pairs = || {
+    let (mut backed_up, mut baseline) = start(options, Some(BROKER_CPU))?;
+    let run_pairs = || {
         pin_clients()?;
         for _ in 0..options.pairs {
-            let (without, _) = commit(options, &mut plain)?;
-            let (with, work) = backed_up.run(|broker| commit(options, broker))?;
-            report.pair("transactions: per second, with backup / without", [with, without]);
+            let (without_backup, _) = commit(options, &mut baseline)?;
+            let (with_backup, work) = backed_up.run(|broker| commit(options, broker))?;
+            report.pair("transactions: per second, with backup / without", [with_backup, without_backup]);
             report.value("transactions: points under load", work.points_under_load as f64);
             report.value("transactions: bytes uploaded per byte produced", work.uploaded_per_byte);
             warn_if_behind(options, "transactions", &work, report);
@@ -55,16 +55,16 @@ pub(super) fn transactions(options: &Options, report: &mut Report) -> anyhow::Re
     };
 
     // Use a separate thread, so that later benchmarks do not inherit the CPU affinity.
-    std::thread::scope(|scope| join(scope.spawn(pairs)))
+    std::thread::scope(|scope| join(scope.spawn(run_pairs)))
 }
 
 fn start(options: &Options, cpu: Option<usize>) -> anyhow::Result<(BackedUpBroker, Broker)> {
     let backed_up = BackedUpBroker::start(options, "overhead", Side::Measured, cpu)?;
-    let plain = Broker::start(options, Side::Baseline, cpu, &[])?;
-    for broker in [&backed_up.broker, &plain] {
+    let baseline = Broker::start(options, Side::Baseline, cpu, &[])?;
+    for broker in [&backed_up.broker, &baseline] {
         create_topic(broker.cluster.first_address()?, TOPIC, PARTITIONS)?;
     }
-    Ok((backed_up, plain))
+    Ok((backed_up, baseline))
 }
 
 /// Returns the results and the bytes produced.
@@ -75,12 +75,12 @@ fn produce(options: &Options, broker: &mut Broker) -> anyhow::Result<(LoadRun, f
     let command = format!("pour --topic={TOPIC} --rate={rate} --seconds={seconds} --ramp={RAMP_SECONDS}");
     let arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
 
-    let phase =
+    let load_run =
         LoadRun::run(&mut broker.cluster, &arguments, None, broker.home.path(), f64::from(seconds + 120))?;
-    ensure!(phase.outcome.failed == 0, "failed to produce {} records", phase.outcome.failed);
+    ensure!(load_run.outcome.failed == 0, "failed to produce {} records", load_run.outcome.failed);
 
-    let bytes = phase.outcome.bytes as f64;
-    Ok((phase, bytes))
+    let bytes = load_run.outcome.bytes as f64;
+    Ok((load_run, bytes))
 }
 
 /// Returns the transactions per second after the ramp, and a lower bound of the bytes produced.
@@ -95,9 +95,11 @@ fn commit(options: &Options, broker: &mut Broker) -> anyhow::Result<(f64, f64)> 
 }
 
 fn warn_if_behind(options: &Options, measure: &str, work: &BackupWork, report: &mut Report) {
-    let taken = work.points_under_load;
-    let due = usize::from(options.seconds / INTERVAL_SECONDS);
-    if taken < due {
-        report.warn(format!("{measure}: the backup fell behind, with {taken} of {due} points under load"));
+    let completed = work.points_under_load;
+    let expected = usize::from(options.seconds / INTERVAL_SECONDS);
+    if completed < expected {
+        report.warn(format!(
+            "{measure}: the backup fell behind, with {completed} of {expected} points under load"
+        ));
     }
 }

@@ -44,12 +44,12 @@ pub(super) fn recovery(options: &Options, small: &StoredBackup, report: &mut Rep
 pub(super) fn download(options: &Options, backup: &StoredBackup, report: &mut Report) -> anyhow::Result<()> {
     for _ in 0..options.pairs {
         let raw = backup.raw_rate(options)?;
-        let [received, synced, with_start] =
+        let [received, synced, including_startup] =
             backup.time_download(options)?.map(|seconds| backup.log_bytes as f64 / MB / seconds);
 
         report.pair("download: MB/s, restore / raw GETs", [synced, raw]);
         report.pair("download: MB/s without the final sync", [received, raw]);
-        report.pair("download: MB/s from the broker's start", [with_start, raw]);
+        report.pair("download: MB/s from the broker's start", [including_startup, raw]);
     }
     Ok(())
 }

@@ -34,10 +34,10 @@ fn rate(options: &Options) -> anyhow::Result<f64> {
     let log_bytes: u64 = segments(&partition.directory)?.values().sum();
 
     let mut received = 0;
-    let mut wait_for_bytes = |wanted: u64| {
+    let mut wait_for_bytes = |target_bytes: u64| {
         wait_for("the upload", || {
             received += source.bucket.minio.proxy.take_traffic().uploaded;
-            Ok(received >= wanted)
+            Ok(received >= target_bytes)
         })?;
         anyhow::Ok(received)
     };

@@ -102,7 +102,7 @@ struct Target {
 pub fn run(options: &Options) -> anyhow::Result<String> {
     pin_clients()?;
 
-    let other = BrokerOptions {
+    let baseline_options = BrokerOptions {
         ottla: options.before.clone(),
         port: options.programs.port + 3,
         ..options.programs.clone()
@@ -112,12 +112,12 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     } else {
         ("Apache Kafka", BrokerKind::Apache)
     };
-    let sides = [(kind, &other), (BrokerKind::Ottla, &options.programs)];
+    let sides = [(kind, &baseline_options), (BrokerKind::Ottla, &options.programs)];
     let mut measurements = [Measurements::new(), Measurements::new()];
 
     let mut nodes = sides
         .iter()
-        .map(|(kind, programs)| start(options, *kind, programs))
+        .map(|(kind, broker_options)| start(options, *kind, broker_options))
         .collect::<Result<Vec<_>, _>>()?;
     for round in 0..options.warm_up + options.rounds {
         for (node, measurements) in nodes.iter_mut().zip(&mut measurements) {
@@ -131,8 +131,8 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
 
     for load in &options.loads {
         for ((kind, programs), measurements) in sides.into_iter().zip(&mut measurements) {
-            let mut fresh = start(options, kind, programs)?;
-            measurements.extend(load.run_at_scale(&target(options, &mut fresh, 0)?)?);
+            let mut fresh_node = start(options, kind, programs)?;
+            measurements.extend(load.run_at_scale(&target(options, &mut fresh_node, 0)?)?);
         }
     }
 
@@ -174,15 +174,15 @@ pub(super) fn pin_clients() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn start(options: &Options, kind: BrokerKind, programs: &BrokerOptions) -> anyhow::Result<Node> {
-    let home = fresh_home_dir(&options.disk.join(programs.port.to_string()))?;
+fn start(options: &Options, kind: BrokerKind, broker_options: &BrokerOptions) -> anyhow::Result<Node> {
+    let home = fresh_home_dir(&options.disk.join(broker_options.port.to_string()))?;
     let extra_properties = [
         ("group.initial.rebalance.delay.ms", "0"),
         ("socket.listen.backlog.size", "4096"),
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("share.coordinator.state.topic.min.isr", "1"),
     ];
-    let mut node = Node::format(kind, home, programs, NodeSlot::STANDALONE, &extra_properties)?;
+    let mut node = Node::format(kind, home, broker_options, NodeSlot::STANDALONE, &extra_properties)?;
     node.start(Some(BROKER_CPU))?;
 
     let deadline = Instant::now() + RETRY_TIMEOUT;
@@ -317,8 +317,8 @@ fn call_with_retry<R: Request>(
     }
 }
 
-fn table(other: &str, [baseline, ottla]: &[Measurements; 2]) -> String {
-    let mut table = format!("| | {other} | Ottla | ratio |\n|---|---|---|---|\n");
+fn table(baseline_name: &str, [baseline, ottla]: &[Measurements; 2]) -> String {
+    let mut table = format!("| | {baseline_name} | Ottla | ratio |\n|---|---|---|---|\n");
     let mut shown = Vec::new();
     for (name, _) in ottla {
         let values = |side: &Measurements| {

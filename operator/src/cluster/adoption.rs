@@ -1,6 +1,7 @@
-//! The reconciliation of a cluster that can still be given back (docs/decisions/0039).
+//! Reconciles a cluster during adoption, the in-place migration from Apache Kafka, while it can still be
+//! rolled back (docs/decisions/0039).
 //!
-//! `kubectl ottla adopt` decides when a node moves. The operator only starts and stops nodes as
+//! `kubectl ottla adopt` decides when a node is migrated. The operator only starts and stops nodes as
 //! `spec.adoption` requires, and renews their certificates. It changes nothing in Kafka.
 
 use super::{
@@ -25,7 +26,7 @@ use ottla_api::{
 };
 use std::{collections::BTreeSet, time::Duration};
 
-/// No watch reports the end of an old pod.
+/// The operator polls, because no watch reports that a pod of the source cluster has terminated.
 const WHILE_ADOPTING: Duration = Duration::from_secs(1);
 
 /// Returns when to reconcile again.
@@ -67,7 +68,8 @@ pub(super) async fn reconcile(
     Ok(if is_waiting { WHILE_ADOPTING } else { reporting::IN_PROGRESS_REQUEUE })
 }
 
-/// `source` stops nothing: an outdated manifest has it for all nodes.
+/// Deletes the StatefulSet of a node that is being rolled back (state `Returning`). The state `Source` stops
+/// no node, because reapplying an outdated manifest would set it for all nodes.
 async fn stop_returning_node(
     adoption: &Adoption,
     observed: &Observed,
@@ -85,7 +87,7 @@ async fn stop_returning_node(
     Ok(())
 }
 
-/// Returns whether a node waits for its PVCs.
+/// Starts the migrated nodes. Returns whether any node waits for another pod to release its PVCs.
 async fn start_nodes(
     cluster: &ValidatedCluster,
     observed: &Observed,

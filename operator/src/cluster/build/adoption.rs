@@ -1,4 +1,5 @@
-//! What an adopted cluster renders in addition (docs/decisions/0039).
+//! Additional properties and objects for an adopted cluster, which was migrated in place from Apache Kafka
+//! (docs/decisions/0039).
 
 use crate::cluster::spec::{Node, ValidatedCluster};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
@@ -29,22 +30,24 @@ pub(super) fn properties(cluster: &ValidatedCluster, node: &Node) -> Vec<(&'stat
     lines.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
-/// The old controller port, which the node's Service forwards to the new one.
+/// The pre-migration controller port, which the node's Service forwards to the new port.
 pub(super) fn old_controller_port(cluster: &ValidatedCluster, node: &Node) -> Option<i32> {
     cluster.adopted(node)?.controller_address.as_ref()?.rsplit_once(':')?.1.parse().ok()
 }
 
-/// Whether an old load balancer serves this broker, so that it needs no second one.
+/// Whether the broker keeps its pre-migration load balancer, and so needs no new one.
 pub(super) fn has_load_balancer(cluster: &ValidatedCluster, listener: &Listener, node: &Node) -> bool {
     let is_pinned = listener.advertised_by(node.id).is_some_and(|advertised| advertised.host.is_some());
     listener.type_ == ListenerType::Loadbalancer && is_pinned && cluster.adopted(node).is_some()
 }
 
-/// A new broker also answers on the old bootstrap addresses.
+/// The additional subject alternative names of a node. Brokers added after the migration need the old
+/// bootstrap names too.
 pub(super) fn certificate_names(cluster: &ValidatedCluster, node: &Node) -> Vec<String> {
     if let Some(adopted) = cluster.adopted(node) {
         return adopted.certificate_names.clone();
     }
+
     let all = || cluster.adoption.iter().flat_map(|adoption| &adoption.nodes);
     let is_for_one_pod =
         |name: &String| all().any(|adopted| name.starts_with(&format!("{}.", adopted.hostname)));
@@ -55,8 +58,8 @@ pub(super) fn certificate_names(cluster: &ValidatedCluster, node: &Node) -> Vec<
         .collect()
 }
 
-/// Adds the old pod's name to its headless Service. It resolves to the node's Service, so it stays valid when
-/// the pod restarts.
+/// Keeps the DNS name of the pre-migration pod in the old headless Service. The name resolves to the node's
+/// Service, so it stays valid when the pod restarts.
 pub fn dns_alias(
     cluster: &ValidatedCluster,
     node: &Node,

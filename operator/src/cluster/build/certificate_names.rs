@@ -60,7 +60,7 @@ fn names_for_listener(
     };
 
     let mut all = listener.alternative_names.clone();
-    // Before the route is accepted, so that the broker has the certificate by then.
+    // Gateway hostnames are added early, so that the broker has the certificate when the route is accepted.
     all.extend(
         listener
             .hosts

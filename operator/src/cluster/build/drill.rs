@@ -1,5 +1,5 @@
-//! The CronJob that verifies the backup. Without a schedule it is suspended, and is only the template for
-//! `kubectl ottla backup`.
+//! Builds the CronJob for restore drills, which are test restores that verify the backup. Without a schedule,
+//! the CronJob is suspended and only serves as the Job template for `kubectl ottla backup`.
 
 use super::{object_store, stateful_set};
 use crate::{
@@ -25,7 +25,8 @@ use serde_json::json;
 
 /// A drill that hangs must fail, because it blocks the next ones.
 const DEADLINE_SECONDS: i64 = 24 * 3600;
-/// Has the metadata and the internal topics of the temporary broker. Other records stay in the store.
+/// Stores the metadata and internal topics of the drill's temporary broker. Other records stay in the object
+/// store.
 const SCRATCH_VOLUME: &str = "drill";
 const SCRATCH_PATH: &str = "/drill";
 
@@ -71,7 +72,7 @@ fn labeled(cluster: &ValidatedCluster) -> ObjectMeta {
     }
 }
 
-/// Selects the drills of the current backup. Those of an earlier store prove nothing about it.
+/// Selects the drill Jobs of the current backup location. Results for an earlier location do not apply.
 pub fn selector(cluster: &ValidatedCluster) -> String {
     format!("{}={}", names::BACKUP_LOCATION, location_label(cluster))
 }
@@ -130,7 +131,8 @@ fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Optio
     Some(template)
 }
 
-/// Makes the drill start a broker. An earlier release ignores the variable, but would refuse a flag.
+/// Adds the directory in which the drill starts a broker. Its path is passed as an environment variable,
+/// because earlier releases would reject an unknown flag.
 fn add_scratch_directory(pod: &mut PodSpec) {
     pod.volumes.get_or_insert_default().push(Volume {
         name: SCRATCH_VOLUME.to_owned(),

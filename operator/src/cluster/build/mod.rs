@@ -53,7 +53,8 @@ pub struct Foundation {
 pub struct Workload {
     /// In the order of the cluster's nodes.
     pub nodes: Vec<NodeWorkload>,
-    /// New brokers that wait for their route. They are not started, and no restart waits for them.
+    /// New brokers whose TLSRoute is not accepted yet. They are not started and do not block rolling
+    /// restarts.
     pub unrouted: BTreeSet<NodeId>,
 }
 
@@ -115,8 +116,8 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
     }
 }
 
-/// Whether nothing but the replication defaults of another cluster size sets a node's StatefulSet apart from
-/// the rendered one.
+/// Whether the deployed StatefulSet matches the rendered one, apart from the replication defaults, which
+/// depend on the broker count.
 pub fn differs_only_in_size(cluster: &ValidatedCluster, node: &Node, observed: &Observed) -> bool {
     let Some(set) = pinned::deployed_set(&node.name, observed) else { return false };
     properties::for_all_sizes(cluster, node).any(|properties| {
@@ -126,8 +127,8 @@ pub fn differs_only_in_size(cluster: &ValidatedCluster, node: &Node, observed: &
 }
 
 impl Workload {
-    /// Renders the nodes that have no StatefulSet yet with another `image`. They then await the same rolling
-    /// restart as the others, which the spec has asked for if `is_requested`.
+    /// Renders the nodes that have no StatefulSet yet with `image`, so that they are upgraded in the same
+    /// rolling restart as the others. `is_requested` means that a spec change caused that restart.
     pub fn start_new_nodes_with(
         &mut self,
         (image, is_requested): (&str, bool),

@@ -1,5 +1,5 @@
-//! Adds the object store's credentials and CA to a broker's pod. No missing Secret keeps the pod from
-//! starting, because local records must stay available.
+//! Adds the object store's credentials and CA to a broker's pod. The Secret volumes are optional, so that the
+//! broker still starts and serves local records if a Secret is missing.
 
 use crate::cluster::spec::object_store::{AppliedStore, StorePurpose};
 use k8s_openapi::api::core::v1::{
@@ -11,7 +11,8 @@ use ottla_api::names;
 /// AKS injects a token only into pods with this label. EKS and GKE need only the ServiceAccount.
 const AZURE_IDENTITY: &str = "azure.workload.identity/use";
 
-/// Puts `store` into a `template` without sidecars. `mode` is the file mode of the credentials.
+/// Mounts the files for `store` in `template`, which must have no sidecars yet. `mode` is the file mode of
+/// the credentials.
 pub fn apply(template: &mut PodTemplateSpec, purpose: StorePurpose, store: &AppliedStore, mode: i32) {
     let metadata = template.metadata.get_or_insert_default();
     if store.spec.azure.is_some() && store.spec.credentials.workload_identity.is_some() {
@@ -19,7 +20,8 @@ pub fn apply(template: &mut PodTemplateSpec, purpose: StorePurpose, store: &Appl
     }
 
     if let Some(certificates) = &store.ca_certificates {
-        // Brokers read the CA only at startup. As part of the template, a new one restarts them.
+        // Brokers read the CA only at startup. It is embedded in the pod template so that a change restarts
+        // them.
         metadata
             .annotations
             .get_or_insert_default()

@@ -33,7 +33,7 @@ pub fn build(
     let nodes: BTreeMap<_, _> = wanted.chain(existing).collect();
 
     if observed.kube_nodes.is_none() {
-        // An ephemeral pod is ready before it is rebuilt.
+        // A broker with ephemeral storage reports ready before it has re-replicated its data.
         let is_rebuilding = cluster.has_ephemeral_brokers() && nodes.len() > 1 && evictable.is_empty();
         return vec![cluster_wide_pdb(cluster, observed, nodes.len(), is_rebuilding)];
     }

@@ -82,7 +82,7 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         .fold(String::new(), |text, line| text + &line + "\n")
 }
 
-/// Controllers need only the flag, with which they validate topic configs.
+/// The tiered storage properties. Controllers need only the enable flag, to validate topic configs.
 fn tiered_storage(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> Vec<String> {
     let Some(store) = &cluster.store else { return Vec::new() };
 

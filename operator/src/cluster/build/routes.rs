@@ -1,11 +1,12 @@
-//! The TLSRoutes of `gateway` listeners, one for each Service, and what their state means for brokers.
+//! Builds the TLSRoutes of `gateway` listeners, one per Service, and derives from their status which
+//! hostnames brokers may advertise.
 //!
 //! A broker advertises its host name once a Gateway has accepted the route. It keeps doing so whatever the
 //! route's status becomes, because a Gateway goes on forwarding while its controller is down.
 //!
 //! The route `NAME` always follows the spec. After a change of `hosts` or `parentRefs`, `NAME.previous` keeps
-//! what clients still use. One route cannot do both: a Gateway accepts it if it serves any of its names, and
-//! the API server rejects some combinations of parents.
+//! the old hostnames and parents that clients still use. A single route cannot have both sets: a Gateway
+//! accepts a route as soon as one hostname matches, and the API server rejects some combinations of parents.
 
 use super::{names, pinned};
 use crate::cluster::{
@@ -26,26 +27,26 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const PREVIOUS: &str = ".previous";
 /// The Gateway API's limit for one route.
 const MAX_PARENTS: usize = 32;
-/// The most routes that one message names.
+/// The maximum number of routes listed in a status message.
 const MAX_NAMED: usize = 5;
 
 /// The routes that do not work yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteStates {
-    /// By the name of the route, which is that of its Service.
+    /// Keyed by route name, which equals the Service name.
     pub problems: BTreeMap<String, RouteProblem>,
-    /// Those whose host name is not to be advertised yet, each with the address that stays in effect.
+    /// Routes whose hostname must not be advertised yet, each with the previous address that stays in effect.
     pub unadvertised: BTreeMap<String, Option<Address>>,
     /// The bootstrap host names that stay in effect, by listener.
     pub previous_bootstrap: BTreeMap<String, String>,
     /// The listeners whose routes stay attached to their previous parents.
     moving: BTreeSet<String>,
-    /// New brokers that do not start yet, each with the cause. A running broker would get the replicas of new
-    /// topics at once.
+    /// New brokers that must not start yet, each with the cause. A running broker would be assigned
+    /// partitions of new topics while clients cannot reach it.
     pub held: BTreeMap<NodeId, RouteProblem>,
 }
 
-/// One route: its listener, and its broker unless it is for bootstrapping.
+/// Identifies a route by its listener and broker. The bootstrap route has no broker.
 type Target<'a> = (&'a Listener, Option<&'a Node>);
 
 fn gateway_listeners(cluster: &ValidatedCluster) -> impl Iterator<Item = &Listener> {
@@ -79,10 +80,10 @@ fn previous_bootstrap_host(listener: &Listener, name: &str, routes: &[TlsRoute])
 /// The parents of all routes of one listener, with their defaults.
 struct ListenerParents {
     wanted: Vec<ParentRef>,
-    /// Those of the previous routes, then those that the other routes are about to lose.
+    /// The parents of the `.previous` routes, then the parents being removed from the current routes.
     previous: Vec<ParentRef>,
-    /// A parent was removed from the spec, and the wanted ones have not accepted every route yet. Clients
-    /// need all routes on one Gateway, so the routes move together.
+    /// A parent was removed from the spec, and the desired parents have not accepted every route yet. Clients
+    /// need all routes on one Gateway, so the routes switch together.
     is_moving: bool,
 }
 
@@ -98,8 +99,8 @@ impl ListenerParents {
             current.iter().flat_map(|route| route.parents()).filter(|parent| !wanted.contains(parent));
         let previous = for_one_route(kept.flat_map(TlsRoute::parents).chain(removed));
 
-        // Traefik reports even a missing Gateway as accepting while the route also has a working one. So a
-        // report counts only after the removed parents have left the route.
+        // Traefik reports `Accepted` even for a missing Gateway if the route also has a working parent. The
+        // status is therefore trusted only after the old parents are removed from the route.
         let has_moved = |route: &TlsRoute| {
             route.parents().all(|parent| wanted.contains(&parent))
                 && wanted.iter().all(|parent| route.is_accepted_by(parent))
@@ -123,7 +124,7 @@ impl ListenerParents {
     }
 }
 
-/// As many of the parents as one route may have. Earlier ones win.
+/// Selects the parents that can share one route, up to the limit. Earlier parents take precedence.
 fn for_one_route(parents: impl Iterator<Item = ParentRef>) -> Vec<ParentRef> {
     let mut chosen: Vec<ParentRef> = Vec::new();
     for parent in parents {
@@ -215,7 +216,7 @@ fn route(
 }
 
 impl RouteStates {
-    /// Judges the routes as they were applied, or takes the reason why they could not be.
+    /// Evaluates the status of the applied routes, or the error that prevented applying them.
     pub fn of(
         cluster: &ValidatedCluster,
         observed: &Observed,
@@ -235,10 +236,12 @@ impl RouteStates {
                 Err(problem) => Some(problem.clone()),
             };
             let Some(problem) = problem else { continue };
+
             if let (None, Ok(routes)) = (node, applied) {
                 let previous = previous_bootstrap_host(listener, &name, routes);
                 states.previous_bootstrap.extend(previous.map(|host| (listener.name.clone(), host)));
             }
+
             let address = |node: &Node| start_address(node, listener, observed);
             let is_new =
                 |node: &&Node| address(node).map(|address| address.host) != listener.host_of(node.id);
@@ -251,8 +254,10 @@ impl RouteStates {
                     states.held.insert(node.id, problem.clone());
                 }
             }
+
             states.problems.insert(name, problem);
         }
+
         states
     }
 
@@ -272,7 +277,7 @@ impl RouteStates {
         messages
     }
 
-    /// The reason for `ListenersReady`. One that needs attention comes first.
+    /// The reason for the `ListenersReady` condition. Errors take precedence over `RoutePending`.
     pub fn reason(&self) -> Option<&'static str> {
         self.problems.values().map(|problem| problem.reason).min_by_key(|reason| *reason == "RoutePending")
     }

@@ -1,6 +1,9 @@
 //! Renders nodes that keep their deployed configuration while a change is pending. If such a node loses an
 //! object, it is recreated unchanged, except that unformatted volumes are formatted and the controller list
 //! is up to date.
+//!
+//! The source is the node's last-served revision: the pod template and config with which it was last ready,
+//! which are recorded in annotations.
 
 use super::{CONTROLLERS, NodeWorkload, Workload, names, stateful_set};
 use crate::cluster::{
@@ -32,8 +35,8 @@ pub enum RepairSource {
 }
 
 impl Workload {
-    /// The ConfigMaps to write. Nodes that the rollout has `released` get the rendered configuration. The
-    /// others keep their deployed configuration, with up-to-date addresses.
+    /// The ConfigMaps to write. Nodes in `nodes_to_update` get the rendered configuration. The others keep
+    /// their deployed configuration, with up-to-date addresses.
     pub fn config_maps(
         &self,
         released: &BTreeSet<NodeId>,
@@ -73,7 +76,7 @@ impl Workload {
                 RepairSource::LastServed => served,
             };
 
-            // There is no record if the node was never ready with its deployed template.
+            // No revision is recorded if the node was never ready with its deployed template.
             let revision = served
                 .and_then(LastServed::from_annotations)
                 .or_else(|| LastServed::of(present, &BTreeMap::new()))?;
@@ -126,7 +129,7 @@ fn deployed_config(
     config_map(node, observed).and_then(|map| map.data.clone()).or_else(rendered)
 }
 
-/// The ConfigMap data of a node that the rollout has not released. It keeps the old properties, but with the
+/// The ConfigMap data of a node that the rollout has not reached. It keeps the old properties, but with the
 /// current controller list, because all controllers may have been replaced. The advertised addresses are
 /// updated too, unless they were rendered for different roles.
 fn refresh_addresses(

@@ -51,8 +51,8 @@ pub(super) async fn reconcile(
     let is_waiting = start_nodes(&cluster, observed, &applied.addresses, context).await?;
 
     // An address of the Kubernetes node is known only once the pod runs.
-    let wanted = addresses::wanted(&cluster, observed, &applied.addresses);
-    addresses::update_advertised(&cluster, &wanted, applied.certificates.operator.as_ref()).await;
+    let desired_addresses = addresses::wanted(&cluster, observed, &applied.addresses);
+    addresses::update_advertised(&cluster, &desired_addresses, applied.certificates.operator.as_ref()).await;
 
     let outcome = match applied.certificates.unusable.first() {
         Some(problem) => Outcome::degraded("SecretUnusable", problem.clone(), false),
@@ -130,11 +130,11 @@ fn mounts(pod: &Pod, node: &Node) -> bool {
 }
 
 fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {
-    let runs = |node: &&Node| {
+    let is_running = |node: &&Node| {
         let is_ready = named(&observed.pods, &names::pod(&node.name)).is_some_and(pod::is_ready);
         is_ready && cluster.adopted(node).is_some_and(|adopted| adopted.state == Adopted)
     };
-    let running = cluster.nodes.iter().filter(runs).count();
+    let running = cluster.nodes.iter().filter(is_running).count();
     let all = cluster.nodes.len();
 
     if running < all {

@@ -37,8 +37,9 @@ pub(super) fn old_controller_port(cluster: &ValidatedCluster, node: &Node) -> Op
 
 /// Whether the broker keeps its pre-migration load balancer, and so needs no new one.
 pub(super) fn has_load_balancer(cluster: &ValidatedCluster, listener: &Listener, node: &Node) -> bool {
-    let is_pinned = listener.advertised_by(node.id).is_some_and(|advertised| advertised.host.is_some());
-    listener.type_ == ListenerType::Loadbalancer && is_pinned && cluster.adopted(node).is_some()
+    let has_host_override =
+        listener.advertised_by(node.id).is_some_and(|advertised| advertised.host.is_some());
+    listener.type_ == ListenerType::Loadbalancer && has_host_override && cluster.adopted(node).is_some()
 }
 
 /// The additional subject alternative names of a node. Brokers added after the migration need the old
@@ -48,10 +49,10 @@ pub(super) fn certificate_names(cluster: &ValidatedCluster, node: &Node) -> Vec<
         return adopted.certificate_names.clone();
     }
 
-    let all = || cluster.adoption.iter().flat_map(|adoption| &adoption.nodes);
+    let adopted_nodes = || cluster.adoption.iter().flat_map(|adoption| &adoption.nodes);
     let is_for_one_pod =
-        |name: &String| all().any(|adopted| name.starts_with(&format!("{}.", adopted.hostname)));
-    all()
+        |name: &String| adopted_nodes().any(|adopted| name.starts_with(&format!("{}.", adopted.hostname)));
+    adopted_nodes()
         .flat_map(|adopted| &adopted.certificate_names)
         .filter(|name| node.is_broker() && !is_for_one_pod(name))
         .cloned()

@@ -59,39 +59,41 @@ fn names_for_listener(
         false => node.name.clone(),
     };
 
-    let mut all = listener.alternative_names.clone();
+    let mut subject_names = listener.alternative_names.clone();
     // Gateway hostnames are added early, so that the broker has the certificate when the route is accepted.
-    all.extend(
+    subject_names.extend(
         listener
             .hosts
             .iter()
             .flat_map(|hosts| [hosts.bootstrap.clone()].into_iter().chain(listener.host_of(node.id))),
     );
-    all.extend(addresses.routes.previous_bootstrap.get(&listener.name).cloned());
+    subject_names.extend(addresses.routes.previous_bootstrap.get(&listener.name).cloned());
 
     for service in [&bootstrap, &node_service] {
         let names = names_of_service(service, &cluster.namespace);
-        all.push(format!("{}.{CLUSTER_DOMAIN}", names[2]));
-        all.extend(names);
+        subject_names.push(format!("{}.{CLUSTER_DOMAIN}", names[2]));
+        subject_names.extend(names);
     }
-    all.extend([addresses.cluster_ip(&bootstrap), addresses.ingress(&bootstrap)].into_iter().flatten());
+    subject_names
+        .extend([addresses.cluster_ip(&bootstrap), addresses.ingress(&bootstrap)].into_iter().flatten());
 
     let brokers = || observed.pods.iter().filter(|pod| pod.labels().contains_key(names::BROKER));
-    let is_own = |pod: &&Pod| pod.name_any() == names::pod(&node.name);
+    let is_node_pod = |pod: &&Pod| pod.name_any() == names::pod(&node.name);
     let advertised_host =
         |phase| addresses.advertised(cluster, listener, node, phase).map(|address| address.host);
     // The hosts that the broker advertises at startup and while it runs in its current pod.
-    all.extend(advertised_host(BrokerPhase::Starting(brokers().find(is_own))));
-    all.extend(brokers().find(is_own).and_then(|pod| advertised_host(BrokerPhase::Running(pod))));
+    subject_names.extend(advertised_host(BrokerPhase::Starting(brokers().find(is_node_pod))));
+    subject_names
+        .extend(brokers().find(is_node_pod).and_then(|pod| advertised_host(BrokerPhase::Running(pod))));
     if listener.type_ == ListenerType::Nodeport {
         // The bootstrap Service forwards from any Kubernetes node to any broker.
-        all.extend(
+        subject_names.extend(
             brokers().filter_map(|pod| addresses.kube_node_address(listener, BrokerPhase::Running(pod))),
         );
     }
 
-    all.retain(|name| !name.contains('$'));
-    all
+    subject_names.retain(|name| !name.contains('$'));
+    subject_names
 }
 
 #[cfg(test)]
@@ -111,7 +113,7 @@ mod tests {
 
     /// Every Service with an address, as Kubernetes would assign them.
     fn assign_addresses(cluster: &ValidatedCluster) -> Addresses {
-        let number = |service: &mut Service, index: usize| {
+        let assign_address = |service: &mut Service, index: usize| {
             let spec = service.spec.as_mut().unwrap();
             spec.cluster_ip = Some(format!("10.96.0.{index}"));
             spec.ports.iter_mut().flatten().for_each(|port| port.node_port = Some(31_000));
@@ -122,7 +124,7 @@ mod tests {
         };
 
         let mut services = service::build(cluster, &Observed::default());
-        services.iter_mut().enumerate().for_each(|(index, service)| number(service, index));
+        services.iter_mut().enumerate().for_each(|(index, service)| assign_address(service, index));
         Addresses::of(&services, None)
     }
 
@@ -159,8 +161,8 @@ mod tests {
         let mut named = listener("loadbalancer");
         named["advertised"] = json!([{"node": 0, "host": "kafka-0.example.org"}]);
         named["alternativeNames"] = json!(["kafka.example.org"]);
-        let found = non_service_names(&named, &pod());
-        assert_eq!(found, ["10.96.0.2", "192.0.2.2", "kafka-0.example.org", "kafka.example.org"]);
+        let subject_names = non_service_names(&named, &pod());
+        assert_eq!(subject_names, ["10.96.0.2", "192.0.2.2", "kafka-0.example.org", "kafka.example.org"]);
     }
 
     #[test]

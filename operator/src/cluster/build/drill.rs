@@ -121,7 +121,7 @@ fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Optio
 
     let mut metadata = labeled(cluster);
     metadata.labels.get_or_insert_default().extend(node.pods.labels.clone());
-    metadata.annotations = Some(node.pods.annotations.clone()).filter(|it| !it.is_empty());
+    metadata.annotations = Some(node.pods.annotations.clone()).filter(|annotations| !annotations.is_empty());
 
     let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(spec) };
     for (purpose, store) in cluster.backup.stores() {

@@ -74,7 +74,7 @@ pub struct NodeWorkload {
 impl NodeWorkload {
     /// The StatefulSet as JSON, if it has fields that its type cannot represent.
     pub fn raw_json(&self) -> Option<serde_json::Value> {
-        self.unknown_fields.as_ref().map(|newer| unknown_fields::merged_json(&self.stateful_set, newer))
+        self.unknown_fields.as_ref().map(|fields| unknown_fields::merged_json(&self.stateful_set, fields))
     }
 }
 
@@ -151,9 +151,9 @@ impl Workload {
 /// Adds the controllers that are being removed to the controller list, because a new node may only be able to
 /// reach the quorum through them. They are not part of any pod's digest.
 fn with_former_controllers(properties: &str, cluster: &ValidatedCluster, observed: &Observed) -> String {
-    let stays = |name: &str| cluster.controllers().any(|node| node.name == name);
+    let is_desired_controller = |name: &str| cluster.controllers().any(|node| node.name == name);
     let sets = observed.stateful_sets.iter().filter(|set| pod::template_has_role(set, names::CONTROLLER));
-    let former = sets.map(ResourceExt::name_any).filter(|name| !stays(name));
+    let former = sets.map(ResourceExt::name_any).filter(|name| !is_desired_controller(name));
     let former: String =
         former.map(|name| format!(",{}", names::voter_address(&name, &cluster.namespace))).collect();
 

@@ -50,14 +50,14 @@ fn nodes_policy(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPo
         }]
     });
 
-    let open = [("TCP".to_owned(), names::HTTP_PORT)].into_iter().chain(sidecar_ports(cluster));
+    let open_ports = [("TCP".to_owned(), names::HTTP_PORT)].into_iter().chain(sidecar_ports(cluster));
     let rules = vec![
         rule([names::CONTROLLER_PORT, names::REPLICATION_PORT, MESH_PORT].map(tcp), Some(vec![cluster_pods])),
         rule(
             [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::ADMIN_PORT, MESH_PORT].map(tcp),
             operator,
         ),
-        rule(open, None),
+        rule(open_ports, None),
     ];
     policy(cluster, names::nodes_policy(&cluster.name), members.into(), rules)
 }
@@ -200,13 +200,13 @@ mod tests {
 
     #[test]
     fn the_mesh_port_admits_only_allowed_peers() {
-        let only = json!([{"podSelector": {"matchLabels": {"app": "shop"}}}]);
-        let guarded = |s: &mut Value| {
+        let allow_from = json!([{"podSelector": {"matchLabels": {"app": "shop"}}}]);
+        let restrict_clients = |s: &mut Value| {
             s["listeners"] =
-                json!([{"name": "internal", "port": 9092, "type": "internal", "allowFrom": only}]);
+                json!([{"name": "internal", "port": 9092, "type": "internal", "allowFrom": allow_from}]);
         };
 
-        let policies = built(guarded, Some("ottla-system"));
+        let policies = built(restrict_clients, Some("ottla-system"));
         let peers = allowed_peers(&policies, MESH_PORT).unwrap();
         assert_eq!(peers.len(), 3, "the cluster's own pods, the operator, and the shop: {peers:?}");
         assert_eq!(allowed_peers(&built(|_| {}, Some("ottla-system")), MESH_PORT), Some(Vec::new()));

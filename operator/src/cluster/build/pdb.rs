@@ -27,10 +27,10 @@ pub fn build(
     observed: &Observed,
     evictable: &BTreeSet<NodeId>,
 ) -> Vec<PodDisruptionBudget> {
-    let wanted = cluster.nodes.iter().map(|n| (n.id, n.name.clone()));
+    let desired_nodes = cluster.nodes.iter().map(|n| (n.id, n.name.clone()));
     let existing =
         observed.stateful_sets.iter().filter_map(|set| Some((pool_and_id(set)?.1, set.name_any())));
-    let nodes: BTreeMap<_, _> = wanted.chain(existing).collect();
+    let nodes: BTreeMap<_, _> = desired_nodes.chain(existing).collect();
 
     if observed.kube_nodes.is_none() {
         // A broker with ephemeral storage reports ready before it has re-replicated its data.
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_has_its_own_which_is_open_when_it_may_go() {
+    fn per_node_pdbs_allow_eviction_only_of_evictable_nodes() {
         let pdbs = |nodes, state, ready| built(nodes, state, ready, Some(KubeNodes::default()));
         let budgets = pdbs(3, json!({"running": {}}), true);
         assert_eq!(budgets.iter().map(allows_eviction).collect::<Vec<_>>(), [false, true, false]);

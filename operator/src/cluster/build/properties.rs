@@ -58,7 +58,8 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         .map(|(key, value)| line(key, &value));
 
     let user_config = configuration::static_properties(cluster, node);
-    let latch = security::FAIL_CLOSED_LINES.into_iter().filter(|_| cluster.is_secured()).map(str::to_owned);
+    let fail_closed_lines =
+        security::FAIL_CLOSED_LINES.into_iter().filter(|_| cluster.is_secured()).map(str::to_owned);
     let defaults = defaults(brokers).into_iter().filter(|(key, _)| !user_config.contains_key(*key));
     let defaults = defaults.map(|(key, value)| line(key, &value.to_string()));
     let needs_selector =
@@ -76,7 +77,7 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
     let defaults = defaults.chain(backup.map(|(key, value)| line(&key, &value)));
 
     managed
-        .chain(latch)
+        .chain(fail_closed_lines)
         .chain(defaults)
         .chain(user_config)
         .fold(String::new(), |text, line| text + &line + "\n")
@@ -122,8 +123,8 @@ pub fn transactions_replicas(cluster: &ValidatedCluster) -> usize {
 /// The desired replication factor of the share group state topic. If its property is unset, brokers use the
 /// value of the transaction state topic, so the file needs no default for it.
 pub fn share_state_replicas(cluster: &ValidatedCluster) -> usize {
-    let has_own = cluster.config.contains_key(SHARE_STATE_REPLICAS);
-    replication_factor(if has_own { SHARE_STATE_REPLICAS } else { TRANSACTIONS_REPLICAS }, cluster)
+    let is_configured = cluster.config.contains_key(SHARE_STATE_REPLICAS);
+    replication_factor(if is_configured { SHARE_STATE_REPLICAS } else { TRANSACTIONS_REPLICAS }, cluster)
 }
 
 /// The replication factor of the internal topics of tiered storage.
@@ -173,9 +174,11 @@ fn listeners<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> impl Iterator
 /// Every listener that the node binds or connects to. The [`security`] file overrides these protocols.
 fn protocols(cluster: &ValidatedCluster, node: &Node) -> impl Iterator<Item = String> {
     let bound: Vec<_> = listeners(cluster, node).map(|(name, _)| name).collect();
-    let peers = [cluster.replication_listener(), cluster.controller_listener()].map(str::to_owned);
-    let peers: Vec<_> = peers.into_iter().filter(|name| !bound.contains(name)).collect();
-    bound.into_iter().chain(peers).map(|name| format!("{name}:PLAINTEXT"))
+    let internal_listeners =
+        [cluster.replication_listener(), cluster.controller_listener()].map(str::to_owned);
+    let internal_listeners: Vec<_> =
+        internal_listeners.into_iter().filter(|name| !bound.contains(name)).collect();
+    bound.into_iter().chain(internal_listeners).map(|name| format!("{name}:PLAINTEXT"))
 }
 
 /// The node's `advertised.listeners` at startup, given its current `pod`. A listener whose address is not

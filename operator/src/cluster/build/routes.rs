@@ -73,8 +73,8 @@ fn previous_bootstrap_host(listener: &Listener, name: &str, routes: &[TlsRoute])
     let current = last_served::named(routes, name);
     let accepted = current.filter(|route| route.problem().is_none_or(|problem| problem.is_accepted));
     let route = accepted.or_else(|| last_served::named(routes, &previous_name(name))).or(current)?;
-    let wanted = &listener.hosts.as_ref()?.bootstrap;
-    route.spec.hostnames.first().filter(|host| *host != wanted).cloned()
+    let desired_bootstrap = &listener.hosts.as_ref()?.bootstrap;
+    route.spec.hostnames.first().filter(|host| *host != desired_bootstrap).cloned()
 }
 
 /// The parents of all routes of one listener, with their defaults.
@@ -88,26 +88,28 @@ struct ListenerParents {
 }
 
 impl ListenerParents {
-    fn of(cluster: &ValidatedCluster, listener: &Listener, present: &[TlsRoute]) -> Self {
-        let wanted: Vec<_> =
+    fn of(cluster: &ValidatedCluster, listener: &Listener, existing_routes: &[TlsRoute]) -> Self {
+        let desired: Vec<_> =
             listener.parent_refs.iter().map(|parent| parent.with_defaults(&cluster.namespace)).collect();
         let names: Vec<_> = targets(cluster, listener).map(|target| name(cluster, target)).collect();
-        let current: Vec<_> = names.iter().filter_map(|name| last_served::named(present, name)).collect();
+        let current: Vec<_> =
+            names.iter().filter_map(|name| last_served::named(existing_routes, name)).collect();
 
-        let kept = names.iter().filter_map(|name| last_served::named(present, &previous_name(name)));
+        let previous_routes =
+            names.iter().filter_map(|name| last_served::named(existing_routes, &previous_name(name)));
         let removed =
-            current.iter().flat_map(|route| route.parents()).filter(|parent| !wanted.contains(parent));
-        let previous = for_one_route(kept.flat_map(TlsRoute::parents).chain(removed));
+            current.iter().flat_map(|route| route.parents()).filter(|parent| !desired.contains(parent));
+        let previous = for_one_route(previous_routes.flat_map(TlsRoute::parents).chain(removed));
 
         // Traefik reports `Accepted` even for a missing Gateway if the route also has a working parent. The
         // status is therefore trusted only after the old parents are removed from the route.
         let has_moved = |route: &TlsRoute| {
-            route.parents().all(|parent| wanted.contains(&parent))
-                && wanted.iter().all(|parent| route.is_accepted_by(parent))
+            route.parents().all(|parent| desired.contains(&parent))
+                && desired.iter().all(|parent| route.is_accepted_by(parent))
         };
         let is_accepted = !current.is_empty() && current.iter().copied().all(has_moved);
-        let is_moving = !is_accepted && previous.iter().any(|parent| !wanted.contains(parent));
-        Self { wanted, previous, is_moving }
+        let is_switching = !is_accepted && previous.iter().any(|parent| !desired.contains(parent));
+        Self { wanted: desired, previous, is_moving: is_switching }
     }
 
     /// The parents for a previous host name, which clients may resolve to any of the Gateways.
@@ -139,23 +141,23 @@ fn for_one_route(parents: impl Iterator<Item = ParentRef>) -> Vec<ParentRef> {
 pub fn build(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    present: &[TlsRoute],
+    existing_routes: &[TlsRoute],
     image: Option<&MetadataImage>,
 ) -> Vec<TlsRoute> {
     let mut routes = Vec::new();
     for listener in gateway_listeners(cluster) {
-        let parents = ListenerParents::of(cluster, listener, present);
+        let parents = ListenerParents::of(cluster, listener, existing_routes);
         for target in targets(cluster, listener) {
             let name = name(cluster, target);
             let hosts = Vec::from_iter(wanted_host(target));
 
-            let mut in_use = hosts_in_use(target, &name, observed, present, image);
+            let mut in_use = hosts_in_use(target, &name, observed, existing_routes, image);
             if in_use.iter().any(|host| !hosts.contains(host)) {
                 in_use.retain(|host| parents.is_moving || !hosts.contains(host));
                 routes.push(route(cluster, target, previous_name(&name), in_use, parents.all()));
             } else if parents.is_moving {
-                let kept = parents.not_covered_by(last_served::named(present, &name));
-                routes.push(route(cluster, target, previous_name(&name), hosts.clone(), kept));
+                let old_parents = parents.not_covered_by(last_served::named(existing_routes, &name));
+                routes.push(route(cluster, target, previous_name(&name), hosts.clone(), old_parents));
             }
 
             routes.push(route(cluster, target, name, hosts, listener.parent_refs.clone()));
@@ -176,10 +178,12 @@ fn hosts_in_use(
     (listener, node): Target<'_>,
     name: &str,
     observed: &Observed,
-    present: &[TlsRoute],
+    existing_routes: &[TlsRoute],
     image: Option<&MetadataImage>,
 ) -> Vec<String> {
-    let Some(node) = node else { return Vec::from_iter(previous_bootstrap_host(listener, name, present)) };
+    let Some(node) = node else {
+        return Vec::from_iter(previous_bootstrap_host(listener, name, existing_routes));
+    };
 
     let registered =
         image.and_then(|image| image.broker(node.id.0)?.endpoint(&names::kafka_listener(&listener.name)));
@@ -189,7 +193,10 @@ fn hosts_in_use(
             || start_address(node, listener, observed).is_some_and(|address| address.host == **host)
     };
 
-    let routes = [last_served::named(present, name), last_served::named(present, &previous_name(name))];
+    let routes = [
+        last_served::named(existing_routes, name),
+        last_served::named(existing_routes, &previous_name(name)),
+    ];
     let routed = routes.into_iter().flatten().flat_map(|route| &route.spec.hostnames);
     let hosts: BTreeSet<_> = routed.filter(is_advertised).cloned().collect();
     Vec::from_iter(hosts)
@@ -209,7 +216,8 @@ fn route(
 
     let rules = vec![json!({"backendRefs": [{"name": self::name(cluster, target), "port": listener.port}]})];
     let mut metadata = super::metadata(cluster, name, labels);
-    metadata.annotations = Some(listener.metadata.annotations.clone()).filter(|it| !it.is_empty());
+    metadata.annotations =
+        Some(listener.metadata.annotations.clone()).filter(|annotations| !annotations.is_empty());
 
     let spec = TlsRouteSpec { parent_refs, hostnames, rules };
     TlsRoute { metadata, spec, status: None }
@@ -222,13 +230,13 @@ impl RouteStates {
         observed: &Observed,
         applied: Result<&[TlsRoute], &RouteProblem>,
     ) -> Self {
-        let is_moving = |listener: &&Listener| {
+        let is_switching = |listener: &&Listener| {
             applied.is_ok_and(|routes| ListenerParents::of(cluster, listener, routes).is_moving)
         };
-        let moving =
-            gateway_listeners(cluster).filter(is_moving).map(|listener| listener.name.clone()).collect();
+        let switching_listeners =
+            gateway_listeners(cluster).filter(is_switching).map(|listener| listener.name.clone()).collect();
 
-        let mut states = Self { moving, ..Self::default() };
+        let mut states = Self { moving: switching_listeners, ..Self::default() };
         for (listener, node) in gateway_listeners(cluster).flat_map(|listener| targets(cluster, listener)) {
             let name = name(cluster, (listener, node));
             let problem = match applied {

@@ -106,12 +106,12 @@ fn computes_addresses_for_each_listener_type() {
         let setup = fixture(listener(type_));
         assert_eq!(setup.at_startup(), expected.map(|e| Some(e.to_owned())), "{type_}");
 
-        let now = match type_ {
+        let expected_running = match type_ {
             "nodeport" => ["172.18.0.2:31005", "[fd00::2]:31006"],
             "pod-ip" => ["10.244.1.5:9092", "[fd01::5]:9092"],
             _ => [expected[0], expected[1]],
         };
-        assert_eq!(setup.while_running(), now.map(|e| Some(e.to_owned())), "{type_}, running");
+        assert_eq!(setup.while_running(), expected_running.map(|e| Some(e.to_owned())), "{type_}, running");
         assert!(setup.pending().is_empty(), "{type_}");
     }
 }

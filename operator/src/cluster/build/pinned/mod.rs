@@ -39,13 +39,13 @@ impl Workload {
     /// their deployed configuration, with up-to-date addresses.
     pub fn config_maps(
         &self,
-        released: &BTreeSet<NodeId>,
+        nodes_to_update: &BTreeSet<NodeId>,
         repairs: &BTreeMap<NodeId, RepairSource>,
         observed: &Observed,
     ) -> Vec<ConfigMap> {
         let map = |node: &NodeWorkload| {
             let mut map = node.config_map.clone();
-            if !released.contains(&node.id) {
+            if !nodes_to_update.contains(&node.id) {
                 let deployed = deployed_config(node, repairs.get(&node.id).copied(), observed)?;
                 map.data = Some(refresh_addresses(&deployed, map.data.as_ref()?)?);
             }
@@ -65,21 +65,21 @@ impl Workload {
     ) -> Vec<(StatefulSet, Option<Value>)> {
         let set = |rendered: &NodeWorkload| {
             let node = cluster.nodes.iter().find(|node| node.id == rendered.id)?;
-            let served = last_served_annotations(rendered, observed);
-            let present = deployed_set(&rendered.config_map.name_any(), observed)?;
+            let revision_annotations = last_served_annotations(rendered, observed);
+            let existing_set = deployed_set(&rendered.config_map.name_any(), observed)?;
 
             let is_current = |annotations: &&BTreeMap<String, String>| {
-                annotations.get(names::SERVED) == present.annotations().get(names::TEMPLATE)
+                annotations.get(names::SERVED) == existing_set.annotations().get(names::TEMPLATE)
             };
-            let served = match repairs.get(&rendered.id)? {
-                RepairSource::Deployed => served.filter(is_current),
-                RepairSource::LastServed => served,
+            let revision_annotations = match repairs.get(&rendered.id)? {
+                RepairSource::Deployed => revision_annotations.filter(is_current),
+                RepairSource::LastServed => revision_annotations,
             };
 
             // No revision is recorded if the node was never ready with its deployed template.
-            let revision = served
+            let revision = revision_annotations
                 .and_then(LastServed::from_annotations)
-                .or_else(|| LastServed::of(present, &BTreeMap::new()))?;
+                .or_else(|| LastServed::of(existing_set, &BTreeMap::new()))?;
             let mut set = revision.stateful_set(&rendered.config_map.metadata);
             update_format_container(&mut set.spec.as_mut()?.template, cluster, node);
             let raw_json = revision.newer().map(|newer| unknown_fields::merged_json(&set, newer));
@@ -116,12 +116,13 @@ fn deployed_config(
 ) -> Option<BTreeMap<String, String>> {
     let set = deployed_set(&node.config_map.name_any(), observed);
     let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE));
-    let is_wanted = |served: Option<&String>| {
-        repair == Some(RepairSource::LastServed) || (deployed_digest.is_some() && served == deployed_digest)
+    let is_usable = |recorded_revision: Option<&String>| {
+        repair == Some(RepairSource::LastServed)
+            || (deployed_digest.is_some() && recorded_revision == deployed_digest)
     };
-    let served = last_served_annotations(node, observed)
-        .filter(|annotations| is_wanted(annotations.get(names::SERVED)));
-    if let Some(revision) = served.and_then(LastServed::from_annotations) {
+    let recorded_revision = last_served_annotations(node, observed)
+        .filter(|annotations| is_usable(annotations.get(names::SERVED)));
+    if let Some(revision) = recorded_revision.and_then(LastServed::from_annotations) {
         return Some(revision.config().clone());
     }
 
@@ -184,8 +185,8 @@ fn update_format_container(template: &mut PodTemplateSpec, cluster: &ValidatedCl
 
 /// Gives the format `container` the image, mounts, resources and security context of the `broker` container.
 fn align_with_broker(broker: &Container, container: Container) -> Container {
-    let is_wanted = |name: &str| name == "config" || name.starts_with("data-");
-    let mounts = broker.volume_mounts.iter().flatten().filter(|mount| is_wanted(&mount.name)).cloned();
+    let is_needed = |name: &str| name == "config" || name.starts_with("data-");
+    let mounts = broker.volume_mounts.iter().flatten().filter(|mount| is_needed(&mount.name)).cloned();
     Container {
         image: broker.image.clone(),
         volume_mounts: Some(mounts.collect()),
@@ -216,11 +217,12 @@ pub fn next_last_served_annotations(
         return recorded.and_then(last_served::snapshot_annotations);
     }
 
-    let (config, newer) = match rendered.stateful_set.annotations().get(names::TEMPLATE) == deployed_digest {
-        true => (rendered.config_map.data.as_ref(), rendered.unknown_fields.clone()),
-        false => (map.and_then(|map| map.data.as_ref()), None),
-    };
-    let revision = LastServed::of(set?, config?)?.with_newer(newer);
+    let (config, extra_fields) =
+        match rendered.stateful_set.annotations().get(names::TEMPLATE) == deployed_digest {
+            true => (rendered.config_map.data.as_ref(), rendered.unknown_fields.clone()),
+            false => (map.and_then(|map| map.data.as_ref()), None),
+        };
+    let revision = LastServed::of(set?, config?)?.with_newer(extra_fields);
 
     let text = serde_json::to_string(&revision).ok()?;
     let entries = [(names::SERVED, deployed_digest?.clone()), (names::FORMER, text)];

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 /// spec.
 fn ready_cluster_with_change(change: impl FnOnce(&mut Value)) -> (Observed, ValidatedCluster, Workload) {
     let mut observed = observed_running(&cluster(|_| {}));
-    let render = |observed: &Observed, wanted: &ottla_api::KafkaCluster| {
-        let cluster = validated(wanted, observed).unwrap();
+    let render = |observed: &Observed, resource: &ottla_api::KafkaCluster| {
+        let cluster = validated(resource, observed).unwrap();
         let workload = workload(&cluster, observed, &Addresses::default());
         (cluster, workload)
     };
@@ -66,13 +66,13 @@ fn formats_a_volume_with_the_deployed_image() {
     let (mut observed, ..) = ready_cluster_with_change(|_| {});
     // As after a volume loss, the directory is not formatted yet.
     observed.claims[0].annotations_mut().remove(names::FORMATTED);
-    let wanted = cluster(|s| {
+    let resource = cluster(|s| {
         s["image"] = json!("another");
         s["nodePools"][0]["storage"]["volumes"].as_array_mut().unwrap().push(json!({"id": 1, "size": "1Gi"}));
     });
     observed.pods.clear();
 
-    let cluster = validated(&wanted, &observed).unwrap();
+    let cluster = validated(&resource, &observed).unwrap();
     let workload = workload(&cluster, &observed, &Addresses::default());
     let (set, _) =
         workload.repaired_sets(&cluster, &repair_from(RepairSource::Deployed), &observed).remove(0);
@@ -94,33 +94,33 @@ fn formats_a_volume_with_the_deployed_image() {
 }
 
 #[test]
-fn an_unreleased_node_keeps_its_config_but_gets_new_addresses() {
+fn a_node_awaiting_rollout_keeps_its_config_but_gets_new_addresses() {
     let (_, before) = built(|_| {});
     let observed = Observed { config_maps: config_maps(&before), ..Observed::default() };
     let after =
         validated(&cluster(|s| s["config"]["num.partitions"] = json!(3)), &Observed::default()).unwrap();
     let moved = Addresses::node_ports([("demo-main-0-external", 32_001)]);
     let workload = workload(&after, &observed, &moved);
-    let data = |released: &[NodeId], observed: &Observed| {
-        let maps = workload.config_maps(&released.iter().copied().collect(), &BTreeMap::new(), observed);
+    let data = |updated: &[NodeId], observed: &Observed| {
+        let maps = workload.config_maps(&updated.iter().copied().collect(), &BTreeMap::new(), observed);
         maps.into_iter().next().map(|m| m.data.unwrap())
     };
 
-    let unreleased = data(&[], &observed).unwrap();
+    let pending_data = data(&[], &observed).unwrap();
     assert_eq!(
-        unreleased[names::CONFIG_FILE],
+        pending_data[names::CONFIG_FILE],
         before.nodes[0].config_map.data.as_ref().unwrap()[names::CONFIG_FILE]
     );
-    assert!(unreleased[names::ADDRESSES].contains(":32001"));
+    assert!(pending_data[names::ADDRESSES].contains(":32001"));
 
-    let released = data(&[NodeId(0)], &observed).unwrap();
-    assert!(released[names::CONFIG_FILE].contains("num.partitions=3"));
-    assert_eq!(released[names::ADDRESSES], unreleased[names::ADDRESSES]);
+    let updated = data(&[NodeId(0)], &observed).unwrap();
+    assert!(updated[names::CONFIG_FILE].contains("num.partitions=3"));
+    assert_eq!(updated[names::ADDRESSES], pending_data[names::ADDRESSES]);
     assert_eq!(data(&[], &Observed::default()), None, "there is nothing to keep");
 }
 
 #[test]
-fn an_unreleased_node_gets_current_controllers_but_no_addresses_for_other_roles() {
+fn a_node_awaiting_rollout_gets_current_controllers_but_no_addresses_for_other_roles() {
     let (_, before) = built(|_| {});
     let observed = Observed { config_maps: config_maps(&before), ..Observed::default() };
     let (_, after) = built(|s| {

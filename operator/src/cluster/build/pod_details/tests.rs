@@ -163,15 +163,15 @@ fn overrides_come_last() {
     let spec = template.spec.unwrap();
     assert_eq!(spec.priority_class_name.as_deref(), Some("higher"));
     let env = spec.containers[0].env.clone().unwrap();
-    let found: Vec<_> = env.iter().filter(|e| e.name == "A").map(|e| e.value.as_deref()).collect();
-    assert_eq!(found, [Some("2")]);
+    let values: Vec<_> = env.iter().filter(|e| e.name == "A").map(|e| e.value.as_deref()).collect();
+    assert_eq!(values, [Some("2")]);
 }
 
 #[test]
 fn pools_inherit_the_cluster_resources_by_default() {
     let limits = |change: &dyn Fn(&mut Value)| {
-        let found = template(change).spec.unwrap().containers[0].resources.clone();
-        found.and_then(|r| r.limits).map(|l| l["memory"].0.clone())
+        let resources = template(change).spec.unwrap().containers[0].resources.clone();
+        resources.and_then(|r| r.limits).map(|l| l["memory"].0.clone())
     };
 
     let cluster_wide = |s: &mut Value| s["resources"] = json!({"limits": {"memory": "1Gi"}});
@@ -188,8 +188,8 @@ fn pools_inherit_the_cluster_resources_by_default() {
 fn unspecified_resources_get_small_default_requests() {
     let requests = |resources: Value| {
         let change = |s: &mut Value| s["resources"] = resources.clone();
-        let found = template(change).spec.unwrap().containers[0].resources.clone().unwrap();
-        json!(found.requests)
+        let rendered_resources = template(change).spec.unwrap().containers[0].resources.clone().unwrap();
+        json!(rendered_resources.requests)
     };
 
     assert_eq!(requests(json!({})), json!({"cpu": "100m", "memory": "128Mi"}));

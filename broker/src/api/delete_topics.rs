@@ -18,7 +18,8 @@ const STRICT_QUOTA_VERSION: i16 = 5;
 /// The first version that supports TOPIC_DELETION_DISABLED.
 const DELETION_DISABLED_VERSION: i16 = 3;
 
-/// Backs up the topics' last records, and forwards the request whether or not that succeeds.
+/// Creates a final restore point in the backup, so that it has the topics' last records. Then forwards the
+/// request, whether or not that succeeded.
 pub(super) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,

@@ -12,8 +12,8 @@ use crate::broker::Broker;
 use crate::net::{ConnectionContext, Frame, HandlerFuture, HandlerOutcome, Service, ServiceResources, timed};
 
 /// Throttles the client for the request's processing time, and sets the response's `throttle_time_ms`.
-/// `silently` marks responses without that field. `itself` leaves throttling to the handler: Fetch does its
-/// own, and transaction marker and share state requests are never throttled.
+/// `no_throttle_field` marks responses without that field. `unthrottled` skips this step: Fetch throttles in
+/// its handler, and transaction marker and share state requests are never throttled.
 macro_rules! throttled {
     ($call:ident, $broker:ident, $response:ident, $spent:ident, itself) => {
         let _ = $spent;

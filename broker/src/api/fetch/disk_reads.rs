@@ -1,5 +1,6 @@
-//! Decides on which thread a fetch reads. The worker thread reads the partitions that need no files. At one
-//! that does, the blocking pool continues for a few partitions, under a permit for that disk.
+//! Decides on which thread a fetch reads. The async worker reads the partitions that can be served from
+//! memory. When a partition needs disk I/O, the blocking pool reads it and the next few, under a permit for
+//! that disk.
 
 use ottla_wire::ErrorCode;
 

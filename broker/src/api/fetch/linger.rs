@@ -27,7 +27,7 @@ pub(super) struct FollowerLinger {
 }
 
 impl FollowerLinger {
-    /// Creates the state for a fetch that arrives `now`, and lists these of its session's partitions.
+    /// Creates the state for an incremental fetch that arrives `now` and lists `partitions`.
     pub(super) fn new(partitions: &[PartitionFetchParams], now: Instant) -> Option<Self> {
         let listed: Vec<_> = partitions.iter().map(|partition| partition.key.clone()).collect();
         (!listed.is_empty()).then(|| Self { until: now + LINGER, listed })

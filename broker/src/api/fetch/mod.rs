@@ -151,7 +151,8 @@ fn record_consumer_metrics(broker: &Broker, fetch: &PendingFetch, result: &Fetch
     let limits = &fetch.limits;
     broker.metrics.locality.fetched(rack, &limits.rack, result.bytes);
 
-    // A leader change does not move a same-rack read, so it does not count as leader traffic.
+    // Consumers in this broker's rack would keep reading here after a leader change, so their reads do not
+    // count as leader traffic.
     if limits.prefers_own_rack(broker) && !limits.rack.is_empty() && rack == Some(&*limits.rack) {
         return;
     }

@@ -67,8 +67,8 @@ impl PendingFetch {
         }
     }
 
-    /// For a consumer's full request, in place of [`Self::refresh`]: the targets whose rows of `reading` must
-    /// be read again, and their positions. The other rows are empty and still true.
+    /// Replaces [`Self::refresh`] for a consumer's full fetch. Returns the positions and targets of the
+    /// partitions in `result` that must be read again. The other partitions are still empty and unchanged.
     pub(super) fn outdated(
         &self,
         reading: &FetchResult,
@@ -91,7 +91,7 @@ impl PendingFetch {
         (is_full && self.limits.replica.is_none()).then(|| outdated.unzip())
     }
 
-    /// Replaces the [outdated](Self::outdated) rows of `reading` with `newer`.
+    /// Replaces the stale partitions of `result` with those of `newer`.
     pub(super) fn merge(
         &mut self,
         reading: &mut FetchResult,
@@ -105,7 +105,7 @@ impl PendingFetch {
         replace_at(&mut reading.wakeups, &positions, newer.wakeups);
     }
 
-    /// Whether to respond with `reading` before the deadline.
+    /// Whether to respond with `result` before the deadline.
     pub(crate) fn is_complete(&self, reading: &FetchResult) -> bool {
         reading.is_enough(&self.limits)
             || (self.since.is_none() && self.targets.is_empty())
@@ -115,7 +115,8 @@ impl PendingFetch {
                 .is_some_and(|follower| replica::needs_high_watermark(&self.targets, reading, follower))
     }
 
-    /// Returns a waiter for the bytes that `reading` lacks, and whether nothing has arrived since that read.
+    /// Returns a waiter for the bytes that `result` still needs to reach `min_bytes`, and whether no data has
+    /// arrived since the read.
     pub(crate) fn watch(&self, reading: &FetchResult) -> (Arc<Waiter>, bool) {
         let waiter = Arc::new(Waiter::new(self.limits.min_bytes.saturating_sub(reading.bytes)));
         let mut is_current = true;
@@ -132,7 +133,7 @@ impl PendingFetch {
         (waiter, is_current)
     }
 
-    /// Returns the session ID and the partitions of the response. `reading` must be of the current `targets`.
+    /// Returns the session ID and the partitions of the response. `result` must match the current `targets`.
     pub(crate) fn finish(
         self,
         sessions: &FetchSessionCache,

@@ -22,8 +22,9 @@ use crate::quota::QuotaKind;
 /// From this version on, consumers may read from followers (KIP-392).
 const FOLLOWER_READS_FROM: i16 = 11;
 
-/// From this version on, consumers are redirected by their address. aiokafka sends version 11, and would poll
-/// the leader forever, because it ignores a redirect unless it has sent a rack.
+/// From this version on, a consumer is redirected to a follower based on the rack derived from its IP
+/// address. aiokafka sends version 11, and would poll the leader forever, because it ignores a redirect
+/// unless it has sent a rack.
 const DERIVED_RACK_FROM: i16 = 12;
 
 /// The disks for which the reading thread may wait.
@@ -174,8 +175,8 @@ impl FetchResult {
         }
     }
 
-    /// Whether this pass skips the records of a remote partition: either its download is not ready, or only
-    /// the next response has room for all of it. Sending a part would discard the rest.
+    /// Whether this pass skips the records of a partition in tiered storage: its download either is not
+    /// ready, or does not fit in this response. Sending a part of the download would discard the rest.
     fn postpones(
         &mut self,
         partition: &Partition,
@@ -199,7 +200,8 @@ impl FetchResult {
             *self.remote_bytes.get_or_insert(0) += bytes;
         }
 
-        // Clients would retry at once, and the disk or the store may recover while the request waits.
+        // Delay storage errors: clients would retry at once, and the disk or object store may recover while
+        // the request waits.
         let is_slow = |partition: &Arc<Partition>| {
             !partition.directory().is_offline() && (is_remote || partition.is_paused())
         };

@@ -37,7 +37,7 @@ pub async fn handle(
     }
 
     let mut topics = Vec::with_capacity(requested.len());
-    let mut moved = Vec::new();
+    let mut changed_partitions = Vec::new();
     for (name, offsets) in requested {
         let topic_error = check_topic(broker, context, &name);
         let mut partitions = Vec::with_capacity(offsets.len());
@@ -46,13 +46,13 @@ pub async fn handle(
                 Some(code) => Err(code),
                 None => delete(broker, &name, index, offset, deadline).await,
             };
-            moved.extend(start.and_then(|_| broker.find_partition(&name, index)));
+            changed_partitions.extend(start.and_then(|_| broker.find_partition(&name, index)));
             partitions.push(row(index, start));
         }
         topics.push(DeleteRecordsTopicResult { name, partitions, ..Default::default() });
     }
 
-    if !moved.is_empty() && !checkpoint(broker, moved).await {
+    if !changed_partitions.is_empty() && !checkpoint(broker, changed_partitions).await {
         let rows = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         rows.filter(|row| row.error_code == 0)
             .for_each(|result| *result = row(result.partition_index, Err(ErrorCode::KafkaStorageError)));
@@ -119,9 +119,11 @@ async fn wait_for_replicas(
 }
 
 /// Writes the log start offsets to disk. Returns whether that worked.
-async fn checkpoint(broker: &Broker, moved: Vec<Arc<Partition>>) -> bool {
+async fn checkpoint(broker: &Broker, changed_partitions: Vec<Arc<Partition>>) -> bool {
     let partitions = Arc::clone(&broker.partitions);
-    tokio::task::spawn_blocking(move || partitions.checkpoint_log_starts(&moved)).await.unwrap_or(false)
+    tokio::task::spawn_blocking(move || partitions.checkpoint_log_starts(&changed_partitions))
+        .await
+        .unwrap_or(false)
 }
 
 fn row(partition_index: i32, start: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {

@@ -42,12 +42,12 @@ async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> 
     };
     let topics: Vec<_> =
         request.topics.into_iter().map(|topic| (find(&topic.topic_name), topic.topic_name)).collect();
-    let ids = topics.iter().filter_map(|(found, _)| found.ok()).collect();
+    let ids = topics.iter().filter_map(|(topic_id, _)| topic_id.ok()).collect();
     let outcomes = delete_states(broker, owned(&request.group_id), ids).await?;
 
-    let row = |(found, topic_name): (Result<Uuid, ErrorCode>, Str)| {
+    let row = |(lookup, topic_name): (Result<Uuid, ErrorCode>, Str)| {
         let outcome =
-            found.and_then(|id| Ok((id, *outcomes.get(&id).ok_or(ErrorCode::UnknownTopicOrPartition)?)));
+            lookup.and_then(|id| Ok((id, *outcomes.get(&id).ok_or(ErrorCode::UnknownTopicOrPartition)?)));
         let (topic_id, error) = outcome.unwrap_or_else(|error| (Uuid::ZERO, error));
         Row {
             topic_name,

@@ -38,9 +38,9 @@ pub(super) async fn handle(
 /// A restore point costs object store requests, so only a principal that may delete a topic triggers one.
 fn needs_last_point(broker: &Broker, context: &RequestContext, request: &DeleteTopicsRequest) -> bool {
     let image = broker.image();
-    let named =
+    let names =
         request.topic_names.iter().chain(request.topics.iter().filter_map(|topic| topic.name.as_ref()));
-    let by_name = named.filter_map(|name| image.topics.by_name(name));
+    let by_name = names.filter_map(|name| image.topics.by_name(name));
     let by_id = request.topics.iter().filter_map(|topic| image.topics.by_id(&topic.topic_id));
 
     by_name.chain(by_id).any(|topic| {

@@ -87,13 +87,13 @@ fn filter(components: &[ComponentData]) -> Result<BTreeMap<Str, Match>, RequestE
 }
 
 fn matches(entity: &QuotaEntity, filter: &BTreeMap<Str, Match>, strict: bool) -> bool {
-    let part = |kind: &Str| entity.iter().find(|(found, _)| found == kind).map(|(_, name)| name);
-    let fits = |(kind, wanted): (&Str, &Match)| match (part(kind), wanted) {
-        (Some(name), Match::Exact(wanted)) => name == wanted,
+    let part = |kind: &Str| entity.iter().find(|(entity_type, _)| entity_type == kind).map(|(_, name)| name);
+    let is_match = |(kind, expected): (&Str, &Match)| match (part(kind), expected) {
+        (Some(name), Match::Exact(expected)) => name == expected,
         (Some(_), Match::Any) => true,
         (None, _) => false,
     };
-    (!strict || entity.len() == filter.len()) && filter.iter().all(fits)
+    (!strict || entity.len() == filter.len()) && filter.iter().all(is_match)
 }
 
 fn entry(entity: &QuotaEntity, values: &BTreeMap<Str, f64>) -> EntryData {

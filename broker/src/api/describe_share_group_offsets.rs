@@ -58,8 +58,13 @@ async fn describe(
             let id = group.clone();
             let all =
                 broker.groups.execute(&group, move |shard, _| Ok(shard.initialized_partitions(&id))).await?;
-            let named = |(id, partitions)| Some((image.topics.by_id(&id)?.name.clone(), partitions));
-            by_topic(&all).into_iter().filter_map(named).filter(|(name, _)| can_describe(name)).collect()
+            let with_topic_name =
+                |(id, partitions)| Some((image.topics.by_id(&id)?.name.clone(), partitions));
+            by_topic(&all)
+                .into_iter()
+                .filter_map(with_topic_name)
+                .filter(|(name, _)| can_describe(name))
+                .collect()
         }
     };
 
@@ -113,17 +118,19 @@ async fn row(
     partition_index: i32,
     summary: Result<Summary, ErrorCode>,
 ) -> Row {
-    let Summary { start_offset, leader_epoch, delivery_complete_count: done, .. } = match summary {
+    let Summary { start_offset, leader_epoch, delivery_complete_count: completed_count, .. } = match summary {
         Ok(summary) => summary,
         Err(error) => return without_offset(partition_index, error),
     };
     let row = Row { partition_index, start_offset, leader_epoch, ..Default::default() };
-    if context.api_version < LAG_FROM || start_offset == UNSET_START_OFFSET || done < 0 {
+    if context.api_version < LAG_FROM || start_offset == UNSET_START_OFFSET || completed_count < 0 {
         return row;
     }
 
     match broker.sharing.end_offset(topic, partition_index).await {
-        Ok(end) => Row { lag: end.saturating_sub(start_offset).saturating_sub(done.into()).max(0), ..row },
+        Ok(end) => {
+            Row { lag: end.saturating_sub(start_offset).saturating_sub(completed_count.into()).max(0), ..row }
+        }
         Err(error) => without_offset(partition_index, error),
     }
 }

@@ -15,10 +15,10 @@ use crate::net::{ConnectionContext, Frame, HandlerFuture, HandlerOutcome, Servic
 /// `no_throttle_field` marks responses without that field. `unthrottled` skips this step: Fetch throttles in
 /// its handler, and transaction marker and share state requests are never throttled.
 macro_rules! throttled {
-    ($call:ident, $broker:ident, $response:ident, $spent:ident, itself) => {
+    ($call:ident, $broker:ident, $response:ident, $spent:ident, unthrottled) => {
         let _ = $spent;
     };
-    ($call:ident, $broker:ident, $response:ident, $spent:ident, silently) => {
+    ($call:ident, $broker:ident, $response:ident, $spent:ident, no_throttle_field) => {
         $call.context.throttle_time(&$broker.quotas, $spent);
     };
     ($call:ident, $broker:ident, $response:ident, $spent:ident,) => {
@@ -52,7 +52,7 @@ macro_rules! apis {
 }
 
 apis! {
-    Fetch: FetchRequest => fetch itself,
+    Fetch: FetchRequest => fetch unthrottled,
     ListOffsets: ListOffsetsRequest => list_offsets,
     Metadata: MetadataRequest => metadata,
     OffsetCommit: OffsetCommitRequest => offset_commit,
@@ -74,7 +74,7 @@ apis! {
     AddOffsetsToTxn: AddOffsetsToTxnRequest => add_offsets_to_txn,
     EndTxn: EndTxnRequest => end_txn,
     TxnOffsetCommit: TxnOffsetCommitRequest => txn_offset_commit,
-    WriteTxnMarkers: WriteTxnMarkersRequest => write_txn_markers itself,
+    WriteTxnMarkers: WriteTxnMarkersRequest => write_txn_markers unthrottled,
     AlterConfigs: AlterConfigsRequest => alter_configs,
     AlterReplicaLogDirs: AlterReplicaLogDirsRequest => alter_replica_log_dirs,
     DescribeLogDirs: DescribeLogDirsRequest => describe_log_dirs,
@@ -100,7 +100,7 @@ apis! {
     AlterClientQuotas: AlterClientQuotasRequest => forward,
     DescribeUserScramCredentials: DescribeUserScramCredentialsRequest => describe_user_scram_credentials,
     AlterUserScramCredentials: AlterUserScramCredentialsRequest => forward,
-    DescribeQuorum: DescribeQuorumRequest => forward silently,
+    DescribeQuorum: DescribeQuorumRequest => forward no_throttle_field,
     UpdateFeatures: UpdateFeaturesRequest => forward,
     DescribeCluster: DescribeClusterRequest => describe_cluster,
     DescribeConfigs: DescribeConfigsRequest => describe_configs,
@@ -117,11 +117,11 @@ apis! {
     ShareGroupDescribe: ShareGroupDescribeRequest => share_group_describe,
     ShareFetch: ShareFetchRequest => share_fetch,
     ShareAcknowledge: ShareAcknowledgeRequest => share_acknowledge,
-    InitializeShareGroupState: InitializeShareGroupStateRequest => share_group_state itself,
-    ReadShareGroupState: ReadShareGroupStateRequest => share_group_state itself,
-    WriteShareGroupState: WriteShareGroupStateRequest => share_group_state itself,
-    DeleteShareGroupState: DeleteShareGroupStateRequest => share_group_state itself,
-    ReadShareGroupStateSummary: ReadShareGroupStateSummaryRequest => share_group_state itself,
+    InitializeShareGroupState: InitializeShareGroupStateRequest => share_group_state unthrottled,
+    ReadShareGroupState: ReadShareGroupStateRequest => share_group_state unthrottled,
+    WriteShareGroupState: WriteShareGroupStateRequest => share_group_state unthrottled,
+    DeleteShareGroupState: DeleteShareGroupStateRequest => share_group_state unthrottled,
+    ReadShareGroupStateSummary: ReadShareGroupStateSummaryRequest => share_group_state unthrottled,
     StreamsGroupHeartbeat: StreamsGroupHeartbeatRequest => streams_group_heartbeat,
     StreamsGroupDescribe: StreamsGroupDescribeRequest => streams_group_describe,
     DescribeShareGroupOffsets: DescribeShareGroupOffsetsRequest => describe_share_group_offsets,

@@ -65,11 +65,11 @@ pub(super) fn decode_response<R: Request>(
     Ok(R::Response::decode(&mut decoder, context.api_version)?)
 }
 
-fn write_principal(principal: &Principal, evidence: AuthMethod) -> Result<Bytes, EncodeError> {
+fn write_principal(principal: &Principal, auth_method: AuthMethod) -> Result<Bytes, EncodeError> {
     let data = DefaultPrincipalData {
         r#type: principal.kind.clone(),
         name: principal.name.clone(),
-        token_authenticated: evidence == AuthMethod::Delegated,
+        token_authenticated: auth_method == AuthMethod::Delegated,
         ..Default::default()
     };
 
@@ -85,8 +85,8 @@ pub(crate) fn read_principal(bytes: Bytes) -> Option<(Principal, AuthMethod)> {
     let version = decoder.i16().ok()?;
     let data = DefaultPrincipalData::decode(&mut decoder, version).ok()?;
     // The broker has already rejected unauthenticated clients' requests that require authentication.
-    let evidence = if data.token_authenticated { AuthMethod::Delegated } else { AuthMethod::Direct };
-    Some((Principal { kind: data.r#type, name: data.name }, evidence))
+    let auth_method = if data.token_authenticated { AuthMethod::Delegated } else { AuthMethod::Direct };
+    Some((Principal { kind: data.r#type, name: data.name }, auth_method))
 }
 
 /// Decodes the client's address. Returns `None` unless `bytes` has the length of an IPv4 or IPv6 address.

@@ -50,12 +50,12 @@ pub(crate) fn build_response(
     let broker_configs = image.configs.broker(node.node_id);
     let cluster = image.configs.default_broker();
     let topic = |name: &str| {
-        let found: Arc<dyn Lookup> = image.configs.topic(name);
-        image.topics.by_name(name).map(|_| found)
+        let configs: Arc<dyn Lookup> = image.configs.topic(name);
+        image.topics.by_name(name).map(|_| configs)
     };
     let stored = |resource_type, name: &Str| {
-        let found = image.configs.get(&ConfigResource { resource_type, name: name.clone() });
-        found.cloned().unwrap_or_default() as Arc<dyn Lookup>
+        let configs = image.configs.get(&ConfigResource { resource_type, name: name.clone() });
+        configs.cloned().unwrap_or_default() as Arc<dyn Lookup>
     };
     let allowed = |resource: &DescribeConfigsResource| {
         let resource = match resource.resource_type {
@@ -279,13 +279,14 @@ fn describe_subscription(
 ) -> Vec<DescribeConfigsResourceResult> {
     let overrides = (view.stored)(CLIENT_METRICS, name);
     let entry = |key: &'static Key| {
-        let set = overrides.lookup(key.name);
+        let configured_value = overrides.lookup(key.name);
         let source = ConfigSource::DynamicClientMetrics;
-        let found = set.map(|value| Synonym { name: key.name, value: value.to_owned(), source });
+        let synonym =
+            configured_value.map(|value| Synonym { name: key.name, value: value.to_owned(), source });
         requested.entry(
             key,
-            set.or(key.default_text()).map(str::to_owned),
-            found.into_iter().collect(),
+            configured_value.or(key.default_text()).map(str::to_owned),
+            synonym.into_iter().collect(),
             false,
         )
     };

@@ -22,8 +22,8 @@ fn describe_with(
     ])
     .unwrap();
     let topics = |topic_name: &str| {
-        let found: Arc<dyn Lookup> = Arc::new(lookup(topic));
-        (topic_name == "t").then_some(found)
+        let configs: Arc<dyn Lookup> = Arc::new(lookup(topic));
+        (topic_name == "t").then_some(configs)
     };
     let broker = lookup(broker);
     let cluster = lookup(cluster);

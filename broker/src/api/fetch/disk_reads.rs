@@ -27,35 +27,35 @@ pub(super) async fn read(
         preferred::replica(broker, context, partition, target.params.offset, &limits.rack)
     };
 
-    let mut reading = FetchResult::of(targets);
+    let mut result = FetchResult::of(targets);
     loop {
         let rest = |read| targets.iter().skip(read).map(|target| (target, preferred(target)));
-        let read_before = reading.responses.len();
-        let Some(device) = read_partitions(&mut reading, rest(read_before), limits, DiskAccess::None) else {
-            remote::start_downloads(broker, context, &mut reading, targets, limits);
-            return reading;
+        let read_before = result.responses.len();
+        let Some(device) = read_partitions(&mut result, rest(read_before), limits, DiskAccess::None) else {
+            remote::start_downloads(broker, context, &mut result, targets, limits);
+            return result;
         };
 
-        let rows = rest(reading.responses.len()).take(PARTITIONS_PER_PERMIT);
-        let rows = rows.map(|(target, preferred)| (target.clone(), preferred)).collect();
-        match Box::pin(read_from_disk(reading, rows, limits.clone(), device)).await {
-            Ok(continued) => reading = continued,
+        let next_targets = rest(result.responses.len()).take(PARTITIONS_PER_PERMIT);
+        let next_targets = next_targets.map(|(target, preferred)| (target.clone(), preferred)).collect();
+        match Box::pin(read_from_disk(result, next_targets, limits.clone(), device)).await {
+            Ok(extended_result) => result = extended_result,
             Err(_) => return FetchResult::failed(targets, ErrorCode::KafkaStorageError),
         }
     }
 }
 
 async fn read_from_disk(
-    mut reading: FetchResult,
-    rows: Vec<(FetchTarget, Option<i32>)>,
+    mut result: FetchResult,
+    targets: Vec<(FetchTarget, Option<i32>)>,
     limits: FetchLimits,
     device: u64,
 ) -> std::io::Result<FetchResult> {
     let is_follower = limits.replica.is_some();
     let read = move || {
-        let rows = rows.iter().map(|(target, preferred)| (target, *preferred));
-        read_partitions(&mut reading, rows, &limits, DiskAccess::Device(device));
-        Ok(reading)
+        let targets = targets.iter().map(|(target, preferred)| (target, *preferred));
+        read_partitions(&mut result, targets, &limits, DiskAccess::Device(device));
+        Ok(result)
     };
 
     if is_follower {

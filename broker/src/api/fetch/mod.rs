@@ -62,8 +62,8 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
 
     let find = reading::finder(broker, context, limits.replica.is_some());
     let mut fetch = PendingFetch::new(session, limits, broker.acl_version(), partitions, find);
-    let (result, spent) = timed(pin!(poll(broker, context, &mut fetch, deadline, linger))).await;
-    if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &result, spent) {
+    let (result, handler_time) = timed(pin!(poll(broker, context, &mut fetch, deadline, linger))).await;
+    if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &result, handler_time) {
         // Send no records, and leave the session unchanged. The client fetches again after the throttle time.
         remote::keep_unsent(&result, &fetch.targets, &fetch.limits);
         return FetchResponse { session_id: fetch.session.id(), throttle_time_ms, ..Default::default() };
@@ -87,7 +87,7 @@ fn throttle(
     context: &RequestContext,
     limits: &FetchLimits,
     result: &FetchResult,
-    spent: Duration,
+    handler_time: Duration,
 ) -> Option<i32> {
     if limits.replica.is_some() {
         return None;
@@ -97,7 +97,7 @@ fn throttle(
     let user = &context.principal.name;
     let bytes = result.bytes + ROW_BYTES * result.responses.len();
     let pause = broker.quotas.record(QuotaKind::Fetch, user, client, bytes, Instant::now());
-    let request_throttle_ms = context.throttle_time(&broker.quotas, spent);
+    let request_throttle_ms = context.throttle_time(&broker.quotas, handler_time);
     if pause.is_zero() && request_throttle_ms == 0 {
         return None;
     }

@@ -30,14 +30,14 @@ impl PendingFetch {
     /// Continues from [`FetchSessionCache::begin`]: finds the partitions to read, and records a follower's
     /// progress.
     pub(crate) fn new(
-        (session, wanted): (FetchSessionContext, Vec<PartitionFetchParams>),
+        (session, fetch_params): (FetchSessionContext, Vec<PartitionFetchParams>),
         limits: FetchLimits,
         acl_version: usize,
         context: &BrokerContext,
         mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
     ) -> Self {
         let target = |params: PartitionFetchParams| FetchTarget { partition: find(&params.key), params };
-        let targets = wanted.into_iter().map(target).collect();
+        let targets = fetch_params.into_iter().map(target).collect();
         let mut fetch = Self { limits, session, targets, since: None, repeated: Vec::new() };
 
         if let FetchSessionContext::Incremental(session) = &fetch.session {
@@ -71,10 +71,10 @@ impl PendingFetch {
     /// partitions in `result` that must be read again. The other partitions are still empty and unchanged.
     pub(super) fn outdated(
         &self,
-        reading: &FetchResult,
+        result: &FetchResult,
         mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
     ) -> Option<(Vec<usize>, Vec<FetchTarget>)> {
-        let rows = self.targets.iter().zip(&reading.responses).zip(&reading.wakeups).enumerate();
+        let rows = self.targets.iter().zip(&result.responses).zip(&result.wakeups).enumerate();
         let outdated = rows.filter_map(|(index, ((FetchTarget { params, partition }, (_, data)), since))| {
             // These offsets can change without a wakeup.
             let is_unchanged = |partition: &Arc<Partition>| {
@@ -94,36 +94,35 @@ impl PendingFetch {
     /// Replaces the stale partitions of `result` with those of `newer`.
     pub(super) fn merge(
         &mut self,
-        reading: &mut FetchResult,
+        result: &mut FetchResult,
         (positions, targets): (Vec<usize>, Vec<FetchTarget>),
         newer: FetchResult,
     ) {
-        (reading.bytes, reading.urgent, reading.remote_bytes) =
-            (newer.bytes, newer.urgent, newer.remote_bytes);
+        (result.bytes, result.urgent, result.remote_bytes) = (newer.bytes, newer.urgent, newer.remote_bytes);
         replace_at(&mut self.targets, &positions, targets);
-        replace_at(&mut reading.responses, &positions, newer.responses);
-        replace_at(&mut reading.wakeups, &positions, newer.wakeups);
+        replace_at(&mut result.responses, &positions, newer.responses);
+        replace_at(&mut result.wakeups, &positions, newer.wakeups);
     }
 
     /// Whether to respond with `result` before the deadline.
-    pub(crate) fn is_complete(&self, reading: &FetchResult) -> bool {
-        reading.is_enough(&self.limits)
+    pub(crate) fn is_complete(&self, result: &FetchResult) -> bool {
+        result.is_enough(&self.limits)
             || (self.since.is_none() && self.targets.is_empty())
             || self
                 .limits
                 .replica
-                .is_some_and(|follower| replica::needs_high_watermark(&self.targets, reading, follower))
+                .is_some_and(|follower| replica::needs_high_watermark(&self.targets, result, follower))
     }
 
     /// Returns a waiter for the bytes that `result` still needs to reach `min_bytes`, and whether no data has
     /// arrived since the read.
-    pub(crate) fn watch(&self, reading: &FetchResult) -> (Arc<Waiter>, bool) {
-        let waiter = Arc::new(Waiter::new(self.limits.min_bytes.saturating_sub(reading.bytes)));
+    pub(crate) fn watch(&self, result: &FetchResult) -> (Arc<Waiter>, bool) {
+        let waiter = Arc::new(Waiter::new(self.limits.min_bytes.saturating_sub(result.bytes)));
         let mut is_current = true;
         if let (FetchSessionContext::Incremental(session), Some(since)) = (&self.session, self.since) {
             is_current = session.feed.watch(Arc::downgrade(&waiter), since);
         } else {
-            for (target, since) in self.targets.iter().zip(&reading.wakeups) {
+            for (target, since) in self.targets.iter().zip(&result.wakeups) {
                 if let (Ok(partition), Some(since)) = (&target.partition, since) {
                     is_current &= partition.watch(Arc::downgrade(&waiter), self.limits.isolation, *since);
                 }
@@ -137,17 +136,17 @@ impl PendingFetch {
     pub(crate) fn finish(
         self,
         sessions: &FetchSessionCache,
-        reading: FetchResult,
+        result: FetchResult,
         context: &BrokerContext,
         now: Instant,
     ) -> (i32, Vec<(PartitionKey, PartitionData)>) {
         if let Some(replica) = self.limits.replica {
-            replica::record_resent(&self.repeated, &reading, replica);
-            replica::record_high_watermarks(&self.targets, &reading, replica);
+            replica::record_resent(&self.repeated, &result, replica);
+            replica::record_high_watermarks(&self.targets, &result, replica);
         }
 
         if let FetchSessionContext::Incremental(session) = &self.session {
-            let rows = self.targets.iter().zip(&reading.responses);
+            let rows = self.targets.iter().zip(&result.responses);
             let at = context.now();
             let caught_up = rows
                 .filter(|(target, (_, data))| is_caught_up(&target.params, data))
@@ -162,20 +161,20 @@ impl PendingFetch {
             });
         }
 
-        let wanted = match self.session {
+        let fetch_params = match self.session {
             FetchSessionContext::Full { .. } => {
                 self.targets.into_iter().map(|target| target.params).collect()
             }
             _ => Vec::new(),
         };
-        sessions.finish(self.session, self.limits.by_id, wanted, reading.responses, now)
+        sessions.finish(self.session, self.limits.by_id, fetch_params, result.responses, now)
     }
 }
 
 /// Whether the client is at the high watermark and has nothing to do for this partition.
-fn is_caught_up(wanted: &PartitionFetchParams, data: &PartitionData) -> bool {
+fn is_caught_up(params: &PartitionFetchParams, data: &PartitionData) -> bool {
     data.error_code == 0
-        && data.high_watermark == wanted.offset
+        && data.high_watermark == params.offset
         && !has_records(data)
         && data.diverging_epoch.end_offset < 0
         && data.preferred_read_replica < 0

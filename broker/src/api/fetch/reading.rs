@@ -229,24 +229,28 @@ pub(crate) fn read_partitions<'a>(
     access: DiskAccess,
 ) -> Option<u64> {
     for (target, preferred) in rows {
-        let FetchTarget { params, partition: found } = target;
-        let wakeups = found.as_ref().ok().map(|partition| partition.wakeup_count(limits.isolation));
+        let FetchTarget { params, partition: lookup } = target;
+        let wakeups = lookup.as_ref().ok().map(|partition| partition.wakeup_count(limits.isolation));
         let offset = Offset(params.offset);
-        let offset =
-            found.as_ref().map_or(offset, |partition| partition.remote_fetch_start(offset, limits.isolation));
-        let is_remote = found.as_ref().is_ok_and(|partition| partition.is_remote(offset));
+        let offset = lookup
+            .as_ref()
+            .map_or(offset, |partition| partition.remote_fetch_start(offset, limits.isolation));
+        let is_remote = lookup.as_ref().is_ok_and(|partition| partition.is_remote(offset));
         let index = params.key.partition;
-        let room = result.room(limits, is_remote);
+        let remaining_bytes = result.room(limits, is_remote);
         let requested_bytes = usize::try_from(params.max_bytes).unwrap_or(0);
 
-        let response = match found {
+        let response = match lookup {
             Ok(_) if limits.has_negative_max_bytes || params.max_bytes < 0 => {
                 (failed(index, ErrorCode::InvalidRequest), false)
             }
             Ok(partition) => {
                 let is_postponed = is_remote && result.postpones(partition, offset, requested_bytes, limits);
-                let size =
-                    if is_postponed { (0, false) } else { (requested_bytes.min(room), result.bytes == 0) };
+                let size = if is_postponed {
+                    (0, false)
+                } else {
+                    (requested_bytes.min(remaining_bytes), result.bytes == 0)
+                };
                 let fetch = PartitionFetch { partition, wanted: params, offset, limits, preferred, size };
                 match fetch.run(result, access) {
                     Err(PartitionError::NeedsDisk) => return Some(partition.device()),
@@ -257,10 +261,10 @@ pub(crate) fn read_partitions<'a>(
             Err(error) => (lookup_error(index, *error), false),
         };
 
-        let is_cut_by_room = response.1 && room <= requested_bytes;
+        let hit_response_limit = response.1 && remaining_bytes <= requested_bytes;
         result.wakeups.push(wakeups);
         result.add(target, response, is_remote);
-        result.is_full |= is_cut_by_room && result.bytes > 0;
+        result.is_full |= hit_response_limit && result.bytes > 0;
     }
     None
 }
@@ -326,15 +330,15 @@ impl PartitionFetch<'_> {
     }
 
     fn read(self, files: FileAccess) -> Result<PartitionResult, PartitionError> {
-        let Self { partition, wanted, limits, .. } = self;
-        check(partition, wanted, limits)?;
+        let Self { partition, wanted: params, limits, .. } = self;
+        check(partition, params, limits)?;
         let reader = partition.reader()?;
-        let empty = || offsets_only(partition, &reader, wanted);
+        let empty = || offsets_only(partition, &reader, params);
 
         if let Some(replica) = self.preferred {
             return Ok((PartitionData { preferred_read_replica: replica, ..empty() }, false));
         }
-        if let Some((epoch, end)) = diverging(&reader, wanted)? {
+        if let Some((epoch, end)) = diverging(&reader, params)? {
             let diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0, ..Default::default() };
             return Ok((PartitionData { diverging_epoch, ..empty() }, false));
         }
@@ -351,7 +355,7 @@ impl PartitionFetch<'_> {
         match reader.read(offset, size, limits.isolation, files) {
             Ok(read) => {
                 let has_more = read.has_more && !is_throttled;
-                Ok((with_records(read, wanted, limits.isolation), has_more))
+                Ok((with_records(read, params, limits.isolation), has_more))
             }
             Err(PartitionError::RemotePending) => Ok((empty(), false)),
             // Apache Kafka's followers take the log start offset from this response.
@@ -367,11 +371,11 @@ impl PartitionFetch<'_> {
 /// Checks that this broker may serve the fetch for this partition.
 fn check(
     partition: &Partition,
-    wanted: &PartitionFetchParams,
+    params: &PartitionFetchParams,
     limits: &FetchLimits,
 ) -> Result<(), PartitionError> {
     // In Fetch, unlike in ListOffsets, any negative epoch means none.
-    let epoch = wanted.leader_epoch.max(-1);
+    let epoch = params.leader_epoch.max(-1);
     if limits.allows_follower_reads {
         return partition.check_replica(epoch);
     }
@@ -380,14 +384,14 @@ fn check(
     limits.replica.map_or(Ok(()), |replica| replica.check(partition, epoch))
 }
 
-fn with_records(read: LogRead, wanted: &PartitionFetchParams, isolation: Isolation) -> PartitionData {
+fn with_records(read: LogRead, params: &PartitionFetchParams, isolation: Isolation) -> PartitionData {
     let aborted = |txn: &ottla_log::AbortedTxn| AbortedTransaction {
         producer_id: txn.producer_id,
         first_offset: txn.first_offset.0,
         ..Default::default()
     };
     PartitionData {
-        partition_index: wanted.key.partition,
+        partition_index: params.key.partition,
         high_watermark: read.high_watermark.0,
         last_stable_offset: read.last_stable_offset.0,
         log_start_offset: read.log_start_offset.0,
@@ -401,26 +405,26 @@ fn with_records(read: LogRead, wanted: &PartitionFetchParams, isolation: Isolati
 /// Where the reader's log diverges from this one, if it does (KIP-595).
 pub(super) fn diverging(
     reader: &PartitionReader<'_>,
-    wanted: &PartitionFetchParams,
+    params: &PartitionFetchParams,
 ) -> Result<Option<(LeaderEpoch, Offset)>, PartitionError> {
-    if wanted.last_fetched_epoch < 0 {
+    if params.last_fetched_epoch < 0 {
         return Ok(None);
     }
 
-    let end = reader.end_offset_for_epoch(LeaderEpoch(wanted.last_fetched_epoch));
+    let end = reader.end_offset_for_epoch(LeaderEpoch(params.last_fetched_epoch));
     // This broker has not seen the epoch yet.
-    let (epoch, end) = end.ok_or(PartitionError::OffsetOutOfRange(Offset(wanted.offset)))?;
-    Ok((epoch.0 < wanted.last_fetched_epoch || end.0 < wanted.offset).then_some((epoch, end)))
+    let (epoch, end) = end.ok_or(PartitionError::OffsetOutOfRange(Offset(params.offset)))?;
+    Ok((epoch.0 < params.last_fetched_epoch || end.0 < params.offset).then_some((epoch, end)))
 }
 
 /// A response with the log's offsets, but without records.
 fn offsets_only(
     partition: &Partition,
     reader: &PartitionReader<'_>,
-    wanted: &PartitionFetchParams,
+    params: &PartitionFetchParams,
 ) -> PartitionData {
     PartitionData {
-        partition_index: wanted.key.partition,
+        partition_index: params.key.partition,
         high_watermark: partition.high_watermark().0,
         last_stable_offset: reader.last_stable_offset().0,
         log_start_offset: partition.log_start_offset().0,

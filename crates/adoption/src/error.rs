@@ -1,4 +1,4 @@
-//! Why an adoption stops.
+//! Errors of an adoption (an in-place migration from Strimzi or Bitnami).
 
 /// A failure of preflight or of a step. Every step can be repeated.
 #[derive(Debug, thiserror::Error)]
@@ -12,9 +12,9 @@ pub enum AdoptionError {
     /// A wait did not end in time.
     #[error("gave up waiting until {goal}: {obstacle}")]
     Timeout {
-        /// What was waited for.
+        /// The condition that was waited for.
         goal: String,
-        /// What prevented it last.
+        /// The most recent reason why the condition was not met.
         obstacle: String,
     },
 }

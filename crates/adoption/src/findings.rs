@@ -1,14 +1,14 @@
-//! What the preflight checks report.
+//! The results of the preflight checks.
 
 use std::collections::BTreeSet;
 
 /// The result of the checks.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// What prevents the adoption, each with what to change.
+    /// Problems that block the migration, each with its fix.
     pub refusals: BTreeSet<String>,
-    /// Why clients would notice the restart of a node.
+    /// Reasons why restarting a node would cause downtime.
     pub downtime: BTreeSet<String>,
-    /// What is dropped or changes.
+    /// Settings that the migration drops or changes.
     pub notes: BTreeSet<String>,
 }

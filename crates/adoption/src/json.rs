@@ -86,7 +86,7 @@ pub(crate) fn without_nulls(object: &Value) -> Value {
     merged(&Value::Null, object)
 }
 
-/// The merge patch that undoes `patch`. It leaves all other fields as they are by then.
+/// The merge patch that undoes `patch`. Later changes to other fields are preserved.
 pub(crate) fn inverse(original: &Value, patch: &Value) -> Value {
     let Value::Object(changes) = patch else { return original.clone() };
     changes
@@ -95,7 +95,7 @@ pub(crate) fn inverse(original: &Value, patch: &Value) -> Value {
         .collect()
 }
 
-/// The merge patch from `before` to `after`. It does not name the fields that are the same.
+/// The merge patch from `before` to `after`. Unchanged fields are omitted.
 pub(crate) fn difference(before: &Value, after: &Value) -> Value {
     let (Value::Object(old), Value::Object(new)) = (before, after) else { return after.clone() };
     let removed = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key, Value::Null));

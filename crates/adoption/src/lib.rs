@@ -1,8 +1,8 @@
-//! Takes over a running Strimzi or Bitnami cluster node by node (`docs/decisions/0039`).
+//! Adoption: migrates a running Strimzi or Bitnami cluster in place, node by node (`docs/decisions/0039`).
 //!
-//! [`preflight`] reads the cluster and makes an [`AdoptionPlan`]. A [`Procedure`] carries it out, rolls it
-//! back or commits it. All I/O goes through [`Platform`], which `kubectl ottla` and the operator's simulation
-//! implement.
+//! [`preflight`] reads the cluster and builds an [`AdoptionPlan`]. A [`Procedure`] executes the plan, and
+//! then rolls it back or commits it, which is irreversible. All I/O goes through [`Platform`], which `kubectl
+//! ottla` and the operator's simulation implement.
 
 mod error;
 mod findings;

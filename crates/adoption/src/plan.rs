@@ -1,5 +1,5 @@
-//! The plan of an adoption. It is stored in a Secret before anything changes, and has all that a rollback
-//! needs.
+//! The plan of an adoption (an in-place migration from Strimzi or Bitnami). It is stored in a Secret before
+//! anything changes, and contains everything needed to roll back until the final, irreversible commit.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,7 +31,7 @@ const _: () = assert!(REPLICATION_PORT as i32 == names::REPLICATION_PORT);
 /// A new field needs a default, because an adoption can outlast an upgrade.
 const PLAN_KEY: &str = "plan-v1.json";
 
-/// What manages the cluster today.
+/// The tool that manages the source cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceKind {
     /// The Strimzi operator.
@@ -43,7 +43,7 @@ pub enum SourceKind {
 /// A cluster to adopt, written as `strimzi/KAFKA` or `bitnami/RELEASE`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceCluster {
-    /// What manages it.
+    /// The tool that manages the cluster.
     pub kind: SourceKind,
     /// The name of the Kafka resource or of the Helm release.
     pub name: String,
@@ -64,7 +64,7 @@ impl SourceCluster {
         }
     }
 
-    /// A label that all of its Kafka pods have, and none of Ottla's.
+    /// A label that is on all Kafka pods of the source cluster, and on no Ottla pod.
     pub(crate) fn pod_label(&self) -> (&'static str, String) {
         match self.kind {
             SourceKind::Strimzi => ("strimzi.io/name", format!("{}-kafka", self.name)),
@@ -107,25 +107,25 @@ pub struct AdoptionPlan {
     pub(crate) nodes: Vec<PlannedNode>,
     pub(crate) controller: InterNodeListener,
     pub(crate) replication: InterNodeListener,
-    /// They keep the source from interfering.
+    /// Patches that stop the source's operator or workloads from interfering.
     pub(crate) pauses: Vec<ReversibleChange>,
-    /// They let the operator use old objects.
+    /// Patches that transfer existing objects to the Ottla operator.
     pub(crate) handovers: Vec<ReversibleChange>,
     pub(crate) bootstrap_services: Vec<ReversibleChange>,
     /// Whether NetworkPolicies restrict the traffic to the old pods.
     pub(crate) has_network_policy: bool,
-    /// To create before the KafkaCluster.
+    /// Secrets to create before the KafkaCluster.
     pub(crate) secrets: Vec<Value>,
     /// SASL/PLAIN passwords that exist only in the brokers' files, by user.
     pub(crate) plain_users: BTreeMap<String, String>,
-    /// Kinds and names of the objects that others must not change until the commit.
+    /// Kinds and names of the objects that an admission policy protects from changes until the commit.
     pub(crate) guarded: Vec<(String, String)>,
     /// Kinds and names of the objects that the commit deletes, in order.
     pub(crate) retired: Vec<(String, String)>,
     /// Namespaces and names of Helm's Secrets in other namespaces. The commit deletes them too.
     #[serde(default)]
     pub(crate) remote_helm_records: Vec<(String, String)>,
-    /// At preflight.
+    /// Snapshot of Strimzi's users, taken at preflight.
     #[serde(default)]
     pub(crate) strimzi_users: StrimziUsers,
 }
@@ -136,11 +136,12 @@ pub(crate) struct PlannedNode {
     pub(crate) is_broker: bool,
     pub(crate) is_controller: bool,
     pub(crate) old_pod: String,
-    /// When preflight read it.
+    /// The pod's UID at preflight.
     pub(crate) old_pod_uid: String,
     pub(crate) old_host: String,
     /// The name of Ottla's StatefulSet and Service.
     pub(crate) name: String,
+    /// PVC names.
     pub(crate) claims: Vec<String>,
     /// The StrimziPodSet or StatefulSet.
     pub(crate) workload: String,
@@ -158,7 +159,7 @@ impl PlannedNode {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct InterNodeListener {
     pub(crate) name: String,
-    /// On the old pods.
+    /// The port on the old pods.
     pub(crate) port: u16,
     pub(crate) credentials: NodeCredentials,
 }
@@ -186,8 +187,7 @@ impl ReversibleChange {
 impl AdoptionPlan {
     /// The plans of the adoptions in progress.
     ///
-    /// # Errors
-    /// They cannot be read.
+    /// The plan Secrets cannot be listed or parsed.
     pub fn stored(platform: &dyn Platform) -> Result<Vec<Self>> {
         let read = |secret: &Value| match secret.decoded(PLAN_KEY).map(|json| serde_json::from_str(&json)) {
             Some(Ok(plan)) => Ok(plan),
@@ -234,7 +234,8 @@ pub(crate) fn pod_selector(cluster: &str, node: Option<i32>) -> Value {
     json!({CLUSTER_LABEL: cluster, (names::REACHED): "true", key: value})
 }
 
-/// The patch that keeps Argo CD, Flux and `helm upgrade` from pruning an object. It stops no uninstall.
+/// The patch that keeps Argo CD, Flux and `helm upgrade` from pruning an object. It does not prevent an
+/// uninstall.
 pub(crate) fn never_prune() -> Value {
     json!({"metadata": {"annotations": {
         "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
@@ -244,7 +245,7 @@ pub(crate) fn never_prune() -> Value {
     }}})
 }
 
-/// The labels that make an object the operator's.
+/// The labels that mark an object as managed by the operator.
 pub(crate) fn operator_labels(cluster: &str) -> Value {
     json!({CLUSTER_LABEL: cluster, MANAGED_BY: names::FIELD_MANAGER, "app.kubernetes.io/name": "ottla"})
 }

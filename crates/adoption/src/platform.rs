@@ -10,13 +10,14 @@ use crate::error::Result;
 /// Kafka properties by name.
 pub type KafkaProperties = BTreeMap<String, String>;
 
-/// A `kind` is one of [`crate::kinds`]. A kind that the API server does not have has no objects.
+/// Access to Kubernetes and Kafka. `kind` is one of [`crate::kinds`]. A kind that is not installed reads as
+/// empty.
 pub trait Platform {
     /// Reads an object.
     fn get(&self, kind: &str, name: &str) -> Result<Option<Value>>;
     /// Lists the objects that match a label selector, which may be empty.
     fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
-    /// The same in all namespaces.
+    /// Like `list`, across all namespaces.
     fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
     /// Creates an object, and fails if it exists.
     fn create(&self, kind: &str, object: &Value) -> Result<()>;
@@ -28,7 +29,7 @@ pub trait Platform {
     fn delete(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()>;
     /// Whether the user has a permission.
     fn is_allowed(&self, verb: &str, kind: &str) -> Result<bool>;
-    /// The same in another namespace.
+    /// Like `is_allowed`, in another namespace.
     fn is_allowed_in(&self, namespace: &str, verb: &str, kind: &str) -> Result<bool>;
     /// Starts to delete an object in another namespace, if it exists.
     fn delete_in(&self, namespace: &str, kind: &str, name: &str) -> Result<()>;
@@ -128,7 +129,7 @@ pub struct ClusterMetadata {
     pub topics: BTreeMap<String, BTreeMap<i32, PartitionReplicas>>,
 }
 
-/// Where a partition is.
+/// The leader and replicas of a partition.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionReplicas {
     /// Negative if the partition is offline.
@@ -144,8 +145,8 @@ pub struct PartitionReplicas {
 pub struct EffectiveConfig {
     /// The values in effect, defaults included.
     pub all: KafkaProperties,
-    /// Those that are set for a broker, statically or dynamically, or a topic's overrides.
+    /// Explicitly set values: a broker's static and dynamic config, or a topic's overrides.
     pub own: KafkaProperties,
-    /// Those that are set for a broker in the metadata.
+    /// A broker's dynamic config.
     pub dynamic: KafkaProperties,
 }

@@ -1,5 +1,5 @@
-//! The KafkaUsers and KafkaTopics that the commit creates. Preflight and the commit check them with the same
-//! code, which changes nothing.
+//! The KafkaUsers and KafkaTopics that are created when a migration is committed (finalized). Preflight and
+//! the commit validate them with the same read-only code.
 
 mod topics;
 mod users;
@@ -77,7 +77,7 @@ impl Members {
     }
 }
 
-/// Strimzi's topics or users of the source.
+/// The Strimzi KafkaTopics or KafkaUsers of the source cluster.
 pub(crate) fn of_strimzi(platform: &dyn Platform, plan: &AdoptionPlan, kind: &str) -> Result<Vec<Value>> {
     match plan.source.kind {
         SourceKind::Strimzi => platform.list(kind, &format!("strimzi.io/cluster={}", plan.source.name)),

@@ -55,7 +55,8 @@ fn topic_name(old: &Value) -> &str {
     old.at("/spec/topicName").as_str().unwrap_or(old.name())
 }
 
-/// One resource for each topic that has no KafkaTopic. A duplicate that Strimzi rejects must not take effect.
+/// Keeps one Strimzi resource per topic that has no Ottla KafkaTopic yet. A duplicate that Strimzi rejects
+/// must not take effect.
 fn without_successor(
     mut old: Vec<Value>,
     present: &[KafkaTopic],
@@ -91,7 +92,8 @@ fn without_successor(
     old
 }
 
-/// Strimzi's spec of the live settings, with any edit that has waited because the topic operator is stopped.
+/// Builds a Strimzi spec from the live settings, plus any edit that is pending because the topic operator is
+/// stopped.
 fn live_spec(old: &Value, partitions: u64, config: &KafkaProperties) -> Value {
     let live = json!({"partitions": partitions, "config": config});
     if old.is_observed() || !old.is("Ready") {

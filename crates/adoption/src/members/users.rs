@@ -1,4 +1,4 @@
-//! Turns Strimzi's users and the chart's PLAIN users into KafkaUsers with the same credentials.
+//! Turns Strimzi's users and the Bitnami chart's PLAIN users into KafkaUsers with the same credentials.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::plan::AdoptionPlan;
 use crate::platform::Platform;
 use crate::resources;
 
-/// Label of a user's Secret: the KafkaCluster.
+/// Label on a user's Secret. Its value is the name of the KafkaCluster.
 pub(crate) const USER_OF: &str = "ottla.dev/user-of";
 
 type SecretsByName = BTreeMap<String, Value>;

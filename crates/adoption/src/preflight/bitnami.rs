@@ -1,4 +1,4 @@
-//! What is specific to a release of the Bitnami chart.
+//! Preflight for a release of the Bitnami Helm chart.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::platform::Platform;
 
 const CONFIG_FILE: &str = "/opt/bitnami/kafka/config/server.properties";
 const KAFKA_SETS: &str = "app.kubernetes.io/part-of=kafka";
-/// The fields of a pod that the chart's values can set and a node pool does not get.
+/// Pod fields that the chart can set, but that are not copied to the node pool.
 const DROPPED_POD_FIELDS: [&str; 8] = [
     "dnsConfig",
     "hostAliases",
@@ -76,6 +76,7 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
     Survey::read(platform, name, (sets, nodes), &sasl::credentials)
 }
 
+/// write-protect during the migration (`guarded`), and the objects to delete at its end (`retired`).
 pub(super) fn complete(
     platform: &dyn Platform,
     survey: &Survey,
@@ -92,13 +93,15 @@ pub(super) fn complete(
         plan.guarded.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
         plan.retired.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
     }
+
     let selector = survey.selector(&plan.source);
-    // The old budget does not count the node that is moving, so a drain could stop a second one.
+    // The old PDB does not count the node that is being migrated, so a drain could stop a second node.
     for budget in platform.list(PDBS, &selector)? {
         let patch = json!({"spec": {"maxUnavailable": 0, "minAvailable": null}});
         plan.pauses.push(ReversibleChange::new(PDBS, &budget, patch));
         plan.guarded.push((PDBS.to_owned(), budget.name().to_owned()));
     }
+
     let secrets = platform.list(SECRETS, &selector)?;
     plan.handovers.extend(secrets.iter().map(|secret| ReversibleChange::new(SECRETS, secret, never_prune())));
     plan.guarded.extend(secrets.iter().map(|secret| (SECRETS.to_owned(), secret.name().to_owned())));
@@ -138,7 +141,7 @@ pub(super) fn sasl_secret(cluster: &str) -> String {
     format!("{cluster}.adoption-sasl")
 }
 
-/// It lists only names, because a variable can hold a password.
+/// Lists only names, because an environment variable can contain a password.
 fn dropped_settings(node: &SourceNode) -> Vec<String> {
     let pod = node.pod.at("/spec");
     let of_pod = DROPPED_POD_FIELDS.into_iter().filter(|field| pod.get(field).is_some());

@@ -154,7 +154,8 @@ fn gitops_problem(object: &Value) -> Option<String> {
     })
 }
 
-/// Checks that the user may carry out the plan, and that the API server accepts the new resources.
+/// Checks that the user has the RBAC permissions for the plan, and that the API server accepts the new
+/// resources.
 pub(super) fn admission(
     platform: &dyn Platform,
     plan: &AdoptionPlan,
@@ -169,6 +170,7 @@ pub(super) fn admission(
     if plan.source.kind == SourceKind::Strimzi {
         needed.extend([("patch", STRIMZI_TOPICS), ("delete", STRIMZI_TOPICS), ("delete", STRIMZI_USERS)]);
     }
+
     if !platform.is_allowed("*", "*")? {
         for (verb, kind) in needed {
             if !platform.is_allowed(verb, kind)? {
@@ -176,6 +178,7 @@ pub(super) fn admission(
             }
         }
     }
+
     for secret in &plan.secrets {
         if platform.get(SECRETS, secret.name())?.is_some() {
             findings

@@ -1,5 +1,5 @@
-//! Helm's release records. The commit deletes them, because `helm uninstall` would delete the Services that
-//! clients use.
+//! Helm's release records (one Secret per revision). They are deleted when the migration is committed,
+//! because `helm uninstall` would delete the Services that clients use.
 
 use std::io::Read as _;
 
@@ -48,7 +48,8 @@ pub(super) fn retire_records(
     Ok(())
 }
 
-/// Oldest first. With `namespaceOverride` or Flux's `targetNamespace`, they are not in the pods' namespace.
+/// The release Secrets, oldest first. With `namespaceOverride` or Flux's `targetNamespace`, they are not in
+/// the pods' namespace.
 fn records(
     platform: &dyn Platform,
     survey: &Survey,

@@ -84,7 +84,7 @@ fn internal(name: &str, port: u16) -> Listener {
     }
 }
 
-/// Neither can change, because old and new brokers must agree on them.
+/// The migration cannot change the name or the port, because old and new brokers must agree on them.
 fn check_name_and_port(listener: &Listener) -> Result<(), String> {
     let name = listener.name.as_str();
     let is_port =
@@ -183,7 +183,7 @@ fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Re
         {
             return Err("advertises pod or host ports, which cannot be kept: use a Service first".to_owned());
         }
-        // An address of the Kubernetes node follows the pod.
+        // A Kubernetes node address is not pinned, because it changes when the pod is rescheduled.
         let node_address =
             node_address.filter(|_| type_ == ListenerType::Nodeport).map(|address| address.at("/type"));
         if let Some(address_type) = node_address.and_then(|value| AddressType::deserialize(value).ok())
@@ -203,7 +203,8 @@ fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Re
     Ok(())
 }
 
-/// The load balancer of a new broker must be as private as the others.
+/// Copies the shared annotations and source ranges, so that a new broker's load balancer is equally
+/// restricted.
 fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String, String> {
     let mut annotations = service.entries("/metadata/annotations");
     annotations.retain(|key, value| {

@@ -1,8 +1,9 @@
-//! Reads the live objects and the running cluster, and makes a plan. It changes nothing.
+//! Reads the source cluster and builds the plan for its adoption (in-place migration). Preflight is
+//! read-only.
 //!
-//! The KafkaCluster follows from each node's effective configuration, not from the user's manifests, so
-//! Strimzi and Bitnami share most of the translation. `ottla_convert` decides what becomes of each property,
-//! user and topic.
+//! The KafkaCluster is derived from each node's effective configuration, not from the user's manifests, so
+//! Strimzi and Bitnami share most of the translation. `ottla_convert` translates each property, user and
+//! topic.
 
 mod bitnami;
 mod checks;
@@ -42,29 +43,34 @@ pub fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
     Ok([strimzi::sources(platform)?, bitnami::sources(platform)?].concat())
 }
 
-/// Plans the adoption of `source` as the KafkaCluster `name`. The plan is usable only without refusals.
+/// Plans the adoption of `source` as the KafkaCluster `name`. The plan is usable only if there are no
+/// blockers.
 ///
-/// # Errors
-/// The cluster cannot be read, or is too different to plan for.
+/// The cluster cannot be read, or its setup is unsupported.
 pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Result<(AdoptionPlan, Findings)> {
     if name == source.name || platform.get(CLUSTERS, name)?.is_some() {
         return refuse(format!(
             "the name {name} is in use: choose another for the KafkaCluster with --kafka"
         ));
     }
+
     let mut findings = Findings::default();
     let survey = match source.kind {
         SourceKind::Strimzi => strimzi::survey(platform, source, name)?,
         SourceKind::Bitnami => bitnami::survey(platform, source, name)?,
     };
+
     checks::kafka(platform, &survey, &mut findings)?;
     checks::kubernetes(platform, &survey, &mut findings)?;
     network::check(platform, &survey, &mut findings);
+
     let mut plan = common_plan(source, &survey, &mut findings);
     match source.kind {
         SourceKind::Strimzi => strimzi::complete(platform, &survey, &mut plan, &mut findings)?,
         SourceKind::Bitnami => bitnami::complete(platform, &survey, &mut plan, &mut findings)?,
     }
+
+    // ConfigMaps are write-protected during the adoption. The other kinds are deleted at its end.
     for kind in [CONFIG_MAPS, NETWORK_POLICIES, PDBS] {
         for object in platform.list(kind, &survey.selector(source))? {
             let list = if kind == CONFIG_MAPS { &mut plan.guarded } else { &mut plan.retired };
@@ -138,7 +144,8 @@ fn cluster(survey: &Survey, findings: &mut Findings) -> KafkaCluster {
         authorization,
         config,
         node_config,
-        // Either would prevent a rollback, or move data during the adoption. The commit removes them.
+        // Finalizing features would prevent a rollback, and rebalancing would move data during the adoption.
+        // Committing the adoption removes both settings.
         rollout: Rollout { finalize_after: Some("never".to_owned()), ..Rollout::default() },
         reassignment: Reassignment { rebalance: Rebalance::Never, ..Reassignment::default() },
         adoption: Some(adoption),

@@ -48,7 +48,7 @@ pub(super) fn check(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
     }
 }
 
-/// Whether an egress rule leads to the old pod, but not to its successor.
+/// Whether an egress rule allows traffic to the old pod, but not to its replacement.
 fn cuts_off(policy: &Value, old: &Value, cluster: &str) -> bool {
     let new =
         json!({"metadata": {"labels": merged(&operator_labels(cluster), &pod_selector(cluster, None))}});

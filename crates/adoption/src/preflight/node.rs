@@ -21,7 +21,7 @@ pub(super) struct SourceNode {
     pub file: KafkaProperties,
     /// Empty for a dedicated controller.
     pub effective: EffectiveConfig,
-    /// The one with the metadata log comes first.
+    /// The volume with the metadata log comes first.
     pub volumes: Vec<SourceVolume>,
     /// The UID and GID of the process.
     pub user: (i64, i64),
@@ -82,7 +82,7 @@ impl SourceNode {
         self.get(key).split(',').map(str::trim).filter(|item| !item.is_empty())
     }
 
-    /// The key that sets a property for one listener: its own, or else the common one.
+    /// The listener-prefixed form of `key` if it is set, otherwise `key`.
     pub fn listener_key(&self, listener: &str, key: &str) -> String {
         let own = format!("listener.name.{}.{key}", listener.to_lowercase());
         if self.file.contains_key(&own) { own } else { key.to_owned() }

@@ -81,7 +81,7 @@ fn node_pool(survey: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
     }
 }
 
-/// The old scheduling rules, and the IDs that own the files.
+/// The old scheduling rules, and the UID and GID that own the data files.
 fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
     let mut fields = node.pod.entries("/spec");
     fields.retain(|key, _| SCHEDULING.contains(&key.as_str()));
@@ -109,7 +109,7 @@ fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
     merged(&spec, &json!({"securityContext": ids}))
 }
 
-/// Rules that keep the old pods apart must select the new ones.
+/// Rewrites label selectors that match the old pods to match the new pods.
 fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| retarget(item, cluster, nodes)),
@@ -182,8 +182,8 @@ fn controller_host(survey: &Survey, node: &SourceNode) -> String {
     host.map_or_else(|| node.host(), str::to_owned)
 }
 
-/// Marks each PVC as the operator would, so that it is never formatted, and so that a rollback removes all
-/// marks.
+/// Patches that add the operator's labels and annotations to each PVC, so that it is never formatted. Setting
+/// all of them here lets a rollback remove them.
 pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
     let handover = |node: &SourceNode, volume: &SourceVolume| {
         let labels = json!({(names::POOL): node.pool, (names::NODE): node.id.to_string()});

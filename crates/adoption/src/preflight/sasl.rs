@@ -16,7 +16,7 @@ fn options(node: &SourceNode, listener: &str, mechanism: &str) -> Option<BTreeMa
     Some(jaas::parse(node.file.get(&key).filter(|value| !value.contains("${"))?).ok()?.options)
 }
 
-/// How a node logs in to the others.
+/// The credentials with which a node authenticates to the other nodes.
 pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str) -> Result<NodeCredentials> {
     let pod = node.pod.name();
     let mechanism = node.get(mechanism_key).to_uppercase();
@@ -38,7 +38,7 @@ pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str
     }
 }
 
-/// The lines that the operator adds to each node's security file until the commit.
+/// The properties that the operator adds to each node's security config until the migration is committed.
 pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> String {
     let between_nodes = [&survey.controller.name, &survey.replication.name];
     let mut all = KafkaProperties::new();

@@ -22,7 +22,7 @@ fn names_pods(survey: &Survey, service: &Value) -> bool {
     survey.nodes.iter().any(|node| node.pod.text("/spec/subdomain") == service.name())
 }
 
-/// The port of a Service that leads to a listener's port.
+/// The Service port that targets a listener's port.
 pub(super) fn port_to<'a>(service: &'a Value, node: &SourceNode, port: u16) -> Option<&'a Value> {
     service
         .items("/spec/ports")
@@ -47,7 +47,8 @@ pub(super) fn shared(survey: &Survey) -> impl Iterator<Item = &Value> {
     })
 }
 
-/// Points a Service at Ottla's brokers, or at one node. Their ports have other names.
+/// Points a Service at Ottla's brokers, or at one node. Target ports become numeric, because the port names
+/// differ.
 pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNode>) -> ReversibleChange {
     let mut selector = service.entries("/spec/selector");
     selector.values_mut().for_each(|value| *value = Value::Null);

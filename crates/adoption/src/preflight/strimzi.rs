@@ -1,4 +1,4 @@
-//! What is specific to a Strimzi cluster: pod sets, CAs and the entity operator.
+//! Preflight for a Strimzi cluster: pod sets, CAs and the entity operator.
 
 use std::net::IpAddr;
 
@@ -22,9 +22,9 @@ use crate::plan::{
 use crate::platform::{NodeCredentials, Platform};
 
 const CONFIG_FILE: &str = "/tmp/strimzi.properties";
-/// Strimzi renews nothing while it is paused.
+/// Minimum remaining certificate validity. Strimzi does not renew certificates while it is paused.
 const MIN_VALIDITY_DAYS: i64 = 30;
-/// Of a cluster's name and a pool's, so that the names of per-broker Services fit.
+/// Maximum combined length of the cluster and pool names, so that per-broker Service names stay valid.
 const MAX_NAMES_LENGTH: usize = 37;
 
 pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
@@ -98,6 +98,7 @@ fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result
     Ok(SourceNode { certificate_names: lasting_certificate(platform, &format!("pod {pod}"), &pem)?, ..node })
 }
 
+/// write-protect during the migration (`guarded`), and the objects to delete at its end (`retired`).
 pub(super) fn complete(
     platform: &dyn Platform,
     survey: &Survey,
@@ -118,6 +119,7 @@ pub(super) fn complete(
         kafka,
         json!({"metadata": {"annotations": {PAUSE: "true"}}}),
     ));
+
     let members = format!("strimzi.io/cluster={cluster}");
     plan.strimzi_users.add(&platform.list(STRIMZI_USERS, &members)?);
     let pools = platform.list(STRIMZI_POOLS, &members)?;
@@ -141,6 +143,7 @@ pub(super) fn complete(
         plan.retired.extend(objects.iter().map(|object| (kind.to_owned(), object.name().to_owned())));
     }
     plan.guarded.extend(plan.retired.clone());
+
     for (kind, field) in [(STRIMZI_TOPICS, "topicOperator"), (STRIMZI_USERS, "userOperator")] {
         let operator = kafka.at(&format!("/spec/entityOperator/{field}"));
         let is_standalone =
@@ -154,7 +157,8 @@ pub(super) fn complete(
     import_authorities(platform, kafka, plan, findings)
 }
 
-/// Strimzi also sets these properties dynamically, which overrides the spec. They must change in the source.
+/// Checks the TLS protocols and cipher suites. Strimzi also sets them dynamically, which overrides the spec,
+/// so they must be fixed in the source cluster.
 fn check_tls(survey: &Survey, findings: &mut Findings) {
     for node in &survey.nodes {
         let protocols = node.get("ssl.enabled.protocols");
@@ -190,7 +194,7 @@ pub(crate) fn cipher_problem(key: &str, value: &str) -> Option<String> {
     Some(format!("{key} lacks the suites that TLS 1.2 clients need for Ottla's ECDSA keys: {fix}"))
 }
 
-/// Copies both CAs into the Secrets in which the operator keeps its own.
+/// Copies the cluster CA and the clients CA into the operator's CA Secrets.
 fn import_authorities(
     platform: &dyn Platform,
     kafka: &Value,
@@ -243,7 +247,7 @@ fn value(platform: &dyn Platform, secret: &str, key: &str) -> Result<String> {
     }
 }
 
-/// The subject alternative names of a certificate that is valid for long enough.
+/// Checks a certificate's remaining validity, and returns its subject alternative names.
 fn lasting_certificate(platform: &dyn Platform, owner: &str, pem: &str) -> Result<Vec<String>> {
     let pem = parse_x509_pem(pem.as_bytes()).ok();
     let certificate = pem.as_ref().and_then(|(_, pem)| pem.parse_x509().ok());

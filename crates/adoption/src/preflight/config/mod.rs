@@ -11,7 +11,8 @@ use crate::findings::Findings;
 use crate::plan::{ALLOW_EVERYONE, SUPER_USERS};
 use crate::platform::KafkaProperties;
 
-/// Their defaults differ between Kafka versions, or the operator derives them from the cluster's size.
+/// Properties that are always set explicitly, because their defaults differ between Kafka versions, or the
+/// operator derives them from the cluster's size.
 const ALWAYS_PINNED: [&str; 6] = [
     "default.replication.factor",
     "log.message.timestamp.after.max.ms",
@@ -21,14 +22,15 @@ const ALWAYS_PINNED: [&str; 6] = [
     "transaction.state.log.replication.factor",
 ];
 
-/// The fields of the spec with these names.
+/// The translated KafkaCluster spec fields.
 pub(super) struct ClusterConfig {
     pub config: ConfigMapping,
     pub node_config: Vec<NodeConfig>,
     pub authorization: Option<Authorization>,
 }
 
-/// Whether the operator sets a property in the metadata. All others are in the nodes' files.
+/// Whether the operator applies a property as cluster-wide dynamic config. All others go in the static config
+/// files.
 pub(crate) fn is_cluster_wide(key: &str) -> bool {
     keys::broker(key).is_some_and(|definition| {
         ottla_config::is_dynamic(definition) && definition.mode == UpdateMode::ClusterWide
@@ -67,8 +69,8 @@ fn mapping(properties: KafkaProperties) -> ConfigMapping {
     ConfigMapping(properties.into_iter().map(|(key, value)| (key, value.into())).collect())
 }
 
-/// A key that any broker sets is read from all of them. Strimzi applies changes dynamically, so only the pods
-/// that have restarted since have them in their files.
+/// The node's properties to carry over. A key that any broker sets is read from all of them: Strimzi applies
+/// changes dynamically, so only the pods that have restarted since have them in their files.
 fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
     let of_brokers = nodes.iter().filter(|node| node.is_broker()).flat_map(SourceNode::keys);
     let pinned = ALWAYS_PINNED.into_iter().chain(of_brokers).filter(|key| !node.get(key).is_empty());
@@ -77,7 +79,7 @@ fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> Kaf
     keys.map(|key| (key.to_owned(), normalized(key, node.get(key)))).collect()
 }
 
-/// Reports a property that is neither kept nor expressed by another field.
+/// Whether to carry a property over. Records a finding if it is dropped or blocks the migration.
 fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
     let mut drop_with_note = |why: &str| {
         findings.notes.insert(format!("{key} is dropped: {why}"));
@@ -137,8 +139,8 @@ fn authorization(nodes: &[SourceNode], findings: &mut Findings) -> Option<Author
     Some(Authorization { type_: AuthorizationType::Simple, super_users: users.names })
 }
 
-/// The overrides with which a dedicated controller authorizes as before. The old nodes and this plugin need
-/// its super users until the commit, which removes that override.
+/// Overrides that preserve a dedicated controller's authorization settings. The old nodes and the kubectl
+/// plugin need its super users until the migration is committed, which removes that override.
 fn controller_access(
     node: &SourceNode,
     brokers: &Authorization,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::sensitive::is_sensitive;
 
-/// The top-level keys in block style whose values all have an anchor, of which at least one is used.
+/// The top-level keys in block style whose values all have an anchor that is used.
 pub fn holder_keys(text: &str) -> BTreeSet<&str> {
     let lines = Vec::from_iter(text.lines().map(without_comment).filter(|line| !line.is_empty()));
     let aliases: BTreeSet<_> =
@@ -12,22 +12,27 @@ pub fn holder_keys(text: &str) -> BTreeSet<&str> {
 
     lines
         .chunk_by(|_, next| next.starts_with(' ') || next.starts_with("- "))
-        .filter(|block| {
-            covering_anchors(block).is_some_and(|all| all.iter().any(|anchor| aliases.contains(anchor)))
-        })
-        .filter_map(|block| block.first().copied()?.split(':').next())
-        .map(|key| key.trim_matches(['"', '\'']))
-        .filter(|key| !may_be_protection(key))
+        .filter(|block| is_holder(block, &aliases))
+        .map(top_level_key)
         .collect()
 }
 
-/// A real security or retention setting can have an anchor too, but none has one of these prefixes.
-fn may_be_protection(key: &str) -> bool {
-    is_sensitive(key) && !key.starts_with("x-") && !key.starts_with(['.', '_'])
+fn is_holder(block: &[&str], aliases: &BTreeSet<&str>) -> bool {
+    covering_anchors(block)
+        .is_some_and(|anchors| !anchors.is_empty() && anchors.iter().all(|anchor| aliases.contains(anchor)))
 }
 
-/// The outermost anchors in these lines, or `None` if a value is outside of them.
+fn top_level_key<'a>(block: &[&'a str]) -> &'a str {
+    let line = block.first().copied().unwrap_or_default();
+    line.split(':').next().unwrap_or_default().trim_matches(['"', '\''])
+}
+
+/// The outermost anchors in these lines. `None` if a value is outside of them, or if a key that leads to one
+/// may be a security or retention setting.
 fn covering_anchors<'a>(block: &[&'a str]) -> Option<Vec<&'a str>> {
+    // A real setting can have an anchor too, but none has one of these prefixes.
+    let is_extension = ["x-", ".", "_"].into_iter().any(|prefix| top_level_key(block).starts_with(prefix));
+
     let mut anchors = Vec::new();
     let mut anchor_depth = usize::MAX;
     for &line in block {
@@ -36,6 +41,11 @@ fn covering_anchors<'a>(block: &[&'a str]) -> Option<Vec<&'a str>> {
         let depth = line.len() - content.len() + usize::from(content.starts_with("- "));
         if depth > anchor_depth {
             continue;
+        }
+
+        let key = content.split(" &").next().unwrap_or_default();
+        if !is_extension && is_sensitive(key) {
+            return None;
         }
 
         let value = content.strip_prefix("- ").or_else(|| Some(content.split_once(": ")?.1));
@@ -64,17 +74,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_holder_has_only_anchors_and_one_is_used() {
+    fn a_holder_has_only_anchors_and_all_are_used() {
         for (block, is_holder) in [
             ("defaults: &a\n  retention.ms: 1", true),
-            ("defaults: # shared\r\n\r\n  one: &a {b: 1}\r\n  two: &b\r\n  - 2", true),
+            ("defaults: # shared\r\n\r\n  one: &a {b: 1}\r\n  two: &b\r\n  - 2", false),
+            ("defaults: # shared\r\n\r\n  one: &a {b: 1}\r\n  two: &tls\r\n  - 2", true),
+            ("defaults:\n  tls:\n    type: &a PEM", false),
+            ("_defaults:\n  tls:\n    type: &a PEM", true),
+            ("defaults:", false),
             ("defaults:\n- &a\n  b: 1", true),
             ("x-tls: &a {b: 1}", true),
             ("tls: &a {b: 1}", false),
             ("defaults: &unused {b: 1} # *unused", false),
             ("defaults:\n  one: &a 1\n  two:\n    password: b", false),
         ] {
-            let text = format!("{block}\nother: [*a]\n");
+            let text = format!("{block}\nother: [*a, *tls]\n");
             assert_eq!(holder_keys(&text).len(), usize::from(is_holder), "{block}");
         }
     }

@@ -227,6 +227,15 @@ fn a_key_that_only_holds_anchors_is_dropped() {
 }
 
 #[test]
+fn a_used_anchor_does_not_exempt_a_sensitive_setting() {
+    let values = |block: &str| format!("{block}\nkraft: {{enabled: true}}\nunrelated: *a");
+
+    waived(&values("contoller:\n  resources: &a {cpu: 1}\n  tls: &t {type: PEM}"), "contoller");
+    waived(&values("defaults:\n  retention.ms: &a 5"), "defaults");
+    converted(&values("x-defaults:\n  retention.ms: &a 5"));
+}
+
+#[test]
 fn a_duplicate_topic_is_reported_with_both_paths() {
     let values = "provisioning: {enabled: true, topics: [{name: a}, {name: b}, {name: a}]}";
     let conversion = attempt(&[file(values)]).unwrap();

@@ -11,20 +11,22 @@ pub(crate) fn problem(
     brokers: &[i32],
     ignored: Option<i32>,
 ) -> Option<String> {
-    let counts = |id: &i32| Some(*id) != ignored;
-    if let Some((id, _)) = voters.iter().find(|(id, has_caught_up)| counts(id) && !**has_caught_up) {
+    let is_checked = |id: &i32| Some(*id) != ignored;
+    if let Some((id, _)) = voters.iter().find(|(id, has_caught_up)| is_checked(id) && !**has_caught_up) {
         return Some(format!("controller {id} lags behind the quorum"));
     }
-    if let Some(id) = brokers.iter().find(|id| counts(id) && !metadata.brokers.contains(id)) {
+    if let Some(id) = brokers.iter().find(|id| is_checked(id) && !metadata.brokers.contains(id)) {
         return Some(format!("broker {id} is fenced"));
     }
 
     for (topic, partitions) in &metadata.topics {
         for (index, partition) in partitions {
-            if let Some(id) = partition.replicas.iter().find(|id| counts(id) && !partition.isr.contains(id)) {
+            if let Some(id) =
+                partition.replicas.iter().find(|id| is_checked(id) && !partition.isr.contains(id))
+            {
                 return Some(format!("broker {id} is not in the ISR of {topic}-{index}"));
             }
-            if partition.leader < 0 && partition.replicas.iter().any(counts) {
+            if partition.leader < 0 && partition.replicas.iter().any(is_checked) {
                 return Some(format!("partition {topic}-{index} is offline"));
             }
         }

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_difference_names_only_what_has_changed() {
+    fn difference_contains_only_changed_fields() {
         let before = json!({"same": 1, "removed": 2, "nested": {"same": [3], "list": [4]}});
         let after = json!({"same": 1, "added": {"n": 2}, "nested": {"same": [3], "list": [5]}});
         let patch = json!({"removed": null, "added": {"n": 2}, "nested": {"list": [5]}});

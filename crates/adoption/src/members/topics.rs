@@ -59,7 +59,7 @@ fn topic_name(old: &Value) -> &str {
 /// must not take effect.
 fn without_successor(
     mut old: Vec<Value>,
-    present: &[KafkaTopic],
+    existing_topics: &[KafkaTopic],
     cluster: &str,
     findings: &mut Findings,
 ) -> Vec<Value> {
@@ -67,9 +67,10 @@ fn without_successor(
         let namespace = &topic.spec.cluster_namespace;
         topic.spec.cluster == cluster && (namespace.is_none() || *namespace == topic.metadata.namespace)
     };
-    let by_name: BTreeMap<_, _> = present.iter().map(|topic| (topic.name_any(), is_ours(topic))).collect();
-    let mut covered: BTreeSet<_> =
-        present.iter().filter(|topic| is_ours(topic)).map(KafkaTopic::topic_name).collect();
+    let by_name: BTreeMap<_, _> =
+        existing_topics.iter().map(|topic| (topic.name_any(), is_ours(topic))).collect();
+    let mut managed_topics: BTreeSet<_> =
+        existing_topics.iter().filter(|topic| is_ours(topic)).map(KafkaTopic::topic_name).collect();
 
     old.sort_by_cached_key(|topic| {
         (!topic.is("Ready"), topic.text("/metadata/creationTimestamp").to_owned())
@@ -77,7 +78,7 @@ fn without_successor(
     old.retain(|resource| {
         let topic = topic_name(resource);
         match by_name.get(resource.name()) {
-            None if covered.insert(topic.to_owned()) => return true,
+            None if managed_topics.insert(topic.to_owned()) => return true,
             None => {
                 let name = resource.name();
                 findings.notes.insert(format!("KafkaTopic/{name} is dropped: another one manages {topic}"));
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_keeps_its_live_settings_apart_from_a_waiting_edit() {
+    fn topic_keeps_live_settings_and_applies_pending_edit() {
         let config = [("retention.ms".to_owned(), "-1".to_owned())].into();
         let spec = |status: Value| {
             let edit = json!({"partitions": 4, "config": {"segment.ms": 5}});

@@ -24,8 +24,9 @@ type SecretsByName = BTreeMap<String, Value>;
 pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut Findings) -> Result<Members> {
     let cluster = plan.name();
     let is_ours = |user: &KafkaUser| user.spec.cluster == cluster && !user.belongs_to_tenant();
-    let present: Vec<KafkaUser> = resources::list(platform, USERS)?;
-    let by_name: BTreeMap<_, _> = present.iter().map(|user| (user.name_any(), is_ours(user))).collect();
+    let existing_users: Vec<KafkaUser> = resources::list(platform, USERS)?;
+    let by_name: BTreeMap<_, _> =
+        existing_users.iter().map(|user| (user.name_any(), is_ours(user))).collect();
 
     let mut members = Members::default();
     for (index, name) in plan.plain_users.keys().enumerate() {
@@ -42,9 +43,9 @@ pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut 
         }
     }
 
-    let taken = members.adopted_users.iter().filter(|name| by_name.get(*name) == Some(&false));
-    findings.refusals.extend(taken.map(|name| name_taken(USERS, name)));
-    members.existing_users = present.into_iter().filter(is_ours).collect();
+    let conflicting_names = members.adopted_users.iter().filter(|name| by_name.get(*name) == Some(&false));
+    findings.refusals.extend(conflicting_names.map(|name| name_taken(USERS, name)));
+    members.existing_users = existing_users.into_iter().filter(is_ours).collect();
 
     if !members.new_users.is_empty() {
         let secrets =
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_keeps_its_principal_its_secret_and_acls_in_the_older_form() {
+    fn keeps_principal_secret_name_and_legacy_acls() {
         let acl = json!({"resource": {"type": "topic", "name": "t"}, "operation": "Read"});
         let user = ada(&json!({"authorization": {"type": "simple", "acls": [acl]}}));
         assert_eq!(user.name_any(), "kafka-ada");
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_that_the_operator_could_not_use_are_found() {
+    fn reports_unusable_secrets() {
         let password = json!({"valueFrom": {"secretKeyRef": {"name": "vault", "key": "ada"}}});
         let user = ada(&json!({"authentication": {"type": "scram-sha-512", "password": password}}));
         let problem = |name: &str, key: &str, value: &str| {

@@ -96,10 +96,10 @@ pub(super) fn complete(
 
     let selector = survey.selector(&plan.source);
     // The old PDB does not count the node that is being migrated, so a drain could stop a second node.
-    for budget in platform.list(PDBS, &selector)? {
+    for pdb in platform.list(PDBS, &selector)? {
         let patch = json!({"spec": {"maxUnavailable": 0, "minAvailable": null}});
-        plan.pauses.push(ReversibleChange::new(PDBS, &budget, patch));
-        plan.guarded.push((PDBS.to_owned(), budget.name().to_owned()));
+        plan.pauses.push(ReversibleChange::new(PDBS, &pdb, patch));
+        plan.guarded.push((PDBS.to_owned(), pdb.name().to_owned()));
     }
 
     let secrets = platform.list(SECRETS, &selector)?;
@@ -144,8 +144,8 @@ pub(super) fn sasl_secret(cluster: &str) -> String {
 /// Lists only names, because an environment variable can contain a password.
 fn dropped_settings(node: &SourceNode) -> Vec<String> {
     let pod = node.pod.at("/spec");
-    let of_pod = DROPPED_POD_FIELDS.into_iter().filter(|field| pod.get(field).is_some());
-    let of_container =
+    let pod_fields = DROPPED_POD_FIELDS.into_iter().filter(|field| pod.get(field).is_some());
+    let container_fields =
         DROPPED_CONTAINER_FIELDS.into_iter().filter(|field| node.container().get(field).is_some());
     let has_logs = |volume: &Value| {
         node.volumes
@@ -154,7 +154,7 @@ fn dropped_settings(node: &SourceNode) -> Vec<String> {
     };
 
     let lists: [(&str, Vec<&str>); 4] = [
-        ("fields", of_pod.chain(of_container).collect()),
+        ("fields", pod_fields.chain(container_fields).collect()),
         (
             "init containers",
             pod.items("/initContainers").iter().map(|container| container.text("/name")).collect(),

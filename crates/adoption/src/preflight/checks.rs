@@ -68,11 +68,11 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
 
     let configs = platform.topic_configs(&broker, &Vec::from_iter(metadata.topics.keys().cloned()))?;
     let min_isr = |topic| configs.get(topic)?.all.get("min.insync.replicas")?.parse().ok();
-    let mut tight = metadata.topics.iter().filter(|(topic, partitions)| {
+    let mut topics_at_min_isr = metadata.topics.iter().filter(|(topic, partitions)| {
         partitions.values().any(|partition| partition.replicas.len() <= min_isr(*topic).unwrap_or(1))
     });
-    if let Some((topic, _)) = tight.next() {
-        let count = tight.count() + 1;
+    if let Some((topic, _)) = topics_at_min_isr.next() {
+        let count = topics_at_min_isr.count() + 1;
         findings.downtime.insert(format!(
             "{count} topic(s), such as {topic}, have no more replicas than min.insync.replicas"
         ));
@@ -107,9 +107,9 @@ fn version_problem(survey: &Survey) -> Option<String> {
 
 pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) -> Result<()> {
     let mut seen = BTreeSet::new();
-    for claim in survey.nodes.iter().flat_map(|node| &node.volumes).map(|volume| &volume.claim) {
-        let name = claim.name();
-        if !seen.insert(name) || *claim.at("/spec/accessModes") != json!(["ReadWriteOnce"]) {
+    for pvc in survey.nodes.iter().flat_map(|node| &node.volumes).map(|volume| &volume.claim) {
+        let name = pvc.name();
+        if !seen.insert(name) || *pvc.at("/spec/accessModes") != json!(["ReadWriteOnce"]) {
             findings
                 .refusals
                 .insert(format!("PVC {name} is shared, or is not ReadWriteOnce: {USE_MIRRORMAKER}"));
@@ -126,9 +126,9 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
         }
     }
 
-    let managed =
+    let top_level_objects =
         if survey.kafka.is_null() { &survey.workloads } else { std::slice::from_ref(&survey.kafka) };
-    findings.refusals.extend(managed.iter().filter_map(gitops_problem));
+    findings.refusals.extend(top_level_objects.iter().filter_map(gitops_problem));
 
     for kind in [PVCS, SECRETS] {
         if let Some(object) = platform.list(kind, &format!("{CLUSTER_LABEL}={}", survey.name))?.first() {
@@ -143,10 +143,11 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
 }
 
 fn gitops_problem(object: &Value) -> Option<String> {
-    let mark = GITOPS_MARKS.into_iter().find(|key| object.label(key).or(object.annotation(key)).is_some())?;
+    let tracking_key =
+        GITOPS_MARKS.into_iter().find(|key| object.label(key).or(object.annotation(key)).is_some())?;
     (object.annotation(SYNC_SUSPENDED) != Some("true")).then(|| {
         format!(
-            "{} {} has {mark}, so Argo CD or Flux would undo the adoption: suspend its sync, and then annotate \
+            "{} {} has {tracking_key}, so Argo CD or Flux would undo the adoption: suspend its sync, and then annotate \
              it with {SYNC_SUSPENDED}=true",
             object.text("/kind"),
             object.name()
@@ -159,20 +160,26 @@ fn gitops_problem(object: &Value) -> Option<String> {
 pub(super) fn admission(
     platform: &dyn Platform,
     plan: &AdoptionPlan,
-    members: &Members,
+    topics_and_users: &Members,
     findings: &mut Findings,
 ) -> Result<()> {
-    let own = [ADMISSION_POLICIES, ADMISSION_BINDINGS, CLUSTERS, NETWORK_POLICIES, SECRETS];
-    let mut needed = BTreeSet::from([("create", PODS), ("patch", PODS)]);
-    needed.extend(own.into_iter().flat_map(|kind| ["create", "patch", "delete"].map(|verb| (verb, kind))));
-    needed.extend(plan.guarded.iter().map(|(kind, _)| ("patch", kind.as_str())));
-    needed.extend(plan.retired.iter().map(|(kind, _)| ("delete", kind.as_str())));
+    let created_kinds = [ADMISSION_POLICIES, ADMISSION_BINDINGS, CLUSTERS, NETWORK_POLICIES, SECRETS];
+    let mut permissions = BTreeSet::from([("create", PODS), ("patch", PODS)]);
+    permissions.extend(
+        created_kinds.into_iter().flat_map(|kind| ["create", "patch", "delete"].map(|verb| (verb, kind))),
+    );
+    permissions.extend(plan.guarded.iter().map(|(kind, _)| ("patch", kind.as_str())));
+    permissions.extend(plan.retired.iter().map(|(kind, _)| ("delete", kind.as_str())));
     if plan.source.kind == SourceKind::Strimzi {
-        needed.extend([("patch", STRIMZI_TOPICS), ("delete", STRIMZI_TOPICS), ("delete", STRIMZI_USERS)]);
+        permissions.extend([
+            ("patch", STRIMZI_TOPICS),
+            ("delete", STRIMZI_TOPICS),
+            ("delete", STRIMZI_USERS),
+        ]);
     }
 
     if !platform.is_allowed("*", "*")? {
-        for (verb, kind) in needed {
+        for (verb, kind) in permissions {
             if !platform.is_allowed(verb, kind)? {
                 findings.refusals.insert(format!("you may not {verb} {kind}: ask a cluster administrator"));
             }
@@ -191,7 +198,7 @@ pub(super) fn admission(
     }
 
     match platform.dry_run(&json!(plan.cluster)) {
-        Ok(()) => members.dry_run(platform, findings),
+        Ok(()) => topics_and_users.dry_run(platform, findings),
         Err(error) => {
             findings.refusals.insert(format!(
                 "the KafkaCluster is rejected; check that the operator of this version is installed: {error}"

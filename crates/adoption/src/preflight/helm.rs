@@ -58,11 +58,11 @@ fn records(
 ) -> Result<Vec<Value>> {
     let name = &plan.source.name;
     let selector = format!("owner=helm,name={name}");
-    let annotated = survey.workloads.iter().find_map(|workload| workload.annotation(HELM_NAMESPACE));
-    let target = annotated.unwrap_or(plan.namespace());
+    let release_namespace = survey.workloads.iter().find_map(|workload| workload.annotation(HELM_NAMESPACE));
+    let target = release_namespace.unwrap_or(plan.namespace());
 
     let mut records = of_release(platform.list(SECRETS, &selector)?, target);
-    if records.is_empty() && annotated.is_some() {
+    if records.is_empty() && release_namespace.is_some() {
         match platform.list_everywhere(SECRETS, &selector) {
             Ok(all) => records = of_release(all, target),
             Err(error) => {

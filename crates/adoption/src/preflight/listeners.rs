@@ -23,12 +23,12 @@ const RESERVED_PORTS: [i32; 4] =
 pub(super) fn all(survey: &Survey, findings: &mut Findings) -> Vec<Listener> {
     let listeners = survey.client_listeners(&survey.broker);
     for node in survey.brokers() {
-        let is_alike = |name: &str| {
+        let has_same_security = |name: &str| {
             node.protocol(name) == survey.broker.protocol(name)
                 && authentication(node, name) == authentication(&survey.broker, name)
         };
         if survey.client_listeners(node) != listeners
-            || !listeners.iter().all(|listener| is_alike(&listener.0))
+            || !listeners.iter().all(|listener| has_same_security(&listener.0))
         {
             findings
                 .refusals
@@ -108,8 +108,9 @@ fn check_name_and_port(listener: &Listener) -> Result<(), String> {
 
 fn mechanism(name: &str) -> Result<SaslMechanism, String> {
     let known = [SaslMechanism::Plain, SaslMechanism::ScramSha256, SaslMechanism::ScramSha512];
-    let found = known.into_iter().find(|candidate| candidate.as_str().eq_ignore_ascii_case(name));
-    found
+    let matching_mechanism =
+        known.into_iter().find(|candidate| candidate.as_str().eq_ignore_ascii_case(name));
+    matching_mechanism
         .ok_or_else(|| format!("uses SASL/{}, which cannot be adopted: remove it first", name.to_uppercase()))
 }
 
@@ -145,19 +146,21 @@ fn certificate(survey: &Survey, port: u16) -> Result<Option<String>, String> {
         return Err("has custom authentication, which cannot be adopted: remove it first".to_owned());
     }
 
-    let own = listener.at("/configuration/brokerCertChainAndKey");
-    if !own.is_null() && (own.at("/certificate") != "tls.crt" || own.at("/key") != "tls.key") {
+    let custom_cert = listener.at("/configuration/brokerCertChainAndKey");
+    if !custom_cert.is_null()
+        && (custom_cert.at("/certificate") != "tls.crt" || custom_cert.at("/key") != "tls.key")
+    {
         return Err("needs its certificate under the keys tls.crt and tls.key: rename them first".to_owned());
     }
-    Ok(own.at("/secretName").as_str().map(str::to_owned))
+    Ok(custom_cert.at("/secretName").as_str().map(str::to_owned))
 }
 
 fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Result<(), String> {
     let service_of = |node| {
         services::of_node(survey, node).find(|service| services::port_to(service, node, port).is_some())
     };
-    let own_services: Vec<_> = survey.brokers().filter_map(service_of).collect();
-    let service = own_services.first().copied().unwrap_or(&Value::Null);
+    let per_broker_services: Vec<_> = survey.brokers().filter_map(service_of).collect();
+    let service = per_broker_services.first().copied().unwrap_or(&Value::Null);
     let type_ = match service.text("/spec/type") {
         "NodePort" => ListenerType::Nodeport,
         // The operator sets no class, and the default load balancer may be a public one.
@@ -171,12 +174,13 @@ fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Re
             ExternalTrafficPolicy::deserialize(service.at("/spec/externalTrafficPolicy")).ok();
     }
     if type_ == ListenerType::Loadbalancer {
-        listener.metadata.annotations = load_balancer_annotations(service, &own_services);
+        listener.metadata.annotations = load_balancer_annotations(service, &per_broker_services);
     }
 
     for node in survey.brokers() {
-        let found = node.addresses("advertised.listeners").find(|address| address.0 == name);
-        let (_, host, port) = found.ok_or("is not advertised by every broker: advertise it first")?;
+        let advertised_address = node.addresses("advertised.listeners").find(|address| address.0 == name);
+        let (_, host, port) =
+            advertised_address.ok_or("is not advertised by every broker: advertise it first")?;
         let node_address =
             node.machine.items("/status/addresses").iter().find(|address| address.at("/address") == host);
         if node.pod.at("/status/podIP") == host || (node_address.is_some() && type_ == ListenerType::Internal)
@@ -246,8 +250,8 @@ fn allowed_peers(survey: &Survey, port: u16) -> Result<Vec<Peer>, String> {
 
     // Kafka's own pods, so that the list is never empty.
     let match_labels = [(names::CLUSTER.to_owned(), survey.name.clone())].into();
-    let own = Selector { match_labels, ..Selector::default() };
-    let mut peers = vec![Peer { pod_selector: Some(own), ..Peer::default() }];
+    let kafka_pods = Selector { match_labels, ..Selector::default() };
+    let mut peers = vec![Peer { pod_selector: Some(kafka_pods), ..Peer::default() }];
     for peer in rules.iter().flat_map(|rule| rule.items("/from")) {
         let unreadable = |error| format!("has an unsupported peer in a NetworkPolicy; remove it: {error}");
         peers.push(Peer::deserialize(peer).map_err(unreadable)?);

@@ -78,14 +78,14 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
         }
     }
 
-    let members =
+    let topics_and_users =
         Members::read(platform, &plan, &survey.broker.endpoint(&survey.replication), &mut findings)?;
-    checks::admission(platform, &plan, &members, &mut findings)?;
+    checks::admission(platform, &plan, &topics_and_users, &mut findings)?;
     Ok((plan, findings))
 }
 
 fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings) -> AdoptionPlan {
-    let planned = |node: &node::SourceNode| PlannedNode {
+    let plan_node = |node: &node::SourceNode| PlannedNode {
         id: node.id,
         is_broker: node.is_broker(),
         is_controller: node.is_controller(),
@@ -101,8 +101,8 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
             .collect(),
     };
 
-    let nodes: Vec<_> = survey.nodes.iter().map(planned).collect();
-    let claims = nodes.iter().flat_map(|node| &node.claims).map(|name| (PVCS.to_owned(), name.clone()));
+    let nodes: Vec<_> = survey.nodes.iter().map(plan_node).collect();
+    let pvcs = nodes.iter().flat_map(|node| &node.claims).map(|name| (PVCS.to_owned(), name.clone()));
     let all_services = survey.services.iter().map(|service| (SERVICES.to_owned(), service.name().to_owned()));
 
     AdoptionPlan {
@@ -118,7 +118,7 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
         has_network_policy: survey.policies_of(&survey.broker, "Ingress").next().is_some(),
         secrets: Vec::new(),
         plain_users: Default::default(),
-        guarded: claims.chain(all_services).collect(),
+        guarded: pvcs.chain(all_services).collect(),
         retired: Vec::new(),
         remote_helm_records: Vec::new(),
         strimzi_users: Default::default(),

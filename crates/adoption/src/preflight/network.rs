@@ -55,12 +55,15 @@ fn cuts_off(policy: &Value, old: &Value, cluster: &str) -> bool {
     let is_local = policy.at("/metadata/namespace") == old.at("/metadata/namespace");
     let admits = |rule: &Value, pod| {
         rule.items("/to").iter().any(|peer| {
-            let named = peer.at("/namespaceSelector/matchLabels").get("kubernetes.io/metadata.name");
-            let may_be_here = match peer.get("namespaceSelector") {
+            let selected_namespace =
+                peer.at("/namespaceSelector/matchLabels").get("kubernetes.io/metadata.name");
+            let may_match_namespace = match peer.get("namespaceSelector") {
                 None => is_local && peer.get("ipBlock").is_none(),
-                Some(_) => named.is_none_or(|namespace| namespace == old.at("/metadata/namespace")),
+                Some(_) => {
+                    selected_namespace.is_none_or(|namespace| namespace == old.at("/metadata/namespace"))
+                }
             };
-            may_be_here && matches(peer.at("/podSelector"), pod)
+            may_match_namespace && matches(peer.at("/podSelector"), pod)
         })
     };
 
@@ -89,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn egress_to_the_old_labels_alone_is_found() {
+    fn detects_egress_rules_that_match_only_old_pods() {
         let pod = json!({"metadata": {"namespace": "kafka", "labels": {"app": "kafka"}}});
         let old = json!({"podSelector": {"matchLabels": {"app": "kafka"}}});
         let new = json!({"podSelector": {"matchLabels": {CLUSTER_LABEL: "demo"}}});

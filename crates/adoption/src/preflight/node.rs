@@ -57,14 +57,15 @@ impl SourceNode {
         }
 
         let id = |flag| number(name, "user ID", &platform.exec(name, &["id", flag])?);
-        let machine = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
-        let mut node = Self { pod, file, user: (id("-u")?, id("-g")?), machine, ..Self::default() };
+        let kube_node = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
+        let mut node =
+            Self { pod, file, user: (id("-u")?, id("-g")?), machine: kube_node, ..Self::default() };
         let directories = (0..).zip(node.log_directories()?);
         node.volumes =
             directories.map(|(id, directory)| node.volume(platform, id, directory)).collect::<Result<_>>()?;
 
-        let stored = node.volumes.first().and_then(|volume| volume.meta.get("node.id"));
-        node.id = number(name, "node.id", stored.map_or("", String::as_str))?;
+        let stored_id = node.volumes.first().and_then(|volume| volume.meta.get("node.id"));
+        node.id = number(name, "node.id", stored_id.map_or("", String::as_str))?;
         Ok(node)
     }
 
@@ -84,8 +85,8 @@ impl SourceNode {
 
     /// The listener-prefixed form of `key` if it is set, otherwise `key`.
     pub fn listener_key(&self, listener: &str, key: &str) -> String {
-        let own = format!("listener.name.{}.{key}", listener.to_lowercase());
-        if self.file.contains_key(&own) { own } else { key.to_owned() }
+        let prefixed_key = format!("listener.name.{}.{key}", listener.to_lowercase());
+        if self.file.contains_key(&prefixed_key) { prefixed_key } else { key.to_owned() }
     }
 
     /// The names, hosts and ports in `listeners` or `advertised.listeners`.
@@ -165,11 +166,11 @@ impl SourceNode {
 
     fn volume(&self, platform: &dyn Platform, id: i32, directory: &str) -> Result<SourceVolume> {
         let pod = self.pod.name();
-        let Some((claim, path)) = self.location(directory) else {
+        let Some((pvc_ref, path)) = self.location(directory) else {
             return refuse(format!("pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"));
         };
-        let Some(claim) = platform.get(PVCS, claim)?.filter(|pvc| !pvc.is_terminating()) else {
-            return refuse(format!("PVC {claim} is being deleted: let Kafka rebuild pod {pod} first"));
+        let Some(pvc_ref) = platform.get(PVCS, pvc_ref)?.filter(|pvc| !pvc.is_terminating()) else {
+            return refuse(format!("PVC {pvc_ref} is being deleted: let Kafka rebuild pod {pod} first"));
         };
 
         let meta = read_properties(platform, pod, &format!("{directory}/meta.properties"))?;
@@ -178,25 +179,26 @@ impl SourceNode {
         }
 
         let cluster_id = meta.get("cluster.id").map_or("", String::as_str);
-        let is_plain = cluster_id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-        if !is_plain || cluster_id.starts_with('-') || !(1..=64).contains(&cluster_id.len()) {
+        let has_valid_chars =
+            cluster_id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        if !has_valid_chars || cluster_id.starts_with('-') || !(1..=64).contains(&cluster_id.len()) {
             return refuse(format!(
                 "pod {pod}: the operator cannot use the cluster ID {cluster_id:?}: {USE_MIRRORMAKER}"
             ));
         }
 
-        Ok(SourceVolume { id, claim, path, meta })
+        Ok(SourceVolume { id, claim: pvc_ref, path, meta })
     }
 
     /// The PVC of a directory, and its path there.
     fn location(&self, directory: &str) -> Option<(&str, String)> {
-        let below = |mount| {
+        let with_relative_path = |mount| {
             Some((
                 mount,
                 std::path::Path::new(directory).strip_prefix(Value::text(mount, "/mountPath")).ok()?,
             ))
         };
-        let mounts = self.container().items("/volumeMounts").iter().filter_map(below);
+        let mounts = self.container().items("/volumeMounts").iter().filter_map(with_relative_path);
         let (mount, rest) = mounts.min_by_key(|(_, rest)| rest.as_os_str().len())?;
 
         let volume =

@@ -132,7 +132,7 @@ fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
 
 /// `spec.adoption.nodes`.
 pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<AdoptedNode> {
-    let adopted = |node: &SourceNode| {
+    let to_adopted_node = |node: &SourceNode| {
         let controller = node.is_controller().then(|| controller_host(survey, node));
         if let Some(host) =
             controller.as_ref().filter(|host| !host.starts_with(&format!("{}.", node.pod.name())))
@@ -166,26 +166,27 @@ pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Ado
         }
     };
 
-    survey.nodes.iter().map(adopted).collect()
+    survey.nodes.iter().map(to_adopted_node).collect()
 }
 
 fn controller_host(survey: &Survey, node: &SourceNode) -> String {
     let id = format!("{}@", node.id);
     let pod = format!("{}.", node.pod.name());
     let voter = node.list("controller.quorum.voters").find_map(|voter| voter.strip_prefix(&id));
-    let listed = voter
+    let quorum_address = voter
         .or_else(|| node.list("controller.quorum.bootstrap.servers").find(|server| server.starts_with(&pod)));
     let advertised =
         node.addresses("advertised.listeners").find(|address| address.0 == survey.controller.name);
-    let host =
-        listed.and_then(|address| Some(address.rsplit_once(':')?.0)).or(advertised.map(|address| address.1));
+    let host = quorum_address
+        .and_then(|address| Some(address.rsplit_once(':')?.0))
+        .or(advertised.map(|address| address.1));
     host.map_or_else(|| node.host(), str::to_owned)
 }
 
 /// Patches that add the operator's labels and annotations to each PVC, so that it is never formatted. Setting
 /// all of them here lets a rollback remove them.
 pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
-    let handover = |node: &SourceNode, volume: &SourceVolume| {
+    let patch_pvc = |node: &SourceNode, volume: &SourceVolume| {
         let labels = json!({(names::POOL): node.pool, (names::NODE): node.id.to_string()});
         let metadata = json!({
             "ownerReferences": null,
@@ -201,5 +202,5 @@ pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
         });
         ReversibleChange::new(PVCS, &volume.claim, merged(&json!({"metadata": metadata}), &never_prune()))
     };
-    survey.nodes.iter().flat_map(|node| node.volumes.iter().map(|volume| handover(node, volume))).collect()
+    survey.nodes.iter().flat_map(|node| node.volumes.iter().map(|volume| patch_pvc(node, volume))).collect()
 }

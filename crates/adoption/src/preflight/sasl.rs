@@ -40,20 +40,22 @@ pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str
 
 /// The properties that the operator adds to each node's security config until the migration is committed.
 pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> String {
-    let between_nodes = [&survey.controller.name, &survey.replication.name];
-    let mut all = KafkaProperties::new();
+    let internal_listeners = [&survey.controller.name, &survey.replication.name];
+    let mut properties = KafkaProperties::new();
     for node in &survey.nodes {
         let is_login = |key: &str| key.ends_with(".sasl.jaas.config") || key.starts_with("sasl.mechanism.");
         for (key, value) in node.file.iter().filter(|(key, _)| is_login(key)) {
-            if all.insert(key.clone(), value.clone()).is_some_and(|other| other != *value) {
+            if properties.insert(key.clone(), value.clone()).is_some_and(|other| other != *value) {
                 findings.refusals.insert(format!("{key} differs between nodes: restart them with one value"));
             }
         }
 
-        for (name, ..) in node.addresses("listeners").filter(|address| between_nodes.contains(&&address.0)) {
+        for (name, ..) in
+            node.addresses("listeners").filter(|address| internal_listeners.contains(&&address.0))
+        {
             if node.protocol(&name) != "PLAINTEXT" {
                 let mechanisms = node.get(&node.listener_key(&name, "sasl.enabled.mechanisms"));
-                all.insert(
+                properties.insert(
                     format!("listener.name.{}.sasl.enabled.mechanisms", name.to_lowercase()),
                     mechanisms.to_owned(),
                 );
@@ -61,17 +63,17 @@ pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> S
         }
     }
 
-    let protocols = between_nodes.map(|name| format!("{name}:{}", survey.broker.protocol(name)));
-    all.insert("listener.security.protocol.map".to_owned(), protocols.join(","));
+    let protocols = internal_listeners.map(|name| format!("{name}:{}", survey.broker.protocol(name)));
+    properties.insert("listener.security.protocol.map".to_owned(), protocols.join(","));
 
     let escaped = |value: &str| value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r");
-    all.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect()
+    properties.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect()
 }
 
 /// The passwords by user. After the commit, every SASL listener accepts all of them.
 pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<String, String> {
     let node = &survey.broker;
-    let mut found = None;
+    let mut first_listener_users = None;
     for (name, _) in survey.client_listeners(node) {
         let has_plain = node
             .list(&node.listener_key(&name, "sasl.enabled.mechanisms"))
@@ -84,14 +86,14 @@ pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<
             |(key, password): (String, String)| Some((key.strip_prefix("user_")?.to_owned(), password));
         let users = options(node, &name, "plain")
             .map(|options| BTreeMap::from_iter(options.into_iter().filter_map(user)));
-        if users.is_none() || *found.get_or_insert_with(|| users.clone()) != users {
+        if users.is_none() || *first_listener_users.get_or_insert_with(|| users.clone()) != users {
             findings
                 .refusals
                 .insert(format!("listener {name} has its own PLAIN users: list all in sasl.client.users"));
         }
     }
 
-    found.flatten().unwrap_or_default()
+    first_listener_users.flatten().unwrap_or_default()
 }
 
 /// The commit gives each user one password for all mechanisms. The chart changes only the PLAIN password, so

@@ -76,6 +76,6 @@ pub(super) fn handovers(survey: &Survey, findings: &mut Findings) -> Vec<Reversi
             findings.refusals.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
         }
     }
-    let mark = merged(&never_prune(), &json!({"metadata": {"annotations": {ADOPTED_BY: survey.name}}}));
-    survey.services.iter().map(|service| ReversibleChange::new(SERVICES, service, mark.clone())).collect()
+    let patch = merged(&never_prune(), &json!({"metadata": {"annotations": {ADOPTED_BY: survey.name}}}));
+    survey.services.iter().map(|service| ReversibleChange::new(SERVICES, service, patch.clone())).collect()
 }

@@ -64,14 +64,14 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
         }
     }
 
-    let part = |suffix: &str, key| value(platform, &format!("{cluster}-{suffix}"), key);
+    let read_pem = |suffix: &str, key| value(platform, &format!("{cluster}-{suffix}"), key);
     let keystore = [
-        part("cluster-operator-certs", "cluster-operator.key")?,
-        part("cluster-operator-certs", "cluster-operator.crt")?,
+        read_pem("cluster-operator-certs", "cluster-operator.key")?,
+        read_pem("cluster-operator-certs", "cluster-operator.crt")?,
     ];
     let tls = NodeCredentials::Tls {
         keystore: keystore.join("\n"),
-        truststore: part("cluster-ca-cert", "ca.crt")?,
+        truststore: read_pem("cluster-ca-cert", "ca.crt")?,
     };
     let credentials = |node: &SourceNode, listener: &str, _: &str| match node.protocol(listener) == "SSL" {
         true => Ok(tls.clone()),
@@ -120,9 +120,9 @@ pub(super) fn complete(
         json!({"metadata": {"annotations": {PAUSE: "true"}}}),
     ));
 
-    let members = format!("strimzi.io/cluster={cluster}");
-    plan.strimzi_users.add(&platform.list(STRIMZI_USERS, &members)?);
-    let pools = platform.list(STRIMZI_POOLS, &members)?;
+    let cluster_selector = format!("strimzi.io/cluster={cluster}");
+    plan.strimzi_users.add(&platform.list(STRIMZI_USERS, &cluster_selector)?);
+    let pools = platform.list(STRIMZI_POOLS, &cluster_selector)?;
     findings.notes.extend(
         live::dropped_settings(kafka, &pools).iter().map(|setting| format!("dropped from {setting}")),
     );
@@ -146,8 +146,8 @@ pub(super) fn complete(
 
     for (kind, field) in [(STRIMZI_TOPICS, "topicOperator"), (STRIMZI_USERS, "userOperator")] {
         let operator = kafka.at(&format!("/spec/entityOperator/{field}"));
-        let is_standalone =
-            operator.is_null() && platform.list(kind, &members)?.iter().any(|member| member.is("Ready"));
+        let is_standalone = operator.is_null()
+            && platform.list(kind, &cluster_selector)?.iter().any(|member| member.is("Ready"));
         if is_standalone || !["", plan.namespace()].contains(&operator.text("/watchedNamespace")) {
             findings.refusals.insert(format!(
                 "{kind} must be in this namespace and managed by spec.entityOperator.{field}: move them first"
@@ -214,13 +214,13 @@ fn import_authorities(
             continue;
         }
 
-        let private = format!("{}-{old}", kafka.name());
-        let public = format!("{}-{old}-cert", kafka.name());
-        let key = value(platform, &private, "ca.key")?;
-        let certificate = value(platform, &public, "ca.crt")?;
-        lasting_certificate(platform, &format!("Secret {public}"), &certificate)?;
+        let key_secret = format!("{}-{old}", kafka.name());
+        let cert_secret = format!("{}-{old}-cert", kafka.name());
+        let key = value(platform, &key_secret, "ca.key")?;
+        let certificate = value(platform, &cert_secret, "ca.crt")?;
+        lasting_certificate(platform, &format!("Secret {cert_secret}"), &certificate)?;
 
-        let secret = platform.get(SECRETS, &public)?.unwrap_or_default();
+        let secret = platform.get(SECRETS, &cert_secret)?.unwrap_or_default();
         let files = secret.entries("/data");
         let previous = files.keys().filter(|file| file.ends_with(".crt") && *file != "ca.crt");
         let previous: String = previous.filter_map(|file| secret.decoded(file)).collect();
@@ -235,7 +235,7 @@ fn import_authorities(
                 json!({"metadata": {"annotations": {ADOPTED_BY: name}}}),
             ));
         }
-        plan.guarded.extend([private, public].map(|name| (SECRETS.to_owned(), name)));
+        plan.guarded.extend([key_secret, cert_secret].map(|name| (SECRETS.to_owned(), name)));
     }
     Ok(())
 }

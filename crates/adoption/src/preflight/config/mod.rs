@@ -44,22 +44,24 @@ pub(super) fn translate(nodes: &[SourceNode], findings: &mut Findings) -> Cluste
     let mut common =
         all.iter().find(|entry| entry.0.is_broker()).map(|entry| entry.1.clone()).unwrap_or_default();
     common.retain(|key, value| {
-        let is_shared = all.iter().all(|(node, own)| !node.is_broker() || own.get(key) == Some(value));
+        let is_shared =
+            all.iter().all(|(node, properties)| !node.is_broker() || properties.get(key) == Some(value));
         // A dedicated controller has no client listeners.
         is_shared && (!key.starts_with("listener.name.") || nodes.iter().all(SourceNode::is_broker))
     });
 
     let mut node_config = Vec::new();
-    for (node, mut own) in all {
-        own.retain(|key, value| common.get(key) != Some(value));
+    for (node, mut properties) in all {
+        properties.retain(|key, value| common.get(key) != Some(value));
         if !node.is_broker() {
-            let replaced = own.keys().filter(|key| is_cluster_wide(key));
+            let replaced = properties.keys().filter(|key| is_cluster_wide(key));
             findings.notes.extend(replaced.map(|key| format!("controllers get the brokers' {key}")));
-            own.retain(|key, _| !is_cluster_wide(key));
-            own.extend(authorization.iter().flat_map(|brokers| controller_access(node, brokers, &common)));
+            properties.retain(|key, _| !is_cluster_wide(key));
+            properties
+                .extend(authorization.iter().flat_map(|brokers| controller_access(node, brokers, &common)));
         }
-        if !own.is_empty() {
-            node_config.push(NodeConfig { node: node.id, config: mapping(own) });
+        if !properties.is_empty() {
+            node_config.push(NodeConfig { node: node.id, config: mapping(properties) });
         }
     }
     ClusterConfig { config: mapping(common), node_config, authorization }
@@ -72,8 +74,8 @@ fn mapping(properties: KafkaProperties) -> ConfigMapping {
 /// The node's properties to carry over. A key that any broker sets is read from all of them: Strimzi applies
 /// changes dynamically, so only the pods that have restarted since have them in their files.
 fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
-    let of_brokers = nodes.iter().filter(|node| node.is_broker()).flat_map(SourceNode::keys);
-    let pinned = ALWAYS_PINNED.into_iter().chain(of_brokers).filter(|key| !node.get(key).is_empty());
+    let broker_keys = nodes.iter().filter(|node| node.is_broker()).flat_map(SourceNode::keys);
+    let pinned = ALWAYS_PINNED.into_iter().chain(broker_keys).filter(|key| !node.get(key).is_empty());
 
     let keys = node.keys().chain(pinned).filter(|key| is_kept(node, key, findings));
     keys.map(|key| (key.to_owned(), normalized(key, node.get(key)))).collect()
@@ -86,7 +88,7 @@ fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
         false
     };
 
-    let obstacle = match classify(key, node.get(key)) {
+    let reason = match classify(key, node.get(key)) {
         PropertyClass::Portable => return true,
         PropertyClass::Managed | PropertyClass::Security | PropertyClass::Default => return false,
         PropertyClass::NoEffect | PropertyClass::Unknown => {
@@ -101,7 +103,7 @@ fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
         PropertyClass::Secret => "its value is secret, and cannot be copied into a KafkaCluster",
     };
 
-    findings.refusals.insert(format!("{key} is set, but {obstacle}: remove it first"));
+    findings.refusals.insert(format!("{key} is set, but {reason}: remove it first"));
     false
 }
 
@@ -114,10 +116,10 @@ fn authorization(nodes: &[SourceNode], findings: &mut Findings) -> Option<Author
         findings.refusals.insert("only some nodes have an authorizer: set it on all of them".to_owned());
     }
 
-    let lists = |of_brokers: bool| -> Vec<&str> {
+    let super_user_lists = |of_brokers: bool| -> Vec<&str> {
         nodes.iter().filter(|node| node.is_broker() == of_brokers).map(|node| node.get(SUPER_USERS)).collect()
     };
-    let users = super_users::by_role(&lists(true), &lists(false));
+    let users = super_users::by_role(&super_user_lists(true), &super_user_lists(false));
     for name in &users.on_some_brokers {
         findings.refusals.insert(format!(
             "User:{name} is a super user only on some brokers: give all of them the same {SUPER_USERS}"
@@ -147,9 +149,9 @@ fn controller_access(
     common: &KafkaProperties,
 ) -> KafkaProperties {
     let mut overrides = KafkaProperties::new();
-    let own = super_users::by_role(&[node.get(SUPER_USERS)], &[]).names;
-    if own != brokers.super_users {
-        let principals: Vec<_> = own.iter().map(|name| format!("User:{name}")).collect();
+    let controller_super_users = super_users::by_role(&[node.get(SUPER_USERS)], &[]).names;
+    if controller_super_users != brokers.super_users {
+        let principals: Vec<_> = controller_super_users.iter().map(|name| format!("User:{name}")).collect();
         overrides.insert(SUPER_USERS.to_owned(), principals.join(";"));
     }
 

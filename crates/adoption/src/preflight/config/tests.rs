@@ -27,7 +27,7 @@ fn treatment(key: &str, value: &str) -> &'static str {
 }
 
 #[test]
-fn retention_and_security_settings_are_kept_or_refused() {
+fn retention_and_security_settings_are_kept_or_rejected() {
     for key in [
         "log.retention.ms",
         "log.retention.hours",
@@ -64,7 +64,7 @@ fn no_property_that_the_operator_owns_is_kept() {
 }
 
 #[test]
-fn a_dynamic_change_is_kept_for_all_nodes_whatever_their_files_say() {
+fn dynamic_config_overrides_static_config_on_all_nodes() {
     const KEY: &str = "log.retention.ms";
     let mut nodes =
         [node("broker", &[]), node("broker", &[(KEY, "-1")]), node("controller", &[(KEY, "1000")])];
@@ -92,7 +92,7 @@ fn a_super_user_of_the_controllers_gets_no_access_to_the_brokers() {
 }
 
 #[test]
-fn brokers_with_different_super_users_are_refused() {
+fn rejects_brokers_with_different_super_users() {
     let (_, findings) = run(&[
         node("broker", &[AUTHORIZER]),
         node("broker,controller", &[AUTHORIZER, (SUPER_USERS, "User:a")]),
@@ -108,7 +108,7 @@ fn a_controller_that_denies_by_default_keeps_doing_so() {
 }
 
 #[test]
-fn preallocation_is_dropped_from_the_file_and_refused_in_the_metadata() {
+fn static_preallocation_is_dropped_and_dynamic_is_rejected() {
     const KEY: &str = "log.preallocate";
     assert_eq!(treatment(KEY, "true"), "dropped");
 

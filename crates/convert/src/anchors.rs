@@ -4,17 +4,33 @@ use std::collections::BTreeSet;
 
 use crate::sensitive::is_sensitive;
 
-/// The top-level keys in block style whose values all have an anchor that is used.
-pub fn holder_keys(text: &str) -> BTreeSet<&str> {
-    let lines = Vec::from_iter(text.lines().map(without_comment).filter(|line| !line.is_empty()));
+/// For each document of a file, the top-level keys in block style whose values all have a used anchor.
+pub fn holder_keys(text: &str) -> Vec<BTreeSet<&str>> {
+    // Comments and directives before the first `---` are not a document.
+    let lines = text.lines().map(without_comment).filter(|line| !line.is_empty() && !line.starts_with('%'));
+    let lines = Vec::from_iter(lines);
+
+    lines.chunk_by(|_, next| !starts_document(next)).map(document_holder_keys).collect()
+}
+
+fn starts_document(line: &str) -> bool {
+    line.split([' ', '\t']).next() == Some("---")
+}
+
+fn document_holder_keys<'a>(lines: &[&'a str]) -> BTreeSet<&'a str> {
     let aliases: BTreeSet<_> =
         lines.iter().flat_map(|line| line.split('*').skip(1)).map(leading_name).collect();
 
-    lines
-        .chunk_by(|_, next| next.starts_with(' ') || next.starts_with("- "))
-        .filter(|block| is_holder(block, &aliases))
-        .map(top_level_key)
-        .collect()
+    let mut holders = BTreeSet::new();
+    for block in lines.chunk_by(|_, next| next.starts_with(' ') || next.starts_with("- ")) {
+        if is_holder(block, &aliases) {
+            holders.insert(top_level_key(block));
+        } else {
+            // The last value of a duplicate key counts.
+            holders.remove(top_level_key(block));
+        }
+    }
+    holders
 }
 
 fn is_holder(block: &[&str], aliases: &BTreeSet<&str>) -> bool {
@@ -74,6 +90,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_document_has_its_own_holders() {
+        let text = "%YAML 1.1\n# start\n---\n---\na: &a 1\nb: *a\n--- # unused\na: &a 1\n\
+                    ---\na: &a 1\nb: *a\na: 2";
+        assert_eq!(Vec::from_iter(holder_keys(text).iter().map(BTreeSet::len)), [0, 1, 0, 0]);
+    }
+
+    #[test]
     fn a_holder_has_only_anchors_and_all_are_used() {
         for (block, is_holder) in [
             ("defaults: &a\n  retention.ms: 1", true),
@@ -89,7 +112,7 @@ mod tests {
             ("defaults:\n  one: &a 1\n  two:\n    password: b", false),
         ] {
             let text = format!("{block}\nother: [*a, *tls]\n");
-            assert_eq!(holder_keys(&text).len(), usize::from(is_holder), "{block}");
+            assert_eq!(holder_keys(&text)[0].len(), usize::from(is_holder), "{block}");
         }
     }
 }

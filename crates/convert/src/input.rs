@@ -35,20 +35,24 @@ pub(crate) fn parse(input: &Input) -> Result<Vec<Document>, ConvertError> {
     let hint =
         if text.contains("{{") { ". If it is a template, convert the output of helm template" } else { "" };
     let mut state = ParseState { budget: 64 * text.len() + (8 << 20), notes: BTreeSet::new() };
+
+    let mut holders = anchors::holder_keys(&text).into_iter();
     let mut documents = Vec::new();
     for yaml in serde_yaml::Deserializer::from_str(&text) {
         let value = ValueSeed { path: String::new(), state: &mut state }.deserialize(yaml);
         let value = value.map_err(|error| unreadable(format!("invalid YAML: {error}{hint}")))?;
-        flatten(input, value, std::mem::take(&mut state.notes), &mut documents);
+
+        let mut items = Vec::new();
+        flatten(input, value, std::mem::take(&mut state.notes), &mut items);
+        mark_anchor_holders(&holders.next().unwrap_or_default(), &mut items);
+        documents.extend(items);
     }
 
-    mark_anchor_holders(&text, &mut documents);
     Ok(documents)
 }
 
 /// Only in chart values: Helm ignores unknown keys, but Kubernetes does not.
-fn mark_anchor_holders(text: &str, documents: &mut [Document]) {
-    let holders = anchors::holder_keys(text);
+fn mark_anchor_holders(holders: &BTreeSet<&str>, documents: &mut [Document]) {
     for document in documents.iter_mut().filter(|document| document.kind().is_empty()) {
         let keys = document.value.as_object().into_iter().flat_map(Map::keys);
         document.anchor_holders =

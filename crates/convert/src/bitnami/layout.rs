@@ -1,9 +1,11 @@
 //! Finds the chart's values in a file, and infers which generation of the chart they are for.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use crate::document::Document;
-use crate::field::Field;
+use crate::field::{Field, child_path};
 use crate::output::{self, text_at};
 use crate::{ConvertError, Options};
 
@@ -175,10 +177,24 @@ pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError>
     Ok(documents.into_iter().reduce(|mut merged, next| {
         merged.root().changed(&format!("{} overrides the values before it", next.file));
         merged.notes.get_mut().extend(next.notes.take());
-        merged.anchor_holders.extend(next.anchor_holders);
+        merged.anchor_holders = merged_anchor_holders(&merged, &next);
         output::merge(&mut merged.value, next.value);
         merged
     }))
+}
+
+/// The keys that only hold anchors in each of the documents that defines them.
+fn merged_anchor_holders(earlier: &Document, later: &Document) -> BTreeSet<String> {
+    let mut holders = &earlier.anchor_holders | &later.anchor_holders;
+    for document in [earlier, later] {
+        for (key, _) in document.value.as_object().into_iter().flatten() {
+            let path = child_path("", key);
+            if !document.anchor_holders.contains(&path) {
+                holders.remove(&path);
+            }
+        }
+    }
+    holders
 }
 
 /// The keys that lead to the chart's values. They are empty unless the file is for an umbrella chart.

@@ -236,6 +236,26 @@ fn a_used_anchor_does_not_exempt_a_sensitive_setting() {
 }
 
 #[test]
+fn a_holder_must_be_one_in_every_document_that_defines_it() {
+    let holder = "kraft: {enabled: true}\ndefaults: &a {retention.ms: 5}\nunrelated: *a";
+
+    for (other, outcome) in [
+        ("kraft: {enabled: true}", Outcome::Dropped),
+        (holder, Outcome::Dropped),
+        ("kraft: {enabled: true}\ndefaults: &a {tls: true}", Outcome::Unsupported),
+        ("{kraft: {enabled: true}, defaults: {tls: true}}", Outcome::Unsupported),
+    ] {
+        for texts in [[holder, other], [other, holder]] {
+            let files = attempt(&texts.map(file)).unwrap();
+            assert!(has(&files, outcome, "defaults"), "{texts:?}");
+
+            let documents = attempt(&[file(texts.join("\n---\n"))]).unwrap();
+            assert!(has(&documents, outcome, "defaults"), "{texts:?}");
+        }
+    }
+}
+
+#[test]
 fn a_duplicate_topic_is_reported_with_both_paths() {
     let values = "provisioning: {enabled: true, topics: [{name: a}, {name: b}, {name: a}]}";
     let conversion = attempt(&[file(values)]).unwrap();

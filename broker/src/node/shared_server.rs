@@ -54,7 +54,7 @@ pub enum StartError {
     #[error(transparent)]
     Backup(#[from] ottla_backup::BackupError),
     /// The configured backup cannot be restored.
-    #[error("cannot restore the backup: {0}")]
+    #[error("{prefix}{0}", prefix = ottla_backup::RESTORE_FAILURE_PREFIX)]
     Restore(ottla_backup::BackupError),
     /// Tiered storage cannot start.
     #[error(transparent)]

@@ -5,6 +5,10 @@ use std::fmt::Display;
 use ottla_store::{StoreError, StoreErrorKind};
 use serde::{Deserialize, Serialize};
 
+/// Starts the exit message of a broker whose restore has failed. `kubectl ottla why` searches for it, also in
+/// the messages of older brokers.
+pub const RESTORE_FAILURE_PREFIX: &str = "cannot restore the backup: ";
+
 /// A failure. Each message names the object and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum BackupError {

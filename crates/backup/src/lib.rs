@@ -32,7 +32,7 @@ mod tests;
 
 pub use catalog::{Catalog, DeletedTopic, PartitionBackup, PartitionKey, Point, PointId};
 pub use codec::{decode, encode};
-pub use error::BackupError;
+pub use error::{BackupError, RESTORE_FAILURE_PREFIX};
 pub use extent::{Extent, PackId};
 pub use history::{ChosenPoint, PointChoice};
 pub use repository::{BackupLocation, Repository, Spawner};

@@ -308,7 +308,7 @@ pub(super) const REASONS: &[Reason] = &[
     ),
     Reason::new(
         "RestorePending",
-        "Wait until all brokers run. If they exit, correct `spec.restore` as their message says.",
+        "Wait until all brokers run. If they exit, fix the cause that their message names.",
     ),
     Reason::new(
         "DownloadFailed",

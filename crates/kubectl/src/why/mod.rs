@@ -3,6 +3,7 @@
 use ottla_api::conditions::{self, ConditionType};
 use ottla_api::export::STARTED_EMPTY;
 use ottla_api::reasons::{NextStep, Reason};
+use ottla_backup::RESTORE_FAILURE_PREFIX;
 use regex::Regex;
 
 use super::cluster::{Cluster, Member, Metadata, members::ClusterMembers};
@@ -13,8 +14,6 @@ use super::terminal::print_line;
 const CLUSTER: &str = "KafkaCluster";
 /// The maximum number of topics or users that one finding lists by name.
 const MAX_LISTED_NAMES: usize = 5;
-/// The prefix of the exit message of a broker that rejects `spec.restore`.
-const RESTORE_FAILURE: &str = "cannot restore the backup: ";
 
 /// One difference between a resource and its spec.
 #[derive(Debug, PartialEq, Eq)]
@@ -182,13 +181,15 @@ fn problem_finding(cluster: &Cluster, reason: &str, message: &str) -> Finding {
 /// Extracts a restore failure. It only appears at the end of the message of a resulting problem, such as
 /// `QuorumLost` or `PodFailing`.
 fn failed_restore_finding(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
-    let (_, rest) = found.iter().find_map(|finding| finding.message.rsplit_once(RESTORE_FAILURE))?;
+    let (_, rest) = found.iter().find_map(|finding| finding.message.rsplit_once(RESTORE_FAILURE_PREFIX))?;
     let cause = rest.lines().next()?;
 
+    let remedy = "The brokers exit until the cause in the message is fixed, such as a wrong `spec.restore`, \
+                  a cluster that is not empty or a damaged backup. See docs/operations/continuous-backup.md.";
     Some(Finding {
         reason: "RestorePending".to_owned(),
-        message: format!("{RESTORE_FAILURE}{cause}"),
-        advice: Some("Correct `spec.restore` as the message says. The brokers exit until then.".to_owned()),
+        message: format!("{RESTORE_FAILURE_PREFIX}{cause}"),
+        advice: Some(remedy.to_owned()),
         command: Some(format!("edit {}", cluster.reference())),
         namespace: None,
     })

@@ -181,6 +181,16 @@ fn a_wrong_restore_time_comes_before_its_consequences() {
 }
 
 #[test]
+fn restore_advice_covers_causes_outside_the_spec() {
+    let message = format!("{RESTORE_FAILURE_PREFIX}the backup is damaged: a pack is missing");
+    let conditions = [condition("Ready", "False", "PodFailing", &message)];
+    let all = findings_for_status(&json!({"observedGeneration": 2, "conditions": conditions}));
+
+    let remedy = all[0].advice.as_deref().unwrap();
+    assert!(remedy.contains("not empty") && remedy.contains("damaged backup"), "{remedy}");
+}
+
+#[test]
 fn started_empty_warning_comes_first_and_other_warnings_last() {
     let demo = cluster(&json!({}), &json!({"warnings": ["other", STARTED_EMPTY]}));
     let lines = |found| report(&Kubectl::default(), &demo, &ClusterMembers::default(), found);

@@ -8,10 +8,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, ensure};
 use ottla_api::cluster::AdoptedNodeState;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -38,7 +39,7 @@ struct TunnelResources {
 impl TunnelResources {
     fn clean_up(&self) {
         // Tools stop before their port forwards, or they would report a lost connection.
-        for mut child in self.children.lock().unwrap_or_else(PoisonError::into_inner).drain(..).rev() {
+        for mut child in self.children.lock().drain(..).rev() {
             let _ = child.kill().and_then(|()| child.wait());
         }
         let _ = std::fs::remove_file(&self.file);
@@ -124,7 +125,7 @@ impl Tunnel {
 
     /// Starts a process that is killed when the tunnel closes. Returns its stdout.
     pub fn spawn(&self, command: &mut Command) -> anyhow::Result<BufReader<ChildStdout>> {
-        let mut children = self.resources.children.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut children = self.resources.children.lock();
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take().context("failed to capture the output of a child process")?;
         children.push(child);
@@ -154,4 +155,25 @@ pub fn local_address(mut stdout: BufReader<ChildStdout>) -> Option<String> {
     // Keep draining the pipe: kubectl logs each connection, and exits if its stdout is closed.
     std::thread::spawn(move || io::copy(&mut stdout, &mut io::sink()));
     line.split_whitespace().find(|word| word.starts_with("127.0.0.1:")).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cleans_up_after_a_panic_under_the_lock() {
+        let children = Mutex::new(vec![Command::new("sleep").arg("10").spawn().unwrap()]);
+        let resources = TunnelResources { children, file: PathBuf::new() };
+        std::thread::scope(|scope| {
+            let thread = scope.spawn(|| {
+                let _children = resources.children.lock();
+                std::panic::resume_unwind(Box::new(()));
+            });
+            assert!(thread.join().is_err());
+        });
+
+        resources.clean_up();
+        assert!(resources.children.lock().is_empty());
+    }
 }

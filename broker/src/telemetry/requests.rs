@@ -113,6 +113,17 @@ impl Histogram {
         *self.newer.entry(bucket(value)).or_default() += 1;
     }
 
+    /// Drops the windows that have expired without a new value. Scrapes call it, so requests pay nothing.
+    pub(super) fn expire(&mut self, now: Instant) {
+        let age = now.saturating_duration_since(self.window_start);
+        if age >= WINDOW * 2 {
+            *self = Self { count: self.count, ..Self::new(now) };
+        } else if age >= WINDOW {
+            self.older = std::mem::take(&mut self.newer);
+            self.window_start += WINDOW;
+        }
+    }
+
     /// The value that this `fraction` of all values does not exceed.
     pub(super) fn quantile(&self, fraction: f64) -> f64 {
         let mut buckets = self.older.clone();
@@ -171,7 +182,13 @@ const METRICS: [Metric; 2] = [
 
 impl Collector for HistogramsCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let histograms = self.0.lock();
+        let now = Instant::now();
+        let mut histograms = self.0.lock();
+        for api in histograms.values_mut() {
+            api.bytes.expire(now);
+            api.micros.expire(now);
+        }
+
         for (name, help, histogram, unit) in METRICS {
             let name = format!("kafka_network_requestmetrics_{name}");
             let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
@@ -208,6 +225,27 @@ mod tests {
             let upper = upper_bound(bucket(value));
             assert!(upper >= value, "{value} is above its bucket's end {upper}");
             assert!(upper - value <= value / 8 + 1, "{value} is far below its bucket's end {upper}");
+        }
+    }
+
+    #[test]
+    fn values_expire_without_further_requests() {
+        for scrapes in [vec![30, 90, 119], vec![30]] {
+            let start = Instant::now();
+            let mut histogram = Histogram::new(start);
+            histogram.add(1000, start);
+
+            for second in scrapes {
+                histogram.expire(start + Duration::from_secs(second));
+                assert!(histogram.quantile(0.99) >= 1000.0);
+            }
+
+            histogram.expire(start + WINDOW * 2);
+            assert!(histogram.quantile(0.99) < 1.0);
+
+            histogram.add(1, start + WINDOW * 2);
+            assert!(histogram.quantile(0.99) < 2.0);
+            assert_eq!(histogram.count, 2);
         }
     }
 

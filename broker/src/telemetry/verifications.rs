@@ -46,7 +46,8 @@ impl VerificationMetrics {
 
 impl Collector for LatencyHistogram {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let Some(micros) = &*self.0.lock() else { return Ok(()) };
+        let Some(micros) = &mut *self.0.lock() else { return Ok(()) };
+        micros.expire(Instant::now());
 
         let help = "Milliseconds that a transaction's first batch waited for verification by the coordinator";
         let mut family = encoder.encode_descriptor(TIME, help, None, MetricType::Gauge)?;

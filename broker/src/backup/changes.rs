@@ -1,4 +1,4 @@
-//! The active controller's part: writes the metadata of backups and restores.
+//! Writes the metadata records of backups and restores on the active controller.
 
 use ottla_backup::BackupError;
 use ottla_backup::protocol::MetadataChange;
@@ -16,7 +16,7 @@ use crate::partition::{has_tiering_state, is_internal};
 /// Commits a change, if this node is the active controller.
 ///
 /// # Errors
-/// It is not, or the change would overwrite data.
+/// This node is not the active controller, or the change would overwrite data.
 pub async fn commit(controller: &ControllerHandle, change: MetadataChange) -> Result<(), BackupError> {
     let unavailable = |_: &_, error: &TopicError| Err(BackupError::unavailable(&error.message));
     controller.decide(change, unavailable, |controller, change| Ok(apply(controller, change))).await
@@ -25,7 +25,7 @@ pub async fn commit(controller: &ControllerHandle, change: MetadataChange) -> Re
 fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), BackupError> {
     let image = controller.image();
     let is_current = |plan: &PlanId| state::get(image, CLUSTER, state::PLAN).as_ref() == Some(plan);
-    // A late request must not bring back what was deleted after the restore.
+    // A delayed request must not recreate anything that was deleted after the restore.
     let is_finished = |plan: &PlanId| is_current(plan) && state::restored_point(image).is_some();
 
     let records = match change {
@@ -110,7 +110,7 @@ fn stored(plan: &PlanId) -> StateEntry {
     StateEntry::set(CLUSTER, &format!("{}{plan}", state::STORED_PLAN), &"")
 }
 
-/// One batch has the topic and its offsets, so that no replica starts at offset 0.
+/// Writes the topic and its offsets in one batch, so that no replica starts at offset 0.
 fn create_topic(
     controller: &mut Controller,
     plan: &PlanId,
@@ -129,7 +129,7 @@ fn create_topic(
     let mut records =
         created.map_err(|cause| BackupError::Refused(format!("cannot create the topic {name}: {cause}")))?;
 
-    // A topic can have grown beyond what one request creates. Its placement repeats then.
+    // A topic can have more partitions than one request may create. The replica assignment then repeats.
     let placed = records.split_off(1).into_iter().cycle().take(topic.partitions.len());
     for (index, mut record) in (0..).zip(placed) {
         if let MetadataRecord::Partition(partition) = &mut record {
@@ -155,6 +155,7 @@ fn create_topic(
             &format_args!("{}-{}", range.start, range.end),
         )
     });
+    // The `HOLD_*` keys suspend retention for the restored records.
     let entries = [
         stored(plan),
         StateEntry::set(name, state::PLAN, plan),

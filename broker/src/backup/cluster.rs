@@ -1,4 +1,4 @@
-//! The [`BackupCluster`] of a real broker. It reaches all brokers, itself too, on the inter-broker listener.
+//! The production [`BackupCluster`]. It calls all brokers, including this one, on the inter-broker listener.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -20,9 +20,9 @@ use super::changes;
 use crate::cluster_client::{ClusterLinks, ReadMetadata as _};
 use crate::replication::Connections;
 
-/// How long a broker may take for the uploads of one point.
+/// The timeout for a broker's uploads for one restore point.
 pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long it may take for any other request, and how long a metadata change is retried.
+/// The timeout for any other request, and for the retries of a metadata change.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct ClusterNodes {

@@ -1,5 +1,5 @@
-//! Downloads the records of restored replicas. Leaders and followers each download their own.
-//! Tiered topics are left to `tiered_history`.
+//! Downloads the records of restored replicas. Each leader and follower downloads its own copy into a log
+//! prefix: segments that are prepended to the live log once complete. `tiered_history` handles tiered topics.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +22,7 @@ use super::service::BackupService;
 use crate::partition::is_internal;
 use crate::storage::Writer;
 
-/// How often new replicas are looked for. A full disk can delay them without a change of the metadata.
+/// The poll interval for new replicas. A full disk can delay their creation without any metadata change.
 const TICK: Duration = Duration::from_millis(200);
 
 pub(super) type Progress = Mutex<DownloadProgress>;
@@ -57,7 +57,7 @@ impl BackupService {
         self.run_blocking(persist.boxed()).await?
     }
 
-    /// Runs one task for each stored plan.
+    /// Runs one download task for each stored restore plan.
     pub(super) async fn supervise_downloads(self: Arc<Self>) {
         let new_plan = |image: &_| {
             state::stored_plans(image).into_iter().find(|plan| !self.downloads.lock().contains_key(plan))
@@ -95,7 +95,8 @@ impl BackupService {
             }
         };
 
-        // The coordinators wait for their topics, so those must not queue behind the others.
+        // The coordinators cannot load without the internal topics, so these have a download queue of their
+        // own.
         let fill = |wants_internal, progress| self.fill(&source, &replicas, wants_internal, progress).boxed();
         let copy = self.copy_history(&source, &replicas, tiered).boxed();
         futures::future::join_all([attach.boxed(), fill(true, internal), fill(false, others), copy]).await;
@@ -108,7 +109,8 @@ impl BackupService {
         wants_internal: bool,
         progress: Arc<Progress>,
     ) {
-        // The disk of a drill need not hold the backup. Only coordinators cannot read from the store.
+        // A restore drill's disk may be smaller than the backup. It downloads only the internal topics,
+        // because coordinators cannot read from the object store.
         if self.setup.is_drill && !wants_internal {
             return;
         }
@@ -124,7 +126,7 @@ impl BackupService {
         }
     }
 
-    /// Keeps one reader for each hosted replica that lacks records.
+    /// Attaches a backup reader to each local replica that is still restoring, and drops the other readers.
     fn attach(&self, source: &Arc<RestoreSource>, replicas: &Replicas) {
         let logs = self.logs();
         let mut replicas = replicas.lock();
@@ -155,7 +157,7 @@ pub(super) async fn report(progress: &Progress, log: &mut FailureLog, error: Opt
     log.pause_after(error.as_ref()).await;
 }
 
-/// Returns the first failure. The other replicas are complete then, unless the store has failed.
+/// Returns the first error. A failing replica does not stop the others, but an object store error does.
 async fn download_all(
     source: &RestoreSource,
     replicas: &[Arc<RestoringReplica>],
@@ -189,7 +191,8 @@ impl RestoringReplica {
         self.plan().map_or(0, |plan| plan.bytes_in(&range))
     }
 
-    /// Starts the download if it fits beside the `claimed` bytes. A full disk would stop the producers.
+    /// Starts the download if the disk has space for it plus `reserved_bytes`. A full disk would block
+    /// producers.
     fn begin(&self, claimed: &mut u64) -> Result<(), BackupError> {
         let mut prefix = self.prefix.lock();
         let is_running = prefix.is_some();
@@ -217,7 +220,7 @@ impl RestoringReplica {
         Ok(())
     }
 
-    /// The download starts over: producers need the space, or the files cannot be trusted.
+    /// Discards the partial download, because producers need the space or the files cannot be trusted.
     fn abandon(&self, cause: &dyn std::fmt::Display) -> BackupError {
         *self.prefix.lock() = None;
         self.partition.discard_restore();

@@ -1,4 +1,5 @@
-//! What a broker does for the backup coordinator, with the partitions and the coordinators that it leads.
+//! Handles the backup coordinator's requests for the partitions and transaction coordinators that this broker
+//! leads.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,18 +18,18 @@ use ottla_quorum::MetadataImage;
 use crate::coordinator::Coordinator;
 use crate::partition::{Partition, PartitionError, ReplicaManager};
 
-/// The longest hold that a request can ask for.
+/// The maximum time for which a request can pause the transaction coordinators.
 const MAX_HOLD_MS: i64 = 1000;
 /// After this time an upload starts no further read.
 const UPLOAD_MS: i64 = 30_000;
 /// How long an upload waits for the plan of a restore.
 const PLAN_MS: i64 = 2000;
 
-/// A broker's partitions, by their keys.
+/// This broker's partitions, looked up by topic ID and partition index.
 pub struct HostedLogs {
     /// The partitions.
     pub partitions: Arc<ReplicaManager>,
-    /// The metadata that is in effect.
+    /// The currently applied metadata.
     pub image: Arc<MetadataImage>,
     /// The pause between two polls of a remote read.
     pub pause: fn() -> BoxFuture<'static, ()>,
@@ -42,7 +43,7 @@ impl HostedLogs {
         self.partitions.find(&topic.name, key.index).filter(|partition| partition.topic_id() == topic.id)
     }
 
-    /// Handles `BackupRequest::Sample`.
+    /// Handles `BackupRequest::Sample`: returns the current offsets of the partitions in `scope`.
     pub fn sample(&self, scope: SampleScope) -> Vec<PartitionSample> {
         let all = self.partitions.all();
         all.iter()
@@ -111,7 +112,8 @@ impl LeaderLogs for HostedLogs {
     }
 }
 
-/// Handles `BackupRequest::Hold`.
+/// Handles `BackupRequest::Hold`: pauses the transaction coordinators while offsets are sampled, and returns
+/// the transactions that are being committed.
 pub async fn hold(
     coordinator: &Coordinator<Transactions>,
     nonce: u64,
@@ -131,7 +133,7 @@ pub async fn hold(
     .await
 }
 
-/// Handles `BackupRequest::Release`.
+/// Handles `BackupRequest::Release`: resumes the transaction coordinators.
 pub async fn release(coordinator: &Coordinator<Transactions>, nonce: u64) -> Vec<i32> {
     ask_all(coordinator, move |index, _, context| context.end_hold(nonce).then_some(index)).await
 }

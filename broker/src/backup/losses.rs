@@ -1,5 +1,5 @@
-//! Lets a restore go on without damaged records, if the user has allowed that. Each loss is in the metadata
-//! log before a replica or a consumer passes it.
+//! Lets a restore skip missing or corrupt records, if the user has opted in to data loss. Each skipped offset
+//! range is committed to the metadata log before any download or fetch skips it.
 
 use ottla_backup::BackupError;
 use ottla_backup::coordinator::BackupCluster as _;
@@ -12,7 +12,8 @@ use tracing::warn;
 use super::service::BackupService;
 
 impl BackupService {
-    /// Records a loss, or fails with the damage if the restore does not allow it.
+    /// Records a skipped offset range, or returns the `corruption` error if the user has not allowed data
+    /// loss.
     pub(super) async fn accept_loss(
         &self,
         plan: &PlanId,
@@ -42,7 +43,8 @@ impl BackupService {
         if entries.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::State(entries)).await }
     }
 
-    /// The property can stay in a file for years, so it does not apply to later restores of topics.
+    /// The opt-in in the broker's static config covers only the cluster restore, because it may be left there
+    /// for years. A later topic restore must opt in with its request.
     fn allows_damaged(&self, plan: &PlanId, topic: &str) -> bool {
         let image = self.image();
         let has_plan =

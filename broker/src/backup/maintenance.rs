@@ -1,4 +1,5 @@
-//! Runs the garbage collection and the search for missing objects beside the points.
+//! Runs the backup's garbage collection and its audit in the background. The audit checks the object store
+//! for missing packs (the objects that contain the record batches).
 
 use std::time::Duration;
 
@@ -13,13 +14,13 @@ use tracing::warn;
 use super::run::{FailureLog, SECOND};
 use super::service::BackupService;
 
-/// The pause between two passes of the audit, up to one minute.
+/// The pause between two audit passes, in backup intervals. It is capped at one minute.
 const INTERVALS_BETWEEN_PASSES: u32 = 12;
-/// An audit runs for at most one part in this many of the time, so that it does not load a slow store.
+/// The audit runs at most 1/N of the time, so that it does not overload a slow store.
 const AUDIT_TIME_SHARE: u32 = 10;
 
 impl BackupService {
-    /// Runs each collection to its end. One that keeps failing is replaced by the next.
+    /// Runs each garbage collection to completion. If it keeps failing, the next collection replaces it.
     pub(super) async fn collect_garbage(&self, mut due: mpsc::Receiver<Collection>) {
         let mut log = FailureLog::new("failed to delete expired backup objects");
         let mut next = due.recv().await;
@@ -34,7 +35,8 @@ impl BackupService {
                 continue;
             }
 
-            // The first steps of a new collection only read, so they say nothing about deletes.
+            // The first steps of a new collection only read, so their success does not show that deletes
+            // work.
             if std::mem::take(&mut is_retry) || collection.is_finished() {
                 log.record(None);
                 self.coordinator_status.lock().collection_problem = None;
@@ -54,7 +56,7 @@ pub(super) struct AuditSchedule {
     pause_between_passes: Duration,
     log: FailureLog,
     has_failed: bool,
-    /// For the status.
+    /// The error to report in the backup status.
     pub(super) problem: Option<String>,
 }
 
@@ -95,7 +97,7 @@ impl AuditSchedule {
         }));
     }
 
-    /// A single failure is no problem, because it would stay in the status until the next pass.
+    /// Reports only repeated failures, because a transient one would stay in the status until the next pass.
     fn note_outcome(&mut self, error: Option<&BackupError>) {
         self.log.record(error);
         let repeated = error.filter(|_| self.has_failed);

@@ -1,12 +1,13 @@
 //! Backup and restore on a broker. [`ottla_backup`] has the formats and the protocol.
 //!
-//! - `leader` answers the coordinator's requests, and `changes` those to the active controller.
-//! - `run` has the loop of the coordinating broker, which takes `points` and does the `maintenance`.
-//!   `status` reports on them, and `on_demand` asks for a point between the regular ones.
-//! - `restore` creates restored topics, `downloads` fills their replicas, and `reads` serves them meanwhile.
-//!   `losses` records what they leave out of a damaged backup, and `plans` stores their plans.
-//! - `tiered_history` copies restored records to tiered storage. `retention_holds` keeps them from expiring.
-//!   `topic_clients` prepares the groups and transactions of a single restored topic.
+//! - `leader` handles the backup coordinator's requests, and `changes` handles requests to the active
+//!   controller.
+//! - `run` is the backup coordinator's loop. `points` creates regular restore points, and `on_demand`
+//!   requests extra ones. `maintenance` runs garbage collection and audits, and `status` reports problems.
+//! - `restore` creates restored topics, `downloads` downloads their records, and `reads` serves fetches
+//!   meanwhile. `losses` records the offsets skipped in a damaged backup, and `plans` stores restore plans.
+//! - `tiered_history` copies restored records to tiered storage, and `retention_holds` suspends their
+//!   retention. `topic_clients` prepares the groups and transactions of a single restored topic.
 
 pub mod changes;
 #[expect(clippy::disallowed_methods, reason = "the clock and the network that simulations replace")]

@@ -1,4 +1,4 @@
-//! Points between the regular ones: for a command, before a broker stops, and before a topic is deleted.
+//! On-demand restore points: for an admin command, before a broker stops, and before a topic is deleted.
 
 use std::time::Duration;
 
@@ -14,19 +14,19 @@ use tracing::warn;
 use super::cluster::UPLOAD_TIMEOUT;
 use super::service::BackupService;
 
-/// The longest time that a last point delays a shutdown or a deletion.
+/// The maximum time that a shutdown or a topic deletion waits for a final restore point.
 pub const LAST_POINT_TIMEOUT: Duration = Duration::from_secs(5);
-/// After a timeout, deletions do not wait for this long. Otherwise a store that hangs would delay each one.
+/// After a timeout, topic deletions skip the wait for this long. Otherwise a hung store would delay each one.
 const TIMEOUT_BACKOFF: Duration = Duration::from_secs(30);
 
 pub(super) type PointReply = oneshot::Sender<Result<TimestampMs, BackupError>>;
 
 #[derive(Default)]
 pub(super) struct PointRequests {
-    /// On the coordinator. They share the next point.
+    /// The pending requests on the backup coordinator. The next restore point completes them all.
     waiting: Mutex<Vec<PointReply>>,
     arrived: Notify,
-    /// When this broker last waited in vain for all of [`LAST_POINT_TIMEOUT`].
+    /// When a wait last reached the full [`LAST_POINT_TIMEOUT`].
     timed_out: Mutex<Option<Instant>>,
 }
 
@@ -35,7 +35,7 @@ impl PointRequests {
         std::mem::take(&mut *self.waiting.lock())
     }
 
-    /// Returns when a request waits.
+    /// Waits until a request is pending.
     pub(super) async fn wait(&self) {
         while self.waiting.lock().is_empty() {
             self.arrived.notified().await;
@@ -47,7 +47,7 @@ impl BackupService {
     /// Handles `BackupRequest::TakePoint`.
     ///
     /// # Errors
-    /// This broker is not the coordinator, or the attempt gave no complete point.
+    /// This broker is not the backup coordinator, or the attempt produced no complete restore point.
     pub async fn take_point(&self) -> Result<TimestampMs, BackupError> {
         let replaced = || BackupError::unavailable("the backup's coordinator has changed: try again");
         if !self.is_enabled() {
@@ -67,13 +67,13 @@ impl BackupService {
         }
     }
 
-    /// Whether the deletion of this topic should wait for a last point.
+    /// Whether the deletion of this topic should wait for a final restore point.
     pub fn wants_point_before_deleting(&self, topic: &str) -> bool {
         self.setup.backup.as_ref().is_some_and(|settings| !(settings.excludes)(topic))
             && self.point_requests.timed_out.lock().is_none_or(|at| at.elapsed() >= TIMEOUT_BACKOFF)
     }
 
-    /// Waits up to `limit` for a point, if the backup is on. A failure is only logged.
+    /// Waits up to `limit` for a final restore point, if backup is enabled. A failure is only logged.
     pub async fn take_last_point(&self, before: &'static str, limit: Duration) {
         if !self.is_enabled() {
             return;

@@ -1,5 +1,5 @@
-//! Stores restore plans. A drill keeps its plan in memory: in the store, the plan of a killed drill would
-//! keep its packs from ever expiring.
+//! Stores restore plans. A restore drill keeps its plan in memory: if the drill were killed, a stored plan
+//! would protect the backup objects that it references from garbage collection forever.
 
 use ottla_backup::restore::RestorePlan;
 use ottla_backup::state::PlanId;

@@ -1,4 +1,4 @@
-//! Takes one point after another, and reports the outcome of each.
+//! Creates restore points one at a time, and reports the outcome of each.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(super) struct PointTaker<'a> {
 }
 
 impl<'a> PointTaker<'a> {
-    /// `None` if the backup is off.
+    /// Returns `None` if backup is disabled.
     pub(super) fn start(service: &'a BackupService, collections: Sender<Collection>) -> Option<Self> {
         let settings = service.setup.backup.clone()?;
         let repository = service.repository(&service.image().cluster_id).ok()?;
@@ -49,9 +49,9 @@ impl<'a> PointTaker<'a> {
         })
     }
 
-    /// Returns the time from this attempt to the next.
+    /// Attempts to create a restore point. Returns the time from this attempt to the next.
     pub(super) async fn take(&mut self) -> Duration {
-        // A request that arrives after the sampling has begun needs the next point.
+        // A request that arrives after offset sampling has begun must wait for the next restore point.
         self.waiting.append(&mut self.service.point_requests.take());
         self.waiting.retain(|waiter| !waiter.is_closed());
         self.audits.finish(&mut self.coordinator);
@@ -60,7 +60,7 @@ impl<'a> PointTaker<'a> {
         let taken = self.coordinator.take_point(&self.service.cluster).await;
         let has_backlog = taken.as_ref().is_ok_and(|point| point.has_backlog);
         let outcome = taken.and_then(|taken| {
-            // If the last collection is still running, a later one makes up for this one.
+            // If the previous garbage collection is still running, skip this one. A later run catches up.
             taken.collection.into_iter().for_each(|collection| drop(self.collections.try_send(collection)));
             taken.problem.map_or(Ok(taken.id.time), |problem| Err(BackupError::Unavailable(problem)))
         });
@@ -74,7 +74,7 @@ impl<'a> PointTaker<'a> {
         let failing = self.log.record(outcome.as_ref().err());
         match outcome {
             _ if has_backlog => SECOND / 10,
-            // Each attempt loads the catalog again.
+            // Back off further, because each attempt reloads the backup catalog.
             Err(BackupError::Fenced(_) | BackupError::Damaged(_)) => failing.clamp(SECOND, 300 * SECOND),
             Err(_) => failing.max(SECOND).min(self.interval),
             Ok(_) => self.interval,

@@ -20,17 +20,18 @@ use tokio::sync::Semaphore;
 use super::service::BackupService;
 use crate::partition::{Partition, PartitionError, RemoteFetch, RemoteSlice, RemoteTier};
 
-/// Each can hold a whole extent.
+/// Each read can buffer an entire extent (one partition's batches in one backup object).
 const CONCURRENT_READS: usize = 4;
-/// Each has about 1 MiB. Half as many reads may wait, so that a result stays until its fetch has it.
+/// Each result is about 1 MiB. At most half as many reads may be pending, so that a result is not evicted
+/// before it is fetched.
 const KEPT_RESULTS: usize = 32;
-/// For so many consumers of one partition, a read continues where the last one ended.
+/// Cached read positions per partition, which let a consumer's read resume where its previous read ended.
 const KEPT_POSITIONS: usize = 16;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 type ReadKey = (PartitionKey, Offset);
 
-/// A plan, and the reads from its backup.
+/// A restore plan, and the state of the reads from its backup.
 pub(super) struct RestoreSource {
     pub(super) repository: Repository,
     pub(super) plan: RestorePlan,
@@ -48,10 +49,10 @@ struct Reads {
     results: VecDeque<(ReadKey, Result<BackupSlice, PartitionError>)>,
 }
 
-/// A replica that lacks records of a plan.
+/// A replica whose restored records are not all downloaded yet.
 pub(super) struct RestoringReplica {
     pub(super) partition: Arc<Partition>,
-    /// What is downloaded so far.
+    /// The segments downloaded so far, which will be prepended to the log.
     pub(super) prefix: Mutex<Option<RestoredPrefix>>,
     source: Arc<RestoreSource>,
     positions: Mutex<VecDeque<ReadPosition>>,
@@ -118,7 +119,7 @@ impl RestoringReplica {
         offset: Offset,
         damage: BackupError,
     ) -> Result<BackupSlice, BackupError> {
-        // Without consent, this fails before any further request to the store.
+        // Unless the user has allowed data loss, this fails before any further request to the store.
         self.accept_loss(plan.lost_with(offset), damage.clone()).await?;
 
         let (slice, lost) = plan.read_past_damage(&self.source.repository, offset).await?;
@@ -188,13 +189,13 @@ impl RemoteTier for RestoringReplica {
         None
     }
 
-    /// Followers ask only tiered storage for this.
+    /// Does nothing: followers bootstrap only from tiered storage.
     fn request_bootstrap(&self) {}
 
     fn wake(&self) {}
 }
 
-/// The part of a slice that the fetch asks for.
+/// Trims a slice to the fetch's start offset and size limit.
 fn deliver(mut slice: BackupSlice, fetch: &RemoteFetch) -> Result<RemoteSlice, PartitionError> {
     if slice.batches.is_empty() {
         return Ok(RemoteSlice::Gap(slice.next.offset));

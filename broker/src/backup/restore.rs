@@ -21,11 +21,12 @@ use super::run::FailureLog;
 use super::service::BackupService;
 use crate::partition::{has_tiering_state, is_internal};
 
-/// How often a restore that waits for other brokers says why.
+/// How often a restore logs why it is waiting for other brokers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Keeps each job of the controller short.
 const TOPICS_PER_REQUEST: usize = 100;
-/// A config value has at most 32 KiB. The broker's log has the whole list.
+/// Limits the stored list of revoked access, because a config value has at most 32 KiB. The full list is
+/// logged.
 const REVOKED_BYTES: usize = 16 << 10;
 
 impl BackupService {
@@ -57,7 +58,7 @@ impl BackupService {
         }
     }
 
-    /// Takes the next step. The metadata says which it is, so any broker can continue after a crash.
+    /// Runs the next step. Progress is stored in the metadata log, so any broker can continue after a crash.
     async fn continue_restore(&self) -> Result<(), BackupError> {
         let image = self.image();
         match (state::get::<PlanId>(&image, CLUSTER, state::PLAN), &self.setup.restore) {
@@ -79,7 +80,8 @@ impl BackupService {
         }
     }
 
-    /// Every broker checks the settings, so that each reports a mistake. Only one makes the plan.
+    /// Every broker validates the settings, so that each reports errors. Only the backup coordinator creates
+    /// the plan.
     async fn begin_restore(&self, request: &ClusterRestore, brokers: usize) -> Result<(), BackupError> {
         let (repository, ChosenPoint { catalog, warnings }) =
             request.choose(self.location(None)?, &self.image().cluster_id).await?;
@@ -122,7 +124,8 @@ impl BackupService {
         Ok(())
     }
 
-    /// Tells the other brokers what this one is configured to restore, and returns that.
+    /// Publishes this broker's configured source cluster and restore time in the metadata log, and returns
+    /// them.
     async fn announce(&self, request: &ClusterRestore, source: &str) -> Result<String, BackupError> {
         let time = request.point.time.map_or("the newest point".to_owned(), time::format);
         let id = self.partitions.context().node_id;
@@ -217,7 +220,7 @@ impl BackupService {
         warnings.extend(self.abort_writers(&request.new_name).await?);
 
         if allows_damaged {
-            // It names the plan, so it has no effect if this restore fails.
+            // The key contains the plan ID, so it has no effect if this restore fails.
             let consent = StateEntry::set(CLUSTER, &id.consent_key(), &"");
             self.cluster.change(MetadataChange::State(vec![consent])).await?;
         }
@@ -243,12 +246,13 @@ impl BackupService {
     }
 }
 
-/// The source's quotas and cluster configs could throttle or reject the client of a drill.
+/// The source cluster's quotas and configs could throttle or reject the client of a restore drill.
 fn limits_clients(record: &[u8]) -> bool {
     matches!(decode_record(record), Ok(MetadataRecord::ClientQuota(_) | MetadataRecord::Config(_)))
 }
 
-/// Why the restore must wait. Otherwise one broker's outdated file could decide which point is restored.
+/// Returns why the restore cannot start yet. All brokers must agree, so that one broker's stale config cannot
+/// choose the restore point.
 fn disagreement(image: &MetadataImage, requested: &str, brokers: usize) -> Option<String> {
     let active = state::active_brokers(image);
     let differs = |id: &i32| {

@@ -1,4 +1,5 @@
-//! Changes and ends the retention holds of restored topics. The logs decide what a hold keeps.
+//! Changes and expires retention holds. A retention hold suspends retention for the restored records of a
+//! topic until an expiry time. Each partition's log enforces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,19 +15,19 @@ use tracing::info;
 
 use super::service::BackupService;
 
-/// The time to correct a clock that has jumped far beyond the end of a hold.
+/// The time allowed for correcting a clock that has jumped far past a hold's expiry time.
 const MAX_GRACE_MS: i64 = 3_600_000;
 
-/// Delays the end of a hold by as much as it was overdue when that was first seen. A steady clock thus ends
-/// it on time, and one that has jumped does not.
+/// Protects holds against clock jumps: an expiry that is already overdue when first seen is delayed by the
+/// overdue amount. With a steady clock, that delay is negligible.
 #[derive(Default)]
 pub(super) struct HoldTimer {
-    /// For each end that has passed on the wall clock.
+    /// The monotonic deadline for each expiry time that has passed on the wall clock.
     deadlines: BTreeMap<TimestampMs, Millis>,
 }
 
 impl HoldTimer {
-    /// Those of the holds' ends that take effect now.
+    /// Returns the expiry times whose grace period has elapsed.
     fn due(&mut self, ends: impl IntoIterator<Item = TimestampMs>, now: Now) -> BTreeSet<TimestampMs> {
         let monotonic = Millis(now.monotonic_ms);
         let known = std::mem::take(&mut self.deadlines);
@@ -94,7 +95,8 @@ impl BackupService {
         if entries.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::State(entries)).await }
     }
 
-    /// The topics whose hold still has one of these ends, if that has passed on every broker that responds.
+    /// Returns the topics whose hold expires at one of `expiries`, if the clocks of all responding brokers
+    /// agree that the time has passed.
     async fn confirm_expiry(&self, mut ends: BTreeSet<TimestampMs>) -> Result<Vec<String>, BackupError> {
         if ends.is_empty() {
             return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! The loops of the coordinating broker: it takes points, collects garbage and finishes restores.
+//! The backup coordinator's loops, which create restore points, collect garbage and finish restores.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,11 +24,12 @@ use super::service::BackupService;
 use super::status::CoordinatorStatus;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
-/// Failures that may pass are logged only after this time, because every leader change causes one.
+/// Retriable failures are logged as warnings only after this time, because every leader change causes one.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 impl BackupService {
-    /// Lets this broker coordinate whenever it is its turn. The broker must accept connections.
+    /// Runs the backup coordinator whenever this broker has that role. The broker must be accepting
+    /// connections.
     pub fn coordinate(self: &Arc<Self>) {
         let service = Arc::clone(self);
         self.spawn(Box::pin(async move {
@@ -65,7 +66,8 @@ impl BackupService {
                 None => SECOND,
             };
 
-            // With the metadata from before the point, which has thus taken over the packs of these topics.
+            // Use the image from before the restore point, so that the restore point already references the
+            // backup objects of the image's restored topics.
             restores.record(self.finish_restores(&image, &mut holds).await.as_ref().err());
             tokio::select! {
                 () = sleep_until(began + pause) => {}
@@ -75,11 +77,13 @@ impl BackupService {
     }
 
     fn has_work(&self, image: &MetadataImage) -> bool {
-        // The hold of a restored topic outlasts the store's properties.
+        // Retention holds (suspended retention of restored topics) must expire even if the store config was
+        // removed.
         self.is_enabled() || state::values(image, CLUSTER).is_some() || has_holds(image)
     }
 
-    /// Once this cluster has a complete backup, tells the backup that it was restored from.
+    /// Once this cluster has a complete backup of its own, marks the backup that it was restored from as
+    /// outdated.
     async fn mark_source_outdated(&self) {
         let image = self.image();
         let Some(plan) = state::get::<PlanId>(&image, CLUSTER, state::PLAN) else { return };
@@ -114,7 +118,8 @@ impl BackupService {
         let used: BTreeSet<PlanId> =
             downloading.into_iter().map(|(_, plan)| plan).chain(unfinished).collect();
         for plan in &state::stored_plans(image) - &used {
-            // The point that takes over its packs may not be published yet.
+            // The plan protects its objects from garbage collection until a published restore point
+            // references them.
             if *plan.source == *image.cluster_id && self.coordinator_status.lock().problem.is_some() {
                 continue;
             }
@@ -189,7 +194,7 @@ impl FailureLog {
         failing
     }
 
-    /// Pauses the longer, the longer the task has been failing.
+    /// Records the outcome and backs off. The delay grows with the duration of the failure.
     pub(super) async fn pause_after(&mut self, error: Option<&BackupError>) {
         sleep(self.record(error).clamp(SECOND / 5, 30 * SECOND)).await;
     }

@@ -27,18 +27,18 @@ use super::status::CoordinatorStatus;
 use crate::cluster_client::ClusterLinks;
 use crate::partition::{ImportTier, ReplicaManager};
 
-/// Backup and restore on one broker. Every broker has it, because a restore outlasts its configuration.
+/// Backup and restore on one broker. It always runs, because a restore continues after its config is removed.
 pub struct BackupService {
     pub(super) setup: BackupSetup,
     pub(super) cluster: ClusterNodes,
     pub(super) partitions: Arc<ReplicaManager>,
     pub(super) tiering: Option<Arc<dyn ImportTier>>,
-    /// The metadata that is in effect.
+    /// The currently applied metadata.
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     /// The coordinator's part of the status.
     pub(super) coordinator_status: Mutex<CoordinatorStatus>,
     pub(super) point_requests: PointRequests,
-    /// Of the internal topics, the other local ones, and the tiered ones.
+    /// The download progress per restore plan, for internal, other non-tiered, and tiered topics.
     pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 3]>>,
     pub(super) drill_plans: Mutex<BTreeMap<PlanId, Bytes>>,
     tasks: TaskTracker,
@@ -75,7 +75,7 @@ impl BackupService {
         service
     }
 
-    /// Takes over metadata that the partitions have applied.
+    /// Publishes a metadata image that the replica manager has applied.
     pub fn apply(&self, image: &Arc<MetadataImage>) {
         self.images.send_replace(Arc::clone(image));
     }
@@ -99,7 +99,7 @@ impl BackupService {
     /// Handles `BackupRequest::Upload`.
     ///
     /// # Errors
-    /// The store failed, or this broker has none or another one.
+    /// The store failed, or this broker has no backup store or a different one than the coordinator.
     pub async fn upload(&self, request: UploadRequest) -> Result<Vec<TaskOutcome>, BackupError> {
         let repository = self.repository(&self.image().cluster_id)?;
         let logs = self.logs();
@@ -109,7 +109,7 @@ impl BackupService {
     /// Handles `BackupRequest::Name`.
     ///
     /// # Errors
-    /// The name is invalid, the store failed, or this broker has none.
+    /// The name is invalid, the store failed, or this broker has no backup store.
     pub async fn record_name(&self, name: &str) -> Result<Vec<EarlierBackup>, BackupError> {
         let repository = self.repository(&self.image().cluster_id)?;
         let name = name.to_owned();
@@ -156,7 +156,7 @@ impl BackupService {
         Arc::clone(&self.images.borrow())
     }
 
-    /// Waits for metadata that is as `wanted`.
+    /// Waits for a metadata image that satisfies `predicate`.
     pub(super) async fn until(&self, wanted: &(dyn Fn(&MetadataImage) -> bool + Sync)) -> Arc<MetadataImage> {
         self.images
             .subscribe()
@@ -169,7 +169,7 @@ impl BackupService {
         state::coordinator(image) == Some(self.partitions.context().node_id)
     }
 
-    /// Where the backup of a cluster is. `None` stands for any other cluster than this one.
+    /// Returns the location of a cluster's backup. `None` means any cluster other than this one.
     pub(super) fn location(&self, cluster_id: Option<&str>) -> Result<&BackupLocation, BackupError> {
         let of_others =
             self.setup.restore_location.as_ref().filter(|_| cluster_id != Some(&*self.image().cluster_id));
@@ -190,7 +190,7 @@ impl BackupService {
         self.tasks.spawn_on(self.stopping.clone().run_until_cancelled_owned(task), &self.setup.handle);
     }
 
-    /// Runs a task that waits for disks or computes for long, on a thread of its own.
+    /// Runs a disk-bound or CPU-bound task on a blocking thread.
     pub(super) async fn run_blocking<T: Send + 'static>(
         &self,
         task: BoxFuture<'static, T>,

@@ -1,4 +1,5 @@
-//! Checks the settings of backup and restore, and opens their stores and threads. It contacts nothing.
+//! Validates the backup and restore settings, and creates the store clients and threads. It sends no
+//! requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,19 +16,19 @@ use crate::config::Config;
 use crate::net::usable_memory_bytes;
 use crate::partition::has_tiering_state;
 
-/// The store's property that limits the packs in flight.
+/// The store property that limits the memory for uploads in flight.
 const UPLOAD_BUDGET: &str = "storage.upload.buffer.bytes";
 
 /// The validated configuration.
 pub struct BackupSetup {
-    /// Only a broker with a store has threads of its own for it.
+    /// A dedicated runtime, created only if a store is configured.
     runtime: Option<Runtime>,
     pub(super) handle: Handle,
     pub(super) backup_location: Option<BackupLocation>,
     pub(super) restore_location: Option<BackupLocation>,
     /// `None` if the backup is off.
     pub(super) backup: Option<BackupSettings>,
-    /// With the number of brokers to wait for.
+    /// The cluster restore to run, and the number of brokers to wait for.
     pub(super) restore: Option<(ClusterRestore, usize)>,
     pub(super) hold_retention_ms: i64,
     pub(super) has_tiering: bool,
@@ -101,12 +102,13 @@ impl BackupSetup {
 
 impl Drop for BackupSetup {
     fn drop(&mut self) {
-        // A task may drop this, and a task must not wait.
+        // This may be dropped in an async task, which must not block.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }
 
-/// A backlog fills the budget, which must not exhaust a small container. A blank value counts as none.
+/// Derives an unset or blank upload buffer size from the memory limit. A backlog fills the buffer, which must
+/// not exhaust a small container.
 fn with_upload_budget(
     mut properties: BTreeMap<String, String>,
     memory_bytes: Option<u64>,

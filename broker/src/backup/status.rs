@@ -1,4 +1,5 @@
-//! The coordinator's part of the status. It is judged when it is read, so an attempt that hangs shows too.
+//! The backup coordinator's status. Problems are evaluated on each read, so that a hung backup is reported
+//! too.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +8,20 @@ use ottla_backup::{BackupError, time};
 use ottla_common::clock::{Millis, Now};
 use ottla_log::TimestampMs;
 
-/// A rolling restart or an election delays points by less than this.
+/// A rolling restart or an election delays restore points by less than this.
 const TOLERATED_DELAY_MS: i64 = 120_000;
 
 #[derive(Default)]
 pub(super) struct CoordinatorStatus {
-    /// When this broker began to take points. `None` while it takes none.
+    /// When this broker started creating restore points. `None` while it creates none.
     pub(super) since: Option<Millis>,
     pub(super) interval_ms: i64,
-    /// When it began its last complete point.
+    /// When this broker started its last complete restore point.
     pub(super) last_complete: Option<Millis>,
+    /// The times of the oldest and the newest restore point.
     pub(super) window: Option<(TimestampMs, TimestampMs)>,
     pub(super) index_bytes: u64,
-    /// Why the last attempt gave no complete point.
+    /// Why the last attempt produced no complete restore point.
     pub(super) problem: Option<BackupError>,
     pub(super) collection_problem: Option<BackupError>,
     pub(super) other_problems: BTreeMap<ProblemKind, String>,

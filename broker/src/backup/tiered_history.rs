@@ -1,7 +1,7 @@
-//! Copies the records of restored tiered topics from the backup to tiered storage.
+//! Copies the restored records of tiered topics (their *history*) from the backup to tiered storage.
 //!
-//! Only leaders do this, in rounds. A round downloads one chunk each of a few partitions, uploads their
-//! segments and deletes them again. It keeps no state, so a new leader loses at most one chunk.
+//! Only leaders copy, in rounds. A round downloads one chunk for each of a few partitions, uploads the
+//! segments and deletes the local files. Rounds keep no state, so a new leader repeats at most one chunk.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,10 +24,10 @@ use crate::partition::{ImportChunk, ImportError, ImportTarget, ImportTier, Parti
 const MAX_CHUNK_BYTES: u64 = 256 << 20;
 const MAX_ROUND_BYTES: u64 = 1 << 30;
 const MAX_ROUND_PARTITIONS: usize = 16;
-/// A round takes at most the space that producers may use, divided by this.
+/// A round uses at most 1/N of the disk space that is available to producers.
 const FREE_SPACE_DIVISOR: u64 = 4;
 
-/// A partition that this broker leads, and whose history is incomplete.
+/// A partition that this broker leads, and whose restored records are not all in tiered storage yet.
 struct HistoryCopy<'a> {
     replica: &'a RestoringReplica,
     plan: &'a PartitionPlan,
@@ -112,7 +112,7 @@ async fn copy_one_chunk_each(
     Ok(results)
 }
 
-/// All restored records count until the remote segments are known.
+/// All restored records count as missing until the remote segment metadata is loaded.
 fn missing_bytes(replica: &RestoringReplica, tiering: Option<&dyn ImportTier>) -> u64 {
     let known = tiering.and_then(|tier| tier.target(&replica.partition)?.missing_history());
     let missing = known.unwrap_or_else(|| replica.partition.offsets_in_backup());
@@ -129,7 +129,8 @@ impl<'a> HistoryCopy<'a> {
         Some(Self { replica, plan: replica.plan()?, tiered, epoch, missing })
     }
 
-    /// This is not charged to the producers' allowance, which notices deleted files only once a second.
+    /// The disk space limit of a round. It bypasses the producers' space accounting, which detects deleted
+    /// files only once a second.
     fn round_bytes(&self) -> u64 {
         let directory = self.replica.partition.directory();
         let free = directory.file_system().available().saturating_sub(directory.file_system().reserve());

@@ -10,7 +10,7 @@ use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
 
 use super::service::BackupService;
 
-/// Each group, and whether it got its offsets back.
+/// Each group's ID, and whether its offsets were restored.
 type GroupOutcomes = Vec<(String, bool)>;
 
 impl BackupService {
@@ -42,7 +42,7 @@ impl BackupService {
     }
 
     pub(super) async fn commit_offsets(&self, topic: &str, offsets: Vec<GroupOffset>) -> GroupOutcomes {
-        // Also without offsets: each broker answers once it serves the topic.
+        // Sent even without offsets, because the responses confirm that each broker serves the topic.
         let metadata_offset = self.cluster.fresh_image().await.map_or(0, |image| image.offset());
         let request = CommitOffsetsRequest { metadata_offset, topic: topic.to_owned(), offsets };
         let requests = for_all(&state::active_brokers(&self.image()), &request);

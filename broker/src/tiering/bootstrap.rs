@@ -1,5 +1,6 @@
-//! A follower whose next records are only in tiered storage continues after a remote segment, with that
-//! segment's leader epochs and producer snapshot. Its fetcher goes on with other partitions meanwhile.
+//! Bootstraps a follower whose next records are only in tiered storage. Its log restarts at the end of a
+//! remote segment, with that segment's leader epochs and producer snapshot. Other partitions keep fetching
+//! meanwhile.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use tracing::info;
 use super::{TaskError, TieredPartition, TieringCounter};
 use crate::partition::RemoteTier as _;
 
-/// Timestamps of ListOffsets.
+/// Special ListOffsets timestamps.
 const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;

@@ -1,4 +1,5 @@
-//! Notices that the leader of a metadata partition does not delete the segments of deleted topics.
+//! Detects that the leader of a `__remote_log_metadata` partition is not deleting the segments of deleted
+//! topics.
 //!
 //! An Apache Kafka broker never does: it deletes only the segments of partitions that it led itself.
 
@@ -6,11 +7,11 @@ use std::time::Duration;
 
 use ottla_common::clock::Millis;
 
-/// A leader that works makes progress within so many task intervals.
+/// A healthy leader makes progress within this many task intervals.
 const GRACE_INTERVALS: u32 = 10;
 const MIN_GRACE: Duration = Duration::from_secs(30);
 
-/// The progress of deletions, as a broker sees it that reads the metadata partition but does not lead it.
+/// Tracks deletion progress on a broker that consumes the metadata partition but does not lead it.
 #[derive(Debug, Default)]
 pub(super) struct CleanupWatch {
     undeleted_bytes: u64,

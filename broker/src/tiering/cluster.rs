@@ -1,4 +1,4 @@
-//! The [`Environment`] of a real broker. It reaches all brokers, itself too, on the inter-broker listener.
+//! The production [`Environment`]. It calls all brokers, including this one, on the inter-broker listener.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,12 +27,12 @@ use crate::cluster_client::{ClusterLinks, ReadMetadata as _};
 use crate::partition::{BlockingWork, TopicPartition};
 use crate::replication::Connections;
 
-/// How long a request to an internal topic is retried, and how long its records may take to come back.
+/// The timeout for retrying a request to an internal topic, and for consuming its records afterward.
 const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-/// How long a leader may take, in ms.
+/// The `timeout_ms` of requests to a leader.
 const TIMEOUT_MS: i32 = 10_000;
-/// The most requests in flight, apart from the fetches of the internal topics.
+/// The limit of in-flight requests, excluding the fetches of the internal topics.
 const IN_FLIGHT: usize = 16;
 const LATEST: i64 = -1;
 

@@ -13,7 +13,7 @@ use tracing::info;
 use super::{NextStep, StateLog, TaskError, TieredPartition, TieredStorage, TieringCounter};
 use crate::partition::PartitionError;
 
-/// The most segments that are deleted together. Their objects fit into one request to S3.
+/// The maximum number of segments per deletion. Their objects fit into one S3 request.
 const BATCH: usize = 300;
 
 impl TieredPartition {
@@ -52,7 +52,7 @@ impl TieredPartition {
         if !view.config.delete_remote_on_disable {
             due.retain(|segment| segment.state == SegmentState::DeleteStarted);
         } else if !due.is_empty() {
-            // This broker may not have heard yet that tiering was enabled.
+            // This broker's metadata may be stale, and tiering may have been enabled since.
             let image = self.storage.environment.fresh_image().await?;
             let config = self.storage.partitions.log_config(&image, &self.partition.name().topic);
             due.retain(|_| config.tiering.is_none() && config.delete_remote_on_disable);
@@ -64,7 +64,8 @@ impl TieredPartition {
 
 impl TieredStorage {
     /// Deletes the segments of deleted topics. The leader of each metadata partition does this, so that it
-    /// also happens if the topic had no leader. Its other readers step in if it does not.
+    /// also happens if the topic had no leader. If that leader makes no progress, other brokers that consume
+    /// the partition do it.
     ///
     /// # Errors
     /// The store, the controller or the internal topic is not available.
@@ -75,7 +76,8 @@ impl TieredStorage {
             return Ok(());
         }
 
-        // These topics existed before this read. Otherwise a new topic could look like a deleted one.
+        // Confirm with metadata that is newer than the list. With stale metadata, a new topic would look
+        // deleted.
         let image = self.environment.fresh_image().await?;
         orphans.retain(|id| {
             image.topics.by_id(&id.topic_id).is_none() || !is_enforced(Invariant::ConfirmTopicDeletion)
@@ -106,7 +108,8 @@ impl TieredStorage {
         bytes
     }
 
-    /// Deletes segments of one partition. An unfinished upload keeps its record for a second deletion.
+    /// Deletes segments of one partition. An unfinished upload keeps its metadata, so that its objects are
+    /// deleted a second time later.
     async fn delete(&self, segments: &[Arc<RemoteSegment>]) -> Result<(), TaskError> {
         let _permit = self.deleters.acquire(|| self.config().expiration_threads).await;
         if !self.ownership.allows_writes(self.monotonic()) {

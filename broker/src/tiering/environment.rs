@@ -1,4 +1,4 @@
-//! What tiered storage needs from the process and from other nodes.
+//! The interface from tiered storage to the clock, the runtime and other nodes.
 
 use std::sync::Arc;
 
@@ -48,18 +48,18 @@ pub enum TaskError {
          set ottla.remote.takeover=0"
     )]
     WrongLocation(StoreError),
-    /// Another cluster has written the newest claim on the prefix.
+    /// Another cluster owns the bucket prefix: it wrote the newest claim (ownership marker object).
     #[error(
         "another cluster, or a copy of this one, uses the same prefix: {key} has the claim of cluster \
          {cluster:?}. Uploads and deletions are stopped. Give a new cluster its own prefix. If the other \
          cluster is gone for good, set ottla.remote.takeover={sequence}"
     )]
     Fenced {
-        /// The claim's key.
+        /// The claim's object key.
         key: String,
-        /// The cluster ID in it.
+        /// The cluster ID in the claim.
         cluster: String,
-        /// Its number.
+        /// The claim's sequence number.
         sequence: u64,
     },
 }
@@ -84,7 +84,7 @@ pub trait Environment: Send + Sync {
     /// Runs a task in the background.
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
-    /// Runs work that waits for a disk.
+    /// Runs blocking disk I/O.
     fn spawn_blocking(&self, work: BlockingWork);
 
     /// The cluster metadata with everything that was committed before this call.
@@ -100,7 +100,7 @@ pub trait Environment: Send + Sync {
     fn list_offset(&self, leader: (i32, i32), name: TopicPartition, timestamp: i64)
     -> TaskFuture<'_, Offset>;
 
-    /// Where exactly this epoch ends in a leader's log, if the log has it.
+    /// Returns the end offset of `epoch` in the leader's log, or `None` if the log lacks that exact epoch.
     fn epoch_end(
         &self,
         leader: (i32, i32),

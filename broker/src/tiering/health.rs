@@ -1,12 +1,13 @@
-//! Problems that the periodic check of the claim does not find: the store rejects only some requests, or a
-//! follower cannot delete its local segments.
+//! Tracks problems that the periodic bucket ownership check misses: the store rejects only some requests, or
+//! a follower cannot delete its local segments.
 
 use ottla_common::clock::Millis;
 use ottla_tiering::TieringError;
 
 use super::{NextStep, StateLog, TaskError, TieredStorage};
 
-/// After so many task intervals, a blocked follower is reported. A restart or a re-enabled topic takes fewer.
+/// A follower is reported once it is blocked for this many task intervals. Recovering from a restart or from
+/// re-enabled tiering takes less time.
 const BLOCKED_INTERVALS: u32 = 30;
 
 /// The store's last error for one kind of work. It stays until that work succeeds or is no longer needed.
@@ -14,7 +15,7 @@ const BLOCKED_INTERVALS: u32 = 30;
 pub(super) struct StoreFailure(Option<String>);
 
 impl StoreFailure {
-    /// The failure of another node or of the disk says nothing about the store.
+    /// Ignores errors of other nodes and of the disk, which do not reflect the store's health.
     pub(super) fn record<T>(&mut self, result: &Result<T, TaskError>, is_done: impl FnOnce(&T) -> bool) {
         match result {
             Err(TaskError::Remote(TieringError::Store(error))) => self.0 = Some(error.to_string()),
@@ -56,7 +57,7 @@ impl ReplicaHealth {
 }
 
 impl TieredStorage {
-    /// Records a deletion of old claims, or of the deleted topics of a metadata partition.
+    /// Records the result of deleting old ownership markers, or the segments of deleted topics.
     pub(super) fn record_cleanup(&self, log: StateLog, result: &Result<(), TaskError>) {
         self.cleanups.lock().entry(log).or_default().record(result, |_| true);
     }

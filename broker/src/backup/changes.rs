@@ -130,8 +130,8 @@ fn create_topic(
         created.map_err(|cause| BackupError::Refused(format!("cannot create the topic {name}: {cause}")))?;
 
     // A topic can have more partitions than one request may create. The replica assignment then repeats.
-    let placed = records.split_off(1).into_iter().cycle().take(topic.partitions.len());
-    for (index, mut record) in (0..).zip(placed) {
+    let partition_records = records.split_off(1).into_iter().cycle().take(topic.partitions.len());
+    for (index, mut record) in (0..).zip(partition_records) {
         if let MetadataRecord::Partition(partition) = &mut record {
             (partition.partition_id, partition.leader_epoch) = (index, topic.leader_epoch.0);
         }

@@ -120,8 +120,8 @@ impl BackupService {
             let mut pending: Vec<_> = replicas.lock().values().cloned().collect();
             pending.retain(|replica| is_internal(&replica.partition.name().topic) == wants_internal);
             let source = Arc::clone(source);
-            let own = Arc::clone(&progress);
-            let pass = async move { download_all(&source, &pending, &own).await };
+            let task_progress = Arc::clone(&progress);
+            let pass = async move { download_all(&source, &pending, &task_progress).await };
             report(&progress, &mut log, self.run_blocking(pass.boxed()).await.flatten().err()).await;
         }
     }
@@ -137,16 +137,19 @@ impl BackupService {
 
         let current = restoring
             .map(|partition| {
-                let known = replicas
+                let existing = replicas
                     .remove(&partition.backup_key())
                     .filter(|replica| Arc::ptr_eq(&replica.partition, &partition));
-                (partition.backup_key(), known.unwrap_or_else(|| RestoringReplica::attach(source, partition)))
+                (
+                    partition.backup_key(),
+                    existing.unwrap_or_else(|| RestoringReplica::attach(source, partition)),
+                )
             })
             .collect();
 
-        for ended in std::mem::replace(&mut *replicas, current).into_values() {
-            if ended.prefix.try_lock().is_none_or(|prefix| prefix.is_some()) {
-                self.setup.handle.spawn_blocking(move || ended.partition.discard_restore());
+        for detached in std::mem::replace(&mut *replicas, current).into_values() {
+            if detached.prefix.try_lock().is_none_or(|prefix| prefix.is_some()) {
+                self.setup.handle.spawn_blocking(move || detached.partition.discard_restore());
             }
         }
     }
@@ -164,20 +167,20 @@ async fn download_all(
     progress: &Progress,
 ) -> Result<(), BackupError> {
     let mut result = Ok(());
-    let mut claimed = BTreeMap::new();
-    let mut wanted = Vec::new();
+    let mut reserved_by_device = BTreeMap::new();
+    let mut ranges = Vec::new();
     let mut target = ReplicaWriter { progress, replicas: Vec::new() };
     for replica in replicas {
-        result = result.and(replica.begin(claimed.entry(replica.partition.device()).or_default()));
-        if let Some(found) = replica.plan().zip(replica.prefix.lock().as_ref().map(RestoredPrefix::remaining))
+        result = result.and(replica.begin(reserved_by_device.entry(replica.partition.device()).or_default()));
+        if let Some(range) = replica.plan().zip(replica.prefix.lock().as_ref().map(RestoredPrefix::remaining))
         {
-            wanted.push(found);
+            ranges.push(range);
             target.replicas.push(replica);
         }
     }
 
     progress.lock().remaining_bytes = replicas.iter().map(|replica| replica.remaining_bytes()).sum();
-    download(&source.repository, &wanted, &mut target).await?.into_iter().fold(result, Result::and)
+    download(&source.repository, &ranges, &mut target).await?.into_iter().fold(result, Result::and)
 }
 
 impl RestoringReplica {
@@ -186,14 +189,14 @@ impl RestoringReplica {
             return 0;
         }
 
-        let lacking = || self.partition.offsets_in_backup();
-        let range = self.prefix.lock().as_ref().map_or_else(lacking, RestoredPrefix::remaining);
+        let missing_offsets = || self.partition.offsets_in_backup();
+        let range = self.prefix.lock().as_ref().map_or_else(missing_offsets, RestoredPrefix::remaining);
         self.plan().map_or(0, |plan| plan.bytes_in(&range))
     }
 
     /// Starts the download if the disk has space for it plus `reserved_bytes`. A full disk would block
     /// producers.
-    fn begin(&self, claimed: &mut u64) -> Result<(), BackupError> {
+    fn begin(&self, reserved_bytes: &mut u64) -> Result<(), BackupError> {
         let mut prefix = self.prefix.lock();
         let is_running = prefix.is_some();
         if !is_running && self.partition.awaits_prefix() {
@@ -203,17 +206,19 @@ impl RestoringReplica {
 
         let bytes = self.remaining_bytes();
         if !is_running {
-            self.check_room(bytes, *claimed).map_err(|error| self.abandon(&error))?;
+            self.check_room(bytes, *reserved_bytes).map_err(|error| self.abandon(&error))?;
         }
-        *claimed = claimed.saturating_add(bytes);
+        *reserved_bytes = reserved_bytes.saturating_add(bytes);
         Ok(())
     }
 
-    pub(super) fn check_room(&self, bytes: u64, claimed: u64) -> Result<(), String> {
+    pub(super) fn check_room(&self, bytes: u64, reserved_bytes: u64) -> Result<(), String> {
         let directory = self.partition.directory();
         let reserve = directory.file_system().reserve().unsigned_abs();
         if bytes > 0
-            && !directory.file_system().has_room_for(claimed.saturating_add(bytes).saturating_add(reserve))
+            && !directory
+                .file_system()
+                .has_room_for(reserved_bytes.saturating_add(bytes).saturating_add(reserve))
         {
             return Err(format!("the disk has no room for its {bytes} bytes; expand the disk"));
         }
@@ -262,11 +267,11 @@ impl DownloadTarget for ReplicaWriter<'_> {
         &mut self,
         index: usize,
         offsets: Range<Offset>,
-        damage: BackupError,
+        corruption: BackupError,
     ) -> BoxFuture<'_, Result<(), BackupError>> {
         match self.replicas.get(index) {
-            Some(replica) => replica.accept_loss(offsets, damage).boxed(),
-            None => ready(Err(damage)).boxed(),
+            Some(replica) => replica.accept_loss(offsets, corruption).boxed(),
+            None => ready(Err(corruption)).boxed(),
         }
     }
 

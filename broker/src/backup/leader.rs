@@ -53,14 +53,14 @@ impl HostedLogs {
     }
 
     /// Handles `BackupRequest::Epochs`.
-    pub fn epochs(&self, wanted: &[(PartitionKey, LeaderEpoch)]) -> Vec<Option<EpochHistory>> {
+    pub fn epochs(&self, partitions: &[(PartitionKey, LeaderEpoch)]) -> Vec<Option<EpochHistory>> {
         let history = |(key, epoch): &(PartitionKey, LeaderEpoch)| {
             let partition = self.find(*key)?;
             let epochs = partition.lineage().ok()?.epochs;
             partition.check_leader(epoch.0).ok()?;
             Some(epochs.iter().map(|entry| (entry.epoch, entry.start)).collect())
         };
-        wanted.iter().map(history).collect()
+        partitions.iter().map(history).collect()
     }
 }
 
@@ -142,11 +142,11 @@ async fn ask_all<T: Send + 'static>(
     coordinator: &Coordinator<Transactions>,
     job: impl FnOnce(i32, &Transactions, &mut WriteContext<Transactions>) -> Option<T> + Copy + Send + 'static,
 ) -> Vec<T> {
-    let ask = |index| {
-        coordinator.submit_to_partition(index, move |machine, context, reply| {
-            reply.send(Ok(job(index, machine, context)))
+    let submit = |index| {
+        coordinator.submit_to_partition(index, move |shard, context, reply| {
+            reply.send(Ok(job(index, shard, context)))
         })
     };
-    let answers = join_all(coordinator.hosted_partitions().into_iter().map(ask)).await;
-    answers.into_iter().flatten().flatten().collect()
+    let results = join_all(coordinator.hosted_partitions().into_iter().map(submit)).await;
+    results.into_iter().flatten().flatten().collect()
 }

@@ -18,12 +18,12 @@ impl BackupService {
         &self,
         plan: &PlanId,
         lost: LostRange,
-        damage: BackupError,
+        corruption: BackupError,
     ) -> Result<(), BackupError> {
         if !self.allows_damaged(plan, &lost.topic) {
-            return Err(without_consent(damage));
+            return Err(without_consent(corruption));
         }
-        let topic_id = self.image().topics.by_name(&lost.topic).map(|topic| topic.id).ok_or(damage)?;
+        let topic_id = self.image().topics.by_name(&lost.topic).map(|topic| topic.id).ok_or(corruption)?;
         self.record_losses(&[(topic_id, lost)]).await
     }
 

@@ -21,15 +21,15 @@ const AUDIT_TIME_SHARE: u32 = 10;
 
 impl BackupService {
     /// Runs each garbage collection to completion. If it keeps failing, the next collection replaces it.
-    pub(super) async fn collect_garbage(&self, mut due: mpsc::Receiver<Collection>) {
+    pub(super) async fn collect_garbage(&self, mut collections: mpsc::Receiver<Collection>) {
         let mut log = FailureLog::new("failed to delete expired backup objects");
-        let mut next = due.recv().await;
+        let mut next = collections.recv().await;
         let mut is_retry = false;
         while let Some(collection) = &mut next {
             if let Err(error) = collection.step().await {
                 let pause = log.record(Some(&error)).clamp(SECOND, 300 * SECOND);
                 self.coordinator_status.lock().collection_problem = Some(error);
-                let newer = timeout(pause, due.recv()).await;
+                let newer = timeout(pause, collections.recv()).await;
                 is_retry = newer.is_err();
                 next = newer.unwrap_or(next);
                 continue;
@@ -43,7 +43,7 @@ impl BackupService {
             }
             if collection.is_finished() {
                 drop(next);
-                next = due.recv().await;
+                next = collections.recv().await;
             }
         }
     }
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_audit_that_keeps_failing_is_a_problem_until_it_succeeds() {
+    fn repeated_audit_failures_are_reported_until_an_audit_succeeds() {
         let mut audits = AuditSchedule::new(SECOND);
         let denied = BackupError::Refused("denied".to_owned());
         for (error, is_shown) in [(Some(&denied), false), (Some(&denied), true), (None, false)] {

@@ -21,7 +21,7 @@ mod maintenance;
 #[expect(clippy::disallowed_methods, reason = "limits the wait on tokio")]
 mod on_demand;
 mod plans;
-#[expect(clippy::disallowed_methods, reason = "times the points on the monotonic clock")]
+#[expect(clippy::disallowed_methods, reason = "times restore points on the monotonic clock")]
 mod points;
 #[expect(clippy::disallowed_methods, reason = "runs reads on tokio")]
 mod reads;
@@ -35,7 +35,7 @@ mod service;
 #[expect(clippy::disallowed_methods, reason = "owns the threads")]
 mod setup;
 mod status;
-#[expect(clippy::disallowed_methods, reason = "dates the staged segments")]
+#[expect(clippy::disallowed_methods, reason = "timestamps the staged segments")]
 mod tiered_history;
 mod topic_clients;
 

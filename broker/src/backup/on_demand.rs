@@ -49,11 +49,12 @@ impl BackupService {
     /// # Errors
     /// This broker is not the backup coordinator, or the attempt produced no complete restore point.
     pub async fn take_point(&self) -> Result<TimestampMs, BackupError> {
-        let replaced = || BackupError::unavailable("the backup's coordinator has changed: try again");
+        let coordinator_changed =
+            || BackupError::unavailable("the backup's coordinator has changed: try again");
         if !self.is_enabled() {
             return Err(BackupError::Refused("the backup is off: set ottla.backup.enable=true".to_owned()));
         } else if !self.coordinates(&self.image()) {
-            return Err(replaced());
+            return Err(coordinator_changed());
         }
 
         let (reply, outcome) = oneshot::channel();
@@ -62,7 +63,7 @@ impl BackupService {
 
         match timeout(UPLOAD_TIMEOUT, self.stopping.run_until_cancelled(outcome)).await {
             Ok(Some(Ok(outcome))) => outcome,
-            Ok(_) => Err(replaced()),
+            Ok(_) => Err(coordinator_changed()),
             Err(_) => Err(BackupError::unavailable("the upload has not finished: try again")),
         }
     }

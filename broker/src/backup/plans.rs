@@ -22,9 +22,10 @@ impl BackupService {
             return self.repository(&id.source)?.load_plan(id.nonce).await;
         }
 
-        let lost = "a broker with ottla.restore.drill cannot be restarted: start it with an empty directory";
+        let message =
+            "a broker with ottla.restore.drill cannot be restarted: start it with an empty directory";
         let encoded = self.drill_plans.lock().get(id).cloned();
-        decode("the restore plan", &encoded.ok_or_else(|| BackupError::Refused(lost.to_owned()))?)
+        decode("the restore plan", &encoded.ok_or_else(|| BackupError::Refused(message.to_owned()))?)
     }
 
     pub(super) async fn delete_plan(&self, id: &PlanId) -> Result<(), BackupError> {

@@ -57,12 +57,12 @@ impl<'a> PointTaker<'a> {
         self.audits.finish(&mut self.coordinator);
 
         let began = clock::monotonic();
-        let taken = self.coordinator.take_point(&self.service.cluster).await;
-        let has_backlog = taken.as_ref().is_ok_and(|point| point.has_backlog);
-        let outcome = taken.and_then(|taken| {
+        let attempt = self.coordinator.take_point(&self.service.cluster).await;
+        let has_backlog = attempt.as_ref().is_ok_and(|point| point.has_backlog);
+        let outcome = attempt.and_then(|point| {
             // If the previous garbage collection is still running, skip this one. A later run catches up.
-            taken.collection.into_iter().for_each(|collection| drop(self.collections.try_send(collection)));
-            taken.problem.map_or(Ok(taken.id.time), |problem| Err(BackupError::Unavailable(problem)))
+            point.collection.into_iter().for_each(|collection| drop(self.collections.try_send(collection)));
+            point.problem.map_or(Ok(point.id.time), |problem| Err(BackupError::Unavailable(problem)))
         });
 
         self.update_status(began, outcome.as_ref().err());
@@ -71,12 +71,12 @@ impl<'a> PointTaker<'a> {
             self.waiting.drain(..).for_each(|waiter| drop(waiter.send(outcome.clone())));
         }
 
-        let failing = self.log.record(outcome.as_ref().err());
+        let failing_for = self.log.record(outcome.as_ref().err());
         match outcome {
             _ if has_backlog => SECOND / 10,
             // Back off further, because each attempt reloads the backup catalog.
-            Err(BackupError::Fenced(_) | BackupError::Damaged(_)) => failing.clamp(SECOND, 300 * SECOND),
-            Err(_) => failing.max(SECOND).min(self.interval),
+            Err(BackupError::Fenced(_) | BackupError::Damaged(_)) => failing_for.clamp(SECOND, 300 * SECOND),
+            Err(_) => failing_for.max(SECOND).min(self.interval),
             Ok(_) => self.interval,
         }
     }

@@ -90,11 +90,11 @@ impl RestoringReplica {
     pub(super) async fn accept_loss(
         &self,
         offsets: Range<Offset>,
-        damage: BackupError,
+        corruption: BackupError,
     ) -> Result<(), BackupError> {
         let name = self.partition.name();
         let lost = LostRange { topic: name.topic.to_string(), partition: name.partition, offsets };
-        self.source.service.accept_loss(&self.source.id, lost, damage).await
+        self.source.service.accept_loss(&self.source.id, lost, corruption).await
     }
 
     async fn download(&self, offset: Offset) -> Result<BackupSlice, PartitionError> {
@@ -102,7 +102,9 @@ impl RestoringReplica {
         let plan = self.plan().ok_or(PartitionError::RemoteNotReady)?;
         let hint = self.positions.lock().iter().find(|position| position.offset == offset).copied();
         let read = match plan.read(&self.source.repository, offset, hint).await {
-            Err(damage @ BackupError::Damaged(_)) => self.read_past_damage(plan, offset, damage).await,
+            Err(corruption @ BackupError::Damaged(_)) => {
+                self.read_past_damage(plan, offset, corruption).await
+            }
             read => read,
         };
         let slice = read.map_err(partition_error)?;
@@ -117,13 +119,13 @@ impl RestoringReplica {
         &self,
         plan: &PartitionPlan,
         offset: Offset,
-        damage: BackupError,
+        corruption: BackupError,
     ) -> Result<BackupSlice, BackupError> {
         // Unless the user has allowed data loss, this fails before any further request to the store.
-        self.accept_loss(plan.lost_with(offset), damage.clone()).await?;
+        self.accept_loss(plan.lost_with(offset), corruption.clone()).await?;
 
         let (slice, lost) = plan.read_past_damage(&self.source.repository, offset).await?;
-        self.accept_loss(lost, damage).await?;
+        self.accept_loss(lost, corruption).await?;
         Ok(slice)
     }
 
@@ -148,13 +150,13 @@ impl RestoringReplica {
 
 impl RemoteTier for RestoringReplica {
     fn read(self: Arc<Self>, fetch: RemoteFetch) -> Result<RemoteSlice, PartitionError> {
-        let key @ (own, offset) = (self.partition.backup_key(), fetch.offsets.start);
+        let key @ (partition_key, offset) = (self.partition.backup_key(), fetch.offsets.start);
         let mut reads = self.source.reads.lock();
-        let found = reads.results.iter().find(|((partition, from), result)| {
-            *partition == own
+        let cached = reads.results.iter().find(|((partition, from), result)| {
+            *partition == partition_key
                 && (*from..result.as_ref().map_or(from.plus(1), |slice| slice.next.offset)).contains(&offset)
         });
-        if let Some((_, result)) = found {
+        if let Some((_, result)) = cached {
             return deliver(result.clone()?, &fetch);
         }
 

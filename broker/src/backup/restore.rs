@@ -221,8 +221,8 @@ impl BackupService {
 
         if allows_damaged {
             // The key contains the plan ID, so it has no effect if this restore fails.
-            let consent = StateEntry::set(CLUSTER, &id.consent_key(), &"");
-            self.cluster.change(MetadataChange::State(vec![consent])).await?;
+            let opt_in = StateEntry::set(CLUSTER, &id.consent_key(), &"");
+            self.cluster.change(MetadataChange::State(vec![opt_in])).await?;
         }
         self.store_plan(&id, &plan).await?;
         let created = self.create_topics(&id, &mut plan).await;
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_starts_only_when_all_running_brokers_ask_for_the_same_point() {
+    fn a_restore_starts_only_when_all_running_brokers_request_the_same_restore_point() {
         assert_eq!(reason(&["7 noon", "7 noon"]), "");
         assert!(reason(&["7 noon"]).starts_with("only 1 of 2"));
         assert!(reason(&["7 noon", "7 dawn"]).starts_with("broker 2 restores dawn"));

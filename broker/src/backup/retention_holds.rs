@@ -28,12 +28,12 @@ pub(super) struct HoldTimer {
 
 impl HoldTimer {
     /// Returns the expiry times whose grace period has elapsed.
-    fn due(&mut self, ends: impl IntoIterator<Item = TimestampMs>, now: Now) -> BTreeSet<TimestampMs> {
+    fn due(&mut self, expiries: impl IntoIterator<Item = TimestampMs>, now: Now) -> BTreeSet<TimestampMs> {
         let monotonic = Millis(now.monotonic_ms);
-        let known = std::mem::take(&mut self.deadlines);
-        for end in ends.into_iter().filter(|end| end.0 <= now.wall_ms) {
+        let previous = std::mem::take(&mut self.deadlines);
+        for end in expiries.into_iter().filter(|end| end.0 <= now.wall_ms) {
             let grace_ms = now.wall_ms.saturating_sub(end.0).min(MAX_GRACE_MS);
-            self.deadlines.insert(end, known.get(&end).copied().unwrap_or(monotonic.plus(grace_ms)));
+            self.deadlines.insert(end, previous.get(&end).copied().unwrap_or(monotonic.plus(grace_ms)));
         }
 
         self.deadlines.iter().filter(|(_, deadline)| **deadline <= monotonic).map(|(end, _)| *end).collect()
@@ -65,7 +65,7 @@ impl BackupService {
         }
 
         let mut topics: Vec<_> = image.topics.iter().map(|topic| topic.name.to_string()).collect();
-        topics.retain(|name| change.topic.as_ref().is_none_or(|wanted| wanted == name));
+        topics.retain(|name| change.topic.as_ref().is_none_or(|requested_topic| requested_topic == name));
         topics.retain(|name| state::held_below_epoch(&image, name).is_some());
         if topics.is_empty() && change.until.is_some() {
             let message = "no such topic has a retention hold: raise retention.ms to keep records for longer";
@@ -97,18 +97,18 @@ impl BackupService {
 
     /// Returns the topics whose hold expires at one of `expiries`, if the clocks of all responding brokers
     /// agree that the time has passed.
-    async fn confirm_expiry(&self, mut ends: BTreeSet<TimestampMs>) -> Result<Vec<String>, BackupError> {
-        if ends.is_empty() {
+    async fn confirm_expiry(&self, mut expiries: BTreeSet<TimestampMs>) -> Result<Vec<String>, BackupError> {
+        if expiries.is_empty() {
             return Ok(Vec::new());
         }
 
         let requests = for_all(&state::active_brokers(&self.image()), &ProbeRequest);
         let probes = call_each(&self.cluster, requests).await;
         let earliest = probes.into_iter().filter_map(|(_, probe)| Some(probe.ok()?.now)).min();
-        ends.retain(|end| earliest.is_none_or(|now| *end <= now));
+        expiries.retain(|end| earliest.is_none_or(|now| *end <= now));
 
         let mut holds = state::holds(&*self.cluster.fresh_image().await?);
-        holds.retain(|_, end| ends.contains(&*end));
+        holds.retain(|_, end| expiries.contains(&*end));
         Ok(holds.into_keys().collect())
     }
 }

@@ -37,9 +37,9 @@ impl BackupService {
                 service.until(&|image| service.coordinates(image)).await;
 
                 let is_replaced = |image: &MetadataImage| !service.coordinates(image);
-                let (due, collections) = channel(1);
+                let (collection_sender, collections) = channel(1);
                 let loops = [
-                    service.work(due).boxed(),
+                    service.work(collection_sender).boxed(),
                     service.collect_garbage(collections).boxed(),
                     service.mark_source_outdated().boxed(),
                 ];
@@ -56,7 +56,7 @@ impl BackupService {
 
     async fn work(&self, collections: Sender<Collection>) {
         let mut points = PointTaker::start(self, collections);
-        let mut restores = FailureLog::new("failed to finish a restore");
+        let mut restore_failures = FailureLog::new("failed to finish a restore");
         let mut holds = HoldTimer::default();
         loop {
             let image = self.until(&|image| self.has_work(image)).await;
@@ -68,7 +68,7 @@ impl BackupService {
 
             // Use the image from before the restore point, so that the restore point already references the
             // backup objects of the image's restored topics.
-            restores.record(self.finish_restores(&image, &mut holds).await.as_ref().err());
+            restore_failures.record(self.finish_restores(&image, &mut holds).await.as_ref().err());
             tokio::select! {
                 () = sleep_until(began + pause) => {}
                 () = self.point_requests.wait() => {}
@@ -87,7 +87,8 @@ impl BackupService {
     async fn mark_source_outdated(&self) {
         let image = self.image();
         let Some(plan) = state::get::<PlanId>(&image, CLUSTER, state::PLAN) else { return };
-        let (Ok(source), Ok(own)) = (self.repository(&plan.source), self.repository(&image.cluster_id))
+        let (Ok(source), Ok(own_backup)) =
+            (self.repository(&plan.source), self.repository(&image.cluster_id))
         else {
             return;
         };
@@ -99,7 +100,7 @@ impl BackupService {
             sleep(SECOND / 10).await;
         }
         let mut log = FailureLog::new("failed to mark the backup in ottla.restore.store.* as outdated");
-        while let Err(error) = source.record_descendant(&own).await {
+        while let Err(error) = source.record_descendant(&own_backup).await {
             log.pause_after(Some(&error)).await;
         }
     }
@@ -115,9 +116,9 @@ impl BackupService {
 
         let unfinished =
             state::get(image, CLUSTER, state::PLAN).filter(|_| state::restored_point(image).is_none());
-        let used: BTreeSet<PlanId> =
+        let plans_in_use: BTreeSet<PlanId> =
             downloading.into_iter().map(|(_, plan)| plan).chain(unfinished).collect();
-        for plan in &state::stored_plans(image) - &used {
+        for plan in &state::stored_plans(image) - &plans_in_use {
             // The plan protects its objects from garbage collection until a published restore point
             // references them.
             if *plan.source == *image.cluster_id && self.coordinator_status.lock().problem.is_some() {
@@ -125,8 +126,8 @@ impl BackupService {
             }
             self.delete_plan(&plan).await?;
             let entry = StateEntry::remove(CLUSTER, &format!("{}{plan}", state::STORED_PLAN));
-            let consent = StateEntry::remove(CLUSTER, &plan.consent_key());
-            self.cluster.change(MetadataChange::State(vec![entry, consent])).await?;
+            let opt_in = StateEntry::remove(CLUSTER, &plan.consent_key());
+            self.cluster.change(MetadataChange::State(vec![entry, opt_in])).await?;
             info!(source = plan.source, "restore finished: no replica needs the backup any more");
         }
         Ok(())
@@ -154,12 +155,16 @@ impl BackupService {
                 .all(|(index, state)| state.replicas.iter().all(|broker| has(broker, index)))
         };
 
-        let ended: Vec<_> = topics
+        let downloaded_topics: Vec<_> = topics
             .into_iter()
             .filter(is_complete)
             .map(|topic| (topic.name.to_string(), placement_checksum(image, topic)))
             .collect();
-        if ended.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::EndDownloads(ended)).await }
+        if downloaded_topics.is_empty() {
+            Ok(())
+        } else {
+            self.cluster.change(MetadataChange::EndDownloads(downloaded_topics)).await
+        }
     }
 }
 
@@ -182,8 +187,8 @@ impl FailureLog {
             return Duration::ZERO;
         };
 
-        let failing = self.since.get_or_insert_with(Instant::now).elapsed();
-        let is_transient = matches!(error, BackupError::Unavailable(_)) && failing < WARN_AFTER;
+        let failing_for = self.since.get_or_insert_with(Instant::now).elapsed();
+        let is_transient = matches!(error, BackupError::Unavailable(_)) && failing_for < WARN_AFTER;
         if is_transient || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
             debug!(%error, "{}; retrying", self.message);
         } else {
@@ -191,7 +196,7 @@ impl FailureLog {
             warn!(%error, "{}; retrying", self.message);
         }
 
-        failing
+        failing_for
     }
 
     /// Records the outcome and backs off. The delay grows with the duration of the failure.

@@ -157,10 +157,13 @@ impl BackupService {
     }
 
     /// Waits for a metadata image that satisfies `predicate`.
-    pub(super) async fn until(&self, wanted: &(dyn Fn(&MetadataImage) -> bool + Sync)) -> Arc<MetadataImage> {
+    pub(super) async fn until(
+        &self,
+        predicate: &(dyn Fn(&MetadataImage) -> bool + Sync),
+    ) -> Arc<MetadataImage> {
         self.images
             .subscribe()
-            .wait_for(|image| wanted(image))
+            .wait_for(|image| predicate(image))
             .await
             .map_or_else(|_| self.image(), |image| Arc::clone(&image))
     }
@@ -171,9 +174,9 @@ impl BackupService {
 
     /// Returns the location of a cluster's backup. `None` means any cluster other than this one.
     pub(super) fn location(&self, cluster_id: Option<&str>) -> Result<&BackupLocation, BackupError> {
-        let of_others =
+        let restore_location =
             self.setup.restore_location.as_ref().filter(|_| cluster_id != Some(&*self.image().cluster_id));
-        of_others.or(self.setup.backup_location.as_ref()).ok_or_else(|| {
+        restore_location.or(self.setup.backup_location.as_ref()).ok_or_else(|| {
             let id = self.partitions.context().node_id;
             BackupError::Refused(format!(
                 "broker {id} has no store for this backup: set ottla.backup.store.* on all brokers, \

@@ -113,9 +113,9 @@ fn with_upload_budget(
     mut properties: BTreeMap<String, String>,
     memory_bytes: Option<u64>,
 ) -> BTreeMap<String, String> {
-    let budget = properties.entry(UPLOAD_BUDGET.to_owned()).or_default();
-    if budget.trim().is_empty() {
-        *budget = (memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 384 << 20).to_string();
+    let buffer_bytes = properties.entry(UPLOAD_BUDGET.to_owned()).or_default();
+    if buffer_bytes.trim().is_empty() {
+        *buffer_bytes = (memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 384 << 20).to_string();
     }
     properties
 }
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_blank_upload_budget_follows_the_memory_limit() {
+    fn a_blank_upload_buffer_size_is_derived_from_the_memory_limit() {
         for (value, expected) in [("", "33554432"), (" ", "33554432"), ("9000000", "9000000")] {
             let properties = [(UPLOAD_BUDGET.to_owned(), value.to_owned())].into();
             assert_eq!(with_upload_budget(properties, Some(256 << 20))[UPLOAD_BUDGET], expected);

@@ -34,8 +34,8 @@ impl CoordinatorStatus {
         let (oldest_point, newest_point) = self.window.unzip();
 
         let mut age_ms = Millis(now.monotonic_ms).since(self.last_complete.unwrap_or(since));
-        if let Some(inherited) = newest_point.filter(|_| self.last_complete.is_none()) {
-            age_ms = age_ms.max(now.wall_ms.saturating_sub(inherited.0));
+        if let Some(point_time) = newest_point.filter(|_| self.last_complete.is_none()) {
+            age_ms = age_ms.max(now.wall_ms.saturating_sub(point_time.0));
         }
 
         let details = StatusDetails {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_in_the_future_is_a_problem_and_hides_no_outage() {
+    fn a_future_restore_point_reports_a_wrong_clock_and_still_becomes_stale() {
         let status = with_point(Some(30 * DAY_MS));
         assert!(problems(&status, 1000, 30 * DAY_MS).is_empty());
         assert_eq!(problems(&status, 1000, DAY_MS), [ProblemKind::WrongClock]);

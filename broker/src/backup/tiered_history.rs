@@ -64,15 +64,15 @@ impl BackupService {
     ) {
         let mut log = FailureLog::new("failed to copy restored records to tiered storage");
         loop {
-            let mut led: Vec<_> = replicas.lock().values().cloned().collect();
-            led.retain(|replica| {
+            let mut leaders: Vec<_> = replicas.lock().values().cloned().collect();
+            leaders.retain(|replica| {
                 replica.partition.is_tiered() == Some(true) && replica.partition.leadership().is_leader
             });
 
             let source = Arc::clone(source);
             let tiering = self.tiering.clone();
-            let own = Arc::clone(&progress);
-            let pass = async move { copy_one_chunk_each(&source, tiering, &led, &own).await };
+            let task_progress = Arc::clone(&progress);
+            let pass = async move { copy_one_chunk_each(&source, tiering, &leaders, &task_progress).await };
             let results =
                 self.run_blocking(pass.boxed()).await.flatten().unwrap_or_else(|error| vec![Err(error)]);
 
@@ -92,16 +92,16 @@ impl BackupService {
 async fn copy_one_chunk_each(
     source: &RestoreSource,
     tiering: Option<Arc<dyn ImportTier>>,
-    led: &[Arc<RestoringReplica>],
+    leaders: &[Arc<RestoringReplica>],
     progress: &Progress,
 ) -> Result<CopyResults, BackupError> {
     let mut queue: VecDeque<_> =
-        led.iter().filter_map(|replica| HistoryCopy::of(replica, tiering.as_deref()?)).collect();
+        leaders.iter().filter_map(|replica| HistoryCopy::of(replica, tiering.as_deref()?)).collect();
     progress.lock().remaining_bytes =
-        led.iter().map(|replica| missing_bytes(replica, tiering.as_deref())).sum();
+        leaders.iter().map(|replica| missing_bytes(replica, tiering.as_deref())).sum();
 
     let mut results = CopyResults::new();
-    let Some(first) = led.first() else { return Ok(results) };
+    let Some(first) = leaders.first() else { return Ok(results) };
     let tiering =
         tiering.ok_or_else(|| first.failure(&"tiered storage is off on this broker; set rsm.config.*"))?;
 
@@ -114,8 +114,8 @@ async fn copy_one_chunk_each(
 
 /// All restored records count as missing until the remote segment metadata is loaded.
 fn missing_bytes(replica: &RestoringReplica, tiering: Option<&dyn ImportTier>) -> u64 {
-    let known = tiering.and_then(|tier| tier.target(&replica.partition)?.missing_history());
-    let missing = known.unwrap_or_else(|| replica.partition.offsets_in_backup());
+    let missing_in_tier = tiering.and_then(|tier| tier.target(&replica.partition)?.missing_history());
+    let missing = missing_in_tier.unwrap_or_else(|| replica.partition.offsets_in_backup());
     replica.plan().filter(|_| !missing.is_empty()).map_or(0, |plan| plan.bytes_in(&missing))
 }
 
@@ -137,9 +137,9 @@ impl<'a> HistoryCopy<'a> {
         (u64::try_from(free).unwrap_or(0) / FREE_SPACE_DIVISOR).min(MAX_ROUND_BYTES)
     }
 
-    fn stage(self, chunk: HistoryChunk, claimed: u64) -> Result<StagedChunk<'a>, BackupError> {
+    fn stage(self, chunk: HistoryChunk, reserved_bytes: u64) -> Result<StagedChunk<'a>, BackupError> {
         let replica = self.replica;
-        replica.check_room(chunk.bytes, claimed).map_err(|error| replica.failure(&error))?;
+        replica.check_room(chunk.bytes, reserved_bytes).map_err(|error| replica.failure(&error))?;
 
         let prefix =
             replica.partition.begin_staging(&chunk, clock::now()).map_err(|error| replica.failure(&error))?;
@@ -151,22 +151,22 @@ impl<'a> CopyRound<'a> {
     /// Takes at least one partition from the queue.
     fn begin(queue: &mut VecDeque<HistoryCopy<'a>>, failures: &mut CopyResults) -> Self {
         let mut chunks = Vec::new();
-        let mut claimed = 0_u64;
+        let mut reserved_bytes = 0_u64;
         while chunks.len() < MAX_ROUND_PARTITIONS
             && let Some(copy) = queue.pop_front()
         {
             let limit = copy.round_bytes();
             let chunk = copy.plan.newest_chunk(&copy.missing, limit.min(MAX_CHUNK_BYTES));
-            let total = claimed.saturating_add(chunk.bytes);
+            let total = reserved_bytes.saturating_add(chunk.bytes);
             if !chunks.is_empty() && total > limit {
                 queue.push_front(copy);
                 break;
             }
 
-            match copy.stage(chunk, claimed) {
+            match copy.stage(chunk, reserved_bytes) {
                 Ok(staged) => {
                     chunks.push(staged);
-                    claimed = total;
+                    reserved_bytes = total;
                 }
                 Err(error) => failures.push(Err(error)),
             }
@@ -177,9 +177,9 @@ impl<'a> CopyRound<'a> {
     async fn run(mut self, source: &RestoreSource, progress: &Progress) -> Result<CopyResults, BackupError> {
         let _cleanup =
             StagingCleanup(self.0.iter().map(|staged| Arc::clone(&staged.copy.replica.partition)).collect());
-        let wanted: Vec<_> =
+        let ranges: Vec<_> =
             self.0.iter().map(|staged| (staged.copy.plan, staged.chunk.offsets.clone())).collect();
-        let downloads = download(&source.repository, &wanted, &mut self).await?;
+        let downloads = download(&source.repository, &ranges, &mut self).await?;
 
         let mut uploads = Vec::new();
         for (staged, downloaded) in self.0.into_iter().zip(downloads) {
@@ -233,11 +233,11 @@ impl DownloadTarget for CopyRound<'_> {
         &mut self,
         index: usize,
         offsets: Range<Offset>,
-        damage: BackupError,
+        corruption: BackupError,
     ) -> BoxFuture<'_, Result<(), BackupError>> {
         match self.0.get(index) {
-            Some(staged) => staged.copy.replica.accept_loss(offsets, damage).boxed(),
-            None => ready(Err(damage)).boxed(),
+            Some(staged) => staged.copy.replica.accept_loss(offsets, corruption).boxed(),
+            None => ready(Err(corruption)).boxed(),
         }
     }
 }

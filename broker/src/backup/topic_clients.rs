@@ -67,9 +67,9 @@ impl BackupService {
             outcomes(&request.0, results.into_iter().flat_map(|(_, result)| result.unwrap_or_default()));
 
         for (group, _) in groups.iter().filter(|(_, is_restored)| !is_restored) {
-            let own = request.0.iter().filter(|commit| commit.group == *group);
+            let group_offsets = request.0.iter().filter(|commit| commit.group == *group);
             let starts: Vec<_> =
-                own.map(|commit| format!("{}:{}", commit.partition.index, commit.offset)).collect();
+                group_offsets.map(|commit| format!("{}:{}", commit.partition.index, commit.offset)).collect();
             warnings.push(format!(
                 "the share group {group} may skip its backlog: stop its members, and reset it to these \
                  partitions and offsets: {}",

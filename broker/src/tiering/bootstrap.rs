@@ -21,17 +21,17 @@ impl TieredPartition {
         let storage = &self.storage;
         let leadership = self.partition.leadership();
         let leader = (leadership.leader, leadership.epoch);
-        let own = self.partition.lineage()?;
+        let local_log = self.partition.lineage()?;
 
         let list_offset =
             |timestamp| storage.environment.list_offset(leader, self.partition.name().clone(), timestamp);
         let start = list_offset(EARLIEST).await?;
         let mut target = list_offset(EARLIEST_LOCAL).await?;
-        if own.end.max(start) >= target {
+        if local_log.end.max(start) >= target {
             return Ok(());
         }
 
-        if storage.config().follower_skips_uploaded && own.start == own.end {
+        if storage.config().follower_skips_uploaded && local_log.start == local_log.end {
             // Leaders before Kafka 4.2 do not know this timestamp (KIP-1023).
             target = target.max(list_offset(EARLIEST_PENDING_UPLOAD).await.unwrap_or(target));
         }

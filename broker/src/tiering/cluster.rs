@@ -49,9 +49,9 @@ pub(super) struct ClusterEnvironment {
 pub(super) fn locate(image: &MetadataImage, log: StateLog) -> Result<(Uuid, (i32, i32)), TaskError> {
     let name = log.name();
     let state = image.partition(&name.topic, name.partition).filter(|state| state.leader >= 0);
-    let found = image.topics.by_name(&name.topic).zip(state);
-    let (topic, state) =
-        found.ok_or_else(|| TaskError::Unavailable(format!("{name} does not exist or has no leader")))?;
+    let topic_and_state = image.topics.by_name(&name.topic).zip(state);
+    let (topic, state) = topic_and_state
+        .ok_or_else(|| TaskError::Unavailable(format!("{name} does not exist or has no leader")))?;
     Ok((topic.id, (state.leader, state.leader_epoch)))
 }
 
@@ -146,8 +146,9 @@ impl ClusterEnvironment {
                 position => break position?,
             }
         };
-        let late = |_| TaskError::Unavailable(format!("this broker is still loading {}", log.name()));
-        timeout(PATIENCE, self.state.reached(log, position)).await.map_err(late)
+        let timeout_error =
+            |_| TaskError::Unavailable(format!("this broker is still loading {}", log.name()));
+        timeout(PATIENCE, self.state.reached(log, position)).await.map_err(timeout_error)
     }
 }
 

@@ -24,7 +24,7 @@ impl TieredPartition {
         let epoch = view.leader_epoch;
 
         let start = view.retained_start();
-        let due: Vec<_> = match view.config.tiering {
+        let to_delete: Vec<_> = match view.config.tiering {
             Some(_) if start > view.lineage.start => {
                 storage.blocking(move || Ok(partition.expire_below(epoch, start)?)).await?;
                 return Ok(NextStep::Now);
@@ -32,7 +32,7 @@ impl TieredPartition {
             Some(_) => view.deletions().take(BATCH).cloned().collect(),
             None => self.due_after_disabling(view).await?,
         };
-        if due.is_empty() {
+        if to_delete.is_empty() {
             return Ok(NextStep::Later);
         }
 
@@ -41,24 +41,24 @@ impl TieredPartition {
             return Err(PartitionError::Storage("cannot write the log start offset checkpoint".into()).into());
         }
 
-        self.counters.add(TieringCounter::DeleteRequests, due.len() as u64);
-        self.counters.check(TieringCounter::DeleteErrors, storage.delete(&due).await)?;
+        self.counters.add(TieringCounter::DeleteRequests, to_delete.len() as u64);
+        self.counters.check(TieringCounter::DeleteErrors, storage.delete(&to_delete).await)?;
         Ok(NextStep::Now)
     }
 
     /// Newest first: if tiering is enabled again, no replica may rely on the segments that overlap its log.
     async fn due_after_disabling(&self, view: &LeaderView) -> Result<Vec<Arc<RemoteSegment>>, TaskError> {
-        let mut due: Vec<_> = plan::deletable(&view.remote, view.now).cloned().collect();
+        let mut to_delete: Vec<_> = plan::deletable(&view.remote, view.now).cloned().collect();
         if !view.config.delete_remote_on_disable {
-            due.retain(|segment| segment.state == SegmentState::DeleteStarted);
-        } else if !due.is_empty() {
+            to_delete.retain(|segment| segment.state == SegmentState::DeleteStarted);
+        } else if !to_delete.is_empty() {
             // This broker's metadata may be stale, and tiering may have been enabled since.
             let image = self.storage.environment.fresh_image().await?;
             let config = self.storage.partitions.log_config(&image, &self.partition.name().topic);
-            due.retain(|_| config.tiering.is_none() && config.delete_remote_on_disable);
+            to_delete.retain(|_| config.tiering.is_none() && config.delete_remote_on_disable);
         }
 
-        Ok(due.split_off(due.len().saturating_sub(BATCH)))
+        Ok(to_delete.split_off(to_delete.len().saturating_sub(BATCH)))
     }
 }
 
@@ -69,9 +69,9 @@ impl TieredStorage {
     ///
     /// # Errors
     /// The store, the controller or the internal topic is not available.
-    pub async fn delete_orphans(&self, log: StateLog, known: &MetadataImage) -> Result<(), TaskError> {
+    pub async fn delete_orphans(&self, log: StateLog, cached_image: &MetadataImage) -> Result<(), TaskError> {
         let mut orphans = self.state.partitions(log);
-        orphans.retain(|id| known.topics.by_id(&id.topic_id).is_none());
+        orphans.retain(|id| cached_image.topics.by_id(&id.topic_id).is_none());
         if orphans.is_empty() || !self.ownership.allows_writes(self.monotonic()) {
             return Ok(());
         }
@@ -86,8 +86,8 @@ impl TieredStorage {
         let now = self.checked_now();
         for partition in orphans {
             let remote = self.state.remote_log(log, partition).unwrap_or_default();
-            let due: Vec<_> = plan::deletable(&remote, now).cloned().collect();
-            for batch in due.chunks(BATCH) {
+            let to_delete: Vec<_> = plan::deletable(&remote, now).cloned().collect();
+            for batch in to_delete.chunks(BATCH) {
                 self.delete(batch).await?;
             }
         }
@@ -100,10 +100,10 @@ impl TieredStorage {
         for partition in self.state.partitions(log) {
             let is_gone = image.topics.by_id(&partition.topic_id).is_none();
             let remote = self.state.remote_log(log, partition).unwrap_or_default();
-            let due = remote.all().filter(|segment| {
+            let to_delete = remote.all().filter(|segment| {
                 segment.was_finished && (is_gone || segment.state == SegmentState::DeleteStarted)
             });
-            bytes += due.map(|segment| segment.size).sum::<u64>();
+            bytes += to_delete.map(|segment| segment.size).sum::<u64>();
         }
         bytes
     }
@@ -118,11 +118,11 @@ impl TieredStorage {
 
         let except =
             |state| segments.iter().filter(|segment| segment.state != state).cloned().collect::<Vec<_>>();
-        let new = except(SegmentState::DeleteStarted);
-        let last = except(SegmentState::CopyStarted);
-        self.set_state(&new, SegmentState::DeleteStarted).await?;
+        let to_start = except(SegmentState::DeleteStarted);
+        let to_finish = except(SegmentState::CopyStarted);
+        self.set_state(&to_start, SegmentState::DeleteStarted).await?;
         self.segments.delete(segments).await?;
-        self.set_state(&last, SegmentState::DeleteFinished).await?;
+        self.set_state(&to_finish, SegmentState::DeleteFinished).await?;
 
         if let Some(first) = segments.first() {
             let partition = format!("{}-{}", first.topic, first.partition.partition);

@@ -64,23 +64,23 @@ impl TieredStorage {
 
     /// The error of an upload or a deletion that has not succeeded since.
     pub(super) fn write_failure(&self) -> Option<String> {
-        let of_replica = self.hosted().iter().find_map(|tiered| {
+        let replica_error = self.hosted().iter().find_map(|tiered| {
             let health = tiered.health.lock();
             health.upload.0.as_ref().or(health.deletion.0.as_ref()).cloned()
         });
-        of_replica.or_else(|| self.cleanups.lock().values().find_map(|cleanup| cleanup.0.clone()))
+        replica_error.or_else(|| self.cleanups.lock().values().find_map(|cleanup| cleanup.0.clone()))
     }
 
     /// Names a follower that has been unable to delete its segments for some time.
     pub(super) fn blocked_follower(&self) -> Option<String> {
         let grace = self.config().task_interval.saturating_mul(BLOCKED_INTERVALS);
         let grace_ms = i64::try_from(grace.as_millis()).unwrap_or(i64::MAX);
-        let is_lasting = |since: Millis| self.monotonic().since(since) >= grace_ms;
+        let exceeds_grace = |since: Millis| self.monotonic().since(since) >= grace_ms;
 
         let blocked = self
             .hosted()
             .into_iter()
-            .find(|tiered| tiered.health.lock().blocked_since.is_some_and(is_lasting))?;
+            .find(|tiered| tiered.health.lock().blocked_since.is_some_and(exceeds_grace))?;
         Some(format!(
             "the follower of {} frees no disk, because it cannot confirm that its oldest segments are in \
              tiered storage (see docs/operations/tiered-storage.md#a-follower-frees-no-disk)",

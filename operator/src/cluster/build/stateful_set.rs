@@ -370,7 +370,8 @@ fn env_from_annotation(name: &str, key: &str) -> EnvVar {
     env_from_field(name, format!("metadata.annotations['{key}']"))
 }
 
-/// An ephemeral quorum gets a new ID whenever it starts empty, so the ID is not in its templates.
+/// If the controllers use ephemeral storage, the cluster ID changes whenever they all start empty. It is then
+/// read from a pod annotation instead of being part of the template.
 fn cluster_id(cluster: &ValidatedCluster) -> EnvVar {
     if cluster.has_ephemeral_quorum() {
         return env_from_annotation(names::OWN_CLUSTER_ID, names::CLUSTER_ID);

@@ -1,4 +1,5 @@
-//! Compares a cluster's Secrets and tenants with its export.
+//! Checks whether a cluster's Secrets and tenants still match its export, the set of manifests that the user
+//! saves for disaster recovery.
 
 use crate::{certificates, context::Context, triggers::ClusterKey};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
@@ -29,7 +30,8 @@ pub async fn export_state(
     Ok(if is_current { "Exported" } else { "ExportOutdated" })
 }
 
-/// The name of a CA Secret that is missing, or has another CA than the export that `cluster` comes from.
+/// The name of a CA Secret that is missing, or whose CA differs from the one in the export that `cluster` is
+/// restored from.
 ///
 /// # Errors
 /// The first request that fails.
@@ -97,7 +99,8 @@ async fn add_tenants(
     Ok(())
 }
 
-/// A fallback until the watch has listed the tenants, which it never does without the CRD or the permission.
+/// Lists the tenants directly. Used until the watch has synced, which it cannot do without the CRD or RBAC
+/// permission.
 async fn list_tenants(key: &ClusterKey, client: &Client) -> Result<Vec<KafkaTenant>, kube::Error> {
     let api = Api::<DeserializeGuard<KafkaTenant>>::namespaced(client.clone(), &key.namespace);
     let all = match api.list(&ListParams::default()).await {

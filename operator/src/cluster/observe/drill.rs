@@ -1,4 +1,5 @@
-//! Reads the result of the last restore drill, and why the next one does not start.
+//! Reads the result of the last restore drill, a Job that verifies the backup with a test restore, and any
+//! failure to start the next one.
 
 use super::{pod, pod_events::last_failure};
 use crate::{clock, triggers::ClusterKey};
@@ -38,7 +39,7 @@ struct DrillReader {
     now: Timestamp,
 }
 
-/// `selector` has the labels of the drills' Jobs.
+/// Reads the state of the drill Jobs that match the label `selector`.
 ///
 /// # Errors
 /// The first request that fails.
@@ -129,7 +130,8 @@ impl DrillReader {
     }
 }
 
-/// The Job's name and its end. A success that a wrong clock has dated in the future counts as the oldest.
+/// The name, finish time and terminal condition of the Job that finished last. A success with a future
+/// timestamp, caused by clock skew, sorts as the oldest.
 fn last_ended(jobs: &[Job], now: Timestamp) -> Option<(String, (Timestamp, &JobCondition))> {
     let ended = jobs.iter().filter_map(|job| Some((job.name_any(), end_of(job)?)));
     ended.max_by_key(|(_, (at, end))| (end.type_ == "Failed" || !clock::is_in_future(*at, now), *at))
@@ -150,7 +152,7 @@ fn last_error(pod: &Pod) -> Option<&str> {
         .as_ref()?
         .terminated
         .as_ref()?;
-    // Such as OOMKilled, after which the log has only progress.
+    // Prefer a specific reason such as `OOMKilled`, in which case the log contains no error message.
     let reason = end.reason.as_deref().filter(|reason| *reason != "Error");
     reason.or_else(|| end.message.as_ref()?.trim().lines().last())
 }

@@ -1,5 +1,5 @@
-//! The Services that an adopted cluster has inherited. They have the cluster's labels, but the spec does not
-//! render them.
+//! The Services that a cluster keeps from before its adoption (in-place migration). They have the cluster's
+//! labels, but are not rendered from the spec.
 
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use kube::ResourceExt;
@@ -8,9 +8,9 @@ use ottla_api::names;
 /// Empty until an adoption is committed.
 #[derive(Clone, Debug, Default)]
 pub struct InheritedServices {
-    /// Those that exist and have the cluster's labels.
+    /// The inherited Services that currently exist.
     pub services: Vec<Service>,
-    /// A copy of each as JSON, by name.
+    /// The ConfigMap with a JSON copy of each inherited Service, keyed by name.
     pub record: Option<ConfigMap>,
 }
 
@@ -20,7 +20,7 @@ impl InheritedServices {
         format!("{cluster}.inherited-services")
     }
 
-    /// Takes them out of the cluster's objects.
+    /// Moves the inherited Services and their ConfigMap out of `services` and `maps`.
     pub(super) fn extract(cluster: &str, services: &mut Vec<Service>, maps: &mut Vec<ConfigMap>) -> Self {
         let name = Self::record_name(cluster);
         let record = maps.iter().position(|map| map.name_any() == name).map(|index| maps.remove(index));

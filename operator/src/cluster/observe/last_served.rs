@@ -1,6 +1,6 @@
-//! The pod template and configuration with which each node was last ready, recorded on both its StatefulSet
-//! and its ConfigMap. If one of the two is deleted, it is restored from the other, without applying any
-//! pending change.
+//! The last-served (last known good) revision of each node: the pod template and configuration with which it
+//! was last ready. It is recorded on both the StatefulSet and the ConfigMap. If one of the two is deleted, it
+//! is restored from the other, without applying any pending change.
 
 use k8s_openapi::{
     api::{

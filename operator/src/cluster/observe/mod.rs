@@ -46,7 +46,7 @@ pub struct Observed {
     pub foreign_claims: Vec<String>,
     /// The Services that the operator has rendered.
     pub services: Vec<Service>,
-    /// The Services from before an adoption.
+    /// The Services kept from before an adoption (in-place migration).
     pub inherited: InheritedServices,
     /// The nodes' ConfigMaps. Excludes the ConfigMap that records the topics.
     pub config_maps: Vec<ConfigMap>,
@@ -155,7 +155,8 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     })
 }
 
-/// A clone of an adopted PVC has its annotations, so the spec must confirm the name.
+/// Whether the PVC belongs to a node of the cluster. A clone of an adopted PVC has the same annotations, so
+/// the name is also checked against `spec.adoption`.
 fn is_claim_of(cluster: &KafkaCluster, claim: &PersistentVolumeClaim) -> bool {
     let name = names::standard_name(claim);
     let Some((volume, pool, id)) = names::parse_pvc_name(&cluster.name_any(), &name) else { return false };

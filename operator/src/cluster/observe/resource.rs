@@ -9,7 +9,7 @@ use ottla_api::{KafkaCluster, KafkaClusterStatus, rollout::Rollout};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// What can be read of a `KafkaCluster` that does not parse.
+/// The readable parts of a `KafkaCluster` whose spec does not parse.
 pub struct Unparsed {
     /// Its metadata, its status and its rollout settings. The rest of the spec is empty.
     pub cluster: KafkaCluster,

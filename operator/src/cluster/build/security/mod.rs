@@ -116,7 +116,8 @@ impl SecurityFile {
         self.set(PROTOCOLS, &protocols);
     }
 
-    /// Copies the SASL settings that an adopted node shares with the old nodes, which use no TLS.
+    /// During an in-place migration, copies the SASL settings that this node needs to connect to the
+    /// remaining Apache Kafka nodes, which use no TLS.
     pub fn inherit_sasl(&mut self, old: &Self) {
         let inherited = || old.value(PROTOCOLS).unwrap_or_default().split(',');
         let own = self.value(PROTOCOLS).unwrap_or_default().split(',');
@@ -166,6 +167,7 @@ impl SecurityFile {
         let oauth = listener.authentication.iter().flat_map(|authentication| &authentication.oauth);
         oauth.flat_map(oauth_properties).for_each(|(key, value)| set(key, value));
 
+        // The `Trial` stage is permissive mode.
         for (lack, key) in PERMISSIVE_KEYS {
             if cluster.has_stage(&protections::name(&listener.name, lack), Stage::Trial) {
                 set(key, "true");
@@ -215,8 +217,9 @@ pub fn path(file: &str) -> String {
     format!("{}/{file}", names::ADMIN_DIRECTORY)
 }
 
-/// The properties with which the tools in a pod connect to the nodes' own listeners, as that node. Host names
-/// are not verified, so that `localhost` works: only nodes have server certificates of the cluster CA.
+/// The client properties with which command-line tools in a pod connect to the internal listeners, using the
+/// node's certificate. Hostname verification is off so that `localhost` works. This is safe because the
+/// cluster CA issues server certificates only to nodes.
 pub fn client_properties() -> String {
     let lines = [
         ("security.protocol", "SSL"),

@@ -59,6 +59,7 @@ fn permissive_mode_rejects_no_client() {
         secure(spec, "oauth");
         let provider = json!({"issuer": "us", "audience": "kafka", "jwksUrl": "file:/keys"});
         spec["listeners"][1]["authentication"]["oauth"] = provider;
+        // The target `open` selects permissive mode.
         spec["security"] = json!({"target": "open"});
     });
 

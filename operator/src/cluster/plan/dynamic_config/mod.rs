@@ -53,7 +53,7 @@ impl DesiredConfig {
         }
     }
 
-    /// The property and logger names to record in the status.
+    /// The property and logger names that the spec manages, for `status.live`.
     pub fn record(&self) -> LiveStatus {
         let keys: BTreeSet<_> =
             self.per_broker.values().chain([&self.cluster_wide]).flat_map(Values::keys).collect();
@@ -76,7 +76,7 @@ impl CurrentConfig {
     }
 }
 
-/// The union of two records.
+/// The union of two sets of managed keys.
 pub fn merge_records(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
     let union = |left: &[String], right: &[String]| {
         left.iter().chain(right).collect::<BTreeSet<_>>().into_iter().cloned().collect()
@@ -84,8 +84,8 @@ pub fn merge_records(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
     LiveStatus { config: union(&left.config, &right.config), loggers: union(&left.loggers, &right.loggers) }
 }
 
-/// Computes the changes for the nodes in `present`. The spec owns every property in `record`, both
-/// cluster-wide and per broker, so values that are not in the spec are deleted.
+/// Computes the changes for the nodes in `current_configs`. The spec owns every property in `managed_keys`,
+/// both cluster-wide and per broker, so values that are not in the spec are deleted.
 pub fn plan(
     wanted: &DesiredConfig,
     record: &LiveStatus,
@@ -111,7 +111,7 @@ pub fn plan(
 }
 
 /// Resets the log levels that were removed from the spec. A logger without its own level reports its
-/// parent's, so a reset cannot be verified. It is repeated for as long as the logger is in `record`.
+/// parent's, so a reset cannot be verified. It is repeated for as long as the logger is in `managed_keys`.
 pub fn logger_resets(
     wanted: &DesiredConfig,
     record: &LiveStatus,

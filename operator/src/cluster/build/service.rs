@@ -26,13 +26,13 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
     // With a single broker, filtering by readiness gains nothing and would rewrite the Service at each
     // restart.
     let publishes_unready = cluster.brokers().count() == 1 || !any_broker_ready(&observed.pods);
-    let is_inherited = |listener: &Listener| {
+    let has_existing_load_balancer = |listener: &Listener| {
         cluster.brokers().any(|node| adoption::has_load_balancer(cluster, listener, node))
     };
     let bootstraps = cluster
         .listeners
         .iter()
-        .filter(|listener| !is_inherited(listener))
+        .filter(|listener| !has_existing_load_balancer(listener))
         .map(|listener| bootstrap(cluster, listener));
     let bootstraps = [replication_bootstrap(cluster)].into_iter().chain(bootstraps).map(|mut service| {
         service.spec.get_or_insert_default().publish_not_ready_addresses = Some(publishes_unready);

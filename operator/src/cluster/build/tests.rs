@@ -52,17 +52,17 @@ fn advertised(workload: &Workload) -> &str {
 }
 
 #[test]
-fn everything_of_a_cluster_of_one_node() {
-    let (foundation, workload) = built(|_| {});
-    insta::assert_yaml_snapshot!("claims", foundation.claims);
-    insta::assert_yaml_snapshot!("services", foundation.services);
+fn renders_a_single_node_cluster() {
+    let (objects, workload) = built(|_| {});
+    insta::assert_yaml_snapshot!("claims", objects.claims);
+    insta::assert_yaml_snapshot!("services", objects.services);
     insta::assert_yaml_snapshot!("config_maps", config_maps(&workload));
     insta::assert_yaml_snapshot!("stateful_sets", stateful_sets(&workload));
 }
 
 #[test]
-fn a_broker_and_a_controller_of_three_each() {
-    let (foundation, workload) = built(|s| {
+fn renders_brokers_and_dedicated_controllers() {
+    let (objects, workload) = built(|s| {
         dedicated_controllers(s);
         s["rack"] = json!({});
     });
@@ -70,8 +70,8 @@ fn a_broker_and_a_controller_of_three_each() {
     let is_node =
         |id: &str, labels: &BTreeMap<String, String>| labels.get(names::NODE).is_some_and(|v| v == id);
     let both = |labels: &BTreeMap<String, String>| is_node("1", labels) || is_node("4", labels);
-    let claims: Vec<_> = foundation.claims.iter().filter(|c| both(c.labels())).collect();
-    let services: Vec<_> = foundation.services.iter().filter(|s| both(s.labels())).collect();
+    let claims: Vec<_> = objects.claims.iter().filter(|c| both(c.labels())).collect();
+    let services: Vec<_> = objects.services.iter().filter(|s| both(s.labels())).collect();
 
     insta::assert_yaml_snapshot!("apart_claims", claims);
     insta::assert_yaml_snapshot!("apart_services", services);
@@ -109,8 +109,8 @@ fn small_clusters_get_transaction_state_defaults() {
     let keys = ["transaction.state.log.replication.factor", "transaction.state.log.min.isr"];
     for (brokers, expected) in [(1, [Some("1"), Some("1")]), (2, [Some("2"), Some("1")]), (3, [None, None])] {
         let (_, workload) = built(|s| s["nodePools"][0]["replicas"] = json!(brokers));
-        let found = keys.map(|key| property(&workload, 0, key));
-        assert_eq!(found.each_ref().map(Option::as_deref), expected, "{brokers} brokers");
+        let values = keys.map(|key| property(&workload, 0, key));
+        assert_eq!(values.each_ref().map(Option::as_deref), expected, "{brokers} brokers");
     }
 }
 
@@ -158,8 +158,9 @@ fn user_spread_constraints_replace_the_default() {
     };
 
     assert_eq!(spread(json!({})), ["kubernetes.io/hostname"]);
-    let own = json!([{"maxSkew": 1, "topologyKey": "rack.example", "whenUnsatisfiable": "DoNotSchedule"}]);
-    assert_eq!(spread(json!({"topologySpreadConstraints": own})), ["rack.example"]);
+    let user_constraints =
+        json!([{"maxSkew": 1, "topologyKey": "rack.example", "whenUnsatisfiable": "DoNotSchedule"}]);
+    assert_eq!(spread(json!({"topologySpreadConstraints": user_constraints})), ["rack.example"]);
     assert!(spread(json!({"topologySpreadConstraints": []})).is_empty());
 }
 
@@ -201,8 +202,8 @@ fn added_controllers_do_not_bootstrap_a_new_quorum() {
 #[test]
 fn the_cluster_owns_pvcs_only_under_the_delete_policy() {
     let owners = |policy: &str| {
-        let (foundation, _) = built(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
-        foundation.claims[0].owner_references().len()
+        let (objects, _) = built(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
+        objects.claims[0].owner_references().len()
     };
     assert_eq!((owners("Retain"), owners("Delete")), (0, 1));
 }
@@ -286,12 +287,12 @@ fn a_change_of_address_changes_no_pod() {
     let (original, before) = sets(&|_| {}, ports());
     let moved = Addresses::node_ports([("demo-main-0-external", 32_001)]);
     let overridden = json!([{"node": 0, "host": "a", "annotations": {"dns": "a"}}]);
-    for (now, after) in [
+    for (new_addresses, after) in [
         sets(&|_| {}, moved),
         sets(&|_| {}, Addresses::default()),
         sets(&|s| s["listeners"][1]["advertised"] = overridden.clone(), ports()),
     ] {
-        assert_ne!(original, now);
+        assert_ne!(original, new_addresses);
         assert_eq!(before, after);
     }
 }
@@ -311,7 +312,7 @@ fn new_controllers_bootstrap_from_the_controllers_they_replace() {
 
 #[test]
 fn services_get_the_configured_metadata_and_traffic_policy() {
-    let (foundation, _) = built(|s| {
+    let (objects, _) = built(|s| {
         s["listeners"][1] = json!({
             "name": "external", "port": 9094, "type": "loadbalancer", "externalTrafficPolicy": "Local",
             "metadata": {"labels": {"team": "shop"}, "annotations": {"class": "a", "dns": "all"}},
@@ -319,7 +320,7 @@ fn services_get_the_configured_metadata_and_traffic_policy() {
         });
     });
 
-    let service = |name: &str| foundation.services.iter().find(|s| s.name_any() == name).unwrap();
+    let service = |name: &str| objects.services.iter().find(|s| s.name_any() == name).unwrap();
     for (name, dns) in [("demo-main-0-external", "zero"), ("demo-external-bootstrap", "all")] {
         let service = service(name);
         assert_eq!((&*service.annotations()["class"], &*service.annotations()["dns"]), ("a", dns));
@@ -341,12 +342,12 @@ fn a_listener_without_an_address_is_bound_and_not_registered() {
 
 #[test]
 fn services_request_the_configured_node_ports() {
-    let (foundation, _) = built(|s| {
+    let (objects, _) = built(|s| {
         s["listeners"][1]["nodePort"] = json!(32092);
         s["listeners"][1]["advertised"] = json!([{"node": 0, "nodePort": 32093}]);
     });
 
-    let ports = Addresses::of(&foundation.services, None);
+    let ports = Addresses::of(&objects.services, None);
     assert_eq!(ports.node_port("demo-external-bootstrap"), Some(32092));
     assert_eq!(ports.node_port("demo-main-0-external"), Some(32093));
 }
@@ -370,14 +371,14 @@ fn overrides_merge_by_name() {
     assert_eq!(spec.node_selector.as_ref().unwrap()["disk"], "fast");
 
     let names: Vec<_> = broker(&workload).env.unwrap().into_iter().map(|e| e.name).collect();
-    let own = [
+    let operator_variables = [
         "HOST_IP",
         "OTTLA_CLUSTER_ID",
         "KAFKA_ADVERTISED_LISTENERS",
         names::SECURITY_PATH,
         "KAFKA_OTTLA_STOP_PATIENCE_MS",
     ];
-    assert_eq!(names, [&own[..], &["RUST_LOG"]].concat());
+    assert_eq!(names, [&operator_variables[..], &["RUST_LOG"]].concat());
 }
 
 #[test]
@@ -422,14 +423,19 @@ fn the_format_container_inherits_the_broker_resources() {
     let minimum = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
     assert_eq!(resources_of(json!({}), json!({})), [minimum.clone(), minimum]);
 
-    let own = json!({"requests": {"cpu": "1"}, "limits": {"memory": "1Gi"}});
-    let of_broker = json!({"spec": {"containers": [{"name": "broker", "resources": own}]}});
-    assert_eq!(resources_of(json!({}), of_broker), [own.clone(), own.clone()]);
+    let broker_resources = json!({"requests": {"cpu": "1"}, "limits": {"memory": "1Gi"}});
+    let broker_override =
+        json!({"spec": {"containers": [{"name": "broker", "resources": broker_resources}]}});
+    assert_eq!(
+        resources_of(json!({}), broker_override),
+        [broker_resources.clone(), broker_resources.clone()]
+    );
 
-    let less = json!({"requests": {"cpu": "10m"}});
-    let of_format = json!({"spec": {"initContainers": [{"name": "format", "resources": less}]}});
-    let both = json!({"requests": {"cpu": "10m"}, "limits": {"memory": "1Gi"}});
-    assert_eq!(resources_of(own.clone(), of_format), [both, own]);
+    let format_resources = json!({"requests": {"cpu": "10m"}});
+    let format_override =
+        json!({"spec": {"initContainers": [{"name": "format", "resources": format_resources}]}});
+    let merged = json!({"requests": {"cpu": "10m"}, "limits": {"memory": "1Gi"}});
+    assert_eq!(resources_of(broker_resources.clone(), format_override), [merged, broker_resources]);
 }
 
 #[test]
@@ -465,12 +471,12 @@ fn keeps_the_digest_of_a_pod_from_an_early_release() {
     assert_ne!(old.annotations()[names::TEMPLATE], digest);
     old.annotations_mut().insert(names::TEMPLATE.into(), digest.clone());
 
-    let now = build(Some(&old));
-    assert_eq!(now.annotations()[names::TEMPLATE], digest);
-    assert_eq!(build(Some(&now)).annotations(), now.annotations());
+    let upgraded_set = build(Some(&old));
+    assert_eq!(upgraded_set.annotations()[names::TEMPLATE], digest);
+    assert_eq!(build(Some(&upgraded_set)).annotations(), upgraded_set.annotations());
 
     old.annotations_mut().insert(names::TEMPLATE.into(), "another".into());
-    assert_eq!(build(Some(&old)).annotations()[names::TEMPLATE], now.annotations()[names::CONTENT]);
+    assert_eq!(build(Some(&old)).annotations()[names::TEMPLATE], upgraded_set.annotations()[names::CONTENT]);
 }
 
 #[test]

@@ -59,12 +59,12 @@ fn has_ca(secret: &Secret, expected: &str) -> bool {
 
 async fn secret_versions(key: &ClusterKey, client: &Client) -> Result<ExportedVersions, kube::Error> {
     let api = Api::<Secret>::namespaced(client.clone(), &key.namespace);
-    let of_cluster = ListParams::default().labels(&names::cluster_selector(&key.name));
-    let of_users = ListParams::default().labels(&format!("ottla.dev/user-of={}", key.name));
+    let cluster_selector = ListParams::default().labels(&names::cluster_selector(&key.name));
+    let user_selector = ListParams::default().labels(&format!("ottla.dev/user-of={}", key.name));
 
-    let mut secrets = api.list_metadata(&of_cluster).await?.items;
+    let mut secrets = api.list_metadata(&cluster_selector).await?.items;
     secrets.retain(|secret| export::is_ca_or_truststore(&key.name, &secret.name_any()));
-    secrets.extend(api.list_metadata(&of_users).await?.items);
+    secrets.extend(api.list_metadata(&user_selector).await?.items);
 
     let mut versions = ExportedVersions::default();
     for secret in secrets {
@@ -80,7 +80,7 @@ async fn add_tenants(
 ) -> Result<(), kube::Error> {
     let client = context.writer.client();
     let tenants = match context.tenants.of(key) {
-        Some(watched) => watched,
+        Some(cached_tenants) => cached_tenants,
         None => list_tenants(key, client).await?,
     };
     if tenants.is_empty() {
@@ -93,8 +93,8 @@ async fn add_tenants(
     }
 
     let maps = Api::<ConfigMap>::namespaced(client.clone(), &key.namespace);
-    if let Some(record) = maps.get_metadata_opt(&names::tenant_user_record(&key.name)).await? {
-        versions.add(&record.name_any(), &record.resource_version().unwrap_or_default());
+    if let Some(user_map) = maps.get_metadata_opt(&names::tenant_user_record(&key.name)).await? {
+        versions.add(&user_map.name_any(), &user_map.resource_version().unwrap_or_default());
     }
     Ok(())
 }

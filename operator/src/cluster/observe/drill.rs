@@ -65,13 +65,14 @@ pub async fn read(
 
 impl DrillReader {
     async fn last_result(&self, jobs: &[Job]) -> Result<Option<DrillResult>, kube::Error> {
-        let Some((name, (at, end))) = last_ended(jobs, self.now) else { return Ok(None) };
-        if end.type_ == "Complete" {
+        let Some((name, (at, condition))) = last_ended(jobs, self.now) else { return Ok(None) };
+        if condition.type_ == "Complete" {
             return Ok(Some(DrillResult { at, failure: None }));
         }
 
         let pod = self.newest_pod(&name).await?;
-        let cause = pod.as_ref().and_then(last_error).or(end.message.as_deref()).unwrap_or("see its log");
+        let cause =
+            pod.as_ref().and_then(last_error).or(condition.message.as_deref()).unwrap_or("see its log");
         Ok(Some(DrillResult { at, failure: Some(format!("Job {name} failed: {cause}")) }))
     }
 
@@ -106,9 +107,9 @@ impl DrillReader {
         let pod = self.newest_pod(&job.name_any()).await?;
         let Some(pod) = pod.filter(is_pending) else {
             // A quota or a policy may have rejected the pod.
-            let refusal = self.failure_event(job.uid()).await?;
+            let rejection = self.failure_event(job.uid()).await?;
             let is_suspended = job.spec.as_ref().is_some_and(|spec| spec.suspend == Some(true));
-            return Ok(refusal.or_else(|| is_suspended.then(|| "it is suspended".to_owned())));
+            return Ok(rejection.or_else(|| is_suspended.then(|| "it is suspended".to_owned())));
         };
         if !is_overdue(&pod, self.now) {
             return Ok(None);
@@ -134,27 +135,29 @@ impl DrillReader {
 /// timestamp, caused by clock skew, sorts as the oldest.
 fn last_ended(jobs: &[Job], now: Timestamp) -> Option<(String, (Timestamp, &JobCondition))> {
     let ended = jobs.iter().filter_map(|job| Some((job.name_any(), end_of(job)?)));
-    ended.max_by_key(|(_, (at, end))| (end.type_ == "Failed" || !clock::is_in_future(*at, now), *at))
+    ended.max_by_key(|(_, (at, condition))| {
+        (condition.type_ == "Failed" || !clock::is_in_future(*at, now), *at)
+    })
 }
 
 fn end_of(job: &Job) -> Option<(Timestamp, &JobCondition)> {
     let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
-    let end = conditions
+    let terminal = conditions
         .find(|condition| matches!(&*condition.type_, "Complete" | "Failed") && condition.status == "True")?;
-    Some((end.last_transition_time.as_ref()?.0, end))
+    Some((terminal.last_transition_time.as_ref()?.0, terminal))
 }
 
 fn last_error(pod: &Pod) -> Option<&str> {
     let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
-    let end = containers
+    let terminated = containers
         .find(|container| container.name == names::DRILL_CONTAINER)?
         .state
         .as_ref()?
         .terminated
         .as_ref()?;
     // Prefer a specific reason such as `OOMKilled`, in which case the log contains no error message.
-    let reason = end.reason.as_deref().filter(|reason| *reason != "Error");
-    reason.or_else(|| end.message.as_ref()?.trim().lines().last())
+    let reason = terminated.reason.as_deref().filter(|reason| *reason != "Error");
+    reason.or_else(|| terminated.message.as_ref()?.trim().lines().last())
 }
 
 fn is_overdue(object: &impl ResourceExt, now: Timestamp) -> bool {
@@ -235,8 +238,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_success_in_the_future_is_not_the_last_drill() {
-        let jobs = [("Complete", "2026-12-31T09:00:00Z"), ("Failed", NOW)].map(|(end, at)| {
-            object(EARLY, &json!({"conditions": [{"type": end, "status": "True", "lastTransitionTime": at}]}))
+        let jobs = [("Complete", "2026-12-31T09:00:00Z"), ("Failed", NOW)].map(|(type_, at)| {
+            object(
+                EARLY,
+                &json!({"conditions": [{"type": type_, "status": "True", "lastTransitionTime": at}]}),
+            )
         });
         assert!(observed(json!({"jobs": jobs})).await.last.unwrap().failure.is_some());
     }

@@ -23,11 +23,11 @@ impl InheritedServices {
     /// Moves the inherited Services and their ConfigMap out of `services` and `maps`.
     pub(super) fn extract(cluster: &str, services: &mut Vec<Service>, maps: &mut Vec<ConfigMap>) -> Self {
         let name = Self::record_name(cluster);
-        let record = maps.iter().position(|map| map.name_any() == name).map(|index| maps.remove(index));
+        let config_map = maps.iter().position(|map| map.name_any() == name).map(|index| maps.remove(index));
 
         let is_inherited = |service: &Service| service.annotations().contains_key(names::ADOPTED_BY);
-        let (inherited, own) = std::mem::take(services).into_iter().partition(is_inherited);
-        *services = own;
-        Self { services: inherited, record }
+        let (inherited, rendered_services) = std::mem::take(services).into_iter().partition(is_inherited);
+        *services = rendered_services;
+        Self { services: inherited, record: config_map }
     }
 }

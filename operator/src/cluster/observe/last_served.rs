@@ -38,13 +38,13 @@ pub struct LastServed {
 impl LastServed {
     /// Takes a snapshot of a StatefulSet and its configuration.
     pub fn of(set: &StatefulSet, config: &BTreeMap<String, String>) -> Option<Self> {
-        let mark = |key: &str| Some((key.to_owned(), set.annotations().get(key)?.clone()));
+        let annotation = |key: &str| Some((key.to_owned(), set.annotations().get(key)?.clone()));
         let mut spec = set.spec.clone()?;
         remove_format_step(&mut spec.template);
         spec.replicas = Some(1);
 
         Some(Self {
-            marks: INPUT_ANNOTATIONS.into_iter().filter_map(mark).collect(),
+            marks: INPUT_ANNOTATIONS.into_iter().filter_map(annotation).collect(),
             set: spec,
             newer: None,
             config: config.clone(),
@@ -52,8 +52,8 @@ impl LastServed {
     }
 
     /// Adds the pod template fields that are unknown to this release.
-    pub fn with_newer(self, newer: Option<Value>) -> Self {
-        Self { newer, ..self }
+    pub fn with_newer(self, unknown_fields: Option<Value>) -> Self {
+        Self { newer: unknown_fields, ..self }
     }
 
     /// Reads the snapshot from an object's annotations.
@@ -107,7 +107,7 @@ pub fn remove_format_step(template: &mut PodTemplateSpec) {
         let inits = spec.init_containers.take().unwrap_or_default();
         let others: Vec<_> =
             inits.into_iter().filter(|container| container.name != names::FORMAT_CONTAINER).collect();
-        spec.init_containers = Some(others).filter(|it| !it.is_empty());
+        spec.init_containers = Some(others).filter(|containers| !containers.is_empty());
     }
 }
 
@@ -152,16 +152,18 @@ pub fn named<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
 
 /// Rebuilds the StatefulSets that were deleted while their nodes' ConfigMaps still exist.
 pub fn lost_sets(owner: &str, maps: &[ConfigMap], sets: &[StatefulSet]) -> Vec<StatefulSet> {
-    let own = maps.iter().filter(|map| map.owner_references().iter().any(|reference| reference.uid == owner));
-    let lost = own.filter(|map| named(sets, &map.name_any()).is_none());
+    let owned_maps =
+        maps.iter().filter(|map| map.owner_references().iter().any(|reference| reference.uid == owner));
+    let lost = owned_maps.filter(|map| named(sets, &map.name_any()).is_none());
     lost.filter_map(|map| Some(LastServed::from_annotations(map.annotations())?.stateful_set(&map.metadata)))
         .collect()
 }
 
 /// Rebuilds the ConfigMaps that were deleted while their nodes' StatefulSets still exist.
 pub fn lost_maps(owner: &str, sets: &[StatefulSet], maps: &[ConfigMap]) -> Vec<ConfigMap> {
-    let own = sets.iter().filter(|set| set.owner_references().iter().any(|reference| reference.uid == owner));
-    let lost = own.filter(|set| named(maps, &set.name_any()).is_none());
+    let owned_sets =
+        sets.iter().filter(|set| set.owner_references().iter().any(|reference| reference.uid == owner));
+    let lost = owned_sets.filter(|set| named(maps, &set.name_any()).is_none());
     lost.filter_map(|set| {
         // If the node was never ready with its current template, the snapshot's configuration belongs to
         // another template, and the node would not start with it.

@@ -113,8 +113,8 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     let policies = policies?;
     let pods = pods?;
 
-    let is_own = |claim: &PersistentVolumeClaim| is_claim_of(cluster, claim);
-    let (claims, foreign): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_own);
+    let belongs_to_cluster = |claim: &PersistentVolumeClaim| is_claim_of(cluster, claim);
+    let (claims, foreign): (Vec<_>, Vec<_>) = claims.into_iter().partition(belongs_to_cluster);
     let foreign_claims = foreign.iter().map(ResourceExt::name_any).collect();
 
     let unbound = |claim: &PersistentVolumeClaim| {
@@ -125,11 +125,11 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         false => None,
     };
 
-    let record = names::topic_record(name);
+    let topics_map_name = names::topic_record(name);
     let spec = names::last_valid_spec(name);
     let last_valid_spec = last_served::named(&config_maps, &spec).cloned();
     let config_maps: Vec<_> =
-        config_maps.into_iter().filter(|m| ![&record, &spec].contains(&&m.name_any())).collect();
+        config_maps.into_iter().filter(|m| ![&topics_map_name, &spec].contains(&&m.name_any())).collect();
     let owner = cluster.metadata.uid.as_deref().unwrap_or_default();
     let lost_sets = last_served::lost_sets(owner, &config_maps, &stateful_sets);
 

@@ -98,10 +98,10 @@ pub(super) async fn last_failure(
     fields: &str,
     since: Option<Timestamp>,
 ) -> Result<Option<String>, kube::Error> {
-    let found = permitted(events.list(&ListParams::default().fields(fields)).await)?;
-    let last = found.into_iter().flat_map(|all| all.items).max_by_key(last_seen);
-    let counts = |event: &Event| is_failure(event) && last_seen(event) >= since;
-    Ok(last.filter(counts).and_then(|event| event.note))
+    let event_list = permitted(events.list(&ListParams::default().fields(fields)).await)?;
+    let last = event_list.into_iter().flat_map(|all| all.items).max_by_key(last_seen);
+    let is_recent_failure = |event: &Event| is_failure(event) && last_seen(event) >= since;
+    Ok(last.filter(is_recent_failure).and_then(|event| event.note))
 }
 
 fn last_seen(event: &Event) -> Option<Timestamp> {
@@ -140,8 +140,8 @@ mod tests {
     #[test]
     fn queries_events_only_for_missing_or_stuck_pods() {
         assert_eq!(selector_after(|_| {}), None, "it is ready");
-        let of_set = "regarding.kind=StatefulSet,regarding.name=demo-main-0";
-        assert_eq!(selector_after(|observed| observed.pods.clear()).as_deref(), Some(of_set));
+        let set_selector = "regarding.kind=StatefulSet,regarding.name=demo-main-0";
+        assert_eq!(selector_after(|observed| observed.pods.clear()).as_deref(), Some(set_selector));
 
         let stopped = |observed: &mut Observed| {
             observed.pods.clear();

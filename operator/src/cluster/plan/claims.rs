@@ -17,7 +17,7 @@ pub fn pvcs_to_delete<'a>(
     scale_down: &'a scale_down::ScaleDownPlan,
     kafka_state: &'a KafkaState,
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
-    let has_left = move |claim: &&PersistentVolumeClaim| {
+    let is_node_removed = move |claim: &&PersistentVolumeClaim| {
         // Use the name, because the labels may have been edited.
         let Some((_, _, id)) = names::parse_pvc_name(&cluster.name, &names::standard_name(*claim)) else {
             return false;
@@ -30,7 +30,7 @@ pub fn pvcs_to_delete<'a>(
         claim.owner_references().iter().any(|owner| owner.uid == cluster.owner.uid)
     };
 
-    observed.claims.iter().filter(is_owned).filter(has_left)
+    observed.claims.iter().filter(is_owned).filter(is_node_removed)
 }
 
 /// Whether the node is not a registered broker, hosts no replica and is not a voter. Returns false if any of

@@ -93,8 +93,8 @@ impl SecurityFile {
     /// Copies the listener's properties that start with `prefix` from `before`.
     pub fn copy_from(&mut self, before: &Self, listener: &str, prefix: &str) {
         let prefix = listener_key(listener, prefix);
-        let kept = before.0.iter().filter(|(key, _)| key.starts_with(&prefix));
-        self.0.extend(kept.map(|(key, line)| (key.clone(), line.clone())));
+        let matching_lines = before.0.iter().filter(|(key, _)| key.starts_with(&prefix));
+        self.0.extend(matching_lines.map(|(key, line)| (key.clone(), line.clone())));
     }
 
     /// Keeps the previous settings of listeners that were removed from the spec, as long as the node `binds`
@@ -103,8 +103,8 @@ impl SecurityFile {
         let mut protocols = self.value(PROTOCOLS).unwrap_or_default().to_owned();
         let pairs = before.value(PROTOCOLS).unwrap_or_default().split(',');
         for (name, protocol) in pairs.filter_map(|pair| pair.split_once(':')) {
-            let stays = protocols.split(',').any(|pair| pair.split(':').next() == Some(name));
-            if !stays && binds(&name.to_lowercase()) {
+            let is_in_spec = protocols.split(',').any(|pair| pair.split(':').next() == Some(name));
+            if !is_in_spec && binds(&name.to_lowercase()) {
                 protocols = format!("{protocols},{name}:{protocol}");
                 self.copy_from(before, &name.to_lowercase(), "");
                 if let Some(value) = before.value(PLAIN_BY_SCRAM) {
@@ -120,8 +120,8 @@ impl SecurityFile {
     /// remaining Apache Kafka nodes, which use no TLS.
     pub fn inherit_sasl(&mut self, old: &Self) {
         let inherited = || old.value(PROTOCOLS).unwrap_or_default().split(',');
-        let own = self.value(PROTOCOLS).unwrap_or_default().split(',');
-        let pairs = own.map(|pair| {
+        let rendered_pairs = self.value(PROTOCOLS).unwrap_or_default().split(',');
+        let pairs = rendered_pairs.map(|pair| {
             inherited().find(|old_pair| old_pair.split(':').next() == pair.split(':').next()).unwrap_or(pair)
         });
         let protocols = Vec::from_iter(pairs).join(",");
@@ -168,8 +168,8 @@ impl SecurityFile {
         oauth.flat_map(oauth_properties).for_each(|(key, value)| set(key, value));
 
         // The `Trial` stage is permissive mode.
-        for (lack, key) in PERMISSIVE_KEYS {
-            if cluster.has_stage(&protections::name(&listener.name, lack), Stage::Trial) {
+        for (missing_security, key) in PERMISSIVE_KEYS {
+            if cluster.has_stage(&protections::name(&listener.name, missing_security), Stage::Trial) {
                 set(key, "true");
             }
         }
@@ -180,8 +180,8 @@ impl SecurityFile {
     fn pin_defaults(&mut self, cluster: &ValidatedCluster, node: &Node) {
         let is_enforced = |name: &str| cluster.has_stage(name, Stage::Enforced);
         for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
-            for (lack, key) in PERMISSIVE_KEYS {
-                if is_enforced(&protections::name(&listener.name, lack)) {
+            for (missing_security, key) in PERMISSIVE_KEYS {
+                if is_enforced(&protections::name(&listener.name, missing_security)) {
                     self.set_for_listener(&listener.name, key, "false");
                 }
             }

@@ -74,8 +74,8 @@ fn enabling_security_restarts_no_pod_and_makes_old_releases_fail_closed() {
     let [unsecured, secured] = [desired(|_| {}), desired(|spec| secure(spec, "tls"))].map(|cluster| {
         let node = workload(&cluster, &Observed::default(), &Addresses::default()).nodes.remove(0);
         let file = &node.config_map.data.unwrap()[names::CONFIG_FILE];
-        let is_latched = file.contains(AUTHORIZER) && file.contains(&path(names::SECURITY_FILE));
-        (node.stateful_set.annotations()[names::TEMPLATE].clone(), is_latched)
+        let fails_closed = file.contains(AUTHORIZER) && file.contains(&path(names::SECURITY_FILE));
+        (node.stateful_set.annotations()[names::TEMPLATE].clone(), fails_closed)
     });
 
     assert_eq!((unsecured.0, unsecured.1, secured.1), (secured.0, false, true));
@@ -109,7 +109,7 @@ fn user_listener_properties_take_precedence() {
 }
 
 #[test]
-fn variables_from_env_from_cannot_open_a_secured_listener() {
+fn variables_from_env_from_cannot_make_a_secured_listener_permissive() {
     let mut cluster = desired(|spec| {
         secure(spec, "scram-sha-512");
         let container = json!({"name": "broker", "envFrom": [{"configMapRef": {"name": "extra"}}]});

@@ -70,9 +70,9 @@ impl CurrentConfig {
         let values = |of: &BTreeMap<ottla_wire::Str, ottla_wire::Str>| {
             of.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
         };
-        let all = image.configs.default_broker();
-        let own = image.configs.broker(id.0);
-        Self { cluster_wide: values(&all), per_broker: values(&own), loggers: Values::new() }
+        let defaults = image.configs.default_broker();
+        let overrides = image.configs.broker(id.0);
+        Self { cluster_wide: values(&defaults), per_broker: values(&overrides), loggers: Values::new() }
     }
 }
 
@@ -87,22 +87,27 @@ pub fn merge_records(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
 /// Computes the changes for the nodes in `current_configs`. The spec owns every property in `managed_keys`,
 /// both cluster-wide and per broker, so values that are not in the spec are deleted.
 pub fn plan(
-    wanted: &DesiredConfig,
-    record: &LiveStatus,
-    present: &BTreeMap<NodeId, CurrentConfig>,
+    desired: &DesiredConfig,
+    managed_keys: &LiveStatus,
+    current_configs: &BTreeMap<NodeId, CurrentConfig>,
 ) -> Changes {
-    let is_ours = |key: &str| record.config.iter().any(|ours| ours == key);
+    let is_managed = |key: &str| managed_keys.config.iter().any(|managed| managed == key);
     let mut changes: BTreeMap<ConfigResource, BTreeMap<String, Option<String>>> = BTreeMap::new();
-    let mut add_diff = |resource, wanted, present, is_ours: &dyn Fn(&str) -> bool| {
-        changes.entry(resource).or_default().extend(configs::changes(wanted, present, is_ours));
+    let mut add_diff = |resource, desired, current_configs, is_managed: &dyn Fn(&str) -> bool| {
+        changes.entry(resource).or_default().extend(configs::changes(desired, current_configs, is_managed));
     };
 
-    for (id, current) in present {
-        add_diff(configs::loggers(id.0), &wanted.loggers, &current.loggers, &|_| false);
+    for (id, current) in current_configs {
+        add_diff(configs::loggers(id.0), &desired.loggers, &current.loggers, &|_| false);
         // A dedicated controller has only log levels.
-        if let Some(own) = wanted.per_broker.get(id) {
-            add_diff(ConfigResource::default_broker(), &wanted.cluster_wide, &current.cluster_wide, &is_ours);
-            add_diff(ConfigResource::broker(id.0), own, &current.per_broker, &is_ours);
+        if let Some(overrides) = desired.per_broker.get(id) {
+            add_diff(
+                ConfigResource::default_broker(),
+                &desired.cluster_wide,
+                &current.cluster_wide,
+                &is_managed,
+            );
+            add_diff(ConfigResource::broker(id.0), overrides, &current.per_broker, &is_managed);
         }
     }
 
@@ -113,14 +118,14 @@ pub fn plan(
 /// Resets the log levels that were removed from the spec. A logger without its own level reports its
 /// parent's, so a reset cannot be verified. It is repeated for as long as the logger is in `managed_keys`.
 pub fn logger_resets(
-    wanted: &DesiredConfig,
-    record: &LiveStatus,
-    present: &BTreeMap<NodeId, CurrentConfig>,
+    desired: &DesiredConfig,
+    managed_keys: &LiveStatus,
+    current_configs: &BTreeMap<NodeId, CurrentConfig>,
 ) -> Changes {
-    let removed = record.loggers.iter().filter(|name| !wanted.loggers.contains_key(*name));
+    let removed = managed_keys.loggers.iter().filter(|name| !desired.loggers.contains_key(*name));
     let removed = removed.map(|name| (name.clone(), (name == ROOT.0).then(|| ROOT.1.to_owned())));
     let removed: Vec<_> = removed.collect();
-    let all = present.keys().filter(|_| !removed.is_empty());
+    let all = current_configs.keys().filter(|_| !removed.is_empty());
     all.map(|id| (configs::loggers(id.0), removed.clone())).collect()
 }
 

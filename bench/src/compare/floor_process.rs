@@ -1,4 +1,4 @@
-//! A node of the [floor](crate::floor) in a child process.
+//! Runs a node of the [floor](crate::floor), the minimal baseline server, in a child process.
 
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use crate::connection::Connection;
 pub(super) struct FloorProcess(Child);
 
 impl FloorProcess {
-    /// Starts `ottla-bench floor` with `extra_arguments` arguments, and waits until it responds.
+    /// Starts `ottla-bench floor` with `extra_arguments`, and waits until it responds.
     pub fn start(
         port: u16,
         identity: &Identity,

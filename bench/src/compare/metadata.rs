@@ -1,6 +1,7 @@
 //! Measures the CPU time of one ISR change as the number of topics grows.
 //!
-//! The tool registers two brokers that exist only in the metadata, and changes ISRs in their name.
+//! The tool registers two brokers that exist only in the metadata, and sends AlterPartition requests on their
+//! behalf.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -55,15 +56,15 @@ pub struct Options {
 struct Sample {
     cpu_micros: f64,
     rss_mb: f64,
-    /// The slowest request while the topics were created. It includes any snapshot.
+    /// The highest CreateTopics latency, including any time spent on a metadata snapshot.
     longest_ms: f64,
 }
 
-/// Runs all pairs and returns the table.
+/// Measures each topic count `--pairs` times, alternating between them, and returns the table.
 ///
 /// # Errors
 ///
-/// The node fails, or rejects a request.
+/// Fails if the node exits or rejects a request.
 pub fn run(options: &Options) -> anyhow::Result<String> {
     let mut rows: Vec<_> = options.topics.iter().map(|topics| (*topics, Vec::new())).collect();
     for pair in 1..=options.pairs {

@@ -1,4 +1,7 @@
-//! Benchmarks Apache Kafka and Ottla alternately under the same load.
+//! Benchmarks Apache Kafka and Ottla alternately under the same load. A pair is one run of each broker.
+//!
+//! The load generators are subcommands of this binary: `pour` produces, `drain` consumes, and `flood` sends
+//! prebuilt batches.
 
 pub mod backup;
 mod cluster;

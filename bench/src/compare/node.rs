@@ -61,7 +61,7 @@ impl BrokerOptions {
         }
     }
 
-    /// The absolute path of an installed program or directory of jars.
+    /// The absolute path of a third-party binary or jar directory in the install directory (`--peers`).
     pub(super) fn peer(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.peers.join(name);
         let fix = "check --peers, or install it with tools/bench-tiering.sh";

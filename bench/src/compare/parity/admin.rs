@@ -1,4 +1,4 @@
-//! Admin requests to the cluster of a case. They bypass the network delay.
+//! Admin requests to the cluster under test. They bypass the injected network delay.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -147,7 +147,8 @@ fn check<'a>(results: impl Iterator<Item = (i16, &'a Option<Str>)>) -> anyhow::R
     Ok(())
 }
 
-/// Round-robin replicas, so that both brokers get the same placement. `shift` moves each to a later node.
+/// Assigns replicas round-robin, so that Apache Kafka and Ottla get the same placement. `shift` rotates the
+/// assignment by that many nodes.
 pub(super) fn placement(partitions: u32, replicas: u16, nodes: u16, shift: u32) -> Vec<Vec<i32>> {
     let node = |position: u32| (position % u32::from(nodes) + 1).cast_signed();
     (shift..partitions + shift)

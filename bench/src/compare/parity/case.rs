@@ -1,4 +1,5 @@
-//! What a parity case consists of. As JSON, it is the file format of fixed and edited cases.
+//! A parity case: the workload, cluster and fault under which Ottla is compared with Apache Kafka. Case files
+//! contain these types as JSON.
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
@@ -6,7 +7,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const KIB: u32 = 1 << 10;
 pub(crate) const MIB: u32 = 1 << 20;
 pub(crate) const LARGEST_RECORD: u32 = 5_000_000;
-/// Java's default. The producers of a case share it, so that the flush after the peak is short.
+/// The Java producer's default `buffer.memory`. It is divided among all producers, to keep the flush after
+/// the peak load short.
 pub(crate) const PRODUCER_BUFFER: u32 = 32 * MIB;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -36,7 +38,7 @@ pub(crate) struct ProducerSetup {
     pub record_bytes: u32,
     pub batch_bytes: u32,
     pub linger_ms: u32,
-    /// Whether a batch is filled before the next partition's turn, as for records without a key.
+    /// Whether to use sticky partitioning, which fills a batch before moving to the next partition.
     pub sticky: bool,
     pub metadata_max_age_ms: Option<u32>,
 }
@@ -76,9 +78,9 @@ pub(crate) struct ClusterSetup {
     pub compacted: bool,
     pub segment_bytes: u32,
     pub tls: bool,
-    /// For the producers. Consumers get four times as much.
+    /// The produce quota. The fetch quota is four times as high.
     pub quota_mb_per_s: Option<u32>,
-    /// Further connections to the first node.
+    /// The number of extra connections to the first node.
     pub connections: u32,
     pub disks: u16,
 }
@@ -92,9 +94,9 @@ pub(crate) struct MachineSetup {
     pub cpu_millicores: Option<u32>,
     /// Applies only to Ottla.
     pub memory_limit: bool,
-    /// In each direction.
+    /// The one-way delay.
     pub network_delay_ms: u32,
-    /// Applies only to Ottla.
+    /// The number of Tokio worker threads. Applies only to Ottla.
     pub workers: u32,
 }
 
@@ -115,7 +117,7 @@ pub(crate) enum ClusterEvent {
         seconds: u8,
     },
     Reassignment,
-    /// Three times, SIGSTOP for a leader. These pauses leave no time to measure the peak.
+    /// Pauses a leader with SIGSTOP three times. Such cases skip the peak throughput step to save time.
     BrokerPauses {
         seconds: u8,
     },
@@ -125,7 +127,8 @@ impl ParityCase {
     /// Whether the settings allow the loss of a record that the client reported as delivered.
     pub fn allows_loss(&self) -> bool {
         match (self.producers.guarantee, self.event) {
-            // Apache Kafka changes no leader for a slow disk, so a handover must lose nothing either.
+            // Apache Kafka keeps its leaders when a disk stalls, so Ottla's leadership transfer must not lose
+            // records.
             (_, ClusterEvent::None) | (DeliveryGuarantee::Acks1, ClusterEvent::DiskPause { .. }) => false,
             (DeliveryGuarantee::Acks0, ClusterEvent::DiskPause { .. }) => self.cluster.nodes > 1,
             (DeliveryGuarantee::Acks0, _) => true,

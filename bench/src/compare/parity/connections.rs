@@ -1,4 +1,5 @@
-//! Many further connections to one node. Some fetch and leave the response unread, like consumers that pause.
+//! Opens many extra connections to one node. Some send a fetch and leave the response unread, like stalled
+//! consumers.
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;

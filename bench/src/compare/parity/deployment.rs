@@ -1,4 +1,5 @@
-//! The cluster of a case, on its simulated machines.
+//! Deploys the cluster for a parity case, with loop devices, cgroups and a network delay for each node. The
+//! bystander topic carries low-rate traffic that is unrelated to the main load.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use crate::compare::durable::strace_wrapper;
 use crate::compare::scratch::{Identity, Scratch};
 use crate::compare::{BrokerKind, Node, NodeSlot};
 
-/// Shorter waits than the defaults, so that their effects show within a case.
+/// Fewer internal partitions and shorter timeouts than the defaults, to suit a short run.
 const SETTINGS: [(&str, &str); 5] = [
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
@@ -55,7 +56,7 @@ impl NodeHost {
 }
 
 impl ParityDeployment {
-    /// Creates the machines and starts the nodes. They are not ready when this returns.
+    /// Sets up the disks and limits, and starts the nodes. Does not wait until they are ready.
     pub fn start(
         case: &ParityCase,
         kind: BrokerKind,
@@ -128,7 +129,8 @@ impl ParityDeployment {
 
     pub fn limit_dirty_pages(&self) -> anyhow::Result<()> {
         let machine = &self.case.machine;
-        // With cgroup v1, dirty pages can exhaust a memory limit. Version 2 would scale this one down too.
+        // With cgroup v1, dirty pages can exhaust a memory limit. With cgroup v2, a memory limit would scale
+        // the dirty page limit down further.
         let is_needed = if machine.memory_limit { !is_cgroup_v2() } else { machine.disk_speed.is_some() };
         if is_needed {
             self.disks()
@@ -138,7 +140,7 @@ impl ParityDeployment {
         Ok(())
     }
 
-    /// Limits disks and CPUs. Doing so from the start would only use up the case's time.
+    /// Throttles disks and CPUs. This is done after startup, which would otherwise take too long.
     pub fn throttle(&mut self) -> anyhow::Result<()> {
         let machine = &self.case.machine;
         for host in &mut self.hosts {
@@ -221,7 +223,7 @@ impl ParityDeployment {
         self.hosts.iter().flat_map(|host| &host.disks)
     }
 
-    /// What a client needs to connect.
+    /// The bootstrap servers and TLS properties for a client.
     pub fn client_properties(&self, library: ClientLibrary) -> ClientProperties {
         let servers: Vec<_> = self.hosts.iter().map(|host| host.advertised.to_string()).collect();
         let mut properties = ClientProperties::from([("bootstrap.servers".to_owned(), servers.join(","))]);
@@ -240,7 +242,8 @@ impl ParityDeployment {
     }
 }
 
-/// Thousands of full handshakes would take a JVM most of the case's time.
+/// Enables TLS session resumption, because thousands of full handshakes would take Apache Kafka most of the
+/// time limit.
 fn resuming_tls(identity: &Identity) -> anyhow::Result<Arc<rustls::ClientConfig>> {
     let mut config = identity.target(String::new()).tls()?.context("the identity has no CA")?;
     Arc::make_mut(&mut config).resumption = rustls::client::Resumption::default();

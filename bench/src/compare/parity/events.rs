@@ -1,4 +1,4 @@
-//! What happens to the cluster while the clients run. Each event returns when the cluster has recovered.
+//! Injects restarts, pauses and reassignments while the clients run, and waits for the cluster to recover.
 
 use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -8,7 +8,7 @@ use super::case::ClusterEvent;
 use super::client::jobs::LOAD_TOPIC;
 use super::measure::SideRun;
 
-/// It leads the first partition of both topics.
+/// The node to disrupt. It leads the first partition of both test topics.
 const VICTIM: i32 = 1;
 const MOST_REASSIGNED: u32 = 100;
 const PAUSES: i32 = 3;

@@ -1,4 +1,4 @@
-//! Draws a case from a seed. A value that is listed twice is twice as likely.
+//! Generates a random parity case from a seed. A value that is listed twice is twice as likely.
 //!
 //! Client values are the libraries' defaults, or come from the tuning guides that `bench/parity.md` lists.
 
@@ -27,7 +27,7 @@ fn event(seed: u64) -> ClusterEvent {
         1 => ClusterEvent::Restart,
         2 => ClusterEvent::Kill,
         3 => ClusterEvent::DiskPause { seconds: 2 },
-        // Longer than the stall timeout.
+        // Longer than Ottla's timeout for detecting a stalled disk.
         4 => ClusterEvent::DiskPause { seconds: 8 },
         _ => ClusterEvent::Reassignment,
     }
@@ -51,9 +51,10 @@ fn producers(
 ) -> ProducerSetup {
     let count = pick(random, &[1, 2, 8]);
     let batch_bytes = pick(random, &[16 * KIB, 64 * KIB, 200_000, 1_000_000]);
-    // A longer wait would fill most of a transaction.
+    // A higher `linger.ms` would take up most of a transaction's duration.
     let longest_linger = if guarantee == DeliveryGuarantee::Transactional { 5 } else { 100 };
-    // Java allocates whole batches. Without room for one per partition, the client would be the bottleneck.
+    // The Java producer allocates full-size batches. If its buffer cannot fit one per partition, the client
+    // becomes the bottleneck.
     let lacks_buffer = library == ClientLibrary::Java && partitions > PRODUCER_BUFFER / count / batch_bytes;
     // librdkafka sends a request per partition. Apache Kafka would not get through the warm-up in time.
     let floods_broker = library == ClientLibrary::Librdkafka && partitions > 300;
@@ -102,7 +103,7 @@ fn cluster(random: &mut Random, event: ClusterEvent) -> ClusterSetup {
         disks: pick(random, &[1, 1, 2]),
     };
 
-    // More handshakes would use up Apache Kafka's time.
+    // With more TLS handshakes, Apache Kafka would exceed the time limit.
     if cluster.tls {
         cluster.connections = cluster.connections.min(1300);
     }
@@ -117,7 +118,7 @@ fn machine(random: &mut Random, cluster: &ClusterSetup) -> MachineSetup {
 
     MachineSetup {
         disk_speed: pick(random, &[None, None, Some(gp3), Some(small)]),
-        // With more partitions, creating the topic would use up the case's time.
+        // With more partitions, delayed syncs would make topic creation exceed the time limit.
         fsync_delay_ms: if cluster.partitions <= 100 { fsync_delay_ms } else { 0 },
         cpu_millicores: one_in(random, 5).then_some(500),
         memory_limit: one_in(random, 3),

@@ -1,4 +1,4 @@
-//! Notices replicas that leave an ISR although their node had no fault.
+//! Detects unexpected ISR shrinks: replicas that leave an ISR although no fault was injected on their node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl IsrWatch {
         self.0.lock().faulty_nodes.push(node_id);
     }
 
-    /// Also forgets the expected faults.
+    /// Returns the unexpected shrinks since the last call, and clears the list of faulty nodes.
     pub fn take_shrinks(&self) -> Option<Problem> {
         let mut history = self.0.lock();
         history.faulty_nodes.clear();

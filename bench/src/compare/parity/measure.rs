@@ -1,4 +1,7 @@
-//! Runs a case on one broker, step by step.
+//! Runs the steps of a parity case against either Apache Kafka or Ottla.
+//!
+//! Two clients run: the main load, and the bystander, a low-rate client on another topic whose latency shows
+//! the impact on unrelated traffic.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,15 +23,15 @@ use crate::compare::BrokerKind;
 
 /// Records per second.
 const BYSTANDER_RATE: f64 = 100.0;
-/// The most bytes and records of a step. They bound the backlog, which has to be read in time.
+/// The maximum bytes and records of the peak step, so that the backlog can be read within the time limit.
 const PEAK_VOLUME: (u32, u32) = (400_000_000, 1_000_000);
-/// The most bytes and records per second.
+/// Rate limits, in bytes and records per second.
 const WARM_UP_RATE: (u32, u32) = (10_000_000, 20_000);
 const EVENT_RATE: (u32, u32) = (5_000_000, 5_000);
 /// Consumers that receive nothing for this long will not catch up. librdkafka reconnects within 10 s.
 const SILENCE: Duration = Duration::from_secs(15);
 
-/// What both brokers of an attempt share.
+/// The inputs shared by the Apache Kafka run and the Ottla run of a case.
 #[derive(Clone, Copy)]
 pub(super) struct AttemptPlan<'a> {
     pub case: &'a ParityCase,
@@ -41,7 +44,7 @@ pub(super) struct SideRun<'a> {
     pub case: &'a ParityCase,
     options: &'a Options,
     pub deadline: RunDeadline,
-    /// Apache Kafka's peak in MB/s, or else this broker's own.
+    /// Apache Kafka's peak throughput in MB/s. If that is unknown, the peak measured in this run.
     reference_peak: Option<f64>,
     may_have_lost_records: bool,
     outcome: SideOutcome,
@@ -119,7 +122,8 @@ impl SideRun<'_> {
         self.step("check", Self::check_records)
     }
 
-    /// Problems count by step, so that one of Apache Kafka excuses Ottla only in the same step.
+    /// Runs a step and records its errors under its name. An Ottla error is tolerated only if Apache Kafka
+    /// had the same kind of error in the same step.
     fn step(&mut self, name: &str, action: fn(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let start = Instant::now();
         self.load.tally().take_window();
@@ -158,7 +162,8 @@ impl SideRun<'_> {
         self.finish_load()
     }
 
-    /// The time counts until the consumers have every record, because a short run can hide a lot in buffers.
+    /// Measures peak throughput up to the last delivery, because buffering would inflate the result of a
+    /// short run.
     fn peak(&mut self) -> anyhow::Result<()> {
         let start = Instant::now();
         let length = Duration::from_secs(self.options.seconds.into());
@@ -180,7 +185,7 @@ impl SideRun<'_> {
     }
 
     fn half_load(&mut self) -> anyhow::Result<()> {
-        // What the peak left in the page cache would count against the broker that wrote more.
+        // Flush the peak step's dirty pages, which would penalize the broker that wrote more.
         self.deployment.disks().try_for_each(LoopDisk::sync)?;
         self.bystander_p99()?;
         self.load.tally().take_window();
@@ -208,7 +213,8 @@ impl SideRun<'_> {
 
         let acks = self.load.tally().take_window().acks;
         let outage = match self.case.event {
-            // A request to the paused broker always waits for the whole pause, but the others need not.
+            // Requests to the paused broker always wait for the full pause, so measure the longest gap
+            // between acknowledgments instead of the maximum latency.
             ClusterEvent::BrokerPauses { .. } => Some(acks.longest_gap.as_secs_f64() * 1000.0),
             _ => acks.max_ms(),
         };
@@ -227,7 +233,7 @@ impl SideRun<'_> {
         let finished = self.wait_until(|run| run.load.tally().is_done);
 
         let reads = self.load.tally().take_window().reads;
-        // The few records of a case without a peak would only show how long the reader takes to connect.
+        // Without the peak step, the backlog is so small that connection setup would dominate the result.
         if self.reference_peak.is_some() {
             self.record(
                 ParityMetric::Backlog,
@@ -270,7 +276,7 @@ impl SideRun<'_> {
         Ok(())
     }
 
-    /// The end-to-end p99 since the last call, including the records that are still on their way.
+    /// The bystander's end-to-end p99 latency since the last call, including in-flight records.
     fn bystander_p99(&mut self) -> anyhow::Result<Option<f64>> {
         self.bystander.stop()?;
         self.wait_for_consumers(|run| &run.bystander)?;
@@ -285,7 +291,8 @@ impl SideRun<'_> {
         self.wait_for_consumers(|run| &run.load)
     }
 
-    /// If records never arrive, the run goes on, so that the final check can tell why.
+    /// Waits until the consumers catch up or stall. A stall does not abort the run, so that the final check
+    /// can report the cause.
     fn wait_for_consumers(&mut self, client: fn(&Self) -> &ClientProcess) -> anyhow::Result<()> {
         self.wait_until(|run| client(run).tally().is_done).context("the producers did not finish")?;
 
@@ -317,7 +324,7 @@ impl SideRun<'_> {
         Ok(())
     }
 
-    /// Records per second.
+    /// Half the reference peak throughput, in records per second.
     fn half_rate(&self) -> f64 {
         let record_bytes = f64::from(self.case.producers.record_bytes);
         self.reference_peak.map_or(BYSTANDER_RATE, |peak| peak * 1e6 / 2.0 / record_bytes)

@@ -1,4 +1,5 @@
-//! Translates a case into the properties of its client library.
+//! Builds the client configurations for a parity case: the main load, and the bystander, which is a low-rate
+//! client on another topic that shows the impact on unrelated traffic.
 
 use super::protocol::{ClientJob, ClientProperties};
 use crate::compare::parity::case::{ClientLibrary, DeliveryGuarantee, KIB, MIB, PRODUCER_BUFFER, ParityCase};
@@ -9,7 +10,7 @@ pub(crate) const LOAD_TOPIC: &str = "load";
 pub(crate) const BYSTANDER_TOPIC: &str = "bystander";
 pub(crate) const BYSTANDER_PARTITIONS: u32 = 3;
 
-/// Kafka's default, unless the records need more.
+/// The maximum batch size: Kafka's default, unless the records need more.
 pub(crate) fn largest_batch(case: &ParityCase) -> u32 {
     if case.producers.record_bytes < 1_000_000 { MIB } else { 6 * MIB }
 }
@@ -40,7 +41,7 @@ pub(crate) fn load_job(case: &ParityCase, connection: &ClientProperties) -> Clie
     }
 }
 
-/// librdkafka with idempotence and synchronous commits, and otherwise its defaults.
+/// The bystander uses librdkafka's defaults, plus idempotence and synchronous commits.
 pub(crate) fn bystander_job(connection: &ClientProperties) -> ClientJob {
     ClientJob {
         topic: BYSTANDER_TOPIC.to_owned(),
@@ -99,7 +100,8 @@ fn consumer_properties(case: &ParityCase) -> Vec<(&'static str, String)> {
     let wait = consumers.fetch_max_wait_ms.to_string();
     match case.library {
         ClientLibrary::Java => properties.push(("fetch.max.wait.ms", wait)),
-        // With the default backoff, the faster broker fills the queue and then waits for a second.
+        // With the default backoff, a fast broker fills the consumer's prefetch queue, and the consumer then
+        // stops fetching for a second.
         ClientLibrary::Librdkafka => {
             properties.extend([("fetch.wait.max.ms", wait), ("fetch.queue.backoff.ms", 10.to_string())]);
         }

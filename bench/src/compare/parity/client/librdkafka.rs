@@ -73,7 +73,7 @@ pub fn run_client(job: &str) -> anyhow::Result<()> {
 }
 
 fn emit(event: &ClientEvent) {
-    // If the driver is gone, standard input ends too.
+    // Ignore errors: if the parent process has exited, stdin closes and this process exits too.
     let _ = writeln!(OUTPUT.lock(), "{event}");
 }
 
@@ -159,10 +159,10 @@ impl NumberedProducer {
         Ok(Self { job, index, client, next_number: 0, value, transactions: 0, transaction_start: None })
     }
 
-    /// Fails if a transaction can neither start nor end.
+    /// Fails if a transaction cannot be started or completed.
     fn produce(&mut self, interval_ns: u64, count: u64) -> KafkaResult<()> {
         let start = now_ms();
-        // Producers take turns, instead of sending at the same moments.
+        // Stagger the producers, so that they do not all send at the same time.
         let shift = interval_ns * u64::from(self.index) / u64::from(self.job.producers);
 
         for step in 0..count {
@@ -221,7 +221,7 @@ impl NumberedProducer {
 
     /// Waits for all delivery reports, and ends the open transaction.
     fn flush(&mut self) -> KafkaResult<()> {
-        // The crate's own flush waits in steps of 100 ms.
+        // rdkafka's `flush` is too coarse, because it polls every 100 ms.
         while self.client.in_flight_count() > 0 {
             thread::sleep(Duration::from_millis(1));
         }
@@ -270,7 +270,7 @@ fn consume(job: &ClientJob, consumer: &BaseConsumer<ClientErrorLogger>, group: u
             None => {}
         }
 
-        // Also after an empty poll. Otherwise no commit would fall into an outage.
+        // Commit even after an empty poll. Otherwise, no commit would be attempted during an outage.
         if has_uncommitted && last_commit.elapsed() >= COMMIT_INTERVAL {
             if let Err(error) = consumer.commit_consumer_state(CommitMode::Sync) {
                 emit_error("commit", error);

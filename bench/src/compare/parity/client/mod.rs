@@ -1,4 +1,4 @@
-//! A client process, as the driver sees it.
+//! Spawns a client process, sends it commands and collects its events.
 
 pub(super) mod jobs;
 pub(super) mod librdkafka;
@@ -20,7 +20,7 @@ use super::machine::execute;
 use super::tally::ClientTally;
 use crate::compare::child_command;
 
-/// How to start the client of each library.
+/// Builds the command line for each client library.
 pub(super) struct ClientPrograms {
     class_path: String,
 }

@@ -1,7 +1,8 @@
-//! How the driver talks to a client process. `librdkafka.rs` and `ParityClient.java` implement the client.
+//! The protocol between the benchmark and its client processes, `librdkafka.rs` and `ParityClient.java`.
 //!
-//! The process gets a [`ClientJob`] as a JSON argument and starts its consumers at once. It reads commands
-//! from standard input, and writes a [`ClientEvent`] per line to standard output. It judges nothing itself.
+//! The process gets a [`ClientJob`] as a JSON argument and starts its consumers immediately. It reads
+//! commands from stdin, and writes one [`ClientEvent`] per line to stdout. The parent process evaluates the
+//! events.
 //!
 //! | Command | Effect |
 //! |---|---|
@@ -9,7 +10,7 @@
 //! | `stop` | The producers send no further records. |
 //! | `parse` | A new consumer reads the whole topic. |
 //!
-//! `produce` and `parse` end with [`ClientEvent::Done`].
+//! `produce` and `read` end with [`ClientEvent::Done`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) type ClientProperties = BTreeMap<String, String>;
 
-/// Every case has a new cluster, so one run ID serves all.
+/// The run ID can be constant, because every case starts a new cluster.
 pub(crate) const RUN: u64 = 1;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -47,13 +48,13 @@ impl ClientJob {
         i32::try_from(turn % u64::from(self.partitions)).unwrap_or(0)
     }
 
-    /// Whether compaction may remove the record. All other records have a key of their own.
+    /// Whether the record uses the shared key, so that compaction may remove it. All other keys are unique.
     pub fn shares_key(&self, number: u64) -> bool {
         self.compacted && number % 7 < 3
     }
 }
 
-/// A record and its place in the log. The offset is -1 if the broker did not report one.
+/// A record's ID, partition and offset. The offset is -1 if the broker did not report one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PlacedRecord {
     pub producer: u32,
@@ -62,7 +63,7 @@ pub(crate) struct PlacedRecord {
     pub offset: i64,
 }
 
-/// Latencies count from when the record was due, which is its timestamp.
+/// Latencies are measured from the record's timestamp, which is its scheduled send time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ClientEvent {
     Acked {

@@ -45,13 +45,14 @@ impl LoopDisk {
         self.path.join("data")
     }
 
-    /// Keeps the page cache from absorbing a whole short run, so that writers feel the disk as in a long one.
+    /// Keeps the page cache from absorbing all writes of a short run, so that disk speed limits writers as it
+    /// would in a long run.
     pub fn limit_dirty_pages(&self) -> anyhow::Result<()> {
         set(&self.writeback_setting("max_bytes"), DIRTY_BYTES)?;
         set(&self.writeback_setting("strict_limit"), 1)
     }
 
-    /// Blocks all writes, and returns afterwards.
+    /// Freezes the file system for `seconds`, and returns once it is unfrozen.
     pub fn pause(&self, seconds: u8) -> anyhow::Result<()> {
         // In its own process group, the shell unfreezes the disk even if this process is interrupted.
         let script = format!("fsfreeze --freeze \"$0\" && sleep {seconds} && fsfreeze --unfreeze \"$0\"");
@@ -84,11 +85,11 @@ impl LoopDisk {
 
 impl Drop for LoopDisk {
     fn drop(&mut self) {
-        // These settings would stay for the loop device's next user.
+        // Reset these settings, which would otherwise persist for the loop device's next user.
         let _ = set(&self.writeback_setting("max_ratio"), 100);
         let _ = set(&self.writeback_setting("strict_limit"), 0);
 
-        // The unmount need not write deleted files.
+        // Delete the logs first, so that the unmount does not have to flush them.
         let _ = std::fs::remove_dir_all(self.log_directory());
         if let Err(error) = execute(Command::new("umount").arg("--lazy").arg(&self.path)) {
             eprintln!("{error:#}");

@@ -15,12 +15,13 @@ pub(crate) fn is_cgroup_v2() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
-/// Removed on drop. The node must have ended by then.
+/// A node's cgroups, which are removed on drop. The node must have exited by then.
 pub(crate) struct NodeLimits {
     name: String,
     is_v2: bool,
     groups: BTreeSet<PathBuf>,
-    /// Files of cgroup v1 that outlive this, and the devices that they limit.
+    /// The cgroup v1 throttle files and their devices. They belong to shared cgroups and must be reset on
+    /// drop.
     throttles: Vec<(PathBuf, String)>,
 }
 
@@ -49,7 +50,8 @@ impl NodeLimits {
             return set(&self.group("io")?.join("io.max"), limits);
         }
 
-        // Version 1 charges writeback to the root group. The node inherits the group of this process.
+        // cgroup v1 charges writeback to the root cgroup, so throttle both the root and this process's
+        // cgroup, which the node inherits.
         let root = Path::new(ROOT).join("blkio");
         let memberships = std::fs::read_to_string("/proc/self/cgroup")?;
         let own = memberships.lines().find_map(|line| Some(root.join(line.split_once(":blkio:/")?.1)));
@@ -70,7 +72,7 @@ impl NodeLimits {
         self.groups.iter().try_for_each(|group| set(&group.join("cgroup.procs"), pid))
     }
 
-    /// A prefix for a command, which applies the limits from its start.
+    /// A command prefix that starts a process inside the cgroups.
     pub fn wrapper(&self) -> Vec<String> {
         let enter = |group: &PathBuf| format!("echo $$ >{}/cgroup.procs && ", group.display());
         let script = self.groups.iter().map(enter).collect::<String>() + "exec \"$@\"";
@@ -96,7 +98,7 @@ impl Drop for NodeLimits {
             let _ = set(file, format!("{device} 0"));
         }
 
-        // strace ends shortly after its node.
+        // Retry, because strace stays in the cgroup briefly after the node exits.
         for _ in 0..50 {
             self.groups.retain(|group| std::fs::remove_dir(group).is_err());
             if self.groups.is_empty() {

@@ -1,4 +1,4 @@
-//! What stands in for a node's machine: its disks, its resource limits and its network.
+//! Emulates a node's host: its disks, resource limits and network.
 
 mod disk;
 mod limits;
@@ -13,7 +13,7 @@ pub(super) use self::disk::LoopDisk;
 pub(super) use self::limits::{NodeLimits, is_cgroup_v2};
 pub(super) use self::network::DelayedNetwork;
 
-/// Runs a command to its end and returns its output.
+/// Runs a command to completion and returns its stdout.
 pub(super) fn execute(command: &mut Command) -> anyhow::Result<String> {
     let program = command.get_program().display().to_string();
     let output = command.output().with_context(|| format!("cannot run {program}; install it"))?;
@@ -26,7 +26,7 @@ pub(super) fn execute(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Sets a value in a file of the kernel.
+/// Writes a value to a sysfs or cgroup file.
 fn set(file: &Path, value: impl ToString) -> anyhow::Result<()> {
     let value = value.to_string();
     std::fs::write(file, &value).with_context(|| format!("cannot write {value:?} to {}", file.display()))

@@ -12,7 +12,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-/// Together, the window of a connection.
+/// `CHUNK_BYTES * CHUNKS_IN_FLIGHT` limits the bytes in flight per connection and direction.
 const CHUNK_BYTES: usize = 64 << 10;
 const CHUNKS_IN_FLIGHT: usize = 64;
 
@@ -27,7 +27,7 @@ impl DelayedNetwork {
         Ok(Self { runtime: Builder::new_multi_thread().worker_threads(1).enable_all().build()?, delay })
     }
 
-    /// The address at which `server` is reached with the delay.
+    /// Starts a delaying proxy for `server` and returns its address. Without a delay, returns `server`.
     pub fn route_to(&self, server: SocketAddr) -> io::Result<SocketAddr> {
         if self.delay.is_zero() {
             return Ok(server);

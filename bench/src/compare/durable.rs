@@ -71,13 +71,14 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     table += "|---|---|---|---|---|---|---|---|---|---|---|---|\n";
 
     for partitions in &options.partitions {
-        let cached = run_load(options, *partitions, Durability::PageCache, options.seconds, false)?;
-        let _ = writeln!(table, "{}", Row { partitions: *partitions, run: &cached, p99_target: None });
+        let page_cache_run = run_load(options, *partitions, Durability::PageCache, options.seconds, false)?;
+        let _ =
+            writeln!(table, "{}", Row { partitions: *partitions, run: &page_cache_run, p99_target: None });
 
         for delay in &options.delays {
             let run = measure_durable(options, *partitions, *delay)?;
             let sync = run.syncs.as_ref().context("no syncs were traced")?;
-            let p99_target = cached.phase.outcome.latency.p99_ms + SYNCS_IN_A_ROW * sync.p99;
+            let p99_target = page_cache_run.phase.outcome.latency.p99_ms + SYNCS_IN_A_ROW * sync.p99;
             let _ = writeln!(
                 table,
                 "{}",
@@ -132,26 +133,26 @@ struct Row<'a> {
 
 impl fmt::Display for Row<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let phase = &self.run.phase;
+        let load = &self.run.phase;
         let outcome = &self.run.phase.outcome;
         let p50 = outcome.latency.p50_ms;
         let p99 = outcome.latency.p99_ms;
-        let aim = self.p99_target.map_or(String::new(), |target| {
+        let target_cell = self.p99_target.map_or(String::new(), |target| {
             format!("≤ {target:.1}: {}", if p99 <= target { "met" } else { "**not met**" })
         });
         let (sync, syncs) = self.run.syncs.map_or((" | ".to_owned(), String::new()), |syncs| {
             (format!("{:.2} | {:.1}", syncs.p50, syncs.p99), format!("{:.1}", syncs.per_mib))
         });
-        let cpu = phase.cpu_per_gib();
-        let resident = phase.resident as f64 / crate::load::MB;
+        let cpu = load.cpu_per_gib();
+        let resident = load.resident as f64 / crate::load::MB;
         let durability = self.run.durability;
         let partitions = self.partitions;
         let rate = outcome.rate;
-        let others = phase.other_cores;
+        let other_cores = load.other_cores;
 
         write!(
             f,
-            "| {durability} | {partitions} | {rate:.1} | {p50:.2} | {p99:.1} | {aim} | {sync} | {cpu:.1} | {syncs} | {resident:.0} | {others:.2} |"
+            "| {durability} | {partitions} | {rate:.1} | {p50:.2} | {p99:.1} | {target_cell} | {sync} | {cpu:.1} | {syncs} | {resident:.0} | {other_cores:.2} |"
         )
     }
 }
@@ -212,13 +213,13 @@ fn run_load(
     }
     arguments.extend(options.client.iter().flat_map(|setting| ["--client".to_owned(), setting.clone()]));
 
-    let phase = LoadRun::run(&mut cluster, &arguments, None, &options.disk, seconds + 120.0)?;
-    anyhow::ensure!(phase.outcome.failed == 0, "{} records failed", phase.outcome.failed);
+    let load = LoadRun::run(&mut cluster, &arguments, None, &options.disk, seconds + 120.0)?;
+    anyhow::ensure!(load.outcome.failed == 0, "{} records failed", load.outcome.failed);
     cluster.stop()?;
 
-    let mib = phase.outcome.bytes.max(1) as f64 / f64::from(1 << 20);
+    let mib = load.outcome.bytes.max(1) as f64 / f64::from(1 << 20);
     let syncs = delay.map(|delay| read_sync_stats(&traces, delay, mib)).transpose()?;
-    Ok(Run { durability, phase, syncs })
+    Ok(Run { durability, phase: load, syncs })
 }
 
 /// A scheduling priority that keeps the load generator from starving the brokers. An idempotent librdkafka

@@ -81,14 +81,14 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     for (topics, samples) in rows {
         let column = |value: fn(&Sample) -> f64| {
             let values: Vec<_> = samples.iter().map(value).collect();
-            let middle = median(&values).unwrap_or_default();
-            (middle, format_with_range(middle, &values))
+            let median_value = median(&values).unwrap_or_default();
+            (median_value, format_with_range(median_value, &values))
         };
         let (micros, cpu) = column(|sample| sample.cpu_micros);
         let rss = column(|sample| sample.rss_mb).1;
-        let longest = column(|sample| sample.longest_ms).1;
+        let max_latency = column(|sample| sample.longest_ms).1;
         let ratio = format_ratio(micros / *first.get_or_insert(micros));
-        table.push_str(&format!("| {topics} | {cpu} | {ratio} | {rss} | {longest} |\n"));
+        table.push_str(&format!("| {topics} | {cpu} | {ratio} | {rss} | {max_latency} |\n"));
     }
 
     Ok(table)
@@ -110,19 +110,19 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
     let mut brokers = SimulatedBrokers::register_when_ready(&mut node, address)?;
 
     let mut ids = Vec::new();
-    let mut longest = Duration::ZERO;
+    let mut max_latency = Duration::ZERO;
     for numbers in Vec::from_iter(0..topics).chunks(TOPICS_PER_REQUEST) {
-        let began = Instant::now();
+        let start = Instant::now();
         ids.extend(brokers.create_topics(numbers, options.partitions)?);
-        longest = longest.max(began.elapsed());
+        max_latency = max_latency.max(start.elapsed());
     }
 
     let pid = node.pid()?;
     let cpu = usage::cpu_seconds(pid)?;
-    let began = Instant::now();
+    let start = Instant::now();
     let mut changes = 0_u32;
     let round_robin = (0..).flat_map(|epoch| ids.iter().map(move |id| (*id, epoch)));
-    for (id, epoch) in round_robin.take_while(|_| began.elapsed().as_secs() < options.seconds.into()) {
+    for (id, epoch) in round_robin.take_while(|_| start.elapsed().as_secs() < options.seconds.into()) {
         brokers.toggle_isr(id, epoch)?;
         changes += 1;
     }
@@ -130,7 +130,7 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
     Ok(Sample {
         cpu_micros: (usage::cpu_seconds(pid)? - cpu) * 1e6 / f64::from(changes),
         rss_mb: usage::resident(pid)? as f64 / 1e6,
-        longest_ms: longest.as_secs_f64() * 1e3,
+        longest_ms: max_latency.as_secs_f64() * 1e3,
     })
 }
 
@@ -142,11 +142,11 @@ struct SimulatedBrokers {
 
 impl SimulatedBrokers {
     fn register_when_ready(node: &mut Node, address: SocketAddr) -> anyhow::Result<Self> {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
             node.pid()?;
             match Self::register(address) {
-                Err(_) if began.elapsed() < READY_TIMEOUT => std::thread::sleep(Duration::from_millis(20)),
+                Err(_) if start.elapsed() < READY_TIMEOUT => std::thread::sleep(Duration::from_millis(20)),
                 registered => return registered,
             }
         }

@@ -187,12 +187,12 @@ fn peak(options: &Options, side: &mut Side) -> anyhow::Result<()> {
 
     // Prebuilt batches are sent to a single node, which must lead all partitions.
     let generators = [Generator::Records, Generator::LargeRecords, Generator::Batches];
-    for by in
+    for generator_kind in
         generators.into_iter().filter(|generator| options.nodes == 1 || *generator != Generator::Batches)
     {
-        let topic = format!("peak-{by:?}").to_lowercase();
-        let phase = bench.produce_unthrottled(by, &topic, partitions)?;
-        side.record_peak(by, &phase);
+        let topic = format!("peak-{generator_kind:?}").to_lowercase();
+        let load_run = bench.produce_unthrottled(generator_kind, &topic, partitions)?;
+        side.record_peak(generator_kind, &load_run);
         bench.delete(&topic)?;
     }
 

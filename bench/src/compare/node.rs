@@ -168,11 +168,11 @@ impl Node {
     pub fn format(
         kind: BrokerKind,
         home: PathBuf,
-        programs: &BrokerOptions,
+        broker_options: &BrokerOptions,
         slot: NodeSlot,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let node = Self::configure(kind, home, programs, slot, extra_properties)?;
+        let node = Self::configure(kind, home, broker_options, slot, extra_properties)?;
         node.format_storage()?;
         Ok(node)
     }
@@ -181,20 +181,20 @@ impl Node {
     pub(super) fn configure(
         kind: BrokerKind,
         home: PathBuf,
-        programs: &BrokerOptions,
+        broker_options: &BrokerOptions,
         slot: NodeSlot,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&home).with_context(|| home.display().to_string())?;
         std::fs::write(
             home.join("server.properties"),
-            properties(&home, slot, programs.port, extra_properties),
+            properties(&home, slot, broker_options.port, extra_properties),
         )?;
         std::fs::write(home.join("log4j2.properties"), LOGGING)?;
 
-        let programs = programs.clone();
+        let broker_options = broker_options.clone();
         let wrapper = Vec::new();
-        Ok(Self { kind, home, programs, slot, open_file_limit: None, wrapper, process: None })
+        Ok(Self { kind, home, programs: broker_options, slot, open_file_limit: None, wrapper, process: None })
     }
 
     pub(super) fn format_storage(&self) -> anyhow::Result<()> {

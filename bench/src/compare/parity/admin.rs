@@ -64,10 +64,13 @@ impl NodeAdmin {
         let mut view = ClusterView { brokers: metadata.brokers.len(), ..ClusterView::default() };
         for topic in metadata.topics {
             let name = topic.name.unwrap_or_default().to_string();
-            for it in topic.partitions {
-                let partition =
-                    PartitionView { leader: it.leader_id, replicas: it.replica_nodes, isr: it.isr_nodes };
-                view.partitions.insert((name.clone(), it.partition_index), partition);
+            for entry in topic.partitions {
+                let partition = PartitionView {
+                    leader: entry.leader_id,
+                    replicas: entry.replica_nodes,
+                    isr: entry.isr_nodes,
+                };
+                view.partitions.insert((name.clone(), entry.partition_index), partition);
             }
         }
         Ok(view)

@@ -168,9 +168,9 @@ impl ParityCase {
             ("machine.disk_speed.mb_per_s", machine.disk_speed.map_or(1, |speed| speed.mb_per_s), 1..=10_000),
         ];
         for (name, value, range) in ranges {
-            let least = range.start();
-            let most = range.end();
-            ensure!(range.contains(&value), "{name} is {value}; set it to {least} to {most}");
+            let min = range.start();
+            let max = range.end();
+            ensure!(range.contains(&value), "{name} is {value}; set it to {min} to {max}");
         }
 
         ensure!(cluster.replicas <= cluster.nodes, "cluster.replicas exceeds cluster.nodes; lower it");

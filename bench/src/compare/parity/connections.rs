@@ -44,11 +44,11 @@ impl ExtraConnections {
             |first: u32| (first..count).step_by(OPENERS.into()).map(open).collect::<anyhow::Result<Vec<_>>>();
 
         std::thread::scope(|scope| {
-            let openers: Vec<_> =
+            let threads: Vec<_> =
                 (0..OPENERS).map(|first| scope.spawn(move || open_part(first.into()))).collect();
             let mut connections = Vec::new();
-            for opener in openers {
-                connections.extend(opener.join().ok().context("connecting panicked")??);
+            for handle in threads {
+                connections.extend(handle.join().ok().context("connecting panicked")??);
             }
             Ok(Self(connections))
         })

@@ -86,12 +86,12 @@ impl ParityDeployment {
         Ok(deployment)
     }
 
-    fn create_host(&self, kind: BrokerKind, options: &Options, place: NodeSlot) -> anyhow::Result<NodeHost> {
-        let path = |name: &str| self.directory.path().join(format!("node{}-{name}", place.index + 1));
+    fn create_host(&self, kind: BrokerKind, options: &Options, slot: NodeSlot) -> anyhow::Result<NodeHost> {
+        let path = |name: &str| self.directory.path().join(format!("node{}-{name}", slot.index + 1));
         let disks = (0..self.case.cluster.disks).map(|disk| LoopDisk::mount(path(&format!("disk{disk}"))));
         let disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
         let advertised =
-            self.network.route_to((Ipv4Addr::LOCALHOST, place.port(options.programs.port)).into())?;
+            self.network.route_to((Ipv4Addr::LOCALHOST, slot.port(options.programs.port)).into())?;
 
         let directories: Vec<_> =
             disks.iter().map(|disk| disk.log_directory().display().to_string()).collect();
@@ -100,9 +100,9 @@ impl ParityDeployment {
         let mut properties =
             [&SETTINGS[..], &[("log.dirs", &directories), ("advertised.listeners", &listener)]].concat();
         properties.extend(self.identity.iter().flat_map(Identity::broker_properties));
-        let node = Node::configure(kind, path("home"), &options.programs, place, &properties)?;
+        let node = Node::configure(kind, path("home"), &options.programs, slot, &properties)?;
 
-        let mut limits = NodeLimits::new(place.index);
+        let mut limits = NodeLimits::new(slot.index);
         if kind == BrokerKind::Ottla && self.case.machine.memory_limit {
             limits.limit_memory(self.case.recommended_memory())?;
         }

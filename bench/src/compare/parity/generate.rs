@@ -52,7 +52,7 @@ fn producers(
     let count = pick(random, &[1, 2, 8]);
     let batch_bytes = pick(random, &[16 * KIB, 64 * KIB, 200_000, 1_000_000]);
     // A higher `linger.ms` would take up most of a transaction's duration.
-    let longest_linger = if guarantee == DeliveryGuarantee::Transactional { 5 } else { 100 };
+    let max_linger_ms = if guarantee == DeliveryGuarantee::Transactional { 5 } else { 100 };
     // The Java producer allocates full-size batches. If its buffer cannot fit one per partition, the client
     // becomes the bottleneck.
     let lacks_buffer = library == ClientLibrary::Java && partitions > PRODUCER_BUFFER / count / batch_bytes;
@@ -65,7 +65,7 @@ fn producers(
         codec: pick(random, library.codecs()).to_owned(),
         record_bytes: pick(random, &[100, 1000, 1000, 10_000, 10_000, 100_000, 900_000, LARGEST_RECORD]),
         batch_bytes,
-        linger_ms: pick(random, &[0, 5, 20, 100]).min(longest_linger),
+        linger_ms: pick(random, &[0, 5, 20, 100]).min(max_linger_ms),
         sticky: one_in(random, 2) || lacks_buffer || floods_broker,
         metadata_max_age_ms: None,
     }

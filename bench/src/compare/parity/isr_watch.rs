@@ -50,9 +50,10 @@ impl IsrWatch {
 
 impl IsrHistory {
     pub fn observe(&mut self, view: ClusterView) {
-        for (key @ (topic, index), now) in &view.partitions {
+        for (key @ (topic, index), current) in &view.partitions {
             let before = self.last.partitions.get(key).into_iter().flat_map(|previous| &previous.isr);
-            let removed = before.filter(|node| now.replicas.contains(node) && !now.isr.contains(node));
+            let removed =
+                before.filter(|node| current.replicas.contains(node) && !current.isr.contains(node));
 
             for node in removed.filter(|node| !self.faulty_nodes.contains(node)) {
                 let example = format!("node {node} left the ISR of {topic}-{index}");

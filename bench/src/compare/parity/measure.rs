@@ -103,15 +103,15 @@ impl AttemptPlan<'_> {
 
 impl SideRun<'_> {
     fn all_steps(&mut self) -> anyhow::Result<()> {
-        let has_time = !matches!(self.case.event, ClusterEvent::BrokerPauses { .. });
+        let measures_throughput = !matches!(self.case.event, ClusterEvent::BrokerPauses { .. });
 
         self.step("connect", Self::connect)?;
-        if has_time {
+        if measures_throughput {
             self.step("warm-up", Self::warm_up)?;
         }
         self.deployment.throttle()?;
 
-        if has_time {
+        if measures_throughput {
             self.step("peak", Self::peak)?;
             self.step("half load", Self::half_load)?;
         }
@@ -251,12 +251,12 @@ impl SideRun<'_> {
         self.bystander.read_topic()?;
         self.wait_until(|run| run.bystander.tally().is_done)?;
 
-        let promises = Promises {
+        let guarantees = Promises {
             no_loss: !self.case.allows_loss(),
             once_and_in_order: self.case.producers.guarantee >= DeliveryGuarantee::Idempotent,
             read_committed: self.case.consumers.read_committed,
         };
-        self.check_client("load", |run| &run.load, promises)?;
+        self.check_client("load", |run| &run.load, guarantees)?;
         self.check_client("bystander", |run| &run.bystander, Promises::ALL)
     }
 
@@ -264,12 +264,12 @@ impl SideRun<'_> {
         &mut self,
         role: &str,
         client: fn(&Self) -> &ClientProcess,
-        promises: Promises,
+        guarantees: Promises,
     ) -> anyhow::Result<()> {
         client(self).tally().expect_the_log();
         self.wait_for_consumers(client)?;
 
-        let violations = client(self).tally().take_violations(promises);
+        let violations = client(self).tally().take_violations(guarantees);
         self.outcome
             .violations
             .extend(violations.into_iter().map(|(kind, problem)| (format!("{kind} ({role})"), problem)));
@@ -297,12 +297,12 @@ impl SideRun<'_> {
         self.wait_until(|run| client(run).tally().is_done).context("the producers did not finish")?;
 
         let start = Instant::now();
-        let is_silent = |tally: &ClientTally| {
+        let is_stalled = |tally: &ClientTally| {
             tally.window.deliveries.last.unwrap_or(start).max(start).elapsed() > SILENCE
         };
         self.wait_until(|run| {
             let tally = client(run).tally();
-            tally.groups_caught_up() || is_silent(&tally)
+            tally.groups_caught_up() || is_stalled(&tally)
         })
         .context("the consumers did not catch up")?;
 

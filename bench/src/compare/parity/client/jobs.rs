@@ -115,10 +115,10 @@ fn common_consumer_properties() -> Vec<(&'static str, String)> {
     properties.map(|(key, value)| (key, value.to_owned())).into()
 }
 
-fn merged(connection: &ClientProperties, more: Vec<(&str, String)>) -> ClientProperties {
+fn merged(connection: &ClientProperties, extra_properties: Vec<(&str, String)>) -> ClientProperties {
     connection
         .clone()
         .into_iter()
-        .chain(more.into_iter().map(|(key, value)| (key.to_owned(), value)))
+        .chain(extra_properties.into_iter().map(|(key, value)| (key.to_owned(), value)))
         .collect()
 }

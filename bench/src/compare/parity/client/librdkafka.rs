@@ -250,10 +250,14 @@ impl NumberedProducer {
     }
 }
 
-fn consumer(job: &ClientJob, name: &str, reports_end: bool) -> KafkaResult<BaseConsumer<ClientErrorLogger>> {
+fn consumer(
+    job: &ClientJob,
+    name: &str,
+    enable_partition_eof: bool,
+) -> KafkaResult<BaseConsumer<ClientErrorLogger>> {
     config(&job.consumer_properties)
         .set("group.id", format!("{}-{name}", job.topic))
-        .set("enable.partition.eof", reports_end.to_string())
+        .set("enable.partition.eof", enable_partition_eof.to_string())
         .create_with_context(ClientErrorLogger::new(format!("consumer {name}")))
 }
 

@@ -60,13 +60,13 @@ pub(super) struct ClientProcess {
 
 impl ClientProcess {
     pub fn start(
-        programs: &ClientPrograms,
+        launcher: &ClientPrograms,
         library: ClientLibrary,
         job: ClientJob,
         logs: &Path,
     ) -> anyhow::Result<Self> {
         let log = logs.join(format!("{}.log", job.topic));
-        let mut child = child_command(&programs.command(library)?, None)?
+        let mut child = child_command(&launcher.command(library)?, None)?
             .arg(serde_json::to_string(&job)?)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

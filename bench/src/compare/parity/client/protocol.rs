@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `produce INTERVAL COUNT` | Each producer sends COUNT records, one per INTERVAL nanoseconds. |
 //! | `stop` | The producers send no further records. |
-//! | `parse` | A new consumer reads the whole topic. |
+//! | `read` | A new consumer reads the whole topic. |
 //!
 //! `produce` and `read` end with [`ClientEvent::Done`].
 
@@ -44,8 +44,8 @@ pub(crate) struct ClientJob {
 
 impl ClientJob {
     pub fn partition_of(&self, producer: u32, number: u64) -> i32 {
-        let turn = number / self.stride + u64::from(producer);
-        i32::try_from(turn % u64::from(self.partitions)).unwrap_or(0)
+        let slot = number / self.stride + u64::from(producer);
+        i32::try_from(slot % u64::from(self.partitions)).unwrap_or(0)
     }
 
     /// Whether the record uses the shared key, so that compaction may remove it. All other keys are unique.

@@ -54,8 +54,9 @@ impl NodeLimits {
         // cgroup, which the node inherits.
         let root = Path::new(ROOT).join("blkio");
         let memberships = std::fs::read_to_string("/proc/self/cgroup")?;
-        let own = memberships.lines().find_map(|line| Some(root.join(line.split_once(":blkio:/")?.1)));
-        for group in own.filter(|path| path.exists()).into_iter().chain([root]) {
+        let current_group =
+            memberships.lines().find_map(|line| Some(root.join(line.split_once(":blkio:/")?.1)));
+        for group in current_group.filter(|path| path.exists()).into_iter().chain([root]) {
             for (name, limit) in
                 [("read_bps", bps), ("write_bps", bps), ("read_iops", iops), ("write_iops", iops)]
             {

@@ -45,7 +45,7 @@ pub trait BatchController {
     /// Records the result of a reconciliation.
     fn finish(&mut self, _outcome: Self::Outcome) {}
 
-    /// What the loop polls for the controller in its next iteration.
+    /// The controller's streams to poll in the loop's next iteration.
     fn sources(&mut self) -> Sources<'_, Self::Event> {
         Sources { reports: None, events: None }
     }

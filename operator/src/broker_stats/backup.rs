@@ -1,4 +1,7 @@
-//! Combines the brokers' reports on backup and restore, and limits how often they change the status.
+//! Combines the brokers' reports on backup and restore, and rate-limits the resulting status updates.
+//!
+//! The coordinator is the broker that writes restore points. A retention hold suspends the retention of a
+//! restored topic, and a pack is a data object of the backup.
 
 use crate::{clock, context::readings::BackupHealth};
 use jiff::Timestamp;
@@ -11,10 +14,10 @@ use ottla_backup::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// A rolling restart or an election delays points by less than this.
+/// A rolling restart or an election delays restore points by less than this.
 pub const TOLERATED_DELAY: Duration = Duration::from_secs(120);
 const MAX_MESSAGE_CHARS: usize = 700;
-/// Of each list in the status.
+/// The maximum length of each list in the status.
 const MAX_ITEMS: usize = 100;
 /// The reasons of `BackupHealthy`, the most urgent first.
 const MAINTENANCE_REASONS: [(ProblemKind, &str); 4] = [
@@ -27,7 +30,8 @@ const MAINTENANCE_REASONS: [(ProblemKind, &str); 4] = [
 /// A condition's reason and message.
 type Problem = (&'static str, String);
 
-/// `interval` is the time between points. `old` is the last result.
+/// Computes the backup's health. `interval` is the time between restore points, and `old` is the previous
+/// result.
 pub fn health(
     reports: &[BackupStatus],
     old: Option<&BackupHealth>,
@@ -40,7 +44,7 @@ pub fn health(
         let at = |millis| Timestamp::from_millisecond(millis).ok();
         Some((at(report.oldest_point.or(report.newest_point)?.0)?, at(report.newest_point?.0)?))
     });
-    // A new coordinator knows no point until it has read the store.
+    // A new coordinator reports no restore point until it has read the object store.
     let window = reported.or_else(|| old?.window);
 
     BackupHealth {
@@ -56,7 +60,8 @@ pub fn health(
     }
 }
 
-/// A point must be recent by both the operator's clock and the coordinator's monotonic one.
+/// Checks the newest restore point. It must be recent by both the operator's wall clock and the coordinator's
+/// monotonic clock.
 fn point_problem(
     coordinator: Option<&BackupStatus>,
     newest: Option<Timestamp>,
@@ -109,7 +114,7 @@ fn restore(reports: &[BackupStatus]) -> RestoreStatus {
     let count = |items: usize| i32::try_from(items).unwrap_or(i32::MAX);
     let topics = reports.iter().map(|it| it.downloading.len()).max().unwrap_or_default();
 
-    // Brokers of an earlier release report neither losses nor holds.
+    // Brokers of an earlier release report neither lost offset ranges nor retention holds.
     let lost = LostRange::merged(reports.iter().flat_map(|it| &it.details.lost).cloned().collect());
     let lengths = lost.iter().map(|range| range.offsets.end.0.saturating_sub(range.offsets.start.0));
     let holds = retention_holds(reports);
@@ -126,7 +131,7 @@ fn restore(reports: &[BackupStatus]) -> RestoreStatus {
     }
 }
 
-/// In the order in which they end.
+/// The retention holds of all topics, sorted by expiry.
 fn retention_holds(reports: &[BackupStatus]) -> Vec<RetentionHoldStatus> {
     let by_topic: BTreeMap<_, _> = reports.iter().flat_map(|it| &it.details.holds).collect();
     let mut holds: Vec<_> = by_topic.into_iter().collect();
@@ -142,7 +147,7 @@ fn shortened(text: &impl ToString) -> String {
     text.to_string().chars().take(MAX_MESSAGE_CHARS).collect()
 }
 
-/// Whether to update the status, which was last done `age` ago.
+/// Whether to update the status. `age` is the time since the last update.
 pub fn is_due(old: &BackupHealth, new: &BackupHealth, age: Duration) -> bool {
     let verdict = |health: &BackupHealth| {
         let restore = (

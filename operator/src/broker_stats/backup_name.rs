@@ -1,4 +1,5 @@
-//! Names a cluster's backup, and learns of the earlier backups of that name.
+//! Sets the name of a cluster's backup to `<namespace>.<name>`. The broker's response lists earlier backups
+//! with the same name, which the status warns about.
 
 use super::REQUEST_TIMEOUT;
 use crate::{
@@ -13,22 +14,24 @@ use tokio::{
 };
 
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// Earlier backups can be deleted or get a name, and brokers that refuse the request can be upgraded.
+/// The result can change: earlier backups can be deleted or named, and brokers that reject the request can be
+/// upgraded.
 const RECHECK_AFTER: Duration = Duration::from_secs(300);
 
-/// The requests for one cluster. They run as tasks, so that a slow store does not stall the other polls.
+/// The state of one cluster's naming request. It runs as a task, so that a slow object store does not stall
+/// the other polls.
 #[derive(Default)]
 pub struct BackupNaming {
     location: String,
     is_named: bool,
     running: Option<JoinHandle<Result<Vec<EarlierBackup>, BackupError>>>,
-    /// `None` if no further request is needed.
+    /// When to send the next request. `None` if none is needed.
     due: Option<Instant>,
 }
 
 impl BackupNaming {
-    /// `location` is that of a backup with a restore point. Once it is named, the request is repeated only
-    /// while the status has the warning about earlier backups.
+    /// Names the backup at `location`, which must have a restore point. After the first success, the request
+    /// is repeated only while the status warns about earlier backups.
     pub async fn poll(&mut self, key: &ClusterKey, location: &str, has_warning: bool, context: &Context) {
         if self.location != location {
             *self = Self { location: location.to_owned(), due: Some(Instant::now()), ..Self::default() };

@@ -1,5 +1,5 @@
-//! Detects hanging transactions (KIP-664) among the late ones. Users are advised to abort them, so there must
-//! be no false positives.
+//! Detects hanging transactions (KIP-664) among the transactions that partition leaders report as late. Users
+//! are advised to abort them, so there must be no false positives.
 //!
 //! A transaction is hanging if three consecutive checks find it open, unknown to every coordinator, and still
 //! open. The third check excludes a transaction that completed between the first two.

@@ -24,7 +24,7 @@ impl LoadMeter {
         self.last.as_ref().is_none_or(|(at, _)| now - *at >= window / SAMPLES_PER_WINDOW)
     }
 
-    /// The averages, if they cover a whole window and are no older than one.
+    /// The averages, if they cover a full window and the last sample is at most one window old.
     pub fn averages(&self, window: Duration, now: Instant) -> Option<&ClusterLoad> {
         let is_recent = self.last.as_ref().is_some_and(|(at, _)| now - *at <= window);
         (is_recent && self.measured >= window).then_some(&self.averages)

@@ -1,5 +1,6 @@
-//! Polls brokers for traffic, consumer lag, late transactions and the state of their stores, and saves the
-//! results in [`Context::clusters`]. The only write to a cluster sets the name of its backup.
+//! Polls brokers for traffic, consumer lag, late transactions and the state of their object stores, and
+//! caches the results (a cluster's "reading") in [`Context::clusters`]. The only write to a cluster sets the
+//! name of its backup.
 //!
 //! A broker of an earlier release lacks these endpoints, and is treated as having nothing to report.
 
@@ -123,7 +124,8 @@ fn clusters(context: &Context) -> Vec<PolledCluster> {
         return Vec::new();
     }
 
-    // A cluster that is left out loses its readings, and with them the last point of a hibernation.
+    // Include clusters with an invalid spec. A skipped cluster would lose its cached poll results, including
+    // the final restore point of a hibernated cluster.
     let all = context.metrics.clusters.all();
     all.iter()
         .filter_map(|cluster| context.clusters.parsed_or_substitute(cluster))
@@ -132,7 +134,7 @@ fn clusters(context: &Context) -> Vec<PolledCluster> {
 }
 
 fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
-    // A pool that has left the spec may still have brokers.
+    // A node pool that was removed from the spec may still have brokers.
     let is_broker = |pool: &str| {
         cluster.spec.node_pools.iter().all(|spec| spec.name != pool || spec.roles.contains(&Role::Broker))
     };
@@ -216,7 +218,7 @@ async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Co
     } else if is_unreachable
         && state.store_rechecked.is_none_or(|at| at.elapsed() >= tiering::MESSAGE_INTERVAL)
     {
-        // Nothing else notices a corrected CA Secret soon.
+        // Reconcile periodically, because nothing else detects a corrected CA Secret promptly.
         state.store_rechecked = Some(Instant::now());
         context.metadata.trigger_reconcile(&cluster.key);
     }
@@ -237,7 +239,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &C
     let old = context.clusters.reading(key, |reading| reading.backup.clone()).flatten();
     let mut new = backup::health(&reports, old.as_ref(), interval, clock::now());
     if reports.is_empty() {
-        // The last point keeps aging, but nothing else is known.
+        // No broker responded. The newest restore point keeps aging, and the other values stay unchanged.
         new.restore = cluster.restore.clone();
         new.download_problem = old.as_ref().and_then(|health| health.download_problem.clone());
         if old.is_none()

@@ -5,7 +5,8 @@ use ottla_api::{cluster::StoreUsage, names};
 use ottla_client::admin::{StoreState, TieringReport};
 use std::{collections::BTreeMap, time::Duration};
 
-/// A store's error message can differ with every request.
+/// The minimum time between status updates that only change a message. An object store's error message can
+/// differ with every request.
 pub const MESSAGE_INTERVAL: Duration = Duration::from_secs(60);
 const USAGE_INTERVAL: Duration = Duration::from_secs(300);
 const MAX_MESSAGE_CHARS: usize = 700;

@@ -43,12 +43,12 @@ pub struct CertificateAuthority {
     pub cross: String,
     /// The issuers of user-provided CAs, as PEM. Clients may need them, but nodes do not trust them.
     pub parents: String,
-    /// The source of the newest CA: `user_provided` if it is user-provided, otherwise the spec's
-    /// `generation`.
+    /// The source of the newest CA: `USER_PROVIDED`, `ADOPTED`, or the spec's `generation`.
     pub origin: String,
     /// When the user requested the next CA. `None` for an automatic renewal.
     pub requested_at: Option<Timestamp>,
-    /// `trustFormer: false` has taken effect. Left in the spec, it does not apply to automatic renewals.
+    /// Whether `trustFormer: false` has taken effect. If that setting stays in the spec, it does not apply to
+    /// later automatic renewals.
     pub has_revoked: bool,
 }
 
@@ -310,8 +310,9 @@ impl CertificateAuthority {
         format!("{}{next}{}", self.current.certificate, self.old)
     }
 
-    /// What a broker sends after its own certificate, PEM: the cross-certificates, then the intermediate CAs
-    /// up to the roots. OpenSSL follows only the first path, which therefore leads to the previous CAs.
+    /// The chain that a broker sends after its own certificate, as PEM: the cross-certificates, then the
+    /// intermediate CAs up to the roots. OpenSSL follows only the first path, so the path to the previous CAs
+    /// comes first.
     pub fn chain(&self) -> String {
         let known = format!("{}{}{}", self.current.certificate, self.old, self.parents);
         let known: Vec<_> = split_bundle(&known).filter(|(_, facts)| !facts.is_root).collect();

@@ -1,7 +1,8 @@
 //! The revocation list of a cluster's users (docs/decisions/0031).
 //!
-//! The Secret of the clients CA holds it, so it lives and is backed up with the CA. Each node's Secret has a
-//! copy. Both are written with merge patches, which server-side apply of the other keys leaves alone.
+//! The list is stored in the clients CA's Secret, so it is backed up and deleted with the CA. Each node's
+//! Secret has a copy. Both are written with merge patches, so server-side apply of the other keys does not
+//! affect them.
 
 use super::{CertificateAuthority, DAY, bytes, split_bundle, text};
 use jiff::Timestamp;
@@ -35,7 +36,8 @@ pub fn size(list: &RevocationList) -> usize {
     list.subjects.keys().map(|subject| entry_size(subject)).sum()
 }
 
-/// Adds entries, or widens those of the same subject. Returns the subjects for which there is no room.
+/// Adds entries, merging each with any existing entry for its subject. Returns the subjects that exceed the
+/// size limit.
 pub fn extend(
     list: &mut RevocationList,
     entries: impl IntoIterator<Item = (String, Revocation)>,
@@ -57,8 +59,9 @@ pub fn extend(
 
 /// Drops the entries whose certificates have expired, a day late because clocks differ.
 ///
-/// A long list also drops those that are older than the only trusted CA. A short one keeps them, in case the
-/// previous CA is restored. A user-provided CA may be a renewal with the same key, so its age says nothing.
+/// If the list is long and only one CA is trusted, also drops the entries that predate that CA. A short list
+/// keeps them, in case the previous CA is restored. User-provided CAs are exempt, because they may have been
+/// renewed with the same key.
 pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>, now: Timestamp) {
     list.subjects.retain(|_, entry| now.as_second() <= entry.expires.saturating_add(DAY));
     let is_alone =
@@ -69,7 +72,7 @@ pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>
     }
 }
 
-/// The CAs in a PEM bundle, as [`RevocationList::issuers`] names them.
+/// The subject fingerprints of the CAs in a PEM bundle, for [`RevocationList::issuers`].
 pub fn issuers(bundle: &str) -> impl Iterator<Item = String> {
     split_bundle(bundle).filter_map(|(pem, _)| {
         let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
@@ -77,8 +80,8 @@ pub fn issuers(bundle: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// The merge patch that stores `list` in the CA's Secret, unless it is there. Users and cluster are
-/// reconciled concurrently, so the patch fails if the Secret has changed since it was read.
+/// The merge patch that stores `list` in the CA's Secret, or `None` if it is up to date. The user and cluster
+/// controllers run concurrently, so the patch fails if the Secret has changed since it was read.
 pub fn patch(ca: &Secret, list: &RevocationList) -> Option<Value> {
     let wanted = list.to_string();
     let is_stored = text(ca, REVOCATION_FILE).map_or(list.subjects.is_empty(), |stored| stored == wanted);

@@ -89,7 +89,7 @@ pub fn authority(
         parents,
     );
 
-    // The sample is thrown away, so any key will do.
+    // Issue a test certificate. It is discarded, so any key will do.
     let key = KeyPair::from_pem(&ca.key).map_err(|_| UnusableSecret::KeyMismatch)?;
     let wanted = DesiredCertificate {
         subject: "sample".to_owned(),

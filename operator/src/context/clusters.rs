@@ -16,7 +16,7 @@ use std::{
 /// The replication factor of each topic.
 pub type ReplicationFactors = BTreeMap<Str, usize>;
 
-/// What the controllers remember about one cluster between reconciliations.
+/// The state of one cluster that the controllers keep between reconciliations.
 #[derive(Debug, Default)]
 pub struct ClusterState {
     /// Since when each condition has been failing.
@@ -26,9 +26,11 @@ pub struct ClusterState {
     /// The most recent rolling restarts.
     pub rolls: Rolls,
     pub(super) tenant_access: TenantAccess,
+    /// The cached results of the broker polls.
     reading: Option<ClusterReading>,
     requested_replication: Option<ReplicationFactors>,
     full_volumes: BTreeSet<String>,
+    /// The cluster with its last valid spec, used while the current spec does not parse.
     substitute: Option<Box<KafkaCluster>>,
 }
 
@@ -90,17 +92,18 @@ impl ClusterStates {
         self.0.lock().retain(|key, _| keep(key));
     }
 
-    /// Reads what the brokers of a cluster have reported.
+    /// Reads the cached results of a cluster's broker polls.
     pub fn reading<T>(&self, key: &ClusterKey, read: impl FnOnce(&ClusterReading) -> T) -> Option<T> {
         self.read(key, |state| state.reading.as_ref().map(read))?
     }
 
-    /// Changes what the brokers of a cluster have reported.
+    /// Updates the cached results of a cluster's broker polls.
     pub fn update_reading<T>(&self, key: &ClusterKey, change: impl FnOnce(&mut ClusterReading) -> T) -> T {
         self.update(key, |state| change(state.reading.get_or_insert_with(ClusterReading::default)))
     }
 
-    /// Drops the readings of all other clusters, including those that a poll stored after a deletion.
+    /// Drops the poll results of every cluster that `keep` rejects, including results stored after the
+    /// cluster was deleted.
     pub fn retain_readings(&self, keep: impl Fn(&ClusterKey) -> bool) {
         self.0.lock().retain(|key, state| {
             if !keep(key) {

@@ -40,12 +40,12 @@ pub fn health(
 ) -> BackupHealth {
     let coordinator =
         reports.iter().filter(|report| report.is_coordinator).max_by_key(|report| report.newest_point);
-    let reported = coordinator.and_then(|report| {
+    let reported_window = coordinator.and_then(|report| {
         let at = |millis| Timestamp::from_millisecond(millis).ok();
         Some((at(report.oldest_point.or(report.newest_point)?.0)?, at(report.newest_point?.0)?))
     });
     // A new coordinator reports no restore point until it has read the object store.
-    let window = reported.or_else(|| old?.window);
+    let window = reported_window.or_else(|| old?.window);
 
     BackupHealth {
         window,
@@ -68,19 +68,19 @@ fn point_problem(
     interval: Duration,
     now: Timestamp,
 ) -> Option<Problem> {
-    let reported = |kind: ProblemKind| coordinator?.details.problems.get(&kind).map(shortened);
+    let reported_message = |kind: ProblemKind| coordinator?.details.problems.get(&kind).map(shortened);
     let error = coordinator.and_then(|report| report.problem.as_ref());
-    let failing = error.map(|error| ("BackupFailing", shortened(error)));
+    let failure = error.map(|error| ("BackupFailing", shortened(error)));
     match error {
         Some(error @ BackupError::Fenced(_)) => return Some(("BackupFenced", shortened(error))),
-        Some(BackupError::Refused(_) | BackupError::Damaged(_)) => return failing,
+        Some(BackupError::Refused(_) | BackupError::Damaged(_)) => return failure,
         _ => {}
     }
 
     let Some(newest) = newest else {
-        let message = reported(ProblemKind::NoCompletePoint)
+        let message = reported_message(ProblemKind::NoCompletePoint)
             .unwrap_or_else(|| "no broker has reported a restore point yet".to_owned());
-        return failing.or(Some(("BackupPending", message)));
+        return failure.or(Some(("BackupPending", message)));
     };
 
     if clock::is_in_future(newest, now) {
@@ -92,12 +92,12 @@ fn point_problem(
     }
 
     let is_old = now.duration_since(newest).unsigned_abs() > TOLERATED_DELAY + 2 * interval;
-    let behind = is_old.then(|| format!("the newest restore point is from {newest:.0}"));
-    if let Some(message) = behind.or_else(|| reported(ProblemKind::StalePoint)) {
-        return failing.or(Some(("BackupBehind", message)));
+    let lag_message = is_old.then(|| format!("the newest restore point is from {newest:.0}"));
+    if let Some(message) = lag_message.or_else(|| reported_message(ProblemKind::StalePoint)) {
+        return failure.or(Some(("BackupBehind", message)));
     }
 
-    reported(ProblemKind::MissingPacks).map(|message| ("PacksMissing", message))
+    reported_message(ProblemKind::MissingPacks).map(|message| ("PacksMissing", message))
 }
 
 /// The most urgent reason, with the messages of all problems.
@@ -112,18 +112,27 @@ fn maintenance_problem(coordinator: &BackupStatus) -> Option<Problem> {
 
 fn restore(reports: &[BackupStatus]) -> RestoreStatus {
     let count = |items: usize| i32::try_from(items).unwrap_or(i32::MAX);
-    let topics = reports.iter().map(|it| it.downloading.len()).max().unwrap_or_default();
+    let topics = reports.iter().map(|report| report.downloading.len()).max().unwrap_or_default();
 
     // Brokers of an earlier release report neither lost offset ranges nor retention holds.
-    let lost = LostRange::merged(reports.iter().flat_map(|it| &it.details.lost).cloned().collect());
+    let lost = LostRange::merged(reports.iter().flat_map(|report| &report.details.lost).cloned().collect());
     let lengths = lost.iter().map(|range| range.offsets.end.0.saturating_sub(range.offsets.start.0));
     let holds = retention_holds(reports);
 
     RestoreStatus {
-        point: reports.iter().find_map(|it| it.restored_point).map(time::format),
+        point: reports.iter().find_map(|report| report.restored_point).map(time::format),
         downloading_topics: count(topics),
-        remaining_bytes: reports.iter().map(|it| it.remaining_bytes).fold(0, i64::saturating_add_unsigned),
-        revoked: reports.iter().take(1).flat_map(|it| &it.revoked).take(MAX_ITEMS).map(shortened).collect(),
+        remaining_bytes: reports
+            .iter()
+            .map(|report| report.remaining_bytes)
+            .fold(0, i64::saturating_add_unsigned),
+        revoked: reports
+            .iter()
+            .take(1)
+            .flat_map(|report| &report.revoked)
+            .take(MAX_ITEMS)
+            .map(shortened)
+            .collect(),
         lost_offsets: lengths.reduce(i64::saturating_add),
         lost: lost.iter().take(MAX_ITEMS).map(shortened).collect(),
         held_topics: (!holds.is_empty()).then(|| count(holds.len())),
@@ -133,7 +142,7 @@ fn restore(reports: &[BackupStatus]) -> RestoreStatus {
 
 /// The retention holds of all topics, sorted by expiry.
 fn retention_holds(reports: &[BackupStatus]) -> Vec<RetentionHoldStatus> {
-    let by_topic: BTreeMap<_, _> = reports.iter().flat_map(|it| &it.details.holds).collect();
+    let by_topic: BTreeMap<_, _> = reports.iter().flat_map(|report| &report.details.holds).collect();
     let mut holds: Vec<_> = by_topic.into_iter().collect();
     holds.sort_by_key(|(_, until)| **until);
 
@@ -149,20 +158,21 @@ fn shortened(text: &impl ToString) -> String {
 
 /// Whether to update the status. `age` is the time since the last update.
 pub fn is_due(old: &BackupHealth, new: &BackupHealth, age: Duration) -> bool {
-    let verdict = |health: &BackupHealth| {
+    let summary = |health: &BackupHealth| {
         let restore = (
             health.restore.point.is_some(),
             health.restore.downloading_topics > 0,
             health.download_problem.is_some(),
         );
-        let reasons = [&health.problem, &health.maintenance_problem].map(|it| it.as_ref().map(|it| it.0));
+        let reasons = [&health.problem, &health.maintenance_problem]
+            .map(|problem| problem.as_ref().map(|problem| problem.0));
         (reasons, health.reports_maintenance, restore, health.restore.lost_offsets.is_some())
     };
 
-    let is_quiet = new.problem.is_none() && new.restore.downloading_topics == 0;
-    verdict(old) != verdict(new)
+    let is_steady = new.problem.is_none() && new.restore.downloading_topics == 0;
+    summary(old) != summary(new)
         || old.restore.retention_holds != new.restore.retention_holds
-        || age >= Duration::from_secs(if is_quiet { 290 } else { 60 })
+        || age >= Duration::from_secs(if is_steady { 290 } else { 60 })
 }
 
 #[cfg(test)]
@@ -205,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_point_alone_changes_the_status_rarely() {
+    fn status_updates_for_new_restore_points_are_rate_limited() {
         let old = after(0, Some(POINT), None, None);
         let due = |new| [0, 60, 300].map(|age| is_due(&old, &new, Duration::from_secs(age)));
         assert_eq!(due(after(5, Some("2026-12-01T09:30:05Z"), None, None)), [false, false, true]);
@@ -216,7 +226,7 @@ mod tests {
         let newest_point = time::parse(POINT).ok();
         let mut report = BackupStatus { is_coordinator: true, newest_point, ..Default::default() };
         report.details.is_enabled = true;
-        report.details.problems = problems.iter().map(|it| (*it, format!("{it:?}"))).collect();
+        report.details.problems = problems.iter().map(|kind| (*kind, format!("{kind:?}"))).collect();
         report
     }
 
@@ -225,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_in_the_future_is_not_current_even_if_the_broker_does_not_notice() {
+    fn detects_a_future_restore_point_that_the_broker_does_not_report() {
         assert_eq!(after(0, Some("2026-12-01T09:30:30Z"), None, None).problem, None);
 
         let ahead = after(0, Some("2026-12-31T09:30:00Z"), None, None);
@@ -246,11 +256,11 @@ mod tests {
             (ProblemKind::AuditFailing, None, Some("AuditFailing")),
             (ProblemKind::LowMemory, None, Some("BackupMemoryLow")),
         ] {
-            let found = judged(&[coordinator_with(&[kind])], None);
-            assert!(is_due(&healthy, &found, Duration::ZERO));
-            assert_eq!(judged(&[], Some(&found)).maintenance_problem, found.maintenance_problem);
-            assert_eq!(found.problem.map(|it| it.0), current);
-            assert_eq!(found.maintenance_problem.map(|it| it.0), maintenance);
+            let unhealthy = judged(&[coordinator_with(&[kind])], None);
+            assert!(is_due(&healthy, &unhealthy, Duration::ZERO));
+            assert_eq!(judged(&[], Some(&unhealthy)).maintenance_problem, unhealthy.maintenance_problem);
+            assert_eq!(unhealthy.problem.map(|problem| problem.0), current);
+            assert_eq!(unhealthy.maintenance_problem.map(|problem| problem.0), maintenance);
         }
 
         let empty = BackupStatus { newest_point: None, ..coordinator_with(&[ProblemKind::NoCompletePoint]) };
@@ -258,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_and_holds_are_counted_once_and_their_lists_are_bounded() {
+    fn lost_ranges_and_retention_holds_are_deduplicated_and_capped() {
         let mut report = coordinator_with(&[]);
         for partition in 0..150 {
             let mut lost = LostRange { topic: "t".to_owned(), partition, offsets: Default::default() };

@@ -44,28 +44,29 @@ impl BackupNaming {
         }
 
         let Some(task) = &mut self.running else { return };
-        let Ok(ended) = timeout(REQUEST_TIMEOUT, task).await else { return };
+        let Ok(result) = timeout(REQUEST_TIMEOUT, task).await else { return };
         self.running = None;
 
-        let pause = match ended.unwrap_or_else(|error| Err(BackupError::unavailable(error))) {
+        let delay = match result.unwrap_or_else(|error| Err(BackupError::unavailable(error))) {
             Ok(backups) => {
                 self.is_named = true;
-                let pause = (!backups.is_empty()).then_some(RECHECK_AFTER);
+                let delay = (!backups.is_empty()).then_some(RECHECK_AFTER);
                 publish(EarlierBackups { location: location.to_owned(), backups }, key, context);
-                pause
+                delay
             }
             Err(error) => {
                 tracing::debug!(cluster = key.name, %error, "failed to name the backup; will retry");
                 Some(if matches!(error, BackupError::Refused(_)) { RECHECK_AFTER } else { RETRY_AFTER })
             }
         };
-        self.due = pause.map(|pause| Instant::now() + pause);
+        self.due = delay.map(|delay| Instant::now() + delay);
     }
 }
 
-fn publish(found: EarlierBackups, key: &ClusterKey, context: &Context) {
-    let old = context.clusters.update_reading(key, |reading| reading.earlier_backups.replace(found.clone()));
-    if old != Some(found) {
+fn publish(backups: EarlierBackups, key: &ClusterKey, context: &Context) {
+    let old =
+        context.clusters.update_reading(key, |reading| reading.earlier_backups.replace(backups.clone()));
+    if old != Some(backups) {
         context.metadata.trigger_reconcile(key);
     }
 }

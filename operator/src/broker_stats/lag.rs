@@ -9,34 +9,35 @@ const MAX_LISTED_GROUPS: usize = 50;
 
 /// Combines the brokers' reports. `is_complete` is true if every ready broker responded.
 pub fn combine(reports: Vec<OffsetsReport>, is_complete: bool) -> Lags {
-    let is_partial = !is_complete || reports.iter().any(|it| it.is_partial);
+    let is_partial = !is_complete || reports.iter().any(|report| report.is_partial);
 
-    let mut ends = BTreeMap::<String, BTreeMap<i32, i64>>::new();
+    let mut end_offsets = BTreeMap::<String, BTreeMap<i32, i64>>::new();
     let mut groups = BTreeMap::new();
     for report in reports {
         for (topic, partitions) in report.ends {
-            ends.entry(topic).or_default().extend(partitions);
+            end_offsets.entry(topic).or_default().extend(partitions);
         }
         // Two brokers may report a group that moves between them.
         groups.extend(report.groups.into_iter().map(|offsets| (offsets.group.clone(), offsets)));
     }
 
-    let mut named: Vec<_> = groups.into_values().map(|group| lag(group, &ends)).collect();
-    let count = named.len();
-    named.sort_by_key(|group| std::cmp::Reverse(group.lag));
-    named.truncate(MAX_LISTED_GROUPS);
-    Lags { count, named, is_partial }
+    let mut top_groups: Vec<_> = groups.into_values().map(|group| lag(group, &end_offsets)).collect();
+    let count = top_groups.len();
+    top_groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
+    top_groups.truncate(MAX_LISTED_GROUPS);
+    Lags { count, named: top_groups, is_partial }
 }
 
-fn lag(group: CommittedOffsets, ends: &BTreeMap<String, BTreeMap<i32, i64>>) -> Lag {
-    let in_topic = |(topic, offsets): (String, Vec<(i32, i64)>)| {
-        let behind = offsets.iter().filter(|(_, offset)| *offset >= 0).filter_map(|(partition, offset)| {
-            Some(ends.get(&topic)?.get(partition)?.saturating_sub(*offset).max(0))
-        });
-        (behind.fold(0, i64::saturating_add), topic)
+fn lag(group: CommittedOffsets, end_offsets: &BTreeMap<String, BTreeMap<i32, i64>>) -> Lag {
+    let topic_lag = |(topic, offsets): (String, Vec<(i32, i64)>)| {
+        let partition_lags =
+            offsets.iter().filter(|(_, offset)| *offset >= 0).filter_map(|(partition, offset)| {
+                Some(end_offsets.get(&topic)?.get(partition)?.saturating_sub(*offset).max(0))
+            });
+        (partition_lags.fold(0, i64::saturating_add), topic)
     };
 
-    let topics: Vec<_> = group.offsets.into_iter().map(in_topic).collect();
+    let topics: Vec<_> = group.offsets.into_iter().map(topic_lag).collect();
     Lag {
         name: group.group,
         members: group.members,
@@ -63,10 +64,13 @@ mod tests {
         ]);
         let lags = |is_complete| combine(serde_json::from_value(reports.clone()).unwrap(), is_complete);
 
-        let found = lags(true);
-        let named: Vec<_> =
-            found.named.iter().map(|group| (&*group.name, group.lag, group.topic.as_deref())).collect();
-        assert_eq!(named, [("behind", 9, Some("orders")), ("ahead", 0, None)]);
-        assert!(found.count == 2 && !found.is_partial && lags(false).is_partial);
+        let complete_lags = lags(true);
+        let top_groups: Vec<_> = complete_lags
+            .named
+            .iter()
+            .map(|group| (&*group.name, group.lag, group.topic.as_deref()))
+            .collect();
+        assert_eq!(top_groups, [("behind", 9, Some("orders")), ("ahead", 0, None)]);
+        assert!(complete_lags.count == 2 && !complete_lags.is_partial && lags(false).is_partial);
     }
 }

@@ -55,10 +55,10 @@ impl LoadMeter {
         };
 
         for (topic, partitions) in &mut sample.partitions {
-            let known = self.averages.partitions.get(topic);
+            let topic_averages = self.averages.partitions.get(topic);
             for (index, new) in partitions {
-                let unknown = PartitionLoad { size: new.size, ..PartitionLoad::default() };
-                let old = known.and_then(|loads| loads.get(index)).copied().unwrap_or(unknown);
+                let initial_load = PartitionLoad { size: new.size, ..PartitionLoad::default() };
+                let old = topic_averages.and_then(|loads| loads.get(index)).copied().unwrap_or(initial_load);
                 *new = PartitionLoad {
                     size: mix(old.size, new.size),
                     rate_in: mix(old.rate_in, new.rate_in),
@@ -99,7 +99,7 @@ fn space(file_systems: &[FileSystemSpace]) -> BrokerSpace {
     let headroom =
         |disk: &FileSystemSpace| disk.usable.saturating_sub(disk.total / 100 * BrokerSpace::FREE_PERCENT);
     BrokerSpace {
-        capacity: file_systems.iter().map(|it| it.total).fold(0, u64::saturating_add),
+        capacity: file_systems.iter().map(|disk| disk.total).fold(0, u64::saturating_add),
         headroom: file_systems.iter().map(headroom).min().unwrap_or_default(),
         file_systems: file_systems.len() as u64,
     }

@@ -16,7 +16,8 @@ impl TrafficCounters {
     /// Returns the rates since the last poll, summed over the brokers that responded to both polls. `None` if
     /// there is no such broker.
     pub fn advance(&mut self, reports: &BTreeMap<i32, ActivityReport>, now: Timestamp) -> Option<Rates> {
-        let brokers = reports.iter().map(|(id, it)| (*id, [it.records_in, it.bytes_in, it.bytes_out]));
+        let brokers =
+            reports.iter().map(|(id, report)| (*id, [report.records_in, report.bytes_in, report.bytes_out]));
         let before = std::mem::replace(self, Self { at: now, brokers: brokers.collect() });
         let ms =
             u64::try_from(now.as_millisecond() - before.at.as_millisecond()).ok().filter(|ms| *ms > 0)?;

@@ -33,35 +33,36 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
     };
 
     let fenced = fenced.map(|broker| {
-        let fix =
-            |claim| format!(". On Kubernetes, do that with the annotation {}={claim}", names::STORE_TAKEOVER);
-        message(broker) + &broker.1.takeover.map(fix).unwrap_or_default()
+        let takeover_hint = |takeover_id| {
+            format!(". On Kubernetes, do that with the annotation {}={takeover_id}", names::STORE_TAKEOVER)
+        };
+        message(broker) + &broker.1.takeover.map(takeover_hint).unwrap_or_default()
     });
     let warning = reports.iter().find_map(|(id, report)| Some(quote(*id, report.warning.as_ref()?)));
-    let is_counted = is_complete && first(StoreState::Checking).is_none();
+    let is_usage_complete = is_complete && first(StoreState::Checking).is_none();
 
     Some(StoreHealth {
         unreachable,
         fenced,
         is_owner_known,
         warning,
-        usage: is_counted.then(|| usage(reports)),
+        usage: is_usage_complete.then(|| usage(reports)),
     })
 }
 
 /// Whether `new` replaces `old`, which has been in the status for `age`.
 pub fn is_due(old: &StoreHealth, new: &StoreHealth, age: Duration) -> bool {
-    let verdict = |health: &StoreHealth| {
-        (health.unreachable.as_ref().map(|it| it.0), health.fenced.is_some(), health.is_owner_known)
+    let summary = |health: &StoreHealth| {
+        (health.unreachable.as_ref().map(|problem| problem.0), health.fenced.is_some(), health.is_owner_known)
     };
-    let has_data = |health: &StoreHealth| health.usage.map(|it| it.remote_bytes > 0);
-    let is_reworded =
+    let has_data = |health: &StoreHealth| health.usage.map(|usage| usage.remote_bytes > 0);
+    let message_changed =
         old.unreachable != new.unreachable || old.fenced != new.fenced || old.warning != new.warning;
-    let is_recounted = new.usage.is_some() && old.usage != new.usage;
+    let usage_changed = new.usage.is_some() && old.usage != new.usage;
 
-    verdict(old) != verdict(new)
-        || (is_reworded && age >= MESSAGE_INTERVAL)
-        || (is_recounted && (age >= USAGE_INTERVAL || has_data(old) != has_data(new)))
+    summary(old) != summary(new)
+        || (message_changed && age >= MESSAGE_INTERVAL)
+        || (usage_changed && (age >= USAGE_INTERVAL || has_data(old) != has_data(new)))
 }
 
 fn message((id, report): (&i32, &TieringReport)) -> String {
@@ -76,7 +77,8 @@ fn quote(id: i32, text: &str) -> String {
 }
 
 fn usage(reports: &Reports) -> StoreUsage {
-    let sum = |of: fn(&TieringReport) -> u64| reports.values().map(of).fold(0, i64::saturating_add_unsigned);
+    let sum =
+        |field: fn(&TieringReport) -> u64| reports.values().map(field).fold(0, i64::saturating_add_unsigned);
     StoreUsage {
         remote_bytes: sum(|report| report.remote_bytes),
         copy_lag_bytes: sum(|report| report.copy_lag_bytes),
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_verdict_changes_the_status_at_once() {
+    fn only_a_condition_change_updates_the_status_immediately() {
         let old = of(&[Ready, Unreachable], "request 1", 5);
         assert_eq!(old.usage.unwrap().remote_bytes, 10);
         let due = |new| [0, 60, 300].map(|age| is_due(&old, &new, Duration::from_secs(age)));

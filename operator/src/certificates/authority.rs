@@ -141,7 +141,7 @@ impl fmt::Display for GenerateReason {
 /// Returns the step that is due at `now`.
 pub fn next_ca_step(authority: Option<&CertificateAuthority>, desired: &DesiredCa, now: Timestamp) -> CaStep {
     let Some(authority) = authority else { return CaStep::Generate(GenerateReason::Lost) };
-    let has_expired = |pem: &str| split_bundle(pem).any(|(_, facts)| now >= facts.not_after);
+    let has_expired = |pem: &str| split_bundle(pem).any(|(_, info)| now >= info.not_after);
     let is_expired = now >= authority.current.info.not_after;
 
     match authority.next_signs_at(desired) {
@@ -218,7 +218,7 @@ pub fn apply_ca_step(
             } else {
                 unexpired(&authority.old, now)
             };
-            let cross = split_bundle(&authority.cross).take_while(|(_, facts)| now < facts.not_after);
+            let cross = split_bundle(&authority.cross).take_while(|(_, info)| now < info.not_after);
             CertificateAuthority { old, cross: cross.map(|(pem, _)| pem).collect(), ..authority }
         }
     };
@@ -232,8 +232,11 @@ pub fn apply_ca_step(
 
 /// Removes expired and duplicate certificates from a PEM bundle.
 fn unexpired(pem: &str, now: Timestamp) -> String {
-    let valid = split_bundle(pem).filter(|(_, facts)| now < facts.not_after);
-    valid.fold(String::new(), |all, (one, _)| if all.contains(&one) { all } else { all + &one })
+    let valid = split_bundle(pem).filter(|(_, info)| now < info.not_after);
+    valid.fold(
+        String::new(),
+        |all, (certificate, _)| if all.contains(&certificate) { all } else { all + &certificate },
+    )
 }
 
 impl CertificateAuthority {
@@ -314,17 +317,18 @@ impl CertificateAuthority {
     /// intermediate CAs up to the roots. OpenSSL follows only the first path, so the path to the previous CAs
     /// comes first.
     pub fn chain(&self) -> String {
-        let known = format!("{}{}{}", self.current.certificate, self.old, self.parents);
-        let known: Vec<_> = split_bundle(&known).filter(|(_, facts)| !facts.is_root).collect();
+        let ca_certificates = format!("{}{}{}", self.current.certificate, self.old, self.parents);
+        let ca_certificates: Vec<_> =
+            split_bundle(&ca_certificates).filter(|(_, info)| !info.is_root).collect();
 
         let mut chain = self.cross.clone();
-        let previous = split_bundle(&self.cross).last().map(|(_, facts)| facts.issuer);
+        let previous = split_bundle(&self.cross).last().map(|(_, info)| info.issuer);
         for mut name in previous.into_iter().chain([self.current.info.subject.clone()]) {
-            while let Some((pem, facts)) =
-                known.iter().find(|(pem, it)| it.subject == name && !chain.contains(pem))
+            while let Some((pem, info)) =
+                ca_certificates.iter().find(|(pem, info)| info.subject == name && !chain.contains(pem))
             {
                 chain.push_str(pem);
-                name.clone_from(&facts.issuer);
+                name.clone_from(&info.issuer);
             }
         }
         chain
@@ -344,15 +348,17 @@ impl CertificateAuthority {
 
     /// The cross-certificates to send once `next` signs. `None` if the current CA cannot cross-sign it.
     fn cross_certificates(&self, next: &Signer, now: Timestamp) -> Option<String> {
-        let own = &self.current.info;
-        let other = &next.info;
-        if (&own.subject, &own.public_key) == (&other.subject, &other.public_key) {
+        let current_info = &self.current.info;
+        let next_info = &next.info;
+        if (&current_info.subject, &current_info.public_key) == (&next_info.subject, &next_info.public_key) {
             return Some(self.cross.clone());
         }
 
-        let parents_allow =
-            split_bundle(&self.parents).filter(|_| !own.is_root).all(|(_, parent)| !parent.limits_paths);
-        let cross = self.current.cross_sign(next, now).filter(|_| parents_allow && !own.limits_paths)?;
+        let parents_allow = split_bundle(&self.parents)
+            .filter(|_| !current_info.is_root)
+            .all(|(_, parent)| !parent.limits_paths);
+        let cross =
+            self.current.cross_sign(next, now).filter(|_| parents_allow && !current_info.limits_paths)?;
         Some(split_bundle(&(cross + &self.cross)).take(MAX_CROSS_CERTIFICATES).map(|(pem, _)| pem).collect())
     }
 

@@ -67,37 +67,38 @@ impl DesiredCertificate {
         now: Timestamp,
     ) -> Option<IssueReason> {
         let Some((certificate, key)) = existing else { return Some(IssueReason::Missing) };
-        let facts = CertificateInfo::read(certificate);
-        if let Err(reason) = self.verify((certificate, key), facts.as_ref(), authority, now) {
+        let info = CertificateInfo::read(certificate);
+        if let Err(reason) = self.verify((certificate, key), info.as_ref(), authority, now) {
             return Some(IssueReason::Invalid(reason));
         }
-        let Some(facts) = facts else {
+        let Some(info) = info else {
             return Some(IssueReason::Invalid("the certificate cannot be parsed".to_owned()));
         };
 
         let renewal_time = match self.renewal {
-            Some(renewal) => later(facts.not_after, -renewal),
-            None => facts.renewal_time(),
+            Some(renewal) => later(info.not_after, -renewal),
+            None => info.renewal_time(),
         };
         // Renewal is pointless if the certificate already expires with its CA.
-        if now >= renewal_time && facts.not_after < authority.current.info.not_after {
+        if now >= renewal_time && info.not_after < authority.current.info.not_after {
             return Some(IssueReason::Expiring);
         }
 
-        (!facts.names.is_superset(&self.names)).then_some(IssueReason::Names(facts.names))
+        (!info.names.is_superset(&self.names)).then_some(IssueReason::Names(info.names))
     }
 
     /// Checks the key, the signature, the purpose and the validity period.
     fn verify(
         &self,
         (certificate, key): (&str, &str),
-        facts: Option<&CertificateInfo>,
+        certificate_info: Option<&CertificateInfo>,
         authority: &CertificateAuthority,
         now: Timestamp,
     ) -> Result<(), String> {
         let ca = &authority.current.certificate;
         // The result is the same throughout the validity period.
-        let is_current = facts.is_some_and(|info| (info.not_before..info.not_after).contains(&now));
+        let is_current =
+            certificate_info.is_some_and(|info| (info.not_before..info.not_after).contains(&now));
         memo::of((certificate, key, ca, discriminant(&self.purpose), (!is_current).then_some(now)), || {
             let at = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().try_into().unwrap_or(0)));
             let identity = Identity::read(certificate.as_bytes(), key.as_bytes(), ca.as_bytes());

@@ -127,7 +127,7 @@ pub fn split_bundle(text: &str) -> impl Iterator<Item = (String, CertificateInfo
     text.split(BEGIN).skip(1).filter_map(|part| {
         let lines: Vec<_> = part.split_once(END)?.0.split_whitespace().collect();
         let pem = format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"));
-        CertificateInfo::read(&pem).map(|facts| (pem, facts))
+        CertificateInfo::read(&pem).map(|info| (pem, info))
     })
 }
 

@@ -35,11 +35,12 @@ pub(super) fn sign(
 
 /// The certificate's own key identifier, or a derived one if it has none.
 pub(super) fn key_identifier(certificate: &X509Certificate<'_>) -> KeyIdMethod {
-    let own = certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
-        _ => None,
-    });
-    own.map_or(KeyIdMethod::Sha256, KeyIdMethod::PreSpecified)
+    let subject_key_id =
+        certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+            _ => None,
+        });
+    subject_key_id.map_or(KeyIdMethod::Sha256, KeyIdMethod::PreSpecified)
 }
 
 const MALFORMED: Error = Error::CouldNotParseCertificate;

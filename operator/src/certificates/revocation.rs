@@ -64,9 +64,9 @@ pub fn extend(
 /// renewed with the same key.
 pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>, now: Timestamp) {
     list.subjects.retain(|_, entry| now.as_second() <= entry.expires.saturating_add(DAY));
-    let is_alone =
+    let is_only_trusted_ca =
         |ca: &&CertificateAuthority| !ca.is_user_provided() && ca.next.is_none() && ca.old.is_empty();
-    if let Some(authority) = authority.filter(is_alone).filter(|_| size(list) > MAX_BYTES / 4) {
+    if let Some(authority) = authority.filter(is_only_trusted_ca).filter(|_| size(list) > MAX_BYTES / 4) {
         let since = authority.current.info.not_before.as_second();
         list.subjects.retain(|_, entry| entry.issued_before == 0 || entry.issued_before > since);
     }
@@ -83,10 +83,10 @@ pub fn issuers(bundle: &str) -> impl Iterator<Item = String> {
 /// The merge patch that stores `list` in the CA's Secret, or `None` if it is up to date. The user and cluster
 /// controllers run concurrently, so the patch fails if the Secret has changed since it was read.
 pub fn patch(ca: &Secret, list: &RevocationList) -> Option<Value> {
-    let wanted = list.to_string();
-    let is_stored = text(ca, REVOCATION_FILE).map_or(list.subjects.is_empty(), |stored| stored == wanted);
+    let desired = list.to_string();
+    let is_stored = text(ca, REVOCATION_FILE).map_or(list.subjects.is_empty(), |stored| stored == desired);
     let metadata = json!({"uid": ca.uid(), "resourceVersion": ca.resource_version()});
-    (!is_stored).then(|| json!({"metadata": metadata, "data": {REVOCATION_FILE: bytes(&wanted)}}))
+    (!is_stored).then(|| json!({"metadata": metadata, "data": {REVOCATION_FILE: bytes(&desired)}}))
 }
 
 #[cfg(test)]

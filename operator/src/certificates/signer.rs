@@ -37,7 +37,7 @@ impl Signer {
     }
 
     pub(super) fn generate(
-        (title, cluster): (&str, &str),
+        (name_prefix, cluster): (&str, &str),
         now: Timestamp,
         key: &KeyPair,
     ) -> Result<Self, IssueError> {
@@ -46,7 +46,7 @@ impl Signer {
             key.public_key_raw().iter().skip(1).take(4).map(|b| format!("{b:02x}")).collect();
         let mut name = DistinguishedName::new();
         name.push(DnType::OrganizationName, cluster);
-        name.push(DnType::CommonName, format!("{title} {suffix}"));
+        name.push(DnType::CommonName, format!("{name_prefix} {suffix}"));
 
         let certificate = ca_params(name, now, later(now, CA_VALIDITY)).self_signed(key)?.pem();
         let info = CertificateInfo::read(&certificate).ok_or(rcgen::Error::CouldNotParseCertificate)?;
@@ -82,11 +82,11 @@ impl Signer {
         Self::read(&self.sign_ca(self, now, later(now, CA_VALIDITY))?, &self.key)
     }
 
-    fn sign_ca(&self, next: &Self, now: Timestamp, end: Timestamp) -> Option<String> {
+    fn sign_ca(&self, next: &Self, now: Timestamp, not_after: Timestamp) -> Option<String> {
         let (_, pem) = parse_x509_pem(next.certificate.as_bytes()).ok()?;
         let original = pem.parse_x509().ok()?;
 
-        let mut params = ca_params(DistinguishedName::new(), now, end);
+        let mut params = ca_params(DistinguishedName::new(), now, not_after);
         params.use_authority_key_identifier_extension = true;
         params.key_identifier_method = raw_names::key_identifier(&original);
         self.sign(&params, Some(original.subject().as_raw()), &KeyPair::from_pem(&next.key).ok()?).ok()
@@ -94,12 +94,12 @@ impl Signer {
 }
 
 /// Sets no path length constraint, so that the CA can cross-sign its successors.
-fn ca_params(name: DistinguishedName, now: Timestamp, end: Timestamp) -> CertificateParams {
+fn ca_params(name: DistinguishedName, now: Timestamp, not_after: Timestamp) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = name;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.not_before = date(later(now, -BACKDATED));
-    params.not_after = date(end);
+    params.not_after = date(not_after);
     params
 }

@@ -20,9 +20,9 @@ pub fn trust_store(certificates: &str, password: &str) -> Result<Vec<u8>, IssueE
 ///
 /// # Errors
 /// Fails if the certificate or key cannot be parsed, or the store cannot be encoded.
-pub fn key_store(signed: &CertificateWithKey, alias: &str, password: &str) -> Result<Vec<u8>, IssueError> {
-    let key = PrivateKey::from_der(&KeyPair::from_pem(&signed.key)?.serialize_der())?;
-    let chain = PrivateKeyChain::new(alias.as_bytes(), key, read(&signed.certificate)?);
+pub fn key_store(leaf: &CertificateWithKey, alias: &str, password: &str) -> Result<Vec<u8>, IssueError> {
+    let key = PrivateKey::from_der(&KeyPair::from_pem(&leaf.key)?.serialize_der())?;
+    let chain = PrivateKeyChain::new(alias.as_bytes(), key, read(&leaf.certificate)?);
     let mut store = KeyStore::new();
     store.add_entry(alias, KeyStoreEntry::PrivateKeyChain(chain));
     Ok(store.writer(password).write()?)

@@ -33,15 +33,15 @@ fn signer(from: i64, to: i64) -> Signer {
 
 #[test]
 fn each_ca_step_is_due_at_the_right_time() {
-    let life = 3 * LEAD_TIME;
-    let single = CertificateAuthority::new(signer(0, life));
+    let validity = 3 * LEAD_TIME;
+    let single = CertificateAuthority::new(signer(0, validity));
     let step =
         |authority: Option<&CertificateAuthority>, now| next_ca_step(authority, &DesiredCa::default(), now);
     let with_next =
         CertificateAuthority { next: Some(signer(2 * LEAD_TIME, 5 * LEAD_TIME)), ..single.clone() };
     let previous = generate_ca(at(0)).current;
-    let end = previous.info.not_after.as_second();
-    let current = signer(end - LEAD_TIME, end + 2 * LEAD_TIME);
+    let not_after = previous.info.not_after.as_second();
+    let current = signer(not_after - LEAD_TIME, not_after + 2 * LEAD_TIME);
     let with_previous =
         CertificateAuthority { old: previous.certificate, ..CertificateAuthority::new(current) };
 
@@ -50,11 +50,11 @@ fn each_ca_step_is_due_at_the_right_time() {
         (Some(&single), 2 * LEAD_TIME - 1, CaStep::Keep),
         (Some(&single), 2 * LEAD_TIME, CaStep::AddNext),
         (Some(&with_next), 3 * LEAD_TIME - 1, CaStep::Keep),
-        (Some(&single), life - 1, CaStep::AddNext),
-        (Some(&single), life, CaStep::Generate(GenerateReason::Expired)),
-        (Some(&with_next), life, CaStep::Generate(GenerateReason::Expired)),
-        (Some(&with_previous), end - 1, CaStep::Keep),
-        (Some(&with_previous), end, CaStep::RemoveOld),
+        (Some(&single), validity - 1, CaStep::AddNext),
+        (Some(&single), validity, CaStep::Generate(GenerateReason::Expired)),
+        (Some(&with_next), validity, CaStep::Generate(GenerateReason::Expired)),
+        (Some(&with_previous), not_after - 1, CaStep::Keep),
+        (Some(&with_previous), not_after, CaStep::RemoveOld),
     ] {
         assert_eq!(step(authority, at(now)), expected, "{now}");
     }
@@ -68,36 +68,39 @@ fn each_ca_step_is_due_at_the_right_time() {
 fn user_certificate_is_reissued_near_expiry_or_when_the_signing_ca_changes() {
     let start = at(1_790_000_000);
     let authority = generate_ca(start);
-    let wanted = user();
-    assert_eq!(wanted.issue_reason(None, &authority, start), Some(IssueReason::Missing));
+    let template = user();
+    assert_eq!(template.issue_reason(None, &authority, start), Some(IssueReason::Missing));
 
-    let signed = wanted.issue(&authority, start, &fresh_key().unwrap()).unwrap();
-    let present = Some((signed.certificate.as_str(), signed.key.as_str()));
-    let due = |authority: &CertificateAuthority, days: i64| {
-        wanted.issue_reason(present, authority, later(start, days * DAY))
+    let leaf = template.issue(&authority, start, &fresh_key().unwrap()).unwrap();
+    let existing = Some((leaf.certificate.as_str(), leaf.key.as_str()));
+    let issue_reason = |authority: &CertificateAuthority, days: i64| {
+        template.issue_reason(existing, authority, later(start, days * DAY))
     };
-    assert_eq!(due(&authority, 334), None);
-    assert_eq!(due(&authority, 335), Some(IssueReason::Expiring));
-    assert!(matches!(due(&generate_ca(start), 1), Some(IssueReason::Invalid(_))), "signed by another CA");
+    assert_eq!(issue_reason(&authority, 334), None);
+    assert_eq!(issue_reason(&authority, 335), Some(IssueReason::Expiring));
+    assert!(
+        matches!(issue_reason(&generate_ca(start), 1), Some(IssueReason::Invalid(_))),
+        "signed by another CA"
+    );
 
     let mut desired = DesiredCa { nodes_up_to_date: true, ..DesiredCa::default() };
     desired.spec.generation = Some(1);
     let next = apply_ca_step(Some(authority), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
-    assert_eq!(due(&next, 1), None, "the next CA does not sign yet");
+    assert_eq!(issue_reason(&next, 1), None, "the next CA does not sign yet");
     let next = apply_ca_step(Some(next), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
-    assert!(matches!(due(&next, 1), Some(IssueReason::Invalid(_))));
+    assert!(matches!(issue_reason(&next, 1), Some(IssueReason::Invalid(_))));
 }
 
 #[test]
 fn certificate_does_not_outlive_its_ca() {
     let authority = generate_ca(at(1_790_000_000));
-    let end = authority.current.info.not_after;
-    let signed = user().issue(&authority, later(end, -10 * DAY), &fresh_key().unwrap()).unwrap();
+    let not_after = authority.current.info.not_after;
+    let leaf = user().issue(&authority, later(not_after, -10 * DAY), &fresh_key().unwrap()).unwrap();
 
-    assert_eq!(CertificateInfo::read(&signed.certificate).unwrap().not_after, end);
-    let present = Some((&*signed.certificate, &*signed.key));
+    assert_eq!(CertificateInfo::read(&leaf.certificate).unwrap().not_after, not_after);
+    let existing = Some((&*leaf.certificate, &*leaf.key));
     assert_eq!(
-        user().issue_reason(present, &authority, later(end, -DAY)),
+        user().issue_reason(existing, &authority, later(not_after, -DAY)),
         None,
         "renewal would not extend it"
     );
@@ -107,14 +110,14 @@ fn certificate_does_not_outlive_its_ca() {
 fn certificate_contains_dns_names_and_ip_addresses() {
     let now = at(1_790_000_000);
     let names = ["10.0.0.7", "2001:db8::7", "kafka.example.org"].map(str::to_owned);
-    let wanted =
+    let desired =
         DesiredCertificate { names: names.clone().into(), purpose: CertificatePurpose::Both, ..user() };
-    let signed = wanted.issue(&generate_ca(now), now, &fresh_key().unwrap()).unwrap();
+    let leaf = desired.issue(&generate_ca(now), now, &fresh_key().unwrap()).unwrap();
 
-    let facts = CertificateInfo::read(&signed.certificate).unwrap();
-    assert_eq!(facts.names, names.into());
+    let info = CertificateInfo::read(&leaf.certificate).unwrap();
+    assert_eq!(info.names, names.into());
     assert!(
-        !facts.is_renewal_overdue(later(now, 304 * DAY)) && facts.is_renewal_overdue(later(now, 305 * DAY)),
+        !info.is_renewal_overdue(later(now, 304 * DAY)) && info.is_renewal_overdue(later(now, 305 * DAY)),
         "valid for 365 days"
     );
 }
@@ -131,8 +134,8 @@ fn pkcs12_stores_round_trip() {
     assert_eq!(read(&trust_store(&both, "secret").unwrap()).entries_len(), 2);
     assert!(trust_store("-----BEGIN CERTIFICATE-----\nnonsense", "secret").is_err());
 
-    let signed = user().issue(&one, now, &fresh_key().unwrap()).unwrap();
-    let store = read(&key_store(&signed, "ada", "secret").unwrap());
+    let leaf = user().issue(&one, now, &fresh_key().unwrap()).unwrap();
+    let store = read(&key_store(&leaf, "ada", "secret").unwrap());
     let (alias, chain) = store.private_key_chain().unwrap();
     assert_eq!((alias, chain.certs().len()), ("ada", 1));
 }

@@ -40,8 +40,8 @@ pub enum UnusableSecret {
 /// # Errors
 /// Fails if the value is missing or empty.
 pub fn required_text<'a>(secret: &'a Secret, key: &'static str) -> Result<&'a str, UnusableSecret> {
-    let found = text(secret, key).map(|value| value.trim_start_matches('\u{feff}').trim());
-    found.filter(|value| !value.is_empty()).ok_or(UnusableSecret::MissingPem(key))
+    let content = text(secret, key).map(|value| value.trim_start_matches('\u{feff}').trim());
+    content.filter(|value| !value.is_empty()).ok_or(UnusableSecret::MissingPem(key))
 }
 
 /// The CA certificates in `ca.crt`.
@@ -49,8 +49,8 @@ pub fn required_text<'a>(secret: &'a Secret, key: &'static str) -> Result<&'a st
 /// # Errors
 /// Fails if it contains no certificate.
 pub fn trusted(secret: &Secret) -> Result<String, UnusableSecret> {
-    let all: String = split_bundle(required_text(secret, CA_FILE)?).map(|(pem, _)| pem).collect();
-    if all.is_empty() { Err(UnusableSecret::MissingPem(CA_FILE)) } else { Ok(all) }
+    let bundle: String = split_bundle(required_text(secret, CA_FILE)?).map(|(pem, _)| pem).collect();
+    if bundle.is_empty() { Err(UnusableSecret::MissingPem(CA_FILE)) } else { Ok(bundle) }
 }
 
 /// Reads the certificate for a listener that advertises `host`, with as much of its chain as the Secret
@@ -91,7 +91,7 @@ pub fn authority(
 
     // Issue a test certificate. It is discarded, so any key will do.
     let key = KeyPair::from_pem(&ca.key).map_err(|_| UnusableSecret::KeyMismatch)?;
-    let wanted = DesiredCertificate {
+    let desired = DesiredCertificate {
         subject: "sample".to_owned(),
         names,
         purpose: CertificatePurpose::Both,
@@ -99,9 +99,10 @@ pub fn authority(
         organization: None,
         renewal: None,
     };
-    let sample =
-        wanted.issue(&authority, now, &key).map_err(|error| UnusableSecret::CannotSign(error.to_string()))?;
-    match wanted.issue_reason(Some((&sample.certificate, &ca.key)), &authority, now) {
+    let sample = desired
+        .issue(&authority, now, &key)
+        .map_err(|error| UnusableSecret::CannotSign(error.to_string()))?;
+    match desired.issue_reason(Some((&sample.certificate, &ca.key)), &authority, now) {
         Some(reason) => Err(UnusableSecret::CannotSign(reason.to_string())),
         None => Ok(authority),
     }

@@ -132,13 +132,9 @@ impl ClusterStates {
     }
 
     /// Records whether a PVC is full. Returns whether that changed.
-    pub fn set_volume_full(&self, key: &ClusterKey, claim: &str, is_full: bool) -> bool {
+    pub fn set_volume_full(&self, key: &ClusterKey, pvc: &str, is_full: bool) -> bool {
         self.update(key, |state| {
-            if is_full {
-                state.full_volumes.insert(claim.to_owned())
-            } else {
-                state.full_volumes.remove(claim)
-            }
+            if is_full { state.full_volumes.insert(pvc.to_owned()) } else { state.full_volumes.remove(pvc) }
         })
     }
 
@@ -163,9 +159,9 @@ impl ClusterStates {
 
         self.read(&ClusterKey::of(cluster), |state| {
             // A cluster that was re-created under the same name must not inherit the substitute.
-            let known =
+            let last_valid =
                 state.substitute.as_deref().filter(|cluster| cluster.metadata.uid == invalid.metadata.uid)?;
-            Some(KafkaCluster { metadata: invalid.metadata.clone(), ..known.clone() })
+            Some(KafkaCluster { metadata: invalid.metadata.clone(), ..last_valid.clone() })
         })?
     }
 }

@@ -114,7 +114,7 @@ impl BrokerContext {
 
     /// Runs appends on the calling task without blocking other tasks if the disk stalls.
     pub fn run_appends<R>(&self, appends: impl FnOnce() -> R) -> R {
-        // A blocked worker also holds up the task that it woke last, which may serve another disk.
+        // A blocked Tokio worker also blocks the task in its LIFO slot, which may serve another disk.
         if self.has_several_disks { blocking::in_place(appends) } else { blocking::short_write(appends) }
     }
 

@@ -8,14 +8,14 @@ use tokio::sync::Notify;
 
 use super::{LogDirectory, Partition};
 
-/// A task that visits only the partitions that have asked for it since its last visit.
+/// A task that processes only the partitions that were queued for it since its last run.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum PeriodicTask {
     /// Removes lagging followers from the ISR.
     IsrCheck,
     /// Removes the files of deleted segments.
     Purge,
-    /// Writes a resume point.
+    /// Writes a resume point, a checkpoint from which log recovery can continue after a crash.
     ResumePoint,
     /// Connects the partition to tiered storage.
     AttachTier,
@@ -64,8 +64,8 @@ impl DueWork {
         taken
     }
 
-    /// Takes the partitions that are due for a task that all disks share, and must be consumed. A partition
-    /// stays due if its disk is paused when its turn comes.
+    /// Dequeues the partitions that are due for a task that serves all disks. The caller must exhaust the
+    /// iterator. A partition is requeued if its disk is not completing writes.
     pub(super) fn take(&self, task: PeriodicTask) -> impl Iterator<Item = Arc<Partition>> {
         let queued = std::mem::take(&mut *self.queues.of(task).lock());
         queued.into_iter().filter_map(|partition| partition.upgrade()).filter(move |partition| {
@@ -78,7 +78,7 @@ impl DueWork {
         })
     }
 
-    /// Call this after a change to anything that the high watermark checkpoints hold.
+    /// Marks the high watermark checkpoints as outdated.
     pub(super) fn mark_high_watermarks(&self) {
         raise(&self.high_watermarks);
     }
@@ -103,7 +103,7 @@ impl DueMarks {
 }
 
 impl Partition {
-    /// Has `task` visit this partition once. A visit that leaves work undone calls this again.
+    /// Queues this partition for one run of `task`. A run that leaves work undone calls this again.
     pub(super) fn mark_due(&self, task: PeriodicTask) {
         if raise(self.due.is_queued.of(task)) {
             self.context().due.queues.of(task).lock().push(Weak::clone(&self.due.partition));

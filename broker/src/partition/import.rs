@@ -16,22 +16,24 @@ pub struct ImportError(pub String);
 
 /// A broker's tiered storage, as a restore uses it.
 pub trait ImportTier: Send + Sync {
-    /// Whether uploads are allowed. They are not while the first check of the prefix is running.
+    /// Whether uploads are allowed. They must wait for the first check that this cluster owns its bucket
+    /// prefix.
     ///
-    /// # Errors
-    /// Another cluster owns the prefix, or the store has failed.
+    /// Another cluster owns the bucket prefix, or the object store has failed.
     fn accepts_imports(&self) -> Result<bool, ImportError>;
 
-    /// The tiered part of a replica, once it is attached.
+    /// The replica's remote log, or `None` until the replica is connected to tiered storage.
     fn target(&self, partition: &Arc<Partition>) -> Option<Arc<dyn ImportTarget>>;
 }
 
-/// The tiered part of a replica that is being restored.
+/// The remote log of a replica that is being restored from a backup.
 pub trait ImportTarget: Send + Sync {
-    /// The restored offsets that tiered storage lacks. `None` while that is unknown.
+    /// The offset range that must still be copied from the backup to tiered storage. `None` while that is
+    /// unknown.
     fn missing_history(&self) -> Option<Range<Offset>>;
 
-    /// Uploads the chunk's segments, newest first, for as long as they are needed. Then deletes their files.
+    /// Uploads the chunk's segments that tiered storage still needs, newest first. Then deletes their local
+    /// files.
     ///
     /// # Errors
     /// The store, the disk or another node failed.
@@ -44,6 +46,6 @@ pub struct ImportChunk {
     pub records: RestoredPrefix,
     /// The offset after the chunk.
     pub end: Offset,
-    /// Whether the chunk reaches back to the start of the missing history.
+    /// Whether the chunk reaches back to the first missing offset.
     pub is_oldest: bool,
 }

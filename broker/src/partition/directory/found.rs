@@ -65,8 +65,8 @@ impl DirectoryScan {
         })
     }
 
-    /// Claims the partition's directory, and returns whether there is one. A directory of an older topic with
-    /// the same name stays unclaimed and becomes a stray.
+    /// Removes the partition's directory from the scan result, and returns whether there was one. A directory
+    /// of an older topic with the same name remains, and becomes a stray.
     pub(in crate::partition) fn claim(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
         let is_match = match self.partitions.get(name) {
             None => false,
@@ -80,7 +80,7 @@ impl DirectoryScan {
         is_match
     }
 
-    /// Claims a future replica of the partition, and returns its path.
+    /// Removes a future replica of the partition from the scan result, and returns its path.
     pub(in crate::partition) fn claim_copy(
         &mut self,
         name: &TopicPartition,
@@ -127,7 +127,7 @@ impl DirectoryScan {
         self.partitions.len()
     }
 
-    /// Renames all unclaimed directories, so that their data is kept but not used.
+    /// Renames the directories that remain in the scan result, so that their data is kept but not used.
     pub(in crate::partition) fn rename_strays(&mut self) {
         let partitions = std::mem::take(&mut self.partitions).into_keys();
         let partitions = partitions.map(|name| (self.directory.path().join(name.to_string()), name));
@@ -151,8 +151,8 @@ impl DirectoryScan {
         }
     }
 
-    /// The partition's checkpointed state. A log `without_replicas` whose recovery point is unknown is not
-    /// truncated at a gap, because no other replica has the records after it.
+    /// The partition's checkpointed state. A sole replica whose recovery point is unknown is not truncated at
+    /// a gap, because no other replica has the records after it.
     pub(in crate::partition) fn checkpointed_state(
         &self,
         name: &TopicPartition,

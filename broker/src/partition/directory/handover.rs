@@ -1,12 +1,15 @@
-//! Tracks a stall report until its outcome is known (decision 34).
+//! Tracks the leadership handover after a disk stall (decision 34). The broker's heartbeats carry a versioned
+//! stall report, which lists its stalled log directories. The controller then moves the leadership of their
+//! partitions to other replicas.
 //!
-//! The controller does not say which leaderships it has moved. But once it has answered a heartbeat
-//! without the report, all that it did is in its log. This also holds if it ignores stall reports.
+//! The heartbeat response does not list the leader changes. But once the controller has responded to a
+//! heartbeat that no longer lists the directory, all these changes are in its metadata log. This is also true
+//! of a controller that ignores stall reports.
 
 /// Whether a directory's partitions may have new leaders that this broker does not know.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Handover {
-    /// The applied metadata has the outcome of all reports.
+    /// This broker has applied all leader changes that its stall reports caused.
     #[default]
     Settled,
     /// Heartbeats report the directory as stalled.
@@ -15,12 +18,12 @@ pub enum Handover {
     Withdrawn {
         /// The first version of the stall report without the directory.
         report: u64,
-        /// The metadata up to this offset has the outcome.
+        /// All resulting leader changes are at or below this metadata offset.
         offset: Option<i64>,
     },
 }
 
-/// The last offset in the controller's log when it answered a heartbeat, or later.
+/// The last offset in the controller's metadata log, read at or after a heartbeat response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MetadataBarrier {
     /// The version of the stall report in that heartbeat.
@@ -29,7 +32,7 @@ pub struct MetadataBarrier {
     pub offset: i64,
 }
 
-/// What the broker knows about its exchange with the controller.
+/// The broker's progress in reporting stalls and applying metadata.
 #[derive(Debug, Clone, Copy)]
 pub struct HandoverProgress {
     /// The version of the stall report that heartbeats carry from now on.
@@ -51,7 +54,8 @@ impl Handover {
             Self::Withdrawn { report, offset } => (report, offset),
         };
 
-        // The lowest counts: a slow broker may never reach the latest, and a failover can shorten the log.
+        // Use the lowest barrier offset: a slow broker may never reach the latest one, and a controller
+        // failover can truncate the metadata log.
         let latest =
             progress.barrier.filter(|barrier| barrier.report >= report).map(|barrier| barrier.offset);
         match offset.into_iter().chain(latest).min() {

@@ -1,9 +1,10 @@
 //! A log directory: its identity and health.
 //!
-//! `scan` lists its contents at startup, `partition_dir` manages each partition's subdirectory, and
+//! `found` scans its contents at startup, `partition_dir` manages each partition's subdirectory, and
 //! `checkpoints` holds Kafka's checkpoint files. `group_commit` flushes logs whose appends are being waited
 //! for, and `write_back` flushes all others. `stall` detects a hung disk, and `write_queue` limits the
-//! threads that wait for it. `handover` tracks the request to move its partitions' leadership.
+//! threads that wait for it. `handover` tracks the transfer of its partitions' leadership to other brokers,
+//! which the broker requests by reporting the stall to the controller.
 
 pub(super) mod checkpoints;
 pub(super) mod found;
@@ -237,15 +238,16 @@ impl LogDirectory {
         self.stalls.state() == DiskState::Stalled
     }
 
-    /// Whether its [`Handover`] is not settled, so that its partitions may have other leaders by now.
+    /// Whether a leadership [`Handover`] is in progress, so that its partitions may have other leaders by
+    /// now.
     pub fn is_handover_pending(&self) -> bool {
         self.is_stalled()
             || self.is_handover_pending.load(Ordering::Acquire)
             || self.has_resigned.load(Ordering::Acquire)
     }
 
-    /// Begins a handover that never settles, after a controlled shutdown. A stalled disk can keep the new
-    /// leaders out of this broker's metadata, and complete blocked appends much later.
+    /// Marks the handover as permanently pending, after a controlled shutdown. With a stalled disk, this
+    /// broker may never apply the metadata with the new leaders, and may complete blocked appends much later.
     pub fn resign(&self) {
         self.has_resigned.store(true, Ordering::Release);
     }
@@ -255,13 +257,13 @@ impl LogDirectory {
         self.is_stalled() && self.is_handover_confirmed.load(Ordering::Acquire)
     }
 
-    /// Records the controller's confirmation, which holds until the report is withdrawn.
+    /// Records the controller's confirmation, which is valid until the disk recovers.
     pub fn confirm_handover(&self) {
         self.is_handover_confirmed.store(true, Ordering::Release);
     }
 
-    /// Publishes the state of its handover. Returns true if that has just settled: the caller must then wake
-    /// the requests that wait on its partitions.
+    /// Publishes the handover state. Returns true if the handover has just completed: the caller must then
+    /// wake the requests that wait on this directory's partitions.
     pub fn set_handover(&self, handover: Handover) -> bool {
         if handover != Handover::Requested {
             self.is_handover_confirmed.store(false, Ordering::Release);

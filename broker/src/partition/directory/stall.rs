@@ -16,9 +16,10 @@ const PAUSED_TICKS: u32 = 3;
 pub enum DiskState {
     /// No write to the page cache has been in progress for a whole tick.
     Healthy,
-    /// One has.
+    /// A write to the page cache has been in progress for at least one tick.
     Slow,
-    /// No such write completes. Requests wait, and work that other disks share avoids the directory.
+    /// Writes to the page cache have stopped completing. Requests wait, and tasks that serve all disks skip
+    /// this directory.
     Paused,
     /// Pending writes or syncs have made no progress for the stall timeout. The directory's replicas leave
     /// their ISRs.
@@ -32,7 +33,8 @@ pub struct StallDetector {
     long_writes: Operations,
     /// Ticks since any write or sync completed.
     ticks_since_write: AtomicU32,
-    /// Ticks since a sync completed or the device wrote. The page cache accepts writes even if it hangs.
+    /// Ticks since a sync completed or the device wrote. The page cache accepts writes even if the device
+    /// hangs.
     ticks_since_device_write: AtomicU32,
     sectors_written: AtomicU64,
     is_stalled: AtomicBool,
@@ -90,7 +92,7 @@ impl StallDetector {
         self.writes.begin()
     }
 
-    /// Opens a file that may be new. That can block, but its success is no progress.
+    /// Runs an open that may create the file. It can block, but its completion does not count as progress.
     pub(super) fn track_open<R>(&self, open: impl FnOnce() -> R) -> R {
         let _pending = self.begin_write();
         open()

@@ -50,13 +50,13 @@ impl Default for WriteQueue {
 }
 
 impl LogDirectory {
-    /// Waits for the right to write. Returns `None` if `gives_up` returns true during the wait.
+    /// Waits for a write permit. Returns `None` if `should_abort` returns true during the wait.
     pub async fn write_permit(
         &self,
         kind: WriteKind,
         gives_up: impl Fn() -> bool,
     ) -> Option<OwnedSemaphorePermit> {
-        // A request cannot be answered once its write has blocked.
+        // Abort before writing, because no response can be sent while the write is blocked.
         if self.is_paused() && gives_up() {
             return None;
         }
@@ -72,7 +72,7 @@ impl LogDirectory {
     }
 }
 
-/// Waits for a permit, and asks `gives_up` regularly without losing its place in the queue.
+/// Waits for a permit, and polls `should_abort` without losing its place in the queue.
 pub(in crate::partition) async fn acquire_unless(
     permits: &Arc<Semaphore>,
     gives_up: impl Fn() -> bool,

@@ -197,13 +197,13 @@ impl Partition {
         if is_blocked() {
             return Err(blocked());
         }
-        // Skip the write permit: during a roll, holding one would starve producers. There are few such
-        // senders.
+        // Skip the write permit: holding it during a segment roll would starve producers. Only brokers send
+        // these appends, so few run at once.
         self.context.run_coordinator_appends(|| append(self))
     }
 
-    /// Rejects a client's batch that has stopped waiting for the disk. The producer's later batches are
-    /// rejected too, until it resends this one.
+    /// Rejects a client's batch that gave up waiting for the disk. The producer's later batches are rejected
+    /// too, until it resends this one.
     pub fn reject(&self, records: &Bytes, error: ProduceError, now: TimestampMs) -> ProduceError {
         let leadership = self.leadership_state.leadership();
         if !leadership.is_leader {

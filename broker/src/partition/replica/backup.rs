@@ -1,4 +1,5 @@
-//! A replica's part in backups and restores.
+//! Backup and restore operations on a replica. A restored log reads its older records, the prefix, from the
+//! backup until they are downloaded.
 
 use std::ops::Range;
 
@@ -18,12 +19,13 @@ use crate::partition::PartitionError;
 const READ_BYTES: usize = 1 << 20;
 
 impl Partition {
-    /// Its key in a backup.
+    /// The partition's key in a backup.
     pub fn backup_key(&self) -> PartitionKey {
         PartitionKey::new(self.topic_id, self.name.partition)
     }
 
-    /// `None` unless this broker leads, with a high watermark that covers what former leaders committed.
+    /// The partition's epoch and committed offset range, for a restore point. `None` unless this broker
+    /// leads, with a high watermark that covers what former leaders committed.
     pub fn backup_sample(&self) -> Option<PartitionSample> {
         self.check_leader(-1).ok()?;
         self.inspect(|log| self.sample(log))?
@@ -77,13 +79,15 @@ impl Partition {
             read => read?.records,
         };
         let bytes = records.read().map_err(|error| PartitionError::Storage(error.to_string()))?;
-        // After the read, because a follower may truncate the file.
+        // Check the leadership after the read, because a replica that became a follower may have truncated
+        // the file.
         self.check_leader(epoch.0).map(|()| (bytes, cleanings))
     }
 
     /// Whether some offsets from the log start offset on are not on this broker's disk.
     pub fn has_remote_prefix(&self) -> bool {
-        // The local start offset moves first. A short false alarm is harmless, but a missed prefix is not.
+        // The local start offset is updated first. A brief false positive is harmless, but a false negative
+        // is not.
         self.log_start_offset() < self.local_start_offset()
     }
 
@@ -97,7 +101,7 @@ impl Partition {
         !self.offsets_in_backup().is_empty()
     }
 
-    /// See [`ottla_log::Log::awaits_prefix`].
+    /// Whether the prefix must still be downloaded to the local disk.
     pub fn awaits_prefix(&self) -> bool {
         self.is_restoring() && self.is_tiered() == Some(false)
     }
@@ -118,7 +122,7 @@ impl Partition {
         Ok(self.log.read()?.begin_restore(now)?)
     }
 
-    /// Frees the space of an unfinished download. After a failure, the next start or download does that.
+    /// Frees the space of an unfinished download. If this fails, the next startup or download frees it.
     pub fn discard_restore(&self) {
         drop(self.log.read().map(|log| log.discard_restore()));
     }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::Partition;
 
-/// How long a backup that has stopped can hold back the cleaner.
+/// How long a stalled backup can delay the cleaner.
 const BACKUP_LIMIT_MS: i64 = 600_000;
 
 /// Controls whether the log may be cleaned. The log tracks the cleaner offset, because truncation lowers it.

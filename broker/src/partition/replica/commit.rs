@@ -92,17 +92,17 @@ impl Partition {
         }
     }
 
-    /// Whether a batch with acks=0 or 1 needs no wait: this broker still leads, and no stall report or
-    /// shutdown can have changed that.
+    /// Whether a batch with acks=0 or 1 can be acknowledged now: this broker still leads, and the controller
+    /// cannot have elected another leader because of a disk stall or shutdown.
     pub fn is_acknowledgeable(&self, appended: &LogAppendInfo) -> bool {
-        // In this order, because a handover settles after the new leadership is applied.
+        // Check the handover first, because it completes only after the new leadership is applied.
         let is_in_doubt =
             self.log.directory().is_handover_pending() && !self.possible_successors().is_empty();
         !is_in_doubt && self.still_leads(appended.leader_epoch)
     }
 
-    /// Waits until the batch [is acknowledgeable](Self::is_acknowledgeable) or committed. Every possible
-    /// successor has a committed batch, so producers go on even if no controller is reachable.
+    /// Waits until the batch [is acknowledgeable](Self::is_acknowledgeable) or committed. A committed batch
+    /// is on every replica that can become leader, so producers continue even if no controller is reachable.
     ///
     /// # Errors
     /// Another broker has taken over, the partition is gone, or its directory failed.

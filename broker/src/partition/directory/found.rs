@@ -40,7 +40,7 @@ impl DirectoryScan {
         let clean = CleanShutdown::read(&**disk, path)?.is_some();
 
         let mut partitions = BTreeMap::new();
-        let mut copies = Vec::new();
+        let mut future_dirs = Vec::new();
         let list = disk.list(path);
         let list = list.map_err(|source| LogError::Io { action: "list", path: path.to_owned(), source })?;
         for name in list {
@@ -50,7 +50,7 @@ impl DirectoryScan {
                 partitions.insert(partition, topic_id(&**disk, &path.join(&name))?);
             } else if let Some(partition) = copy_name(&name) {
                 let path = path.join(&name);
-                copies.push(FutureDir { name: partition, topic_id: topic_id(&**disk, &path)?, path });
+                future_dirs.push(FutureDir { name: partition, topic_id: topic_id(&**disk, &path)?, path });
             }
         }
 
@@ -60,7 +60,7 @@ impl DirectoryScan {
             checkpoints,
             clean,
             partitions,
-            copies,
+            copies: future_dirs,
             preserved: Vec::new(),
         })
     }
@@ -86,20 +86,20 @@ impl DirectoryScan {
         name: &TopicPartition,
         topic_id: Uuid,
     ) -> Option<PathBuf> {
-        let is_match = |copy: &FutureDir| copy.name == *name && copy.topic_id == Some(topic_id);
+        let is_match = |future: &FutureDir| future.name == *name && future.topic_id == Some(topic_id);
         let index = self.copies.iter().position(is_match)?;
         Some(self.copies.swap_remove(index).path)
     }
 
     /// Whether this directory contains a future replica of the partition.
     pub(in crate::partition) fn has_copy(&self, name: &TopicPartition, topic_id: Uuid) -> bool {
-        self.copies.iter().any(|copy| copy.name == *name && copy.topic_id == Some(topic_id))
+        self.copies.iter().any(|future| future.name == *name && future.topic_id == Some(topic_id))
     }
 
     /// Keeps the partition's future replicas from being renamed as strays.
     pub(in crate::partition) fn preserve_copies(&mut self, name: &TopicPartition) {
         let before = self.copies.len();
-        self.copies.retain(|copy| copy.name != *name);
+        self.copies.retain(|future| future.name != *name);
         if self.copies.len() < before {
             self.preserved.push(name.clone());
         }
@@ -131,9 +131,10 @@ impl DirectoryScan {
     pub(in crate::partition) fn rename_strays(&mut self) {
         let partitions = std::mem::take(&mut self.partitions).into_keys();
         let partitions = partitions.map(|name| (self.directory.path().join(name.to_string()), name));
-        let copies = std::mem::take(&mut self.copies).into_iter().map(|copy| (copy.path, copy.name));
+        let future_dirs =
+            std::mem::take(&mut self.copies).into_iter().map(|future| (future.path, future.name));
 
-        for (from, name) in partitions.chain(copies).collect::<Vec<_>>() {
+        for (from, name) in partitions.chain(future_dirs).collect::<Vec<_>>() {
             let to = self.directory.path().join(format!("{name}.{}{STRAY}", unique_suffix()));
             match self.directory.disk().rename(&from, &to) {
                 Ok(()) => {
@@ -156,7 +157,7 @@ impl DirectoryScan {
     pub(in crate::partition) fn checkpointed_state(
         &self,
         name: &TopicPartition,
-        without_replicas: bool,
+        is_sole_replica: bool,
     ) -> CheckpointedState {
         let Checkpoints { recovery_point, log_start, high_watermark, cleaner } = &self.checkpoints;
         CheckpointedState {
@@ -166,7 +167,7 @@ impl DirectoryScan {
                 recovery_point: recovery_point.get(name).unwrap_or_default(),
                 log_start_offset: log_start.get(name).unwrap_or_default(),
                 cleaned_up_to: cleaner.get(name),
-                keep_gaps: without_replicas && recovery_point.get(name).is_none(),
+                keep_gaps: is_sole_replica && recovery_point.get(name).is_none(),
                 ..LogOpenOptions::default()
             },
             high_watermark: high_watermark.get(name).unwrap_or_default(),

@@ -70,21 +70,21 @@ mod tests {
     use super::Handover::{Requested, Settled};
     use super::*;
 
-    fn progress(report: u64, (answered, offset): (u64, i64), applied_offset: i64) -> HandoverProgress {
+    fn progress(report: u64, (acked_version, offset): (u64, i64), applied_offset: i64) -> HandoverProgress {
         HandoverProgress {
             report,
-            barrier: Some(MetadataBarrier { report: answered, offset }),
+            barrier: Some(MetadataBarrier { report: acked_version, offset }),
             applied_offset,
         }
     }
 
     #[test]
-    fn settles_when_the_withdrawal_is_answered_and_the_metadata_is_applied() {
+    fn settles_once_the_recovery_is_acknowledged_and_the_metadata_is_applied() {
         assert_eq!(Settled.next(true, progress(1, (1, 10), 10)), Requested);
 
-        let unanswered = Requested.next(false, progress(2, (1, 10), 10));
-        assert_ne!(unanswered, Settled);
-        let behind = unanswered.next(false, progress(2, (2, 20), 19));
+        let unacked = Requested.next(false, progress(2, (1, 10), 10));
+        assert_ne!(unacked, Settled);
+        let behind = unacked.next(false, progress(2, (2, 20), 19));
         assert_ne!(behind, Settled);
         assert_eq!(behind.next(false, progress(2, (2, 20), 20)), Settled);
     }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_barrier_counts() {
+    fn uses_the_lowest_barrier_offset() {
         let behind = Requested.next(false, progress(2, (2, 20), 10));
         assert_eq!(behind.next(false, progress(2, (2, 30), 20)), Settled);
         assert_eq!(behind.next(false, progress(2, (2, 15), 15)), Settled);
@@ -107,7 +107,7 @@ mod tests {
     fn reports_of_other_directories_do_not_matter() {
         assert_eq!(Settled.next(false, progress(3, (2, 20), 10)), Settled);
 
-        let unanswered = Requested.next(false, progress(2, (1, 10), 10));
-        assert_eq!(unanswered.next(false, progress(3, (2, 20), 20)), Settled);
+        let unacked = Requested.next(false, progress(2, (1, 10), 10));
+        assert_eq!(unacked.next(false, progress(3, (2, 20), 20)), Settled);
     }
 }

@@ -105,7 +105,7 @@ impl LogDirectory {
         Arc::new(Self::build(path, Uuid::ZERO, disk, file_system, failures, true))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the time is only shown, as the progress of a start")]
+    #[expect(clippy::disallowed_methods, reason = "the time is only used to report startup progress")]
     fn build(
         path: PathBuf,
         id: Uuid,
@@ -196,7 +196,7 @@ impl LogDirectory {
     }
 
     /// Counts a log that was opened or abandoned.
-    #[expect(clippy::disallowed_methods, reason = "the time is only shown, as the progress of a start")]
+    #[expect(clippy::disallowed_methods, reason = "the time is only used to report startup progress")]
     pub(in crate::partition) fn record_log_opened(&self) {
         let mut progress = self.load_progress.lock();
         progress.opened += 1;

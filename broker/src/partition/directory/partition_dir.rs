@@ -26,10 +26,10 @@ pub(in crate::partition) fn open(
     name: &TopicPartition,
     topic_id: Uuid,
     config: LogConfig,
-    opening: LogOpenOptions,
+    options: LogOpenOptions,
     now: TimestampMs,
 ) -> Result<Log, LogError> {
-    open_at(directory, directory.path().join(name.to_string()), topic_id, config, opening, now)
+    open_at(directory, directory.path().join(name.to_string()), topic_id, config, options, now)
 }
 
 /// Like [`open`], for a new partition. A failure removes the new subdirectory: the partition may later be
@@ -39,7 +39,7 @@ pub(in crate::partition) fn create(
     name: &TopicPartition,
     topic_id: Uuid,
     config: LogConfig,
-    restored: Option<(Offset, Offset)>,
+    restored_range: Option<(Offset, Offset)>,
     now: TimestampMs,
 ) -> Result<Log, LogError> {
     let disk = directory.disk();
@@ -55,7 +55,7 @@ pub(in crate::partition) fn create(
         name,
         topic_id,
         config,
-        LogOpenOptions { restored, ..LogOpenOptions::default() },
+        LogOpenOptions { restored: restored_range, ..LogOpenOptions::default() },
         now,
     );
     if created.is_err()
@@ -96,11 +96,11 @@ pub(in crate::partition) fn open_at(
     path: PathBuf,
     topic_id: Uuid,
     config: LogConfig,
-    opening: LogOpenOptions,
+    options: LogOpenOptions,
     now: TimestampMs,
 ) -> Result<Log, LogError> {
     let disk = directory.disk();
-    let log = Log::open(path.clone(), config, Arc::clone(disk), opening, now)?;
+    let log = Log::open(path.clone(), config, Arc::clone(disk), options, now)?;
     if self::topic_id(&**disk, &path)?.is_none() {
         PartitionMetadata { topic_id: topic_id.to_string() }.write(&**disk, &path)?;
     }
@@ -158,27 +158,27 @@ pub(in crate::partition) fn deleted_path(path: &Path, unique: &str) -> PathBuf {
 /// A file name has at most 255 bytes; topic names are ASCII.
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let kept = name.get(..name.len().min(255_usize.saturating_sub(suffix.len()))).unwrap_or(&name);
-    path.with_file_name(format!("{kept}{suffix}"))
+    let prefix = name.get(..name.len().min(255_usize.saturating_sub(suffix.len()))).unwrap_or(&name);
+    path.with_file_name(format!("{prefix}{suffix}"))
 }
 
 #[cfg(test)]
 thread_local! {
-    static COUNTED: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+    static NEXT_SUFFIX: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
 }
 
 /// Switches [`unique_suffix`] on this thread between random values and a fixed sequence, which makes
 /// simulations reproducible.
 #[cfg(test)]
 pub(crate) fn set_deterministic_names(enabled: bool) {
-    COUNTED.set(enabled.then_some(0));
+    NEXT_SUFFIX.set(enabled.then_some(0));
 }
 
 /// Distinguishes renamed directories: 32 hexadecimal digits, as in Kafka.
 pub(in crate::partition) fn unique_suffix() -> String {
     #[cfg(test)]
-    if let Some(next) = COUNTED.get() {
-        COUNTED.set(Some(next + 1));
+    if let Some(next) = NEXT_SUFFIX.get() {
+        NEXT_SUFFIX.set(Some(next + 1));
         // Scrambled, so that the names sort like random ones.
         return format!(
             "{:032x}",

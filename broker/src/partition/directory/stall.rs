@@ -127,8 +127,9 @@ impl StallDetector {
             self.ticks_since_device_write.store(0, Ordering::Relaxed);
         }
 
-        let quiet = if sectors.is_some() { &self.ticks_since_device_write } else { &self.ticks_since_write };
-        let without_progress = STALL_TICK * age.min(quiet.load(Ordering::Relaxed));
+        let idle_ticks =
+            if sectors.is_some() { &self.ticks_since_device_write } else { &self.ticks_since_write };
+        let without_progress = STALL_TICK * age.min(idle_ticks.load(Ordering::Relaxed));
         self.is_stalled.store(without_progress >= timeout, Ordering::Relaxed);
     }
 

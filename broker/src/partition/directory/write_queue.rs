@@ -54,10 +54,10 @@ impl LogDirectory {
     pub async fn write_permit(
         &self,
         kind: WriteKind,
-        gives_up: impl Fn() -> bool,
+        should_abort: impl Fn() -> bool,
     ) -> Option<OwnedSemaphorePermit> {
         // Abort before writing, because no response can be sent while the write is blocked.
-        if self.is_paused() && gives_up() {
+        if self.is_paused() && should_abort() {
             return None;
         }
 
@@ -68,21 +68,21 @@ impl LogDirectory {
             WriteKind::Slow => &self.write_queue.slow,
             WriteKind::SlowReplication => &self.write_queue.slow_replication,
         };
-        acquire_unless(permits, gives_up).await
+        acquire_unless(permits, should_abort).await
     }
 }
 
 /// Waits for a permit, and polls `should_abort` without losing its place in the queue.
 pub(in crate::partition) async fn acquire_unless(
     permits: &Arc<Semaphore>,
-    gives_up: impl Fn() -> bool,
+    should_abort: impl Fn() -> bool,
 ) -> Option<OwnedSemaphorePermit> {
     if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
         return Some(permit);
     }
 
     let mut queued = pin!(Arc::clone(permits).acquire_owned());
-    while !gives_up() {
+    while !should_abort() {
         if let Ok(permit) = tokio::time::timeout(STALL_TICK, queued.as_mut()).await {
             return permit.ok();
         }

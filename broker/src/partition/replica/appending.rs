@@ -167,9 +167,9 @@ impl Partition {
         }
 
         if let Some(header) = &client_header {
-            let mut refusals = self.rejected_batches.lock();
-            if outcome.is_err() || !refusals.is_empty() {
-                refusals.record(header, &outcome, leader_epoch, append.now);
+            let mut rejected_batches = self.rejected_batches.lock();
+            if outcome.is_err() || !rejected_batches.is_empty() {
+                rejected_batches.record(header, &outcome, leader_epoch, append.now);
             }
         }
 

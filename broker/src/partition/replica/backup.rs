@@ -33,8 +33,9 @@ impl Partition {
 
     fn sample(&self, log: &LogView) -> Option<PartitionSample> {
         let leadership = self.leadership();
-        let is_settled = self.is_high_watermark_current() || !is_enforced(Invariant::SampleSettled);
-        (leadership.is_leader && is_settled).then(|| PartitionSample {
+        let is_high_watermark_current =
+            self.is_high_watermark_current() || !is_enforced(Invariant::SampleSettled);
+        (leadership.is_leader && is_high_watermark_current).then(|| PartitionSample {
             key: self.backup_key(),
             epoch: LeaderEpoch(leadership.epoch),
             start: log.start_offset(),
@@ -59,7 +60,7 @@ impl Partition {
             min_one: true,
             files: FileAccess::Allowed,
         };
-        let (read, cleanings) = self.retry_outdated(|| {
+        let (read, compaction_count) = self.retry_outdated(|| {
             self.check_offsets(offsets.start, READ_BYTES);
             let log = self.log.view()?;
             match log.read_retained(offsets.start, limits) {
@@ -81,7 +82,7 @@ impl Partition {
         let bytes = records.read().map_err(|error| PartitionError::Storage(error.to_string()))?;
         // Check the leadership after the read, because a replica that became a follower may have truncated
         // the file.
-        self.check_leader(epoch.0).map(|()| (bytes, cleanings))
+        self.check_leader(epoch.0).map(|()| (bytes, compaction_count))
     }
 
     /// Whether some offsets from the log start offset on are not on this broker's disk.

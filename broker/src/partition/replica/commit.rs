@@ -22,8 +22,8 @@ struct CommitState {
 }
 
 impl CommitWatch {
-    pub(super) fn new(high_watermark: Offset, led: EpochsLed) -> Self {
-        Self(watch::Sender::new(CommitState { high_watermark, led, is_alive: true }))
+    pub(super) fn new(high_watermark: Offset, epochs_led: EpochsLed) -> Self {
+        Self(watch::Sender::new(CommitState { high_watermark, led: epochs_led, is_alive: true }))
     }
 }
 
@@ -77,9 +77,9 @@ impl Partition {
     /// `min.insync.replicas`.
     pub async fn wait_committed_under(&self, epoch: LeaderEpoch, offset: Offset) -> Result<(), ProduceError> {
         let mut committed = self.commits.0.subscribe();
-        let decided =
+        let is_done =
             |state: &CommitState| state.is_committed(epoch.0, offset) || state.has_lost_leadership(epoch.0);
-        match committed.wait_for(decided).await {
+        match committed.wait_for(is_done).await {
             Ok(current) if current.is_committed(epoch.0, offset) => {}
             _ if self.log.is_offline() => return Err(ProduceError::Offline),
             _ => return Err(ProduceError::NotLeader),
@@ -138,8 +138,8 @@ impl Partition {
         let epoch = self.leadership_state.leadership().epoch;
         let mut committed = self.commits.0.subscribe();
         let reached = || self.low_watermark().filter(|low| *low >= offset);
-        let decided = |state: &CommitState| reached().is_some() || state.has_lost_leadership(epoch);
-        let kept_leadership = committed.wait_for(decided).await.is_ok_and(|state| state.led.contains(epoch));
+        let is_done = |state: &CommitState| reached().is_some() || state.has_lost_leadership(epoch);
+        let kept_leadership = committed.wait_for(is_done).await.is_ok_and(|state| state.led.contains(epoch));
 
         self.check_leader(-1)?;
         reached().filter(|_| kept_leadership).ok_or(PartitionError::NotLeader)

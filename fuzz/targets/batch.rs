@@ -7,7 +7,7 @@ use libfuzzer_sys::fuzz_target;
 use ottla_fuzz::{Scratch, flags, repair_checksums};
 use ottla_log::compression::decompress_bounded;
 use ottla_log::disk::StdDisk;
-use ottla_log::{LeaderEpoch, Log, LogConfig, Offset, Opening, Origin, TimestampMs};
+use ottla_log::{AppendOrigin, LeaderEpoch, Log, LogConfig, LogOpenOptions, Offset, TimestampMs};
 use ottla_wire::batch::{
     Batch, BatchHeader, HEADER_LEN, RecordIter, TimestampType, batches, compute_crc, patch_base_offset,
     patch_leader_epoch, patch_max_timestamp, skim_record,
@@ -79,11 +79,11 @@ fn check_append(data: Bytes) {
     let open = || {
         let path = scratch.path().join("t-0");
         let disk = Arc::new(StdDisk);
-        Log::open(path, config.clone(), disk, Opening::default(), NOW).expect("the log opens")
+        Log::open(path, config.clone(), disk, LogOpenOptions::default(), NOW).expect("the log opens")
     };
 
     let mut log = open();
-    let Ok(appended) = log.append_as_leader(data, LeaderEpoch(3), Origin::Client, NOW) else {
+    let Ok(appended) = log.append_as_leader(data, LeaderEpoch(3), AppendOrigin::Client, NOW) else {
         assert_eq!(log.end_offset(), Offset(0), "a rejected append leaves the log empty");
         return;
     };

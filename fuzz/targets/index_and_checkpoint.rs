@@ -7,7 +7,7 @@ use libfuzzer_sys::fuzz_target;
 use ottla_fuzz::{Scratch, flags, repair_checksums, take_chunk};
 use ottla_log::checkpoint::{CleanShutdown, OffsetCheckpoint, PartitionMetadata, RESUME_POINT};
 use ottla_log::disk::StdDisk;
-use ottla_log::{Log, LogConfig, LogError, Offset, Opening, TimestampMs};
+use ottla_log::{Log, LogConfig, LogError, LogOpenOptions, Offset, TimestampMs};
 use ottla_wire::batch::{batches, crc32c};
 use std::path::Path;
 use std::sync::Arc;
@@ -77,8 +77,8 @@ fuzz_target!(|data: &[u8]| {
 });
 
 fn open(dir: &Path, clean: bool) -> Result<Log, LogError> {
-    let opening = Opening { clean, ..Opening::default() };
-    Log::open(dir.to_owned(), LogConfig::default(), Arc::new(StdDisk), opening, NOW)
+    let options = LogOpenOptions { clean, ..LogOpenOptions::default() };
+    Log::open(dir.to_owned(), LogConfig::default(), Arc::new(StdDisk), options, NOW)
 }
 
 /// A checkpoint that parses must round-trip.

@@ -8,7 +8,7 @@ use ottla_client::stores::{read_keystore, read_truststore};
 use ottla_config::{MappingRules, Mechanism, jaas};
 use ottla_fuzz::flags;
 use ottla_security::oauth::KeySet;
-use ottla_security::sasl::{Credentials, Exchange, ScramCredential, Step};
+use ottla_security::sasl::{Credentials, Exchange, SaslStep, ScramCredential};
 use rustls::pki_types::UnixTime;
 use rustls::server::danger::ClientCertVerifier as _;
 
@@ -25,13 +25,13 @@ impl Credentials for SecretCredentials {
     }
 
     fn scram(&self, mechanism: Mechanism, _: &str) -> Option<ScramCredential> {
-        Some(ScramCredential::of(mechanism, &[7; 32], vec![1; 20], 4096))
+        Some(ScramCredential::from_salted_password(mechanism, &[7; 32], vec![1; 20], 4096))
     }
 }
 
 fuzz_target!(|data: &[u8]| {
     let Some((flags, data)) = flags(data) else { return };
-    let Some(mechanism) = Mechanism::EACH.get(usize::from(flags)) else {
+    let Some(mechanism) = Mechanism::ALL.get(usize::from(flags)) else {
         drop(KeySet::read(data));
         let verifier = ClientVerifier { truststore: Truststore::default(), is_required: true };
         assert!(verifier.verify_client_cert(&data.into(), &[data.into()], UnixTime::now()).is_err());
@@ -50,10 +50,12 @@ fuzz_target!(|data: &[u8]| {
 
     let mut exchange = Exchange::new(*mechanism);
     for message in data.split(|byte| *byte == b'\n') {
-        match exchange.take(message, &SecretCredentials) {
-            Ok(Step::Challenge(_)) => {}
-            Ok(Step::Authenticated(user, _)) => panic!("{user:?} was authenticated"),
-            Ok(Step::Check(bearer)) => assert!(KeySet::read(KEYS).unwrap().verify(&bearer.token.0).is_err()),
+        match exchange.evaluate(message, &SecretCredentials) {
+            Ok(SaslStep::Challenge(_)) => {}
+            Ok(SaslStep::Authenticated(user, _)) => panic!("{user:?} was authenticated"),
+            Ok(SaslStep::ValidateToken(bearer)) => {
+                assert!(KeySet::read(KEYS).unwrap().verify(&bearer.token.0).is_err())
+            }
             Err(reason) => return assert!(!reason.to_string().is_empty()),
         }
     }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::json::Fields;
 
-/// The names of the KafkaUsers that Strimzi has reconciled. The plan's Secret has no room for their ACLs.
+/// The names of the KafkaUsers that Strimzi has reconciled. Their ACLs would not fit in the plan's Secret.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct StrimziUsers {
     pub with_acls: BTreeSet<String>,
@@ -17,7 +17,7 @@ pub(crate) struct StrimziUsers {
 
 impl StrimziUsers {
     pub fn add(&mut self, resources: &[Value]) {
-        // The spec of a paused user says nothing about its access.
+        // The spec of a paused user may not reflect its actual access.
         let is_reconciled =
             |user: &&Value| !user.items("/status/conditions").is_empty() && !user.is("ReconciliationPaused");
         for user in resources.iter().filter(is_reconciled) {

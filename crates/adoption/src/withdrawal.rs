@@ -1,5 +1,5 @@
-//! Decides which access was withdrawn while Strimzi's user operator was stopped. Nothing else would remove
-//! it: Strimzi's KafkaUsers have no finalizer, and Ottla's remove only what they have created.
+//! Finds the ACLs and passwords that were revoked while Strimzi's user operator was stopped. Nothing else
+//! would delete them: Strimzi's KafkaUsers have no finalizer, and Ottla's remove only what they have created.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use crate::members::Members;
 use crate::platform::AclBinding;
 use crate::strimzi_users::StrimziUsers;
 
-/// Kafka's codes.
+/// Codes in the Kafka protocol.
 const ALLOW: i8 = 3;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
@@ -19,16 +19,17 @@ const PREFIXED: i8 = 4;
 /// The access in Kafka that no KafkaUser declares.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Withdrawal {
-    /// To delete.
+    /// The ACLs to delete.
     pub acls: Vec<AclBinding>,
     /// The users whose SCRAM-SHA-512 credential is to be deleted.
     pub passwords: Vec<String>,
-    /// The principals that keep some, because it is a deny ACL or is not known to be Strimzi's.
+    /// The principals that keep undeclared access, because it is a deny ACL or is not known to be managed by
+    /// Strimzi.
     pub kept: BTreeSet<String>,
 }
 
 impl Withdrawal {
-    /// `acls` and `passwords` are all that Kafka has.
+    /// `acls` and `passwords` are all ACLs and all SCRAM-SHA-512 users in Kafka.
     pub fn new(old: &StrimziUsers, members: &Members, acls: Vec<AclBinding>, passwords: Vec<String>) -> Self {
         let mut users = BTreeMap::<String, Vec<&KafkaUser>>::new();
         for user in members.users() {
@@ -133,7 +134,7 @@ mod tests {
         json!({"metadata": {"name": name}, "spec": spec, "status": {"conditions": [{"type": "Ready"}]}})
     }
 
-    /// Only `ada` is left, with a password and the right to write to `orders`.
+    /// Only `ada` is left, with a password and a Write ACL on `orders`.
     fn members() -> Members {
         let acl = json!({"resource": {"type": "topic", "name": "orders"}, "operations": ["Write"]});
         let spec = json!({

@@ -1,4 +1,6 @@
 //! `spec.reassignment.balance` and `status.balance`: balancing by traffic and disk usage.
+//!
+//! A broker's share is its target load. A copy is a replica move, and the budget is `maxMovedPerDay`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

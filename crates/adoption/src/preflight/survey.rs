@@ -1,4 +1,4 @@
-//! What preflight has read.
+//! A snapshot of the Strimzi or Bitnami cluster to migrate, as read by preflight.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,27 +13,27 @@ use crate::plan::{InterNodeListener, SourceCluster, SourceKind};
 use crate::platform::{NodeCredentials, Platform};
 
 pub(super) struct Survey {
-    /// Of the KafkaCluster.
+    /// The name of the new KafkaCluster.
     pub name: String,
     /// Strimzi's Kafka resource, or null.
     pub kafka: Value,
     /// StrimziPodSets or StatefulSets.
     pub workloads: Vec<Value>,
-    /// In the order of their adoption.
+    /// In migration order.
     pub nodes: Vec<SourceNode>,
-    /// Any of them with the broker role.
+    /// An arbitrary node with the broker role.
     pub broker: SourceNode,
     pub controller: InterNodeListener,
     pub replication: InterNodeListener,
     pub features: BTreeMap<String, i16>,
-    /// Those that select a node, including the user's own.
+    /// The Services that select a node, including user-created ones.
     pub services: Vec<Value>,
-    /// All of the namespace.
+    /// All NetworkPolicies in the namespace.
     pub network_policies: Vec<Value>,
 }
 
 impl Survey {
-    /// `credentials` gets a node, one of its listeners, and the property with that listener's SASL mechanism.
+    /// `credentials` is called with a node, a listener name, and the key of that listener's SASL mechanism.
     pub fn read(
         platform: &dyn Platform,
         name: &str,
@@ -69,7 +69,7 @@ impl Survey {
             node.effective = platform.broker_config(&node.endpoint(&replication), node.id)?;
         }
 
-        // A StatefulSet can only give up its highest ordinal.
+        // Scaling down a StatefulSet always removes the highest ordinal.
         let ordinal = |node: &SourceNode| node.pod.name().rsplit('-').next()?.parse::<u32>().ok();
         nodes.sort_by_key(|node| (node.is_controller(), node.workload.clone(), Reverse(ordinal(node))));
         let broker = nodes.iter().find(|node| node.is_broker()).cloned().unwrap_or_default();
@@ -112,7 +112,8 @@ impl Survey {
         })
     }
 
-    /// A voter list also works on a quorum that has been upgraded, so the file decides.
+    /// Checks the config, because `controller.quorum.voters` still works after an upgrade to a dynamic
+    /// quorum.
     pub fn has_static_quorum(&self) -> bool {
         self.nodes.iter().any(|node| !node.get("controller.quorum.voters").is_empty())
     }

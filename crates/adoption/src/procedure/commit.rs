@@ -1,4 +1,5 @@
-//! The irreversible step: hands topics, users and configuration to the operator, and deletes old resources.
+//! Commits an adoption (in-place migration). This irreversible step transfers topics, users and configuration
+//! to the operator, and deletes the source's resources.
 
 use ottla_api::KafkaClusterSpec;
 use ottla_api::cluster::{AdoptedNodeState, AdoptionPhase};
@@ -31,7 +32,7 @@ impl Procedure<'_> {
             for (feature, level) in REQUIRED_FEATURES {
                 self.wait_until(&format!("{feature} is raised"), || self.raise_feature(feature, level))?;
             }
-            // From here on the properties are in the metadata, so they can leave the nodes' files.
+            // Once the properties are set dynamically, they can be removed from the static config files.
             self.wait_until("the operator has applied the configuration", || self.unsettled())?;
             self.wait_until("topics and users are created", || self.create_members().map(|()| None))?;
             self.remove_dynamic_overrides()?;
@@ -57,7 +58,7 @@ impl Procedure<'_> {
         self.clean_up()
     }
 
-    /// Checks all that can be checked while a rollback is still possible.
+    /// Runs all checks while a rollback is still possible, then enters the `Committing` phase.
     fn begin_commit(&self) -> Result<()> {
         let require_adopted = |progress: &Progress| match self
             .plan
@@ -113,8 +114,8 @@ impl Procedure<'_> {
         Ok(progress.operator_obstacle().or(unmet))
     }
 
-    /// A new `helm install` then fails before it changes anything. Otherwise it would take these objects
-    /// over, and its uninstall would delete them.
+    /// Removes Helm's ownership annotations, so that a new `helm install` fails before it changes anything.
+    /// Otherwise it would take these objects over, and its uninstall would delete them.
     fn disown_from_helm(&self) -> Result<()> {
         let annotations = json!({HELM_RELEASE: null, HELM_NAMESPACE: null, ADOPTED_BY: self.plan.name()});
         let patch = json!({"metadata": {"annotations": annotations}});
@@ -150,7 +151,7 @@ impl Procedure<'_> {
     }
 }
 
-/// Removes what preflight has put into the `planned` spec only for the time until the commit.
+/// Removes the settings that preflight added to the `planned` spec only for the duration of the migration.
 fn remove_temporary_settings(spec: &mut KafkaClusterSpec, planned: &KafkaClusterSpec) {
     spec.rollout.finalize_after = None;
     spec.reassignment.rebalance = Rebalance::default();

@@ -1,4 +1,5 @@
-//! Compares the brokers' dynamic configuration with the spec, which alone decides after the commit.
+//! Compares the brokers' dynamic configuration with the spec, which is the only source of truth once the
+//! migration is committed.
 
 use ottla_api::KafkaClusterSpec;
 use ottla_convert::property::{PropertyClass, classify, normalized};
@@ -10,7 +11,8 @@ use crate::platform::KafkaProperties;
 use crate::preflight::{cipher_problem, is_cluster_wide};
 
 impl Procedure<'_> {
-    /// Finds what the commit would overwrite, such as a retention that was raised after preflight.
+    /// Fails if the commit would overwrite a dynamic setting, such as a retention that was raised after
+    /// preflight.
     pub(super) fn require_no_drift(&self) -> Result<()> {
         let progress = self.progress()?;
         for node in self.plan.nodes.iter().filter(|node| node.is_broker) {
@@ -71,7 +73,7 @@ impl Procedure<'_> {
     }
 }
 
-/// What the spec sets for a node. The operator has accepted it, so its values can be rendered.
+/// The properties that the spec sets for a node. The operator has validated the spec, so rendering succeeds.
 fn properties(spec: &KafkaClusterSpec, node: i32) -> KafkaProperties {
     let adopted =
         spec.adoption.iter().flat_map(|adoption| &adoption.nodes).find(|adopted| adopted.id == node);

@@ -1,9 +1,10 @@
-//! The admission policy that protects an adoption.
+//! The ValidatingAdmissionPolicy that protects an adoption (an in-place migration from Strimzi or Bitnami).
 //!
-//! It fences each PVC against the pods of the other side, because `ReadWriteOnce` still allows two pods on
-//! one Kubernetes node. Until the commit it also rejects changes to the old objects, such as an unpause or a
-//! `helm upgrade`. Afterwards it keeps the old manifests from taking back the PVCs and Services, and
-//! from deleting the Services and Secrets that clients use.
+//! It lets either the old pod or the new pod mount a PVC, never both, because `ReadWriteOnce` still allows
+//! two pods on one Kubernetes node. Until the adoption is committed, it also rejects changes to the old
+//! objects (`plan.guarded`), such as an unpause or a `helm upgrade`. Afterwards it keeps reapplied old
+//! manifests from reclaiming the PVCs and Services, and from deleting the Services and Secrets that clients
+//! use.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ use crate::kinds::{
 use crate::plan::{ADOPTED_BY, AdoptionPlan, CLUSTER_LABEL, PAUSE, PlannedNode};
 use crate::platform::Dependents;
 
-/// An update that gives this annotation a new value passes. It prevents accidents, and is no access control.
+/// An update that changes this annotation bypasses the policy, which prevents accidents and is not access
+/// control.
 pub(super) const WRITE_MARK: &str = "ottla.dev/adoption-write";
 const KEEPS_SELECTOR: &str = "request.kind.kind == 'Pod' || request.operation == 'DELETE' || \
     (request.operation == 'UPDATE' && dyn(object).spec.?selector == dyn(oldObject).spec.?selector)";
@@ -27,7 +29,7 @@ const API_VERSION: &str = "admissionregistration.k8s.io/v1";
 impl Procedure<'_> {
     pub(super) fn create_guard(&self) -> Result<()> {
         let name = name(self.plan);
-        // They are deleted with the namespace.
+        // The policy and its binding are garbage-collected with the namespace.
         let owners = self.platform.get(NAMESPACES, self.plan.namespace())?.map(|namespace| {
             json!({"apiVersion": "v1", "kind": "Namespace", "name": namespace.name(), "uid": namespace.at("/metadata/uid")})
         });
@@ -44,8 +46,8 @@ impl Procedure<'_> {
         self.create_if_missing(ADMISSION_BINDINGS, &object("ValidatingAdmissionPolicyBinding", binding))
     }
 
-    /// Gives the PVCs of the first `adopted_count` nodes to Ottla, and waits until that is in effect for
-    /// `node`.
+    /// Reserves the PVCs of the first `adopted_count` nodes for Ottla's pods and the rest for the old pods.
+    /// Waits until the policy is enforced for `node`.
     pub(super) fn fence(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
         let name = name(self.plan);
         self.platform.patch(
@@ -79,7 +81,7 @@ impl Procedure<'_> {
         [ADMISSION_BINDINGS, ADMISSION_POLICIES].into_iter().try_for_each(delete)
     }
 
-    /// Retries, because a change of the policy takes a moment.
+    /// Retries the deletion, because a policy change takes a moment to propagate.
     pub(super) fn delete_released(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()> {
         self.wait_until(&format!("{kind}/{name} is deleted"), || {
             self.platform.delete(kind, name, dependents).map(|()| None)
@@ -92,7 +94,7 @@ fn name(plan: &AdoptionPlan) -> String {
     format!("ottla-adoption.{}.{}", plan.namespace(), plan.name())
 }
 
-/// The operations on an old object that the policy looks at.
+/// The operations on an old object that the policy matches.
 fn operations(kind: &str, is_migrating: bool) -> &'static [&'static str] {
     match kind {
         CLUSTERS | PVCS if is_migrating => &["DELETE"],
@@ -170,7 +172,8 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
         ),
     };
 
-    // The commit orphans the source's objects. Any other owner could not be deleted without its dependents.
+    // Objects with an owner are exempt, or their owner could not be deleted. The source's objects have none,
+    // because the commit orphans them.
     let is_not_in_use = format!(
         "request.operation != 'DELETE' || namespaceObject.status.phase == 'Terminating' || \
          has(oldObject.metadata.ownerReferences) || {} == ''",

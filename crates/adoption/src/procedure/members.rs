@@ -1,4 +1,4 @@
-//! Hands the old cluster's topics and users to the operator, with their credentials unchanged.
+//! Transfers the old cluster's topics and users to the operator, with their credentials unchanged.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ impl Procedure<'_> {
         require_none(findings.refusals)?;
         findings.notes.iter().for_each(|note| self.platform.say(&format!("note: {note}")));
 
-        // First, so that the operator can replace a withdrawn password.
+        // Revoke first, so that the operator can then replace a revoked password.
         if self.plan.source.kind == SourceKind::Strimzi {
             self.withdraw_access(&members, &broker)?;
         }
@@ -87,7 +87,7 @@ impl Procedure<'_> {
         Ok(())
     }
 
-    /// Hands a user's Secret to the operator, which then keeps the password or certificate in it.
+    /// Transfers a user's Secret to the operator, which keeps using the password or certificate in it.
     fn hand_over_secret(&self, user: &KafkaUser) -> Result<()> {
         let name = user.name_any();
         let labels = json!({USER_OF: self.plan.name(), MANAGED_BY: names::FIELD_MANAGER});
@@ -102,8 +102,8 @@ impl Procedure<'_> {
         Ok(())
     }
 
-    /// A user of Strimzi keeps its credentials if its KafkaUser fails, so that only causes a warning. A PLAIN
-    /// user of the chart would be locked out.
+    /// A Strimzi user keeps its credentials if its KafkaUser fails, so that only causes a warning. A PLAIN
+    /// user of the Bitnami chart would be locked out.
     fn unready_user(&self, adopted: &BTreeSet<String>) -> Obstacle {
         let mut failures = Vec::new();
         for user in resources::list::<KafkaUser>(self.platform, USERS)? {

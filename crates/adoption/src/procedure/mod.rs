@@ -1,5 +1,5 @@
-//! The three commands. The state is in `spec.adoption`, and every step is idempotent, so a command resumes
-//! when it is run again.
+//! The three commands of an in-place migration: adopt the nodes, roll back, and commit. The state is in
+//! `spec.adoption`, and every step is idempotent, so a command resumes when it is run again.
 
 mod commit;
 mod drift;
@@ -20,36 +20,35 @@ use crate::plan::{AdoptionPlan, ReversibleChange};
 use crate::platform::Platform;
 
 const POLL_SECONDS: u32 = 2;
-/// A long wait reports its obstacle this often.
+/// Interval between progress messages during a long wait.
 const PROGRESS_SECONDS: i64 = 20;
 
 /// How long a [`Procedure`] waits, in seconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// For each step.
+    /// Timeout of each step.
     pub timeout: u32,
-    /// After each node, until clients and nodes have dropped its old address from their DNS caches.
+    /// Delay after each node, so that its old address expires from the DNS caches of clients and nodes.
     pub settle: u32,
 }
 
-/// Carries out a plan.
+/// Executes a plan.
 pub struct Procedure<'a> {
-    /// The I/O.
+    /// Access to Kubernetes and Kafka.
     pub platform: &'a dyn Platform,
     /// A stored plan, or a new one from preflight.
     pub plan: &'a AdoptionPlan,
-    /// The waits.
+    /// Timeouts and delays.
     pub timing: Timing,
 }
 
-/// What still prevents the end of a wait.
+/// The reason to keep waiting, or `None` if the condition is met.
 type Obstacle = Result<Option<String>>;
 
 impl Procedure<'_> {
     /// Adopts up to `limit` more nodes, and returns how many are left.
     ///
-    /// # Errors
-    /// A step failed. A node that does not recover is given back first.
+    /// A step failed. A node that does not recover is rolled back first.
     pub fn adopt(&self, limit: usize) -> Result<usize> {
         self.prepare()?;
 
@@ -66,7 +65,7 @@ impl Procedure<'_> {
         Ok(remaining.len().saturating_sub(limit))
     }
 
-    /// Gives all nodes back, and restores the old objects.
+    /// Rolls back all nodes, and restores the old objects.
     ///
     /// # Errors
     /// A step failed, or the commit has begun.
@@ -80,7 +79,7 @@ impl Procedure<'_> {
         self.restore()
     }
 
-    /// Polls until there is no obstacle. A failed request is an obstacle too.
+    /// Polls until `check` returns `None`. Failed requests are retried.
     fn wait_until(&self, goal: &str, check: impl Fn() -> Obstacle) -> Result<()> {
         let start = self.platform.now();
         let mut reported = start;
@@ -116,7 +115,8 @@ impl Procedure<'_> {
         }
     }
 
-    /// Patches an old object past the guard, unless that changes nothing. Returns whether it exists.
+    /// Patches an old object, bypassing the admission policy. Skips a no-op patch. Returns whether the object
+    /// exists.
     fn patch_if_changed(&self, kind: &str, name: &str, patch: &Value) -> Result<bool> {
         let Some(object) = self.platform.get(kind, name)? else { return Ok(false) };
         if merged(&object, patch) != object {

@@ -1,4 +1,8 @@
-//! Moves one node to Ottla, or back. Its volumes are never mounted by two pods, and no other node is down.
+//! Migrates one node to Ottla (adopts it), or rolls it back. Its volumes are never mounted by two pods, and
+//! no other node is down.
+//!
+//! A node's state goes from `Source` (old pod) through `Preparing` and `Adopting` to `Adopted` (Ottla pod).
+//! During a rollback it is `Returning`.
 
 use ottla_api::cluster::AdoptedNodeState::{Adopted, Adopting, Preparing, Returning, Source};
 use serde_json::{Value, json};
@@ -107,7 +111,7 @@ impl Procedure<'_> {
         self.advance(node, Returning, Source)
     }
 
-    /// Gives back the nodes of a KafkaCluster that was deleted, as when its CRD is uninstalled.
+    /// Rolls back the nodes after the KafkaCluster was deleted, for example by uninstalling its CRD.
     pub(super) fn restart_old_pods(&self) -> Result<()> {
         for node in &self.plan.nodes {
             self.wait_for_deletion(STATEFUL_SETS, &node.name)?;
@@ -117,7 +121,8 @@ impl Procedure<'_> {
         self.delete_guard()?;
         for node in &self.plan.nodes {
             self.undo(&node.services)?;
-            // Before the handover, the workload is the user's, and may have changed.
+            // If the PVC was never transferred to the operator, the user still manages the workload and may
+            // have changed it.
             let claim = self.platform.get(PVCS, node.claims.first().map_or("", String::as_str))?;
             if claim.is_some_and(|pvc| pvc.label(CLUSTER_LABEL).is_some()) {
                 self.resize_workload(node, 0)?;
@@ -138,7 +143,7 @@ impl Procedure<'_> {
         json!({"metadata": {"labels": merged(&labels, &role)}})
     }
 
-    /// Proves that the cluster's DNS server supports the alias, while the old pod still runs.
+    /// Checks that the old pod's DNS name resolves to the new Service, while the old pod still runs.
     fn dns_obstacle(&self, node: &PlannedNode) -> Obstacle {
         let service = self.platform.get(SERVICES, &node.name)?.unwrap_or_default();
         let address = service.text("/spec/clusterIP");
@@ -148,7 +153,8 @@ impl Procedure<'_> {
             .then(|| format!("{host} does not resolve to {address} yet")))
     }
 
-    /// The bootstrap Services select the side with more brokers, so one of them always runs.
+    /// Points the bootstrap Services at the old or the new brokers, whichever are the majority, so that they
+    /// always have a running endpoint.
     fn route_bootstrap(&self, adopted_count: usize) -> Result<()> {
         let brokers = |count| self.plan.nodes.iter().take(count).filter(|node| node.is_broker).count();
         match 2 * brokers(adopted_count) > brokers(usize::MAX) {
@@ -157,7 +163,7 @@ impl Procedure<'_> {
         }
     }
 
-    /// Leaves the node's old workload with the pods that are not among the first `adopted_count` nodes.
+    /// Scales the node's old workload to the pods that are not among the first `adopted_count` nodes.
     fn resize_workload(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
         let remaining =
             self.plan.nodes.iter().skip(adopted_count).filter(|other| other.workload == node.workload);
@@ -190,7 +196,8 @@ impl Procedure<'_> {
         })
     }
 
-    /// After a rejected pod, Strimzi tries again only when its pod set changes, or five minutes later.
+    /// After a pod fails admission, Strimzi retries only when its pod set changes, or five minutes later.
+    /// Touching an annotation triggers the retry.
     fn wait_for_old_pod(&self, node: &PlannedNode) -> Result<()> {
         let kind =
             if self.plan.source.kind == SourceKind::Strimzi { STRIMZI_POD_SETS } else { STATEFUL_SETS };

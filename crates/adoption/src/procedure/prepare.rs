@@ -1,4 +1,5 @@
-//! The steps before the first node and after the last one is given back. They restart nothing.
+//! Setup before the first node is migrated, and teardown after the last node is rolled back. Neither restarts
+//! a node.
 
 use serde_json::{Value, json};
 
@@ -16,7 +17,8 @@ use crate::platform::Dependents;
 const ROLLING_BACK: &str = "ottla.dev/rolling-back";
 
 impl Procedure<'_> {
-    /// The KafkaCluster is created last, so that its existence proves the other steps.
+    /// Pauses the source (`pauses`) and transfers its objects to the operator (`handovers`). The KafkaCluster
+    /// is created last, so that its existence implies that the other steps are done.
     pub(super) fn prepare(&self) -> Result<()> {
         let plan = self.plan;
         if self.is_rolling_back()? {
@@ -75,7 +77,8 @@ impl Procedure<'_> {
         Ok(())
     }
 
-    /// Lets old and new nodes reach each other. They select only pods that other policies already isolate.
+    /// NetworkPolicies that let old and new nodes reach each other. They select only pods that other policies
+    /// already isolate.
     pub(super) fn bridge_policies(&self) -> Vec<Value> {
         let plan = self.plan;
         let (key, value) = self.plan.source.pod_label();
@@ -126,7 +129,7 @@ impl Procedure<'_> {
         self.clean_up()
     }
 
-    /// Removes what only the procedure needs. The plan goes last.
+    /// Removes the temporary objects and annotations. The plan's Secret is deleted last.
     pub(super) fn clean_up(&self) -> Result<()> {
         for policy in self.bridge_policies() {
             self.platform.delete(NETWORK_POLICIES, policy.name(), Dependents::Delete)?;

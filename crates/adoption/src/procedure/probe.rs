@@ -28,7 +28,7 @@ fn endpoint(
     NodeEndpoint { pod: pod(progress, node), port, credentials: listener.credentials.clone() }
 }
 
-/// Why a pod does not run. A node that is given back takes its log with it.
+/// Why a pod is not running. Includes its last log line, because a rollback deletes the pod and its log.
 fn failure(pod: &Value) -> String {
     let container = pod.at("/status/containerStatuses/0");
     let details = [
@@ -73,7 +73,7 @@ impl Procedure<'_> {
         self.problem_of(progress, Some(node.id))
     }
 
-    /// Every broker is asked, because one that is cut off from the others reports stale metadata.
+    /// Queries every broker, because a partitioned broker reports stale metadata.
     fn problem_of(&self, progress: Progress, ignored: Option<i32>) -> Obstacle {
         if let Some(problem) = self.unready_pod(&progress, ignored)? {
             return Ok(Some(problem));

@@ -1,4 +1,4 @@
-//! The progress of an adoption, as `spec.adoption` records it.
+//! The progress of an adoption (in-place migration), as recorded in `spec.adoption`.
 
 use ottla_api::cluster::{AdoptedNodeState, AdoptionPhase};
 use ottla_api::conditions::{self, ConditionType};
@@ -64,14 +64,14 @@ impl Progress {
         self.0.status.as_ref().is_some_and(|status| status.observed_generation == self.0.metadata.generation)
     }
 
-    /// The message of a condition, unless it has the `wanted` status.
+    /// The message of a condition, unless it has the `expected` status.
     pub fn unmet(&self, type_: ConditionType, wanted: bool) -> Option<String> {
         let all = self.0.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
         let message = conditions::find(type_, all).map_or("", |condition| condition.message.as_str());
         (conditions::is_true(type_, all) != wanted).then(|| message.to_owned())
     }
 
-    /// Whether the operator has yet to accept the current spec.
+    /// The reason why the operator has not accepted the current spec, if any.
     pub fn operator_obstacle(&self) -> Option<String> {
         if !self.is_observed() {
             return Some(

@@ -1,4 +1,6 @@
-//! `spec.adoption`: what a cluster has inherited from Strimzi or Bitnami, and how far its adoption is.
+//! `spec.adoption`: the progress of an in-place migration from Strimzi or Bitnami, and the names and PVCs
+//! inherited from the old cluster. A node is `returning` while it is rolled back. The commit is the final,
+//! irreversible step.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;

@@ -1,4 +1,7 @@
 //! `spec.backup`, `spec.restore` and their status.
+//!
+//! A restore point ("point") is a time to which the cluster can be restored. A retention hold suspends
+//! `retention.ms` for restored records. A drill is a scheduled test restore.
 
 use crate::{duration, ids::CLUSTER_ID, object_store::OBJECT_NAME};
 use schemars::JsonSchema;
@@ -146,7 +149,7 @@ pub struct RetentionHoldStatus {
 }
 
 impl RestoreStatus {
-    /// Whether a topic is being downloaded, is held, or lacks records.
+    /// Whether any topic is being downloaded, has a retention hold, or has lost records.
     pub fn affects_topics(&self) -> bool {
         self.downloading_topics > 0 || self.held_topics.is_some() || self.lost_offsets.is_some()
     }

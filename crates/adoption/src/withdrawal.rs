@@ -30,13 +30,18 @@ pub(crate) struct Withdrawal {
 
 impl Withdrawal {
     /// `acls` and `passwords` are all ACLs and all SCRAM-SHA-512 users in Kafka.
-    pub fn new(old: &StrimziUsers, members: &Members, acls: Vec<AclBinding>, passwords: Vec<String>) -> Self {
+    pub fn new(
+        strimzi_users: &StrimziUsers,
+        resources: &Members,
+        acls: Vec<AclBinding>,
+        passwords: Vec<String>,
+    ) -> Self {
         let mut users = BTreeMap::<String, Vec<&KafkaUser>>::new();
-        for user in members.users() {
+        for user in resources.users() {
             users.entry(user.username()).or_default().push(user);
         }
 
-        let mut withdrawal = Self::default();
+        let mut revocation = Self::default();
         for acl in acls {
             let name = acl.principal.strip_prefix("User:").unwrap_or_default();
             let declared = users.get(name).into_iter().flatten().flat_map(|user| &user.spec.authorization);
@@ -44,27 +49,27 @@ impl Withdrawal {
                 continue;
             }
             if acl.permission_type == ALLOW
-                && old.with_acls.contains(name.strip_prefix("CN=").unwrap_or(name))
+                && strimzi_users.with_acls.contains(name.strip_prefix("CN=").unwrap_or(name))
             {
-                withdrawal.acls.push(acl);
+                revocation.acls.push(acl);
             } else {
-                withdrawal.kept.insert(acl.principal);
+                revocation.kept.insert(acl.principal);
             }
         }
 
         for name in passwords {
             // Deleting a user's Secret is how a password is rotated in Strimzi.
             let is_declared = users.get(&name).into_iter().flatten().any(|user| has_password(user));
-            if is_declared && !members.lacking_password.contains(&name) {
+            if is_declared && !resources.lacking_password.contains(&name) {
                 continue;
             }
-            if old.with_acls.contains(&name) || old.without_acls.contains(&name) {
-                withdrawal.passwords.push(name);
+            if strimzi_users.with_acls.contains(&name) || strimzi_users.without_acls.contains(&name) {
+                revocation.passwords.push(name);
             } else {
-                withdrawal.kept.insert(format!("User:{name}"));
+                revocation.kept.insert(format!("User:{name}"));
             }
         }
-        withdrawal
+        revocation
     }
 }
 
@@ -147,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_users_removed_acls_and_a_former_principal_are_withdrawn() {
+    fn revokes_deleted_users_removed_acls_and_a_previous_principal() {
         let mut old = StrimziUsers::default();
         old.add(&["ada", "bob"].map(|name| reconciled(name, &json!({"authorization": {}}))));
         let removed = vec![write("ada", "ledger"), write("CN=ada", "orders"), write("bob", "orders")];
@@ -170,10 +175,10 @@ mod tests {
         let deny = AclBinding { permission_type: 2, ..write("ada", "orders") };
         let acls = vec![deny, write("bob", "orders"), write("eve", "orders")];
 
-        let kept = ["ada", "bob", "eve", "max"].map(|name| format!("User:{name}")).into();
+        let retained_principals = ["ada", "bob", "eve", "max"].map(|name| format!("User:{name}")).into();
         assert_eq!(
             Withdrawal::new(&old, &members(), acls, vec!["max".to_owned()]),
-            Withdrawal { kept, ..Withdrawal::default() }
+            Withdrawal { kept: retained_principals, ..Withdrawal::default() }
         );
     }
 
@@ -190,10 +195,10 @@ mod tests {
     }
 
     #[test]
-    fn a_password_whose_secret_was_deleted_is_withdrawn() {
+    fn revokes_a_password_whose_secret_was_deleted() {
         let mut old = StrimziUsers::default();
         old.add(&[reconciled("ada", &json!({}))]);
-        let members = Members { lacking_password: ["ada".to_owned()].into(), ..members() };
-        assert_eq!(Withdrawal::new(&old, &members, Vec::new(), vec!["ada".to_owned()]).passwords, ["ada"]);
+        let resources = Members { lacking_password: ["ada".to_owned()].into(), ..members() };
+        assert_eq!(Withdrawal::new(&old, &resources, Vec::new(), vec!["ada".to_owned()]).passwords, ["ada"]);
     }
 }

@@ -41,14 +41,14 @@ impl Survey {
         credentials: &dyn Fn(&SourceNode, &str, &str) -> Result<NodeCredentials>,
     ) -> Result<Self> {
         let listener = |has_role: fn(&SourceNode) -> bool, key: &str, mechanism: &str| {
-            let found = nodes.iter().find(|node| has_role(node)).and_then(|node| {
+            let node_and_address = nodes.iter().find(|node| has_role(node)).and_then(|node| {
                 Some((
                     node,
                     node.addresses("listeners")
                         .find(|address| address.0.eq_ignore_ascii_case(node.get(key)))?,
                 ))
             });
-            let Some((node, (name, _, port))) = found else {
+            let Some((node, (name, _, port))) = node_and_address else {
                 return refuse(format!("no running node has exactly one listener in {key}: set it first"));
             };
             Ok(InterNodeListener { credentials: credentials(node, &name, mechanism)?, name, port })
@@ -135,7 +135,7 @@ pub(super) fn selects(service: &Value, node: &SourceNode) -> bool {
 
 /// Whether a `LabelSelector` matches a pod.
 pub(super) fn matches(selector: &Value, pod: &Value) -> bool {
-    let holds = |term: &Value| {
+    let is_satisfied = |term: &Value| {
         let value = pod.label(term.text("/key"));
         let is_listed = value.is_some_and(|value| term.items("/values").iter().any(|listed| listed == value));
         match term.text("/operator") {
@@ -145,5 +145,6 @@ pub(super) fn matches(selector: &Value, pod: &Value) -> bool {
             _ => value.is_none(),
         }
     };
-    pod.has_labels(&selector.entries("/matchLabels")) && selector.items("/matchExpressions").iter().all(holds)
+    pod.has_labels(&selector.entries("/matchLabels"))
+        && selector.items("/matchExpressions").iter().all(is_satisfied)
 }

@@ -105,12 +105,12 @@ impl Procedure<'_> {
 
     fn unsettled(&self) -> Obstacle {
         let progress = self.progress()?;
-        let wanted = [
+        let expected_conditions = [
             (ConditionType::Ready, true),
             (ConditionType::Progressing, false),
             (ConditionType::ConfigurationApplied, true),
         ];
-        let unmet = wanted.into_iter().find_map(|(type_, status)| progress.unmet(type_, status));
+        let unmet = expected_conditions.into_iter().find_map(|(type_, status)| progress.unmet(type_, status));
         Ok(progress.operator_obstacle().or(unmet))
     }
 
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_commit_ends_the_super_users_of_dedicated_controllers() {
+    fn commit_removes_super_user_overrides() {
         let spec = |overrides: Value| -> KafkaClusterSpec {
             serde_json::from_value(json!({"nodePools": [], "listeners": [], "nodeConfig": overrides}))
                 .unwrap()

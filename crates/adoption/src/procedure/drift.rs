@@ -50,10 +50,10 @@ impl Procedure<'_> {
     fn remove_overrides_of(&self, node: &PlannedNode) -> Result<()> {
         let progress = self.progress()?;
         let broker = self.broker_endpoint(&progress, node);
-        let wanted = properties(progress.spec(), node.id);
+        let spec_properties = properties(progress.spec(), node.id);
 
         for key in self.platform.broker_config(&broker, node.id)?.dynamic.keys() {
-            if wanted.contains_key(key) && !is_cluster_wide(key) {
+            if spec_properties.contains_key(key) && !is_cluster_wide(key) {
                 self.platform.delete_broker_config(&broker, node.id, key)?;
             }
         }
@@ -78,10 +78,10 @@ fn properties(spec: &KafkaClusterSpec, node: i32) -> KafkaProperties {
     let adopted =
         spec.adoption.iter().flat_map(|adoption| &adoption.nodes).find(|adopted| adopted.id == node);
     let pool = spec.node_pools.iter().filter(|pool| adopted.is_some_and(|adopted| adopted.pool == pool.name));
-    let own = spec.node_config.iter().filter(|entry| entry.node == node);
+    let node_overrides = spec.node_config.iter().filter(|entry| entry.node == node);
 
     let mut all = spec.config.rendered().unwrap_or_default();
-    for overrides in pool.map(|pool| &pool.config).chain(own.map(|entry| &entry.config)) {
+    for overrides in pool.map(|pool| &pool.config).chain(node_overrides.map(|entry| &entry.config)) {
         all.extend(overrides.rendered().unwrap_or_default());
     }
     all
@@ -92,10 +92,12 @@ fn drift<'a>(
     node: i32,
     dynamic: &'a KafkaProperties,
 ) -> Option<(&'a String, &'a String)> {
-    let wanted = properties(spec, node);
+    let spec_properties = properties(spec, node);
     dynamic.iter().find(|(key, value)| {
         classify(key, value) == PropertyClass::Portable
-            && wanted.get(*key).is_none_or(|desired| normalized(key, desired) != normalized(key, value))
+            && spec_properties
+                .get(*key)
+                .is_none_or(|desired| normalized(key, desired) != normalized(key, value))
     })
 }
 
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn spaces_in_a_list_are_no_drift() {
+    fn whitespace_in_a_list_is_not_drift() {
         const KEY: &str = "ssl.enabled.protocols";
         let dynamic = KafkaProperties::from([(KEY.to_owned(), "TLSv1.3, TLSv1.2".to_owned())]);
         assert!(drift(&typed(&json!({"config": {KEY: "TLSv1.3,TLSv1.2"}})), 0, &dynamic).is_none());

@@ -60,10 +60,12 @@ impl Procedure<'_> {
             true => self.plan.source.pod_label(),
             false => (CLUSTER_LABEL, self.plan.name().to_owned()),
         };
-        let intruder = probe_pod(node, &json!({key: value}));
-        self.wait_until("the admission policy protects the PVCs", || match self.platform.dry_run(&intruder) {
-            Err(error) if error.to_string().contains(&name) => Ok(None),
-            result => result.map(|()| Some("a second pod could still mount them".to_owned())),
+        let forbidden_pod = probe_pod(node, &json!({key: value}));
+        self.wait_until("the admission policy protects the PVCs", || {
+            match self.platform.dry_run(&forbidden_pod) {
+                Err(error) if error.to_string().contains(&name) => Ok(None),
+                result => result.map(|()| Some("a second pod could still mount them".to_owned())),
+            }
         })
     }
 
@@ -107,11 +109,12 @@ fn operations(kind: &str, is_migrating: bool) -> &'static [&'static str] {
 }
 
 fn spec(plan: &AdoptionPlan, adopted_count: usize, is_migrating: bool) -> Value {
-    let mut guarded = plan.guarded.clone();
-    guarded.extend([(CLUSTERS.to_owned(), plan.name().to_owned()), (SECRETS.to_owned(), plan.secret_name())]);
-    guarded.retain(|(kind, _)| !operations(kind, is_migrating).is_empty());
+    let mut protected_objects = plan.guarded.clone();
+    protected_objects
+        .extend([(CLUSTERS.to_owned(), plan.name().to_owned()), (SECRETS.to_owned(), plan.secret_name())]);
+    protected_objects.retain(|(kind, _)| !operations(kind, is_migrating).is_empty());
 
-    let kinds: BTreeSet<_> = guarded.iter().map(|(kind, _)| kind.as_str()).collect();
+    let kinds: BTreeSet<_> = protected_objects.iter().map(|(kind, _)| kind.as_str()).collect();
     let rule = |kind: &str| {
         let (plural, group) = kind.split_once('.').unwrap_or((kind, ""));
         json!({
@@ -119,13 +122,13 @@ fn spec(plan: &AdoptionPlan, adopted_count: usize, is_migrating: bool) -> Value 
             "apiVersions": ["*"],
             "resources": [plural, format!("{plural}/scale")],
             "operations": operations(kind, is_migrating),
-            "resourceNames": Vec::from_iter(guarded.iter().filter(|object| object.0 == kind).map(|object| &object.1)),
+            "resourceNames": Vec::from_iter(protected_objects.iter().filter(|object| object.0 == kind).map(|object| &object.1)),
         })
     };
     let pods =
         json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"]});
 
-    let claims =
+    let pvc_names =
         |nodes: &[PlannedNode]| json!(Vec::from_iter(nodes.iter().flat_map(|node| &node.claims))).to_string();
     let (adopted, old) = plan.nodes.split_at(adopted_count.min(plan.nodes.len()));
 
@@ -135,7 +138,7 @@ fn spec(plan: &AdoptionPlan, adopted_count: usize, is_migrating: bool) -> Value 
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": plan.namespace()}},
             "resourceRules": Vec::from_iter(kinds.into_iter().map(rule).chain([pods])),
         },
-        "variables": [{"name": "adopted", "expression": claims(adopted)}, {"name": "old", "expression": claims(old)}],
+        "variables": [{"name": "adopted", "expression": pvc_names(adopted)}, {"name": "old", "expression": pvc_names(old)}],
         "validations": validations(plan, is_migrating),
     })
 }
@@ -151,11 +154,11 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
     };
 
     let annotation = |object, key| format!("{object}.metadata.?annotations[?'{key}'].orValue('')");
-    let [mark, old_mark] = ["object", "oldObject"].map(|object| annotation(object, WRITE_MARK));
+    let [bypass, old_bypass] = ["object", "oldObject"].map(|object| annotation(object, WRITE_MARK));
     let [pause, old_pause] = ["object", "oldObject"].map(|object| annotation(object, PAUSE));
     let unchanged = format!(
         "request.operation == 'CREATE' || namespaceObject.status.phase == 'Terminating' || \
-         (request.operation == 'UPDATE' && (!({mark} in ['', {old_mark}]) || ({pause} == {old_pause} && \
+         (request.operation == 'UPDATE' && (!({bypass} in ['', {old_bypass}]) || ({pause} == {old_pause} && \
          dyn(object).?spec == dyn(oldObject).?spec && dyn(object).?data == dyn(oldObject).?data)))"
     );
 

@@ -22,48 +22,55 @@ impl Procedure<'_> {
     /// Repeats the checks of preflight, because topics and users may have changed since.
     pub(super) fn check_members(&self) -> Result<()> {
         let mut findings = Findings::default();
-        let members = Members::read(self.platform, self.plan, &self.any_broker()?, &mut findings)?;
-        members.dry_run(self.platform, &mut findings);
+        let topics_and_users = Members::read(self.platform, self.plan, &self.any_broker()?, &mut findings)?;
+        topics_and_users.dry_run(self.platform, &mut findings);
         require_none(findings.refusals)
     }
 
     pub(super) fn create_members(&self) -> Result<()> {
         let broker = self.any_broker()?;
         let mut findings = Findings::default();
-        let members = Members::read(self.platform, self.plan, &broker, &mut findings)?;
+        let topics_and_users = Members::read(self.platform, self.plan, &broker, &mut findings)?;
         require_none(findings.refusals)?;
         findings.notes.iter().for_each(|note| self.platform.say(&format!("note: {note}")));
 
         // Revoke first, so that the operator can then replace a revoked password.
         if self.plan.source.kind == SourceKind::Strimzi {
-            self.withdraw_access(&members, &broker)?;
+            self.withdraw_access(&topics_and_users, &broker)?;
         }
 
-        for user in members.users().filter(|user| members.adopted_users.contains(&user.name_any())) {
+        for user in
+            topics_and_users.users().filter(|user| topics_and_users.adopted_users.contains(&user.name_any()))
+        {
             self.hand_over_secret(user)?;
         }
-        for (kind, manifests) in members.manifests() {
+        for (kind, manifests) in topics_and_users.manifests() {
             for manifest in manifests {
                 self.platform.say(&format!("creating {kind}/{}", manifest.name()));
                 self.platform.create(kind, &manifest)?;
             }
         }
-        self.wait_until("all KafkaUsers are Ready", || self.unready_user(&members.adopted_users))
+        self.wait_until("all KafkaUsers are Ready", || self.unready_user(&topics_and_users.adopted_users))
     }
 
-    fn withdraw_access(&self, members: &Members, broker: &NodeEndpoint) -> Result<()> {
-        let mut old = self.plan.strimzi_users.clone();
-        old.add(&of_strimzi(self.platform, self.plan, STRIMZI_USERS)?);
+    fn withdraw_access(&self, topics_and_users: &Members, broker: &NodeEndpoint) -> Result<()> {
+        let mut strimzi_users = self.plan.strimzi_users.clone();
+        strimzi_users.add(&of_strimzi(self.platform, self.plan, STRIMZI_USERS)?);
         let credentials = self.platform.scram_credentials(broker)?.into_iter();
         let passwords =
             credentials.filter(|(_, mechanism)| mechanism == "SCRAM-SHA-512").map(|(user, _)| user);
-        let withdrawal = Withdrawal::new(&old, members, self.platform.acls(broker)?, passwords.collect());
+        let revocation = Withdrawal::new(
+            &strimzi_users,
+            topics_and_users,
+            self.platform.acls(broker)?,
+            passwords.collect(),
+        );
 
-        for user in &withdrawal.passwords {
+        for user in &revocation.passwords {
             self.platform.say(&format!("deleting the withdrawn password of User:{user}"));
             self.platform.delete_scram_sha_512(broker, user)?;
         }
-        for acl in &withdrawal.acls {
+        for acl in &revocation.acls {
             self.platform
                 .say(&format!("deleting a withdrawn ACL of {} on {}", acl.principal, acl.resource_name));
             self.platform.delete_acl(broker, acl)?;
@@ -71,14 +78,14 @@ impl Procedure<'_> {
 
         let allow_everyone =
             self.plan.cluster.spec.config.0.get(ALLOW_EVERYONE).and_then(|value| value.as_str());
-        if !withdrawal.acls.is_empty()
+        if !revocation.acls.is_empty()
             && allow_everyone.is_some_and(|value| value.eq_ignore_ascii_case("true"))
         {
             self.platform.say(&format!(
                 "warning: {ALLOW_EVERYONE} is true, so a resource that has no ACL left is open to all clients"
             ));
         }
-        for principal in &withdrawal.kept {
+        for principal in &revocation.kept {
             self.platform.say(&format!(
                 "warning: {principal} keeps a password or ACLs that no KafkaUser declares; check them with \
                  kafka-configs.sh and kafka-acls.sh"
@@ -108,16 +115,16 @@ impl Procedure<'_> {
         let mut failures = Vec::new();
         for user in resources::list::<KafkaUser>(self.platform, USERS)? {
             let name = user.name_any();
-            let found = user.status.unwrap_or_default().conditions;
-            if !adopted.contains(&name) || conditions::is_ready(&found) {
+            let user_conditions = user.status.unwrap_or_default().conditions;
+            if !adopted.contains(&name) || conditions::is_ready(&user_conditions) {
                 continue;
             }
 
-            let message = conditions::find(ConditionType::Ready, &found)
+            let message = conditions::find(ConditionType::Ready, &user_conditions)
                 .map_or("", |condition| condition.message.as_str());
             let problem = format!("{USERS}/{name}: {message}");
             if self.plan.source.kind == SourceKind::Bitnami
-                || !conditions::is_true(ConditionType::Degraded, &found)
+                || !conditions::is_true(ConditionType::Degraded, &user_conditions)
             {
                 return Ok(Some(problem));
             }
@@ -144,6 +151,6 @@ impl Procedure<'_> {
     }
 }
 
-fn require_none(refusals: BTreeSet<String>) -> Result<()> {
-    if refusals.is_empty() { Ok(()) } else { refuse(Vec::from_iter(refusals).join("\n")) }
+fn require_none(blockers: BTreeSet<String>) -> Result<()> {
+    if blockers.is_empty() { Ok(()) } else { refuse(Vec::from_iter(blockers).join("\n")) }
 }

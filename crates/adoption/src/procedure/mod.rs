@@ -72,9 +72,9 @@ impl Procedure<'_> {
     pub fn roll_back(&self) -> Result<()> {
         if let Some(progress) = self.progress_if_created()? {
             progress.require_migrating()?;
-            let taken =
+            let migrated_nodes =
                 self.plan.nodes.iter().rev().filter(|node| progress.state(node) != AdoptedNodeState::Source);
-            taken.into_iter().try_for_each(|node| self.roll_back_node(node))?;
+            migrated_nodes.into_iter().try_for_each(|node| self.roll_back_node(node))?;
         }
         self.restore()
     }
@@ -82,21 +82,21 @@ impl Procedure<'_> {
     /// Polls until `check` returns `None`. Failed requests are retried.
     fn wait_until(&self, goal: &str, check: impl Fn() -> Obstacle) -> Result<()> {
         let start = self.platform.now();
-        let mut reported = start;
+        let mut last_report = start;
         loop {
-            let obstacle = match check() {
+            let reason = match check() {
                 Ok(None) => return Ok(()),
-                Ok(Some(obstacle)) | Err(AdoptionError::Request(obstacle)) => obstacle,
+                Ok(Some(reason)) | Err(AdoptionError::Request(reason)) => reason,
                 Err(error) => return Err(error),
             };
 
             let now = self.platform.now();
             if now - start >= self.timing.timeout.into() {
-                return Err(AdoptionError::Timeout { goal: goal.to_owned(), obstacle });
+                return Err(AdoptionError::Timeout { goal: goal.to_owned(), obstacle: reason });
             }
-            if now - reported >= PROGRESS_SECONDS {
-                self.platform.say(&format!("  waiting until {goal}: {obstacle}"));
-                reported = now;
+            if now - last_report >= PROGRESS_SECONDS {
+                self.platform.say(&format!("  waiting until {goal}: {reason}"));
+                last_report = now;
             }
 
             self.platform.sleep(POLL_SECONDS);

@@ -79,7 +79,7 @@ impl Procedure<'_> {
     }
 
     pub(super) fn roll_back_node(&self, node: &PlannedNode) -> Result<()> {
-        let kept = self.position(node);
+        let adopted_count = self.position(node);
         let state = self.progress()?.state(node);
         self.platform.say(&format!("node {}: giving it back to pod {}", node.id, node.old_pod));
 
@@ -98,16 +98,16 @@ impl Procedure<'_> {
         self.wait_for_deletion(PODS, &node.new_pod())?;
 
         self.undo(&node.services)?;
-        self.fence(node, kept)?;
-        self.resize_workload(node, kept)?;
-        if self.plan.nodes.iter().take(kept).all(|other| !other.is_broker) {
-            self.route_bootstrap(kept)?;
+        self.fence(node, adopted_count)?;
+        self.resize_workload(node, adopted_count)?;
+        if self.plan.nodes.iter().take(adopted_count).all(|other| !other.is_broker) {
+            self.route_bootstrap(adopted_count)?;
         }
         self.patch_if_changed(PODS, &node.old_pod, &inverse(&Value::Null, &self.bridge_labels(node)))?;
 
         self.wait_for_old_pod(node)?;
         self.wait_for_recovery(node)?;
-        self.route_bootstrap(kept)?;
+        self.route_bootstrap(adopted_count)?;
         self.advance(node, Returning, Source)
     }
 
@@ -123,8 +123,8 @@ impl Procedure<'_> {
             self.undo(&node.services)?;
             // If the PVC was never transferred to the operator, the user still manages the workload and may
             // have changed it.
-            let claim = self.platform.get(PVCS, node.claims.first().map_or("", String::as_str))?;
-            if claim.is_some_and(|pvc| pvc.label(CLUSTER_LABEL).is_some()) {
+            let first_pvc = self.platform.get(PVCS, node.claims.first().map_or("", String::as_str))?;
+            if first_pvc.is_some_and(|pvc| pvc.label(CLUSTER_LABEL).is_some()) {
                 self.resize_workload(node, 0)?;
                 self.wait_for_old_pod(node)?;
             }
@@ -188,10 +188,10 @@ impl Procedure<'_> {
 
             let crashes = pod.at("/status/containerStatuses/0/restartCount").as_u64();
             match self.unready_pod(&self.progress()?, None)? {
-                Some(obstacle) if crashes >= Some(MAX_CRASHES) => {
-                    Err(AdoptionError::Timeout { goal: goal.clone(), obstacle })
+                Some(reason) if crashes >= Some(MAX_CRASHES) => {
+                    Err(AdoptionError::Timeout { goal: goal.clone(), obstacle: reason })
                 }
-                obstacle => Ok(obstacle),
+                reason => Ok(reason),
             }
         })
     }

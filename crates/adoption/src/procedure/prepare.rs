@@ -52,17 +52,18 @@ impl Procedure<'_> {
     /// The old cluster may have changed between preflight and the pause.
     fn require_unchanged(&self) -> Result<()> {
         for node in &self.plan.nodes {
-            let peers = self.plan.nodes.iter().filter(|other| other.workload == node.workload).count();
+            let replicas = self.plan.nodes.iter().filter(|other| other.workload == node.workload).count();
             let workload = |kind| self.platform.get(kind, &node.workload).map(Option::unwrap_or_default);
             let pod = self.platform.get(PODS, &node.old_pod)?.unwrap_or_default();
             let is_same = match self.plan.source.kind {
                 SourceKind::Strimzi => {
                     let set = workload(STRIMZI_POD_SETS)?;
-                    set.items("/spec/pods").len() == peers && set.items("/spec/pods").contains(&node.manifest)
+                    set.items("/spec/pods").len() == replicas
+                        && set.items("/spec/pods").contains(&node.manifest)
                 }
                 SourceKind::Bitnami => {
                     let set = workload(STATEFUL_SETS)?;
-                    set.at("/spec/replicas") == peers
+                    set.at("/spec/replicas") == replicas
                         && pod.label("controller-revision-hash") == set.at("/status/updateRevision").as_str()
                 }
             };
@@ -143,7 +144,7 @@ impl Procedure<'_> {
     }
 
     fn is_rolling_back(&self) -> Result<bool> {
-        let stored = self.platform.get(SECRETS, &self.plan.secret_name())?;
-        Ok(stored.is_some_and(|secret| secret.annotation(ROLLING_BACK).is_some()))
+        let plan_secret = self.platform.get(SECRETS, &self.plan.secret_name())?;
+        Ok(plan_secret.is_some_and(|secret| secret.annotation(ROLLING_BACK).is_some()))
     }
 }

@@ -65,10 +65,10 @@ impl Progress {
     }
 
     /// The message of a condition, unless it has the `expected` status.
-    pub fn unmet(&self, type_: ConditionType, wanted: bool) -> Option<String> {
+    pub fn unmet(&self, type_: ConditionType, expected: bool) -> Option<String> {
         let all = self.0.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
         let message = conditions::find(type_, all).map_or("", |condition| condition.message.as_str());
-        (conditions::is_true(type_, all) != wanted).then(|| message.to_owned())
+        (conditions::is_true(type_, all) != expected).then(|| message.to_owned())
     }
 
     /// The reason why the operator has not accepted the current spec, if any.

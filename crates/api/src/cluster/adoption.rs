@@ -55,7 +55,7 @@ pub struct Adoption {
 /// requires. From `committing` on it manages the cluster. `committed` removes what only old nodes needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs, reason = "the enum's description has them")]
+#[allow(missing_docs, reason = "documented on the enum")]
 pub enum AdoptionPhase {
     Migrating,
     Committing,
@@ -114,7 +114,7 @@ pub struct AdoptedNode {
 /// new pod starts once the old one is gone. `adopted`: it is in sync. `returning`: it stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs, reason = "the enum's description has them")]
+#[allow(missing_docs, reason = "documented on the enum")]
 pub enum AdoptedNodeState {
     Source,
     Preparing,

@@ -232,7 +232,7 @@ pub struct NodeConfig {
 /// Log level. `FATAL` turns the logger off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
-#[allow(missing_docs, reason = "the words are the documentation")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum LogLevel {
     Trace,
     Debug,

@@ -80,7 +80,8 @@ impl Partition {
         self.complete_flush(&guard, &flush, flush.run(), now)
     }
 
-    /// Flushes the log and writes its resume point, if one is due. Blocks like [`Self::flush`].
+    /// Flushes the log and writes its resume point (a checkpoint that shortens crash recovery), if one is
+    /// due. Blocks like [`Self::flush`].
     pub(in crate::partition) fn write_resume_point(&self, now: TimestampMs) -> Result<(), LogError> {
         let guard = self.flushing.lock();
         let Some(flush) = self.with_log(Log::prepare_resume_point).unwrap_or(Ok(None))? else {

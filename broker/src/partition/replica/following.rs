@@ -57,7 +57,7 @@ pub enum FollowError {
     /// An earlier truncation has not been checkpointed.
     #[error("an earlier log truncation has not been written to the checkpoint files yet")]
     TruncationNotCheckpointed,
-    /// A quick append found the log locked, or would have to roll it, truncate it or write checkpoints.
+    /// A nonblocking append found the log locked, or would have to roll it, truncate it or write checkpoints.
     #[error("the append would have to wait for the disk")]
     WouldBlock,
     /// Only the reserved disk space is left.
@@ -104,10 +104,9 @@ impl Partition {
         self.append_fetched(leader_epoch, from, records, leader, AppendMode::MayBlock, now)
     }
 
-    /// As [`Self::append_as_follower`], but in either mode.
+    /// Like [`Self::append_as_follower`], but `mode` selects whether the append may block.
     ///
-    /// # Errors
-    /// Also [`FollowError::WouldBlock`] for a quick append, which then has changed nothing.
+    /// Also [`FollowError::WouldBlock`] for a nonblocking append, which then has changed nothing.
     pub fn append_fetched(
         self: &Arc<Self>,
         leader_epoch: i32,
@@ -290,7 +289,8 @@ impl Partition {
         })
     }
 
-    /// Replaces a tiered log that ends within `prefix` by one that continues after it.
+    /// If the local log ends within `prefix`, the offset range in tiered storage, empties the log and
+    /// restarts it after that range.
     ///
     /// # Errors
     /// The leader epoch has changed, or the storage failed.
@@ -367,8 +367,8 @@ impl Partition {
         self.pending_truncation.is_copy_stale()
     }
 
-    /// The offset at which `copy` diverges from the log, if it does. Resets the tracking of truncations for
-    /// the copy.
+    /// The offset at which `future_log` diverges from the log, if it does. Resets the tracking of truncations
+    /// for the future replica.
     pub(in crate::partition) fn copy_divergence(&self, copy: &Log) -> Option<Offset> {
         // The log's lock ensures that the next call sees any later truncation.
         self.read_log(|log| copy.diverging_offset(log, self.pending_truncation.take_lowest_end())).flatten()

@@ -75,7 +75,7 @@ impl Leadership {
 pub(super) struct LeadershipState {
     leadership: ArcSwap<Leadership>,
     since: AtomicI32,
-    /// The latest epoch that a successor has confirmed as ended, even if the local metadata is behind.
+    /// The latest epoch that the new leader has confirmed as ended, even if the local metadata is behind.
     superseded_epoch: AtomicI32,
 }
 

@@ -250,7 +250,7 @@ impl Partition {
         self.propose(retry);
         self.update_watermarks(role);
 
-        // A stalled leader serves fetches again once it has no successor.
+        // A leader with a stalled disk serves fetches again once no other replica can be elected.
         if self.log.directory().is_stalled() {
             self.wake_fetches();
         }

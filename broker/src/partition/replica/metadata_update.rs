@@ -1,7 +1,7 @@
 //! Applies a partition's leadership and topic settings, which change under the log's lock.
 //!
-//! If the log is locked for long, a background thread waits for it and then applies the latest update. The
-//! metadata of all other partitions goes on meanwhile.
+//! If the log is locked for long, a background thread waits for it and then applies the latest update.
+//! Metadata updates of other partitions are not delayed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,11 +100,11 @@ impl Partition {
         }
     }
 
-    /// Takes the role that `leadership` gives this broker. A leader's epoch begins where the log ends when it
-    /// is elected, whether it appends or not (KIP-101).
+    /// Becomes leader or follower according to `leadership`. A leader's epoch starts at its log end offset at
+    /// the election, whether it appends or not (KIP-101).
     pub(super) fn enter(&self, log: &mut Log, leadership: Leadership) {
         if !leadership.continues(&self.leadership_state.leadership()) {
-            // Another leader may take the markers that would void them.
+            // Drop the verification guards: another leader may append the markers that would invalidate them.
             self.guards.lock().clear();
         }
         if leadership.is_leader {

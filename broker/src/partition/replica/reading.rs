@@ -56,8 +56,8 @@ pub struct PartitionReader<'a> {
 impl PartitionReader<'_> {
     /// As [`Partition::read`].
     ///
-    /// # Errors
-    /// Out of range, the storage failed, `files` are needed, or this reader is outdated.
+    /// The offset is out of range, the storage failed, the read needs disk access that `files` denies, or
+    /// this snapshot is outdated.
     pub fn read(
         &self,
         mut offset: Offset,
@@ -239,7 +239,8 @@ impl Partition {
         self.log_damage(error, self.failed_reads.fetch_add(1, Ordering::Relaxed) + 1);
     }
 
-    /// Makes the next [`Partition::read`] from `offset` on stop at any wrong base offset. Waits for the disk.
+    /// Verifies the base offsets of the batches from `offset` on, so that the next [`Partition::read`] stops
+    /// at a corrupt batch. Blocks on the disk.
     pub fn check_offsets(&self, offset: Offset, max_bytes: usize) {
         // An error here occurs again in the read, and is reported there.
         drop(self.log.view().map(|log| log.check_offsets(offset, max_bytes)));
@@ -272,7 +273,8 @@ impl Partition {
         }
     }
 
-    /// One damaged batch is no reason to take the whole directory offline.
+    /// Handles a failed timestamp search. Unlike an I/O error, a corrupt batch does not take the directory
+    /// offline.
     fn search_failed(&self, error: ReadError) -> PartitionError {
         if let ReadError::Log(error) = &error
             && !matches!(error, LogError::Corrupt { .. })

@@ -87,7 +87,7 @@ impl FollowerProgress {
     }
 
     pub(super) fn is_idle_in(&self, session: &LastFetchTime) -> bool {
-        self.idle_in.as_ref().is_some_and(|own| Arc::ptr_eq(&own.0, &session.0))
+        self.idle_in.as_ref().is_some_and(|idle_session| Arc::ptr_eq(&idle_session.0, &session.0))
     }
 
     /// From now on, only fetches that read the partition count.

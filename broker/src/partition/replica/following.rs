@@ -116,9 +116,12 @@ impl Partition {
         mode: AppendMode,
         now: TimestampMs,
     ) -> Result<(), FollowError> {
-        let is_quick = matches!(mode, AppendMode::Quick);
-        let mut guard =
-            if is_quick { self.lock_briefly().ok_or(FollowError::WouldBlock)? } else { self.log.write() };
+        let is_nonblocking = matches!(mode, AppendMode::Quick);
+        let mut guard = if is_nonblocking {
+            self.lock_briefly().ok_or(FollowError::WouldBlock)?
+        } else {
+            self.log.write()
+        };
         let leadership = self.leadership();
         let log = self.follower_log(&mut guard, &leadership, leader_epoch)?;
         if log.end_offset() != from {
@@ -128,7 +131,7 @@ impl Partition {
         let mut needs_flush = false;
         if !records.is_empty() {
             if let Some(base) = overlapping_base_offset(log, &records) {
-                return Err(if is_quick {
+                return Err(if is_nonblocking {
                     FollowError::WouldBlock
                 } else {
                     FollowError::OverlappingBatch(base)
@@ -137,7 +140,7 @@ impl Partition {
 
             let refetch_from = self.marker_gaps.lock().refetch_offset(log, leader_epoch, &records);
             let truncates = refetch_from.is_some() || self.pending_truncation.uncheckpointed().is_some();
-            if is_quick && (truncates || log.rolls_for_replicated(&records, now)) {
+            if is_nonblocking && (truncates || log.rolls_for_replicated(&records, now)) {
                 return Err(FollowError::WouldBlock);
             }
 
@@ -147,7 +150,7 @@ impl Partition {
                 return Err(FollowError::Moved { asked: from, end });
             }
 
-            self.slow_writes.track(!is_quick, || self.write_fetched(log, records, now))?;
+            self.slow_writes.track(!is_nonblocking, || self.write_fetched(log, records, now))?;
             needs_flush = !leadership.durable_acks && log.should_flush(now);
         }
 
@@ -369,9 +372,10 @@ impl Partition {
 
     /// The offset at which `future_log` diverges from the log, if it does. Resets the tracking of truncations
     /// for the future replica.
-    pub(in crate::partition) fn copy_divergence(&self, copy: &Log) -> Option<Offset> {
+    pub(in crate::partition) fn copy_divergence(&self, future_log: &Log) -> Option<Offset> {
         // The log's lock ensures that the next call sees any later truncation.
-        self.read_log(|log| copy.diverging_offset(log, self.pending_truncation.take_lowest_end())).flatten()
+        self.read_log(|log| future_log.diverging_offset(log, self.pending_truncation.take_lowest_end()))
+            .flatten()
     }
 
     fn follower_log<'a>(

@@ -370,10 +370,10 @@ impl Replicas {
     }
 
     /// The lowest log start offset of all live replicas. `None` until all of them have fetched.
-    pub fn low_watermark(&self, own_start: Offset, cluster: &ClusterImage) -> Option<Offset> {
+    pub fn low_watermark(&self, leader_start: Offset, cluster: &ClusterImage) -> Option<Offset> {
         let is_live = |id: &i32| cluster.brokers.get(id).is_some_and(|broker| !broker.fenced);
         let mut live_followers = self.followers.iter().filter(|(id, _)| is_live(id));
-        live_followers.try_fold(own_start, |lowest, (_, follower)| Some(lowest.min(follower.start?)))
+        live_followers.try_fold(leader_start, |lowest, (_, follower)| Some(lowest.min(follower.start?)))
     }
 
     /// Whether the high watermark has reached this epoch's start offset. Until then, it may be below one that

@@ -100,8 +100,8 @@ impl World {
 
     /// Advances the high watermark as far as possible, and returns it.
     fn high_watermark(&mut self) -> i64 {
-        let own = LeaderEnd { log: self.end, acked: self.end };
-        let at = self.replicas.high_watermark(own, self.now, LAG, &self.image.cluster);
+        let leader_end = LeaderEnd { log: self.end, acked: self.end };
+        let at = self.replicas.high_watermark(leader_end, self.now, LAG, &self.image.cluster);
         self.high_watermark = self.high_watermark.max(at.unwrap_or(Offset::ZERO));
         self.high_watermark.0
     }
@@ -151,7 +151,7 @@ fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_
 
         session.set(Millis(lags_from));
         (world.end, world.now) = (Offset(120), Millis(lags_from));
-        assert!(world.shrink().is_none(), "between the write and its announcement");
+        assert!(world.shrink().is_none(), "between the append and on_append");
 
         world.replicas.on_append();
         session.set(Millis(lags_from + 50));
@@ -207,8 +207,8 @@ fn a_stuck_follower_is_removed_from_the_isr() {
 fn the_leaders_flushed_offset_limits_the_high_watermark() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
-    let own = LeaderEnd { log: Offset(110), acked: Offset(101) };
-    let at = world.replicas.high_watermark(own, world.now, LAG, &world.image.cluster);
+    let leader_end = LeaderEnd { log: Offset(110), acked: Offset(101) };
+    let at = world.replicas.high_watermark(leader_end, world.now, LAG, &world.image.cluster);
     assert_eq!(at, Some(Offset(101)));
 }
 
@@ -329,7 +329,7 @@ fn a_caught_up_replica_outside_the_isr_limits_the_high_watermark() {
 }
 
 #[test]
-fn a_replica_that_comes_back_after_a_moment_is_not_waited_for_until_it_has_caught_up() {
+fn a_returning_replica_does_not_limit_the_high_watermark_until_it_catches_up() {
     let mut world = World::new(&[1, 2, 3], 1);
     for replica in [2, 3] {
         world.fetch(replica, 110).unwrap();
@@ -413,7 +413,7 @@ fn shrinking_removes_only_lagging_followers() {
 
     let accepted = ProposalOutcome::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2] };
     world.replicas.complete_proposal(proposal.version, accepted);
-    assert_eq!(world.high_watermark(), 105, "the metadata may bring another minimum with it");
+    assert_eq!(world.high_watermark(), 105, "the next metadata may change min.insync.replicas");
 
     world.replicas.update(&leadership(&[1, 2], 1, 8), world.now);
     assert_eq!(world.high_watermark(), 110);
@@ -470,7 +470,7 @@ fn the_low_watermark_ignores_fenced_brokers() {
 }
 
 #[test]
-fn consumers_are_sent_to_members_that_have_the_offset() {
+fn only_isr_members_with_the_offset_are_readable() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 105).unwrap();
     world.fetch(3, 99).unwrap();
@@ -500,7 +500,7 @@ fn isr_members_count_even_if_their_brokers_are_unregistered() {
 }
 
 #[test]
-fn a_session_that_has_forgotten_the_partition_keeps_no_follower_in_sync() {
+fn a_detached_fetch_session_does_not_keep_its_follower_in_sync() {
     let mut world = World::new(&[1, 2, 3], 1);
     let sessions = [2, 3].map(|id| (id, LastFetchTime::default()));
     for (replica, session) in &sessions {

@@ -1,4 +1,5 @@
-//! The metrics of backup and restore. A broker that does neither has none of them.
+//! Backup and restore metrics, reported only by a broker that uses either. A restore point is a state that
+//! the cluster can be restored to, and a pack is a backup object that contains record batches.
 
 use std::fmt::Error;
 use std::sync::Weak;

@@ -1,5 +1,5 @@
-//! The lag of share groups, as `kafka-share-groups --describe` computes it. The share coordinator reports it,
-//! so a group without members has one, too.
+//! The lag of share groups, as `kafka-share-groups --describe` computes it. The share coordinator reports the
+//! lag, so groups without members are included.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Error;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::groups::{MAX_OFFSETS, SCRAPE_TIMEOUT};
 use crate::broker::Broker;
 
-/// Reads the share partitions that a broker coordinates. Encoding blocks.
+/// Collects the lag of the share partitions that a broker coordinates. Must run on a blocking thread.
 #[derive(Debug)]
 pub struct ShareGroupLag(pub Weak<Broker>);
 
@@ -40,7 +40,7 @@ impl Collector for ShareGroupLag {
     }
 }
 
-/// Leaves out partitions whose coordinator or leader does not answer in time.
+/// Omits partitions whose coordinator or leader does not respond in time.
 async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
     let results = broker.share_states().read_all(|states, _| states.progress(MAX_OFFSETS));
     let results = join_all(results.into_iter().map(|result| timeout(SCRAPE_TIMEOUT, result))).await;

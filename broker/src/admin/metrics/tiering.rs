@@ -1,4 +1,4 @@
-//! The metrics of tiered storage. A broker without it has none of them.
+//! Tiered storage metrics, reported only if tiered storage is enabled.
 
 use std::collections::BTreeMap;
 use std::fmt::Error;

@@ -28,31 +28,31 @@ pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut 
     let by_name: BTreeMap<_, _> =
         existing_users.iter().map(|user| (user.name_any(), is_ours(user))).collect();
 
-    let mut members = Members::default();
+    let mut result = Members::default();
     for (index, name) in plan.plain_users.keys().enumerate() {
         let user = of_chart(cluster, index, name);
-        members.adopted_users.insert(user.name_any());
+        result.adopted_users.insert(user.name_any());
         if !by_name.contains_key(&user.name_any()) {
-            members.new_users.push(user);
+            result.new_users.push(user);
         }
     }
     for old in &strimzi_users(platform, plan)? {
-        members.adopted_users.insert(resource_name(old).to_owned());
+        result.adopted_users.insert(resource_name(old).to_owned());
         if !by_name.contains_key(resource_name(old)) {
-            members.new_users.extend(translate(cluster, old, findings));
+            result.new_users.extend(translate(cluster, old, findings));
         }
     }
 
-    let conflicting_names = members.adopted_users.iter().filter(|name| by_name.get(*name) == Some(&false));
+    let conflicting_names = result.adopted_users.iter().filter(|name| by_name.get(*name) == Some(&false));
     findings.refusals.extend(conflicting_names.map(|name| name_taken(USERS, name)));
-    members.existing_users = existing_users.into_iter().filter(is_ours).collect();
+    result.existing_users = existing_users.into_iter().filter(is_ours).collect();
 
-    if !members.new_users.is_empty() {
+    if !result.new_users.is_empty() {
         let secrets =
             platform.list(SECRETS, "")?.into_iter().map(|secret| (secret.name().to_owned(), secret));
-        check_credentials(&mut members, plan, &secrets.collect(), findings);
+        check_credentials(&mut result, plan, &secrets.collect(), findings);
     }
-    Ok(members)
+    Ok(result)
 }
 
 fn strimzi_users(platform: &dyn Platform, plan: &AdoptionPlan) -> Result<Vec<Value>> {
@@ -120,12 +120,12 @@ fn translate(cluster: &str, old: &Value, findings: &mut Findings) -> Option<Kafk
 }
 
 fn check_credentials(
-    members: &mut Members,
+    result: &mut Members,
     plan: &AdoptionPlan,
     secrets: &SecretsByName,
     findings: &mut Findings,
 ) {
-    for user in &members.new_users {
+    for user in &result.new_users {
         let name = user.name_any();
         findings
             .refusals
@@ -142,7 +142,7 @@ fn check_credentials(
             findings
                 .notes
                 .insert(format!("KafkaUser/{name} has no password in a Secret, and gets a new one"));
-            members.lacking_password.insert(user.username());
+            result.lacking_password.insert(user.username());
         }
     }
 }

@@ -76,17 +76,18 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
     Survey::read(platform, name, (sets, nodes), &sasl::credentials)
 }
 
+/// Adds the source objects to the plan: the patches to apply (`pauses`, `handovers`), the objects to
 /// write-protect during the migration (`guarded`), and the objects to delete at its end (`retired`).
 pub(super) fn complete(
     platform: &dyn Platform,
-    survey: &Survey,
+    snapshot: &Survey,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    helm::retire_records(platform, survey, plan, findings)?;
-    findings.notes.extend(survey.nodes.iter().flat_map(dropped_settings));
+    helm::retire_records(platform, snapshot, plan, findings)?;
+    findings.notes.extend(snapshot.nodes.iter().flat_map(dropped_settings));
 
-    for set in &survey.workloads {
+    for set in &snapshot.workloads {
         let retain = json!({"whenDeleted": "Retain", "whenScaled": "Retain"});
         let patch = json!({"spec": {"persistentVolumeClaimRetentionPolicy": retain}});
         plan.pauses.push(ReversibleChange::new(STATEFUL_SETS, set, patch));
@@ -94,7 +95,7 @@ pub(super) fn complete(
         plan.retired.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
     }
 
-    let selector = survey.selector(&plan.source);
+    let selector = snapshot.selector(&plan.source);
     // The old PDB does not count the node that is being migrated, so a drain could stop a second node.
     for pdb in platform.list(PDBS, &selector)? {
         let patch = json!({"spec": {"maxUnavailable": 0, "minAvailable": null}});
@@ -105,25 +106,25 @@ pub(super) fn complete(
     let secrets = platform.list(SECRETS, &selector)?;
     plan.handovers.extend(secrets.iter().map(|secret| ReversibleChange::new(SECRETS, secret, never_prune())));
     plan.guarded.extend(secrets.iter().map(|secret| (SECRETS.to_owned(), secret.name().to_owned())));
-    import_logins(platform, survey, plan, findings)
+    import_logins(platform, snapshot, plan, findings)
 }
 
 fn import_logins(
     platform: &dyn Platform,
-    survey: &Survey,
+    snapshot: &Survey,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    let name = sasl_secret(&survey.name);
-    let properties = sasl::security_properties(survey, findings);
+    let name = sasl_secret(&snapshot.name);
+    let properties = sasl::security_properties(snapshot, findings);
     plan.secrets.push(json::secret(
         &name,
-        &operator_labels(&survey.name),
+        &operator_labels(&snapshot.name),
         &[("security.properties", &properties)],
     ));
 
-    plan.plain_users = sasl::plain_users(survey, findings);
-    sasl::check_scram_passwords(platform, survey, &plan.plain_users, findings)?;
+    plan.plain_users = sasl::plain_users(snapshot, findings);
+    sasl::check_scram_passwords(platform, snapshot, &plan.plain_users, findings)?;
     if !plan.plain_users.is_empty() {
         findings.notes.insert(
             "after the commit, a PLAIN user can also log in with SCRAM, and a SCRAM user with PLAIN"
@@ -132,7 +133,7 @@ fn import_logins(
     }
     findings.notes.insert(format!(
         "listener {} moves to port 9091 and admits only nodes: applications must not use it",
-        survey.replication.name
+        snapshot.replication.name
     ));
     Ok(())
 }

@@ -31,10 +31,10 @@ const GITOPS_MARKS: [&str; 4] = [
     "kustomize.toolkit.fluxcd.io/name",
 ];
 
-pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) -> Result<()> {
-    let controllers = survey.nodes.iter().filter(|node| node.is_controller());
+pub(super) fn kafka(platform: &dyn Platform, snapshot: &Survey, findings: &mut Findings) -> Result<()> {
+    let controllers = snapshot.nodes.iter().filter(|node| node.is_controller());
     let expected: BTreeSet<_> = controllers.clone().map(|node| node.id).collect();
-    let mut endpoints = controllers.map(|node| node.endpoint(&survey.controller));
+    let mut endpoints = controllers.map(|node| node.endpoint(&snapshot.controller));
     let Some((voters, active)) =
         endpoints.find_map(|endpoint| Some((platform.voters(&endpoint).ok()?, endpoint)))
     else {
@@ -45,13 +45,13 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
         findings.refusals.insert(format!(
             "the nodes' user on listener {} may not raise feature levels, which the commit does: give it \
              the ACL Alter on the cluster",
-            survey.controller.name
+            snapshot.controller.name
         ));
     }
 
-    let broker = survey.broker.endpoint(&survey.replication);
+    let broker = snapshot.broker.endpoint(&snapshot.replication);
     let metadata = platform.metadata(&broker)?;
-    let brokers = Vec::from_iter(survey.brokers().map(|node| node.id));
+    let brokers = Vec::from_iter(snapshot.brokers().map(|node| node.id));
     let problem = health::problem(&voters, &metadata, &brokers, None);
     findings.refusals.extend(
         problem.map(|problem| format!("{problem}: wait until the cluster is healthy and no partition moves")),
@@ -78,7 +78,7 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
         ));
     }
 
-    findings.refusals.extend(version_problem(survey));
+    findings.refusals.extend(version_problem(snapshot));
     check_preallocation(&configs, findings);
     Ok(())
 }
@@ -93,8 +93,8 @@ fn check_preallocation(topics: &BTreeMap<String, EffectiveConfig>, findings: &mu
     }
 }
 
-fn version_problem(survey: &Survey) -> Option<String> {
-    match survey.features.get(MetadataVersion::FEATURE).copied().unwrap_or_default() {
+fn version_problem(snapshot: &Survey) -> Option<String> {
+    match snapshot.features.get(MetadataVersion::FEATURE).copied().unwrap_or_default() {
         ..OLDEST_METADATA_VERSION => {
             Some("metadata.version is older than 3.9: upgrade Kafka and that feature first".to_owned())
         }
@@ -105,9 +105,9 @@ fn version_problem(survey: &Survey) -> Option<String> {
     }
 }
 
-pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) -> Result<()> {
+pub(super) fn kubernetes(platform: &dyn Platform, snapshot: &Survey, findings: &mut Findings) -> Result<()> {
     let mut seen = BTreeSet::new();
-    for pvc in survey.nodes.iter().flat_map(|node| &node.volumes).map(|volume| &volume.claim) {
+    for pvc in snapshot.nodes.iter().flat_map(|node| &node.volumes).map(|volume| &volume.claim) {
         let name = pvc.name();
         if !seen.insert(name) || *pvc.at("/spec/accessModes") != json!(["ReadWriteOnce"]) {
             findings
@@ -118,7 +118,7 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
 
     for (kind, field) in [(HPAS, "/spec/scaleTargetRef/name"), (VPAS, "/spec/targetRef/name")] {
         let is_target =
-            |name: &str| survey.nodes.iter().any(|node| node.workload == name || node.pool == name);
+            |name: &str| snapshot.nodes.iter().any(|node| node.workload == name || node.pool == name);
         for scaler in platform.list(kind, "")?.iter().filter(|scaler| is_target(scaler.text(field))) {
             findings
                 .refusals
@@ -127,15 +127,15 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
     }
 
     let top_level_objects =
-        if survey.kafka.is_null() { &survey.workloads } else { std::slice::from_ref(&survey.kafka) };
+        if snapshot.kafka.is_null() { &snapshot.workloads } else { std::slice::from_ref(&snapshot.kafka) };
     findings.refusals.extend(top_level_objects.iter().filter_map(gitops_problem));
 
     for kind in [PVCS, SECRETS] {
-        if let Some(object) = platform.list(kind, &format!("{CLUSTER_LABEL}={}", survey.name))?.first() {
+        if let Some(object) = platform.list(kind, &format!("{CLUSTER_LABEL}={}", snapshot.name))?.first() {
             findings.refusals.insert(format!(
                 "{kind}/{} belongs to an earlier KafkaCluster {}: choose another name with --kafka",
                 object.name(),
-                survey.name
+                snapshot.name
             ));
         }
     }

@@ -20,11 +20,11 @@ const MAX_RELEASE_BYTES: u64 = 64 << 20;
 
 pub(super) fn retire_records(
     platform: &dyn Platform,
-    survey: &Survey,
+    snapshot: &Survey,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    let records = records(platform, survey, plan, findings)?;
+    let records = records(platform, snapshot, plan, findings)?;
     let is_kafka =
         |record: &Value| release(record).is_some_and(|decoded| decoded.at("/chart/metadata/name") == "kafka");
     if records.last().is_some_and(|record| !is_kafka(record)) {
@@ -52,13 +52,14 @@ pub(super) fn retire_records(
 /// the pods' namespace.
 fn records(
     platform: &dyn Platform,
-    survey: &Survey,
+    snapshot: &Survey,
     plan: &AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<Vec<Value>> {
     let name = &plan.source.name;
     let selector = format!("owner=helm,name={name}");
-    let release_namespace = survey.workloads.iter().find_map(|workload| workload.annotation(HELM_NAMESPACE));
+    let release_namespace =
+        snapshot.workloads.iter().find_map(|workload| workload.annotation(HELM_NAMESPACE));
     let target = release_namespace.unwrap_or(plan.namespace());
 
     let mut records = of_release(platform.list(SECRETS, &selector)?, target);

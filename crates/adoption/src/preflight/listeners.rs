@@ -20,14 +20,14 @@ use crate::json::Fields;
 const RESERVED_PORTS: [i32; 4] =
     [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::HTTP_PORT, names::ADMIN_PORT];
 
-pub(super) fn all(survey: &Survey, findings: &mut Findings) -> Vec<Listener> {
-    let listeners = survey.client_listeners(&survey.broker);
-    for node in survey.brokers() {
+pub(super) fn all(snapshot: &Survey, findings: &mut Findings) -> Vec<Listener> {
+    let listeners = snapshot.client_listeners(&snapshot.broker);
+    for node in snapshot.brokers() {
         let has_same_security = |name: &str| {
-            node.protocol(name) == survey.broker.protocol(name)
-                && authentication(node, name) == authentication(&survey.broker, name)
+            node.protocol(name) == snapshot.broker.protocol(name)
+                && authentication(node, name) == authentication(&snapshot.broker, name)
         };
-        if survey.client_listeners(node) != listeners
+        if snapshot.client_listeners(node) != listeners
             || !listeners.iter().all(|listener| has_same_security(&listener.0))
         {
             findings
@@ -35,18 +35,18 @@ pub(super) fn all(survey: &Survey, findings: &mut Findings) -> Vec<Listener> {
                 .insert("the brokers have different listeners: give all of them the same".to_owned());
         }
     }
-    listeners.iter().map(|(name, port)| listener(survey, name, *port, findings)).collect()
+    listeners.iter().map(|(name, port)| listener(snapshot, name, *port, findings)).collect()
 }
 
-fn listener(survey: &Survey, name: &str, port: u16, findings: &mut Findings) -> Listener {
+fn listener(snapshot: &Survey, name: &str, port: u16, findings: &mut Findings) -> Listener {
     let mut listener = internal(name, port);
-    listener.tls = survey.broker.protocol(name).ends_with("SSL");
+    listener.tls = snapshot.broker.protocol(name).ends_with("SSL");
     let results = [
         check_name_and_port(&listener),
-        authentication(&survey.broker, name).map(|auth| listener.authentication = auth),
-        certificate(survey, port).map(|secret| listener.certificate_secret = secret),
-        allowed_peers(survey, port).map(|peers| listener.allow_from = peers),
-        expose(&mut listener, survey, name, port),
+        authentication(&snapshot.broker, name).map(|auth| listener.authentication = auth),
+        certificate(snapshot, port).map(|secret| listener.certificate_secret = secret),
+        allowed_peers(snapshot, port).map(|peers| listener.allow_from = peers),
+        expose(&mut listener, snapshot, name, port),
     ];
     let problems = results.into_iter().filter_map(Result::err);
     findings.refusals.extend(problems.map(|why| format!("listener {name} {why}")));
@@ -138,9 +138,9 @@ fn authentication(node: &SourceNode, name: &str) -> Result<Option<Authentication
 }
 
 /// The user's own server certificate on a Strimzi listener.
-fn certificate(survey: &Survey, port: u16) -> Result<Option<String>, String> {
+fn certificate(snapshot: &Survey, port: u16) -> Result<Option<String>, String> {
     let listener =
-        survey.kafka.items("/spec/kafka/listeners").iter().find(|listener| listener.at("/port") == port);
+        snapshot.kafka.items("/spec/kafka/listeners").iter().find(|listener| listener.at("/port") == port);
     let listener = listener.unwrap_or(&Value::Null);
     if listener.at("/authentication/type") == "custom" {
         return Err("has custom authentication, which cannot be adopted: remove it first".to_owned());
@@ -155,11 +155,11 @@ fn certificate(survey: &Survey, port: u16) -> Result<Option<String>, String> {
     Ok(custom_cert.at("/secretName").as_str().map(str::to_owned))
 }
 
-fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Result<(), String> {
+fn expose(listener: &mut Listener, snapshot: &Survey, name: &str, port: u16) -> Result<(), String> {
     let service_of = |node| {
-        services::of_node(survey, node).find(|service| services::port_to(service, node, port).is_some())
+        services::of_node(snapshot, node).find(|service| services::port_to(service, node, port).is_some())
     };
-    let per_broker_services: Vec<_> = survey.brokers().filter_map(service_of).collect();
+    let per_broker_services: Vec<_> = snapshot.brokers().filter_map(service_of).collect();
     let service = per_broker_services.first().copied().unwrap_or(&Value::Null);
     let type_ = match service.text("/spec/type") {
         "NodePort" => ListenerType::Nodeport,
@@ -177,7 +177,7 @@ fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Re
         listener.metadata.annotations = load_balancer_annotations(service, &per_broker_services);
     }
 
-    for node in survey.brokers() {
+    for node in snapshot.brokers() {
         let advertised_address = node.addresses("advertised.listeners").find(|address| address.0 == name);
         let (_, host, port) =
             advertised_address.ok_or("is not advertised by every broker: advertise it first")?;
@@ -230,26 +230,26 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
 }
 
 /// The sources that today's NetworkPolicies admit to a port. An empty list stands for all.
-fn allowed_peers(survey: &Survey, port: u16) -> Result<Vec<Peer>, String> {
-    let node = &survey.broker;
+fn allowed_peers(snapshot: &Survey, port: u16) -> Result<Vec<Peer>, String> {
+    let node = &snapshot.broker;
     let covers = |rule_port: &Value| {
         let first = node.port_number(rule_port.at("/port"));
         let last = node.port_number(rule_port.at("/endPort"));
         rule_port.at("/port").is_null()
             || first.is_some_and(|first| (first..=last.unwrap_or(first)).contains(&port))
     };
-    let rules = survey.policies_of(node, "Ingress").flat_map(|policy| policy.items("/spec/ingress"));
+    let rules = snapshot.policies_of(node, "Ingress").flat_map(|policy| policy.items("/spec/ingress"));
     let rules: Vec<_> = rules
         .filter(|rule| rule.items("/ports").is_empty() || rule.items("/ports").iter().any(covers))
         .collect();
-    if survey.policies_of(node, "Ingress").next().is_none()
+    if snapshot.policies_of(node, "Ingress").next().is_none()
         || rules.iter().any(|rule| rule.items("/from").is_empty())
     {
         return Ok(Vec::new());
     }
 
     // Kafka's own pods, so that the list is never empty.
-    let match_labels = [(names::CLUSTER.to_owned(), survey.name.clone())].into();
+    let match_labels = [(names::CLUSTER.to_owned(), snapshot.name.clone())].into();
     let kafka_pods = Selector { match_labels, ..Selector::default() };
     let mut peers = vec![Peer { pod_selector: Some(kafka_pods), ..Peer::default() }];
     for peer in rules.iter().flat_map(|rule| rule.items("/from")) {

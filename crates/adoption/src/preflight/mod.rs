@@ -55,36 +55,36 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
     }
 
     let mut findings = Findings::default();
-    let survey = match source.kind {
+    let snapshot = match source.kind {
         SourceKind::Strimzi => strimzi::survey(platform, source, name)?,
         SourceKind::Bitnami => bitnami::survey(platform, source, name)?,
     };
 
-    checks::kafka(platform, &survey, &mut findings)?;
-    checks::kubernetes(platform, &survey, &mut findings)?;
-    network::check(platform, &survey, &mut findings);
+    checks::kafka(platform, &snapshot, &mut findings)?;
+    checks::kubernetes(platform, &snapshot, &mut findings)?;
+    network::check(platform, &snapshot, &mut findings);
 
-    let mut plan = common_plan(source, &survey, &mut findings);
+    let mut plan = common_plan(source, &snapshot, &mut findings);
     match source.kind {
-        SourceKind::Strimzi => strimzi::complete(platform, &survey, &mut plan, &mut findings)?,
-        SourceKind::Bitnami => bitnami::complete(platform, &survey, &mut plan, &mut findings)?,
+        SourceKind::Strimzi => strimzi::complete(platform, &snapshot, &mut plan, &mut findings)?,
+        SourceKind::Bitnami => bitnami::complete(platform, &snapshot, &mut plan, &mut findings)?,
     }
 
     // ConfigMaps are write-protected during the adoption. The other kinds are deleted at its end.
     for kind in [CONFIG_MAPS, NETWORK_POLICIES, PDBS] {
-        for object in platform.list(kind, &survey.selector(source))? {
+        for object in platform.list(kind, &snapshot.selector(source))? {
             let list = if kind == CONFIG_MAPS { &mut plan.guarded } else { &mut plan.retired };
             list.push((kind.to_owned(), object.name().to_owned()));
         }
     }
 
     let topics_and_users =
-        Members::read(platform, &plan, &survey.broker.endpoint(&survey.replication), &mut findings)?;
+        Members::read(platform, &plan, &snapshot.broker.endpoint(&snapshot.replication), &mut findings)?;
     checks::admission(platform, &plan, &topics_and_users, &mut findings)?;
     Ok((plan, findings))
 }
 
-fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings) -> AdoptionPlan {
+fn common_plan(source: &SourceCluster, snapshot: &Survey, findings: &mut Findings) -> AdoptionPlan {
     let plan_node = |node: &node::SourceNode| PlannedNode {
         id: node.id,
         is_broker: node.is_broker(),
@@ -92,30 +92,31 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
         old_pod: node.pod.name().to_owned(),
         old_pod_uid: node.pod.text("/metadata/uid").to_owned(),
         old_host: node.host(),
-        name: node.new_name(&survey.name),
+        name: node.new_name(&snapshot.name),
         claims: node.volumes.iter().map(|volume| volume.claim.name().to_owned()).collect(),
         workload: node.workload.clone(),
         manifest: Value::Null,
-        services: services::of_node(survey, node)
-            .map(|service| services::redirect(survey, service, Some(node)))
+        services: services::of_node(snapshot, node)
+            .map(|service| services::redirect(snapshot, service, Some(node)))
             .collect(),
     };
 
-    let nodes: Vec<_> = survey.nodes.iter().map(plan_node).collect();
+    let nodes: Vec<_> = snapshot.nodes.iter().map(plan_node).collect();
     let pvcs = nodes.iter().flat_map(|node| &node.claims).map(|name| (PVCS.to_owned(), name.clone()));
-    let all_services = survey.services.iter().map(|service| (SERVICES.to_owned(), service.name().to_owned()));
+    let all_services =
+        snapshot.services.iter().map(|service| (SERVICES.to_owned(), service.name().to_owned()));
 
     AdoptionPlan {
         source: source.clone(),
-        cluster: cluster(survey, findings),
-        controller: survey.controller.clone(),
-        replication: survey.replication.clone(),
+        cluster: cluster(snapshot, findings),
+        controller: snapshot.controller.clone(),
+        replication: snapshot.replication.clone(),
         pauses: Vec::new(),
-        handovers: [pools::claim_handovers(survey), services::handovers(survey, findings)].concat(),
-        bootstrap_services: services::shared(survey)
-            .map(|service| services::redirect(survey, service, None))
+        handovers: [pools::claim_handovers(snapshot), services::handovers(snapshot, findings)].concat(),
+        bootstrap_services: services::shared(snapshot)
+            .map(|service| services::redirect(snapshot, service, None))
             .collect(),
-        has_network_policy: survey.policies_of(&survey.broker, "Ingress").next().is_some(),
+        has_network_policy: snapshot.policies_of(&snapshot.broker, "Ingress").next().is_some(),
         secrets: Vec::new(),
         plain_users: Default::default(),
         guarded: pvcs.chain(all_services).collect(),
@@ -126,21 +127,21 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
     }
 }
 
-fn cluster(survey: &Survey, findings: &mut Findings) -> KafkaCluster {
+fn cluster(snapshot: &Survey, findings: &mut Findings) -> KafkaCluster {
     let config::ClusterConfig { config, node_config, authorization } =
-        config::translate(&survey.nodes, findings);
+        config::translate(&snapshot.nodes, findings);
     let adoption = Adoption {
         phase: AdoptionPhase::Migrating,
-        controller_listener: survey.controller.name.clone(),
-        replication_listener: survey.replication.name.clone(),
-        static_quorum: survey.has_static_quorum(),
-        strimzi_cluster: (!survey.kafka.is_null()).then(|| survey.kafka.name().to_owned()),
-        sasl_secret: survey.kafka.is_null().then(|| bitnami::sasl_secret(&survey.name)),
-        nodes: pools::adopted_nodes(survey, findings),
+        controller_listener: snapshot.controller.name.clone(),
+        replication_listener: snapshot.replication.name.clone(),
+        static_quorum: snapshot.has_static_quorum(),
+        strimzi_cluster: (!snapshot.kafka.is_null()).then(|| snapshot.kafka.name().to_owned()),
+        sasl_secret: snapshot.kafka.is_null().then(|| bitnami::sasl_secret(&snapshot.name)),
+        nodes: pools::adopted_nodes(snapshot, findings),
     };
     let spec = KafkaClusterSpec {
-        node_pools: pools::node_pools(survey, findings),
-        listeners: listeners::all(survey, findings),
+        node_pools: pools::node_pools(snapshot, findings),
+        listeners: listeners::all(snapshot, findings),
         authorization,
         config,
         node_config,
@@ -164,7 +165,7 @@ fn cluster(survey: &Survey, findings: &mut Findings) -> KafkaCluster {
         topic_deletion: None,
     };
 
-    let mut cluster = KafkaCluster::new(&survey.name, spec);
-    cluster.metadata.namespace = Some(survey.broker.pod.text("/metadata/namespace").to_owned());
+    let mut cluster = KafkaCluster::new(&snapshot.name, spec);
+    cluster.metadata.namespace = Some(snapshot.broker.pod.text("/metadata/namespace").to_owned());
     cluster
 }

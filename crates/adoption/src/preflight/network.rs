@@ -10,16 +10,16 @@ use crate::kinds::{NETWORK_POLICIES, PODS};
 use crate::plan::{CLUSTER_LABEL, operator_labels, pod_selector};
 use crate::platform::Platform;
 
-pub(super) fn check(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) {
-    findings.refusals.extend(survey.nodes.iter().filter_map(|node| node_problem(survey, node)));
+pub(super) fn check(platform: &dyn Platform, snapshot: &Survey, findings: &mut Findings) {
+    findings.refusals.extend(snapshot.nodes.iter().filter_map(|node| node_problem(snapshot, node)));
 
     let policies = platform.list_everywhere(NETWORK_POLICIES, "").unwrap_or_else(|error| {
         findings.notes.insert(format!("the NetworkPolicies of other namespaces were not checked: {error}"));
-        survey.network_policies.clone()
+        snapshot.network_policies.clone()
     });
-    let cluster = &survey.name;
+    let cluster = &snapshot.name;
     for policy in
-        policies.iter().filter(|policy| survey.brokers().any(|node| cuts_off(policy, &node.pod, cluster)))
+        policies.iter().filter(|policy| snapshot.brokers().any(|node| cuts_off(policy, &node.pod, cluster)))
     {
         findings.refusals.insert(format!(
             "NetworkPolicy {}/{} allows egress only to the old pods' labels: add a peer with \
@@ -70,16 +70,16 @@ fn cuts_off(policy: &Value, old: &Value, cluster: &str) -> bool {
     policy.items("/spec/egress").iter().any(|rule| admits(rule, old) && !admits(rule, &new))
 }
 
-fn node_problem(survey: &Survey, node: &SourceNode) -> Option<String> {
-    let is_isolated = |node| survey.policies_of(node, "Ingress").next().is_some();
-    if is_isolated(node) != is_isolated(&survey.broker) {
+fn node_problem(snapshot: &Survey, node: &SourceNode) -> Option<String> {
+    let is_isolated = |node| snapshot.policies_of(node, "Ingress").next().is_some();
+    if is_isolated(node) != is_isolated(&snapshot.broker) {
         return Some(
             "NetworkPolicies select only some of the nodes: make them select all or none".to_owned(),
         );
     }
 
-    let policy = survey.policies_of(node, "Egress").next()?.name();
-    let mut rules = survey.policies_of(node, "Egress").flat_map(|policy| policy.items("/spec/egress"));
+    let policy = snapshot.policies_of(node, "Egress").next()?.name();
+    let mut rules = snapshot.policies_of(node, "Egress").flat_map(|policy| policy.items("/spec/egress"));
     (!rules.any(|rule| rule.items("/to").is_empty() && rule.items("/ports").is_empty())).then(|| {
         format!(
             "NetworkPolicy {policy} restricts the nodes' egress: allow all egress of old and new pods first"

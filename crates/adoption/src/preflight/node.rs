@@ -166,11 +166,11 @@ impl SourceNode {
 
     fn volume(&self, platform: &dyn Platform, id: i32, directory: &str) -> Result<SourceVolume> {
         let pod = self.pod.name();
-        let Some((pvc_ref, path)) = self.location(directory) else {
+        let Some((pvc, path)) = self.location(directory) else {
             return refuse(format!("pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"));
         };
-        let Some(pvc_ref) = platform.get(PVCS, pvc_ref)?.filter(|pvc| !pvc.is_terminating()) else {
-            return refuse(format!("PVC {pvc_ref} is being deleted: let Kafka rebuild pod {pod} first"));
+        let Some(pvc) = platform.get(PVCS, pvc)?.filter(|pvc| !pvc.is_terminating()) else {
+            return refuse(format!("PVC {pvc} is being deleted: let Kafka rebuild pod {pod} first"));
         };
 
         let meta = read_properties(platform, pod, &format!("{directory}/meta.properties"))?;
@@ -187,7 +187,7 @@ impl SourceNode {
             ));
         }
 
-        Ok(SourceVolume { id, claim: pvc_ref, path, meta })
+        Ok(SourceVolume { id, claim: pvc, path, meta })
     }
 
     /// The PVC of a directory, and its path there.

@@ -24,9 +24,9 @@ const SCHEDULING: [&str; 6] = [
     "topologySpreadConstraints",
 ];
 
-pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<NodePool> {
+pub(super) fn node_pools(snapshot: &Survey, findings: &mut Findings) -> Vec<NodePool> {
     let mut pools = BTreeMap::new();
-    for node in &survey.nodes {
+    for node in &snapshot.nodes {
         let (first, replicas) = pools.entry(&node.pool).or_insert((node, 0));
         *replicas += 1;
 
@@ -47,10 +47,10 @@ pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<NodePo
         }
     }
 
-    pools.into_values().map(|(node, replicas)| node_pool(survey, node, replicas)).collect()
+    pools.into_values().map(|(node, replicas)| node_pool(snapshot, node, replicas)).collect()
 }
 
-fn node_pool(survey: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
+fn node_pool(snapshot: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
     let volume = |volume: &SourceVolume| Volume {
         id: volume.id,
         size: volume.claim.text("/spec/resources/requests/storage").to_owned(),
@@ -74,7 +74,7 @@ fn node_pool(survey: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
         storage,
         resources: resources
             .filter(|resources| !resources.requests.is_empty() || !resources.limits.is_empty()),
-        pod_overrides: Some(without_nulls(&json!({"spec": pod_spec(survey, node)}))),
+        pod_overrides: Some(without_nulls(&json!({"spec": pod_spec(snapshot, node)}))),
         leaving: Vec::new(),
         config: Default::default(),
         pods: Default::default(),
@@ -82,11 +82,11 @@ fn node_pool(survey: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
 }
 
 /// The old scheduling rules, and the UID and GID that own the data files.
-fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
+fn pod_spec(snapshot: &Survey, node: &SourceNode) -> Value {
     let mut fields = node.pod.entries("/spec");
     fields.retain(|key, _| SCHEDULING.contains(&key.as_str()));
     let mut spec = Value::from(fields);
-    retarget(&mut spec, &survey.name, &survey.nodes);
+    retarget(&mut spec, &snapshot.name, &snapshot.nodes);
 
     // New pods must also avoid the old ones that are left.
     for (key, old) in node.pod.entries("/spec/affinity/podAntiAffinity") {
@@ -131,9 +131,9 @@ fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
 }
 
 /// `spec.adoption.nodes`.
-pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<AdoptedNode> {
+pub(super) fn adopted_nodes(snapshot: &Survey, findings: &mut Findings) -> Vec<AdoptedNode> {
     let to_adopted_node = |node: &SourceNode| {
-        let controller = node.is_controller().then(|| controller_host(survey, node));
+        let controller = node.is_controller().then(|| controller_host(snapshot, node));
         if let Some(host) =
             controller.as_ref().filter(|host| !host.starts_with(&format!("{}.", node.pod.name())))
         {
@@ -159,24 +159,24 @@ pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Ado
             state: AdoptedNodeState::Source,
             hostname: node.pod.name().to_owned(),
             subdomain: node.pod.text("/spec/subdomain").to_owned(),
-            controller_address: controller.map(|host| format!("{host}:{}", survey.controller.port)),
+            controller_address: controller.map(|host| format!("{host}:{}", snapshot.controller.port)),
             rack: rack.map(str::to_owned),
             certificate_names: names.into_iter().collect(),
             volumes: node.volumes.iter().map(volume).collect(),
         }
     };
 
-    survey.nodes.iter().map(to_adopted_node).collect()
+    snapshot.nodes.iter().map(to_adopted_node).collect()
 }
 
-fn controller_host(survey: &Survey, node: &SourceNode) -> String {
+fn controller_host(snapshot: &Survey, node: &SourceNode) -> String {
     let id = format!("{}@", node.id);
     let pod = format!("{}.", node.pod.name());
     let voter = node.list("controller.quorum.voters").find_map(|voter| voter.strip_prefix(&id));
     let quorum_address = voter
         .or_else(|| node.list("controller.quorum.bootstrap.servers").find(|server| server.starts_with(&pod)));
     let advertised =
-        node.addresses("advertised.listeners").find(|address| address.0 == survey.controller.name);
+        node.addresses("advertised.listeners").find(|address| address.0 == snapshot.controller.name);
     let host = quorum_address
         .and_then(|address| Some(address.rsplit_once(':')?.0))
         .or(advertised.map(|address| address.1));
@@ -185,14 +185,14 @@ fn controller_host(survey: &Survey, node: &SourceNode) -> String {
 
 /// Patches that add the operator's labels and annotations to each PVC, so that it is never formatted. Setting
 /// all of them here lets a rollback remove them.
-pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
+pub(super) fn claim_handovers(snapshot: &Survey) -> Vec<ReversibleChange> {
     let patch_pvc = |node: &SourceNode, volume: &SourceVolume| {
         let labels = json!({(names::POOL): node.pool, (names::NODE): node.id.to_string()});
         let metadata = json!({
             "ownerReferences": null,
-            "labels": merged(&operator_labels(&survey.name), &labels),
+            "labels": merged(&operator_labels(&snapshot.name), &labels),
             "annotations": {
-                (names::ADOPTED_AS): names::pvc(&node.new_name(&survey.name), volume.id),
+                (names::ADOPTED_AS): names::pvc(&node.new_name(&snapshot.name), volume.id),
                 (names::CLUSTER_ID): volume.meta.get("cluster.id"),
                 (names::DIRECTORY_ID): volume.meta.get("directory.id"),
                 (names::FIRST_VOTER): "false",
@@ -202,5 +202,5 @@ pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
         });
         ReversibleChange::new(PVCS, &volume.claim, merged(&json!({"metadata": metadata}), &never_prune()))
     };
-    survey.nodes.iter().flat_map(|node| node.volumes.iter().map(|volume| patch_pvc(node, volume))).collect()
+    snapshot.nodes.iter().flat_map(|node| node.volumes.iter().map(|volume| patch_pvc(node, volume))).collect()
 }

@@ -39,10 +39,10 @@ pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str
 }
 
 /// The properties that the operator adds to each node's security config until the migration is committed.
-pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> String {
-    let internal_listeners = [&survey.controller.name, &survey.replication.name];
+pub(super) fn security_properties(snapshot: &Survey, findings: &mut Findings) -> String {
+    let internal_listeners = [&snapshot.controller.name, &snapshot.replication.name];
     let mut properties = KafkaProperties::new();
-    for node in &survey.nodes {
+    for node in &snapshot.nodes {
         let is_login = |key: &str| key.ends_with(".sasl.jaas.config") || key.starts_with("sasl.mechanism.");
         for (key, value) in node.file.iter().filter(|(key, _)| is_login(key)) {
             if properties.insert(key.clone(), value.clone()).is_some_and(|other| other != *value) {
@@ -63,7 +63,7 @@ pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> S
         }
     }
 
-    let protocols = internal_listeners.map(|name| format!("{name}:{}", survey.broker.protocol(name)));
+    let protocols = internal_listeners.map(|name| format!("{name}:{}", snapshot.broker.protocol(name)));
     properties.insert("listener.security.protocol.map".to_owned(), protocols.join(","));
 
     let escaped = |value: &str| value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r");
@@ -71,10 +71,10 @@ pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> S
 }
 
 /// The passwords by user. After the commit, every SASL listener accepts all of them.
-pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<String, String> {
-    let node = &survey.broker;
+pub(super) fn plain_users(snapshot: &Survey, findings: &mut Findings) -> BTreeMap<String, String> {
+    let node = &snapshot.broker;
     let mut first_listener_users = None;
-    for (name, _) in survey.client_listeners(node) {
+    for (name, _) in snapshot.client_listeners(node) {
         let has_plain = node
             .list(&node.listener_key(&name, "sasl.enabled.mechanisms"))
             .any(|mechanism| mechanism == "PLAIN");
@@ -100,17 +100,17 @@ pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<
 /// the two can differ.
 pub(super) fn check_scram_passwords(
     platform: &dyn Platform,
-    survey: &Survey,
+    snapshot: &Survey,
     plain_users: &BTreeMap<String, String>,
     findings: &mut Findings,
 ) -> Result<()> {
-    let node = &survey.broker;
-    for (username, mechanism) in platform.scram_credentials(&node.endpoint(&survey.replication))? {
+    let node = &snapshot.broker;
+    for (username, mechanism) in platform.scram_credentials(&node.endpoint(&snapshot.replication))? {
         let offers = |name: &str| {
             let key = node.listener_key(name, "sasl.enabled.mechanisms");
             node.protocol(name) != "PLAINTEXT" && node.list(&key).any(|enabled| enabled == mechanism)
         };
-        let listener = survey.client_listeners(node).into_iter().find(|listener| offers(&listener.0));
+        let listener = snapshot.client_listeners(node).into_iter().find(|listener| offers(&listener.0));
         let Some(((_, port), password)) = listener.zip(plain_users.get(&username).cloned()) else { continue };
 
         let problem = format!(

@@ -18,8 +18,8 @@ fn is_for_one_pod(service: &Value) -> bool {
     POD_LABELS.iter().any(|label| service.at("/spec/selector").get(label).is_some())
 }
 
-fn names_pods(survey: &Survey, service: &Value) -> bool {
-    survey.nodes.iter().any(|node| node.pod.text("/spec/subdomain") == service.name())
+fn names_pods(snapshot: &Survey, service: &Value) -> bool {
+    snapshot.nodes.iter().any(|node| node.pod.text("/spec/subdomain") == service.name())
 }
 
 /// The Service port that targets a listener's port.
@@ -30,35 +30,35 @@ pub(super) fn port_to<'a>(service: &'a Value, node: &SourceNode, port: u16) -> O
         .find(|service_port| node.port_number(service_port.at("/targetPort")) == Some(port))
 }
 
-pub(super) fn of_node<'a>(survey: &'a Survey, node: &'a SourceNode) -> impl Iterator<Item = &'a Value> {
-    survey.services.iter().filter(|service| is_for_one_pod(service) && selects(service, node))
+pub(super) fn of_node<'a>(snapshot: &'a Survey, node: &'a SourceNode) -> impl Iterator<Item = &'a Value> {
+    snapshot.services.iter().filter(|service| is_for_one_pod(service) && selects(service, node))
 }
 
 /// The bootstrap Services.
-pub(super) fn shared(survey: &Survey) -> impl Iterator<Item = &Value> {
+pub(super) fn shared(snapshot: &Survey) -> impl Iterator<Item = &Value> {
     let has_kafka_port = |service: &Value| {
-        let mut selected = survey.brokers().filter(|node| selects(service, node));
+        let mut selected = snapshot.brokers().filter(|node| selects(service, node));
         selected.any(|node| {
             node.addresses("listeners").any(|address| port_to(service, node, address.2).is_some())
         })
     };
-    survey.services.iter().filter(move |service| {
-        !is_for_one_pod(service) && !names_pods(survey, service) && has_kafka_port(service)
+    snapshot.services.iter().filter(move |service| {
+        !is_for_one_pod(service) && !names_pods(snapshot, service) && has_kafka_port(service)
     })
 }
 
 /// Points a Service at Ottla's brokers, or at one node. Target ports become numeric, because the port names
 /// differ.
-pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNode>) -> ReversibleChange {
+pub(super) fn redirect(snapshot: &Survey, service: &Value, node: Option<&SourceNode>) -> ReversibleChange {
     let mut selector = service.entries("/spec/selector");
     selector.values_mut().for_each(|value| *value = Value::Null);
-    selector.extend(pod_selector(&survey.name, node.map(|node| node.id)).entries(""));
+    selector.extend(pod_selector(&snapshot.name, node.map(|node| node.id)).entries(""));
 
     let port = |port: &Value| {
-        let number = survey.nodes.iter().find_map(|node| node.port_number(port.at("/targetPort")));
+        let number = snapshot.nodes.iter().find_map(|node| node.port_number(port.at("/targetPort")));
         let target = match number {
-            Some(old) if old == survey.controller.port => CONTROLLER_PORT,
-            Some(old) if old == survey.replication.port => REPLICATION_PORT,
+            Some(old) if old == snapshot.controller.port => CONTROLLER_PORT,
+            Some(old) if old == snapshot.replication.port => REPLICATION_PORT,
             Some(same) => same,
             None => return port.clone(),
         };
@@ -70,12 +70,12 @@ pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNod
 }
 
 /// Keeps the Services from being pruned, and lets the operator add the old pods' DNS names.
-pub(super) fn handovers(survey: &Survey, findings: &mut Findings) -> Vec<ReversibleChange> {
-    for node in &survey.nodes {
-        if !survey.services.iter().any(|service| service.name() == node.pod.text("/spec/subdomain")) {
+pub(super) fn handovers(snapshot: &Survey, findings: &mut Findings) -> Vec<ReversibleChange> {
+    for node in &snapshot.nodes {
+        if !snapshot.services.iter().any(|service| service.name() == node.pod.text("/spec/subdomain")) {
             findings.refusals.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
         }
     }
-    let patch = merged(&never_prune(), &json!({"metadata": {"annotations": {ADOPTED_BY: survey.name}}}));
-    survey.services.iter().map(|service| ReversibleChange::new(SERVICES, service, patch.clone())).collect()
+    let patch = merged(&never_prune(), &json!({"metadata": {"annotations": {ADOPTED_BY: snapshot.name}}}));
+    snapshot.services.iter().map(|service| ReversibleChange::new(SERVICES, service, patch.clone())).collect()
 }

@@ -98,19 +98,20 @@ fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result
     Ok(SourceNode { certificate_names: lasting_certificate(platform, &format!("pod {pod}"), &pem)?, ..node })
 }
 
+/// Adds the source objects to the plan: the patches to apply (`pauses`, `handovers`), the objects to
 /// write-protect during the migration (`guarded`), and the objects to delete at its end (`retired`).
 pub(super) fn complete(
     platform: &dyn Platform,
-    survey: &Survey,
+    snapshot: &Survey,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
     let cluster = plan.source.name.clone();
-    let kafka = &survey.kafka;
-    check_tls(survey, findings);
+    let kafka = &snapshot.kafka;
+    check_tls(snapshot, findings);
 
     let manifests: Vec<_> =
-        survey.workloads.iter().flat_map(|workload| workload.items("/spec/pods")).collect();
+        snapshot.workloads.iter().flat_map(|workload| workload.items("/spec/pods")).collect();
     for node in &mut plan.nodes {
         node.manifest = json!(manifests.iter().find(|manifest| manifest.name() == node.old_pod));
     }
@@ -138,7 +139,7 @@ pub(super) fn complete(
         (DEPLOYMENTS, deployments),
         (STRIMZI_KAFKAS, vec![kafka.clone()]),
         (STRIMZI_POOLS, pools),
-        (STRIMZI_POD_SETS, survey.workloads.clone()),
+        (STRIMZI_POD_SETS, snapshot.workloads.clone()),
     ] {
         plan.retired.extend(objects.iter().map(|object| (kind.to_owned(), object.name().to_owned())));
     }
@@ -159,8 +160,8 @@ pub(super) fn complete(
 
 /// Checks the TLS protocols and cipher suites. Strimzi also sets them dynamically, which overrides the spec,
 /// so they must be fixed in the source cluster.
-fn check_tls(survey: &Survey, findings: &mut Findings) {
-    for node in &survey.nodes {
+fn check_tls(snapshot: &Survey, findings: &mut Findings) {
+    for node in &snapshot.nodes {
         let protocols = node.get("ssl.enabled.protocols");
         let serves_tls12 = node.is_broker() && (protocols.is_empty() || protocols.contains("TLSv1.2"));
         for key in node.keys() {

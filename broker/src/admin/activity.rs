@@ -27,15 +27,18 @@ pub(super) fn progress(broker: &Broker) -> OffsetsReport {
     let (groups, has_all_groups) = group_progress(broker);
     let (groups, groups_fit) = limit_json_size(groups.into_iter().map(committed_offsets), MAX_SECTION_BYTES);
 
-    let mut ends = Offsets::new();
+    let mut end_offsets = Offsets::new();
     for partition in broker.partitions.all().iter().filter(|partition| partition.leadership().is_leader) {
         let name = partition.name();
-        ends.entry(name.topic.to_string()).or_default().push((name.partition, partition.high_watermark().0));
+        end_offsets
+            .entry(name.topic.to_string())
+            .or_default()
+            .push((name.partition, partition.high_watermark().0));
     }
-    let (ends, ends_fit) = limit_json_size(ends, MAX_SECTION_BYTES);
+    let (end_offsets, ends_fit) = limit_json_size(end_offsets, MAX_SECTION_BYTES);
 
     OffsetsReport {
-        ends: ends.into_iter().collect(),
+        ends: end_offsets.into_iter().collect(),
         groups,
         is_partial: !(has_all_groups && groups_fit && ends_fit),
     }
@@ -79,18 +82,18 @@ fn committed_offsets(group: GroupProgress) -> CommittedOffsets {
 
 /// Returns the items that fit into `remaining` bytes of JSON, and whether all of them fit.
 fn limit_json_size<T: Serialize>(items: impl IntoIterator<Item = T>, mut remaining: usize) -> (Vec<T>, bool) {
-    let mut kept = Vec::new();
+    let mut included_items = Vec::new();
     let mut all_fit = true;
     for item in items {
         match serde_json::to_vec(&item).ok().and_then(|text| remaining.checked_sub(text.len() + 1)) {
             Some(rest) => {
                 remaining = rest;
-                kept.push(item);
+                included_items.push(item);
             }
             None => all_fit = false,
         }
     }
-    (kept, all_fit)
+    (included_items, all_fit)
 }
 
 #[cfg(test)]

@@ -102,17 +102,19 @@ impl DepartedBrokers {
     fn take_unprobed(&self) -> Vec<(i32, Instant)> {
         let mut departed = self.0.lock();
         let mut unprobed = Vec::new();
-        for (id, left) in departed.iter_mut().filter(|(_, departure)| departure.probe == Probe::Due) {
-            left.probe = Probe::Running;
-            unprobed.push((*id, left.fenced_at));
+        for (id, departure) in departed.iter_mut().filter(|(_, departure)| departure.probe == Probe::Due) {
+            departure.probe = Probe::Running;
+            unprobed.push((*id, departure.fenced_at));
         }
         unprobed
     }
 
     /// Records a probe result, unless the broker has been fenced again since `fenced_at`.
     fn record_probe(&self, id: i32, fenced_at: Instant, result: Probe) {
-        if let Some(left) = self.0.lock().get_mut(&id).filter(|departure| departure.fenced_at == fenced_at) {
-            left.probe = result;
+        if let Some(departure) =
+            self.0.lock().get_mut(&id).filter(|departure| departure.fenced_at == fenced_at)
+        {
+            departure.probe = result;
         }
     }
 }

@@ -187,8 +187,8 @@ impl LifecycleTask {
             let desired = changes.borrow_and_update().clone();
             let mut request =
                 self.member.heartbeat(&desired, self.shared.metadata_offset.load(Ordering::Acquire));
-            let level = self.channel.image().metadata_version();
-            if !level.is_some_and(MetadataVersion::has_cordoned_log_dirs) {
+            let metadata_version = self.channel.image().metadata_version();
+            if !metadata_version.is_some_and(MetadataVersion::has_cordoned_log_dirs) {
                 request.cordoned_log_dirs = None;
             }
 
@@ -208,7 +208,7 @@ impl LifecycleTask {
                 *self.shared.stall_response.lock() = response;
             }
             let state = self.member.on_heartbeat_response(response, attempt, clock::monotonic());
-            self.shared.state.send_if_modified(|known| std::mem::replace(known, state) != state);
+            self.shared.state.send_if_modified(|current| std::mem::replace(current, state) != state);
             if state == BrokerState::MayStop {
                 return;
             }
@@ -237,7 +237,7 @@ impl LifecycleTask {
         let response = self.channel.call(move |version| downgrade_registration(request, version)).await;
         let state = self.member.on_amendment_response(response, sent);
         self.shared.epoch.store(self.member.epoch(), Ordering::Release);
-        self.shared.state.send_if_modified(|known| std::mem::replace(known, state) != state);
+        self.shared.state.send_if_modified(|current| std::mem::replace(current, state) != state);
     }
 
     /// Registers the broker. Returns false if it cannot or need not be registered.

@@ -241,11 +241,11 @@ impl BrokerMembership {
     /// old request. The log directories distinguish an earlier incarnation from another broker with the same
     /// ID: this process has locked them, so no other can be using them.
     pub(crate) fn reset_if_displaced(&mut self, registered: Option<&BrokerImage>) -> bool {
-        let own = &self.registration;
+        let registration = &self.registration;
         let is_earlier = |broker: &BrokerImage| {
             broker.epoch > self.epoch
-                && broker.incarnation_id != own.incarnation_id
-                && broker.log_dirs.iter().any(|directory| own.log_dirs.contains(directory))
+                && broker.incarnation_id != registration.incarnation_id
+                && broker.log_dirs.iter().any(|directory| registration.log_dirs.contains(directory))
         };
 
         let is_displaced = self.state == BrokerState::Removed && registered.is_some_and(is_earlier);
@@ -337,7 +337,7 @@ impl BrokerMembership {
     fn record_failure(&mut self, error: &PeerError, message: &'static str, now: Millis) -> Millis {
         let since = self.failing.as_ref().map_or(now, |(since, _)| *since);
         let reason = error.to_string();
-        if self.failing.as_ref().is_none_or(|(_, known)| *known != reason) {
+        if self.failing.as_ref().is_none_or(|(_, last_reason)| *last_reason != reason) {
             warn!(%error, "{message}");
             self.failing = Some((since, reason));
         }

@@ -350,10 +350,12 @@ const LEADER_METRICS: [LogMetric; 2] = [
 
 fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let all = broker.partitions.all();
-    let led: Vec<_> = all.iter().filter(|partition| partition.leadership().is_leader).cloned().collect();
+    let leader_partitions: Vec<_> =
+        all.iter().filter(|partition| partition.leadership().is_leader).cloned().collect();
 
     let metrics = LOG_METRICS.iter().map(|metric| (metric, &all));
-    for ((name, help, read), partitions) in metrics.chain(LEADER_METRICS.iter().map(|metric| (metric, &led)))
+    for ((name, help, read), partitions) in
+        metrics.chain(LEADER_METRICS.iter().map(|metric| (metric, &leader_partitions)))
     {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for partition in partitions {

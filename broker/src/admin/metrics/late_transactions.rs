@@ -21,7 +21,7 @@ pub(super) fn late_partitions_gauge(broker: &Broker) -> GaugeSample {
     (
         "kafka_server_replicamanager_partitionswithlatetransactionscount",
         "Partitions with a transaction that has been open for longer than the maximum timeout",
-        gauge_value(oldest.filter(|written| is_late(*written, now, max_timeout)).count()),
+        gauge_value(oldest.filter(|timestamp| is_late(*timestamp, now, max_timeout)).count()),
     )
 }
 
@@ -30,7 +30,7 @@ pub fn late_transactions(broker: &Broker) -> Vec<LateTransaction> {
     let now = clock::now();
     let max_timeout = max_transaction_timeout(broker);
     let all = broker.partitions.all();
-    let is_late = |written| is_late(written, now, max_timeout);
+    let is_late = |timestamp| is_late(timestamp, now, max_timeout);
 
     let affected = all.iter().filter(|partition| {
         partition.leadership().is_leader && partition.oldest_transaction_time().is_some_and(is_late)
@@ -54,9 +54,9 @@ fn max_transaction_timeout(broker: &Broker) -> Duration {
 }
 
 /// A record without a timestamp has an unknown age, so it never counts as late.
-fn is_late(written: TimestampMs, now: TimestampMs, max_timeout: Duration) -> bool {
-    let age = u64::try_from(now.0.saturating_sub(written.0)).map(Duration::from_millis);
-    written.0 > 0 && age.is_ok_and(|age| age > max_timeout + GRACE)
+fn is_late(timestamp: TimestampMs, now: TimestampMs, max_timeout: Duration) -> bool {
+    let age = u64::try_from(now.0.saturating_sub(timestamp.0)).map(Duration::from_millis);
+    timestamp.0 > 0 && age.is_ok_and(|age| age > max_timeout + GRACE)
 }
 
 #[cfg(test)]
@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_transaction_is_late_five_minutes_after_the_maximum_timeout() {
-        let late = |written| is_late(TimestampMs(written), TimestampMs(1_000_000), Duration::from_secs(100));
+        let late =
+            |timestamp| is_late(TimestampMs(timestamp), TimestampMs(1_000_000), Duration::from_secs(100));
         assert_eq!([599_999, 600_000, 2_000_000, -1].map(late), [true, false, false, false]);
     }
 }

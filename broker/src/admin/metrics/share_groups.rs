@@ -49,24 +49,24 @@ async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
     let progress = results.into_iter().flatten().flatten().flatten();
     let rows: Vec<_> = progress
         .take(MAX_OFFSETS)
-        .filter_map(|(key, done)| {
-            Some((key.group, (&image.topics.by_id(&key.topic_id)?.name, key.partition), done))
+        .filter_map(|(key, processed)| {
+            Some((key.group, (&image.topics.by_id(&key.topic_id)?.name, key.partition), processed))
         })
         .collect();
 
     let partitions: BTreeSet<_> = rows.iter().map(|(_, partition, _)| *partition).collect();
-    let ends = partitions.into_iter().map(async |(topic, index)| {
+    let end_offsets = partitions.into_iter().map(async |(topic, index)| {
         Some((
             (topic, index),
             timeout(SCRAPE_TIMEOUT, broker.sharing.end_offset(topic, index)).await.ok()?.ok()?,
         ))
     });
-    let ends: HashMap<_, _> = join_all(ends).await.into_iter().flatten().collect();
+    let end_offsets: HashMap<_, _> = join_all(end_offsets).await.into_iter().flatten().collect();
 
-    let lags = rows.into_iter().filter_map(|(group, (topic, partition), done)| {
+    let lags = rows.into_iter().filter_map(|(group, (topic, partition), processed)| {
         let label =
             SharePartitionLabel { sharegroup: group.to_string(), topic: topic.to_string(), partition };
-        Some((label, ends.get(&(topic, partition))?.saturating_sub(done).max(0)))
+        Some((label, end_offsets.get(&(topic, partition))?.saturating_sub(processed).max(0)))
     });
     lags.collect()
 }

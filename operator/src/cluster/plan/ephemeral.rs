@@ -1,12 +1,12 @@
-//! Decides how the pods of an ephemeral quorum are formatted.
+//! Decides how pods are formatted when the controllers use ephemeral (`emptyDir`) storage.
 //!
-//! Each pod waits at a scheduling gate. One write removes the gate and records the cluster ID and the format
-//! option on that pod, so its successor inherits nothing. The invariants:
+//! Each pod waits at a scheduling gate. A single patch removes the gate and annotates the pod with the
+//! cluster ID and the format option, so a replacement pod inherits neither. The invariants:
 //!
 //! - A new quorum starts only if no pod is past the gate. It gets a new cluster ID, which also locks out the
 //!   process of a force-deleted pod.
 //! - The directory ID of an initial voter derives from its pod's UID, so no other pod can vote with it.
-//! - Every other pod starts without a vote, and only while there is a quorum to copy from.
+//! - Every other pod starts as an observer, and only while there is a quorum to replicate from.
 
 use super::restart;
 use crate::cluster::{
@@ -28,7 +28,7 @@ const JOIN: &str = "--no-initial-controllers";
 /// Changes to pods.
 #[derive(Debug, Default)]
 pub struct EphemeralStartPlan {
-    /// Whether they start an empty cluster.
+    /// Whether the patches bootstrap a new, empty cluster.
     pub starts_empty: bool,
     /// Pod names and merge patches.
     pub patches: Vec<(String, Value)>,
@@ -57,7 +57,7 @@ pub fn waiting<'a>(
     observed.pods.iter().filter(|pod| pod::is_gated(pod) && !pod::is_terminating(pod) && stays(pod)).collect()
 }
 
-/// Plans for the `waiting` ones among all `pods`. `voters` is empty unless there is an active controller.
+/// Plans the patches that start the `gated_pods`. `voters` is empty unless there is an active controller.
 pub fn plan(
     cluster: &ValidatedCluster,
     pods: &[Pod],
@@ -110,7 +110,8 @@ fn directory_id(pod: &Pod) -> Uuid {
     Uuid::from_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
-/// The resource version keeps a delayed write from changing the decision.
+/// The patch that removes the scheduling gate. It includes the resource version, so that a delayed patch
+/// cannot overwrite a newer one.
 fn release(pod: &Pod, cluster_id: ClusterId, initial: Option<&str>) -> Value {
     let gates = pod.spec.iter().flat_map(|spec| spec.scheduling_gates.iter().flatten());
     let others: Vec<_> = gates.filter(|gate| gate.name != names::FORMAT_GATE).collect();
@@ -125,7 +126,8 @@ fn release(pod: &Pod, cluster_id: ClusterId, initial: Option<&str>) -> Value {
     })
 }
 
-/// A reboot runs the format container again. If it wiped the `emptyDir`, the pod must not regain its vote.
+/// Removes the initial voters from the format option of a formatted pod. A host reboot reruns the format
+/// container, and if it wiped the `emptyDir`, the pod must not become a voter again.
 fn end_bootstrap(pod: &Pod) -> Option<(String, Value)> {
     let is_due = identity::has_formatted(pod) && pod.annotations().get(names::FORMAT_OPTION)? != JOIN;
     let metadata =

@@ -1,9 +1,8 @@
 //! Implements `spec.mode`: selects the StatefulSets to scale down to pause a cluster, or up to resume it.
 //!
-//! Only `replicas` changes, so every node resumes with its previous template. All brokers stop together,
-//! because the active controller would deny stopping them one by one. Dedicated controllers stop last, so
-//! that they can record the brokers' shutdown. No shutdown permit is requested, because the whole cluster is
-//! stopping.
+//! Only `replicas` changes, so every node resumes with its previous template. All brokers stop together and
+//! without requesting the active controller's approval, which it would deny if they stopped one by one.
+//! Dedicated controllers stop last, so that they can record the brokers' shutdown.
 
 use crate::cluster::{
     observe::{Observed, pod},
@@ -29,7 +28,8 @@ pub struct Scale {
     pub replicas: i32,
 }
 
-/// The StatefulSets to scale now. Those `written` in the same reconciliation are scaled up by that write.
+/// The StatefulSets to scale now. `applied_nodes` are skipped on resume, because this reconciliation already
+/// applies their StatefulSets with one replica.
 pub fn plan(cluster: &ValidatedCluster, observed: &Observed, written: &BTreeSet<NodeId>) -> Vec<Scale> {
     let sets = observed.stateful_sets.iter();
     match cluster.mode {

@@ -11,7 +11,7 @@ fn record(config: &[&str], loggers: &[&str]) -> LiveStatus {
     LiveStatus { config: names(config), loggers: names(loggers) }
 }
 
-/// Two brokers with the cluster-wide defaults `all`. The second has the overrides `own`.
+/// Two brokers with the cluster-wide `defaults`. The second also has `overrides`.
 fn brokers(all: &[(&str, &str)], own: &[(&str, &str)]) -> BTreeMap<NodeId, CurrentConfig> {
     let present =
         |own| CurrentConfig { cluster_wide: values(all), per_broker: values(own), loggers: Values::new() };

@@ -16,7 +16,8 @@ use std::{
     ops::Range,
 };
 
-/// Plans as many moves as there are free slots. Returns none once the new brokers are as full as possible.
+/// Plans as many moves as there are free reassignment slots. Returns none once the new brokers have their
+/// share.
 pub fn moves(layout: &mut ReplicaLayout, new: &BTreeSet<i32>, slots: &mut MoveSlots) -> Vec<Move> {
     let new: Vec<i32> = layout.eligible_brokers().filter(|id| new.contains(id)).collect();
     let mut moves = Vec::new();

@@ -55,7 +55,7 @@ pub struct ReassignmentInputs<'a> {
     pub is_draining: bool,
     /// The measured load, if it is known.
     pub load: Option<Arc<ClusterLoad>>,
-    /// The date in UTC, for the daily budget.
+    /// The date in UTC, for the daily limit on data moved by balancing.
     pub today: String,
 }
 
@@ -107,7 +107,8 @@ impl<'a> ReassignmentInputs<'a> {
         feasible.map(|(topic, size)| (topic.clone(), *size)).chain(internal).collect()
     }
 
-    /// An increase beyond the brokers that stay would never finish, and would block scaling and balancing.
+    /// An increase beyond the number of desired brokers would never finish, and would block scaling and
+    /// balancing.
     fn is_feasible(&self, topic: &str, size: usize) -> bool {
         let mut partitions =
             self.image.topics.by_name(topic).into_iter().flat_map(|found| found.partitions.values());

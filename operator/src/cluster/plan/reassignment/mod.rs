@@ -1,10 +1,10 @@
-//! Plans partition reassignments to drain removed brokers, fill new ones, change replication factors and
-//! balance the load. The plan depends on the cluster's metadata, the desired brokers and the operator's
-//! record in the status.
+//! Plans partition reassignments to drain removed brokers, fill new brokers with their share of replicas,
+//! change replication factors and balance the load. The plan depends on the cluster's metadata, the desired
+//! brokers and the `ReassignmentStatus`.
 //!
-//! Ongoing reassignments are always read from the metadata. The operator records each of its own in the
-//! status before starting it. It treats all others as a user's, and waits for them. So it can resume after
-//! being killed at any point.
+//! Ongoing reassignments are always read from the metadata. The operator records each reassignment in the
+//! status before starting it, so it can resume after a crash at any point. It treats unrecorded reassignments
+//! as a user's, and waits for them.
 
 mod balance;
 mod drain;
@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 /// The reassignment actions of one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReassignmentPlan {
-    /// The record to write to the status before any request is sent.
+    /// The status to write before any request is sent.
     pub record: ReassignmentStatus,
     /// Configuration changes to apply before replicas move.
     pub settings: Vec<ConfigUpdate>,
@@ -54,12 +54,12 @@ pub struct ReassignmentPlan {
     pub wait_reason: Option<String>,
     /// More steps will follow soon.
     pub is_in_progress: bool,
-    /// For `status.balance`. It is written with the record, because it has the spent budget.
+    /// For `status.balance`. It is also written before any request, because it tracks the bytes moved today.
     pub balance: Option<BalanceStatus>,
 }
 
 impl ReassignmentPlan {
-    /// A plan that does nothing and keeps the existing record.
+    /// A plan that does nothing and keeps the existing status.
     pub fn waiting(resource: &Reassignment, why: impl Into<String>) -> Self {
         let record = resource.record.clone();
         let is_in_progress = !resource.record.is_empty();
@@ -142,7 +142,7 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     let is_filling = |filling: &BTreeSet<i32>| !filling.is_empty() && resource.rebalance == Rebalance::Auto;
     let is_shrinking_or_resized = is_resized || !inputs.leaving.is_empty();
     let is_balancing = balance::is_active(inputs, is_shrinking_or_resized || is_filling(&filling));
-    // A balancing move to a new broker is not one that fills it.
+    // Load-balancing moves do not count as filling, even if their target is a new broker.
     let filled = if record.balancing { &BTreeSet::new() } else { &filling };
     let ongoing = OngoingMoves::new(image, &record.partitions, &leaving, filled, &factors, is_balancing);
     let elect = elections(image, &record.partitions);
@@ -191,7 +191,7 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
 struct NextMoves {
     begin: Vec<Move>,
     wait_reason: Option<String>,
-    /// The new brokers are as full as possible.
+    /// The new brokers have received their share.
     is_filled: bool,
 }
 

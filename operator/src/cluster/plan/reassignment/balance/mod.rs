@@ -14,7 +14,7 @@ use ottla_api::balance::{BalanceMode, BalanceStatus};
 use search::{BalanceSearch, BatchLimits};
 use std::collections::BTreeSet;
 
-/// What one reconciliation does for balance.
+/// The balancing actions of one reconciliation.
 #[derive(Debug, Default)]
 pub struct BalancePlan {
     /// The moves that start now.
@@ -25,9 +25,9 @@ pub struct BalancePlan {
     pub is_active: bool,
 }
 
-/// Whether the reassignments in the operator's record are balancing steps that are still wanted. A copy
-/// keeps the partition's brokers from restarting, so it yields to everything else. `is_scaling` says that
-/// replicas are to move for another reason.
+/// Whether the reassignments recorded in the status are balancing moves that should continue. A replica move
+/// blocks restarts of the partition's brokers, so every other operation takes priority. `is_scaling` means
+/// that replicas must move for another reason.
 pub fn is_active(inputs: &ReassignmentInputs<'_>, is_scaling: bool) -> bool {
     let settings = &inputs.resource;
     let is_too_fast = |name: &String| {
@@ -44,7 +44,7 @@ pub fn is_active(inputs: &ReassignmentInputs<'_>, is_scaling: bool) -> bool {
         && !settings.record.partitions.iter().filter_map(is_too_fast).any(|too_fast| too_fast)
 }
 
-/// Plans the balancing. `is_electing` says that moved partitions still wait for their preferred leaders.
+/// Plans the balancing. `is_electing` means that moved partitions still await a preferred leader election.
 pub fn plan(
     inputs: &ReassignmentInputs<'_>,
     ongoing: &OngoingMoves,
@@ -125,7 +125,7 @@ fn obstacle(inputs: &ReassignmentInputs<'_>, ongoing: &OngoingMoves, is_scaling:
         .or_else(behind)
 }
 
-/// The steps that start now. Their bytes are charged to the budget in `status`.
+/// The moves that start now. Their size is charged to the daily data budget in `status`.
 fn batch(
     mut search: BalanceSearch,
     goals: &[Goal],

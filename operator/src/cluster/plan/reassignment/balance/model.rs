@@ -8,7 +8,7 @@ use crate::{
 use ottla_wire::Str;
 use std::collections::BTreeMap;
 
-/// What is balanced.
+/// The metric to balance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
     /// Client traffic, by changing preferred leaders.
@@ -18,12 +18,12 @@ pub enum Goal {
 }
 
 impl Goal {
-    /// How much a partition weighs.
+    /// A partition's load in this metric.
     pub fn weight(self, load: PartitionLoad) -> u64 {
         if self == Self::Traffic { load.traffic() } else { load.size }
     }
 
-    /// A smaller difference is never worth a change, so that a nearly idle cluster is left alone.
+    /// The smallest load difference that justifies a change, so that a nearly idle cluster is not rebalanced.
     pub fn floor(self) -> f64 {
         f64::from(if self == Self::Traffic { 64 << 10 } else { 64 << 20 })
     }
@@ -46,12 +46,13 @@ pub struct PartitionModel {
     /// The preferred leader comes first.
     pub replicas: Vec<i32>,
     pub load: PartitionLoad,
-    /// Whether it is excluded or internal.
+    /// Whether the partition must not move, because its topic is excluded or internal.
     pub is_fixed: bool,
 }
 
 impl PartitionModel {
-    /// What a copy must exceed to catch up. The leader's throttle also counts the in-sync followers.
+    /// The rate that the replication throttle must exceed for a new replica to catch up. The leader throttle
+    /// also counts the traffic to in-sync followers.
     pub fn replication_rate(&self) -> u64 {
         self.load.rate_in.saturating_mul(self.replicas.len() as u64)
     }
@@ -67,7 +68,8 @@ pub struct BrokerModel {
 }
 
 impl BrokerModel {
-    /// The measured free space may be older than the last batch of copies.
+    /// Caps the headroom by the planned disk usage, because the measured free space may predate the last
+    /// moves.
     fn limit_headroom(&mut self) {
         let allowed = self.space.capacity - self.space.capacity / 100 * BrokerSpace::FREE_PERCENT;
         let planned = allowed.saturating_sub(self.disk) / self.space.file_systems.max(1);
@@ -75,7 +77,7 @@ impl BrokerModel {
     }
 }
 
-/// A broker's load beside its share.
+/// A broker's load and its fair share of the total.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadLevel {
     pub id: i32,
@@ -92,7 +94,7 @@ impl LoadLevel {
 #[derive(Clone, Debug)]
 pub struct LoadModel {
     pub partitions: Vec<PartitionModel>,
-    /// The brokers that may get replicas. Others keep what they have.
+    /// The brokers that may receive replicas. Replicas on other brokers do not move.
     pub brokers: BTreeMap<i32, BrokerModel>,
     racks: BTreeMap<i32, Option<Str>>,
 }
@@ -170,7 +172,7 @@ impl LoadModel {
         self.count(step.partition, true);
     }
 
-    /// Each broker's load and what it weighs in the shares: all are equal for traffic.
+    /// Each broker's ID, load and weight. The weight is the disk capacity, or 1 for traffic.
     fn loads(&self, goal: Goal) -> impl Iterator<Item = (i32, u64, u64)> {
         self.brokers.iter().map(move |(id, broker)| match goal {
             Goal::Traffic => (*id, broker.traffic, 1),

@@ -18,7 +18,7 @@ fn mebibytes(bytes: impl TryInto<i64>) -> String {
     format!("{} MiB", signed(bytes) >> 20)
 }
 
-/// An empty status with what was moved today.
+/// A new status that carries over today's moved bytes, minus the requested moves that never started.
 pub fn with_budget(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
     let spent = inputs.resource.balance_status.as_ref().filter(|status| status.day == inputs.today);
     let has_started = |copy: &&RequestedCopy| {
@@ -44,7 +44,7 @@ pub fn measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
     );
 }
 
-/// Charges the copies of a batch to the budget.
+/// Charges the replica moves of a batch to the daily data budget.
 pub fn charge(status: &mut BalanceStatus, model: &LoadModel, steps: &[BalanceStep]) {
     let requested = steps.iter().filter(|step| step.goal == Goal::Disk).filter_map(|step| {
         let partition = model.partitions.get(step.partition)?;
@@ -70,7 +70,7 @@ fn copied_bytes(model: &LoadModel, steps: &[BalanceStep]) -> i64 {
     )
 }
 
-/// Adds the loads and the proposal. `in_progress` are the moves in progress.
+/// Adds the broker loads and the proposed steps to `status`.
 pub fn describe(
     status: &mut BalanceStatus,
     (before, after): (&LoadModel, &LoadModel),

@@ -1,7 +1,8 @@
-//! A greedy search for the steps that bring all brokers close to their share.
+//! A greedy search for the leader changes and replica moves that bring each broker's load close to its fair
+//! share.
 //!
-//! It converges: each replica move lowers the squared deviations of disk usage by a margin, and each leader
-//! change lowers those of traffic without changing disk usage.
+//! It converges: each replica move lowers the variance of disk usage by a margin, and each leader change
+//! lowers the variance of traffic without changing disk usage.
 
 use super::{
     super::slots::MoveSlots,
@@ -9,22 +10,22 @@ use super::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A step must be smaller than this part of the one that would merely swap the loads of two brokers.
+/// A step may move at most this fraction of the amount that would merely swap the loads of two brokers.
 const MARGIN: f64 = 0.9;
-/// A partition below this part of the source's average is not worth a step.
+/// Partitions smaller than this fraction of the source broker's average partition are not moved.
 const SMALLEST: f64 = 0.05;
 /// Limits the time that a proposal takes.
 const MAX_STEPS: usize = 5000;
-/// A leader with less traffic than this moves like a follower.
+/// A leader replica with less traffic than this may move regardless of the traffic balance.
 const IDLE_BYTES_PER_SECOND: u64 = 1024;
 
-/// The limits of the steps that start now. A proposal has none of them.
+/// The limits on a batch of steps that start together. They do not apply to the proposal in the status.
 #[derive(Debug)]
 pub struct BatchLimits {
     pub room: MoveSlots,
-    /// What is left of the daily budget.
+    /// The bytes that may still be moved today.
     pub budget: u64,
-    /// The partitions that have a step.
+    /// The partitions that already have a step in this batch.
     pub taken: BTreeSet<usize>,
 }
 
@@ -34,7 +35,8 @@ pub struct BalanceSearch {
     /// Limits the search to one batch.
     pub batch: Option<BatchLimits>,
     tolerance: f64,
-    /// A copy catches up only if the throttle is well above the partition's replication rate.
+    /// The maximum replication rate of moving partitions. A new replica catches up only if the throttle is
+    /// well above it.
     max_rate: u64,
     /// The bytes that each broker gets.
     received: BTreeMap<i32, u64>,
@@ -62,8 +64,8 @@ impl Band {
         level.share - self.slack(level) - level.load
     }
 
-    /// Without the condition on the gap, one dominant partition would make all other brokers level each
-    /// other.
+    /// Whether load should move from `source` to `target`. The minimum gap avoids useless moves among brokers
+    /// that are all underloaded because of one dominant partition elsewhere.
     fn calls_for_step(self, source: LoadLevel, target: LoadLevel) -> bool {
         let gap = (source.ratio() - target.ratio()) * target.share;
         (self.excess(source) > 0.0 || self.deficit(target) > 0.0) && gap > self.slack(target) / 2.0
@@ -87,8 +89,8 @@ impl BalanceSearch {
         self.next(Band { goal, width: self.tolerance }, &mut BTreeSet::new()).is_some()
     }
 
-    /// Balancing goes further than the tolerance, so that noise does not start it again. Leader changes are
-    /// free, so they go much further than copies.
+    /// The band at which balancing stops. It is narrower than the tolerance, so that noise does not trigger
+    /// balancing again. It is much narrower for traffic, because leader changes move no data.
     fn final_band(&self, goal: Goal) -> Band {
         Band { goal, width: self.tolerance * if goal == Goal::Traffic { 0.5 } else { 0.95 } }
     }
@@ -156,7 +158,8 @@ impl BalanceSearch {
         None
     }
 
-    /// The partition that comes closest to what the two brokers need. Followers are moved before leaders.
+    /// The partition whose load best matches the imbalance between the two brokers. Prefers followers to
+    /// leaders.
     fn best(&self, band: Band, source: LoadLevel, target: LoadLevel) -> Option<usize> {
         let leveling = (source.ratio() - target.ratio()) / (1.0 / source.share + 1.0 / target.share);
         let needs = [band.excess(source), band.deficit(target)];

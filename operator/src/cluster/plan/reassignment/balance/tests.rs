@@ -60,8 +60,8 @@ fn necessary(loads: &BTreeMap<i32, f64>) -> f64 {
     excess.max(loads.values().map(|load| (0.8 * mean - load).max(0.0)).sum())
 }
 
-/// Reconciles until nothing is requested, and returns the bytes copied. `is_killed` stops an operator after
-/// it has written the status.
+/// Reconciles until no more requests are planned, and returns the bytes copied. `is_killed` simulates an
+/// operator crash right after the status write.
 fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
     let mut copied = 0;
     for _ in 0..1000 {
@@ -195,9 +195,11 @@ fn leaders_change_first_and_copies_are_throttled() {
         assert!(world.plan().has_requests());
         world.apply(&world.plan());
     }
+
     let copying = world.plan();
     assert_eq!(copying.record.throttled_brokers, [0, 1, 2]);
     world.apply(&copying);
+
     let running = world.plan();
     assert!(running.begin.is_empty() && running.cancel.is_empty() && running.is_in_progress);
     assert!(
@@ -210,6 +212,7 @@ fn leaders_change_first_and_copies_are_throttled() {
         cancelled(ReassignmentInputs { blocker: Some("a rolling restart".to_owned()), ..world.inputs() }),
         7
     );
+
     let mut faster = (*world.load.clone().unwrap()).clone();
     faster
         .partitions
@@ -229,6 +232,7 @@ fn the_budget_lasts_for_one_day() {
     assert_eq!(settle(&mut world, || random.u8(0..4) > 0), 4 * GIB, "a request that fails costs nothing");
     let waiting = status(&world);
     assert!(waiting.state == "Waiting" && waiting.message.contains("4096 MiB of 4096 MiB"), "{waiting:?}");
+
     world.today = "2027-01-02".to_owned();
     assert_eq!(settle(&mut world, || false), 3 * GIB);
     assert_eq!(status(&world).state, "Balanced");

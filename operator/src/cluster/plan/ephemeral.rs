@@ -40,7 +40,7 @@ pub fn waiting<'a>(
     workload: &Workload,
     restart: &restart::RestartPlan,
 ) -> Vec<&'a Pod> {
-    let stays = |pod: &Pod| {
+    let is_up_to_date = |pod: &Pod| {
         let id = names::pool_and_id(pod).map(|(_, id)| id);
         // A node that is being removed may still have to hand over partitions.
         let Some(node) = workload.nodes.iter().find(|node| Some(node.id) == id) else { return true };
@@ -54,50 +54,55 @@ pub fn waiting<'a>(
             && restart.restarts.iter().all(|planned| planned.node != node.id)
     };
 
-    observed.pods.iter().filter(|pod| pod::is_gated(pod) && !pod::is_terminating(pod) && stays(pod)).collect()
+    observed
+        .pods
+        .iter()
+        .filter(|pod| pod::is_gated(pod) && !pod::is_terminating(pod) && is_up_to_date(pod))
+        .collect()
 }
 
 /// Plans the patches that start the `gated_pods`. `voters` is empty unless there is an active controller.
 pub fn plan(
     cluster: &ValidatedCluster,
     pods: &[Pod],
-    waiting: &[&Pod],
+    gated_pods: &[&Pod],
     voters: &[i32],
     new_id: impl FnOnce() -> Uuid,
 ) -> EphemeralStartPlan {
     let started = || pods.iter().filter(|pod| pod::may_hold_data(pod));
     let starts_empty = started().next().is_none();
     let (cluster_id, initial) = if starts_empty {
-        let Some(initial) = initial_voters(cluster, waiting) else { return EphemeralStartPlan::default() };
+        let Some(initial) = initial_voters(cluster, gated_pods) else { return EphemeralStartPlan::default() };
         (new_id().into(), Some(initial))
     } else {
-        let mut staying = started().filter(|pod| !pod::is_terminating(pod));
-        (cluster.cluster_id, staying.find_map(|pod| pod.annotations().get(names::INITIAL_VOTERS).cloned()))
+        let mut live_pods = started().filter(|pod| !pod::is_terminating(pod));
+        (cluster.cluster_id, live_pods.find_map(|pod| pod.annotations().get(names::INITIAL_VOTERS).cloned()))
     };
 
     let can_join = has_majority(pods, voters);
-    let released = waiting.iter().filter_map(|pod| {
+    let ungate_patches = gated_pods.iter().filter_map(|pod| {
         let initial = initial.as_deref().filter(|list| list.contains(&directory_id(pod).to_string()));
         (initial.is_some() || can_join).then(|| (pod.name_any(), release(pod, cluster_id, initial)))
     });
     EphemeralStartPlan {
         starts_empty,
-        patches: released.chain(started().filter_map(end_bootstrap)).collect(),
+        patches: ungate_patches.chain(started().filter_map(end_bootstrap)).collect(),
     }
 }
 
 /// Whether a majority of `voters` has pods that are past the gate and not being deleted.
 pub fn has_majority(pods: &[Pod], voters: &[i32]) -> bool {
-    let staying = pods.iter().filter(|pod| pod::may_hold_data(pod) && !pod::is_terminating(pod));
-    staying.filter_map(names::pool_and_id).filter(|(_, id)| voters.contains(&id.0)).count() > voters.len() / 2
+    let live_pods = pods.iter().filter(|pod| pod::may_hold_data(pod) && !pod::is_terminating(pod));
+    live_pods.filter_map(names::pool_and_id).filter(|(_, id)| voters.contains(&id.0)).count()
+        > voters.len() / 2
 }
 
 /// The value of `--initial-controllers`, once all controllers have a pod. A node that awaits approval to
 /// become a controller joins later.
-fn initial_voters(cluster: &ValidatedCluster, waiting: &[&Pod]) -> Option<String> {
+fn initial_voters(cluster: &ValidatedCluster, gated_pods: &[&Pod]) -> Option<String> {
     let mut voters = Vec::new();
     for node in cluster.controllers() {
-        let pod = waiting.iter().find(|pod| pod.name_any() == names::pod(&node.name))?;
+        let pod = gated_pods.iter().find(|pod| pod.name_any() == names::pod(&node.name))?;
         if pod.labels().contains_key(names::CONTROLLER) {
             voters.push(format!("{}@{}:{}", node.id, cluster.voter_address(node), directory_id(pod)));
         }

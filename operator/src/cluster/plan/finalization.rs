@@ -93,11 +93,11 @@ pub fn available_upgrade(image: &MetadataImage) -> Option<TargetLevels> {
 
 /// A node that does not list a feature supports only level 0.
 fn max_common_level(image: &MetadataImage, feature: &str) -> i16 {
-    let newest = |features: &[FeatureRange]| {
+    let max_level = |features: &[FeatureRange]| {
         features.iter().find(|range| &*range.name == feature).map_or(0, |range| range.max)
     };
-    let brokers = image.cluster.brokers.values().map(|broker| newest(&broker.features));
-    let controllers = image.cluster.controllers.values().map(|controller| newest(&controller.features));
+    let brokers = image.cluster.brokers.values().map(|broker| max_level(&broker.features));
+    let controllers = image.cluster.controllers.values().map(|controller| max_level(&controller.features));
     brokers.chain(controllers).min().unwrap_or(0)
 }
 
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn features_are_upgraded_independently_of_the_metadata_version() {
-        for (name, field, newest) in [
+        for (name, field, max_level) in [
             (TRANSACTION_VERSION, "transactionVersion", 2),
             (GROUP_VERSION, "groupVersion", 1),
             (SHARE_VERSION, "shareVersion", 2),
@@ -214,23 +214,23 @@ mod tests {
                 available_upgrade(&with_feature(image(&[], &[], 30), name, brokers, controllers, finalized))
             };
 
-            let found = levels(&[newest, newest], &[newest], newest - 1).unwrap();
-            assert!(!found.is_metadata_newer);
+            let target_levels = levels(&[max_level, max_level], &[max_level], max_level - 1).unwrap();
+            assert!(!target_levels.is_metadata_newer);
             assert_eq!(
-                Vec::from_iter(found.raised().map(|(feature, level)| (feature.name, level))),
-                [(name, newest)]
+                Vec::from_iter(target_levels.raised().map(|(feature, level)| (feature.name, level))),
+                [(name, max_level)]
             );
-            let status = json!(plan(found, &Rollout::default(), None, Timestamp::UNIX_EPOCH).0);
-            assert_eq!(status[field], newest, "{status}");
+            let status = json!(plan(target_levels, &Rollout::default(), None, Timestamp::UNIX_EPOCH).0);
+            assert_eq!(status[field], max_level, "{status}");
 
             assert_eq!(
                 levels(&[9], &[9], 0),
-                Some(found),
+                Some(target_levels),
                 "this operator supports no higher level of {name}"
             );
-            assert_eq!(levels(&[newest, 0], &[newest], 0), None);
-            assert_eq!(levels(&[newest, newest], &[0], 0), None);
-            assert_eq!(levels(&[newest], &[newest], newest), None);
+            assert_eq!(levels(&[max_level, 0], &[max_level], 0), None);
+            assert_eq!(levels(&[max_level, max_level], &[0], 0), None);
+            assert_eq!(levels(&[max_level], &[max_level], max_level), None);
         }
 
         assert_eq!(
@@ -267,8 +267,8 @@ mod tests {
         assert_eq!(plan(newest, &Rollout::default(), Some(&status), later(25)).1, Some(Duration::ZERO));
         assert_eq!(plan(newest, &rollout("30h"), Some(&status), later(25)).1, Some(Duration::from_hours(5)));
 
-        let (kept, wait) = plan(newest, &rollout("never"), Some(&status), later(99));
-        assert_eq!((kept.since.0, kept.at, wait), (now, None, None));
+        let (disabled_status, wait) = plan(newest, &rollout("never"), Some(&status), later(99));
+        assert_eq!((disabled_status.since.0, disabled_status.at, wait), (now, None, None));
 
         let older = of_metadata(MetadataVersion::from_level(29).unwrap());
         assert_eq!(plan(older, &Rollout::default(), Some(&status), later(9)).0.since.0, later(9));

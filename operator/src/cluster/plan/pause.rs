@@ -30,13 +30,13 @@ pub struct Scale {
 
 /// The StatefulSets to scale now. `applied_nodes` are skipped on resume, because this reconciliation already
 /// applies their StatefulSets with one replica.
-pub fn plan(cluster: &ValidatedCluster, observed: &Observed, written: &BTreeSet<NodeId>) -> Vec<Scale> {
+pub fn plan(cluster: &ValidatedCluster, observed: &Observed, applied_nodes: &BTreeSet<NodeId>) -> Vec<Scale> {
     let sets = observed.stateful_sets.iter();
     match cluster.mode {
         Mode::Running => {
-            let is_written =
-                |set: &StatefulSet| pool_and_id(set).is_some_and(|(_, id)| written.contains(&id));
-            let stopped = sets.filter(|set| replicas(set) != 1 && !is_written(set));
+            let is_applied =
+                |set: &StatefulSet| pool_and_id(set).is_some_and(|(_, id)| applied_nodes.contains(&id));
+            let stopped = sets.filter(|set| replicas(set) != 1 && !is_applied(set));
             stopped.filter_map(|set| scale(set, 1)).collect()
         }
         Mode::Paused => {

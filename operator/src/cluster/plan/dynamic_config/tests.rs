@@ -12,15 +12,18 @@ fn record(config: &[&str], loggers: &[&str]) -> LiveStatus {
 }
 
 /// Two brokers with the cluster-wide `defaults`. The second also has `overrides`.
-fn brokers(all: &[(&str, &str)], own: &[(&str, &str)]) -> BTreeMap<NodeId, CurrentConfig> {
-    let present =
-        |own| CurrentConfig { cluster_wide: values(all), per_broker: values(own), loggers: Values::new() };
-    BTreeMap::from([(NodeId(0), present(&[])), (NodeId(1), present(own))])
+fn brokers(defaults: &[(&str, &str)], overrides: &[(&str, &str)]) -> BTreeMap<NodeId, CurrentConfig> {
+    let current_config = |overrides| CurrentConfig {
+        cluster_wide: values(defaults),
+        per_broker: values(overrides),
+        loggers: Values::new(),
+    };
+    BTreeMap::from([(NodeId(0), current_config(&[])), (NodeId(1), current_config(overrides))])
 }
 
-fn wanted(all: &[(&str, &str)], per_broker: &[(&str, &str)]) -> DesiredConfig {
+fn wanted(defaults: &[(&str, &str)], per_broker: &[(&str, &str)]) -> DesiredConfig {
     let per_broker = BTreeMap::from([(NodeId(0), Values::new()), (NodeId(1), values(per_broker))]);
-    DesiredConfig { cluster_wide: values(all), per_broker, loggers: Values::new() }
+    DesiredConfig { cluster_wide: values(defaults), per_broker, loggers: Values::new() }
 }
 
 fn descriptions(changes: &Changes) -> Vec<String> {
@@ -29,7 +32,7 @@ fn descriptions(changes: &Changes) -> Vec<String> {
 
 #[test]
 fn sets_changed_properties_and_resets_removed_ones() {
-    let ours = record(&["log.retention.ms", "log.roll.ms", "num.io.threads"], &[]);
+    let managed_keys = record(&["log.retention.ms", "log.roll.ms", "num.io.threads"], &[]);
     for (name, desired, current, expected) in [
         (
             "nothing is set yet",
@@ -65,7 +68,7 @@ fn sets_changed_properties_and_resets_removed_ones() {
             ],
         ),
     ] {
-        assert_eq!(descriptions(&plan(&desired, &ours, &current)), expected, "{name}");
+        assert_eq!(descriptions(&plan(&desired, &managed_keys, &current)), expected, "{name}");
     }
 }
 
@@ -77,13 +80,16 @@ fn sets_and_resets_log_levels_on_each_node() {
     current.get_mut(&NodeId(1)).unwrap().loggers = values(&[("root", "INFO"), ("ottla_broker.net", "INFO")]);
     let desired =
         DesiredConfig { loggers: values(&[("ottla_broker.net", "DEBUG")]), ..DesiredConfig::default() };
-    let ours = record(&[], &["ottla_broker.api", "ottla_broker.net", "root"]);
+    let managed_keys = record(&[], &["ottla_broker.api", "ottla_broker.net", "root"]);
 
-    assert_eq!(descriptions(&plan(&desired, &ours, &current)), ["loggers of node 1: ottla_broker.net=DEBUG"]);
+    assert_eq!(
+        descriptions(&plan(&desired, &managed_keys, &current)),
+        ["loggers of node 1: ottla_broker.net=DEBUG"]
+    );
 
     let resets = "ottla_broker.api reset to its default, root=INFO";
     let expected = [format!("loggers of node 0: {resets}"), format!("loggers of node 1: {resets}")];
-    assert_eq!(descriptions(&logger_resets(&desired, &ours, &current)), expected);
+    assert_eq!(descriptions(&logger_resets(&desired, &managed_keys, &current)), expected);
     assert!(logger_resets(&desired, &desired.record(), &current).is_empty());
 }
 
@@ -102,8 +108,8 @@ fn reads_broker_configuration_from_the_metadata() {
     }
 
     let expected = brokers(&[("log.roll.ms", "5")], &[("num.io.threads", "4")]);
-    for (id, present) in expected {
-        assert_eq!(CurrentConfig::in_image(&image, id), present);
+    for (id, config) in expected {
+        assert_eq!(CurrentConfig::in_image(&image, id), config);
     }
 }
 

@@ -59,15 +59,15 @@ fn scales_from_one_voter_to_three_one_at_a_time() {
 fn skips_a_candidate_that_has_not_caught_up() {
     let all = wanted(&[0, 1, 2]);
     assert_eq!(plan(&all, &quorum(&[(0, 0)], &[(1, 60_000), (2, 0)])), add(2));
-    let QuorumPlan::Blocked(why) = plan(&all, &quorum(&[(0, 0)], &[(1, 60_000)])) else { panic!("waits") };
-    assert!(why.contains("controller 1"), "{why}");
+    let QuorumPlan::Blocked(reason) = plan(&all, &quorum(&[(0, 0)], &[(1, 60_000)])) else { panic!("waits") };
+    assert!(reason.contains("controller 1"), "{reason}");
 }
 
 #[test]
 fn adds_no_voter_if_that_would_lose_the_majority() {
     // Four voters need three that are up, but only node 0 and the new one are.
-    let found = quorum(&[(0, 0), (1, 60_000), (2, 60_000)], &[(3, 0)]);
-    assert!(matches!(plan(&wanted(&[0, 1, 2, 3]), &found), QuorumPlan::Blocked(_)));
+    let current_quorum = quorum(&[(0, 0), (1, 60_000), (2, 60_000)], &[(3, 0)]);
+    assert!(matches!(plan(&wanted(&[0, 1, 2, 3]), &current_quorum), QuorumPlan::Blocked(_)));
 }
 
 #[test]
@@ -86,9 +86,12 @@ fn removes_an_unavailable_voter_first() {
 
 #[test]
 fn removes_no_voter_if_that_would_lose_the_majority() {
-    let found = quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]);
-    assert!(matches!(plan(&wanted(&[0, 1]), &found), QuorumPlan::Blocked(_)), "1 of 2 is no majority");
-    assert_eq!(plan(&wanted(&[0, 2]), &found), remove(1));
+    let current_quorum = quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]);
+    assert!(
+        matches!(plan(&wanted(&[0, 1]), &current_quorum), QuorumPlan::Blocked(_)),
+        "1 of 2 is no majority"
+    );
+    assert_eq!(plan(&wanted(&[0, 2]), &current_quorum), remove(1));
 }
 
 #[test]
@@ -99,26 +102,29 @@ fn adds_new_voters_before_removing_old_ones() {
 
 #[test]
 fn removes_the_old_voter_entry_of_a_node_with_a_new_disk_first() {
-    let mut found = quorum(&[(0, 0), (1, 0), (2, 60_000)], &[]);
-    found.observers.push(replica(2, 77, 100));
+    let mut current_quorum = quorum(&[(0, 0), (1, 0), (2, 60_000)], &[]);
+    current_quorum.observers.push(replica(2, 77, 100));
     let all = wanted(&[0, 1, 2]);
-    assert_eq!(plan(&all, &found), remove(2));
+    assert_eq!(plan(&all, &current_quorum), remove(2));
 
-    found.voters[2] = replica(2, 3, 5_000);
-    assert!(matches!(plan(&all, &found), QuorumPlan::Blocked(_)), "the old directory fetched recently");
+    current_quorum.voters[2] = replica(2, 3, 5_000);
+    assert!(
+        matches!(plan(&all, &current_quorum), QuorumPlan::Blocked(_)),
+        "the old directory fetched recently"
+    );
 
-    found.voters.pop();
+    current_quorum.voters.pop();
     assert_eq!(
-        plan(&all, &found),
+        plan(&all, &current_quorum),
         QuorumPlan::Step(VoterChange::Add { id: 2, directory: Uuid::from_bytes([77; 16]) })
     );
 }
 
 #[test]
 fn static_voters_are_left_alone() {
-    let mut found = quorum(&[(0, 0)], &[(1, 0)]);
-    found.voters[0].directory = Uuid::ZERO;
-    assert!(matches!(plan(&wanted(&[0, 1]), &found), QuorumPlan::Blocked(_)));
+    let mut current_quorum = quorum(&[(0, 0)], &[(1, 0)]);
+    current_quorum.voters[0].directory = Uuid::ZERO;
+    assert!(matches!(plan(&wanted(&[0, 1]), &current_quorum), QuorumPlan::Blocked(_)));
 }
 
 #[test]

@@ -20,9 +20,9 @@ pub fn moves(layout: &mut ReplicaLayout, leaving: &BTreeSet<i32>, slots: &mut Mo
 fn balance_leaders(layout: &mut ReplicaLayout, moves: &mut [(usize, Move)]) {
     let eligible: Vec<i32> = layout.eligible_brokers().collect();
     for topic in moves.chunk_by_mut(|(_, one), (_, next)| one.topic == next.topic) {
-        let indexes: Vec<usize> = topic.iter().map(|(place, _)| *place).collect();
+        let indexes: Vec<usize> = topic.iter().map(|(index, _)| *index).collect();
         let next_path = |layout: &ReplicaLayout| {
-            let part = |place: &usize| Some((*place, layout.partitions.get(*place)?));
+            let part = |index: &usize| Some((*index, layout.partitions.get(*index)?));
             find_path_in_topic(layout, &eligible, || indexes.iter().filter_map(part))
         };
 
@@ -47,16 +47,17 @@ fn replace_leaving(
     let first = part.preferred_leader().filter(|_| !part.is_moving)?;
     let mut replicas = part.replicas.clone();
     let positions: Vec<usize> = (0..replicas.len())
-        .filter(|place| replicas.get(*place).is_some_and(|id| leaving.contains(id)))
+        .filter(|position| replicas.get(*position).is_some_and(|id| leaving.contains(id)))
         .collect();
     if positions.is_empty() {
         return None;
     }
 
-    for place in positions {
-        let stay: Vec<i32> = replicas.iter().copied().filter(|id| !leaving.contains(id)).collect();
-        let next = layout.pick_target(part, &stay, slots)?;
-        *replicas.get_mut(place)? = next;
+    for position in positions {
+        let remaining_replicas: Vec<i32> =
+            replicas.iter().copied().filter(|id| !leaving.contains(id)).collect();
+        let next = layout.pick_target(part, &remaining_replicas, slots)?;
+        *replicas.get_mut(position)? = next;
     }
 
     if leaving.contains(&first) {

@@ -18,26 +18,26 @@ use std::{
 
 /// Plans as many moves as there are free reassignment slots. Returns none once the new brokers have their
 /// share.
-pub fn moves(layout: &mut ReplicaLayout, new: &BTreeSet<i32>, slots: &mut MoveSlots) -> Vec<Move> {
-    let new: Vec<i32> = layout.eligible_brokers().filter(|id| new.contains(id)).collect();
+pub fn moves(layout: &mut ReplicaLayout, new_brokers: &BTreeSet<i32>, slots: &mut MoveSlots) -> Vec<Move> {
+    let new_brokers: Vec<i32> = layout.eligible_brokers().filter(|id| new_brokers.contains(id)).collect();
     let mut moves = Vec::new();
     for topic in layout.topics() {
         while slots.has_free()
-            && let Some(step) = find_replica_in_topic(layout, &new, &topic, slots)
+            && let Some(step) = find_replica_in_topic(layout, &new_brokers, &topic, slots)
         {
             moves.extend(move_replica(layout, step, slots));
         }
     }
 
     while slots.has_free()
-        && let Some(step) = find_replica(layout, &new, slots)
+        && let Some(step) = find_replica(layout, &new_brokers, slots)
     {
         moves.extend(move_replica(layout, step, slots));
     }
 
     // Leaders are balanced only after all replicas are in place.
     if moves.is_empty() && !layout.partitions.iter().any(|part| part.is_moving) {
-        moves = balance_leaders(layout, &new, slots);
+        moves = balance_leaders(layout, &new_brokers, slots);
     }
     moves
 }
@@ -54,8 +54,8 @@ fn move_replica(
     ReplicaMove { part, from, to }: ReplicaMove,
     slots: &mut MoveSlots,
 ) -> Option<Move> {
-    let found = layout.partitions.get(part)?;
-    let replicas = found.replicas.iter().map(|id| if *id == from { to } else { *id }).collect();
+    let partition = layout.partitions.get(part)?;
+    let replicas = partition.replicas.iter().map(|id| if *id == from { to } else { *id }).collect();
     let planned = layout.reassign(part, replicas)?;
     slots.reserve(&planned);
     Some(planned)
@@ -64,15 +64,15 @@ fn move_replica(
 /// Finds a replica for a new broker that has less than an even share of this topic.
 fn find_replica_in_topic(
     layout: &ReplicaLayout,
-    new: &[i32],
+    new_brokers: &[i32],
     topic: &Range<usize>,
     slots: &MoveSlots,
 ) -> Option<ReplicaMove> {
-    let any = layout.partitions.get(topic.start)?;
-    let count = |id: i32| layout.topic_replica_count(any, id);
+    let first_partition = layout.partitions.get(topic.start)?;
+    let count = |id: i32| layout.topic_replica_count(first_partition, id);
     let share =
         layout.eligible_brokers().map(count).sum::<usize>() / layout.eligible_brokers().count().max(1);
-    let to = new.iter().copied().filter(|id| slots.has_free_on(*id)).min_by_key(|id| count(*id))?;
+    let to = new_brokers.iter().copied().filter(|id| slots.has_free_on(*id)).min_by_key(|id| count(*id))?;
 
     let mut sources: Vec<i32> = layout.eligible_brokers().filter(|id| count(*id) >= count(to) + 2).collect();
     sources.sort_by_key(|id| Reverse(count(*id)));
@@ -84,20 +84,20 @@ fn find_replica_in_topic(
 }
 
 /// Finds a replica of any topic for a new broker that has less than an even share overall.
-fn find_replica(layout: &ReplicaLayout, new: &[i32], slots: &MoveSlots) -> Option<ReplicaMove> {
+fn find_replica(layout: &ReplicaLayout, new_brokers: &[i32], slots: &MoveSlots) -> Option<ReplicaMove> {
     let share = layout.replica_share();
-    let mut targets: Vec<i32> = new.iter().copied().filter(|id| slots.has_free_on(*id)).collect();
+    let mut targets: Vec<i32> = new_brokers.iter().copied().filter(|id| slots.has_free_on(*id)).collect();
     targets.sort_by_key(|id| layout.replica_count(*id));
     let mut sources: Vec<i32> = layout.eligible_brokers().collect();
     sources.sort_by_key(|id| Reverse(layout.replica_count(*id)));
 
     let pairs = targets.iter().flat_map(|to| sources.iter().map(|from| (*from, *to)));
     // If rack awareness limits where a broker's replicas can move, more than an even share may be right.
-    let is_due = |(from, to): &(i32, i32)| {
+    let is_imbalanced = |(from, to): &(i32, i32)| {
         layout.replica_count(*from) >= layout.replica_count(*to) + 2
             && (layout.replica_count(*to) < share || layout.share_a_rack(*from, *to))
     };
-    let mut candidates = pairs.filter(is_due);
+    let mut candidates = pairs.filter(is_imbalanced);
     candidates.find_map(|(from, to)| {
         Some(ReplicaMove { part: pick_partition(layout, 0..layout.partitions.len(), from, to)?, from, to })
     })
@@ -126,18 +126,18 @@ fn pick_partition(layout: &ReplicaLayout, among: Range<usize>, from: i32, to: i3
 }
 
 /// Changes only the order of replicas, so no data moves.
-fn balance_leaders(layout: &mut ReplicaLayout, new: &[i32], slots: &mut MoveSlots) -> Vec<Move> {
+fn balance_leaders(layout: &mut ReplicaLayout, new_brokers: &[i32], slots: &mut MoveSlots) -> Vec<Move> {
     let mut moves = Vec::new();
     for topic in layout.topics() {
         while slots.has_free()
-            && let Some(path) = find_leader_path_in_topic(layout, new, &topic)
+            && let Some(path) = find_leader_path_in_topic(layout, new_brokers, &topic)
         {
             moves.extend(transfer_leaders(layout, path, slots));
         }
     }
 
     while slots.has_free()
-        && let Some(path) = find_leader_path(layout, new)
+        && let Some(path) = find_leader_path(layout, new_brokers)
     {
         moves.extend(transfer_leaders(layout, path, slots));
     }
@@ -147,8 +147,8 @@ fn balance_leaders(layout: &mut ReplicaLayout, new: &[i32], slots: &mut MoveSlot
 fn transfer_leaders(layout: &mut ReplicaLayout, path: LeaderPath, slots: &mut MoveSlots) -> Vec<Move> {
     let mut moves = Vec::new();
     for (part, leader) in path {
-        let Some(found) = layout.partitions.get(part) else { continue };
-        let mut replicas = found.replicas.clone();
+        let Some(partition) = layout.partitions.get(part) else { continue };
+        let mut replicas = partition.replicas.clone();
         set_preferred_leader(&mut replicas, leader);
         if let Some(planned) = layout.reassign(part, replicas) {
             slots.reserve(&planned);
@@ -161,11 +161,13 @@ fn transfer_leaders(layout: &mut ReplicaLayout, path: LeaderPath, slots: &mut Mo
 /// Finds a leadership for a new broker that leads less than an even share of this topic.
 fn find_leader_path_in_topic(
     layout: &ReplicaLayout,
-    new: &[i32],
+    new_brokers: &[i32],
     topic: &Range<usize>,
 ) -> Option<LeaderPath> {
-    let free = |index: usize| layout.partitions.get(index).filter(|part| !part.is_moving);
-    find_path_in_topic(layout, new, || topic.clone().filter_map(|index| Some((index, free(index)?))))
+    let idle_partition = |index: usize| layout.partitions.get(index).filter(|part| !part.is_moving);
+    find_path_in_topic(layout, new_brokers, || {
+        topic.clone().filter_map(|index| Some((index, idle_partition(index)?)))
+    })
 }
 
 fn idle_partitions(layout: &ReplicaLayout) -> impl Iterator<Item = (usize, &PartitionLayout)> {
@@ -174,15 +176,16 @@ fn idle_partitions(layout: &ReplicaLayout) -> impl Iterator<Item = (usize, &Part
 
 /// Finds a leadership of any topic for a new broker that leads less than an even share overall. A leadership
 /// passes only to a broker that leads fewer partitions of that topic.
-fn find_leader_path(layout: &ReplicaLayout, new: &[i32]) -> Option<LeaderPath> {
-    let free = || idle_partitions(layout);
-    let led = |id: i32| layout.leader_count(id);
+fn find_leader_path(layout: &ReplicaLayout, new_brokers: &[i32]) -> Option<LeaderPath> {
+    let candidates = || idle_partitions(layout);
+    let leader_count = |id: i32| layout.leader_count(id);
     let share = layout.leader_share();
-    let mut underloaded: Vec<i32> = new.iter().copied().filter(|id| led(*id) < share).collect();
-    underloaded.sort_by_key(|id| led(*id));
+    let mut underloaded: Vec<i32> =
+        new_brokers.iter().copied().filter(|id| leader_count(*id) < share).collect();
+    underloaded.sort_by_key(|id| leader_count(*id));
 
     let evens_out_topic = |part: &PartitionLayout, from: i32, to: i32| {
         layout.topic_leader_count(part, from) > layout.topic_leader_count(part, to)
     };
-    underloaded.into_iter().find_map(|to| find_path(free(), to, led, evens_out_topic))
+    underloaded.into_iter().find_map(|to| find_path(candidates(), to, leader_count, evens_out_topic))
 }

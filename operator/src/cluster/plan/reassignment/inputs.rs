@@ -87,8 +87,9 @@ impl<'a> ReassignmentInputs<'a> {
             load: None,
             today: observed.at.strftime("%F").to_string(),
             blocker: unready_pod(cluster, observed).or_else(|| {
-                let is_first = restart.is_requested && !brokers().any(|node| lags(image, node.id.0));
-                is_first.then(|| "a rolling restart must finish first".to_owned())
+                let restart_has_priority =
+                    restart.is_requested && !brokers().any(|node| lags(image, node.id.0));
+                restart_has_priority.then(|| "a rolling restart must finish first".to_owned())
             }),
         }
     }
@@ -110,8 +111,12 @@ impl<'a> ReassignmentInputs<'a> {
     /// An increase beyond the number of desired brokers would never finish, and would block scaling and
     /// balancing.
     fn is_feasible(&self, topic: &str, size: usize) -> bool {
-        let mut partitions =
-            self.image.topics.by_name(topic).into_iter().flat_map(|found| found.partitions.values());
+        let mut partitions = self
+            .image
+            .topics
+            .by_name(topic)
+            .into_iter()
+            .flat_map(|topic_image| topic_image.partitions.values());
         size <= self.staying.len() || partitions.all(|partition| target_replica_count(partition) >= size)
     }
 
@@ -120,8 +125,8 @@ impl<'a> ReassignmentInputs<'a> {
     fn internal_topic_factor(&self, topic: &str, desired: usize, brokers: usize) -> Option<usize> {
         let partitions = self.image.topics.by_name(topic)?.partitions.values();
         let current = partitions.map(|partition| target_replica_count(partition)).max()?;
-        let wanted = if self.resource.rebalance == Rebalance::Never { current } else { current.max(desired) };
-        Some(wanted.min(brokers)).filter(|size| *size > 0)
+        let target = if self.resource.rebalance == Rebalance::Never { current } else { current.max(desired) };
+        Some(target.min(brokers)).filter(|size| *size > 0)
     }
 
     /// The brokers that may receive replicas: those in the spec, unless a user has cordoned their

@@ -113,13 +113,13 @@ impl ReplicaLayout {
 
     /// Assigns a partition to the replicas `to`, and returns the move.
     pub fn reassign(&mut self, part: usize, to: Vec<i32>) -> Option<Move> {
-        let found = self.partitions.get_mut(part)?;
-        let from = std::mem::replace(&mut found.replicas, to.clone());
-        found.is_moving = true;
+        let assignment = self.partitions.get_mut(part)?;
+        let from = std::mem::replace(&mut assignment.replicas, to.clone());
+        assignment.is_moving = true;
 
-        let topic = found.topic.clone();
-        let topic_number = found.topic_number;
-        let partition = found.index;
+        let topic = assignment.topic.clone();
+        let topic_number = assignment.topic_number;
+        let partition = assignment.index;
         self.update_counts(topic_number, &from, false);
         self.update_counts(topic_number, &to, true);
         Some(Move { topic, partition, from, to })
@@ -147,7 +147,7 @@ impl ReplicaLayout {
     pub fn pick_target(&self, part: &PartitionLayout, existing: &[i32], slots: &MoveSlots) -> Option<i32> {
         let racks = |id: i32| self.rack_count(existing.iter().copied().chain([id]));
         let candidates = || self.eligible_brokers().filter(|id| !existing.contains(id));
-        let most = candidates().map(racks).max()?;
+        let max_racks = candidates().map(racks).max()?;
 
         // Wait for a busy broker, because a substitute would permanently host too much of the topic.
         let order = |id: &i32| {
@@ -158,7 +158,10 @@ impl ReplicaLayout {
                 *id,
             )
         };
-        candidates().filter(|id| racks(*id) == most).min_by_key(order).filter(|id| slots.has_free_on(*id))
+        candidates()
+            .filter(|id| racks(*id) == max_racks)
+            .min_by_key(order)
+            .filter(|id| slots.has_free_on(*id))
     }
 
     /// The number of replicas on a broker.
@@ -183,8 +186,8 @@ impl ReplicaLayout {
 
     /// Compares a broker's leader count in `part`'s topic with an even share.
     pub fn compare_to_leader_share(&self, part: &PartitionLayout, broker: i32) -> Ordering {
-        let all = self.partition_counts.get(part.topic_number).copied().unwrap_or_default();
-        (self.topic_leader_count(part, broker) * self.eligible.len()).cmp(&all)
+        let partition_count = self.partition_counts.get(part.topic_number).copied().unwrap_or_default();
+        (self.topic_leader_count(part, broker) * self.eligible.len()).cmp(&partition_count)
     }
 
     /// An even share of the replicas, rounded up.

@@ -12,8 +12,8 @@ pub type LeaderPath = Vec<(usize, i32)>;
 
 /// Moves `leader` to the front.
 pub fn set_preferred_leader(replicas: &mut [i32], leader: i32) {
-    if let Some(place) = replicas.iter().position(|id| *id == leader)
-        && let Some(front) = replicas.get_mut(..=place)
+    if let Some(position) = replicas.iter().position(|id| *id == leader)
+        && let Some(front) = replicas.get_mut(..=position)
     {
         front.rotate_right(1);
     }
@@ -26,9 +26,9 @@ pub fn find_path_in_topic<'a, P: Iterator<Item = (usize, &'a PartitionLayout)>>(
     brokers: &[i32],
     parts: impl Fn() -> P,
 ) -> Option<LeaderPath> {
-    let (_, any) = parts().next()?;
-    let leader_count = |id: i32| layout.topic_leader_count(any, id);
-    let is_underloaded = |id: &i32| layout.compare_to_leader_share(any, *id) == Ordering::Less;
+    let (_, first_partition) = parts().next()?;
+    let leader_count = |id: i32| layout.topic_leader_count(first_partition, id);
+    let is_underloaded = |id: &i32| layout.compare_to_leader_share(first_partition, *id) == Ordering::Less;
     let mut underloaded: Vec<i32> = brokers.iter().copied().filter(is_underloaded).collect();
     underloaded.sort_by_key(|id| leader_count(*id));
     underloaded.into_iter().find_map(|to| find_path(parts(), to, leader_count, |_, _, _| true))
@@ -39,9 +39,9 @@ pub fn find_path<'a>(
     parts: impl Iterator<Item = (usize, &'a PartitionLayout)>,
     to: i32,
     leader_count: impl Fn(i32) -> usize,
-    may_pass: impl Fn(&PartitionLayout, i32, i32) -> bool,
+    may_transfer: impl Fn(&PartitionLayout, i32, i32) -> bool,
 ) -> Option<LeaderPath> {
-    let reached = reachable_sources(parts, to, may_pass);
+    let reached = reachable_sources(parts, to, may_transfer);
     let others = reached.keys().copied().filter(|id| *id != to);
     let busiest = others.max_by_key(|id| (leader_count(*id), Reverse(*id)))?;
     if leader_count(busiest) < leader_count(to) + 2 {
@@ -62,12 +62,12 @@ pub fn find_path<'a>(
 fn reachable_sources<'a>(
     parts: impl Iterator<Item = (usize, &'a PartitionLayout)>,
     to: i32,
-    may_pass: impl Fn(&PartitionLayout, i32, i32) -> bool,
+    may_transfer: impl Fn(&PartitionLayout, i32, i32) -> bool,
 ) -> BTreeMap<i32, Option<(usize, i32)>> {
     let mut led_by_others: BTreeMap<i32, Vec<(usize, i32)>> = BTreeMap::new();
     for (index, part) in parts {
         let Some(first) = part.preferred_leader() else { continue };
-        for follower in part.replicas.iter().skip(1).filter(|id| may_pass(part, first, **id)) {
+        for follower in part.replicas.iter().skip(1).filter(|id| may_transfer(part, first, **id)) {
             led_by_others.entry(*follower).or_default().push((index, first));
         }
     }

@@ -60,11 +60,11 @@ pub struct ReassignmentPlan {
 
 impl ReassignmentPlan {
     /// A plan that does nothing and keeps the existing status.
-    pub fn waiting(resource: &Reassignment, why: impl Into<String>) -> Self {
-        let record = resource.record.clone();
+    pub fn waiting(resource: &Reassignment, reason: impl Into<String>) -> Self {
+        let status = resource.record.clone();
         let is_in_progress = !resource.record.is_empty();
         let balance = resource.balance.as_ref().and(resource.balance_status.clone());
-        Self { record, wait_reason: Some(why.into()), is_in_progress, balance, ..Self::default() }
+        Self { record: status, wait_reason: Some(reason.into()), is_in_progress, balance, ..Self::default() }
     }
 
     /// Whether the plan sends any request to the brokers.
@@ -121,12 +121,12 @@ fn target_replicas(partition: &PartitionImage) -> Vec<i32> {
 /// Plans the reassignments of one reconciliation.
 pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     let ReassignmentInputs { image, resource, .. } = inputs;
-    let record = &resource.record;
+    let status = &resource.record;
     let is_resized = resize::is_due(image, &inputs.replication_factors(&inputs.leaving));
-    if record.is_empty() && inputs.leaving.is_empty() && !is_resized && resource.balance.is_none() {
+    if status.is_empty() && inputs.leaving.is_empty() && !is_resized && resource.balance.is_none() {
         return ReassignmentPlan::default();
     }
-    if image.offset().saturating_add(1) < record.metadata_offset {
+    if image.offset().saturating_add(1) < status.metadata_offset {
         return ReassignmentPlan::waiting(
             resource,
             "the operator's metadata does not show its latest reassignments yet",
@@ -137,15 +137,16 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     let leaving = if rejection.is_some() { BTreeSet::new() } else { inputs.leaving.clone() };
     let factors = inputs.replication_factors(&leaving);
     let mut filling: BTreeSet<i32> =
-        record.filling.iter().copied().filter(|id| inputs.staying.contains(id)).collect();
+        status.filling.iter().copied().filter(|id| inputs.staying.contains(id)).collect();
 
     let is_filling = |filling: &BTreeSet<i32>| !filling.is_empty() && resource.rebalance == Rebalance::Auto;
     let is_shrinking_or_resized = is_resized || !inputs.leaving.is_empty();
     let is_balancing = balance::is_active(inputs, is_shrinking_or_resized || is_filling(&filling));
     // Load-balancing moves do not count as filling, even if their target is a new broker.
-    let filled = if record.balancing { &BTreeSet::new() } else { &filling };
-    let ongoing = OngoingMoves::new(image, &record.partitions, &leaving, filled, &factors, is_balancing);
-    let elect = elections(image, &record.partitions);
+    let fill_targets = if status.balancing { &BTreeSet::new() } else { &filling };
+    let ongoing =
+        OngoingMoves::new(image, &status.partitions, &leaving, fill_targets, &factors, is_balancing);
+    let elect = elections(image, &status.partitions);
     let mut next = plan_next_moves(inputs, &leaving, &filling, &factors, &ongoing, elect.is_empty());
     if next.is_filled {
         filling.clear();
@@ -157,13 +158,13 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     next.begin.extend(balance.begin);
 
     let moves = [ongoing.active, next.begin.clone()].concat();
-    let named = moves.iter().map(|planned| name(&planned.topic, planned.partition));
+    let moving_partitions = moves.iter().map(|planned| name(&planned.topic, planned.partition));
     let others = ongoing.obsolete.iter().chain(&elect).map(|(topic, index)| name(topic, *index));
     let mut plan = ReassignmentPlan {
         record: ReassignmentStatus {
             filling: filling.into_iter().collect(),
-            partitions: named.chain(others).collect::<BTreeSet<_>>().into_iter().collect(),
-            metadata_offset: record.metadata_offset,
+            partitions: moving_partitions.chain(others).collect::<BTreeSet<_>>().into_iter().collect(),
+            metadata_offset: status.metadata_offset,
             balancing: balance.is_active,
             ..ReassignmentStatus::default()
         },
@@ -214,12 +215,12 @@ fn plan_next_moves(
 
     let mut layout = ReplicaLayout::new(inputs.image, &inputs.eligible_brokers());
     let mut slots = MoveSlots::remaining(ongoing.active.len(), ongoing.active.iter().flat_map(Move::added));
-    let mut begin = resize::moves(&mut layout, factors, &mut slots);
-    begin.extend(drain::moves(&mut layout, leaving, &mut slots));
+    let mut moves_to_start = resize::moves(&mut layout, factors, &mut slots);
+    moves_to_start.extend(drain::moves(&mut layout, leaving, &mut slots));
 
-    let is_idle = begin.is_empty() && inputs.leaving.is_empty() && are_leaders_elected;
+    let is_idle = moves_to_start.is_empty() && inputs.leaving.is_empty() && are_leaders_elected;
     if !is_idle || filling.is_empty() || inputs.resource.rebalance == Rebalance::Never {
-        return NextMoves { begin, ..NextMoves::default() };
+        return NextMoves { begin: moves_to_start, ..NextMoves::default() };
     }
     if let Some(other) = &ongoing.external {
         let wait_reason =
@@ -227,9 +228,9 @@ fn plan_next_moves(
         return NextMoves { wait_reason, ..NextMoves::default() };
     }
 
-    let begin = fill::moves(&mut layout, filling, &mut slots);
-    let is_filled = begin.is_empty() && ongoing.active.is_empty();
-    NextMoves { begin, wait_reason: None, is_filled }
+    let moves_to_start = fill::moves(&mut layout, filling, &mut slots);
+    let is_filled = moves_to_start.is_empty() && ongoing.active.is_empty();
+    NextMoves { begin: moves_to_start, wait_reason: None, is_filled }
 }
 
 /// Plans the cordons and throttles for these moves.
@@ -240,7 +241,7 @@ fn plan_settings(
     plan: &mut ReassignmentPlan,
 ) {
     let ReassignmentInputs { image, resource, stopped, .. } = inputs;
-    let record = &resource.record;
+    let status = &resource.record;
     let cordoned = leaving.difference(stopped).copied().collect();
     let copying: BTreeSet<i32> = moves
         .iter()
@@ -249,11 +250,11 @@ fn plan_settings(
         .collect();
 
     let ids = |names: &[Str]| names.iter().filter_map(|name| name.parse().ok()).collect();
-    let cordons = settings::cordons(image, &cordoned, &record.cordoned);
+    let cordons = settings::cordons(image, &cordoned, &status.cordoned);
     plan.record.cordoned = ids(&cordons.owned);
-    let rates = settings::rates(image, &copying, resource.throttle, &record.throttled_brokers);
+    let rates = settings::rates(image, &copying, resource.throttle, &status.throttled_brokers);
     plan.record.throttled_brokers = ids(&rates.owned);
-    let throttled = settings::throttled(image, moves.iter(), &record.throttled_topics);
+    let throttled = settings::throttled(image, moves.iter(), &status.throttled_topics);
     plan.record.throttled_topics = throttled.owned.iter().map(ToString::to_string).collect();
     plan.settings = [cordons.changes, rates.changes, throttled.changes].concat();
 }
@@ -269,11 +270,11 @@ fn check_remaining_brokers(inputs: &ReassignmentInputs<'_>) -> Option<String> {
         replicas.iter().any(|id| inputs.leaving.contains(id)).then_some(replicas.len())
     };
     let topics = inputs.image.topics.iter();
-    let mut most = topics.filter_map(|topic| {
+    let mut topic_factors = topics.filter_map(|topic| {
         let current = topic.partitions.values().filter_map(|partition| replicas(partition)).max()?;
         Some((topic, sizes.get(&topic.name).copied().unwrap_or(current)))
     });
-    let (topic, replicas) = most.find(|(_, replicas)| *replicas > eligible)?;
+    let (topic, replicas) = topic_factors.find(|(_, replicas)| *replicas > eligible)?;
 
     let brokers = match eligible {
         1 => "only 1 eligible broker would remain".to_owned(),

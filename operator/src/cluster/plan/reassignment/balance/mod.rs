@@ -30,7 +30,7 @@ pub struct BalancePlan {
 /// that replicas must move for another reason.
 pub fn is_active(inputs: &ReassignmentInputs<'_>, is_scaling: bool) -> bool {
     let settings = &inputs.resource;
-    let is_too_fast = |name: &String| {
+    let exceeds_throttle = |name: &String| {
         let (topic, index) = parse_name(name)?;
         let partition =
             inputs.image.partition(topic, index).filter(|partition| partition.is_reassigning())?;
@@ -41,7 +41,7 @@ pub fn is_active(inputs: &ReassignmentInputs<'_>, is_scaling: bool) -> bool {
     settings.record.balancing
         && settings.balance.as_ref().is_some_and(|balance| balance.mode == BalanceMode::Auto)
         && !(is_scaling || inputs.is_draining || inputs.blocker.is_some())
-        && !settings.record.partitions.iter().filter_map(is_too_fast).any(|too_fast| too_fast)
+        && !settings.record.partitions.iter().filter_map(exceeds_throttle).any(|too_fast| too_fast)
 }
 
 /// Plans the balancing. `is_electing` means that moved partitions still await a preferred leader election.
@@ -102,11 +102,11 @@ fn obstacle(inputs: &ReassignmentInputs<'_>, ongoing: &OngoingMoves, is_scaling:
         let (id, listener) = inputs.unreachable.first_key_value()?;
         Some(format!("clients cannot reach broker {id} on listener {listener}"))
     };
-    let foreign = || {
+    let external_move = || {
         let partition = ongoing.external.as_ref()?;
         Some(format!("partition {partition} has a reassignment in progress that the operator did not start"))
     };
-    let behind = || {
+    let under_replicated = || {
         inputs.image.topics.iter().find_map(|topic| {
             let (index, _) = topic
                 .partitions
@@ -121,8 +121,8 @@ fn obstacle(inputs: &ReassignmentInputs<'_>, ongoing: &OngoingMoves, is_scaling:
         .or_else(draining)
         .or_else(scaling)
         .or_else(unreachable)
-        .or_else(foreign)
-        .or_else(behind)
+        .or_else(external_move)
+        .or_else(under_replicated)
 }
 
 /// The moves that start now. Their size is charged to the daily data budget in `status`.

@@ -146,17 +146,17 @@ impl LoadModel {
         Some(model)
     }
 
-    fn count(&mut self, number: usize, is_added: bool) {
-        let Some(partition) = self.partitions.get(number) else { return };
+    fn count(&mut self, partition_index: usize, is_added: bool) {
+        let Some(partition) = self.partitions.get(partition_index) else { return };
         let change = if is_added { u64::saturating_add } else { u64::saturating_sub };
 
-        for (place, id) in partition.replicas.iter().enumerate() {
+        for (position, id) in partition.replicas.iter().enumerate() {
             let Some(broker) = self.brokers.get_mut(id) else { continue };
             broker.disk = change(broker.disk, partition.load.size);
-            broker.traffic = change(broker.traffic, if place == 0 { partition.load.traffic() } else { 0 });
+            broker.traffic = change(broker.traffic, if position == 0 { partition.load.traffic() } else { 0 });
             match is_added {
-                true => broker.partitions.push(number),
-                false => broker.partitions.retain(|other| *other != number),
+                true => broker.partitions.push(partition_index),
+                false => broker.partitions.retain(|other| *other != partition_index),
             }
         }
     }

@@ -20,7 +20,7 @@ fn mebibytes(bytes: impl TryInto<i64>) -> String {
 
 /// A new status that carries over today's moved bytes, minus the requested moves that never started.
 pub fn with_budget(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
-    let spent = inputs.resource.balance_status.as_ref().filter(|status| status.day == inputs.today);
+    let todays_status = inputs.resource.balance_status.as_ref().filter(|status| status.day == inputs.today);
     let has_started = |copy: &&RequestedCopy| {
         inputs
             .image
@@ -28,9 +28,11 @@ pub fn with_budget(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
             .is_some_and(|partition| partition.replicas.contains(&copy.broker))
     };
 
-    let failed = spent.iter().flat_map(|status| &status.requested).filter(|copy| !has_started(copy));
+    let failed = todays_status.iter().flat_map(|status| &status.requested).filter(|copy| !has_started(copy));
     let moved_bytes = failed
-        .fold(spent.map_or(0, |status| status.moved_bytes), |sum, copy| sum.saturating_sub(copy.bytes))
+        .fold(todays_status.map_or(0, |status| status.moved_bytes), |sum, copy| {
+            sum.saturating_sub(copy.bytes)
+        })
         .max(0);
     BalanceStatus { day: inputs.today.clone(), moved_bytes, ..BalanceStatus::default() }
 }
@@ -78,7 +80,9 @@ pub fn describe(
     in_progress: &[Move],
 ) {
     let is_in_progress = |partition: &&PartitionModel| {
-        in_progress.iter().any(|one| one.partition == partition.index && one.topic == partition.topic)
+        in_progress
+            .iter()
+            .any(|ongoing| ongoing.partition == partition.index && ongoing.topic == partition.topic)
     };
     let in_progress_bytes: u128 = before
         .partitions
@@ -133,7 +137,7 @@ pub fn over_budget(status: &BalanceStatus, settings: &BalanceSettings) -> String
 pub fn settled(search: &BalanceSearch, settings: &BalanceSettings, throttle: u64) -> (&'static str, String) {
     let unbalanced = [(Goal::Traffic, "traffic"), (Goal::Disk, "disk usage")].into_iter();
     let problems =
-        Vec::from_iter(unbalanced.filter(|it| !search.is_balanced(it.0)).map(|(goal, subject)| {
+        Vec::from_iter(unbalanced.filter(|entry| !search.is_balanced(entry.0)).map(|(goal, subject)| {
             let cause = specific_cause(&search.model, goal, settings, throttle);
             format!("{subject} is beyond the tolerance: {}", cause.as_deref().unwrap_or(general_cause(goal)))
         }));
@@ -156,9 +160,9 @@ fn specific_cause(
     let emptiest = levels.last()?;
     let hosted =
         model.brokers.get(&fullest.id)?.partitions.iter().filter_map(|number| model.partitions.get(*number));
-    let counted =
+    let contributing_partitions =
         hosted.filter(|partition| goal == Goal::Disk || partition.replicas.first() == Some(&fullest.id));
-    let largest = counted.max_by_key(|partition| goal.weight(partition.load))?;
+    let largest = contributing_partitions.max_by_key(|partition| goal.weight(partition.load))?;
     let name = name(&largest.topic, largest.index);
 
     // Adding partitions cannot be undone, so it is advised only where no placement can help.

@@ -161,21 +161,22 @@ impl BalanceSearch {
     /// The partition whose load best matches the imbalance between the two brokers. Prefers followers to
     /// leaders.
     fn best(&self, band: Band, source: LoadLevel, target: LoadLevel) -> Option<usize> {
-        let leveling = (source.ratio() - target.ratio()) / (1.0 / source.share + 1.0 / target.share);
+        let equalizing_load = (source.ratio() - target.ratio()) / (1.0 / source.share + 1.0 / target.share);
         let needs = [band.excess(source), band.deficit(target)];
-        let ideal = needs.into_iter().filter(|need| *need > 0.0).fold(leveling, f64::min);
+        let ideal = needs.into_iter().filter(|need| *need > 0.0).fold(equalizing_load, f64::min);
         let hosted = &self.model.brokers.get(&source.id)?.partitions;
-        let useful = (SMALLEST * source.load / hosted.len() as f64).max(1.0)..=2.0 * leveling * MARGIN;
+        let useful_range =
+            (SMALLEST * source.load / hosted.len() as f64).max(1.0)..=2.0 * equalizing_load * MARGIN;
         let spare_traffic = self.spare_traffic(source.id, target.id);
 
         let mut best: Option<((bool, f64), usize)> = None;
-        for number in hosted {
-            let partition = self.model.partitions.get(*number)?;
+        for index in hosted {
+            let partition = self.model.partitions.get(*index)?;
             let weight = band.goal.weight(partition.load) as f64;
             let is_leader = partition.replicas.first() == Some(&source.id);
             let cost = (is_leader, (weight - ideal).abs());
-            let is_free = || {
-                !partition.is_fixed && self.batch.as_ref().is_none_or(|batch| !batch.taken.contains(number))
+            let is_movable = || {
+                !partition.is_fixed && self.batch.as_ref().is_none_or(|batch| !batch.taken.contains(index))
             };
             let is_possible = || match band.goal {
                 Goal::Traffic => is_leader && partition.replicas.contains(&target.id),
@@ -185,16 +186,16 @@ impl BalanceSearch {
                 }
             };
 
-            if useful.contains(&weight)
+            if useful_range.contains(&weight)
                 && best.is_none_or(|best_so_far| cost < best_so_far.0)
-                && is_free()
+                && is_movable()
                 && is_possible()
             {
-                best = Some((cost, *number));
+                best = Some((cost, *index));
             }
         }
 
-        best.map(|(_, number)| number)
+        best.map(|(_, index)| index)
     }
 
     /// The traffic that can go from one broker to the other without unbalancing either.

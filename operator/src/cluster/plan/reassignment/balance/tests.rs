@@ -31,7 +31,7 @@ fn load(world: &mut World) -> &mut ClusterLoad {
 
 /// Each partition is given as its replicas, size and produced bytes per second.
 fn topic(world: &mut World, name: &str, partitions: &[(&[i32], u64, u64)]) {
-    world.topic(name, &partitions.iter().map(|it| it.0).collect::<Vec<_>>());
+    world.topic(name, &partitions.iter().map(|partition| partition.0).collect::<Vec<_>>());
     let loads =
         partitions.iter().map(|&(_, size, rate_in)| PartitionLoad { size, rate_in, rate_out: rate_in });
     load(world).partitions.insert(name.to_owned(), (0..).zip(loads).collect());
@@ -104,7 +104,7 @@ fn skewed(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
         };
 
         let partitions: Vec<_> = (0..20).map(|_| partition()).collect();
-        let partitions: Vec<_> = partitions.iter().map(|it| (it.0.as_slice(), it.1, it.2)).collect();
+        let partitions: Vec<_> = partitions.iter().map(|spec| (spec.0.as_slice(), spec.1, spec.2)).collect();
         topic(&mut world, &format!("t{number}"), &partitions);
     }
     world
@@ -206,7 +206,7 @@ fn leaders_change_first_and_copies_are_throttled() {
         running.describe(world.resource.rebalance).unwrap().contains("7 replica move(s) of 7168 MiB remain")
     );
 
-    let cancelled = |situation: ReassignmentInputs<'_>| super::super::plan(&situation).cancel.len();
+    let cancelled = |inputs: ReassignmentInputs<'_>| super::super::plan(&inputs).cancel.len();
     assert_eq!(cancelled(ReassignmentInputs { is_draining: true, ..world.inputs() }), 7);
     assert_eq!(
         cancelled(ReassignmentInputs { blocker: Some("a rolling restart".to_owned()), ..world.inputs() }),
@@ -226,7 +226,7 @@ fn leaders_change_first_and_copies_are_throttled() {
 }
 
 #[test]
-fn the_budget_lasts_for_one_day() {
+fn the_data_budget_resets_each_day() {
     let mut world = uneven(json!({"mode": "auto", "maxMovedPerDay": "4Gi"}));
     let mut random = fastrand::Rng::with_seed(0);
     assert_eq!(settle(&mut world, || random.u8(0..4) > 0), 4 * GIB, "a request that fails costs nothing");
@@ -272,7 +272,7 @@ fn balancing_waits_for_all_other_operations() {
 }
 
 #[test]
-fn what_cannot_or_must_not_move_stays_and_is_named() {
+fn reports_why_balancing_is_limited() {
     let limited = |mut world: World| {
         assert_eq!(settle(&mut world, || false), 0);
         let status = status(&world);

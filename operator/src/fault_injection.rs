@@ -3,7 +3,8 @@
 /// A bug that exists only while a test injects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// A topic without a resource is deleted, even if another `KafkaCluster` UID recorded it.
+    /// A topic without a `KafkaTopic` is deleted, even if it was managed under a different `KafkaCluster`
+    /// UID.
     RestoreDeletesTopic,
     /// A restarted operator loads its client certificate only after the check that needs it.
     CertificateLoadedLate,
@@ -13,19 +14,20 @@ pub(crate) enum Bug {
     CaDeletedWithCluster,
     /// A user that is deleted while its cluster is gone is never revoked.
     DeletedUserForgotten,
-    /// Replication defaults stay those of the cluster's first size.
+    /// The default replication factors are not updated when the cluster is scaled.
     DefaultsIgnoreScaling,
     /// The object store's location changes although topics are tiered.
     StoreChangeUnchecked,
     /// Any number of starting nodes counts as a rolling restart.
     ReadyWithoutBrokers,
-    /// A node restarts without regard to the other nodes, and without a permit.
+    /// A node restarts without the availability checks and without the active controller's approval.
     UncheckedRestart,
     /// The oldest resource owns a topic or a prefix, whatever owner is recorded.
     OwnerChosenByAge,
-    /// After a restore, only the exported record decides which users of a tenant are revoked.
+    /// After a restore, a tenant's users are revoked only if the exported list of managed users contains
+    /// them.
     RestoredUserForgotten,
-    /// A `KafkaTopic` lifts the hold on its topic's deletion, even if it never takes effect.
+    /// Any `KafkaTopic` for a topic unblocks that topic's deletion, even one that is never applied.
     AnyClaimLiftsHold,
 }
 

@@ -1,4 +1,4 @@
-//! The measured load of a cluster, from which the operator balances it.
+//! The measured load of a cluster, which is the input for partition rebalancing.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -23,7 +23,7 @@ pub struct PartitionLoad {
 }
 
 impl PartitionLoad {
-    /// What moves with the leadership.
+    /// The client traffic that the partition's leader handles, in bytes per second.
     pub fn traffic(self) -> u64 {
         self.rate_in.saturating_add(self.rate_out)
     }
@@ -34,13 +34,15 @@ impl PartitionLoad {
 pub struct BrokerSpace {
     /// Size of all its file systems.
     pub capacity: u64,
-    /// What balancing may add to the fullest one. A new replica can land on any of them.
+    /// The bytes that rebalancing may add to the fullest file system. A new replica can be placed on any of
+    /// them.
     pub headroom: u64,
     /// Number of file systems.
     pub file_systems: u64,
 }
 
 impl BrokerSpace {
-    /// Balancing leaves this much of each file system free. By default, volumes grow only when fuller.
+    /// The percentage of each file system that rebalancing leaves free. By default, volume expansion starts
+    /// only when less is free.
     pub const FREE_PERCENT: u64 = 25;
 }

@@ -98,7 +98,7 @@ impl Context {
         self.metrics.certificates.forget(&key.namespace, &key.name);
     }
 
-    /// Drops what reconciliations and polls have stored after their cluster was removed.
+    /// Drops the state that in-flight reconciliations and polls stored after their cluster was removed.
     ///
     /// This need not wait for the caches to sync: a cluster gets state only once it is cached, and a relist
     /// replaces a cache atomically.
@@ -160,7 +160,7 @@ mod tests {
         context.remove_cluster(&key);
         assert_eq!(has_state_and_backoff(&context, &key), (false, false));
 
-        // Reconciliations that were still running.
+        // Simulate reconciliations that were still in flight during the deletion.
         add_state(&context, &key).await;
         context.sweep_deleted_clusters();
         assert_eq!(has_state_and_backoff(&context, &key), (false, false));

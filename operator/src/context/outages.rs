@@ -8,9 +8,9 @@ use tokio::time::Instant;
 pub struct OutageKey {
     /// The reason for `Degraded`.
     pub reason: &'static str,
-    /// How long it may last before it is reported.
+    /// How long the outage may last before it is reported.
     pub grace: Duration,
-    /// The broker that it waits for, so that consecutive restarts do not add up.
+    /// The broker that causes the outage. Each broker of a rolling restart gets its own grace period.
     pub broker: Option<i32>,
 }
 
@@ -19,7 +19,8 @@ pub struct OutageKey {
 pub struct Outages(BTreeMap<OutageKey, Instant>);
 
 impl Outages {
-    /// Replaces the outages. Returns the rest of each grace period, in the same order.
+    /// Replaces the tracked outages with `current`. Returns the remaining grace period of each, in the same
+    /// order.
     pub fn track(&mut self, current: &[OutageKey], now: Instant) -> Vec<Duration> {
         self.0.retain(|key, _| current.contains(key));
 

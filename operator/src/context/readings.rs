@@ -31,24 +31,26 @@ pub struct ClusterReading {
     pub store_usage: Option<StoreUsage>,
     /// The state of backup and restore at the last poll.
     pub backup: Option<BackupHealth>,
-    /// `None` until a broker has listed them.
+    /// Earlier backups with this cluster's name. `None` until a broker has listed them.
     pub earlier_backups: Option<EarlierBackups>,
-    /// `None` unless this operator has begun to hibernate the cluster.
+    /// The final restore point before hibernation. `None` unless this operator has begun to hibernate the
+    /// cluster.
     pub last_point: Option<watch::Receiver<LastPoint>>,
     /// `None` unless balancing is on and a whole window has been measured.
     pub load: Option<Arc<ClusterLoad>>,
 }
 
-/// The backups that a cluster may have been meant to restore.
+/// Earlier backups with the same name as a cluster's backup. They suggest that the cluster should have been
+/// restored rather than created empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EarlierBackups {
-    /// The location of the cluster's own backup at the time.
+    /// The location of the cluster's own backup when the list was requested.
     pub location: String,
     /// Empty for a restored cluster.
     pub backups: Vec<EarlierBackup>,
 }
 
-/// The restore point before a hibernation.
+/// The state of the final restore point before a hibernation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LastPoint {
     /// The brokers are creating the restore point.
@@ -68,7 +70,7 @@ pub struct BackupHealth {
     pub problem: Option<(&'static str, String)>,
     /// The reason and message if `BackupHealthy` is false.
     pub maintenance_problem: Option<(&'static str, String)>,
-    /// Whether the coordinator reports maintenance problems. Earlier releases do not.
+    /// Whether the backup coordinator reports maintenance problems. Earlier releases do not.
     pub reports_maintenance: bool,
     /// For `status.restore`.
     pub restore: RestoreStatus,
@@ -77,7 +79,8 @@ pub struct BackupHealth {
 }
 
 impl BackupHealth {
-    /// Copies the points to `status`. They keep their milliseconds, so that the text selects the same point.
+    /// Copies the oldest and newest restore points to `status`. They keep their milliseconds, so that a
+    /// restore to the displayed time selects exactly that restore point.
     pub fn set_points(&self, status: &mut ClusterBackupStatus) {
         if let Some((oldest, newest)) = self.window {
             (status.oldest_point, status.newest_point) =
@@ -93,7 +96,7 @@ pub struct StoreHealth {
     pub unreachable: Option<(&'static str, String)>,
     /// The message if `StoreFenced` is true.
     pub fenced: Option<String>,
-    /// Whether any broker has read the claim on the prefix.
+    /// Whether any broker has read which cluster owns the bucket prefix.
     pub is_owner_known: bool,
     /// The first broker's warning, for `status.warnings`.
     pub warning: Option<String>,

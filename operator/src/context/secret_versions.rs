@@ -1,7 +1,7 @@
-//! The resource version of every Secret, as [`crate::secret_watch`] has shown it.
+//! The resource version of every Secret, as last seen by [`crate::secret_watch`].
 //!
-//! It answers one question: has a Secret that was read before stayed the same? It never supplies contents
-//! and never proves absence, so a lagging watch can delay a change but cannot cause a wrong write.
+//! The versions are only used to skip rereading an unchanged Secret. They never supply contents or prove
+//! absence, so a lagging watch can delay a change but cannot cause a wrong write.
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
@@ -11,10 +11,11 @@ use std::{
     hash::{BuildHasher, RandomState},
 };
 
-/// By watched namespace (`None` is all): the hash of a Secret's version, by the hash of its name.
+/// Maps each watched namespace (`None` for all namespaces) to its Secrets' hashed names and versions.
 type Scopes = HashMap<Option<String>, HashMap<u64, u64>>;
 
-/// Hashes only, because most Secrets belong to other applications.
+/// The versions of all watched Secrets. Stores only hashes, because most Secrets belong to other
+/// applications.
 #[derive(Debug, Default)]
 pub struct SecretVersions {
     hasher: RandomState,
@@ -33,12 +34,12 @@ impl SecretVersions {
         };
     }
 
-    /// Forgets a scope whose watch starts over or has ended.
+    /// Drops the versions of a namespace whose watch restarts or has ended.
     pub fn clear(&self, scope: Option<&str>) {
         self.scopes.lock().remove(&scope.map(str::to_owned));
     }
 
-    /// Whether the watch shows the Secret at this version.
+    /// Whether the watch last saw the Secret at this version.
     pub fn is_at(&self, namespace: &str, name: &str, version: Option<&str>) -> bool {
         let scopes = self.scopes.lock();
         let key = self.hasher.hash_one((namespace, name));
@@ -47,7 +48,7 @@ impl SecretVersions {
         version.is_some_and(|version| shown == Some(&self.hasher.hash_one(version)))
     }
 
-    /// Reads a Secret into `copy`, unless `copy` already has the version that the watch shows.
+    /// Reads a Secret into `cached`, unless `cached` already has the latest watched version.
     ///
     /// # Errors
     /// The API server does not respond.

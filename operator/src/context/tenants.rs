@@ -1,4 +1,4 @@
-//! What the controllers of tenants, topics and users tell each other about tenants.
+//! The `KafkaTenant` state that the tenant, topic and user controllers share.
 
 use super::ClusterStates;
 use crate::triggers::{ClusterKey, Triggers};
@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-/// A tenant as it was read: parsed, or why not.
+/// A parsed tenant, or its parse error.
 pub type GuardedTenant = DeserializeGuard<KafkaTenant>;
 /// The names of tenants, by topic.
 pub type TenantsByTopic = BTreeMap<String, BTreeSet<String>>;
@@ -23,15 +23,16 @@ pub type UnmanagedUsers = BTreeMap<String, BTreeSet<String>>;
 /// The tenants that may read topics of other owners.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Readers {
-    /// Listed by the resource that manages the topic.
+    /// The tenants in `spec.readers` of the `KafkaTopic` that manages each topic.
     pub granted: TenantsByTopic,
-    /// Listed for a topic that no resource manages. Their users keep their ACLs, and get no more.
+    /// The readers of topics that no `KafkaTopic` manages. Their users keep existing ACLs, but get no new
+    /// ones.
     pub frozen: TenantsByTopic,
 }
 
-/// The shared state. Whatever is missing here is unknown, which is not the same as empty.
+/// The shared state. A missing value is unknown, not empty.
 pub struct TenantState {
-    /// By watched namespace (`None` is all), once it has been listed.
+    /// The tenant cache of each watched namespace (`None` for all namespaces), added after its initial list.
     stores: Mutex<BTreeMap<Option<String>, Store<GuardedTenant>>>,
     clusters: ClusterStates,
     /// Requests for reconciliations of a cluster's users.
@@ -40,7 +41,7 @@ pub struct TenantState {
     pub tenant_triggers: Triggers,
 }
 
-/// What the topic and user controllers have derived about one cluster's tenants.
+/// The state that the topic and user controllers derive for one cluster's tenants.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct TenantAccess {
     readers: Option<Arc<Readers>>,
@@ -49,7 +50,7 @@ pub(super) struct TenantAccess {
 }
 
 impl TenantState {
-    /// Stores what it learns about each cluster in `clusters`.
+    /// Creates an empty state that keeps its per-cluster data in `clusters`.
     pub fn new(clusters: ClusterStates) -> Self {
         Self {
             stores: Mutex::default(),
@@ -59,12 +60,13 @@ impl TenantState {
         }
     }
 
-    /// The tenants of a scope have been listed.
+    /// Registers a namespace's tenant cache after its initial list.
     pub fn set_store(&self, scope: Option<&str>, store: Store<GuardedTenant>) {
         self.stores.lock().insert(scope.map(str::to_owned), store);
     }
 
-    /// A cluster's tenants. `None` until they are listed, and while one in its namespace does not parse.
+    /// A cluster's tenants. `None` before the initial list, and while any tenant in the cluster's namespace
+    /// does not parse.
     pub fn of(&self, cluster: &ClusterKey) -> Option<Vec<KafkaTenant>> {
         let stores = self.stores.lock();
         let store = stores.get(&None).or_else(|| stores.get(&Some(cluster.namespace.clone())))?;
@@ -93,7 +95,7 @@ impl TenantState {
         self.clusters.read(cluster, |state| state.tenant_access.readers.clone())?
     }
 
-    /// Sets them, and has the users reconciled if they have changed.
+    /// Sets the readers, and triggers a user reconciliation if they changed.
     pub fn set_readers(&self, cluster: &ClusterKey, readers: Readers) {
         let readers = Arc::new(readers);
         let previous =
@@ -108,7 +110,7 @@ impl TenantState {
         self.clusters.read(cluster, |state| state.tenant_access.users.clone())?
     }
 
-    /// Sets them, and has the tenants reconciled if they have changed.
+    /// Sets the user counts, and triggers a tenant reconciliation if they changed.
     pub fn set_user_counts(&self, cluster: &ClusterKey, counts: UserCounts) {
         let previous =
             self.clusters.update(cluster, |state| state.tenant_access.users.replace(counts.clone()));
@@ -117,12 +119,12 @@ impl TenantState {
         }
     }
 
-    /// The users of a cluster's tenants that have no resource.
+    /// The tenant users that exist in Kafka but have no `KafkaUser`.
     pub fn unmanaged_users(&self, cluster: &ClusterKey) -> Option<Arc<UnmanagedUsers>> {
         self.clusters.read(cluster, |state| state.tenant_access.unmanaged_users.clone())?
     }
 
-    /// Sets them, and has the tenants reconciled if they have changed.
+    /// Sets the unmanaged users, and triggers a tenant reconciliation if they changed.
     pub fn set_unmanaged_users(&self, cluster: &ClusterKey, users: UnmanagedUsers) {
         let users = Arc::new(users);
         let previous = self
@@ -133,7 +135,7 @@ impl TenantState {
         }
     }
 
-    /// Drops what was derived for a cluster that is gone.
+    /// Drops the derived state of a deleted cluster.
     pub fn forget(&self, cluster: &ClusterKey) {
         self.clusters.update(cluster, |state| state.tenant_access = TenantAccess::default());
     }

@@ -15,26 +15,26 @@ const POINT_DEADLINE: Duration = Duration::from_mins(10);
 const NAME_DEADLINE: Duration = Duration::from_mins(2);
 
 impl Admin {
-    /// The status of the broker that answers. That of an earlier release is empty.
+    /// The backup status of the connected broker. It is empty for a broker of an earlier release.
     pub async fn backup_status(&self) -> Option<BackupStatus> {
         Some(
             StatusRequest::result_of(&self.send(&StatusRequest.into_kafka()).await.ok()?).unwrap_or_default(),
         )
     }
 
-    /// Takes a restore point with everything that is committed now, and returns its time.
+    /// Creates a restore point that covers all committed records, and returns its time.
     ///
     /// # Errors
-    /// This broker is not the backup's coordinator, or the point is not complete.
+    /// The broker is not the backup coordinator, or the restore point is incomplete.
     pub async fn take_point(&self) -> Result<String, BackupError> {
         let response = self.0.change_on_new_connection(&PointRequest.into_kafka(), POINT_DEADLINE).await;
         PointRequest::result_of(&response.map_err(BackupError::unavailable)?).map(ottla_backup::time::format)
     }
 
-    /// Names the backup, and returns those that the cluster may have been meant to restore.
+    /// Sets the backup's name, and returns the earlier backups with that name.
     ///
     /// # Errors
-    /// The store failed, or the broker is of an earlier release.
+    /// An object store request failed, or the broker runs an earlier release.
     pub async fn name_backup(&self, name: String) -> Result<Vec<EarlierBackup>, BackupError> {
         let response = self.0.change_on_new_connection(&NameRequest(name).into_kafka(), NAME_DEADLINE).await;
         NameRequest::result_of(&response.map_err(BackupError::unavailable)?)

@@ -26,9 +26,12 @@ struct Row {
     name: String,
     #[serde(default)]
     kind: Option<String>,
+    /// Whether the row is an update rather than a create.
     #[serde(default)]
     change: bool,
+    /// The values to set, by JSON pointer.
     set: BTreeMap<String, Value>,
+    /// Set if a component other than the operator's validation detects the error.
     #[serde(default)]
     by: Option<String>,
     /// Text expected in the API server's rejection.

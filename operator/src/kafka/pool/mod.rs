@@ -98,7 +98,7 @@ impl PooledConnection {
         tokio::time::timeout(KAFKA_WRITE_TIMEOUT, self.send(request)).await.map_err(timed_out)?
     }
 
-    /// Sends a change over a connection of its own, so that it delays no other request.
+    /// Sends a mutating request over a dedicated connection, so that it delays no other request.
     pub(super) async fn change_on_new_connection<R: Request>(
         &self,
         request: &R,
@@ -156,7 +156,8 @@ impl PooledConnection {
         Ok(result?)
     }
 
-    /// A tenant can point its Service anywhere, so a node without a certificate must have the cluster's ID.
+    /// Opens a connection. Users of a namespace can point its Services anywhere, so on a plaintext connection
+    /// the node must report the expected cluster ID.
     async fn open(&self, deadline: Duration) -> Result<Connection, KafkaError> {
         const BROKERS: i8 = 1;
         const CONTROLLERS: i8 = 2;

@@ -108,9 +108,9 @@ pub fn secured_cluster() -> KafkaCluster {
 
 /// A tenant of cluster `demo`. Unless `spec` says otherwise, its name is also its namespace and its prefix.
 pub fn tenant(name: &str, age: i64, spec: &Value) -> KafkaTenant {
-    let mut all = json!({"cluster": "demo", "namespaces": [name], "prefix": format!("{name}.")});
-    all.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
-    serde_json::from_value(resource("KafkaTenant", "shop", name, age, all)).unwrap()
+    let mut full_spec = json!({"cluster": "demo", "namespaces": [name], "prefix": format!("{name}.")});
+    full_spec.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+    serde_json::from_value(resource("KafkaTenant", "shop", name, age, full_spec)).unwrap()
 }
 
 /// A resource in another namespace that refers to cluster `demo`.
@@ -185,14 +185,14 @@ impl Dice {
         Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
 
-    pub fn below(&mut self, sides: usize) -> usize {
+    pub fn below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        usize::try_from(self.0 >> 16).unwrap() % sides
+        usize::try_from(self.0 >> 16).unwrap() % bound
     }
 
-    pub fn one_in(&mut self, sides: usize) -> bool {
-        self.below(sides) == 0
+    pub fn one_in(&mut self, odds: usize) -> bool {
+        self.below(odds) == 0
     }
 }

@@ -41,7 +41,7 @@ mod tests {
     fn only_an_uninterrupted_outage_of_the_same_broker_uses_up_its_grace_period() {
         let mut outages = Outages::default();
         let start = Instant::now();
-        let mut left = |broker, second| {
+        let mut remaining = |broker, second| {
             let key = OutageKey {
                 reason: "PartitionsOffline",
                 grace: Duration::from_secs(60),
@@ -50,6 +50,9 @@ mod tests {
             outages.track(&[key], start + Duration::from_secs(second))[0].as_secs()
         };
 
-        assert_eq!([left(0, 0), left(0, 50), left(1, 70), left(0, 80), left(0, 200)], [60, 10, 60, 60, 0]);
+        assert_eq!(
+            [remaining(0, 0), remaining(0, 50), remaining(1, 70), remaining(0, 80), remaining(0, 200)],
+            [60, 10, 60, 60, 0]
+        );
     }
 }

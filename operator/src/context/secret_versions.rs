@@ -44,8 +44,8 @@ impl SecretVersions {
         let scopes = self.scopes.lock();
         let key = self.hasher.hash_one((namespace, name));
         let scope = scopes.get(&None).or_else(|| scopes.get(&Some(namespace.to_owned())));
-        let shown = scope.and_then(|versions| versions.get(&key));
-        version.is_some_and(|version| shown == Some(&self.hasher.hash_one(version)))
+        let watched_version = scope.and_then(|versions| versions.get(&key));
+        version.is_some_and(|version| watched_version == Some(&self.hasher.hash_one(version)))
     }
 
     /// Reads a Secret into `cached`, unless `cached` already has the latest watched version.
@@ -54,13 +54,13 @@ impl SecretVersions {
     /// The API server does not respond.
     pub async fn refresh(
         &self,
-        copy: &mut Option<Secret>,
+        cached: &mut Option<Secret>,
         client: &Client,
         namespace: &str,
         name: &str,
     ) -> Result<(), kube::Error> {
-        if !self.is_at(namespace, name, copy.as_ref().and_then(ResourceExt::resource_version).as_deref()) {
-            *copy = Api::namespaced(client.clone(), namespace).get_opt(name).await?;
+        if !self.is_at(namespace, name, cached.as_ref().and_then(ResourceExt::resource_version).as_deref()) {
+            *cached = Api::namespaced(client.clone(), namespace).get_opt(name).await?;
         }
         Ok(())
     }

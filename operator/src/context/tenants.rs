@@ -71,8 +71,9 @@ impl TenantState {
         let stores = self.stores.lock();
         let store = stores.get(&None).or_else(|| stores.get(&Some(cluster.namespace.clone())))?;
         let all = store.state();
-        let here = all.iter().filter(|tenant| tenant.namespace().as_ref() == Some(&cluster.namespace));
-        let mut parsed: Vec<_> = here.map(|tenant| tenant.0.as_ref().ok()).collect::<Option<_>>()?;
+        let in_namespace =
+            all.iter().filter(|tenant| tenant.namespace().as_ref() == Some(&cluster.namespace));
+        let mut parsed: Vec<_> = in_namespace.map(|tenant| tenant.0.as_ref().ok()).collect::<Option<_>>()?;
 
         // The store's order is random, and a simulation must replay exactly.
         parsed.sort_by(|left, right| left.metadata.name.cmp(&right.metadata.name));

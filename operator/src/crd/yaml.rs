@@ -120,9 +120,9 @@ pub fn check(directories: &[impl AsRef<Path>]) -> anyhow::Result<()> {
     for directory in directories.iter().map(AsRef::as_ref) {
         for (name, text) in files()? {
             let path = directory.join(name);
-            let found =
+            let actual =
                 fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-            if found != text {
+            if actual != text {
                 bail!(
                     "{} is out of date; regenerate it with `ottla-operator crds {}` (without --check)",
                     path.display(),

@@ -22,8 +22,8 @@ pub(super) const TIMEOUT_MS: i32 = 3_000;
 pub struct Admin(pub(super) PooledConnection);
 
 impl Admin {
-    pub(super) fn new(link: PooledConnection) -> Self {
-        Self(link)
+    pub(super) fn new(connection: PooledConnection) -> Self {
+        Self(connection)
     }
 
     pub(super) async fn send<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {

@@ -44,14 +44,14 @@ impl Admin {
     /// outlast the Lease, which is safe because it never changes an existing topic.
     pub fn restore_topic(&self, request: TopicRestore, allows_damaged: bool) -> Option<String> {
         let key = format!("{request:?} {allows_damaged}");
-        let link = self.0.clone();
+        let connection = self.0.clone();
         self.0.restores().advance(&key, async move {
             let topic = request.new_name.clone();
             // Brokers of an earlier release do not support `DamagedTopicRestore`.
             let request =
                 if allows_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
 
-            let response = link.change_on_new_connection(&request, RESTORE_DEADLINE).await;
+            let response = connection.change_on_new_connection(&request, RESTORE_DEADLINE).await;
             let restored: TopicRestored =
                 TopicRestore::result_of(&response.map_err(|error| error.to_string())?)
                     .map_err(|error| error.to_string())?;

@@ -70,7 +70,7 @@ impl<T: Borrow<str> + Ord> ConfigEntries for BTreeMap<T, T> {
 /// The slice must be sorted by key.
 impl ConfigEntries for Box<[(Box<str>, Box<str>)]> {
     fn value(&self, key: &str) -> Option<&str> {
-        let at = self.binary_search_by(|(found, _)| (**found).cmp(key)).ok()?;
+        let at = self.binary_search_by(|(entry_key, _)| (**entry_key).cmp(key)).ok()?;
         self.get(at).map(|(_, value)| &**value)
     }
 
@@ -88,7 +88,9 @@ pub fn changes(
 ) -> Vec<ConfigChange> {
     let set = desired
         .entries()
-        .filter(|(key, value)| !current.value(key).is_some_and(|found| same_value(found, value)))
+        .filter(|(key, value)| {
+            !current.value(key).is_some_and(|current_value| same_value(current_value, value))
+        })
         .map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
     let reset = current
         .entries()

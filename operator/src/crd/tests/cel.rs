@@ -20,13 +20,13 @@ fn violations<K: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Vec<Str
 }
 
 fn assert_rejects_create(change: impl FnOnce(&mut Value), field: &str) {
-    let found = violations::<KafkaCluster>(&cluster_json(change), None);
-    assert!(found.iter().any(|m| m.contains(field)), "{field} in {found:?}");
+    let messages = violations::<KafkaCluster>(&cluster_json(change), None);
+    assert!(messages.iter().any(|m| m.contains(field)), "{field} in {messages:?}");
 }
 
 fn assert_rejects_update(change: impl FnOnce(&mut Value), field: &str) {
-    let found = violations::<KafkaCluster>(&cluster_json(change), Some(&cluster_json(|_| {})));
-    assert!(found.iter().any(|m| m.contains(field)), "{field} in {found:?}");
+    let messages = violations::<KafkaCluster>(&cluster_json(change), Some(&cluster_json(|_| {})));
+    assert!(messages.iter().any(|m| m.contains(field)), "{field} in {messages:?}");
 }
 
 fn topic(spec: &Value) -> Value {
@@ -104,16 +104,16 @@ fn rejects_removing_the_broker_role_or_a_nonempty_pool() {
     }
 
     for from in [&both, &broker] {
-        let found = violations::<KafkaCluster>(&controller, Some(from));
-        assert!(found.iter().any(|m| m.contains("the broker role cannot be removed")), "{found:?}");
+        let messages = violations::<KafkaCluster>(&controller, Some(from));
+        assert!(messages.iter().any(|m| m.contains("the broker role cannot be removed")), "{messages:?}");
     }
 
-    let full = cluster_json(with_pool(&json!(["broker"]), 1));
-    let found = violations::<KafkaCluster>(&plain, Some(&full));
-    assert!(found.iter().any(|m| m.contains("set its replicas to 0 first")), "{found:?}");
+    let with_brokers = cluster_json(with_pool(&json!(["broker"]), 1));
+    let messages = violations::<KafkaCluster>(&plain, Some(&with_brokers));
+    assert!(messages.iter().any(|m| m.contains("set its replicas to 0 first")), "{messages:?}");
 
     let emptied = cluster_json(with_pool(&json!(["broker"]), 0));
-    assert_eq!(violations::<KafkaCluster>(&emptied, Some(&full)), Vec::<String>::new());
+    assert_eq!(violations::<KafkaCluster>(&emptied, Some(&with_brokers)), Vec::<String>::new());
     assert_eq!(violations::<KafkaCluster>(&plain, Some(&emptied)), Vec::<String>::new());
 }
 
@@ -166,11 +166,13 @@ fn rejects_changes_that_would_move_or_lose_storage() {
     assert_rejects_update(|s| s["nodePools"][0]["name"] = json!("other"), "a pool cannot be renamed");
 
     let plain = cluster_json(|_| {});
-    let grown = cluster_json(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("5.5Gi"));
-    let more = cluster_json(|s| {
+    let expanded = cluster_json(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("5.5Gi"));
+    let extra_volume = cluster_json(|s| {
         s["nodePools"][0]["storage"]["volumes"] = json!([{"id": 0, "size": "5Gi"}, {"id": 4, "size": "1Gi"}]);
     });
-    for (before, after) in [(&plain, &grown), (&grown, &plain), (&plain, &more), (&more, &plain)] {
+    for (before, after) in
+        [(&plain, &expanded), (&expanded, &plain), (&plain, &extra_volume), (&extra_volume, &plain)]
+    {
         assert_eq!(violations::<KafkaCluster>(after, Some(before)), Vec::<String>::new());
     }
 }
@@ -191,8 +193,8 @@ fn cluster_name_must_be_valid_in_service_names() {
 fn rejects_changing_a_topics_cluster_or_name_or_reducing_its_partitions() {
     let old = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 3, "replicas": 1}));
     let rejects = |spec: Value, field: &str| {
-        let found = violations::<KafkaTopic>(&topic(&spec), Some(&old));
-        assert!(found.iter().any(|m| m.starts_with(field)), "{field} in {found:?}");
+        let messages = violations::<KafkaTopic>(&topic(&spec), Some(&old));
+        assert!(messages.iter().any(|m| m.starts_with(field)), "{field} in {messages:?}");
     };
 
     rejects(
@@ -210,8 +212,8 @@ fn rejects_changing_a_topics_cluster_or_name_or_reducing_its_partitions() {
     );
     rejects(json!({"cluster": "demo", "topicName": "Orders", "replicas": 1}), "spec.partitions");
 
-    let more = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 4, "replicas": 2}));
-    assert!(violations::<KafkaTopic>(&more, Some(&old)).is_empty());
+    let scaled_up = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 4, "replicas": 2}));
+    assert!(violations::<KafkaTopic>(&scaled_up, Some(&old)).is_empty());
 }
 
 #[test]
@@ -250,8 +252,8 @@ fn a_store_has_one_cloud_and_one_source_of_credentials() {
 #[test]
 fn no_resource_manages_the_internal_topics_of_tiered_storage() {
     for name in ["__remote_log_metadata", "__ottla_store_claims"] {
-        let found = violations::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None);
-        assert!(found.concat().contains("reserved for internal topics"), "{found:?}");
+        let messages = violations::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None);
+        assert!(messages.concat().contains("reserved for internal topics"), "{messages:?}");
     }
 }
 

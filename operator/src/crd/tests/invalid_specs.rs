@@ -99,8 +99,8 @@ fn admission_errors(schema: &Value, object: &mut Value, before: Option<&mut Valu
         apply_defaults(schema, before);
         &*before
     });
-    let found = Validator::new().validate(schema, object, before);
-    found.err().into_iter().flatten().map(|e| e.message).collect()
+    let result = Validator::new().validate(schema, object, before);
+    result.err().into_iter().flatten().map(|e| e.message).collect()
 }
 
 /// Fills in the schema's defaults, as the API server does.

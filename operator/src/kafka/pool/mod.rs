@@ -59,8 +59,8 @@ impl Pool {
         // Evict idle slots, such as those of deleted clusters.
         slots.retain(|_, (last_used, _)| now.duration_since(*last_used) < IDLE_TIMEOUT);
 
-        let unused = || (now, Arc::default());
-        let (used_at, slot) = slots.entry(bootstrap.to_owned()).or_insert_with(unused);
+        let new_slot = || (now, Arc::default());
+        let (used_at, slot) = slots.entry(bootstrap.to_owned()).or_insert_with(new_slot);
         *used_at = now;
 
         Admin::new(PooledConnection {

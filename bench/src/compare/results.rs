@@ -144,7 +144,7 @@ impl Measure {
     }
 }
 
-/// One side of the comparison: one of the two brokers, measured once.
+/// The results of one run of either Apache Kafka or Ottla.
 #[derive(Debug, Clone, Serialize)]
 pub struct Side {
     /// The broker that was measured.

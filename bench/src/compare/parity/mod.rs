@@ -1,4 +1,5 @@
-//! Searches for loads under which Ottla behaves worse than Apache Kafka. `bench/parity.md` is the manual.
+//! Searches for workloads under which Ottla performs worse than Apache Kafka. Each attempt of a test case
+//! runs it on Apache Kafka and then on Ottla. See `bench/parity.md`.
 
 mod admin;
 mod case;
@@ -70,7 +71,8 @@ pub struct Options {
 ///
 /// # Errors
 ///
-/// A case is worse or inconclusive, or this machine cannot run it.
+/// Fails if Ottla performs worse in any case, if a case is inconclusive, or if this host cannot run the
+/// cases.
 pub fn run(mut options: Options) -> anyhow::Result<()> {
     let cases = options.cases.iter().map(|argument| selection::select(argument));
     let cases = cases.collect::<anyhow::Result<Vec<_>>>()?.concat();
@@ -81,7 +83,8 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    // The nodes run in their own directories.
+    // Nodes run in their own working directories, so they need absolute paths to the Kafka install directory
+    // (`--peers`) and the Ottla binary.
     options.programs.peers = std::path::absolute(&options.programs.peers)?;
     options.programs.ottla = Some(std::path::absolute(options.programs.ottla()?)?);
     check_machine(&options.programs)?;
@@ -160,7 +163,8 @@ fn run_case(
 }
 
 fn attempt(plan: AttemptPlan<'_>) -> anyhow::Result<ParityAttempt> {
-    // By default 235 s, which leaves time to clean up within four minutes. JVMs need the larger part.
+    // The default limit is 235 s, which leaves time to clean up within four minutes. Apache Kafka is slower
+    // and gets the larger share.
     let load_seconds = u64::from(plan.options.warm_up) + 2 * u64::from(plan.options.seconds);
     let start = Instant::now();
     let limit = Duration::from_secs(155 + 4 * load_seconds);

@@ -1,4 +1,6 @@
-//! What a case measured, and the rules that flag it. Pure.
+//! The results of a parity case, and the thresholds at which Ottla counts as a regression from Apache Kafka.
+//!
+//! The bystander is a low-rate client on another topic, whose latency shows the impact on unrelated traffic.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +12,13 @@ use crate::compare::results::median;
 pub(super) const LEAST_THROUGHPUT: f64 = 0.8;
 pub(super) const MOST_LATENCY: f64 = 1.25;
 const LATENCY_MARGIN_MS: f64 = 20.0;
-/// Clients look for a new leader about once a second.
+/// Allows for clients refreshing their metadata only about once per second after a leader change.
 const OUTAGE_MARGIN_MS: f64 = 2000.0;
-/// One error of Apache Kafka excuses this many of the same kind.
+/// Ottla may have up to this many times as many errors of each kind as Apache Kafka.
 const ERROR_FACTOR: u64 = 10;
 const ATTEMPTS: usize = 3;
 
-/// By kind, such as `commit errors (bystander, event)`.
+/// Error counts, keyed by a label such as `commit errors (bystander, event)`.
 pub(super) type Problems = BTreeMap<String, Problem>;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -34,6 +36,7 @@ pub(super) enum ParityMetric {
     ProduceP99,
     EndToEndP99,
     BystanderP99,
+    /// The bystander's p99 latency while another consumer reads the backlog.
     BystanderBacklogP99,
     Outage,
 }
@@ -43,11 +46,11 @@ pub(super) enum ParityMetric {
 pub(super) struct SideOutcome {
     pub metrics: BTreeMap<ParityMetric, f64>,
     pub problems: Problems,
-    /// Broken promises about records, and crashes.
+    /// Delivery guarantee violations and broker crashes.
     pub violations: Problems,
     /// Why the run ended early.
     pub failure: Option<String>,
-    /// The steps and their seconds.
+    /// Each step's name and duration in seconds.
     pub steps: Vec<(String, f64)>,
 }
 
@@ -72,9 +75,10 @@ pub(super) struct CaseResult {
 pub(super) enum CaseVerdict {
     Unfinished,
     Passed,
-    /// Ottla had no problem, but Apache Kafka did not finish, so some figures have no comparison.
+    /// Ottla had no regression, but Apache Kafka did not finish, so some metrics have no baseline.
     PartlyCompared,
-    /// Apache Kafka did not finish, and the rest does not show that Ottla is as good.
+    /// Apache Kafka did not finish, and either it yielded no metrics, or Ottla failed or had regressed
+    /// earlier.
     Inconclusive,
     Worse,
 }
@@ -118,7 +122,7 @@ impl ParityMetric {
 }
 
 impl ParityAttempt {
-    /// The ways in which Ottla did worse.
+    /// Describes each way in which Ottla did worse than Apache Kafka.
     pub fn flags(&self) -> Vec<String> {
         let Self { apache, ottla } = self;
         let failure = ottla.failure.clone().filter(|_| apache.failure.is_none());
@@ -139,7 +143,7 @@ impl ParityAttempt {
     }
 
     fn ratio(&self, metric: ParityMetric) -> Option<f64> {
-        // Times are whole milliseconds, and can be 0.
+        // Clamp both values, because latencies are rounded to milliseconds and can be 0.
         let least = if metric.is_throughput() { 0.001 } else { 1.0 };
         Some(self.ottla.metrics.get(&metric)?.max(least) / self.apache.metrics.get(&metric)?.max(least))
     }
@@ -155,7 +159,7 @@ impl CaseResult {
     pub fn verdict(&self) -> CaseVerdict {
         let Some(last) = self.attempts.last() else { return CaseVerdict::Unfinished };
 
-        // A clean repetition cannot undo a loss.
+        // A violation such as data loss fails the case without a retry.
         if last.violations().next().is_some() {
             return CaseVerdict::Worse;
         }
@@ -174,7 +178,8 @@ impl CaseResult {
         }
     }
 
-    /// The median over all attempts. The last alone would favor Ottla, because only bad results are repeated.
+    /// The median ratio of Ottla to Apache Kafka over all attempts. Using only the last attempt would favor
+    /// Ottla, because only regressions are retried.
     pub fn ratio(&self, metric: ParityMetric) -> Option<f64> {
         median(&self.attempts.iter().filter_map(|attempt| attempt.ratio(metric)).collect::<Vec<_>>())
     }

@@ -1,4 +1,4 @@
-//! The table and the plot of all stored results. Pure.
+//! Renders the parity results as a Markdown table and an SVG plot.
 
 use std::fmt::Write as _;
 
@@ -35,7 +35,7 @@ fn cells(value: impl Fn(ParityMetric) -> Option<f64>) -> String {
         .join(" | ")
 }
 
-/// Includes the flags of cases that passed later, because a rare error is still a bug.
+/// Lists the regressions of every attempt, even if a retry passed, because a rare error is still a bug.
 fn notes(result: &CaseResult) -> String {
     let mut text = String::new();
     for (number, attempt) in (1..).zip(&result.attempts) {

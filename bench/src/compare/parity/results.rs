@@ -1,4 +1,4 @@
-//! The output directory: a directory for each case, and the report of all of them.
+//! The output directory, with a subdirectory for each parity case and a combined report.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -34,7 +34,7 @@ pub(super) fn select(argument: &str) -> anyhow::Result<Vec<(String, ParityCase)>
 }
 
 fn read(path: &Path) -> anyhow::Result<(String, ParityCase)> {
-    // With the extension, an edited copy of a case cannot replace the result of its seed.
+    // Keep the extension in the name, so that the result of `7.json` does not overwrite that of seed 7.
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     Ok((name, parse(&std::fs::read_to_string(path)?)?))
 }

@@ -1,4 +1,4 @@
-//! Adds up the events of one client process, and checks its records with the judge of `ottla-verify`. Pure.
+//! Aggregates the events of one client process, and verifies its records with `LogChecker`. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use super::outcome::{Problem, Problems};
 use crate::checker::{Deliveries, Ledger, LogChecker, LogRecord};
 use crate::record::RecordId;
 
-/// What a client's settings promise.
+/// The delivery guarantees that follow from a client's configuration.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Promises {
     pub no_loss: bool,
@@ -21,7 +21,7 @@ impl Promises {
     pub const ALL: Self = Self { no_loss: true, once_and_in_order: true, read_committed: true };
 }
 
-/// What happened since [`ClientTally::take_window`].
+/// Event statistics since the last [`ClientTally::take_window`].
 #[derive(Debug, Default)]
 pub(super) struct TallyWindow {
     pub acks: EventTimes,
@@ -54,7 +54,7 @@ pub(super) struct ClientTally {
 struct ProducerTally {
     ledger: Ledger,
     flushed: u64,
-    /// An acknowledgment promises nothing until its transaction commits.
+    /// Acknowledged records that do not count as written until the next flush or transaction commit.
     unflushed: Vec<PlacedRecord>,
     aborted: Vec<Range<u64>>,
 }
@@ -125,13 +125,14 @@ impl ClientTally {
         self.groups.iter().all(|(_, frontier)| frontier.covers(&self.expected))
     }
 
-    /// From now on, the groups are expected to receive what `read` found, whether acknowledged or not.
+    /// Requires the groups to receive every record that the `read` command returned, even unacknowledged
+    /// ones.
     pub fn expect_the_log(&mut self) {
         self.expected.0.iter_mut().for_each(|partitions| partitions.fill((None, -1)));
         self.log.iter().for_each(|record| self.expected.advance(record));
     }
 
-    /// Compares the log with the acknowledgments and deliveries, which it uses up.
+    /// Compares the log with the acknowledgments and deliveries, and clears them.
     pub fn take_violations(&mut self, promises: Promises) -> Problems {
         let aborted = self.log.iter().filter(|record| self.is_aborted(record)).count() as u64;
 

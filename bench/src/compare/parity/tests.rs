@@ -14,7 +14,7 @@ use super::selection::{parse, select};
 use super::tally::{ClientTally, Promises};
 use crate::compare::scratch::Scratch;
 
-/// One producer, partition and group, after events that are separated by semicolons.
+/// Applies semicolon-separated events to a tally with one producer, one partition and one group.
 fn tally(compacted: bool, events: &str) -> ClientTally {
     let job =
         ClientJob { partitions: 1, producers: 1, groups: 1, stride: 1, compacted, ..ClientJob::default() };

@@ -1,4 +1,5 @@
-//! One measurement: a new topic, a warm-up and a flood, each limited in time and in bytes.
+//! Runs one peak throughput measurement: creates a topic, warms up, and produces unthrottled with the `flood`
+//! subcommand, up to a time and byte limit. The floor is a minimal baseline server.
 
 use std::time::{Duration, Instant};
 
@@ -18,9 +19,9 @@ use crate::usage;
 
 const SEGMENT_BYTES: &str = "33554432";
 const RETENTION_BYTES: &str = "67108864";
-/// The warm-up has the measurement's limits divided by this.
+/// The warm-up uses the measurement's time and byte limits divided by this factor.
 const WARM_UP_DIVISOR: u32 = 4;
-/// Processes that use less than this fraction of the client's CPU time cannot be the ones serving it.
+/// If the given broker processes use less than this fraction of the client's CPU time, their PIDs are wrong.
 const MIN_CPU_FRACTION: f64 = 0.05;
 /// How long to wait for a running broker to free a deleted topic's files.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -127,7 +128,7 @@ impl Measurement<'_> {
             running.pids
         );
 
-        // Deletion in the background would take CPU time from the next contender.
+        // Wait for the background deletion, which would otherwise take CPU time from the next measurement.
         let deadline = Instant::now() + DELETION_TIMEOUT;
         while free.saturating_sub(self.free_bytes()?) > phase.outcome.bytes / 50 {
             if Instant::now() > deadline {

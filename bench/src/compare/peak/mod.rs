@@ -1,4 +1,5 @@
-//! Measures one node's peak produce throughput: Ottla, the floor, and brokers that are already running.
+//! Measures one node's peak produce throughput. The contenders (systems under test) are Ottla, the floor (a
+//! minimal baseline server), and external brokers that are already running.
 
 mod measure;
 mod report;
@@ -73,11 +74,11 @@ enum Contender<'a> {
     Running(&'a Running),
 }
 
-/// Runs all pairs, writes the results after each measurement, and prints the final table.
+/// Runs `--pairs` rounds, writes the results after each measurement, and prints the final table.
 ///
 /// # Errors
 ///
-/// A running broker is not usable, or a measurement failed.
+/// Fails if an external broker is unusable or a measurement fails.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let mut contenders = vec![Contender::Ottla];
     contenders.extend(options.tls.then_some(Contender::Floor));

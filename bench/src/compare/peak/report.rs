@@ -43,7 +43,7 @@ pub(super) struct Sample {
 
 #[derive(Serialize)]
 pub(super) struct Report {
-    /// Ottla is first.
+    /// The names of the systems under test, starting with Ottla.
     contenders: Vec<String>,
     results: Vec<Entry>,
     warnings: Vec<String>,

@@ -22,7 +22,7 @@ impl Running {
         Target { bootstrap: self.address.clone(), settings: options.client.clone() }
     }
 
-    /// Finds a wrong address or process ID before anything is measured.
+    /// Validates the address and process IDs before any measurement starts.
     pub fn check(&self, options: &Options) -> anyhow::Result<()> {
         for &pid in &self.pids {
             ensure!(usage::resident(pid).is_ok(), "process {pid} is not running on this machine");
@@ -37,7 +37,8 @@ impl Running {
             .with_context(|| format!("{} is not the {protocol} listener of a single broker", self.address))
     }
 
-    /// The processes are not ours, so their affinity is reported and not changed.
+    /// Warns about processes that are not pinned to the broker CPU. The user started them, so their affinity
+    /// is left unchanged.
     pub fn affinity_warnings(&self) -> impl Iterator<Item = String> {
         self.pids.iter().filter_map(|pid| {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;

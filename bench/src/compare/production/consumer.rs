@@ -16,7 +16,8 @@ use crate::client::{ClientErrorLogger, Target};
 pub(super) enum Consumer {
     Tool(Tool),
     Sessionless(Librdkafka),
-    /// The floor pushes to its own reader.
+    /// No consumer is needed: the floor (the minimal baseline server) pushes records to its own reader
+    /// process.
     Floor,
 }
 
@@ -46,7 +47,7 @@ impl Consumer {
         }
     }
 
-    /// Waits until it has read all `records`.
+    /// Waits until the consumer has read all `records`.
     pub fn finish(&mut self, records: u64) -> anyhow::Result<()> {
         match self {
             Self::Tool(tool) => check_consumed(&tool.finish(TIMEOUT).context("consumer")?, records),

@@ -1,4 +1,5 @@
-//! A three-node cluster with mTLS, its topic and its client configuration.
+//! A three-node cluster with mTLS, its topic and its client configuration. The nodes run either a real broker
+//! or the floor, a minimal baseline server.
 
 use std::path::Path;
 use std::process::Command;
@@ -26,7 +27,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 
-/// What a contender runs.
+/// The server implementation to deploy.
 pub(super) enum Server {
     /// `formatted` keeps a copy of each node's newly formatted log directory.
     Broker {
@@ -160,7 +161,8 @@ impl Deployment {
     }
 }
 
-/// Formats a contender's first cluster and copies it afterwards, which saves Apache Kafka three JVM starts.
+/// Formats the log directories on first use and copies them for later clusters, which saves Apache Kafka
+/// three JVM starts each time.
 fn format_once(cluster: &mut Cluster, formatted: &Scratch) -> anyhow::Result<()> {
     for (index, node) in cluster.nodes().enumerate() {
         let saved = formatted.path().join(index.to_string());
@@ -176,7 +178,7 @@ fn format_once(cluster: &mut Cluster, formatted: &Scratch) -> anyhow::Result<()>
     Ok(())
 }
 
-/// The floor's default segment size and retention equal those of the brokers here.
+/// Starts the baseline servers. Their default segment size and retention match the brokers' configuration.
 fn start_floor(first: u16, partitions: u32, identity: &Identity, home: &Scratch) -> anyhow::Result<Nodes> {
     let ports = first..first + NODES;
     let reader = FloorProcess::start(ports.end, identity, &[], None)?;

@@ -88,7 +88,8 @@ fn loaded(
 }
 
 /// Writes a record to each partition. A new partition has a full ISR before its logs exist, so only an
-/// acknowledgment shows that it is ready. The small batch size moves the partitioner on after each record.
+/// acknowledgment shows that it is ready. `batch.size=1` makes the sticky partitioner switch partitions after
+/// each record.
 fn prime(deployment: &mut Deployment, partitions: u32) -> anyhow::Result<()> {
     produce(deployment, partitions.into(), None, "--command-property batch.size=1").context("first write")?;
     deployment.wait_for_isrs(partitions)

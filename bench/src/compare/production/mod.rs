@@ -1,6 +1,8 @@
 //! Measures a production-like cluster: three nodes, three replicas, mTLS and one consumer group.
 //!
-//! Every measurement has a new cluster, and every contender has the same client binary.
+//! The contenders (systems under test) are Ottla and, optionally, Apache Kafka, an earlier Ottla build and
+//! the floor, a minimal baseline server. `--pairs` is the number of rounds, each of which measures every
+//! contender. Every measurement uses a new cluster and the same client binary.
 
 mod consumer;
 mod deployment;
@@ -77,11 +79,12 @@ pub struct Options {
     output: PathBuf,
 }
 
-/// Runs all pairs, writes the results after each, and prints the final table.
+/// Runs all rounds, writes the results after each load, and prints the final table.
 ///
 /// # Errors
 ///
-/// A measurement failed, the CPU guard is exceeded, or a path is not usable.
+/// Fails if a measurement fails, if Ottla's CPU usage grows too much with the partition count, or if a path
+/// is unusable.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     std::fs::create_dir_all(&options.output)?;
 

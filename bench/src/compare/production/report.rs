@@ -1,4 +1,4 @@
-//! Medians, ratios and the guard on CPU cost by partition count.
+//! Reports medians and ratios, and checks how Ottla's CPU usage scales with the partition count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -15,12 +15,15 @@ use crate::plot::{self, Line, Panel};
 /// The limit on Ottla's CPU at 1 MB/s with 1,000 partitions, relative to 10 partitions.
 const GUARD: f64 = 1.3;
 
+/// A system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Contender {
     Ottla,
     Apache,
+    /// An earlier Ottla build.
     Before,
+    /// The minimal baseline server.
     Floor,
 }
 
@@ -130,7 +133,7 @@ impl Report {
         Ok(())
     }
 
-    /// Fails if the guard is exceeded or a measurement failed.
+    /// Fails if `MAX_CPU_SCALING_RATIO` is exceeded or a measurement failed.
     pub fn check(&self) -> anyhow::Result<()> {
         if let Some(ratio) = self.scaling(Contender::Ottla).get(&1000) {
             ensure!(

@@ -58,7 +58,7 @@ pub struct Options {
 
 /// The benchmark's results, in seconds, bytes and milliseconds.
 #[derive(Debug, Default)]
-#[expect(missing_docs, reason = "the table names them")]
+#[expect(missing_docs, reason = "the `Display` output labels each field")]
 pub struct PartitionResults {
     pub partitions: u32,
     pub create: StepTime,
@@ -79,7 +79,7 @@ pub struct PartitionResults {
 
 /// The wall-clock time and the broker's CPU time for one step. CPU time is more reliable on a busy host.
 #[derive(Debug, Default, Clone, Copy)]
-#[expect(missing_docs, reason = "the table names them")]
+#[expect(missing_docs, reason = "the type's comment describes both fields")]
 pub struct StepTime {
     pub seconds: f64,
     pub cpu: f64,
@@ -87,7 +87,7 @@ pub struct StepTime {
 
 /// The result of one load. Latencies are in milliseconds.
 #[derive(Debug, Default, Clone, Copy)]
-#[expect(missing_docs, reason = "the table names them")]
+#[expect(missing_docs, reason = "the results table labels each field")]
 pub struct LoadResult {
     pub partitions: u32,
     pub p50: f64,
@@ -239,8 +239,8 @@ impl<'a> Bench<'a> {
     /// The broker's RSS and its number of open file descriptors.
     fn resource_usage(&mut self) -> anyhow::Result<(u64, usize)> {
         let pid = self.node.pid()?;
-        let open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
-        Ok((usage::resident(pid)?, open))
+        let open_files = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
+        Ok((usage::resident(pid)?, open_files))
     }
 
     /// Runs the load on a topic, creating the topic if necessary.

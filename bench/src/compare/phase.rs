@@ -39,8 +39,8 @@ impl LoadRun {
             arguments.extend(["--bootstrap".to_owned(), cluster.bootstrap()]);
         }
 
-        let phase = Self::run_with_pids(&cluster.pids()?, &arguments, cpu, output_dir, timeout_seconds);
-        cluster.pids().and(phase)
+        let load_run = Self::run_with_pids(&cluster.pids()?, &arguments, cpu, output_dir, timeout_seconds);
+        cluster.pids().and(load_run)
     }
 
     /// Like `run`, for arbitrary broker processes. `arguments` must include their address.
@@ -55,21 +55,21 @@ impl LoadRun {
         command.extend_from_slice(arguments);
         let memory = MemoryPeak::start(pids.to_vec());
         let since = Instant::now();
-        let brokers = usage::total_cpu_seconds(pids)?;
-        let machine = usage::host_cpu_seconds()?;
+        let broker_cpu = usage::total_cpu_seconds(pids)?;
+        let host_cpu = usage::host_cpu_seconds()?;
 
         let output_file = output_dir.join(format!("load-{}.json", std::process::id()));
         let child = child_command(&command, cpu)?.stdout(File::create(&output_file)?).spawn()?;
         let exit = wait_for_exit(child, Duration::try_from_secs_f64(timeout_seconds)?);
         let resident = memory.finish();
         exit.with_context(|| command.join(" "))?;
-        let brokers = usage::total_cpu_seconds(pids)? - brokers;
-        let machine = usage::host_cpu_seconds()? - machine;
+        let broker_cpu = usage::total_cpu_seconds(pids)? - broker_cpu;
+        let host_cpu = usage::host_cpu_seconds()? - host_cpu;
 
         let outcome: LoadOutcome = serde_json::from_slice(&std::fs::read(&output_file)?)?;
         let _ = std::fs::remove_file(&output_file);
-        let other_cores = (machine - brokers - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
-        Ok(Self { outcome, cpu: brokers, resident, other_cores })
+        let other_cores = (host_cpu - broker_cpu - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
+        Ok(Self { outcome, cpu: broker_cpu, resident, other_cores })
     }
 
     /// CPU-seconds of all brokers for each GiB.

@@ -165,30 +165,30 @@ impl Side {
         self.values.push((measure, value));
     }
 
-    pub(super) fn record_produce(&mut self, rate: u32, partitions: u32, phase: &LoadRun) {
-        let latency = &phase.outcome.latency;
-        self.record(Measure::ProduceCpu { rate, partitions }, phase.cpu_per_gib());
+    pub(super) fn record_produce(&mut self, rate: u32, partitions: u32, load: &LoadRun) {
+        let latency = &load.outcome.latency;
+        self.record(Measure::ProduceCpu { rate, partitions }, load.cpu_per_gib());
         self.record(Measure::ProduceP50 { rate, partitions }, latency.p50_ms);
         self.record(Measure::ProduceP99 { rate, partitions }, latency.p99_ms);
         self.record(Measure::ProduceP999 { rate, partitions }, latency.p999_ms);
-        self.record(Measure::ProduceMemory { rate, partitions }, phase.resident as f64 / MB);
-        self.record(Measure::ProduceRate { rate, partitions }, phase.outcome.rate);
-        self.record(Measure::Others, phase.other_cores);
-        self.rows.clone_from(&phase.outcome.rows);
+        self.record(Measure::ProduceMemory { rate, partitions }, load.resident as f64 / MB);
+        self.record(Measure::ProduceRate { rate, partitions }, load.outcome.rate);
+        self.record(Measure::Others, load.other_cores);
+        self.rows.clone_from(&load.outcome.rows);
     }
 
-    pub(super) fn record_consume(&mut self, rate: u32, partitions: u32, phase: &LoadRun) {
-        self.record(Measure::ConsumeCpu { rate, partitions }, phase.cpu_per_gib());
-        self.record(Measure::ConsumeMemory { rate, partitions }, phase.resident as f64 / MB);
-        self.record(Measure::ConsumeRate { rate, partitions }, phase.outcome.rate);
-        self.record(Measure::Others, phase.other_cores);
+    pub(super) fn record_consume(&mut self, rate: u32, partitions: u32, load: &LoadRun) {
+        self.record(Measure::ConsumeCpu { rate, partitions }, load.cpu_per_gib());
+        self.record(Measure::ConsumeMemory { rate, partitions }, load.resident as f64 / MB);
+        self.record(Measure::ConsumeRate { rate, partitions }, load.outcome.rate);
+        self.record(Measure::Others, load.other_cores);
     }
 
-    pub(super) fn record_peak(&mut self, generator: Generator, phase: &LoadRun) {
-        self.record(Measure::Peak(generator), phase.outcome.rate);
-        self.record(Measure::PeakCpu(generator), phase.cpu_per_gib());
-        self.record(Measure::PeakMemory(generator), phase.resident as f64 / MB);
-        self.record(Measure::Others, phase.other_cores);
+    pub(super) fn record_peak(&mut self, generator: Generator, load: &LoadRun) {
+        self.record(Measure::Peak(generator), load.outcome.rate);
+        self.record(Measure::PeakCpu(generator), load.cpu_per_gib());
+        self.record(Measure::PeakMemory(generator), load.resident as f64 / MB);
+        self.record(Measure::Others, load.other_cores);
     }
 }
 

@@ -96,15 +96,15 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
     run_cases(cases, &options)
 }
 
-fn check_machine(programs: &BrokerOptions) -> anyhow::Result<()> {
+fn check_machine(broker_options: &BrokerOptions) -> anyhow::Result<()> {
     ensure!(geteuid().is_root(), "the cases mount file systems and create cgroups; run them as root");
     machine::execute(Command::new("strace").arg("--version"))?;
 
-    let jars = programs.peers.join("kafka");
+    let jars = broker_options.peers.join("kafka");
     ensure!(jars.is_dir(), "{} is missing; pass --peers \"$(tests/setup.sh)\"", jars.display());
 
-    let end = programs.port.checked_add(9).context("--port is too high; the nodes need nine ports")?;
-    for port in programs.port..end {
+    let end = broker_options.port.checked_add(9).context("--port is too high; the nodes need nine ports")?;
+    for port in broker_options.port..end {
         TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .with_context(|| format!("port {port} is not free; end the other run, or change --port"))?;
     }
@@ -121,9 +121,9 @@ fn run_cases(cases: Vec<(String, ParityCase)>, options: &Options) -> anyhow::Res
     let mut failed = Vec::new();
     for (name, case) in cases {
         println!("case {name}: {}", case.summary());
-        let new =
+        let empty_result =
             CaseResult { name: name.clone(), case, build: build.clone(), durations, attempts: Vec::new() };
-        let verdict = run_case(results.resume(new)?, &results, &clients, options)?;
+        let verdict = run_case(results.resume(empty_result)?, &results, &clients, options)?;
 
         println!("  {}", verdict.name());
         if matches!(verdict, CaseVerdict::Worse | CaseVerdict::Inconclusive) {
@@ -153,7 +153,10 @@ fn run_case(
             .failure
             .iter()
             .for_each(|failure| println!("  Apache Kafka did not finish: {failure}"));
-        attempt.flags().iter().for_each(|flag| println!("  attempt {}: {flag}", result.attempts.len() + 1));
+        attempt
+            .flags()
+            .iter()
+            .for_each(|regression| println!("  attempt {}: {regression}", result.attempts.len() + 1));
 
         result.attempts.push(attempt);
         results.save(&result)?;
@@ -162,23 +165,23 @@ fn run_case(
     Ok(result.verdict())
 }
 
-fn attempt(plan: AttemptPlan<'_>) -> anyhow::Result<ParityAttempt> {
+fn attempt(context: AttemptPlan<'_>) -> anyhow::Result<ParityAttempt> {
     // The default limit is 235 s, which leaves time to clean up within four minutes. Apache Kafka is slower
     // and gets the larger share.
-    let load_seconds = u64::from(plan.options.warm_up) + 2 * u64::from(plan.options.seconds);
+    let load_seconds = u64::from(context.options.warm_up) + 2 * u64::from(context.options.seconds);
     let start = Instant::now();
     let limit = Duration::from_secs(155 + 4 * load_seconds);
 
-    let apache = plan.measure(BrokerKind::Apache, None, RunDeadline(start + limit.mul_f64(0.58)))?;
+    let apache = context.measure(BrokerKind::Apache, None, RunDeadline(start + limit.mul_f64(0.58)))?;
     check_interrupt()?;
 
     let peak = apache.metrics.get(&ParityMetric::Peak).copied();
-    let ottla = plan.measure(BrokerKind::Ottla, peak, RunDeadline(start + limit))?;
+    let ottla = context.measure(BrokerKind::Ottla, peak, RunDeadline(start + limit))?;
     Ok(ParityAttempt { apache, ottla })
 }
 
-fn build_of(programs: &BrokerOptions) -> anyhow::Result<String> {
-    let path = programs.ottla()?;
+fn build_of(broker_options: &BrokerOptions) -> anyhow::Result<String> {
+    let path = broker_options.ottla()?;
     let binary =
         std::fs::read(&path).with_context(|| format!("cannot read {}; check --ottla", path.display()))?;
 

@@ -144,8 +144,11 @@ impl ParityAttempt {
 
     fn ratio(&self, metric: ParityMetric) -> Option<f64> {
         // Clamp both values, because latencies are rounded to milliseconds and can be 0.
-        let least = if metric.is_throughput() { 0.001 } else { 1.0 };
-        Some(self.ottla.metrics.get(&metric)?.max(least) / self.apache.metrics.get(&metric)?.max(least))
+        let min_value = if metric.is_throughput() { 0.001 } else { 1.0 };
+        Some(
+            self.ottla.metrics.get(&metric)?.max(min_value)
+                / self.apache.metrics.get(&metric)?.max(min_value),
+        )
     }
 }
 
@@ -170,8 +173,8 @@ impl CaseResult {
             return CaseVerdict::Passed;
         }
 
-        let was_never_flagged = self.attempts.len() == 1 && last.ottla.failure.is_none();
-        if was_never_flagged && !last.apache.metrics.is_empty() {
+        let never_regressed = self.attempts.len() == 1 && last.ottla.failure.is_none();
+        if never_regressed && !last.apache.metrics.is_empty() {
             CaseVerdict::PartlyCompared
         } else {
             CaseVerdict::Inconclusive

@@ -40,9 +40,9 @@ impl ResultDirectory {
         let directory = self.case_directory(&result.name);
         std::fs::create_dir_all(&directory)?;
 
-        let unfinished = directory.join("result.tmp");
-        std::fs::write(&unfinished, serde_json::to_string_pretty(result)?)?;
-        Ok(std::fs::rename(unfinished, directory.join(RESULT_FILE))?)
+        let temp_file = directory.join("result.tmp");
+        std::fs::write(&temp_file, serde_json::to_string_pretty(result)?)?;
+        Ok(std::fs::rename(temp_file, directory.join(RESULT_FILE))?)
     }
 
     /// Returns the path of the table.

@@ -122,7 +122,7 @@ impl ClientTally {
 
     /// Whether every group has received the last acknowledged record of each producer and partition.
     pub fn groups_caught_up(&self) -> bool {
-        self.groups.iter().all(|(_, frontier)| frontier.covers(&self.expected))
+        self.groups.iter().all(|(_, positions)| positions.covers(&self.expected))
     }
 
     /// Requires the groups to receive every record that the `read` command returned, even unacknowledged
@@ -133,31 +133,31 @@ impl ClientTally {
     }
 
     /// Compares the log with the acknowledgments and deliveries, and clears them.
-    pub fn take_violations(&mut self, promises: Promises) -> Problems {
+    pub fn take_violations(&mut self, guarantees: Promises) -> Problems {
         let aborted = self.log.iter().filter(|record| self.is_aborted(record)).count() as u64;
 
         let ledgers = self.producers.drain(..).map(|producer| producer.ledger).collect();
-        let mut judge =
+        let mut checker =
             LogChecker::new(RUN, ledgers, self.groups.drain(..).map(|(group, _)| group).collect());
         for record in &self.log {
             let partition = record.partition;
             let offset = record.offset;
-            judge.check_record(LogRecord { partition, offset, id: Some(id_of(record)), is_intact: true });
+            checker.check_record(LogRecord { partition, offset, id: Some(id_of(record)), is_intact: true });
         }
-        let verdict = judge.verdict();
+        let verdict = checker.verdict();
 
         let misdelivered =
             verdict.groups.iter().map(|group| group.missed + group.vanished + group.changed).sum();
         let checks = [
-            ("lost", verdict.log.lost, promises.no_loss),
-            ("duplicated", verdict.log.duplicated, promises.once_and_in_order),
-            ("reordered", verdict.log.reordered, promises.once_and_in_order),
-            ("misplaced", verdict.log.misplaced, promises.once_and_in_order),
+            ("lost", verdict.log.lost, guarantees.no_loss),
+            ("duplicated", verdict.log.duplicated, guarantees.once_and_in_order),
+            ("reordered", verdict.log.reordered, guarantees.once_and_in_order),
+            ("misplaced", verdict.log.misplaced, guarantees.once_and_in_order),
             ("corrupt", verdict.log.corrupt, true),
-            ("aborted but visible", aborted, promises.read_committed),
+            ("aborted but visible", aborted, guarantees.read_committed),
             ("misdelivered", misdelivered, true),
         ];
-        let violated = checks.into_iter().filter(|(_, count, is_promised)| *count > 0 && *is_promised);
+        let violated = checks.into_iter().filter(|(_, count, is_guaranteed)| *count > 0 && *is_guaranteed);
         violated
             .map(|(name, count, _)| {
                 let example =
@@ -168,11 +168,11 @@ impl ClientTally {
     }
 
     fn delivered(&mut self, group: usize, record: PlacedRecord) {
-        if let Some((deliveries, frontier)) = self.groups.get_mut(group)
+        if let Some((deliveries, positions)) = self.groups.get_mut(group)
             && !self.job.shares_key(record.number)
         {
             deliveries.record_delivery(record.partition, record.offset, id_of(&record));
-            frontier.advance(&record);
+            positions.advance(&record);
         }
     }
 
@@ -217,7 +217,7 @@ impl Frontier {
 
     fn covers(&self, other: &Self) -> bool {
         let mut pairs = self.0.iter().flatten().zip(other.0.iter().flatten());
-        pairs.all(|(own, other)| own.0 >= other.0 && own.1 >= other.1)
+        pairs.all(|(position, other)| position.0 >= other.0 && position.1 >= other.1)
     }
 }
 

@@ -28,8 +28,8 @@ fn tally(compacted: bool, events: &str) -> ClientTally {
     tally
 }
 
-fn violations(events: &str, promises: Promises) -> Vec<String> {
-    tally(false, events).take_violations(promises).into_keys().collect()
+fn violations(events: &str, guarantees: Promises) -> Vec<String> {
+    tally(false, events).take_violations(guarantees).into_keys().collect()
 }
 
 fn attempt(metric: ParityMetric, apache: f64, ottla: f64) -> ParityAttempt {
@@ -45,7 +45,7 @@ fn result(peaks: &[f64]) -> CaseResult {
 }
 
 #[test]
-fn generated_cases_are_valid_files_and_reach_the_extremes() {
+fn generated_cases_round_trip_and_cover_the_value_ranges() {
     let cases: Vec<_> = (0..200).map(generate).collect();
     for case in &cases {
         let saved = format!("\u{feff}{}", serde_json::to_string_pretty(case).unwrap().replace('\n', "\r\n"));
@@ -74,7 +74,7 @@ fn arguments_select_cases_or_fail() {
 }
 
 #[test]
-fn an_unusable_setting_is_named() {
+fn validation_errors_name_the_invalid_setting() {
     let check = |name: &str, edit: fn(&mut ParityCase)| {
         let mut case = generate(1);
         edit(&mut case);
@@ -108,7 +108,7 @@ fn only_weak_acks_with_a_fault_allow_a_loss() {
 #[test]
 fn a_violation_counts_only_if_the_settings_forbid_it() {
     let none = Promises { no_loss: false, once_and_in_order: false, read_committed: false };
-    let histories = [
+    let scenarios = [
         ("lost", "acked 0 0 0 0 1; flushed 0 1 Committed"),
         ("aborted but visible", "acked 0 0 0 0 1; flushed 0 1 Aborted; delivered 0 0 0 0 0 1; read 0 0 0 0"),
         (
@@ -121,7 +121,7 @@ fn a_violation_counts_only_if_the_settings_forbid_it() {
         ),
     ];
 
-    for (name, events) in histories {
+    for (name, events) in scenarios {
         assert_eq!(violations(events, Promises::ALL), [format!("records {name}")]);
         assert!(violations(events, none).is_empty(), "{name}");
     }
@@ -153,7 +153,7 @@ fn the_p99_ignores_the_slowest_percent() {
 }
 
 #[test]
-fn figures_are_flagged_just_beyond_their_limits() {
+fn metrics_just_beyond_their_thresholds_are_regressions() {
     assert!(attempt(ParityMetric::Backlog, 100.0, 80.0).flags().is_empty());
     assert_eq!(attempt(ParityMetric::Backlog, 100.0, 79.0).flags(), ["backlog: 79.0 MB/s against 100.0"]);
     assert!(attempt(ParityMetric::ProduceP99, 100.0, 145.0).flags().is_empty());
@@ -164,7 +164,7 @@ fn figures_are_flagged_just_beyond_their_limits() {
 }
 
 #[test]
-fn a_problem_is_flagged_unless_apache_kafka_has_the_same_kind() {
+fn errors_are_regressions_unless_apache_kafka_has_a_similar_count() {
     let problem = |kind: &str| (kind.to_owned(), Problem { count: 2, example: "timeout".into() });
     let mut attempt = ParityAttempt::default();
     attempt.apache.problems.extend([problem("commit errors")]);
@@ -177,7 +177,7 @@ fn a_problem_is_flagged_unless_apache_kafka_has_the_same_kind() {
 }
 
 #[test]
-fn one_loss_makes_a_case_worse() {
+fn a_lost_record_fails_the_case_without_a_retry() {
     let mut result = result(&[100.0]);
     result.attempts[0]
         .ottla
@@ -188,7 +188,7 @@ fn one_loss_makes_a_case_worse() {
 }
 
 #[test]
-fn a_failure_of_apache_kafka_clears_no_flag() {
+fn a_retry_is_inconclusive_if_apache_kafka_fails() {
     let mut result = result(&[50.0, 100.0]);
     result.attempts[1].apache.failure = Some(String::new());
 
@@ -196,7 +196,7 @@ fn a_failure_of_apache_kafka_clears_no_flag() {
 }
 
 #[test]
-fn three_flagged_attempts_make_a_case_worse() {
+fn regressions_in_three_attempts_fail_the_case() {
     assert_eq!(result(&[50.0, 50.0]).verdict(), CaseVerdict::Unfinished);
     assert_eq!(result(&[50.0, 50.0, 50.0]).verdict(), CaseVerdict::Worse);
 

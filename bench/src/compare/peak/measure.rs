@@ -32,7 +32,7 @@ struct Measurement<'a> {
     scratch: Scratch,
 }
 
-pub(super) fn run(contender: Contender<'_>, load: Load, options: &Options) -> anyhow::Result<Sample> {
+pub(super) fn run(system: Contender<'_>, load: Load, options: &Options) -> anyhow::Result<Sample> {
     let measurement = Measurement { options, load, scratch: Scratch::create(&options.tmpfs, "peak")? };
     // A tmpfs can be larger than the free memory. The factor covers the warm-up and the record headers.
     let free = measurement.free_bytes()?.min(usage::available_memory()?) / 1_000_000;
@@ -40,20 +40,20 @@ pub(super) fn run(contender: Contender<'_>, load: Load, options: &Options) -> an
     let tmpfs = options.tmpfs.display();
     ensure!(free >= needed, "{tmpfs} has room for {free} MB and needs {needed}; lower --megabytes");
 
-    let phase = match contender {
+    let load_run = match system {
         Contender::Ottla => measurement.ottla(),
         Contender::Floor => measurement.floor(),
         Contender::Running(running) => measurement.running(running),
     }?;
 
-    let seconds = phase.outcome.bytes as f64 / MB / phase.outcome.rate;
+    let seconds = load_run.outcome.bytes as f64 / MB / load_run.outcome.rate;
     Ok(Sample {
-        mb_per_second: phase.outcome.rate,
-        cpu_seconds_per_gib: phase.cpu_per_gib(),
-        broker_cores: phase.cpu / seconds,
-        client_cores: phase.outcome.cpu / seconds,
-        other_cores: phase.other_cores,
-        rss_mb: phase.resident as f64 / MB,
+        mb_per_second: load_run.outcome.rate,
+        cpu_seconds_per_gib: load_run.cpu_per_gib(),
+        broker_cores: load_run.cpu / seconds,
+        client_cores: load_run.outcome.cpu / seconds,
+        other_cores: load_run.other_cores,
+        rss_mb: load_run.resident as f64 / MB,
         seconds,
     })
 }
@@ -63,7 +63,7 @@ impl Measurement<'_> {
         let options = self.options;
         let identity = Identity::create(&self.scratch)?;
         let ottla = options.broker.as_deref().map(std::path::absolute).transpose()?;
-        let programs = BrokerOptions { ottla, peers: Default::default(), port: options.port };
+        let broker_options = BrokerOptions { ottla, peers: Default::default(), port: options.port };
         let mut target = identity.target(format!("127.0.0.1:{}", options.port));
         let mut properties =
             vec![("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "1000")];
@@ -77,8 +77,13 @@ impl Measurement<'_> {
         // Another broker on this port would be measured in Ottla's place.
         std::net::TcpListener::bind(&target.bootstrap).with_context(|| format!("--port {}", options.port))?;
         let home = self.scratch.path().join("node");
-        let mut node =
-            Node::format(BrokerKind::Ottla, home.clone(), &programs, NodeSlot::STANDALONE, &properties)?;
+        let mut node = Node::format(
+            BrokerKind::Ottla,
+            home.clone(),
+            &broker_options,
+            NodeSlot::STANDALONE,
+            &properties,
+        )?;
 
         let output = std::fs::read_to_string(home.join("format.log"))?;
         for warning in output.lines().filter_map(|line| line.strip_prefix("ottla-broker: ")) {
@@ -96,9 +101,9 @@ impl Measurement<'_> {
             std::thread::sleep(Duration::from_millis(20));
         }
 
-        let phase = self.broker(&target, &[node.pid()?]);
+        let load_run = self.broker(&target, &[node.pid()?]);
         // The node's exit is reported first, because it explains the client's failure.
-        node.pid().and(phase)
+        node.pid().and(load_run)
     }
 
     fn floor(&self) -> anyhow::Result<LoadRun> {
@@ -119,18 +124,18 @@ impl Measurement<'_> {
         self.flood(&target, &pids, "load", 1)
     }
 
-    fn running(&self, running: &Running) -> anyhow::Result<LoadRun> {
+    fn running(&self, external_broker: &Running) -> anyhow::Result<LoadRun> {
         let free = self.free_bytes()?;
-        let phase = self.broker(&running.target(self.options), &running.pids)?;
+        let load_run = self.broker(&external_broker.target(self.options), &external_broker.pids)?;
         ensure!(
-            phase.cpu > phase.outcome.cpu * MIN_CPU_FRACTION,
+            load_run.cpu > load_run.outcome.cpu * MIN_CPU_FRACTION,
             "processes {:?} were idle during the load; pass the broker's own process IDs",
-            running.pids
+            external_broker.pids
         );
 
         // Wait for the background deletion, which would otherwise take CPU time from the next measurement.
         let deadline = Instant::now() + DELETION_TIMEOUT;
-        while free.saturating_sub(self.free_bytes()?) > phase.outcome.bytes / 50 {
+        while free.saturating_sub(self.free_bytes()?) > load_run.outcome.bytes / 50 {
             if Instant::now() > deadline {
                 eprintln!("  the topic's files still exist {DELETION_TIMEOUT:?} after its deletion");
                 break;
@@ -138,7 +143,7 @@ impl Measurement<'_> {
             std::thread::sleep(Duration::from_millis(50));
         }
 
-        Ok(phase)
+        Ok(load_run)
     }
 
     fn broker(&self, target: &Target, pids: &[u32]) -> anyhow::Result<LoadRun> {
@@ -150,13 +155,13 @@ impl Measurement<'_> {
         let topic = Topic::create(target, self.load.partitions.into(), &configs)?;
 
         let warm_up = self.flood(target, pids, &topic.name, WARM_UP_DIVISOR).context("warm-up")?;
-        let phase = self.flood(target, pids, &topic.name, 1)?;
+        let load_run = self.flood(target, pids, &topic.name, 1)?;
 
         // A broker that drops batches as duplicates would look fast.
-        let acknowledged = warm_up.outcome.records + phase.outcome.records;
+        let acknowledged = warm_up.outcome.records + load_run.outcome.records;
         let stored = topic.records()?;
         ensure!(stored == acknowledged, "{acknowledged} records were acknowledged, but {stored} appended");
-        Ok(phase)
+        Ok(load_run)
     }
 
     fn flood(&self, target: &Target, pids: &[u32], topic: &str, divisor: u32) -> anyhow::Result<LoadRun> {

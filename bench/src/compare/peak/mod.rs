@@ -87,9 +87,9 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     ensure!(BTreeSet::from_iter(&names).len() == names.len(), "names must differ: {}", names.join(", "));
 
     let mut report = Report::new(names);
-    for running in &options.running {
-        running.check(options).with_context(|| format!("--running {}", running.name))?;
-        running.affinity_warnings().for_each(|warning| report.warn(warning));
+    for external_broker in &options.running {
+        external_broker.check(options).with_context(|| format!("--running {}", external_broker.name))?;
+        external_broker.affinity_warnings().for_each(|warning| report.warn(warning));
     }
 
     std::fs::create_dir_all(&options.output)?;

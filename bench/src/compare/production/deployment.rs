@@ -152,10 +152,10 @@ impl Deployment {
 
             let all =
                 metadata.topics.iter().filter(|topic| !topic.is_internal).flat_map(|topic| &topic.partitions);
-            let full = all
+            let full_isr_count = all
                 .filter(|partition| partition.error_code == 0 && partition.isr_nodes.len() == nodes)
                 .count();
-            ensure!(full == partitions as usize, "{full} of {partitions} ISRs are full");
+            ensure!(full_isr_count == partitions as usize, "{full_isr_count} of {partitions} ISRs are full");
         }
         Ok(())
     }
@@ -179,8 +179,13 @@ fn format_once(cluster: &mut Cluster, formatted: &Scratch) -> anyhow::Result<()>
 }
 
 /// Starts the baseline servers. Their default segment size and retention match the brokers' configuration.
-fn start_floor(first: u16, partitions: u32, identity: &Identity, home: &Scratch) -> anyhow::Result<Nodes> {
-    let ports = first..first + NODES;
+fn start_floor(
+    first_port: u16,
+    partitions: u32,
+    identity: &Identity,
+    home: &Scratch,
+) -> anyhow::Result<Nodes> {
+    let ports = first_port..first_port + NODES;
     let reader = FloorProcess::start(ports.end, identity, &[], None)?;
     let nodes = ports.clone().map(|port| {
         let mut arguments = vec![

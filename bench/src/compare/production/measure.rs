@@ -69,10 +69,10 @@ fn loaded(
         Ok((produced, end.elapsed()))
     })?;
 
-    let reached = produced.records_per_second * RECORD_BYTES as f64 / MB;
+    let achieved_rate = produced.records_per_second * RECORD_BYTES as f64 / MB;
     let mut warnings = Vec::new();
     if rate.is_some_and(|rate| produced.records_per_second < rate as f64 * MIN_RATE) {
-        warnings.push(format!("the producer reached only {reached:.2} MB/s"));
+        warnings.push(format!("the producer reached only {achieved_rate:.2} MB/s"));
     }
     if lag > MAX_LAG {
         warnings.push(format!("the consumer finished {lag:.1?} after the producer"));
@@ -80,7 +80,7 @@ fn loaded(
 
     let values = [
         (Metric::CpuSecondsPerGib, cpu * GIB / (measured * RECORD_BYTES) as f64),
-        (Metric::MbPerSecond, reached),
+        (Metric::MbPerSecond, achieved_rate),
         (Metric::P99Ms, produced.p99_ms),
         (Metric::RssMb, rss),
     ];
@@ -96,10 +96,16 @@ fn prime(deployment: &mut Deployment, partitions: u32) -> anyhow::Result<()> {
 }
 
 /// The tool's defaults are Java's: `acks=all`, idempotence, `batch.size=16384` and `linger.ms=5`.
-fn produce(deployment: &Deployment, records: u64, rate: Option<u64>, more: &str) -> anyhow::Result<Produced> {
+fn produce(
+    deployment: &Deployment,
+    records: u64,
+    rate: Option<u64>,
+    extra_arguments: &str,
+) -> anyhow::Result<Produced> {
     let throughput = rate.map_or_else(|| "-1".to_owned(), |rate| rate.to_string());
-    let arguments =
-        format!("--num-records={records} --record-size={RECORD_BYTES} --throughput={throughput} {more}");
+    let arguments = format!(
+        "--num-records={records} --record-size={RECORD_BYTES} --throughput={throughput} {extra_arguments}"
+    );
     // Allows half of a fixed rate, or about 5 MB/s at peak.
     let timeout = TIMEOUT + Duration::from_secs(2 * records / rate.unwrap_or(10_000));
     let mut producer = deployment.tool("kafka-producer-perf-test", &arguments)?;

@@ -103,25 +103,26 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let programs = BrokerOptions { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
-    let client = resolve(&programs.ottla()?)?;
-    let contenders = contenders(options, BrokerOptions { ottla: Some(client.clone()), ..programs })?;
+    let broker_options =
+        BrokerOptions { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
+    let client = resolve(&broker_options.ottla()?)?;
+    let contenders = contenders(options, BrokerOptions { ottla: Some(client.clone()), ..broker_options })?;
 
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
 
-    for pair in 1..=options.pairs {
+    for round in 1..=options.pairs {
         for &load in &options.loads {
             for (contender, server) in &contenders {
                 if *contender == Contender::Floor && (load.rate == Rate::Idle || load.sessionless) {
                     continue;
                 }
 
-                eprintln!("pair {pair} of {}: {load}, {}", options.pairs, contender.name());
+                eprintln!("pair {round} of {}: {load}, {}", options.pairs, contender.name());
                 let start = Instant::now();
                 let sample = Deployment::start(server, load.partitions, &client, &options.disk)
                     .and_then(|mut deployment| measure::run(&mut deployment, load, options));
-                report.add(pair, load, *contender, sample);
+                report.add(round, load, *contender, sample);
                 eprintln!("  took {:.1?}", start.elapsed());
             }
             report.write(&options.output)?;
@@ -132,18 +133,18 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
 }
 
 fn contenders(options: &Options, current: BrokerOptions) -> anyhow::Result<Vec<(Contender, Server)>> {
-    let broker = |contender: Contender, kind, programs| {
+    let broker = |contender: Contender, kind, broker_options| {
         let formatted = Scratch::create(&options.disk, &format!("{contender:?}"))?;
-        anyhow::Ok((contender, Server::Broker { kind, programs, formatted }))
+        anyhow::Ok((contender, Server::Broker { kind, programs: broker_options, formatted }))
     };
 
     let mut all = vec![broker(Contender::Ottla, BrokerKind::Ottla, current.clone())?];
-    if let Some(peers) = &options.peers {
-        let programs = BrokerOptions { peers: resolve(peers)?, ..current.clone() };
+    if let Some(kafka_install_dir) = &options.peers {
+        let programs = BrokerOptions { peers: resolve(kafka_install_dir)?, ..current.clone() };
         all.push(broker(Contender::Apache, BrokerKind::Apache, programs)?);
     }
-    if let Some(before) = &options.before {
-        let programs = BrokerOptions { ottla: Some(resolve(before)?), ..current };
+    if let Some(earlier_binary) = &options.before {
+        let programs = BrokerOptions { ottla: Some(resolve(earlier_binary)?), ..current };
         all.push(broker(Contender::Before, BrokerKind::Ottla, programs)?);
     }
     all.extend(options.floor.then_some((Contender::Floor, Server::Floor { port: options.port })));

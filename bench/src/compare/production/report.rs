@@ -104,10 +104,10 @@ impl Metric {
 
 impl Report {
     /// Records a result and prints it as progress.
-    pub fn add(&mut self, pair: u16, load: Load, contender: Contender, sample: anyhow::Result<Sample>) {
+    pub fn add(&mut self, round: u16, load: Load, contender: Contender, sample: anyhow::Result<Sample>) {
         let log_and_label = |text: String| {
             eprintln!("  {text}");
-            format!("{}, {load}, pair {pair}: {text}", contender.name())
+            format!("{}, {load}, pair {round}: {text}", contender.name())
         };
 
         match sample {
@@ -280,8 +280,10 @@ mod tests {
     }
 
     #[test]
-    fn the_guard_applies_to_ottla_when_both_loads_ran() {
-        let passes = |who, load, cpu| report(&[(who, load, 100.0), (who, "1000x1", cpu)]).check().is_ok();
+    fn the_cpu_scaling_limit_applies_only_to_ottla_and_needs_both_loads() {
+        let passes = |contender, load, cpu| {
+            report(&[(contender, load, 100.0), (contender, "1000x1", cpu)]).check().is_ok()
+        };
         assert!(passes(Ottla, "10x1", 130.0));
         assert!(!passes(Ottla, "10x1", 131.0));
         assert!(passes(Ottla, "10x10", 400.0));

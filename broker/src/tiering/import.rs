@@ -1,7 +1,9 @@
-//! Uploads the records of a restored partition, newest first. So the remote segments never have a gap, they
-//! show where to resume, and every replica learns their leader epochs as it does after losing its own.
+//! Uploads the restored records of a partition (its *history*) to tiered storage, newest first. In this order
+//! the remote segments never have a gap, the oldest one shows where to resume, and replicas recover the
+//! leader epochs in the same way as after losing their epoch checkpoint.
 //!
-//! These uploads use neither the copiers nor the quota. New segments would wait for them and fill the disk.
+//! These uploads bypass the copier limit and the copy quota. Otherwise new segments would queue behind them
+//! and fill the disk.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -68,14 +70,15 @@ impl TieredPartition {
             }
         }
 
-        // This does not block appends, as the cleanup would. A deleted replica's path may have a new owner.
+        // Deleting the staged files here does not block appends, unlike the later cleanup. Skip it for a
+        // deleted replica, whose path may have been reused.
         if partition.is_restoring() {
             drop(segments.delete());
         }
         Ok(())
     }
 
-    /// Uploads the segment that ends the missing history. Returns false if it is no longer needed.
+    /// Uploads the newest segment that tiered storage lacks. Returns false if it is no longer needed.
     async fn import_segment(
         &self,
         epoch: LeaderEpoch,

@@ -10,7 +10,7 @@ use ottla_tiering::{PartitionId, RemoteSegment, SegmentState, TieringError};
 
 use super::{StateLog, TaskError, TieredStorage};
 
-/// How many segments are looked for under a prefix without claims.
+/// The number of segments to probe under a prefix that has no claims (ownership marker objects).
 const SAMPLES: usize = 10;
 
 impl TieredStorage {
@@ -32,7 +32,7 @@ impl TieredStorage {
         result
     }
 
-    /// An outdated copy has valid claims, but lacks the newest segment of this broker's partitions.
+    /// Detects an outdated copy of the bucket, which has valid claims but lacks this broker's newest segment.
     pub(super) async fn check_newest_segment(&self) -> Result<(), TaskError> {
         let image = self.environment.fresh_image().await?;
         let mut own = Vec::new();
@@ -61,7 +61,7 @@ impl TieredStorage {
     async fn check_segment_exists(&self, segment: &RemoteSegment) -> Result<(), TaskError> {
         let missing = match self.segments.check_manifest(segment).await {
             Err(TieringError::Store(error)) if error.kind == StoreErrorKind::NotFound => error,
-            // A damaged manifest is in the right place.
+            // A corrupt manifest still proves that the location is correct.
             Err(error) if error.is_corruption() => return Ok(()),
             found => return Ok(found?),
         };

@@ -1,6 +1,7 @@
-//! Tiered storage (KIP-405) on a broker. [`ottla_tiering`] has the formats and the decisions.
+//! Tiered storage (KIP-405) on a broker. [`ottla_tiering`] has the formats and the upload and retention
+//! logic.
 //!
-//! - `partition_task` is the loop of one replica, in steps. A leader runs `upload` and `deletion`, and a
+//! - `partition_task` is the background task of one replica. A leader runs `upload` and `deletion`, and a
 //!   follower runs `bootstrap`.
 //! - `import` uploads the segments that a restore has made from a backup.
 //! - `reads` downloads records for fetches, and `health` collects the problems of all replicas.

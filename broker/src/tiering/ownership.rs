@@ -1,10 +1,10 @@
-//! Keeps two clusters from writing under one prefix, even if one is a copy of the other's disks.
+//! Prevents two clusters from writing under one bucket prefix, even if one is a copy of the other's disks.
 //!
-//! The prefix has a chain of numbered claims. A broker commits a random nonce to `__ottla_store_claims`, and
-//! then creates the next claim with that nonce by a conditional write. A cluster owns the prefix while its
-//! topic has the nonce of the newest claim. Any broker may extend the chain.
+//! The prefix contains a sequence of *claims*: numbered ownership marker objects. A broker commits a random
+//! nonce to `__ottla_store_claims`, and then creates the next claim with that nonce by a conditional write. A
+//! cluster owns the prefix while its topic contains the newest claim's nonce. Any broker may write a claim.
 //!
-//! The store's times of the claims are a second clock. A segment expires only once both clocks say so.
+//! The claims' modification times serve as a second clock. A segment must have expired by both clocks.
 
 use std::sync::Arc;
 
@@ -22,17 +22,17 @@ use tracing::warn;
 use super::{StateLog, TaskError, TieredStorage};
 use crate::partition::RemoteTier as _;
 
-/// The age at which the newest claim gets a successor, in ms.
+/// The age at which the newest claim is renewed, in ms.
 const RENEW_MS: i64 = 60_000;
 /// How long a successful check allows uploads and deletions, in ms.
 const LEASE_MS: i64 = 180_000;
-/// How much older than a right clock the newest claim can be while deletions are allowed, in ms.
+/// The maximum age of the newest claim, by a correct clock, while deletions are allowed.
 const MAX_CLAIM_AGE_MS: i64 = 2 * RENEW_MS + LEASE_MS;
 /// How many claims are listed or deleted with one request.
 const PAGE: usize = 1000;
 /// How many claims stay in the store.
 const KEPT: usize = 10;
-/// The largest claim, in bytes.
+/// The maximum size of a claim.
 const LARGEST_CLAIM: usize = 4096;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -52,15 +52,16 @@ pub(super) struct Ownership {
 struct OwnershipStatus {
     /// When the last successful check began. `None` at the start, and while the broker is fenced.
     confirmed: Option<Millis>,
-    /// While the broker is fenced: the claim to take over, and the message.
+    /// While the broker is fenced: the sequence number needed for a takeover, and the error message.
     fenced: Option<(u64, String)>,
     /// The error of the store. It stays until a check gets a response to all of its requests.
     store_error: Option<String>,
-    /// Why the last check had no result.
+    /// The error that kept the last check from completing.
     waits_for: Option<String>,
-    /// The newest claim, and when this broker first saw it.
+    /// The newest claim's sequence number, and when this broker first saw it.
     head: Option<(u64, Millis)>,
-    /// A committed nonce for this claim. Retries reuse it, so that an outage does not fill the topic.
+    /// A sequence number and its committed nonce. Retries reuse the nonce, so that an outage does not fill
+    /// the topic.
     prepared: Option<(u64, Uuid)>,
     /// When the newest claim was written, by the store's clock. `None` unless that clock is seen to advance.
     store_time: Option<TimestampMs>,
@@ -118,12 +119,12 @@ impl Ownership {
         }
     }
 
-    /// Records why no check can begin.
+    /// Records the error that blocks the ownership check.
     pub(super) fn wait_for(&self, error: &TaskError) {
         self.status.lock().waits_for = Some(error.to_string());
     }
 
-    /// A report without the numbers.
+    /// Reports the store's state. The caller fills in the size and lag fields.
     pub(super) fn report(&self, now: Millis) -> TieringReport {
         let allows_writes = self.allows_writes(now);
         let status = self.status.lock();
@@ -142,7 +143,7 @@ impl Ownership {
         format!("{}{sequence:020}", self.directory)
     }
 
-    /// The numbers of the claims, in ascending order. Also reads the store's clock from them.
+    /// Lists the claims' sequence numbers in ascending order, and updates `store_time`.
     async fn list(&self) -> Result<Vec<u64>, StoreError> {
         let mut claims: Vec<(u64, Option<i64>)> = Vec::new();
         let mut after: Option<String> = None;
@@ -190,7 +191,7 @@ impl Ownership {
 }
 
 impl TieredStorage {
-    /// Whether a recent check has had a result, and the store fails no check, upload or deletion.
+    /// Whether a recent ownership check completed, and no check, upload or deletion is failing in the store.
     pub fn is_reachable(&self) -> bool {
         let allows_writes = self.ownership.allows_writes(self.monotonic());
         let is_writable = self.write_failure().is_none();
@@ -244,7 +245,7 @@ impl TieredStorage {
             }
             ownership.check_clock(self.environment.now());
         }
-        // Uploads go on without the permission to delete.
+        // Uploads continue even without the permission to delete.
         let deleted = ownership.delete_old(&claims).await;
         self.record_cleanup(StateLog::Claims, &deleted);
 

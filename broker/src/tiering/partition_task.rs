@@ -1,5 +1,5 @@
-//! The loop of one replica of a tiered partition, in steps. Each step starts from the current state, so the
-//! loop can stop at any point.
+//! The background task of one tiered replica. Each step starts from the current state, so the task can be
+//! stopped at any time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ use super::stats::TopicCounters;
 use super::{LeaderStats, TaskError, TieredStorage};
 use crate::partition::{Partition, PartitionError, RemoteFetch, RemoteSlice, RemoteTier};
 
-/// How long after tiering is enabled again the earlier uploads do not count, in ms.
+/// How long earlier uploads are distrusted after tiering is re-enabled, in ms.
 const REENABLE_GRACE_MS: i64 = 600_000;
 
 /// When the driver calls [`TieredPartition::step`] again, unless the partition is woken before.
@@ -47,7 +47,7 @@ pub struct TieredPartition {
     pub(super) oversized_read: AtomicUsize,
     pub(super) woken: Notify,
     needs_bootstrap: AtomicBool,
-    /// The newest upload that this replica saw while tiering was disabled, and when it last saw that.
+    /// The newest remote segment seen while tiering was disabled, and when it was last seen in that state.
     disabled: Mutex<Option<(Uuid, Millis)>>,
 }
 
@@ -99,7 +99,7 @@ impl TieredPartition {
         self.lead(view).await
     }
 
-    /// Expires and uploads. Neither waits for the other's success.
+    /// Runs expiration and upload. A failure of one does not block the other.
     async fn lead(&self, mut view: LeaderView) -> Result<NextStep, TaskError> {
         let own_time = view.now;
         view.now = self.storage.ownership.deletion_time(own_time);
@@ -117,7 +117,8 @@ impl TieredPartition {
         }
     }
 
-    /// Tells the log what is uploaded, and updates the metrics. Returns a view if this broker leads.
+    /// Passes the uploaded end offset to the log, and updates the metrics. Returns a view if this broker
+    /// leads.
     pub(super) async fn observe(self: &Arc<Self>) -> Result<Option<LeaderView>, TaskError> {
         let this = Arc::clone(self);
         let view = self.storage.blocking(move || Ok(this.synchronize()?)).await?;
@@ -164,8 +165,8 @@ impl TieredPartition {
         self.partition.leader_view(lineage, remote, self.storage.environment.now())
     }
 
-    /// The local bytes that the leader's uploads have passed, but that this follower may not delete. Without
-    /// the metadata, those are all closed segments.
+    /// The local bytes below the leader's newest upload that this follower may not delete yet. If the remote
+    /// metadata is not loaded, all closed segments count.
     fn blocked_bytes(
         &self,
         lineage: &Lineage,

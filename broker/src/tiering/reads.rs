@@ -1,11 +1,12 @@
 //! Downloads records for fetches, within limits on concurrency and memory.
 //!
-//! A download belongs to no request, so it survives a fetch that times out. Its result waits for a fetch
-//! of that offset, and holds its share of the memory until the response is sent. After a second it gives up
-//! that share, so that stalled clients block no other reader. The network's budget bounds their responses.
+//! A download is not tied to a request, so it survives a fetch timeout. Its result is cached for the next
+//! fetch of that offset, and holds a memory permit until the response is sent. An unsent response releases
+//! the permit after a second, so that stalled clients block no other reader. The network memory limit still
+//! bounds such responses.
 //!
-//! A fetch always gets one download. It gets more only while all results can wait for their consumers, and
-//! only in proportion to the free memory, so that slow consumers leave some to the others.
+//! A fetch can always start one download. Further downloads start only if all results fit in the cache, and
+//! only in proportion to the free memory, so that slow consumers cannot use it all.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -30,11 +31,11 @@ use crate::partition::{
 };
 use crate::request::Lifetime;
 
-/// How long a result waits for its fetch, in ms. After a failure, this is the pause before the next attempt.
+/// How long a result is always cached, in ms. After a failure, this is the retry backoff.
 const KEEP_MS: i64 = 1000;
-/// How much longer it waits for a slow consumer, unless memory is short or the consumer disconnects, in ms.
+/// How much longer a result is cached for a slow consumer, unless memory is low or the consumer disconnects.
 const KEEP_IDLE_MS: i64 = 300_000;
-/// The most bytes that are downloaded for the next responses to one consumer.
+/// The maximum bytes to prefetch for one consumer.
 const MAX_CLAIMED_BYTES: usize = 4 * MAX_REMOTE_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,10 +60,10 @@ impl ReadKey {
 }
 
 enum ReadState {
-    /// With the expected bytes.
+    /// In progress, with the expected size in bytes.
     Running(usize),
     Ready(Arc<Downloaded>),
-    /// A fetch reads a partition several times before it responds.
+    /// Still reachable, because a fetch can read a partition several times before it responds.
     Delivered(Weak<Downloaded>),
     Gap(Offset),
     Failed(PartitionError),
@@ -89,7 +90,7 @@ impl AsRef<[u8]> for SharedBatches {
 }
 
 pub(super) struct PendingReads {
-    /// Each with the time at which it is dropped.
+    /// Each read's state and expiry time.
     states: Mutex<BTreeMap<ReadKey, (ReadState, Millis)>>,
     /// The connection that started each read. Lock it after `states`.
     owners: Mutex<BTreeMap<ReadKey, Weak<Lifetime>>>,
@@ -125,12 +126,12 @@ impl PendingReads {
         MAX_REMOTE_BYTES.min(self.budget / 4)
     }
 
-    /// The memory that results may hold for long. The rest is enough for any read.
+    /// The memory limit for idle results. The remainder is enough for any single read.
     fn idle_budget(&self) -> usize {
         self.budget - self.budget / 4
     }
 
-    /// Whether a fetch whose downloads have `claimed` bytes gets another of `size`.
+    /// Whether a fetch whose downloads total `reserved_bytes` may start another of `size` bytes.
     fn has_memory(&self, claimed: usize, size: usize) -> bool {
         let used = self.held_bytes() + self.running_bytes.load(Ordering::Relaxed) + size;
         let free = self.idle_budget().saturating_sub(used);
@@ -210,7 +211,7 @@ impl TieredStorage {
         let config = self.config.load();
         let has_room = self.pending_reads() < config.reader_threads + config.max_pending_reads;
 
-        // The quota counts a read when it ends, so the running ones must not take more than a second of it.
+        // A read is charged to the quota when it ends, so limit the reads in flight to one second of quota.
         let running = self.reads.running_bytes.load(Ordering::Relaxed);
         let per_second = usize::try_from(config.fetch_bytes_per_second).unwrap_or(usize::MAX);
         let has_quota =
@@ -353,7 +354,8 @@ impl TieredPartition {
         Ok(ReadState::Ready(Arc::new(Downloaded { batches: found.batches, aborted, memory: memory.into() })))
     }
 
-    /// Searches the remote segments and then the local ones, and again if some have left the disk meanwhile.
+    /// Finds aborted transactions in the remote segments and then in the local ones. Repeats the search if
+    /// local segments were deleted meanwhile.
     async fn aborted(&self, range: Range<Offset>) -> Result<Vec<AbortedTxn>, TaskError> {
         let mut found = Vec::new();
         let mut from = range.start;
@@ -371,7 +373,7 @@ impl TieredPartition {
         }
     }
 
-    /// The search ends when its caller gives up.
+    /// Looks up an offset by timestamp. Dropping the future cancels the lookup.
     pub(super) async fn search(
         self: Arc<Self>,
         at: TimestampMs,

@@ -25,10 +25,10 @@ use crate::partition::ReplicaManager;
 
 /// The polling interval for new partitions, subscriptions and stale reads.
 const TICK: Duration = Duration::from_millis(200);
-/// The number of ticks between releases of unused read-ahead data for eviction.
+/// The number of ticks between runs that unpin unused prefetched data, so that the cache can evict it.
 const TICKS_PER_RELEASE: u64 = 25;
 const SECOND: Duration = Duration::from_secs(1);
-/// The longest pause between two checks of the prefix's owner, and after a failure.
+/// The maximum retry backoff, and the maximum interval between ownership checks.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Failures of other nodes are logged only after this time, because every leader change causes some.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -187,6 +187,7 @@ impl Driver {
         self.storage.config().task_interval
     }
 
+    /// Periodically checks that no other cluster writes to this cluster's bucket prefix.
     async fn own_prefix(self) {
         let pause = self.interval().clamp(SECOND, LONGEST_PAUSE);
         let cluster_id = self.cluster.links.controller.image().cluster_id.clone();
@@ -215,7 +216,7 @@ impl Driver {
                 result = self.storage.delete_orphans(log, &self.cluster.links.controller.image()).await;
             }
 
-            // The ownership check deletes old claims.
+            // Cleanup for the topic of bucket ownership claims is done and recorded by the ownership check.
             if log != StateLog::Claims {
                 self.storage.record_cleanup(log, &result);
             }

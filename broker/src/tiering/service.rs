@@ -1,4 +1,4 @@
-//! What the tiered partitions of a broker share.
+//! The state shared by a broker's tiered partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -41,7 +41,7 @@ pub struct TieredStorage {
     pub(super) deleters: ConcurrencyLimit,
     pub(super) copy_quota: ReplicationQuota,
     pub(super) fetch_quota: ReplicationQuota,
-    /// The deletions that belong to no replica.
+    /// The failures of deletions that are not tied to a replica, such as those of deleted topics.
     pub(super) cleanups: Mutex<BTreeMap<StateLog, StoreFailure>>,
     hosted: Mutex<BTreeMap<PartitionId, Weak<TieredPartition>>>,
 }
@@ -53,7 +53,7 @@ impl fmt::Debug for TieredStorage {
 }
 
 impl TieredStorage {
-    /// Starts nothing. `environment` must wait on the same `state`.
+    /// Creates the service without starting any task. `environment` must use the same `state`.
     pub fn new(
         (environment, state): (Arc<dyn Environment>, Arc<StateView>),
         (store, prefix): (Arc<dyn Store>, String),
@@ -97,7 +97,7 @@ impl TieredStorage {
         self.config.load_full()
     }
 
-    /// Takes on the partitions that have come to need tiered storage. The caller drives their steps.
+    /// Attaches the partitions that newly need tiered storage. The caller runs their tasks.
     pub fn attach_new(self: &Arc<Self>) -> Vec<Arc<TieredPartition>> {
         self.partitions.take_newly_tiered().filter_map(|partition| self.attach(partition)).collect()
     }
@@ -130,7 +130,7 @@ impl TieredStorage {
         hosted.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// The numbers of each tiered topic with a replica here.
+    /// The statistics of each tiered topic with a local replica.
     pub fn topic_stats(&self) -> BTreeMap<Str, TopicStats> {
         let mut all = BTreeMap::<_, TopicStats>::new();
         for tiered in self.hosted() {
@@ -178,7 +178,7 @@ impl TieredStorage {
         self.segments.cached_bytes() + self.reads.held_bytes()
     }
 
-    /// Applies fetched records of an internal topic, and wakes the partitions that they are about.
+    /// Applies fetched records of an internal topic, and wakes the affected partitions.
     ///
     /// # Errors
     /// A batch is damaged. Those before it are applied.
@@ -224,7 +224,8 @@ impl TieredStorage {
         self.partitions.context().now()
     }
 
-    /// The wall clock, unless it is far ahead of the store's. A record from the future would delay a cleanup.
+    /// The wall clock, capped if it is far ahead of the object store's. A future timestamp would delay
+    /// cleanup.
     pub(super) fn checked_now(&self) -> TimestampMs {
         self.ownership.deletion_time(self.environment.now())
     }
@@ -239,7 +240,7 @@ impl TieredStorage {
         self.environment.append(log, batch.build()).await
     }
 
-    /// Puts segments of one partition into a later state.
+    /// Publishes a state transition for segments of one partition.
     pub(super) async fn set_state(
         &self,
         segments: &[Arc<RemoteSegment>],
@@ -253,7 +254,7 @@ impl TieredStorage {
         self.publish(self.log_of(first.partition), values?).await
     }
 
-    /// Runs work that waits for a disk.
+    /// Runs blocking disk I/O.
     pub(super) async fn blocking<R: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<R, TaskError> + Send + 'static,

@@ -1,4 +1,5 @@
-//! What this broker has consumed of the two internal topics of tiered storage.
+//! This broker's materialized view of the two internal topics of tiered storage: remote segment metadata, and
+//! claims (the nonces that prove ownership of the bucket prefix).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,9 +18,9 @@ use tracing::error;
 use super::TaskError;
 use crate::partition::TopicPartition;
 
-/// How many claims are remembered. That is weeks of them.
+/// The number of claims kept in memory, which covers several weeks.
 const MAX_CLAIMS: usize = 50_000;
-/// The most bytes that a batch may decompress to.
+/// The maximum decompressed size of a batch.
 const MAX_BATCH: usize = 16 << 20;
 
 /// A partition of an internal topic.
@@ -53,7 +54,8 @@ pub struct StateView {
 #[derive(Default)]
 struct Consumed {
     position: Position,
-    /// It has caught up once. From then on it has every segment that a replica here relies on.
+    /// The consumer has caught up once. From then on, the view has every segment that a local replica relies
+    /// on.
     is_loaded: bool,
     /// A record was damaged or had an unknown version.
     is_partial: bool,
@@ -71,7 +73,7 @@ impl StateView {
         self.logs.lock().iter().map(|(log, consumed)| (*log, consumed.position)).collect()
     }
 
-    /// Forgets what was consumed, unless the position is no longer `from`.
+    /// Clears the state and seeks to `position`, if the current position is still `from`.
     pub(super) fn reset(&self, log: StateLog, from: Position, position: Position) {
         if let Some(consumed) = self.logs.lock().get_mut(&log).filter(|consumed| consumed.position == from) {
             *consumed = Consumed { position, ..Consumed::default() };
@@ -117,7 +119,7 @@ impl StateView {
             .is_some_and(|consumed| consumed.claims.iter().rev().any(|claim| *claim == nonce))
     }
 
-    /// Applies the batches that were fetched at `from`. Adds the partitions that they are about to `changed`.
+    /// Applies the batches that were fetched at `from`. Adds the affected partitions to `changed`.
     pub(super) fn apply(
         &self,
         log: StateLog,

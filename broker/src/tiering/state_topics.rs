@@ -20,7 +20,7 @@ const MAX_WAIT_MS: i32 = 500;
 const MAX_BYTES: i32 = 1 << 20;
 const EARLIEST: i64 = -2;
 
-/// A subscription at its leader.
+/// A subscribed partition, with its position and its leader's ID and epoch.
 pub(super) struct Assignment {
     log: StateLog,
     position: Position,
@@ -63,7 +63,8 @@ impl ClusterEnvironment {
         }
     }
 
-    /// The subscriptions that have a leader. One whose topic is new starts again from offset 0.
+    /// The subscribed partitions that have a leader. If the topic ID has changed, the position resets to
+    /// offset 0.
     pub(super) fn assignments(&self) -> Vec<Assignment> {
         let positions = self.state.positions();
         let image = self.links.controller.image();
@@ -145,7 +146,8 @@ fn fetch_request(assignments: &[Assignment]) -> FetchRequest {
     }
 }
 
-/// No broker default may make these topics lose a record: local segments are deleted because of them.
+/// Overrides every broker default that could lose a record, because local segments are deleted based on these
+/// topics.
 fn topics(config: &RemoteStorageConfig) -> [CreatableTopic; 2] {
     let min_isr = config.metadata_min_isr.to_string();
     let retention_ms = config.metadata_retention_ms.to_string();

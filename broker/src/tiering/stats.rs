@@ -1,4 +1,4 @@
-//! The numbers behind the metrics of tiered storage.
+//! The counters and gauges of tiered storage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_tiering::plan::LeaderView;
 
-/// What is counted for each topic.
+/// The per-topic counters.
 #[derive(Debug, Clone, Copy)]
 #[expect(missing_docs, reason = "the metrics have the descriptions")]
 pub enum TieringCounter {
@@ -44,13 +44,13 @@ impl TopicCounters {
 pub struct LeaderStats {
     /// The number and the bytes of the closed segments that are not uploaded.
     pub copy_lag: (u64, u64),
-    /// The same of the remote segments that are due for deletion.
+    /// The number and the bytes of the remote segments that are due for deletion.
     pub delete_lag: (u64, u64),
-    /// The same of the readable remote segments.
+    /// The number and the bytes of the readable remote segments.
     pub remote: (u64, u64),
     /// The total size in percent of `retention.bytes`, or 0 without that limit.
     pub retention_percent: u64,
-    /// The same for the size on disk and `local.retention.bytes`.
+    /// The size on disk in percent of `local.retention.bytes`, or 0 without that limit.
     pub local_retention_percent: u64,
 }
 

@@ -1,5 +1,5 @@
-//! A leader uploads one segment: it records the start, writes the objects and records the end. So every
-//! object has a record, whenever the broker stops.
+//! Uploads one segment on the leader: publishes `CopyStarted`, writes the objects and publishes
+//! `CopyFinished`. Every object thus has a metadata record, even if the broker crashes.
 
 use std::slice;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! Finds objects that the newest point needs and the store has lost, while the brokers have the records.
+//! Finds objects that the newest restore point needs but the store has lost, so that the brokers can upload
+//! them again. A *pack* is an object with record batches, an *extent* is one partition's part of a pack, and
+//! a *catalog* is a snapshot of the backup's index.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -11,19 +13,19 @@ use crate::extent::{Extent, PackId};
 use crate::listing::PAGE_KEYS;
 use crate::repository::Repository;
 
-/// As many as the store's client sends at once.
+/// Matches the store client's limit on concurrent requests.
 pub(crate) const CONCURRENT_CHECKS: usize = 64;
 
-/// One step of a pass over all needed packs. It may run beside later points.
+/// One step of a scan of all referenced packs. It may run while later restore points are created.
 pub struct Audit {
     repository: Repository,
     /// In ascending order.
     packs: Vec<PackId>,
-    /// The most listings.
+    /// The maximum number of list requests.
     pages: usize,
     /// The sequence numbers from the last catalog to the newest point.
     replayed: Range<u64>,
-    /// They are downloaded, because a listing does not show corruption.
+    /// Extents that may be corrupt. They are downloaded, because a listing does not show corruption.
     suspects: Vec<Extent>,
 }
 
@@ -47,7 +49,8 @@ impl Audit {
         pages: usize,
         suspects: Vec<Extent>,
     ) -> Self {
-        // One more than it can list, so that running out of packs means the end of the pass.
+        // Select one more pack than this step can list, so that running out of packs marks the end of the
+        // pass.
         let count = pages * PAGE_KEYS + 1;
         let mut packs = BTreeSet::new();
         for pack in newest.packs().filter(|pack| *pack > after) {
@@ -122,8 +125,8 @@ impl AuditReport {
 }
 
 impl Repository {
-    /// Checks ascending packs with at most `pages` listings, each of which starts at the next wanted pack.
-    /// Returns how many it has checked, and the missing ones.
+    /// Checks sorted packs with at most `pages` list requests, each starting at the next unchecked pack.
+    /// Returns the number of packs checked, and the missing ones.
     pub(crate) async fn find_unlisted(
         &self,
         packs: &[PackId],
@@ -147,7 +150,7 @@ impl Repository {
         Ok((packs.len() - remaining.len(), missing))
     }
 
-    /// Asks for each pack, and returns the missing ones.
+    /// Checks each pack with a separate request, and returns the missing ones.
     pub(crate) async fn find_missing(&self, packs: &[PackId]) -> Result<Vec<PackId>, BackupError> {
         let mut missing = Vec::new();
         for packs in packs.chunks(CONCURRENT_CHECKS) {

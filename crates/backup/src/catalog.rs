@@ -1,4 +1,6 @@
-//! Points, and the state of the cluster that they add up to. A published point never changes.
+//! The backup's index. A restore point ([`Point`]) is an immutable delta to the previous one, and a
+//! [`Catalog`] is the cluster state after applying all deltas so far. Both locate records by *extents*: byte
+//! ranges in *packs*, the objects that contain the record batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,7 +20,7 @@ pub struct PartitionKey {
     pub index: i32,
 }
 
-/// A point's place in the chain.
+/// A restore point's sequence number and time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PointId {
     /// Counts from 1.
@@ -27,11 +29,11 @@ pub struct PointId {
     pub time: TimestampMs,
 }
 
-/// What each point stores in full.
+/// The fields that every restore point stores in full, not as a delta.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PointHeader {
     pub(crate) id: PointId,
-    /// A nonce that the cluster's metadata log had before this point was written.
+    /// Identifies the writer by a nonce that was committed to the metadata log before this point was written.
     pub(crate) writer: u64,
     pub(crate) interval_ms: i64,
     /// Why the point is partial.
@@ -47,7 +49,7 @@ pub(crate) struct PointHeader {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
     pub(crate) header: PointHeader,
-    /// `None` removes the topic. Another ID replaces it.
+    /// Topic changes by name. `None` removes the topic, and an entry with a different ID replaces it.
     pub(crate) topics: Vec<(String, Option<TopicEntry>)>,
     pub(crate) removed_records: Vec<Vec<u8>>,
     pub(crate) added_records: Vec<Vec<u8>>,
@@ -65,7 +67,7 @@ pub(crate) struct TopicEntry {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PartitionChange {
-    /// The log of this leader epoch has the first `keep` extents, and not the others.
+    /// The leader changed. Only the first `keep` extents match the new leader's log.
     Leader { epoch: LeaderEpoch, keep: usize },
     /// Sets the log start offset, and removes the extents below it.
     Start(Offset),
@@ -79,16 +81,16 @@ pub struct PartitionBackup {
     /// The leader epoch whose log this is a prefix of.
     pub(crate) leader_epoch: Option<LeaderEpoch>,
     pub(crate) start: Offset,
-    /// Without gaps, from the one that contains `start`.
+    /// Contiguous, starting with the extent that contains `start`.
     pub(crate) extents: Vec<Extent>,
 }
 
-/// A topic that earlier points have.
+/// A deleted topic that can still be restored from earlier restore points.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
     /// Its name.
     pub name: String,
-    /// The last point that has it.
+    /// The last restore point that contains the topic.
     pub last_point: PointId,
 }
 
@@ -105,7 +107,8 @@ pub struct Catalog {
     pub(crate) partitions: BTreeMap<PartitionKey, PartitionBackup>,
     /// Oldest first.
     pub deleted: Vec<DeletedTopic>,
-    /// Packs that a later point than their own has begun to use, with that point.
+    /// Packs referenced by a later point than the one they were uploaded for, with that later sequence
+    /// number.
     pub(crate) late_packs: BTreeMap<PackId, u64>,
 }
 
@@ -122,7 +125,7 @@ impl PartitionKey {
 }
 
 impl Point {
-    /// The pack of each extent that it adds.
+    /// The pack of each extent that this point adds.
     pub(crate) fn packs(&self) -> impl Iterator<Item = PackId> {
         let added = self.partitions.iter().filter_map(|(_, change)| match change {
             PartitionChange::Extents(extents) => Some(extents),
@@ -172,7 +175,7 @@ impl PartitionBackup {
 }
 
 impl Catalog {
-    /// The point whose state this is.
+    /// The last restore point applied to this catalog.
     pub fn id(&self) -> PointId {
         self.header.id
     }
@@ -187,7 +190,7 @@ impl Catalog {
         total_bytes(self.extents())
     }
 
-    /// About how much memory it takes.
+    /// The approximate memory usage.
     pub fn index_bytes(&self) -> u64 {
         let size = |extent: &Extent| {
             size_of::<Extent>() + size_of_val(&*extent.aborted) + size_of_val(&*extent.open)
@@ -252,7 +255,7 @@ impl Catalog {
         }
         self.records.extend(point.added_records.iter().cloned());
 
-        // There can be millions, which a replay must not visit for every point.
+        // `late_packs` can have millions of entries, so a replay must not scan it for every point.
         if point.header.oldest != self.header.oldest {
             self.late_packs.retain(|_, since| *since > point.header.oldest);
         }

@@ -18,7 +18,7 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
     [&MAGIC[..], &crc32c(&body).to_be_bytes(), &body].concat().into()
 }
 
-/// Decodes untrusted bytes. `name` is for messages.
+/// Decodes untrusted bytes. `name` is used in error messages.
 ///
 /// # Errors
 /// They are corrupt, or have a newer version.

@@ -1,8 +1,9 @@
-//! Extends the chain of points, as its only writer.
+//! Appends to the chain of restore points, as its only writer. Each point is a delta, and the *catalog* is
+//! the accumulated state, which is stored periodically as a snapshot.
 //!
-//! Each point is created with a conditional write, and names a nonce that was committed to the metadata log
-//! before. A coordinator continues only after a point whose nonce its own cluster knows. The nonce changes
-//! every minute, so a copy of the cluster's disks soon finds an unknown one.
+//! Each point is created with a conditional write, and contains a nonce that was first committed to the
+//! metadata log. A coordinator appends only after a point whose nonce is in its own cluster's metadata. The
+//! nonce rotates every minute, so a cluster cloned from this one's disks is soon fenced.
 
 use bytes::Bytes;
 use ottla_log::TimestampMs;
@@ -28,17 +29,18 @@ pub(super) struct Chain {
     pub(super) last_catalog: Option<PointId>,
     /// The last catalog that started a garbage collection.
     pub(super) maintained: Option<PointId>,
-    /// Oldest first.
+    /// Clock jumps between consecutive points, oldest first.
     pub(super) jumps: Vec<TimeStep>,
-    /// They are written after their point, because another coordinator's point could win.
+    /// Clock jumps and gaps to store once their point is published, because another coordinator's point could
+    /// win.
     unrecorded: Vec<(StepKind, TimeStep)>,
-    /// With the time at which it was committed.
+    /// The current nonce, and when it was committed.
     nonce: Option<(u64, TimestampMs)>,
     /// The store has changed, so the chain must be loaded again.
     pub(super) is_outdated: bool,
-    /// Why `catalog` lacks the changes of the newest points, until [`Self::bridge_damage`] has run.
+    /// The corruption that kept the newest points from being applied. Cleared by [`Self::bridge_damage`].
     damage: Option<BackupError>,
-    /// The stored points do not add up to `catalog`, so it must be written before the next point.
+    /// Replaying the stored points does not yield `catalog`, so it must be stored before the next point.
     pub(super) needs_catalog: bool,
 }
 
@@ -66,7 +68,8 @@ impl Chain {
             is_outdated: false,
         };
 
-        // The last coordinator may have stopped between a point and the record of its jump.
+        // The previous coordinator may have stopped after publishing a point but before storing its clock
+        // jump.
         let to = chain.catalog.id();
         if to.sequence > 1
             && chain.jumps.last().is_none_or(|jump| jump.to < to)
@@ -77,8 +80,8 @@ impl Chain {
         Ok(chain)
     }
 
-    /// Follows a damaged chain with a partial point that changes nothing. Its conditional write stops any
-    /// coordinator that still has the lost state, so its catalog can safely go back to the salvaged one.
+    /// Continues a corrupt chain with an empty, partial point. Its conditional write fences any coordinator
+    /// that still has the lost state in memory, so the catalog can safely revert to the salvaged state.
     pub(super) async fn bridge_damage(
         &mut self,
         cluster: &dyn BackupCluster,
@@ -99,7 +102,8 @@ impl Chain {
         Ok(())
     }
 
-    /// Makes a point the unpublished one, and returns its size. The catalog has its partitions' changes.
+    /// Stages a point for publishing, and returns its size. Its partition changes must already be in the
+    /// catalog.
     pub(super) fn append(&mut self, point: &Point, settings: &BackupSettings) -> u64 {
         let to = point.header.id;
         if to.sequence > 1 {
@@ -123,7 +127,8 @@ impl Chain {
         }
     }
 
-    /// The nonce for the next point.
+    /// Returns the nonce for the next point. Before it rotates the nonce, it checks that this cluster owns
+    /// the chain.
     pub(super) async fn claim(
         &mut self,
         cluster: &dyn BackupCluster,
@@ -149,7 +154,7 @@ impl Chain {
         self.check_unchanged(repository, head).await?;
         repository.register(state::get(&image, CLUSTER, state::PLAN).map(|plan: PlanId| plan.source)).await?;
 
-        // A writer that has lost one point to another never writes again.
+        // A writer that has lost one conditional write never writes again, so its nonce can be removed.
         let is_replaced = |(nonce, first): &(&str, &str)| {
             *nonce != last_writer && first.parse().is_ok_and(|first: u64| first <= head)
         };

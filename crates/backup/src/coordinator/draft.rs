@@ -1,4 +1,9 @@
-//! Builds one point from a sample. It changes the catalog as it goes.
+//! Builds one restore point from a sample of all partitions' offsets, and updates the catalog (the backup's
+//! index).
+//!
+//! A *pack* is an object with record batches, and an *extent* is one partition's part of a pack. A *tail* is
+//! an incremental upload, a *base* is a full upload that replaces a partition's extents, and a *rewrite*
+//! copies extents into a new pack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -16,7 +21,7 @@ use crate::repository::Repository;
 use crate::state::{self, PlanId};
 use crate::upload::{LogRange, TaskOutcome, UploadRequest, UploadTask, UploadWork};
 
-/// The most rewrites in one request, which lists all their extents.
+/// Limits the size of a request, which lists all extents of its rewrites.
 const REWRITES_PER_REQUEST: usize = 512;
 
 pub(super) struct PointDraft<'a> {
@@ -26,15 +31,16 @@ pub(super) struct PointDraft<'a> {
     pub(super) sample: &'a ClusterSample,
     pub(super) catalog: &'a mut Catalog,
     pub(super) bases: &'a mut BTreeMap<PartitionKey, PendingBase>,
+    /// Packs with much unreferenced data.
     pub(super) wasteful: &'a BTreeSet<PackId>,
     pub(super) missing: &'a BTreeSet<PackId>,
     pub(super) point: Point,
-    /// Whether another point right away would get further.
+    /// Whether records remain that an immediate next point would upload.
     pub(super) has_backlog: bool,
 }
 
 impl PointDraft<'_> {
-    /// Brings each sampled partition up to its sample, as far as that is possible now.
+    /// Uploads each partition up to its sampled end offset, as far as currently possible.
     pub(super) async fn build(&mut self) -> Result<(), BackupError> {
         self.adopt_restored().await?;
         self.check_new_leaders().await?;
@@ -95,7 +101,8 @@ impl PointDraft<'_> {
         }
     }
 
-    /// A topic from this backup keeps its packs. Uploading it again would make all points partial meanwhile.
+    /// A topic restored from this backup reuses its packs. All points would be partial during a second
+    /// upload.
     async fn adopt_restored(&mut self) -> Result<(), BackupError> {
         let image = &self.sample.image;
         for (name, id) in state::topics_with::<PlanId>(image, state::PLAN) {
@@ -177,7 +184,7 @@ impl PointDraft<'_> {
 
         let base = self.bases.get(&sample.key);
         let mut work = Vec::new();
-        // An empty task still moves the cleaner's limit.
+        // Even an empty task advances the offset up to which the log cleaner may compact.
         if (end < sample.end || sample.compacted_bytes.is_some()) && base.is_none_or(|base| base.end <= end) {
             work.push(UploadWork::Tail(range_after(&stored.extents, stored.start, sample.end)));
         }
@@ -210,7 +217,7 @@ impl PointDraft<'_> {
         Ok(())
     }
 
-    /// Short tails go first, so that one partition's backlog delays no other. Rewrites take turns.
+    /// Short tails go first, so that one partition's backlog delays no other. Rewrites go oldest first.
     fn prioritize(&self, tasks: &mut Vec<UploadTask>) {
         let is_needed =
             |key, end| self.catalog.partitions.get(key).is_some_and(|stored| stored.offsets().end < end);

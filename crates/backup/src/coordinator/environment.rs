@@ -1,4 +1,4 @@
-//! What the coordinator needs from the process and from other nodes, and its settings.
+//! The backup coordinator's settings, and its interface to the clock and other nodes.
 
 use std::sync::Arc;
 
@@ -25,22 +25,22 @@ pub trait BackupCluster: Send + Sync {
     fn fresh_image(&self) -> BackupFuture<'_, Arc<MetadataImage>>;
     /// Sends a request to a broker, at most once.
     fn call(&self, broker: i32, request: BackupRequest) -> BackupFuture<'_, DescribeClusterResponse>;
-    /// Has the active controller commit a change.
+    /// Commits a change through the active controller.
     fn change(&self, change: MetadataChange) -> BackupFuture<'_, ()>;
 }
 
 /// How a cluster is backed up.
 #[derive(Clone)]
 pub struct BackupSettings {
-    /// The time between two points.
+    /// The time between two restore points.
     pub interval_ms: i64,
-    /// How long a point can be restored.
+    /// How long a restore point is retained.
     pub retention_ms: i64,
-    /// Whether a topic is left out. It is not asked about the topics of groups.
+    /// Whether a topic is excluded. Not called for the internal topics of consumer and share groups.
     pub excludes: Arc<dyn Fn(&str) -> bool + Send + Sync>,
-    /// The size of a full pack. The other size limits follow from it.
+    /// The target size of a pack (an object with record batches). The other size limits are derived from it.
     pub pack_bytes: u64,
-    /// So many small extents in a row are merged.
+    /// The number of consecutive small extents (one partition's part of a pack) that triggers a merge.
     pub merge_count: usize,
 }
 

@@ -35,21 +35,24 @@ impl TieredStorage {
     /// Detects an outdated copy of the bucket, which has valid claims but lacks this broker's newest segment.
     pub(super) async fn check_newest_segment(&self) -> Result<(), TaskError> {
         let image = self.environment.fresh_image().await?;
-        let mut own = Vec::new();
+        let mut local_partitions = Vec::new();
         for topic in image.topics.iter() {
             let hosted =
                 topic.partitions.iter().filter(|(_, state)| state.replicas.contains(&self.node_id()));
             if self.partitions.log_config(&image, &topic.name).tiering.is_some() {
-                own.extend(hosted.map(|(&partition, _)| PartitionId { topic_id: topic.id, partition }));
+                local_partitions
+                    .extend(hosted.map(|(&partition, _)| PartitionId { topic_id: topic.id, partition }));
             }
         }
 
-        let logs: BTreeSet<_> = own.iter().map(|id| self.log_of(*id)).collect();
+        let logs: BTreeSet<_> = local_partitions.iter().map(|id| self.log_of(*id)).collect();
         // One offline metadata partition must not stop the uploads of all others.
         join_all(logs.into_iter().map(|log| self.load(log))).await;
 
-        let newest =
-            own.into_iter().filter_map(|id| self.last_segment(id)).max_by_key(|segment| segment.changed);
+        let newest = local_partitions
+            .into_iter()
+            .filter_map(|id| self.last_segment(id))
+            .max_by_key(|segment| segment.changed);
         let Some(newest) = newest else { return Ok(()) };
         self.check_segment_exists(&newest).await
     }
@@ -63,7 +66,7 @@ impl TieredStorage {
             Err(TieringError::Store(error)) if error.kind == StoreErrorKind::NotFound => error,
             // A corrupt manifest still proves that the location is correct.
             Err(error) if error.is_corruption() => return Ok(()),
-            found => return Ok(found?),
+            result => return Ok(result?),
         };
 
         let log = self.log_of(segment.partition);

@@ -69,11 +69,11 @@ struct OwnershipStatus {
 }
 
 impl OwnershipStatus {
-    fn record(&mut self, checked: &Result<(), TaskError>, began: Millis) {
-        let message = checked.as_ref().err().map(ToString::to_string);
+    fn record(&mut self, result: &Result<(), TaskError>, began: Millis) {
+        let message = result.as_ref().err().map(ToString::to_string);
         self.waits_for = None;
 
-        let takeover = match checked {
+        let takeover = match result {
             Ok(()) => None,
             Err(TaskError::Fenced { sequence, .. }) => Some(*sequence),
             Err(TaskError::WrongLocation(_)) => Some(0),
@@ -210,15 +210,15 @@ impl TieredStorage {
     /// Another cluster owns it, or the store or the internal topic is not available.
     pub async fn check_ownership(&self, cluster_id: &str) -> Result<(), TaskError> {
         let began = self.monotonic();
-        let checked = self.confirm_claim(cluster_id, began).await;
+        let result = self.confirm_claim(cluster_id, began).await;
 
         let permissions = || (self.ownership.allows_writes(self.monotonic()), self.ownership.is_confirmed());
         let before = permissions();
-        self.ownership.status.lock().record(&checked, began);
+        self.ownership.status.lock().record(&result, began);
         if permissions() != before {
             self.hosted().iter().for_each(|tiered| tiered.wake());
         }
-        checked
+        result
     }
 
     async fn confirm_claim(&self, cluster_id: &str, now: Millis) -> Result<(), TaskError> {

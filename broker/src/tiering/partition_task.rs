@@ -101,17 +101,17 @@ impl TieredPartition {
 
     /// Runs expiration and upload. A failure of one does not block the other.
     async fn lead(&self, mut view: LeaderView) -> Result<NextStep, TaskError> {
-        let own_time = view.now;
-        view.now = self.storage.ownership.deletion_time(own_time);
+        let local_time = view.now;
+        view.now = self.storage.ownership.deletion_time(local_time);
         let expired = self.expire(&view).await;
         self.health.lock().record_deletion(&expired);
 
-        view.now = own_time;
+        view.now = local_time;
         let uploaded = self.upload(&view).await;
         self.health.lock().record_upload(&uploaded);
 
         match (expired, uploaded) {
-            (Ok(one), Ok(other)) => Ok(one.min(other)),
+            (Ok(after_expiry), Ok(after_upload)) => Ok(after_expiry.min(after_upload)),
             (Err(_), Ok(NextStep::Now)) => Ok(NextStep::Now),
             (_, Err(error)) | (Err(error), _) => Err(error),
         }
@@ -141,18 +141,18 @@ impl TieredPartition {
     fn synchronize(&self) -> Result<Option<LeaderView>, PartitionError> {
         let lineage = self.partition.lineage()?;
         let remote = self.remote_log();
-        let trusted =
+        let trusted_remote =
             remote.as_ref().filter(|log| !self.may_be_deleted(log) && self.storage.ownership.is_confirmed());
         let is_leader = self.partition.leadership().is_leader;
-        let uploaded_end = match trusted {
+        let uploaded_end = match trusted_remote {
             Some(remote) if is_leader => remote.uploaded_end(&lineage),
             Some(remote) => remote.covered_end(&lineage),
             None => Offset::ZERO,
         };
         let uploaded_end = if is_enforced(Invariant::AwaitUpload) { uploaded_end } else { lineage.end };
-        let missing = remote.as_ref().map(|log| log.missing_epochs(&lineage)).unwrap_or_default();
-        self.partition.apply_remote_state(lineage.generation, &missing, uploaded_end);
-        if !missing.is_empty() {
+        let missing_epochs = remote.as_ref().map(|log| log.missing_epochs(&lineage)).unwrap_or_default();
+        self.partition.apply_remote_state(lineage.generation, &missing_epochs, uploaded_end);
+        if !missing_epochs.is_empty() {
             self.wake();
         }
 
@@ -161,7 +161,7 @@ impl TieredPartition {
         let now = self.storage.monotonic();
         self.health.lock().set_blocked(blocked, now);
 
-        let remote = remote.filter(|_| missing.is_empty()).ok_or(PartitionError::RemoteNotReady)?;
+        let remote = remote.filter(|_| missing_epochs.is_empty()).ok_or(PartitionError::RemoteNotReady)?;
         self.partition.leader_view(lineage, remote, self.storage.environment.now())
     }
 
@@ -192,8 +192,8 @@ impl RemoteTier for TieredPartition {
         self.read_size(request)
     }
 
-    fn start_download(self: Arc<Self>, request: RemoteFetch, claimed: usize) -> Option<usize> {
-        self.start_read(request, claimed)
+    fn start_download(self: Arc<Self>, request: RemoteFetch, reserved_bytes: usize) -> Option<usize> {
+        self.start_read(request, reserved_bytes)
     }
 
     fn keep_unsent(&self, request: &RemoteFetch) {

@@ -132,10 +132,10 @@ impl PendingReads {
     }
 
     /// Whether a fetch whose downloads total `reserved_bytes` may start another of `size` bytes.
-    fn has_memory(&self, claimed: usize, size: usize) -> bool {
+    fn has_memory(&self, reserved_bytes: usize, size: usize) -> bool {
         let used = self.held_bytes() + self.running_bytes.load(Ordering::Relaxed) + size;
         let free = self.idle_budget().saturating_sub(used);
-        claimed == 0 || claimed + size <= MAX_CLAIMED_BYTES.min(2 * free)
+        reserved_bytes == 0 || reserved_bytes + size <= MAX_CLAIMED_BYTES.min(2 * free)
     }
 
     fn drop_expired(&self, now: Millis) {
@@ -207,9 +207,9 @@ impl TieredStorage {
         self.reads.owners.lock().insert(key, Arc::downgrade(owner));
     }
 
-    fn admits_read(&self, claimed: usize, size: usize) -> bool {
+    fn admits_read(&self, reserved_bytes: usize, size: usize) -> bool {
         let config = self.config.load();
-        let has_room = self.pending_reads() < config.reader_threads + config.max_pending_reads;
+        let has_capacity = self.pending_reads() < config.reader_threads + config.max_pending_reads;
 
         // A read is charged to the quota when it ends, so limit the reads in flight to one second of quota.
         let running = self.reads.running_bytes.load(Ordering::Relaxed);
@@ -217,7 +217,7 @@ impl TieredStorage {
         let has_quota =
             (running == 0 || running + size <= per_second) && !self.fetch_quota.is_exceeded(self.monotonic());
 
-        has_room && has_quota && self.reads.has_memory(claimed, size)
+        has_capacity && has_quota && self.reads.has_memory(reserved_bytes, size)
     }
 }
 
@@ -277,7 +277,7 @@ impl TieredPartition {
     }
 
     /// Returns the expected bytes, or `None` if a limit is reached.
-    pub(super) fn start_read(self: &Arc<Self>, fetch: RemoteFetch, claimed: usize) -> Option<usize> {
+    pub(super) fn start_read(self: &Arc<Self>, fetch: RemoteFetch, reserved_bytes: usize) -> Option<usize> {
         let reads = &self.storage.reads;
         let key = self.read_key(&fetch);
         let oversized = self.oversized_read.load(Ordering::Relaxed);
@@ -287,7 +287,7 @@ impl TieredPartition {
         if let Some(started) = states.get(&key).and_then(|(state, _)| state.size()) {
             return Some(started);
         }
-        if !self.storage.admits_read(claimed, size) {
+        if !self.storage.admits_read(reserved_bytes, size) {
             return None;
         }
         states.insert(key, (ReadState::Running(size), Millis(i64::MAX)));
@@ -332,42 +332,47 @@ impl TieredPartition {
 
         let from = fetch.offsets.start;
         let readers = storage.pending_reads();
-        let mut found =
+        let mut records =
             self.reader()?.records(&ReadRequest { offsets: fetch.offsets, max_bytes, readers }).await?;
-        if found.batches.is_empty() {
-            return Ok(ReadState::Gap(found.next_offset));
+        if records.batches.is_empty() {
+            return Ok(ReadState::Gap(records.next_offset));
         }
 
         let mut aborted = Vec::new();
-        if fetch.reads_committed && found.is_transactional {
-            aborted = self.aborted(from..found.next_offset).await?;
+        if fetch.reads_committed && records.is_transactional {
+            aborted = self.aborted(from..records.next_offset).await?;
         }
 
-        found.batches.shrink_to_fit();
-        let bytes = found.batches.len();
+        records.batches.shrink_to_fit();
+        let bytes = records.batches.len();
         self.oversized_read.store(if bytes > max_bytes { bytes } else { 0 }, Ordering::Relaxed);
         storage.fetch_quota.record(bytes, storage.monotonic());
         self.counters.add(TieringCounter::FetchBytes, bytes as u64);
 
-        let share = u32::try_from(bytes.min(reads.largest_read())).unwrap_or(u32::MAX);
-        let memory = Arc::clone(&reads.memory).acquire_many_owned(share).await.ok();
-        Ok(ReadState::Ready(Arc::new(Downloaded { batches: found.batches, aborted, memory: memory.into() })))
+        let permits = u32::try_from(bytes.min(reads.largest_read())).unwrap_or(u32::MAX);
+        let memory = Arc::clone(&reads.memory).acquire_many_owned(permits).await.ok();
+        Ok(ReadState::Ready(Arc::new(Downloaded {
+            batches: records.batches,
+            aborted,
+            memory: memory.into(),
+        })))
     }
 
     /// Finds aborted transactions in the remote segments and then in the local ones. Repeats the search if
     /// local segments were deleted meanwhile.
     async fn aborted(&self, range: Range<Offset>) -> Result<Vec<AbortedTxn>, TaskError> {
-        let mut found = Vec::new();
+        let mut transactions = Vec::new();
         let mut from = range.start;
         let end = range.end;
 
         loop {
-            let ControlFlow::Continue(next) = self.reader()?.aborted(&range, from, &mut found).await? else {
-                return Ok(found);
+            let ControlFlow::Continue(next) = self.reader()?.aborted(&range, from, &mut transactions).await?
+            else {
+                return Ok(transactions);
             };
             let partition = Arc::clone(&self.partition);
             match self.storage.blocking(move || Ok(partition.local_aborted(next, end)?)).await? {
-                Some(local) => return Ok([found, local].concat()),
+                Some(local) => return Ok([transactions, local].concat()),
                 None => from = next,
             }
         }
@@ -387,8 +392,10 @@ impl TieredPartition {
                     self.storage.reads.searchers.acquire(|| self.storage.config().reader_threads).await;
                 self.reader()?.find_timestamp(at).await.map_err(|error| self.report(error.into()))
             };
-            let Either::Left((found, _)) = select(pin!(search), pin!(sender.closed())).await else { return };
-            drop(sender.send(found));
+            let Either::Left((outcome, _)) = select(pin!(search), pin!(sender.closed())).await else {
+                return;
+            };
+            drop(sender.send(outcome));
         }));
 
         result.await.unwrap_or(Err(PartitionError::NotLeader))

@@ -145,10 +145,10 @@ impl Driver {
         for tick in 0_u64.. {
             storage.attach_new().into_iter().for_each(|tiered| drop(self.spawn(self.clone().drive(tiered))));
 
-            let led = (0..storage.config().metadata_partitions)
+            let leader_logs = (0..storage.config().metadata_partitions)
                 .map(StateLog::Metadata)
                 .filter(|log| self.leads(*log));
-            led.for_each(|log| storage.state.subscribe(log));
+            leader_logs.for_each(|log| storage.state.subscribe(log));
             for (log, _) in storage.state.positions() {
                 loaders.entry(log).or_insert_with(|| self.spawn(self.clone().maintain(log)));
             }
@@ -281,8 +281,8 @@ struct Retry {
 }
 
 impl Retry {
-    fn up_to(longest: Duration) -> Self {
-        Self { longest, failing_since: None, logged: None }
+    fn up_to(max_backoff: Duration) -> Self {
+        Self { longest: max_backoff, failing_since: None, logged: None }
     }
 
     async fn check<T>(&mut self, subject: &(dyn Display + Sync), result: Result<T, TaskError>) -> Option<T> {
@@ -291,10 +291,11 @@ impl Retry {
             return result.ok();
         };
 
-        let failing = self.failing_since.get_or_insert_with(Instant::now).elapsed();
+        let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let is_transient =
             matches!(error, TaskError::Unavailable(_) | TaskError::Partition(_) | TaskError::Follow(_));
-        if (is_transient && failing < WARN_AFTER) || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND)
+        if (is_transient && failing_for < WARN_AFTER)
+            || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND)
         {
             debug!(%subject, %error, "a tiered storage task failed; retrying");
         } else {
@@ -302,7 +303,7 @@ impl Retry {
             warn!(%subject, %error, "a tiered storage task failed; retrying");
         }
 
-        sleep(failing.clamp(TICK / 2, self.longest)).await;
+        sleep(failing_for.clamp(TICK / 2, self.longest)).await;
         None
     }
 }

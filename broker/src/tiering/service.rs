@@ -61,14 +61,14 @@ impl TieredStorage {
         partitions: Arc<ReplicaManager>,
     ) -> Arc<Self> {
         let spawner = Arc::clone(&environment);
-        let responses = config.cache_bytes / 4;
+        let response_bytes = config.cache_bytes / 4;
         let spawn = Box::new(move |task| spawner.spawn(task));
         state.subscribe(StateLog::Claims);
 
         let storage = Self {
             ownership: Ownership::new(Arc::clone(&store), &prefix),
-            segments: SegmentStore::new(store, prefix, config.cache_bytes - responses, spawn),
-            reads: PendingReads::new(responses),
+            segments: SegmentStore::new(store, prefix, config.cache_bytes - response_bytes, spawn),
+            reads: PendingReads::new(response_bytes),
             copiers: ConcurrencyLimit::default(),
             deleters: ConcurrencyLimit::default(),
             copy_quota: ReplicationQuota::with_window(config.copy_quota_window, config.copy_quota_windows),
@@ -132,16 +132,16 @@ impl TieredStorage {
 
     /// The statistics of each tiered topic with a local replica.
     pub fn topic_stats(&self) -> BTreeMap<Str, TopicStats> {
-        let mut all = BTreeMap::<_, TopicStats>::new();
+        let mut stats_by_topic = BTreeMap::<_, TopicStats>::new();
         for tiered in self.hosted() {
-            let stats = all.entry(tiered.partition.name().topic.clone()).or_default();
+            let stats = stats_by_topic.entry(tiered.partition.name().topic.clone()).or_default();
             stats.counters = tiered.counters.clone();
             stats.blocked_bytes += tiered.health.lock().blocked_bytes;
             stats.partitions.extend(
                 tiered.partition.leadership().is_leader.then(|| (tiered.id.partition, *tiered.stats.lock())),
             );
         }
-        all
+        stats_by_topic
     }
 
     /// The state for the admin port.

@@ -84,8 +84,9 @@ impl StateView {
     /// Waits until everything below this position is consumed.
     pub async fn reached(&self, log: StateLog, (topic_id, offset): Position) {
         let mut advanced = self.advanced.subscribe();
-        let is_there = |consumed: &Consumed| consumed.position.0 == topic_id && consumed.position.1 >= offset;
-        while !self.logs.lock().get(&log).is_some_and(is_there) && advanced.changed().await.is_ok() {}
+        let has_reached =
+            |consumed: &Consumed| consumed.position.0 == topic_id && consumed.position.1 >= offset;
+        while !self.logs.lock().get(&log).is_some_and(has_reached) && advanced.changed().await.is_ok() {}
     }
 
     pub(super) fn set_loaded(&self, log: StateLog) {

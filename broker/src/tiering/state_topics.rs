@@ -129,9 +129,9 @@ fn fetch_request(assignments: &[Assignment]) -> FetchRequest {
         partition_max_bytes: MAX_BYTES,
         ..Default::default()
     };
-    let topic = |all: &[Assignment]| {
-        let topic_id = all.first()?.position.0;
-        let partitions = all.iter().map(partition).collect();
+    let topic = |topic_assignments: &[Assignment]| {
+        let topic_id = topic_assignments.first()?.position.0;
+        let partitions = topic_assignments.iter().map(partition).collect();
         Some(FetchTopic { topic_id, partitions, ..Default::default() })
     };
     let topics =
@@ -165,11 +165,11 @@ fn topics(config: &RemoteStorageConfig) -> [CreatableTopic; 2] {
         value: Some((*value).into()),
         ..Default::default()
     };
-    let topic = |name: &str, num_partitions, own: &[(&str, &str)]| CreatableTopic {
+    let topic = |name: &str, num_partitions, topic_configs: &[(&str, &str)]| CreatableTopic {
         name: name.into(),
         num_partitions,
         replication_factor: config.metadata_replication_factor,
-        configs: common.iter().chain(own).map(entry).collect(),
+        configs: common.iter().chain(topic_configs).map(entry).collect(),
         ..Default::default()
     };
 

@@ -83,7 +83,7 @@ impl TieredPartition {
             now,
         ));
 
-        let one = slice::from_ref(&segment);
+        let as_slice = slice::from_ref(&segment);
         storage.publish(storage.log_of(self.id), vec![metadata::encode_start(&segment)?]).await?;
         let uploaded = storage.segments.upload(&segment, export, indexes).await;
         if uploaded.is_ok() {
@@ -92,11 +92,11 @@ impl TieredPartition {
 
         if uploaded.is_err() || !self.may_finish(&segment, epoch, generation) {
             // This only frees the space early. The record stays until a later upload covers its offsets.
-            drop(storage.segments.delete(one).await);
+            drop(storage.segments.delete(as_slice).await);
             return Ok(uploaded?);
         }
 
-        storage.set_state(one, SegmentState::CopyFinished).await?;
+        storage.set_state(as_slice, SegmentState::CopyFinished).await?;
         let start = segment.offsets.start;
         let end = segment.offsets.end.plus(-1);
         info!(partition = %name, %start, %end, bytes = segment.size, "uploaded a segment to tiered storage");

@@ -100,8 +100,12 @@ impl Audit {
         let mut last = self.replayed.start;
         while last < self.replayed.end {
             let page = self.repository.points_after(last).await?;
-            let consecutive =
-                page.items.into_iter().zip(last + 1..).take_while(|(found, next)| found == next).count();
+            let consecutive = page
+                .items
+                .into_iter()
+                .zip(last + 1..)
+                .take_while(|(sequence, next)| sequence == next)
+                .count();
             if consecutive == 0 {
                 return Ok(true);
             }

@@ -162,8 +162,8 @@ impl PartitionBackup {
                     self.extents.partition_point(|extent| extent.offsets.start < last.offsets.end).max(from);
                 self.extents.splice(from..to, new.iter().cloned());
 
-                let around = self.extents.iter().skip(from.saturating_sub(1)).take(new.len() + 2);
-                if !around.is_sorted_by(|one, next| one.offsets.end == next.offsets.start) {
+                let with_neighbors = self.extents.iter().skip(from.saturating_sub(1)).take(new.len() + 2);
+                if !with_neighbors.is_sorted_by(|one, next| one.offsets.end == next.offsets.start) {
                     return false;
                 }
             }

@@ -145,9 +145,10 @@ impl Chain {
         let writers = state::with_prefix(&image, CLUSTER, &prefix);
         let last_writer = self.catalog.header.writer.to_string();
         // The backup may have been copied from another location.
-        let known = state::with_prefix(&image, CLUSTER, WRITER);
-        let is_own = head == 0 || known.iter().any(|(key, _)| key.rsplit('.').next() == Some(&last_writer));
-        if !is_own && self.nonce.is_none() {
+        let all_writers = state::with_prefix(&image, CLUSTER, WRITER);
+        let owns_chain =
+            head == 0 || all_writers.iter().any(|(key, _)| key.rsplit('.').next() == Some(&last_writer));
+        if !owns_chain && self.nonce.is_none() {
             self.is_outdated = true;
             return Err(BackupError::Fenced(repository.location.name.clone()));
         }
@@ -170,8 +171,8 @@ impl Chain {
 
     /// A conditional write alone would miss a later point that has expired, and an emptied bucket.
     async fn check_unchanged(&mut self, repository: &Repository, head: u64) -> Result<(), BackupError> {
-        let known = self.last_catalog.unwrap_or_default().sequence;
-        let last = repository.last_catalog(known..u64::MAX, ANY_TIME).await?;
+        let known_sequence = self.last_catalog.unwrap_or_default().sequence;
+        let last = repository.last_catalog(known_sequence..u64::MAX, ANY_TIME).await?;
         if last < self.last_catalog || last.is_some_and(|last| last.sequence > head) {
             return Err(self.outdated());
         }

@@ -53,12 +53,12 @@ impl PointDraft<'_> {
             if self.knows_leader(sample) {
                 self.advance_start(sample)?;
                 self.use_base(sample)?;
-                let own = self.plan_uploads(sample).into_iter().map(|work| UploadTask {
+                let partition_tasks = self.plan_uploads(sample).into_iter().map(|work| UploadTask {
                     key,
                     epoch: sample.epoch,
                     work,
                 });
-                tasks.entry(*broker).or_default().extend(own);
+                tasks.entry(*broker).or_default().extend(partition_tasks);
             }
         }
         tasks.retain(|_, broker_tasks| !broker_tasks.is_empty());
@@ -106,8 +106,8 @@ impl PointDraft<'_> {
     async fn adopt_restored(&mut self) -> Result<(), BackupError> {
         let image = &self.sample.image;
         for (name, id) in state::topics_with::<PlanId>(image, state::PLAN) {
-            let known = self.catalog.topics.get(&*name).map(|topic| topic.key(0).topic_id());
-            let is_new = known != image.topics.by_name(&name).map(|topic| topic.id)
+            let stored_topic_id = self.catalog.topics.get(&*name).map(|topic| topic.key(0).topic_id());
+            let is_new = stored_topic_id != image.topics.by_name(&name).map(|topic| topic.id)
                 && !(self.settings.excludes)(&name);
             if is_new
                 && id.source == self.repository.cluster_id
@@ -124,20 +124,20 @@ impl PointDraft<'_> {
 
     /// After an unclean election, the same offsets can hold other records.
     async fn check_new_leaders(&mut self) -> Result<(), BackupError> {
-        let mut new = BTreeMap::<i32, Vec<&PartitionSample>>::new();
+        let mut by_new_leader = BTreeMap::<i32, Vec<&PartitionSample>>::new();
         for (broker, sample) in
             self.sample.partitions.values().filter(|(_, sample)| !self.knows_leader(sample))
         {
-            new.entry(*broker).or_default().push(sample);
+            by_new_leader.entry(*broker).or_default().push(sample);
         }
 
-        let requests = new.iter().map(|(id, all)| {
-            (*id, EpochsRequest(all.iter().map(|sample| (sample.key, sample.epoch)).collect()))
+        let requests = by_new_leader.iter().map(|(id, broker_samples)| {
+            (*id, EpochsRequest(broker_samples.iter().map(|sample| (sample.key, sample.epoch)).collect()))
         });
         let requests: Vec<_> = requests.collect();
         let results = call_each(self.cluster, requests).await;
 
-        for (samples, (_, result)) in new.into_values().zip(results) {
+        for (samples, (_, result)) in by_new_leader.into_values().zip(results) {
             let mut histories = result.unwrap_or_default().into_iter();
             for &PartitionSample { key, epoch, end, .. } in samples {
                 let Some(epochs) = histories.next().flatten() else {
@@ -257,7 +257,7 @@ impl PointDraft<'_> {
     fn take_repair(
         &mut self,
         task: &UploadTask,
-        lost: Extent,
+        lost_extent: Extent,
         mut outcome: TaskOutcome,
     ) -> Result<(), BackupError> {
         if outcome.needs_base {
@@ -265,19 +265,20 @@ impl PointDraft<'_> {
                 .catalog
                 .partitions
                 .get(&task.key)
-                .map_or(lost.offsets.end, |stored| stored.offsets().end);
-            let damage = format!("{} is missing or corrupt", self.repository.pack_key(lost.pack));
+                .map_or(lost_extent.offsets.end, |stored| stored.offsets().end);
+            let damage = format!("{} is missing or corrupt", self.repository.pack_key(lost_extent.pack));
             let base = self.bases.entry(task.key).or_insert_with(|| PendingBase::new(task.epoch, end));
             base.repairs = Some(BackupError::Damaged(damage));
             return Ok(());
         }
 
-        let Some(last) = outcome.extents.last_mut().filter(|extent| extent.offsets.end == lost.offsets.end)
+        let Some(last) =
+            outcome.extents.last_mut().filter(|extent| extent.offsets.end == lost_extent.offsets.end)
         else {
             return Ok(());
         };
         // A transaction can have begun below the log start offset.
-        last.open = lost.open;
+        last.open = lost_extent.open;
         self.change(task.key, PartitionChange::Extents(outcome.extents))
     }
 
@@ -287,8 +288,8 @@ impl PointDraft<'_> {
         task: &UploadTask,
         outcome: TaskOutcome,
     ) -> Result<(), BackupError> {
-        if let Some(lost) = self.repaired_by(task).cloned() {
-            return self.take_repair(task, lost, outcome);
+        if let Some(lost_extent) = self.repaired_by(task).cloned() {
+            return self.take_repair(task, lost_extent, outcome);
         }
 
         let TaskOutcome { extents, cleanings, needs_base, error } = outcome;

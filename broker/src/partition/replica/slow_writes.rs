@@ -37,13 +37,13 @@ impl SlowWrites {
 }
 
 impl Partition {
-    /// Whether its log is locked by a roll, a truncation or a write to a paused disk.
+    /// Whether the log is locked by a segment roll, a truncation or a write to an unresponsive disk.
     pub fn is_write_blocked(&self) -> bool {
         self.slow_writes.is_running.load(Ordering::Relaxed) || (self.is_paused() && self.log.is_locked())
     }
 
-    /// Runs `work`, which locks the log, on the blocking pool, after the work that was queued before.
-    /// Returns `None` if `gives_up` returns true during the wait, or if the node is stopping.
+    /// Runs `work`, which locks the log, on the blocking pool, after the work that was queued before. Returns
+    /// `None` if `should_abort` returns true during the wait, or if the node is stopping.
     pub async fn run_queued<R: Send + 'static>(
         self: &Arc<Self>,
         gives_up: impl Fn() -> bool,

@@ -1,6 +1,6 @@
-//! The part of a tiered partition that is in the object store, as the replica sees it.
+//! A replica's access to its remote records, which are in tiered storage or, during a restore, in a backup.
 //!
-//! A read of it never waits. It starts a download and fails with [`PartitionError::RemotePending`]. The
+//! A remote read never blocks. It starts a download and fails with [`PartitionError::RemotePending`]. The
 //! download then wakes the partition's waiting fetches, which read again.
 
 use std::ops::Range;
@@ -24,15 +24,14 @@ use crate::blocking;
 use crate::partition::due::PeriodicTask;
 use crate::partition::{Isolation, PartitionError};
 
-/// The most remote bytes in one response, so that a client that stops reading holds little memory.
+/// The maximum remote bytes in one response, so that a client that stops reading holds little memory.
 pub const MAX_REMOTE_BYTES: usize = 4 << 20;
 
-/// What `tiering` does for one partition. No method blocks or locks the log.
+/// The remote storage of one partition. No method blocks or locks the log.
 pub trait RemoteTier: Send + Sync {
     /// Returns downloaded records, or starts to download them.
     ///
-    /// # Errors
-    /// They are not there yet, or the download failed.
+    /// The download is still running, or has failed.
     fn read(self: Arc<Self>, request: RemoteFetch) -> Result<RemoteSlice, PartitionError>;
 
     /// The bytes of the running or finished download for this read. `None` if it needs
@@ -41,13 +40,14 @@ pub trait RemoteTier: Send + Sync {
         Some(0)
     }
 
-    /// Starts a download for a fetch whose other downloads have `claimed` bytes. Returns its expected bytes,
+    /// Starts a download for a fetch whose other downloads total `reserved_bytes`. Returns its expected size,
     /// or `None` if a limit is reached.
     fn start_download(self: Arc<Self>, _request: RemoteFetch, _claimed: usize) -> Option<usize> {
         Some(0)
     }
 
-    /// The caller still holds the result of this read, but will not send it. The read will be repeated.
+    /// Keeps the result of this read available, because the caller will not send it and the client will fetch
+    /// it again.
     fn keep_unsent(&self, _request: &RemoteFetch) {}
 
     /// The first remote record with this timestamp or a later one.
@@ -64,10 +64,11 @@ pub trait RemoteTier: Send + Sync {
     /// The partition's remote segments, once their metadata is loaded.
     fn remote_log(&self) -> Option<Arc<RemoteLog>>;
 
-    /// The leader no longer has the next records of this follower on its disk.
+    /// Requests that this follower rebuild its state from tiered storage, because the leader no longer has
+    /// its next records on local disk.
     fn request_bootstrap(&self);
 
-    /// The leadership, the settings, the log start offset or the segments have changed.
+    /// Signals that the leadership, the config, the log start offset or the segments have changed.
     fn wake(&self);
 }
 
@@ -76,13 +77,13 @@ pub trait RemoteTier: Send + Sync {
 pub struct RemoteFetch {
     /// From the fetch offset to the end of what the reader may see.
     pub offsets: Range<Offset>,
-    /// The most bytes.
+    /// The size limit in bytes.
     pub max_bytes: usize,
     /// Whether a larger first batch is returned too.
     pub min_one: bool,
     /// Whether the reader needs the aborted transactions.
     pub reads_committed: bool,
-    /// [`Log::generation`].
+    /// The log's truncation counter, [`Log::generation`], at the time of the fetch.
     pub generation: u64,
 }
 
@@ -113,7 +114,8 @@ impl TierLink {
         self.backup.lock().as_ref().and_then(Weak::upgrade).ok_or(PartitionError::RemoteNotReady)
     }
 
-    /// The log decides, because tiered storage would report the offsets that it still lacks as expired.
+    /// Selects the backup or tiered storage for `offset`. This uses the local log's state, because tiered
+    /// storage would report offsets that are not yet restored as expired.
     pub(super) fn serving(
         &self,
         log: &LogView,
@@ -133,12 +135,12 @@ impl Partition {
         self.tier.tier.set(tier).is_ok()
     }
 
-    /// Has a backup serve the offsets below [`Log::backup_end`].
+    /// Connects the backup that serves the offsets below [`Log::backup_end`].
     pub fn attach_backup(&self, backup: Weak<dyn RemoteTier>) {
         *self.tier.backup.lock() = Some(backup);
     }
 
-    /// Takes over a change of the log. It must run before the bounds are updated.
+    /// Notifies tiered storage of a change to the log. It must run before the bounds are updated.
     pub(super) fn update_tier(&self, log: &Log) {
         self.tier.local_start.store(log.local_start_offset().0, Ordering::Release);
         if log.config().tiering.is_none() && !log.config().delete_remote_on_disable {
@@ -163,12 +165,12 @@ impl Partition {
         offset < self.local_start_offset() && offset >= self.log_start_offset()
     }
 
-    /// What serves an offset below the local log start offset, once it is attached.
+    /// The remote storage for an offset below the local log start offset, once it is attached.
     pub fn remote_tier(&self, offset: Offset) -> Option<Arc<dyn RemoteTier>> {
         self.tier.serving(&*self.log.view().ok()?, offset).ok()
     }
 
-    /// A consumer's read from `offset`. `None` unless it may read a remote record there.
+    /// Builds a consumer's remote read from `offset`. `None` unless that offset is remote and visible to it.
     pub fn remote_fetch(
         &self,
         offset: Offset,
@@ -253,7 +255,7 @@ impl Partition {
             let partition = Arc::clone(self);
             let found =
                 blocking::disk_read(self.device(), move || Ok(partition.offset_for_timestamp(at))).await;
-            // Otherwise a segment has left the disk between the two searches.
+            // Retry if a local segment was deleted between the remote and the local search.
             if !self.is_remote(local_start) {
                 return found.map_err(|error| PartitionError::Storage(error.to_string()))?;
             }
@@ -265,7 +267,8 @@ impl Partition {
     /// # Errors
     /// The disk or the store failed.
     pub async fn find_max_timestamp(self: &Arc<Self>) -> Result<Option<TimestampOffset>, PartitionError> {
-        // First, so that a download that ends meanwhile hides no records from both searches.
+        // Get the backup first. Otherwise, if the restore finishes in between, both searches could miss
+        // records.
         let backup = self.is_restoring().then(|| self.tier.backup()).transpose()?;
 
         let partition = Arc::clone(self);
@@ -281,7 +284,8 @@ impl Partition {
         }
     }
 
-    /// Kafka leaves tiered storage out of this search. But a restore puts even the newest records only there.
+    /// Searches tiered storage, for restored partitions only. Kafka searches only the local log, but after a
+    /// restore even the newest records may be only remote.
     async fn find_restored_max_timestamp(&self) -> Result<Option<TimestampOffset>, PartitionError> {
         if self.leadership().epoch < MIN_RESTORED_EPOCH || !self.is_remote(self.log_start_offset()) {
             return Ok(None);
@@ -347,7 +351,8 @@ impl Partition {
             .sum())
     }
 
-    /// What a leader plans with. `None` unless this broker leads the same log. Waits for the disk.
+    /// A snapshot for planning uploads and remote retention. `None` unless this broker leads and `lineage` is
+    /// still current. Blocks on the disk.
     ///
     /// # Errors
     /// The storage failed, or the partition is closed.
@@ -411,7 +416,8 @@ impl Partition {
         })?)
     }
 
-    /// Has this follower continue after the remote segments. Its fetcher asks again until that has happened.
+    /// Requests that this follower's log restart after the remote segments. The fetcher repeats the call
+    /// until that has happened.
     pub fn request_bootstrap(&self) {
         match self.tier.get() {
             Ok(tier) => tier.request_bootstrap(),

@@ -16,7 +16,8 @@ impl Partition {
         self.traffic.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Counts bytes sent to a consumer. Reads from a follower do not move with the leadership.
+    /// Counts bytes sent to a consumer. Follower reads are ignored, because a leader change would not move
+    /// them.
     pub fn count_bytes_out(&self, bytes: usize) {
         if bytes > 0 && self.leadership().is_leader {
             self.traffic.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);

@@ -118,7 +118,8 @@ impl ReplicaManager {
         self.changes.push(name, Change::Create(Box::new(creation)), now);
     }
 
-    /// Runs the queued changes and those that follow from them. Returns whether it added any replica.
+    /// Runs the queued log creations and deletions, and any that they trigger. Returns whether it added a
+    /// replica.
     fn finish_changes(self: &Arc<Self>, image: &MetadataImage, now: TimestampMs) -> bool {
         let mut topics = BTreeMap::new();
         loop {

@@ -1,4 +1,4 @@
-//! Starts and cancels moves.
+//! Starts and cancels moves between log directories. A move fills a copy of the log, Kafka's future replica.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Truncates the copy to match the original, and fills it.
+//! The steps of a move between log directories that truncate the copy (Kafka's future replica) to match the
+//! original log, and fill it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -54,7 +55,8 @@ impl StepError {
 }
 
 impl ReplicaManager {
-    /// Runs one step of a claimed move, then releases the claim. Blocks on disk I/O.
+    /// Runs one step of a move that this worker has claimed, then releases it to other workers. Blocks on
+    /// disk I/O.
     pub(in crate::partition::replica_manager) fn advance_move(
         &self,
         moving: &Arc<Move>,

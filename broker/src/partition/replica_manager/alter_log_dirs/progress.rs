@@ -1,4 +1,5 @@
-//! Chooses the next step of a move. Pure: it uses no log and no clock.
+//! Chooses the next step of a move between log directories, in which a copy (Kafka's future replica) catches
+//! up with the original log and replaces it. Pure: it uses no log and no clock.
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct MoveProgress {

@@ -1,4 +1,5 @@
-//! Resolves the originals and copies that are found at startup.
+//! Recovers interrupted log directory moves at startup. A scan may find a partition's original log, its copy
+//! (Kafka's future replica), or both.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use crate::partition::directory::found::{CheckpointedState, DirectoryScan};
 use crate::partition::directory::partition_dir;
 use crate::partition::{LogDirectory, TopicPartition};
 
-/// Claims the partition's log and returns the index of its directory, preferring the one in the metadata. A
-/// copy without an original is promoted if all directories are readable.
+/// Takes the partition's log from the scan results and returns the index of its directory, preferring the one
+/// in the metadata. A copy without an original is promoted if all directories are readable.
 pub(in crate::partition::replica_manager) fn claim_current_log(
     scans: &mut [DirectoryScan],
     name: &TopicPartition,
@@ -51,8 +52,8 @@ pub(in crate::partition::replica_manager) struct ResumableCopy {
     checkpointed: CheckpointedState,
 }
 
-/// Claims the copy of a partition whose original is in the directory with index `current`. Prefers the copy
-/// in the assigned directory, and removes all others.
+/// Takes from the scan results the copy of a partition whose original is in the directory with index
+/// `current`. Prefers the copy in the assigned directory, and removes all others.
 pub(in crate::partition::replica_manager) fn claim_resumable_copy(
     found: &mut [DirectoryScan],
     name: &TopicPartition,

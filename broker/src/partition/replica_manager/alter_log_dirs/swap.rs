@@ -1,4 +1,5 @@
-//! The last step of a move: the copy replaces the original.
+//! The last step of a move between log directories: the copy (Kafka's future replica) replaces the original
+//! log.
 
 use std::path::PathBuf;
 use std::sync::Arc;

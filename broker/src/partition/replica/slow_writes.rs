@@ -46,27 +46,27 @@ impl Partition {
     /// `None` if `should_abort` returns true during the wait, or if the node is stopping.
     pub async fn run_queued<R: Send + 'static>(
         self: &Arc<Self>,
-        gives_up: impl Fn() -> bool,
+        should_abort: impl Fn() -> bool,
         work: impl FnOnce(&Arc<Self>) -> R + Send + 'static,
     ) -> Option<R> {
-        let turn = acquire_unless(&self.slow_writes.queue, &gives_up).await?;
-        self.wait_until_unlocked(&gives_up).await?;
-        let permit = self.directory().write_permit(WriteKind::Slow, &gives_up).await?;
+        let queue_permit = acquire_unless(&self.slow_writes.queue, &should_abort).await?;
+        self.wait_until_unlocked(&should_abort).await?;
+        let permit = self.directory().write_permit(WriteKind::Slow, &should_abort).await?;
 
         let partition = Arc::clone(self);
-        blocking::run_holding_permit((turn, permit), move || work(&partition)).await.ok()
+        blocking::run_holding_permit((queue_permit, permit), move || work(&partition)).await.ok()
     }
 
     /// Runs `work`, which locks the log but does no I/O: at once, or else as [`Self::run_queued`].
     pub async fn run_when_unlocked<R: Send + 'static>(
         self: &Arc<Self>,
-        gives_up: impl Fn() -> bool,
+        should_abort: impl Fn() -> bool,
         work: impl FnOnce(&Arc<Self>) -> R + Send + 'static,
     ) -> Option<R> {
         if !self.log.is_locked() || self.lock_briefly().is_some() {
             return Some(work(self));
         }
-        Box::pin(self.run_queued(gives_up, work)).await
+        Box::pin(self.run_queued(should_abort, work)).await
     }
 
     /// Locks the log for writing, unless that takes longer than an ordinary append.
@@ -79,9 +79,9 @@ impl Partition {
         self.slow_writes.queue.available_permits() == 0 || self.is_write_blocked()
     }
 
-    async fn wait_until_unlocked(self: &Arc<Self>, gives_up: impl Fn() -> bool) -> Option<()> {
+    async fn wait_until_unlocked(self: &Arc<Self>, should_abort: impl Fn() -> bool) -> Option<()> {
         while self.log.is_locked() {
-            if gives_up() {
+            if should_abort() {
                 return None;
             }
 

@@ -42,7 +42,7 @@ pub trait RemoteTier: Send + Sync {
 
     /// Starts a download for a fetch whose other downloads total `reserved_bytes`. Returns its expected size,
     /// or `None` if a limit is reached.
-    fn start_download(self: Arc<Self>, _request: RemoteFetch, _claimed: usize) -> Option<usize> {
+    fn start_download(self: Arc<Self>, _request: RemoteFetch, _reserved_bytes: usize) -> Option<usize> {
         Some(0)
     }
 
@@ -408,8 +408,8 @@ impl Partition {
         epoch: LeaderEpoch,
         work: impl FnOnce(&mut Log) -> Result<R, LogError>,
     ) -> Result<R, PartitionError> {
-        let done = self.with_log(|log| self.check_leader(epoch.0).map(|()| work(log)));
-        Ok(done.ok_or(PartitionError::NotLeader)??.inspect_err(|error| {
+        let result = self.with_log(|log| self.check_leader(epoch.0).map(|()| work(log)));
+        Ok(result.ok_or(PartitionError::NotLeader)??.inspect_err(|error| {
             if matches!(error, LogError::Io { .. }) {
                 self.handle_log_error(error);
             }

@@ -38,7 +38,7 @@ impl Partition {
     ) -> Result<LogAppendInfo, ProduceError> {
         let status =
             if marker.bumps_epoch() { TxnVerification::BumpingMarker } else { TxnVerification::Trusted };
-        let txn_check = TransactionCheck::Marker { status: status, is_current };
+        let txn_check = TransactionCheck::Marker { status, is_current };
         let records = marker.batch(now);
         let origin = AppendOrigin::Coordinator;
         let acks = RequiredAcks::All;

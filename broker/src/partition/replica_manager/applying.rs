@@ -21,9 +21,9 @@ impl ReplicaManager {
     /// file I/O, but leaves replicas on a blocked disk to [`Self::create_missing`].
     pub fn apply(self: &Arc<Self>, old: &MetadataImage, new: &MetadataImage, now: TimestampMs) {
         let brokers_changed = self.context.set_cluster(&new.cluster);
-        let layers_changed = old.configs.default_broker() != new.configs.default_broker()
+        let broker_configs_changed = old.configs.default_broker() != new.configs.default_broker()
             || old.configs.broker(self.config.node_id) != new.configs.broker(self.config.node_id);
-        if layers_changed {
+        if broker_configs_changed {
             cordon(&self.directories, &current_config(&self.config, new));
         }
 
@@ -34,10 +34,11 @@ impl ReplicaManager {
         // Placement must not count the deleted replicas.
         self.run_changes();
 
-        let topics = if layers_changed { new.topics.iter().collect() } else { changed_topics(old, new) };
+        let topics =
+            if broker_configs_changed { new.topics.iter().collect() } else { changed_topics(old, new) };
         for topic in topics {
             let before = old.topics.by_name(&topic.name).filter(|before| before.id == topic.id);
-            let reconfigured = layers_changed
+            let reconfigured = broker_configs_changed
                 || old.configs.topic(&topic.name) != new.configs.topic(&topic.name)
                 || backup_state::values(old, &topic.name) != backup_state::values(new, &topic.name);
             let is_new = |index: i32| before.is_none_or(|before| !before.partitions.contains_key(&index));

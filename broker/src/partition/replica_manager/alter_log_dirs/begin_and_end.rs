@@ -103,10 +103,10 @@ impl ReplicaManager {
         }
 
         let config = partition.read_log(|log| log.config().clone()).ok_or(MoveError::NotHosted)?;
-        let opening =
+        let options =
             LogOpenOptions { log_start_offset: partition.log_start_offset(), ..LogOpenOptions::default() };
         let path = target.path().join(future_name(name, &partition_dir::unique_suffix()));
-        let copy = partition_dir::open_at(target, path, partition.topic_id(), config, opening, now);
+        let copy = partition_dir::open_at(target, path, partition.topic_id(), config, options, now);
         let copy = copy.map_err(|error| {
             target.handle_log_error(name, &error);
             MoveError::Storage(error.to_string())

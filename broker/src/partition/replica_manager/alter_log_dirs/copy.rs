@@ -61,9 +61,9 @@ impl ReplicaManager {
         &self,
         moving: &Arc<Move>,
         now: TimestampMs,
-        at: Millis,
+        monotonic_now: Millis,
     ) {
-        if let MoveOutcome::Backoff(ms) = self.run_move_step(moving, now, at) {
+        if let MoveOutcome::Backoff(ms) = self.run_move_step(moving, now, monotonic_now) {
             // Measure the backoff from the end of the step, which may have been slow.
             moving.backoff_until.store(self.context().now().plus(ms).0, Ordering::Release);
         }
@@ -75,7 +75,7 @@ impl ReplicaManager {
         &self,
         moving: &Arc<Move>,
         now: TimestampMs,
-        at: Millis,
+        monotonic_now: Millis,
     ) -> MoveOutcome {
         let mut state = moving.state.lock();
         if state.copy.is_none() {
@@ -85,10 +85,10 @@ impl ReplicaManager {
             return MoveOutcome::Backoff(ERROR_BACKOFF_MS);
         }
 
-        let next = state.progress.next(&self.move_conditions(moving, &state, at));
+        let next = state.progress.next(&self.move_conditions(moving, &state, monotonic_now));
         let result = match next {
             MoveAction::Align => self.align_copy(moving, &mut state, now),
-            MoveAction::Copy => self.copy_chunk(moving, &mut state, now, at),
+            MoveAction::Copy => self.copy_chunk(moving, &mut state, now, monotonic_now),
             MoveAction::Assign => {
                 state.progress.mark_requested();
                 self.request_assignment(moving)
@@ -111,19 +111,19 @@ impl ReplicaManager {
         })
     }
 
-    fn move_conditions(&self, moving: &Move, state: &MoveState, at: Millis) -> MoveConditions {
+    fn move_conditions(&self, moving: &Move, state: &MoveState, monotonic_now: Millis) -> MoveConditions {
         let end = state.copy.as_ref().map_or(Offset::ZERO, Log::end_offset);
         MoveConditions {
             truncated: is_enforced(Invariant::TruncateFutureLog) && moving.partition.is_copy_stale(),
             behind: end < moving.partition.log_end_offset(),
-            throttled: self.context().quotas.moves.is_exceeded(at),
+            throttled: self.context().quotas.moves.is_exceeded(monotonic_now),
             confirmed: moving.is_confirmed.load(Ordering::Acquire)
                 || !is_enforced(Invariant::NotifyController),
             cleaning: moving.partition.is_being_cleaned(),
         }
     }
 
-    #[expect(clippy::unnecessary_wraps, reason = "a step like the others")]
+    #[expect(clippy::unnecessary_wraps, reason = "all steps have the same return type")]
     fn request_assignment(&self, moving: &Move) -> Result<MoveOutcome, StepError> {
         moving.is_requested.store(true, Ordering::Release);
         self.moves.assignments_changed.notify_one();
@@ -176,7 +176,7 @@ impl ReplicaManager {
         moving: &Move,
         state: &mut MoveState,
         now: TimestampMs,
-        at: Millis,
+        monotonic_now: Millis,
     ) -> Result<MoveOutcome, StepError> {
         let Some(copy) = state.copy.as_mut() else { return Ok(MoveOutcome::Done) };
         let from = copy.end_offset();
@@ -196,7 +196,7 @@ impl ReplicaManager {
 
         let reached_end = slice.next_offset >= end;
         let bytes = append(copy, &moving.target, slice, now)?;
-        self.context().quotas.moves.record(bytes, at);
+        self.context().quotas.moves.record(bytes, monotonic_now);
         self.moves.counts.record_copied(bytes);
 
         copy.advance_start_offset(start.min(copy.end_offset())).map_err(StepError::Target)?;

@@ -55,20 +55,20 @@ pub(in crate::partition::replica_manager) struct ResumableCopy {
 /// Takes from the scan results the copy of a partition whose original is in the directory with index
 /// `current`. Prefers the copy in the assigned directory, and removes all others.
 pub(in crate::partition::replica_manager) fn claim_resumable_copy(
-    found: &mut [DirectoryScan],
+    scans: &mut [DirectoryScan],
     name: &TopicPartition,
     topic_id: Uuid,
     current: usize,
     assigned: Option<Uuid>,
 ) -> Option<ResumableCopy> {
     let mut copies = Vec::new();
-    for (index, found) in found.iter_mut().enumerate() {
-        let Some(path) = found.claim_copy(name, topic_id) else { continue };
-        let directory = Arc::clone(&found.directory);
+    for (index, scan) in scans.iter_mut().enumerate() {
+        let Some(path) = scan.claim_copy(name, topic_id) else { continue };
+        let directory = Arc::clone(&scan.directory);
         let rank = (index == current, Some(directory.id()) != assigned);
         copies.push((
             rank,
-            ResumableCopy { checkpointed: found.checkpointed_state(name, false), directory, path },
+            ResumableCopy { checkpointed: scan.checkpointed_state(name, false), directory, path },
         ));
     }
 

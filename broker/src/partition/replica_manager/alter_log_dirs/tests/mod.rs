@@ -386,7 +386,7 @@ fn rejects_invalid_moves_with_kafkas_error_codes() {
     );
     assert_eq!(error_code(&TopicPartition::new("u", 0), "/nowhere"), ErrorCode::LogDirNotFound);
 
-    let elsewhere = PartitionRecord {
+    let unhosted = PartitionRecord {
         topic_id: TOPIC,
         partition_id: 1,
         replicas: vec![2],
@@ -396,7 +396,7 @@ fn rejects_invalid_moves_with_kafkas_error_codes() {
         ..Default::default()
     };
     let old = fixture.image.clone();
-    fixture.image.apply(&elsewhere.into()).unwrap();
+    fixture.image.apply(&unhosted.into()).unwrap();
     fixture.partitions.apply(&old, &fixture.image, NOW);
 
     let second = TopicPartition::new("t", 1);
@@ -511,7 +511,7 @@ fn the_swap_waits_for_a_running_cleaning() {
 
 /// The copy may still contain records that a later cleaning removed from the original.
 #[test]
-fn a_copy_is_as_clean_as_its_original_was_when_the_move_began() {
+fn a_moved_log_keeps_the_cleaner_offset_from_the_start_of_the_move() {
     let mut fixture = Fixture::new(&[("log.cleanup.policy", "compact")]);
     let write = |fixture: &Fixture, keys: std::ops::Range<i32>| {
         let partition = fixture.partition();
@@ -703,8 +703,8 @@ fn the_metadata_chooses_between_duplicate_logs() {
     fixture.partitions.close(1, 1, NOW);
 
     // Apache Kafka renames the copy first, so a crash can leave two logs with the partition's name.
-    let aside = PathBuf::from(fixture.path(0)).join(&fixture.names(0)[0]);
-    fs::rename(aside, PathBuf::from(fixture.path(0)).join("t-0")).unwrap();
+    let deleted_dir = PathBuf::from(fixture.path(0)).join(&fixture.names(0)[0]);
+    fs::rename(deleted_dir, PathBuf::from(fixture.path(0)).join("t-0")).unwrap();
     fixture.disk = FaultyDisk::new(fixture.dir.path()).unwrap();
     fixture.reload();
 
@@ -759,13 +759,13 @@ fn concurrent_moves_match_the_configured_thread_count() {
                 ottla_common::clock::monotonic(),
             );
             movers.for_each(|mover| mover.spawn(&stopping, &tracker));
-            let wanted = threads.parse::<usize>().unwrap();
+            let expected = threads.parse::<usize>().unwrap();
             let began = Instant::now();
-            while claimed() < wanted && began.elapsed() < Duration::from_secs(20) {
+            while claimed() < expected && began.elapsed() < Duration::from_secs(20) {
                 std::thread::sleep(Duration::from_millis(5));
             }
             std::thread::sleep(Duration::from_millis(100));
-            assert_eq!(claimed(), wanted);
+            assert_eq!(claimed(), expected);
         });
 
         tracker.close();

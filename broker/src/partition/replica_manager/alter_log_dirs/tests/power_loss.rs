@@ -43,13 +43,13 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
     let files: Vec<_> = (0..3).flat_map(|directory| fixture.files(directory)).collect();
     fixture.reload();
 
-    let found = fixture.values();
-    assert!(found.len() >= committed, "{} of {committed} are left of {files:#?}", found.len());
-    assert_eq!(found, fixture.expected[..found.len()]);
-    let named = |directory| fixture.names(directory).iter().filter(|name| *name == "t-0").count();
-    assert_eq!((0..3).map(named).sum::<usize>(), 1, "there is one log");
+    let recovered = fixture.values();
+    assert!(recovered.len() >= committed, "{} of {committed} are left of {files:#?}", recovered.len());
+    assert_eq!(recovered, fixture.expected[..recovered.len()]);
+    let log_count = |directory| fixture.names(directory).iter().filter(|name| *name == "t-0").count();
+    assert_eq!((0..3).map(log_count).sum::<usize>(), 1, "there is one log");
 
-    fixture.expected.truncate(found.len());
+    fixture.expected.truncate(recovered.len());
     fixture.confirm_assignments();
     if fixture.is_stored_in(0) && fixture.step().is_none() {
         fixture.move_to(1).unwrap();

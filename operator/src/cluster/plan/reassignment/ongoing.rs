@@ -56,9 +56,9 @@ fn as_move(topic: &Str, partition: i32, image: &PartitionImage) -> Move {
     Move { topic: topic.clone(), partition, from, to }
 }
 
-/// A reassignment is obsolete if it adds a replica to a leaving broker, or no longer serves to drain a
-/// broker, fill a new one, reach the topic's `size` or balance. One whose only in-sync replicas are new
-/// cannot be canceled, so it continues.
+/// A reassignment is obsolete if it adds a replica to a broker that is being removed, or is no longer needed
+/// to drain a broker, populate a new one, reach the replication `factor` or balance the load. If only its new
+/// replicas are in sync, it cannot be canceled, so it continues.
 fn is_obsolete(
     partition: &PartitionImage,
     leaving: &BTreeSet<i32>,

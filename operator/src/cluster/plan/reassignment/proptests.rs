@@ -43,7 +43,7 @@ fn reconcile(world: &mut World, dice: &mut Dice) -> ReassignmentPlan {
         return plan;
     }
 
-    // The operator wrote its record, and crashed after sending only some of the requests.
+    // The operator wrote the status, and crashed after sending only some of the requests.
     world.resource.record = plan.record.clone();
     let settings = dice.below(plan.settings.len() + 1);
     let begun = dice.below(plan.begin.len() + 1);

@@ -34,8 +34,8 @@ impl MoveSlots {
         self.incoming.get(&broker).is_none_or(|copies| *copies < MAX_INCOMING_PER_BROKER)
     }
 
-    /// Plans a move for each partition for which `wanted` returns target replicas, until no slot is left.
-    /// Returns the moves with their indexes in the layout.
+    /// Plans a move for each partition for which `target_replicas` returns an assignment, until no slot is
+    /// left. Returns the moves with their indexes in the layout.
     pub fn fill(
         &mut self,
         layout: &mut ReplicaLayout,

@@ -135,7 +135,7 @@ impl World {
         plan(&self.inputs())
     }
 
-    /// Stores the plan's record and applies all its requests.
+    /// Stores the plan's status and applies all its requests.
     pub fn apply(&mut self, plan: &ReassignmentPlan) {
         self.resource.record = plan.record.clone();
         self.resource.balance_status = plan.balance.clone();

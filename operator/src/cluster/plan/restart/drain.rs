@@ -1,6 +1,6 @@
 //! Allows evictions from Kubernetes nodes that `kubectl drain` or an autoscaler is draining. An eviction that
-//! a PDB blocks leaves no trace, so the operator watches the Kubernetes nodes instead. It opens the PDB of
-//! one Kafka node at a time, after the same availability checks as for a restart.
+//! a PDB blocks leaves no trace, so the operator watches the Kubernetes nodes instead. It opens the PDB (sets
+//! `minAvailable` to 0) of one Kafka node at a time, after the same availability checks as for a restart.
 
 use super::{
     RestartPlan, ephemeral, risk,

@@ -1,5 +1,5 @@
-//! Additional checks for nodes with ephemeral storage. Deleting such a pod deletes its replicas and its vote,
-//! even if its process is not running.
+//! Additional restart checks for nodes with ephemeral storage. Deleting such a pod deletes its replicas and
+//! its metadata log, even if its process is not running.
 
 use super::view::NodeView;
 use crate::{
@@ -22,7 +22,7 @@ pub fn can_discard(
     // The quorum is described only if there are other nodes, including those that are being removed.
     let is_alone = views.len() == 1 && kafka_state.quorum.is_none();
     let fails = |other: &NodeView<'_>| other.pod.and_then(pod::failing).is_some();
-    // If no process with data starts, only a new template can help.
+    // If all pods that have data are failing, waiting cannot help, but a new template may.
     if !has_data(view) || is_alone || views.iter().filter(|other| has_data(other)).all(fails) {
         return Ok(());
     }
@@ -46,7 +46,7 @@ pub fn can_discard(
     }
 }
 
-/// The data that a restart deletes, however long it waits.
+/// Describes the data loss that restarting the node would cause, and that waiting cannot avoid.
 pub fn loss(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
     node.ephemeral.as_ref()?;
     if cluster.nodes.len() == 1 {
@@ -90,7 +90,8 @@ fn keeps_quorum(view: &NodeView<'_>, views: &[NodeView<'_>], quorum: &Quorum) ->
     Ok(())
 }
 
-/// The entry of a deleted pod counts as caught up for some seconds, while its successor is an observer.
+/// Whether the voter is caught up and still has its log. The voter entry of a deleted pod looks caught up for
+/// a few seconds, while the replacement pod already fetches as an observer.
 fn is_intact(voter: &QuorumReplica, quorum: &Quorum) -> bool {
     let is_successor = |observer: &QuorumReplica| {
         observer.id == voter.id

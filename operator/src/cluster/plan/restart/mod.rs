@@ -69,7 +69,8 @@ pub struct RestartPlan {
     pub pending: BTreeMap<NodeId, String>,
     /// A change that the user requested is in progress or queued.
     pub is_requested: bool,
-    /// The defaults for a new number of brokers wait for the end of scaling.
+    /// The restart that applies the replication defaults for a new broker count waits until scaling
+    /// completes.
     pub awaits_scaling: bool,
     /// The reason why a requested change cannot start.
     pub blocker: Option<RolloutBlocker>,

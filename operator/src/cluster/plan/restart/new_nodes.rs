@@ -9,7 +9,7 @@ use ottla_api::names;
 pub struct RunningImage {
     /// The image of all existing nodes.
     pub image: String,
-    /// The spec asks for the upgrade, so it needs no approval of its own once the rollout may proceed.
+    /// A spec change caused the upgrade, so it needs no separate approval once the rollout may proceed.
     pub is_requested: bool,
 }
 
@@ -20,10 +20,12 @@ pub fn running_image(
     is_blocked: bool,
 ) -> Option<RunningImage> {
     views.iter().find(|view| view.set.is_none())?;
+
     let has_own_image =
         |view: &NodeView<'_>| view.node.container().is_some_and(|container| container.image.is_some());
     let existing: Vec<_> = views.iter().filter(|view| view.set.is_some() && !has_own_image(view)).collect();
     let image = image_of(existing.iter().find(|view| view.has_served())?)?;
+
     let is_requested = existing.iter().any(|view| view.change == TemplateChange::Requested);
     let waits = (is_blocked || !is_requested) && existing.iter().all(|view| image_of(view) == Some(image));
     (waits && image != cluster.image).then(|| RunningImage { image: image.to_owned(), is_requested })

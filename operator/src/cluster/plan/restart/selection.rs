@@ -102,7 +102,7 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
 
     /// Selects brokers that share no partition with the nodes that are `down`, nor with each other. Prefers
     /// the same rack, because replicas are spread over racks. Selects none without an active controller to
-    /// grant permits.
+    /// approve the shutdowns.
     fn joining(&self, down: Vec<&'b NodeView<'a>>) -> Vec<&'b NodeView<'a>> {
         let has_leader = self.kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
         let placement = self.kafka_state.placement.as_ref().filter(|_| has_leader);

@@ -64,7 +64,7 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
         before(s);
         after(s);
     });
-    // Every release lists the nodes of a running cluster. A cluster without them counts as restored.
+    // Fill in `status.nodes`. Without it, the operator assumes that the resource was restored from a backup.
     let nodes = old
         .nodes
         .iter()
@@ -85,7 +85,7 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
     World { cluster, workload, observed, kafka_state }
 }
 
-/// Records the last-served snapshot of each ready node.
+/// Records each ready node's template and config as its last known good revision.
 fn record_snapshots(cluster: &ValidatedCluster, observed: &mut Observed) {
     let is_recorded =
         |set: &StatefulSet| set.annotations().get(names::SERVED) == set.annotations().get(names::TEMPLATE);

@@ -25,27 +25,27 @@ impl OngoingMoves {
         recorded: &[String],
         leaving: &BTreeSet<i32>,
         filling: &BTreeSet<i32>,
-        sizes: &ReplicationFactors,
+        factors: &ReplicationFactors,
         is_balancing: bool,
     ) -> Self {
         let recorded: BTreeSet<&str> = recorded.iter().map(String::as_str).collect();
-        let mut found = Self::default();
+        let mut moves = Self::default();
         for topic in image.topics.iter() {
-            let size = sizes.get(&topic.name).copied();
+            let factor = factors.get(&topic.name).copied();
             for (index, partition) in
                 topic.partitions.iter().filter(|(_, partition)| partition.is_reassigning())
             {
                 let name = name(&topic.name, *index);
                 if !recorded.contains(name.as_str()) {
-                    found.external.get_or_insert(name);
-                } else if is_obsolete(partition, leaving, filling, size, is_balancing) {
-                    found.obsolete.push((topic.name.clone(), *index));
+                    moves.external.get_or_insert(name);
+                } else if is_obsolete(partition, leaving, filling, factor, is_balancing) {
+                    moves.obsolete.push((topic.name.clone(), *index));
                 } else {
-                    found.active.push(as_move(&topic.name, *index, partition));
+                    moves.active.push(as_move(&topic.name, *index, partition));
                 }
             }
         }
-        found
+        moves
     }
 }
 
@@ -63,15 +63,15 @@ fn is_obsolete(
     partition: &PartitionImage,
     leaving: &BTreeSet<i32>,
     filling: &BTreeSet<i32>,
-    size: Option<usize>,
+    factor: Option<usize>,
     is_balancing: bool,
 ) -> bool {
     let has = |ids: &[i32], set: &BTreeSet<i32>| ids.iter().any(|id| set.contains(id));
     let adding = &partition.adding_replicas;
     let removing = &partition.removing_replicas;
-    let is_resized =
-        adding.len() != removing.len() && size.is_none_or(|size| size == target_replica_count(partition));
-    let is_wanted = !has(adding, leaving)
+    let is_resized = adding.len() != removing.len()
+        && factor.is_none_or(|factor| factor == target_replica_count(partition));
+    let is_needed = !has(adding, leaving)
         && (has(removing, leaving) || has(adding, filling) || is_resized || is_balancing);
-    !is_wanted && partition.isr.iter().any(|id| !adding.contains(id))
+    !is_needed && partition.isr.iter().any(|id| !adding.contains(id))
 }

@@ -120,7 +120,7 @@ fn run(seed: u64) {
     world.requested =
         resized.into_iter().map(|name| (name, 1 + dice.below(world.staying.len().min(4)))).collect();
 
-    let mut quiet = 0;
+    let mut idle_rounds = 0;
     for step in 0.. {
         assert!(step < 3000, "seed {seed}: does not converge: {:?}", world.plan());
         let plan = reconcile(&mut world, &mut dice);
@@ -132,23 +132,23 @@ fn run(seed: u64) {
             }
         }
         if is_reverted && step == 3 {
-            let back = std::mem::take(&mut world.leaving);
-            world.staying.extend(back);
+            let restored_brokers = std::mem::take(&mut world.leaving);
+            world.staying.extend(restored_brokers);
         }
 
-        quiet = if plan.has_requests() || !world.moving().is_empty() { 0 } else { quiet + 1 };
-        if quiet >= 3 && step > 4 {
+        idle_rounds = if plan.has_requests() || !world.moving().is_empty() { 0 } else { idle_rounds + 1 };
+        if idle_rounds >= 3 && step > 4 {
             break;
         }
     }
 
     // If a scale-down is reverted, the replicas that have already moved stay on their new brokers.
     check_final_state(&world, seed, &added, if is_reverted { None } else { Some(&spread) });
-    let is_own = |resource: &ConfigResource| has_user_throttle && *resource == user_topic;
+    let is_user_config = |resource: &ConfigResource| has_user_throttle && *resource == user_topic;
     let cordoned =
         |resource: &ConfigResource| world.leaving.iter().any(|id| *resource == ConfigResource::broker(*id));
     assert!(
-        world.image.configs.iter().all(|(resource, _)| is_own(resource) || cordoned(resource)),
+        world.image.configs.iter().all(|(resource, _)| is_user_config(resource) || cordoned(resource)),
         "seed {seed}: a config was left behind"
     );
     assert!(
@@ -158,7 +158,7 @@ fn run(seed: u64) {
 
 fn check_final_state(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(Str, i32), usize>>) {
     let is_rejected = world.plan().rejection.is_some();
-    let staying: Vec<i32> = world.staying.iter().copied().collect();
+    let remaining_brokers: Vec<i32> = world.staying.iter().copied().collect();
     for (topic, index, partition) in world.partitions() {
         let size = world.requested.get(topic).copied().unwrap_or(partition.replicas.len());
         assert_eq!(partition.replicas.len(), size, "seed {seed}: {topic}-{index}");
@@ -168,37 +168,44 @@ fn check_final_state(world: &World, seed: u64, added: &[i32], spread: Option<&BT
         );
         let Some(spread) = spread else { continue };
         let before = spread[&(topic.clone(), index)];
-        let possible = racks(world, &staying).min(partition.replicas.len()).min(before);
+        let possible = racks(world, &remaining_brokers).min(partition.replicas.len()).min(before);
         assert!(
             racks(world, &partition.replicas) >= possible,
             "seed {seed}: {topic}-{index} spans fewer racks"
         );
     }
 
-    if !world.leaving.is_empty() || racks(world, &staying) > 1 {
+    if !world.leaving.is_empty() || racks(world, &remaining_brokers) > 1 {
         return;
     }
 
-    let total =
-        |of: fn((usize, usize)) -> usize| staying.iter().map(|id| of(world.counts(*id))).sum::<usize>();
+    let total = |of: fn((usize, usize)) -> usize| {
+        remaining_brokers.iter().map(|id| of(world.counts(*id))).sum::<usize>()
+    };
     let replicas = total(|counts| counts.0);
     let leaders = total(|counts| counts.1);
     // Of each topic a broker may have one more than an even share.
-    let rounded = world.image.topics.iter().count();
+    let rounding_allowance = world.image.topics.iter().count();
     for id in added {
-        let (held, led) = world.counts(*id);
-        assert!((held + 1) * staying.len() >= replicas, "seed {seed}: {id} has {held} of {replicas}");
+        let (replica_count, leader_count) = world.counts(*id);
         assert!(
-            spread.is_none() || held <= replicas / staying.len() + rounded,
-            "seed {seed}: {id} has {held} of {replicas}"
+            (replica_count + 1) * remaining_brokers.len() >= replicas,
+            "seed {seed}: {id} has {replica_count} of {replicas}"
         );
-        assert!((led + 2) * staying.len() >= leaders, "seed {seed}: {id} leads {led} of {leaders}");
+        assert!(
+            spread.is_none() || replica_count <= replicas / remaining_brokers.len() + rounding_allowance,
+            "seed {seed}: {id} has {replica_count} of {replicas}"
+        );
+        assert!(
+            (leader_count + 2) * remaining_brokers.len() >= leaders,
+            "seed {seed}: {id} leads {leader_count} of {leaders}"
+        );
     }
 }
 
 #[test]
 fn adding_and_removing_brokers_keeps_the_invariants() {
-    let seeds = std::env::var("OTTLA_SEEDS").ok().and_then(|it| it.parse().ok()).unwrap_or(100);
+    let seeds = std::env::var("OTTLA_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(100);
     (0..seeds).for_each(run);
 }
 
@@ -216,26 +223,29 @@ fn scaling_from_three_to_five_brokers_stays_balanced() {
 
     // 324 replicas and 108 leaders on five brokers.
     for id in 0..5 {
-        let (held, led) = world.counts(id);
-        assert!((59..=71).contains(&held) && (20..=23).contains(&led), "{id} has {held}, leads {led}");
+        let (replicas, leaders) = world.counts(id);
+        assert!(
+            (59..=71).contains(&replicas) && (20..=23).contains(&leaders),
+            "{id} has {replicas}, leads {leaders}"
+        );
     }
     for topic in ["a", "b"] {
         let partitions = &world.image.topics.by_name(topic).unwrap().partitions;
-        let held = |id| partitions.values().filter(|partition| partition.replicas.contains(&id)).count();
-        let most = (0..5).map(held).max().unwrap();
-        let least = (0..5).map(held).min().unwrap();
+        let replicas = |id| partitions.values().filter(|partition| partition.replicas.contains(&id)).count();
+        let most = (0..5).map(replicas).max().unwrap();
+        let least = (0..5).map(replicas).min().unwrap();
         assert!(most - least <= partitions.len() / 5, "{topic}: {least} to {most}");
     }
 }
 
 /// By topic, the difference between the brokers' highest and lowest leader counts.
 fn leader_imbalance(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
-    let of = |topic: &ottla_quorum::image::TopicImage| {
+    let imbalance = |topic: &ottla_quorum::image::TopicImage| {
         let leads = |id: &i32| topic.partitions.values().filter(|partition| partition.leader == *id).count();
-        let led: Vec<_> = brokers.iter().map(leads).collect();
-        led.iter().max().unwrap() - led.iter().min().unwrap()
+        let leader_counts: Vec<_> = brokers.iter().map(leads).collect();
+        leader_counts.iter().max().unwrap() - leader_counts.iter().min().unwrap()
     };
-    world.image.topics.iter().map(|topic| (topic.name.clone(), of(topic))).collect()
+    world.image.topics.iter().map(|topic| (topic.name.clone(), imbalance(topic))).collect()
 }
 
 #[test]
@@ -273,7 +283,7 @@ fn a_new_broker_leads_its_share_of_every_topic() {
 
     for (topic, share) in [("orders", 3), ("payments", 6), ("__consumer_offsets", 12)] {
         let partitions = &world.image.topics.by_name(topic).unwrap().partitions;
-        let led = partitions.values().filter(|partition| partition.leader == 3).count();
-        assert!((share..=share + 1).contains(&led), "{topic}: {led}");
+        let leaders = partitions.values().filter(|partition| partition.leader == 3).count();
+        assert!((share..=share + 1).contains(&leaders), "{topic}: {leaders}");
     }
 }

@@ -55,18 +55,18 @@ fn resized(
 /// The position of the replica to remove. In order of priority: it adds nothing to the rack spread, its
 /// broker is being removed, it is not the preferred leader, its broker has the most replicas.
 fn replica_to_remove(layout: &ReplicaLayout, replicas: &[i32]) -> Option<usize> {
-    let order = |(place, id): &(usize, i32)| {
+    let order = |(position, id): &(usize, i32)| {
         let others = replicas.iter().copied().filter(|other| other != id);
-        let stays = layout.eligible_brokers().any(|eligible| eligible == *id);
+        let is_eligible = layout.eligible_brokers().any(|eligible| eligible == *id);
         (
             Reverse(layout.rack_count(others)),
-            stays,
-            *place == 0,
+            is_eligible,
+            *position == 0,
             Reverse(layout.replica_count(*id)),
-            Reverse(*place),
+            Reverse(*position),
         )
     };
 
     let all = replicas.iter().copied().enumerate();
-    all.min_by_key(order).map(|(place, _)| place)
+    all.min_by_key(order).map(|(position, _)| position)
 }

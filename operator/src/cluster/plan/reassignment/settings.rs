@@ -39,18 +39,18 @@ pub fn has_reassignment_state(image: &MetadataImage) -> bool {
 
 /// Cordons `brokers`, and uncordons all other `owned` brokers.
 pub fn cordons(image: &MetadataImage, brokers: &BTreeSet<i32>, owned: &[i32]) -> OwnedSettings {
-    let wanted = brokers.iter().map(|id| (ConfigResource::broker(*id), ["*".to_owned()])).collect();
-    diff_owned(image, CORDON, &wanted, owned.iter().map(|id| ConfigResource::broker(*id)))
+    let desired = brokers.iter().map(|id| (ConfigResource::broker(*id), ["*".to_owned()])).collect();
+    diff_owned(image, CORDON, &desired, owned.iter().map(|id| ConfigResource::broker(*id)))
 }
 
 /// Limits throttled replication on `brokers` to `rate` bytes per second in each direction. A cluster-wide
 /// default rate counts as a user's value, and is not overridden.
 pub fn rates(image: &MetadataImage, brokers: &BTreeSet<i32>, rate: u64, owned: &[i32]) -> OwnedSettings {
     let defaults = image.configs.default_broker();
-    let is_free = !RATES.iter().any(|key| defaults.contains_key(*key));
-    let brokers = brokers.iter().filter(|_| is_free);
-    let wanted = brokers.map(|id| (ConfigResource::broker(*id), [rate.to_string(), rate.to_string()]));
-    diff_owned(image, RATES, &wanted.collect(), owned.iter().map(|id| ConfigResource::broker(*id)))
+    let has_no_default = !RATES.iter().any(|key| defaults.contains_key(*key));
+    let brokers = brokers.iter().filter(|_| has_no_default);
+    let desired = brokers.map(|id| (ConfigResource::broker(*id), [rate.to_string(), rate.to_string()]));
+    diff_owned(image, RATES, &desired.collect(), owned.iter().map(|id| ConfigResource::broker(*id)))
 }
 
 /// Throttles the source and target replicas of `moves`.
@@ -59,35 +59,37 @@ pub fn throttled<'a>(
     moves: impl Iterator<Item = &'a Move>,
     owned: &[String],
 ) -> OwnedSettings {
-    let mut named: BTreeMap<ConfigResource, [Vec<String>; 2]> = BTreeMap::new();
+    let mut replica_lists: BTreeMap<ConfigResource, [Vec<String>; 2]> = BTreeMap::new();
     for planned_move in moves.filter(|planned| planned.added().next().is_some()) {
-        let [sources, targets] = named.entry(ConfigResource::topic(planned_move.topic.clone())).or_default();
+        let [sources, targets] =
+            replica_lists.entry(ConfigResource::topic(planned_move.topic.clone())).or_default();
         sources.extend(planned_move.from.iter().map(|id| format!("{}:{id}", planned_move.partition)));
         targets.extend(planned_move.added().map(|id| format!("{}:{id}", planned_move.partition)));
     }
 
-    let wanted = named.into_iter().map(|(topic, lists)| (topic, lists.map(|list| list.join(","))));
+    let desired = replica_lists.into_iter().map(|(topic, lists)| (topic, lists.map(|list| list.join(","))));
     let owned = owned.iter().map(|name| ConfigResource::topic(Str::from(name.as_str())));
-    diff_owned(image, THROTTLED, &wanted.collect(), owned)
+    diff_owned(image, THROTTLED, &desired.collect(), owned)
 }
 
 fn diff_owned<const N: usize>(
     image: &MetadataImage,
     keys: [&'static str; N],
-    wanted: &BTreeMap<ConfigResource, [String; N]>,
+    desired_configs: &BTreeMap<ConfigResource, [String; N]>,
     owned: impl Iterator<Item = ConfigResource>,
 ) -> OwnedSettings {
     let owned: BTreeSet<ConfigResource> = owned.collect();
     let mut settings = OwnedSettings::default();
-    for resource in owned.iter().chain(wanted.keys().filter(|resource| !owned.contains(resource))) {
-        let present = image.configs.get(resource);
-        let value = |key: &str| present.and_then(|values| values.get(key)).map(|value| value.to_string());
+    for resource in owned.iter().chain(desired_configs.keys().filter(|resource| !owned.contains(resource))) {
+        let current_config = image.configs.get(resource);
+        let value =
+            |key: &str| current_config.and_then(|values| values.get(key)).map(|value| value.to_string());
         let is_set = keys.iter().any(|key| value(key).is_some());
         if !exists(image, resource) || (!owned.contains(resource) && is_set) {
             continue;
         }
 
-        let desired = wanted.get(resource);
+        let desired = desired_configs.get(resource);
         if desired.is_none() && !is_set {
             continue;
         }
@@ -95,7 +97,7 @@ fn diff_owned<const N: usize>(
         let entries = keys
             .iter()
             .enumerate()
-            .map(|(place, key)| (*key, desired.and_then(|values| values.get(place)).cloned()));
+            .map(|(index, key)| (*key, desired.and_then(|values| values.get(index)).cloned()));
         let changes = entries.filter(|(key, desired_value)| value(key) != *desired_value);
         settings.changes.extend(changes.map(|(key, value)| ConfigUpdate {
             resource: resource.clone(),

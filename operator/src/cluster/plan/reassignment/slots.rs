@@ -39,7 +39,7 @@ impl MoveSlots {
     pub fn fill(
         &mut self,
         layout: &mut ReplicaLayout,
-        wanted: impl Fn(&ReplicaLayout, &PartitionLayout, &Self) -> Option<Vec<i32>>,
+        target_replicas: impl Fn(&ReplicaLayout, &PartitionLayout, &Self) -> Option<Vec<i32>>,
     ) -> Vec<(usize, Move)> {
         let mut moves = Vec::new();
         for part in 0..layout.partitions.len() {
@@ -47,7 +47,8 @@ impl MoveSlots {
                 break;
             }
 
-            let to = layout.partitions.get(part).and_then(|partition| wanted(layout, partition, self));
+            let to =
+                layout.partitions.get(part).and_then(|partition| target_replicas(layout, partition, self));
             if let Some(planned) = to.and_then(|to| layout.reassign(part, to)) {
                 self.reserve(&planned);
                 moves.push((part, planned));

@@ -108,9 +108,9 @@ fn leaves_manual_throttles_and_reassignments_alone() {
         plan.cancel.is_empty() && plan.begin.iter().all(|planned| &*planned.topic == "orders"),
         "{plan:?}"
     );
-    let is_theirs =
+    let is_user_setting =
         |setting: &ConfigUpdate| setting.resource == orders || setting.resource == ConfigResource::broker(0);
-    assert!(!plan.settings.iter().any(is_theirs), "{:?}", plan.settings);
+    assert!(!plan.settings.iter().any(is_user_setting), "{:?}", plan.settings);
 
     world.stopped.insert(3);
     world.converge();

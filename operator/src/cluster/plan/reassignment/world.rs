@@ -167,10 +167,10 @@ impl World {
 
     fn cancel(&mut self, topic: &str, index: i32) {
         let before = self.partition(topic, index).clone();
-        let stays = |ids: &[i32]| -> Vec<i32> {
+        let without_added = |ids: &[i32]| -> Vec<i32> {
             ids.iter().copied().filter(|id| !before.adding_replicas.contains(id)).collect()
         };
-        self.end_reassignment(topic, index, stays(&before.replicas), stays(&before.isr));
+        self.end_reassignment(topic, index, without_added(&before.replicas), without_added(&before.isr));
     }
 
     /// Completes a reassignment, as if all new replicas had caught up.

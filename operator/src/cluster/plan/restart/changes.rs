@@ -16,12 +16,12 @@ const MAX_LISTED: usize = 10;
 ///
 /// The API server fills in defaults, so a field that is present but not rendered does not count as a change.
 /// As a result, a removed field may not be listed.
-pub fn of_set(present: &StatefulSet, map: Option<&ConfigMap>, rendered: &NodeWorkload) -> Vec<String> {
-    let mut found = diff_properties(map, &rendered.config_map);
-    if let Some(present) = &present.spec {
-        found.extend(diff_templates(&present.template, rendered));
+pub fn of_set(existing: &StatefulSet, map: Option<&ConfigMap>, rendered: &NodeWorkload) -> Vec<String> {
+    let mut changes = diff_properties(map, &rendered.config_map);
+    if let Some(existing) = &existing.spec {
+        changes.extend(diff_templates(&existing.template, rendered));
     }
-    summarize(found, "pod")
+    summarize(changes, "pod")
 }
 
 /// The changed fields of a node whose StatefulSet and ConfigMap are already updated. Its running
@@ -31,36 +31,36 @@ pub fn of_pod(pod: &Pod, rendered: &NodeWorkload) -> Vec<String> {
     summarize(diff_templates(&template, rendered), "config")
 }
 
-fn diff_templates(present: &PodTemplateSpec, rendered: &NodeWorkload) -> Vec<String> {
-    let mut found = Vec::new();
+fn diff_templates(existing: &PodTemplateSpec, rendered: &NodeWorkload) -> Vec<String> {
+    let mut changes = Vec::new();
     if let Some(rendered) = &rendered.stateful_set.spec {
-        diff_values("", &comparable(present), &comparable(&rendered.template), &mut found);
+        diff_values("", &comparable(existing), &comparable(&rendered.template), &mut changes);
     }
-    found
+    changes
 }
 
 /// Deduplicates and truncates the list. Uses `fallback` if it is empty.
-fn summarize(mut found: Vec<String>, fallback: &str) -> Vec<String> {
+fn summarize(mut changes: Vec<String>, fallback: &str) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    found.retain(|field| seen.insert(field.clone()));
-    if found.is_empty() {
-        found.push(fallback.to_owned());
+    changes.retain(|field| seen.insert(field.clone()));
+    if changes.is_empty() {
+        changes.push(fallback.to_owned());
     }
 
-    let more = found.len().saturating_sub(MAX_LISTED);
-    found.truncate(MAX_LISTED);
-    found.extend((more > 0).then(|| format!("{more} more")));
-    found
+    let more = changes.len().saturating_sub(MAX_LISTED);
+    changes.truncate(MAX_LISTED);
+    changes.extend((more > 0).then(|| format!("{more} more")));
+    changes
 }
 
 /// The properties that were added, removed or changed.
-fn diff_properties(present: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<String> {
+fn diff_properties(existing: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<String> {
     let lines = |map: &ConfigMap| -> BTreeMap<String, String> {
         let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));
         let lines = text.into_iter().flat_map(|text| text.lines()).filter_map(|line| line.split_once('='));
         lines.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     };
-    let (Some(old), new) = (present.map(lines), lines(rendered)) else { return Vec::new() };
+    let (Some(old), new) = (existing.map(lines), lines(rendered)) else { return Vec::new() };
 
     let mut keys: Vec<_> =
         old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).collect();
@@ -81,39 +81,39 @@ fn comparable(template: &PodTemplateSpec) -> Value {
     serde_json::to_value(template).unwrap_or_default()
 }
 
-fn diff_values(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
+fn diff_values(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
     match (old, new) {
         _ if old == new || (is_empty(old) && is_empty(new)) => {}
         (Value::Object(old), Value::Object(new)) => {
             for (key, value) in new {
-                diff_values(&child_path(path, key), old.get(key).unwrap_or(&Value::Null), value, found);
+                diff_values(&child_path(path, key), old.get(key).unwrap_or(&Value::Null), value, changes);
             }
         }
         (Value::Array(old), Value::Array(new)) => match (by_name(old), by_name(new)) {
             (Some(old), Some(new)) => {
                 let removed = old.keys().filter(|name| !new.contains_key(*name));
-                found.extend(removed.map(|name| format!("{}[{name}]", display_path(path))));
+                changes.extend(removed.map(|name| format!("{}[{name}]", display_path(path))));
                 for (name, item) in new {
                     diff_values(
                         &format!("{path}[{name}]"),
                         old.get(name).copied().unwrap_or(&Value::Null),
                         item,
-                        found,
+                        changes,
                     );
                 }
             }
             _ if old.len() == new.len() => {
-                old.iter().zip(new).for_each(|(old, new)| diff_values(path, old, new, found));
+                old.iter().zip(new).for_each(|(old, new)| diff_values(path, old, new, changes));
             }
-            _ => found.push(display_path(path)),
+            _ => changes.push(display_path(path)),
         },
         _ if display_path(path) == "image" => {
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            found.push(format!("image {} to {}", text(old), text(new)));
+            changes.push(format!("image {} to {}", text(old), text(new)));
         }
-        _ => found.push(display_path(path)),
+        _ => changes.push(display_path(path)),
     }
-    found.dedup();
+    changes.dedup();
 }
 
 fn child_path(path: &str, key: &str) -> String {

@@ -51,24 +51,24 @@ pub fn plan_evictions(
 
     if observed.kube_nodes.is_none() && cluster.has_ephemeral_brokers() {
         // Drains cannot be detected, so one PDB covers all pods. It opens only if every pod is safe to evict.
-        let is_spare = |v| ephemeral::can_discard(v, views, kafka_state).is_ok();
+        let is_rebuildable = |v| ephemeral::can_discard(v, views, kafka_state).is_ok();
         if views.iter().all(|v| {
-            v.is_ready() && is_spare(v) && risk::blocking_impact(cluster, kafka_state, v.node).is_none()
+            v.is_ready() && is_rebuildable(v) && risk::blocking_impact(cluster, kafka_state, v.node).is_none()
         }) {
             plan.evictable.extend(views.iter().map(|v| v.node.id));
         }
         return;
     }
 
-    let mut leaving: Vec<_> =
+    let mut to_evict: Vec<_> =
         views.iter().filter_map(|v| Some((v, draining_kube_node(v, observed)?))).collect();
-    leaving.sort_by_key(|(v, _)| order(v, kafka_state));
-    let state = DrainState::of(views, &leaving, observed);
-    let is_waiting = !leaving.is_empty();
+    to_evict.sort_by_key(|(v, _)| order(v, kafka_state));
+    let state = DrainState::of(views, &to_evict, observed);
+    let is_waiting = !to_evict.is_empty();
 
-    for (view, kube_node) in leaving {
+    for (view, kube_node) in to_evict {
         let may_leave = match risk::blocking_impact(cluster, kafka_state, view.node) {
-            Some(cost) => Err(cost),
+            Some(impact) => Err(impact),
             None => state.can_evict(view, kube_node, kafka_state, observed.at),
         };
         let message = match may_leave {
@@ -99,12 +99,13 @@ struct DrainState<'a> {
 }
 
 impl<'a> DrainState<'a> {
-    fn of(views: &[NodeView<'a>], leaving: &[(&NodeView<'a>, &str)], observed: &'a Observed) -> Self {
-        let open = views.iter().filter(|v| may_be_evicted(v, observed)).map(|v| v.node.id).collect();
-        let (stranded, others): (Vec<_>, Vec<_>) = views.iter().cloned().partition(is_stranded);
-        let is_draining = |kube_node: &&str| leaving.iter().any(|(_, of)| of == kube_node);
-        let partly_drained = stranded.iter().filter_map(|v| volume_kube_node(v, observed)).find(is_draining);
-        Self { stranded, others, open, partly_drained }
+    fn of(views: &[NodeView<'a>], to_evict: &[(&NodeView<'a>, &str)], observed: &'a Observed) -> Self {
+        let open_pdbs = views.iter().filter(|v| may_be_evicted(v, observed)).map(|v| v.node.id).collect();
+        let (unschedulable, others): (Vec<_>, Vec<_>) = views.iter().cloned().partition(is_stranded);
+        let is_draining = |kube_node: &&str| to_evict.iter().any(|(_, host)| host == kube_node);
+        let partly_drained =
+            unschedulable.iter().filter_map(|v| volume_kube_node(v, observed)).find(is_draining);
+        Self { stranded: unschedulable, others, open: open_pdbs, partly_drained }
     }
 
     fn can_evict(
@@ -120,8 +121,8 @@ impl<'a> DrainState<'a> {
 
         // Finish one drain first. Alternating between two Kubernetes nodes could deadlock, with each keeping
         // a pod whose peer was evicted from the other.
-        if let Some(begun) = self.partly_drained.filter(|first| *first != kube_node) {
-            return Err(format!("Kubernetes node {begun} is being drained first"));
+        if let Some(first_kube_node) = self.partly_drained.filter(|first| *first != kube_node) {
+            return Err(format!("Kubernetes node {first_kube_node} is being drained first"));
         }
 
         for other in &self.stranded {

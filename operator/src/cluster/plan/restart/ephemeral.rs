@@ -21,9 +21,9 @@ pub fn can_discard(
 ) -> Result<(), String> {
     // The quorum is described only if there are other nodes, including those that are being removed.
     let is_alone = views.len() == 1 && kafka_state.quorum.is_none();
-    let fails = |other: &NodeView<'_>| other.pod.and_then(pod::failing).is_some();
+    let is_failing = |other: &NodeView<'_>| other.pod.and_then(pod::failing).is_some();
     // If all pods that have data are failing, waiting cannot help, but a new template may.
-    if !has_data(view) || is_alone || views.iter().filter(|other| has_data(other)).all(fails) {
+    if !has_data(view) || is_alone || views.iter().filter(|other| has_data(other)).all(is_failing) {
         return Ok(());
     }
 
@@ -34,11 +34,11 @@ pub fn can_discard(
 
     let id = view.node.id.0;
     let image = kafka_state.image.as_ref().ok_or("the operator has not loaded the cluster's metadata")?;
-    let needed = metadata::under_replicated_partitions(image).find(|(.., partition)| {
+    let at_risk_partition = metadata::under_replicated_partitions(image).find(|(.., partition)| {
         let is_last = partition.isr == [id] || (partition.isr.is_empty() && partition.replicas.contains(&id));
         is_last || (view.is_ready() && partition.isr.contains(&id))
     });
-    match needed {
+    match at_risk_partition {
         Some((topic, index, _)) => {
             Err(format!("partition {}-{index} has out-of-sync replicas on other brokers", topic.name))
         }
@@ -47,12 +47,12 @@ pub fn can_discard(
 }
 
 /// Describes the data loss that restarting the node would cause, and that waiting cannot avoid.
-pub fn loss(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
+pub fn loss(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
     node.ephemeral.as_ref()?;
     if cluster.nodes.len() == 1 {
         return Some("the restart deletes all data: the only node has ephemeral storage".to_owned());
     }
-    let mut topics = answers.image.as_ref()?.topics.iter();
+    let mut topics = kafka_state.image.as_ref()?.topics.iter();
     let topic =
         topics.find(|topic| topic.partitions.values().any(|partition| partition.replicas == [node.id.0]))?;
     Some(format!("topic {} would lose records that are only on this node's ephemeral storage", topic.name))

@@ -21,11 +21,12 @@ pub fn due_elections(
 ) -> Vec<(Str, i32)> {
     let is_disabled =
         cluster.config.get("auto.leader.rebalance.enable").is_some_and(|value| value == "false");
-    let is_back = |id: i32| {
+    let has_restarted = |id: i32| {
         let view = views.iter().find(|v| v.node.id.0 == id);
         view.is_some_and(|v| v.became_ready_within(PREFERRED_LEADER_TIMEOUT, now) && !v.is_settling(now))
     };
-    let Some(image) = image.filter(|_| !is_disabled && views.iter().any(|v| is_back(v.node.id.0))) else {
+    let Some(image) = image.filter(|_| !is_disabled && views.iter().any(|v| has_restarted(v.node.id.0)))
+    else {
         return Vec::new();
     };
 
@@ -33,7 +34,8 @@ pub fn due_elections(
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |(i, partition)| (topic, *i, partition)));
-    let is_due = |partition| metadata::electable_preferred_leader(image, partition).is_some_and(is_back);
+    let is_due =
+        |partition| metadata::electable_preferred_leader(image, partition).is_some_and(has_restarted);
     all.filter(|(_, _, partition)| is_due(partition))
         .map(|(topic, index, _)| (topic.name.clone(), index))
         .collect()

@@ -82,9 +82,9 @@ pub struct RestartPlan {
 
 impl RestartPlan {
     /// Withdraws a planned restart and records the reason.
-    pub fn defer_restart(&mut self, node: NodeId, why: &str) {
+    pub fn defer_restart(&mut self, node: NodeId, reason: &str) {
         self.restarts.retain(|restart| restart.node != node);
-        self.pending.insert(node, format!("is next to restart for the spec change; waiting: {why}"));
+        self.pending.insert(node, format!("is next to restart for the spec change; waiting: {reason}"));
         self.rollout = Some(match self.restarts.first() {
             Some(other) => {
                 RolloutStatus { state: RolloutState::Restarting, node: Some(other.node.0), reason: None }
@@ -92,7 +92,7 @@ impl RestartPlan {
             None => RolloutStatus {
                 state: RolloutState::Waiting,
                 node: Some(node.0),
-                reason: Some(why.to_owned()),
+                reason: Some(reason.to_owned()),
             },
         });
     }
@@ -199,21 +199,22 @@ pub fn plan(
 
 /// The nodes that are down for a rolling restart, which is not an outage. If more are down than a rolling
 /// restart allows, as after a pause, or if no broker is ready, it is an outage and the result is empty.
-fn restarting_nodes(views: &[NodeView<'_>], at_a_time: usize, now: Timestamp) -> BTreeSet<NodeId> {
+fn restarting_nodes(views: &[NodeView<'_>], max_concurrent: usize, now: Timestamp) -> BTreeSet<NodeId> {
     let down: Vec<_> = views.iter().filter(|view| view.is_restarting(now)).map(|view| view.node).collect();
-    let is_rolling = down.len() <= at_a_time && down.iter().filter(|node| node.is_controller()).count() <= 1;
+    let is_rolling =
+        down.len() <= max_concurrent && down.iter().filter(|node| node.is_controller()).count() <= 1;
     let has_ready_broker = views.iter().any(|view| view.node.is_broker() && view.is_ready());
-    let counts = (is_rolling && has_ready_broker) || Bug::ReadyWithoutBrokers.is_injected();
-    down.iter().filter(|_| counts).map(|node| node.id).collect()
+    let is_planned = (is_rolling && has_ready_broker) || Bug::ReadyWithoutBrokers.is_injected();
+    down.iter().filter(|_| is_planned).map(|node| node.id).collect()
 }
 
 /// Whether the node's new template is a rollback, which needs no approval. That is the case if the node is
 /// down and all ready nodes of its pool have this template. It is also the case if the node is failing with
 /// another template, and was either last ready with this one or never ready at all.
 fn is_rollback(view: &NodeView<'_>, views: &[NodeView<'_>], now: Timestamp) -> bool {
-    let wanted = view.rendered.stateful_set.annotations().get(names::TEMPLATE);
+    let desired_digest = view.rendered.stateful_set.annotations().get(names::TEMPLATE);
     if view.is_broken_by_change(now)
-        && (view.last_ready_template.is_none() || view.last_ready_template == wanted)
+        && (view.last_ready_template.is_none() || view.last_ready_template == desired_digest)
     {
         return true;
     }
@@ -255,11 +256,11 @@ fn advance_rollout(
     plan: &mut RestartPlan,
     views: &[NodeView<'_>],
     kafka_state: &KafkaState,
-    at_a_time: usize,
+    max_concurrent: usize,
     now: Timestamp,
 ) -> Option<(NodeId, Option<String>)> {
     let may_proceed = plan.blocker.is_none();
-    let batch = RestartBatch { views, may_proceed, kafka_state, at_a_time, now };
+    let batch = RestartBatch { views, may_proceed, kafka_state, at_a_time: max_concurrent, now };
     let joining = batch.joining_ongoing();
     if let Some(first) = joining.first() {
         joining.iter().for_each(|view| advance_node(plan, view));
@@ -301,8 +302,8 @@ fn advance_node(plan: &mut RestartPlan, view: &NodeView<'_>) {
 
 /// The pod to delete, once the StatefulSet controller has observed the template, unless it is already
 /// terminating.
-fn pod_to_delete(view: &NodeView<'_>, written: &BTreeSet<NodeId>) -> Option<Restart> {
-    if view.is_lost || (view.change != TemplateChange::None && written.contains(&view.node.id)) {
+fn pod_to_delete(view: &NodeView<'_>, nodes_to_apply: &BTreeSet<NodeId>) -> Option<Restart> {
+    if view.is_lost || (view.change != TemplateChange::None && nodes_to_apply.contains(&view.node.id)) {
         return None;
     }
 
@@ -358,19 +359,22 @@ fn rollout_status(
     plan: &RestartPlan,
     views: &[NodeView<'_>],
     remaining: &PlanStatus,
-    turn: Option<(NodeId, Option<String>)>,
+    current_node: Option<(NodeId, Option<String>)>,
 ) -> RolloutStatus {
     let status =
         |state, node: Option<NodeId>, reason| RolloutStatus { state, node: node.map(|id| id.0), reason };
-    let begun = views.iter().find(|v| v.change != TemplateChange::None && plan.write.contains(&v.node.id));
-    let restarting = plan.restarts.first().map(|restart| restart.node).or_else(|| begun.map(|v| v.node.id));
-    let waiting =
-        |of: fn(&NodeView<'_>) -> Option<String>| views.iter().find_map(|v| Some((v.node.id, of(v)?)));
+    let updating_node =
+        views.iter().find(|v| v.change != TemplateChange::None && plan.write.contains(&v.node.id));
+    let restarting =
+        plan.restarts.first().map(|restart| restart.node).or_else(|| updating_node.map(|v| v.node.id));
+    let waiting = |reason_of: fn(&NodeView<'_>) -> Option<String>| {
+        views.iter().find_map(|v| Some((v.node.id, reason_of(v)?)))
+    };
 
-    if let Some((node, Some(why))) = turn {
+    if let Some((node, Some(why))) = current_node {
         return status(RolloutState::Waiting, Some(node), Some(why));
     }
-    if let Some(node) = restarting.or(turn.map(|(node, _)| node)) {
+    if let Some(node) = restarting.or(current_node.map(|(node, _)| node)) {
         return status(RolloutState::Restarting, Some(node), None);
     }
     if let Some(blocker) = &plan.blocker {

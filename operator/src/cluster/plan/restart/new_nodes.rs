@@ -21,14 +21,16 @@ pub fn running_image(
 ) -> Option<RunningImage> {
     views.iter().find(|view| view.set.is_none())?;
 
-    let has_own_image =
+    let overrides_image =
         |view: &NodeView<'_>| view.node.container().is_some_and(|container| container.image.is_some());
-    let existing: Vec<_> = views.iter().filter(|view| view.set.is_some() && !has_own_image(view)).collect();
+    let existing: Vec<_> = views.iter().filter(|view| view.set.is_some() && !overrides_image(view)).collect();
     let image = image_of(existing.iter().find(|view| view.has_served())?)?;
 
     let is_requested = existing.iter().any(|view| view.change == TemplateChange::Requested);
-    let waits = (is_blocked || !is_requested) && existing.iter().all(|view| image_of(view) == Some(image));
-    (waits && image != cluster.image).then(|| RunningImage { image: image.to_owned(), is_requested })
+    let is_upgrade_pending =
+        (is_blocked || !is_requested) && existing.iter().all(|view| image_of(view) == Some(image));
+    (is_upgrade_pending && image != cluster.image)
+        .then(|| RunningImage { image: image.to_owned(), is_requested })
 }
 
 fn image_of<'a>(view: &NodeView<'a>) -> Option<&'a str> {

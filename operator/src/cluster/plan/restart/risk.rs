@@ -28,8 +28,8 @@ pub fn impact(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node)
         "metadata changes would stall while this node is down: the controller quorum would have no majority"
             .to_owned()
     });
-    let both: Vec<_> = partitions.into_iter().chain(quorum).collect();
-    (!both.is_empty()).then(|| both.join("; "))
+    let impacts: Vec<_> = partitions.into_iter().chain(quorum).collect();
+    (!impacts.is_empty()).then(|| impacts.join("; "))
 }
 
 /// Describes the impact if it blocks the restart, as with `spec.rollout.unprotected: wait`.
@@ -48,22 +48,23 @@ pub fn blocking_impact(cluster: &ValidatedCluster, kafka_state: &KafkaState, nod
         return None;
     }
 
-    let cost = impact(cluster, kafka_state, node)?;
-    Some(format!("{cost}, and spec.rollout.unprotected is set to wait"))
+    let description = impact(cluster, kafka_state, node)?;
+    Some(format!("{description}, and spec.rollout.unprotected is set to wait"))
 }
 
 /// Describes the node's partitions that need every replica to meet `min.insync.replicas`.
 fn unprotected(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> Option<String> {
     let default = image.configs.default_broker().get(MIN_ISR).and_then(|value| value.parse().ok());
     let default = default.unwrap_or_else(|| properties::min_insync_replicas(cluster));
-    let found = image.topics.iter().flat_map(|topic| {
-        let own = image.configs.topic(&topic.name).get(MIN_ISR).and_then(|value| value.parse().ok());
-        unprotected_in_topic(topic, node, own.unwrap_or(default))
+    let partitions = image.topics.iter().flat_map(|topic| {
+        let topic_min_isr =
+            image.configs.topic(&topic.name).get(MIN_ISR).and_then(|value| value.parse().ok());
+        unprotected_in_topic(topic, node, topic_min_isr.unwrap_or(default))
     });
-    let found: Vec<String> = found.collect();
+    let partitions: Vec<String> = partitions.collect();
 
-    let first = found.first()?;
-    Some(match found.len() - 1 {
+    let first = partitions.first()?;
+    Some(match partitions.len() - 1 {
         0 => format!("partition {first} would drop below min.insync.replicas without this node"),
         more => format!(
             "partition {first} and {more} more would drop below min.insync.replicas without this node"

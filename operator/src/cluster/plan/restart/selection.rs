@@ -112,16 +112,16 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
         due.retain(|v| self.may_join(v) && down.iter().all(|other| other.node.id != v.node.id));
         due.sort_by_key(|v| !down.iter().any(|other| v.is_in_same_rack(other)));
 
-        let mut together = down;
+        let mut batch = down;
         let mut joining = Vec::new();
         for view in due {
             let id = view.node.id.0;
-            let is_down = |replica: &i32| together.iter().any(|v| v.node.id.0 == *replica);
-            let is_free = |p: &PartitionPlacement| {
+            let is_down = |replica: &i32| batch.iter().any(|v| v.node.id.0 == *replica);
+            let is_safe = |p: &PartitionPlacement| {
                 !p.has_lagging_replica_besides(id) && !p.replicas.iter().any(is_down)
             };
-            if together.len() < self.at_a_time && placement.on(id).all(is_free) {
-                together.push(view);
+            if batch.len() < self.at_a_time && placement.on(id).all(is_safe) {
+                batch.push(view);
                 joining.push(view);
             }
         }
@@ -161,9 +161,10 @@ pub fn can_restart(
     let has_leader = kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
     // Several unready nodes may all need the change. So an unready node does not wait for another that lacks
     // the change, nor indefinitely for one that cannot become ready alone.
-    let has_time = |v: &NodeView<'_>| (has_ready_broker && has_leader) || !v.is_stuck(now);
-    let is_awaited =
-        |v: &&NodeView<'_>| view.is_ready() || (!(v.needs_new_pod() || v.may_change()) && has_time(v));
+    let may_become_ready = |v: &NodeView<'_>| (has_ready_broker && has_leader) || !v.is_stuck(now);
+    let is_awaited = |v: &&NodeView<'_>| {
+        view.is_ready() || (!(v.needs_new_pod() || v.may_change()) && may_become_ready(v))
+    };
     if let Some(other) = others.clone().find(|v| !v.is_ready() && is_awaited(v)) {
         let pod = names::pod(&other.node.name);
         return Err(match other.pending_readiness_gate() {
@@ -191,8 +192,11 @@ pub fn can_restart(
         )?;
         // Do not block an unready node that is the last in-sync replica. The others cannot catch up until it
         // is ready.
-        let counts = |p: &&PartitionPlacement| view.is_ready() || (p.isr.contains(&id) && p.isr.len() > 1);
-        if let Some(partition) = placement.on(id).filter(counts).find(|p| p.has_lagging_replica_besides(id)) {
+        let is_affected =
+            |p: &&PartitionPlacement| view.is_ready() || (p.isr.contains(&id) && p.isr.len() > 1);
+        if let Some(partition) =
+            placement.on(id).filter(is_affected).find(|p| p.has_lagging_replica_besides(id))
+        {
             return Err(format!("partition {} has out-of-sync replicas on other brokers", partition.name));
         }
     }

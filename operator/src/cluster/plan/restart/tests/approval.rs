@@ -35,9 +35,9 @@ fn rolling_back_a_broken_node_needs_no_approval() {
         assert_eq!(written_ids(&world.plan()), [0, 1], "node 2 is still ready");
 
         world.crash(2);
-        let undone = world.plan();
-        assert_eq!(written_ids(&undone), [0, 1, 2]);
-        world.apply(&undone);
+        let rollback = world.plan();
+        assert_eq!(written_ids(&rollback), [0, 1, 2]);
+        world.apply(&rollback);
         assert_eq!(world.plan().restart().unwrap().node, NodeId(2));
     }
 }
@@ -76,9 +76,9 @@ fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
 fn changing_the_restart_annotation_restarts_all_nodes_but_removing_it_does_not() {
     let mut world = world(three, |_| {});
     let annotate = |world: &mut World, value: Option<&str>| {
-        let mut wanted = cluster(three);
-        wanted.metadata.annotations = value.map(|v| [(names::RESTART.to_owned(), v.to_owned())].into());
-        world.cluster = validated(&wanted, &world.observed).unwrap();
+        let mut resource = cluster(three);
+        resource.metadata.annotations = value.map(|v| [(names::RESTART.to_owned(), v.to_owned())].into());
+        world.cluster = validated(&resource, &world.observed).unwrap();
         world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
         world.plan()
     };

@@ -161,10 +161,10 @@ impl World {
 
     /// Plans at this many seconds after the pod became ready.
     fn plan_after_ready(&mut self, index: usize, seconds: i64) -> RestartPlan {
-        let readied: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+        let ready_at: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
         let status = self.observed.pods[index].status.as_mut().unwrap();
-        status.conditions.as_mut().unwrap()[0].last_transition_time = Some(Time(readied));
-        self.observed.at = readied + SignedDuration::from_secs(seconds);
+        status.conditions.as_mut().unwrap()[0].last_transition_time = Some(Time(ready_at));
+        self.observed.at = ready_at + SignedDuration::from_secs(seconds);
         self.plan()
     }
 
@@ -460,10 +460,10 @@ fn the_plan_lists_the_order_changes_and_risks() {
     assert_eq!(plan.nodes[0].at_risk, None);
 
     world.kafka_state.quorum.as_mut().unwrap().voters.truncate(2);
-    let cost = world.plan().remaining.unwrap().nodes[1].at_risk.clone();
-    assert_eq!(cost, None, "4 does not vote");
-    let cost = world.plan().remaining.unwrap().nodes[0].at_risk.clone();
-    assert!(cost.unwrap().contains("no majority"));
+    let risk = world.plan().remaining.unwrap().nodes[1].at_risk.clone();
+    assert_eq!(risk, None, "4 does not vote");
+    let risk = world.plan().remaining.unwrap().nodes[0].at_risk.clone();
+    assert!(risk.unwrap().contains("no majority"));
 }
 
 #[test]
@@ -574,11 +574,11 @@ fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
     world.apply(&update);
 
     let change_spec = |world: &mut World, change: fn(&mut Value)| {
-        let wanted = cluster(|s| {
+        let resource = cluster(|s| {
             three(s);
             change(s);
         });
-        world.cluster = validated(&wanted, &world.observed).unwrap();
+        world.cluster = validated(&resource, &world.observed).unwrap();
         world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
         world.plan()
     };

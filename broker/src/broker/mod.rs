@@ -90,7 +90,7 @@ pub struct Broker {
     pub groups: Coordinator<Shard>,
     /// The transactions that this broker coordinates.
     pub transactions: Coordinator<Transactions>,
-    /// Share groups on the partitions that this broker leads, and the states that it coordinates.
+    /// The share partitions that this broker leads, and its share coordinator.
     pub sharing: Arc<SharePartitionManager>,
     /// Recent attempts to create internal topics for streams groups.
     pub stream_topics: TopicCreationAttempts,

@@ -1,4 +1,5 @@
-//! The stalled log directories that heartbeats report, and the controller's answers (decision 34).
+//! Reports stalled log directories in broker heartbeats, so that the controller hands over the leadership of
+//! their partitions to other brokers (`docs/decisions/0034`).
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::partition::LogDirectory;
 /// The directories that a heartbeat lists as stalled.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StallReport {
-    /// Goes up with every change.
+    /// Incremented on every change.
     pub(crate) version: u64,
     directories: Vec<Arc<LogDirectory>>,
 }
@@ -21,13 +22,13 @@ pub(crate) struct StallReport {
 pub(crate) struct StallAnswer {
     /// The version of the report in that heartbeat.
     pub(crate) report: u64,
-    /// The metadata up to this offset has the outcome. `None` does not mean that nothing has moved: release
-    /// c7c59da hands over without a confirmation.
+    /// The metadata offset that includes the resulting leader changes. `None` does not mean that there are
+    /// none: controllers of release c7c59da move leadership without confirming it.
     pub(crate) confirmed_offset: Option<i64>,
 }
 
 impl StallReport {
-    /// Lists those of `directories` that are stalled now. Returns whether the report has changed.
+    /// Replaces the report with the `directories` that are stalled now. Returns whether it has changed.
     pub(crate) fn update(&mut self, directories: &[Arc<LogDirectory>]) -> bool {
         let before = self.ids();
         self.directories = directories.iter().filter(|dir| dir.is_stalled()).cloned().collect();
@@ -37,13 +38,14 @@ impl StallReport {
         has_changed
     }
 
-    /// The tagged fields of a heartbeat. After a stall even an empty report is sent. Only its confirmation
-    /// covers the reports whose responses were lost.
+    /// Encodes the report as tagged fields of a heartbeat. After a stall, even an empty report is sent,
+    /// because its confirmation also covers earlier reports whose responses were lost.
     pub(crate) fn encode(&self) -> Vec<RawTaggedField> {
         if self.version == 0 { Vec::new() } else { stalled_directories::encode(&self.ids()) }
     }
 
-    /// Passes a confirmation of this report on to its directories. Returns `None` for an error response.
+    /// Marks the reported directories as handed over if the response confirms the report. Returns `None` for
+    /// an error response.
     pub(crate) fn answered(&self, response: &BrokerHeartbeatResponse) -> Option<StallAnswer> {
         if response.error_code != 0 {
             return None;

@@ -1,14 +1,16 @@
-//! Divides the dedupe buffer of one of `log.cleaner.threads` among its peers, of which each disk has one.
+//! Divides the dedupe buffer among cleaner threads. Threads form `log.cleaner.threads` groups with one thread
+//! per disk, and each group shares one buffer budget.
 //!
-//! Half is divided evenly, so that no disk waits for memory. The other half goes to the cleaning that asks
-//! first, so that a large log does not need many more passes on a broker with many disks.
+//! Half of the budget is divided evenly, so that no disk waits for memory. The other half goes to the first
+//! thread that starts cleaning, so that a large log does not need many more passes on a broker with many
+//! disks.
 
 use std::collections::BTreeSet;
 
 use ottla_log::cleaner::CleanerBuffers;
 use parking_lot::Mutex;
 
-/// The groups of peers whose shared half is in use.
+/// The thread groups whose shared half of the budget is in use.
 #[derive(Debug, Default)]
 pub(super) struct SharedMemory(Mutex<BTreeSet<usize>>);
 

@@ -147,7 +147,7 @@ impl LogCleaner {
         join(retired);
     }
 
-    /// Joins only the threads that have ended, because the caller applies the broker's metadata.
+    /// Joins only the threads that have exited, because blocking here would delay metadata updates.
     fn retire(&self, surplus: Vec<JoinHandle<()>>) {
         let mut retired = self.retired.lock();
         retired.extend(surplus);
@@ -172,8 +172,8 @@ impl LogCleaner {
         self.threads.lock().iter().filter(|thread| !thread.is_finished()).count()
     }
 
-    /// The backoff and the buffer sizes for a thread, which shares the memory with its peers on the other
-    /// disks. `None` if the thread must exit.
+    /// The buffer sizes and the backoff for a thread. The dedupe buffer is shared with one thread of each
+    /// other disk. `None` if the thread must exit.
     fn thread_settings(&self, index: usize) -> Option<(CleanerBuffers, Duration)> {
         let settings = self.settings.lock();
         if self.stopping.load(Ordering::Acquire) || index >= self.total_threads(&settings) {

@@ -1,5 +1,6 @@
-//! A linearizable read of the metadata, as Raft's read index: the active controller names the end of its log,
-//! and a majority of the voters confirms that no later epoch has begun. Apache's controllers answer both.
+//! Linearizable metadata reads, like Raft's ReadIndex: the active controller reports its log end offset, and
+//! a majority of the voters confirms that no later epoch has begun. This also works with Apache Kafka's
+//! controllers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::{Config, ListenerName};
 
-/// For one read.
+/// The timeout of one read.
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// A linearizable read of the metadata.
@@ -29,7 +30,7 @@ pub trait ReadMetadata: Send + Sync {
     fn read(&self) -> impl Future<Output = Option<Arc<MetadataImage>>> + Send;
 }
 
-/// Reads one at a time. Callers that wait together share a read.
+/// Runs one linearizable read at a time. Concurrent callers share the result of the next read.
 pub struct FreshMetadata {
     controller: ControllerHandle,
     listener: Option<ListenerName>,
@@ -57,7 +58,7 @@ impl ReadMetadata for FreshMetadata {
 }
 
 impl FreshMetadata {
-    /// Uses connections of its own.
+    /// Creates a reader with dedicated connections.
     pub fn new(controller: ControllerHandle, config: &Config) -> Self {
         let client_id = Str::from(format!("broker-{}-read-index", config.node_id));
         let channel = ControllerChannel::new(controller.clone(), client_id.clone(), DEADLINE);
@@ -94,7 +95,7 @@ impl FreshMetadata {
         let described = self.describe(channel).await?;
         let quorum = described.topics.first()?.partitions.first().filter(|row| row.error_code == 0)?;
         let voter = |id| quorum.current_voters.iter().find(|voter| voter.replica_id == id);
-        // Not the high watermark: that of a new leader may be behind its predecessor's.
+        // Use the log end offset, because a new leader's high watermark may be behind the previous leader's.
         let end = Some(voter(quorum.leader_id)?.log_end_offset).filter(|end| *end > 0)?;
 
         let others = described
@@ -125,7 +126,8 @@ impl FreshMetadata {
         }
     }
 
-    /// A voter refuses a fetch of an epoch that it does not know, names its own, and changes nothing.
+    /// Checks a voter's epoch with a Fetch request for `epoch + 1`. A voter rejects an unknown epoch without
+    /// side effects, and returns its current epoch.
     async fn is_in_epoch(&self, voter: &Node, epoch: i32) -> Option<bool> {
         let endpoint = voter
             .listeners

@@ -9,9 +9,9 @@ use ottla_controller::{ControllerChannel, ControllerHandle};
 
 use crate::replication::Connections;
 
-/// How a broker reaches the other nodes.
+/// A broker's clients for the other nodes of its cluster.
 pub struct ClusterLinks {
-    /// Has the newest metadata that this node knows.
+    /// Provides this node's latest committed metadata.
     pub controller: ControllerHandle,
     /// Sends requests to the active controller.
     pub channel: ControllerChannel,

@@ -1,4 +1,4 @@
-//! Ends the wait for a coordinator that is blocked on its disk, where waiting longer would do harm.
+//! Stops waiting for a coordinator's response when its disk stalls, if waiting longer would harm the client.
 
 use std::pin::pin;
 
@@ -9,15 +9,15 @@ use super::Coordinator;
 use crate::partition::{Partition, STALL_TICK};
 
 impl<M: StateMachine> Coordinator<M> {
-    /// Waits for the answer to a request of the group `key`, however slow the disk is.
+    /// Waits for the response to a request for the group `key`, however slow the disk is.
     ///
-    /// # Errors
-    /// The answer's own, or NOT_COORDINATOR once another broker takes over.
+    /// The error in the response, or NOT_COORDINATOR once leadership is handed over to another broker.
     pub async fn until_handover<T>(&self, key: &str, answer: ReplyFuture<T>) -> Result<T, ErrorCode> {
         self.wait_unless(key, answer, |_| false).await
     }
 
-    /// As [`Self::until_handover`], for a heartbeat whose client would otherwise give up its session.
+    /// Like [`Self::until_handover`], but for heartbeats, where a late response makes the client abandon its
+    /// session.
     ///
     /// # Errors
     /// Also COORDINATOR_LOAD_IN_PROGRESS if the coordinator is blocked in a write. The heartbeat then stays

@@ -22,7 +22,7 @@ use crate::timer::left_until;
 
 /// The maximum number of requests whose records are written together.
 const MAX_REQUESTS_PER_WRITE: usize = 256;
-/// How often a restored partition is checked for the end of its download.
+/// How often to check whether a partition that is restored from a backup has finished downloading.
 const RESTORE_POLL: Duration = Duration::from_millis(50);
 /// Caps the sleep, so that a distant deadline cannot overflow the timer.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);

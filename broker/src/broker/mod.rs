@@ -270,7 +270,7 @@ impl Broker {
         }
         if !deleted.is_empty() {
             self.share_states().broadcast(ShareState::forget_deleted_topics);
-            self.groups.broadcast(move |shard, turn| shard.on_topics_deleted(&deleted, turn));
+            self.groups.broadcast(move |shard, context| shard.on_topics_deleted(&deleted, context));
         }
 
         let offset = new.offset();

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_a_withdrawal_has_the_offset_of_the_outcome() {
+    fn the_response_to_an_emptied_report_has_the_confirmed_offset() {
         let root = tempfile::tempdir().unwrap();
         let mut report = StallReport::default();
         let directories = [directory(root.path(), 1)];
@@ -129,8 +129,8 @@ mod tests {
             set_stalled(&directories[0], is_stalled);
             assert!(report.update(&directories));
         }
-        let answer = report.answered(&confirmation(&report, 7));
-        assert_eq!(answer, Some(StallAnswer { report: 2, confirmed_offset: Some(7) }));
+        let response = report.answered(&confirmation(&report, 7));
+        assert_eq!(response, Some(StallAnswer { report: 2, confirmed_offset: Some(7) }));
 
         let error_code = ErrorCode::NotController.code();
         assert_eq!(report.answered(&BrokerHeartbeatResponse { error_code, ..Default::default() }), None);

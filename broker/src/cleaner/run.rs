@@ -58,7 +58,7 @@ impl LogCleaner {
     /// Claims the dirtiest of the disk's compacted logs that are not being cleaned. One thread scans at a
     /// time.
     fn claim_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<ClaimedLog> {
-        let _choosing = disk.choosing.lock();
+        let _selection_guard = disk.choosing.lock();
         let mut scan = LastScan::new(now);
         let mut candidates = Vec::new();
         for partition in self.partitions.all() {
@@ -101,8 +101,8 @@ impl LogCleaner {
     ) -> Result<CleaningStats, CleanError> {
         let partition = &*claimed.partition;
         let cleaning = partition.begin_cleaning(&claimed.cleanable)?.ok_or(CleanError::Changed)?;
-        let mut pace = SharedThrottler { cleaner: self, index, partition };
-        let cleaned = cleaning.run(buffers, &mut pace, &partition, now);
+        let mut throttler = SharedThrottler { cleaner: self, index, partition };
+        let cleaned = cleaning.run(buffers, &mut throttler, &partition, now);
         partition.end_cleaning();
 
         let cleaned = cleaned?;

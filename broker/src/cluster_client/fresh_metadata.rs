@@ -46,9 +46,9 @@ struct LastRead {
 
 impl ReadMetadata for FreshMetadata {
     async fn read(&self) -> Option<Arc<MetadataImage>> {
-        let called = Instant::now();
+        let called_at = Instant::now();
         let mut last = self.last.lock().await;
-        if last.began <= called {
+        if last.began <= called_at {
             let began = Instant::now();
             last.succeeded = timeout(DEADLINE, self.catch_up(&mut last.channel)).await == Ok(Some(()));
             last.began = began;
@@ -80,25 +80,25 @@ impl FreshMetadata {
     /// of this broker's own requests, which went to that controller or an earlier one.
     pub async fn last_offset(&self) -> Option<i64> {
         let mut last = self.last.lock().await;
-        let described = timeout(DEADLINE, self.describe(&mut last.channel)).await.ok()??;
-        if described.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+        let response = timeout(DEADLINE, self.describe(&mut last.channel)).await.ok()??;
+        if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             // Kafka's brokers need no Describe permission, and a retry would never succeed.
             return Some(self.controller.image().offset());
         }
 
-        let quorum = described.topics.first()?.partitions.first().filter(|row| row.error_code == 0)?;
+        let quorum = response.topics.first()?.partitions.first().filter(|row| row.error_code == 0)?;
         let leader = quorum.current_voters.iter().find(|voter| voter.replica_id == quorum.leader_id)?;
         (leader.log_end_offset > 0).then(|| leader.log_end_offset - 1)
     }
 
     async fn catch_up(&self, channel: &mut ControllerChannel) -> Option<()> {
-        let described = self.describe(channel).await?;
-        let quorum = described.topics.first()?.partitions.first().filter(|row| row.error_code == 0)?;
+        let description = self.describe(channel).await?;
+        let quorum = description.topics.first()?.partitions.first().filter(|row| row.error_code == 0)?;
         let voter = |id| quorum.current_voters.iter().find(|voter| voter.replica_id == id);
         // Use the log end offset, because a new leader's high watermark may be behind the previous leader's.
         let end = Some(voter(quorum.leader_id)?.log_end_offset).filter(|end| *end > 0)?;
 
-        let others = described
+        let others = description
             .nodes
             .iter()
             .filter(|node| node.node_id != quorum.leader_id && voter(node.node_id).is_some());

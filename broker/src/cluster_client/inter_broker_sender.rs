@@ -108,7 +108,7 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
     /// Sends an item and returns its result, or `None` if the broker did not respond. The item is not sent if
     /// the future is dropped while it is queued.
     pub(crate) async fn send(self: &Arc<Self>, node: i32, item: E) -> Option<E::Output> {
-        if let Some((_, handler)) = self.local.get().filter(|(own, _)| *own == node) {
+        if let Some((_, handler)) = self.local.get().filter(|(local_id, _)| *local_id == node) {
             let items = [item];
             return E::results(&items, &handler(E::request(&items)).await?).pop();
         }

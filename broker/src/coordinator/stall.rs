@@ -12,8 +12,8 @@ impl<M: StateMachine> Coordinator<M> {
     /// Waits for the response to a request for the group `key`, however slow the disk is.
     ///
     /// The error in the response, or NOT_COORDINATOR once leadership is handed over to another broker.
-    pub async fn until_handover<T>(&self, key: &str, answer: ReplyFuture<T>) -> Result<T, ErrorCode> {
-        self.wait_unless(key, answer, |_| false).await
+    pub async fn until_handover<T>(&self, key: &str, response: ReplyFuture<T>) -> Result<T, ErrorCode> {
+        self.wait_unless(key, response, |_| false).await
     }
 
     /// Like [`Self::until_handover`], but for heartbeats, where a late response makes the client abandon its
@@ -22,20 +22,20 @@ impl<M: StateMachine> Coordinator<M> {
     /// # Errors
     /// Also COORDINATOR_LOAD_IN_PROGRESS if the coordinator is blocked in a write. The heartbeat then stays
     /// queued, and renews the session when the coordinator continues.
-    pub async fn unless_blocked<T>(&self, key: &str, answer: ReplyFuture<T>) -> Result<T, ErrorCode> {
-        self.wait_unless(key, answer, Partition::is_write_blocked).await
+    pub async fn unless_blocked<T>(&self, key: &str, response: ReplyFuture<T>) -> Result<T, ErrorCode> {
+        self.wait_unless(key, response, Partition::is_write_blocked).await
     }
 
     async fn wait_unless<T>(
         &self,
         key: &str,
-        answer: ReplyFuture<T>,
+        response: ReplyFuture<T>,
         is_blocked: fn(&Partition) -> bool,
     ) -> Result<T, ErrorCode> {
-        let mut answer = pin!(answer);
+        let mut response = pin!(response);
         loop {
-            if let Ok(answer) = tokio::time::timeout(STALL_TICK, &mut answer).await {
-                return answer;
+            if let Ok(response) = tokio::time::timeout(STALL_TICK, &mut response).await {
+                return response;
             }
 
             let log = self.log_of(key).filter(|log| !log.partition.is_handed_over());

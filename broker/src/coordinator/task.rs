@@ -45,9 +45,9 @@ pub(crate) fn on_tokio<M: StateMachine>(
     execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>> + Clone + Send + Sync + 'static,
 ) -> Spawn<M> {
     let tokio = Handle::current();
-    Box::new(move |task, start| {
+    Box::new(move |task, params| {
         let stop = task.stop.clone();
-        tokio.spawn(stop.run_until_cancelled_owned(task.run(start, execute.clone())));
+        tokio.spawn(stop.run_until_cancelled_owned(task.run(params, execute.clone())));
     })
 }
 
@@ -72,7 +72,7 @@ impl<M: StateMachine> Task<M> {
 
     async fn run(
         mut self,
-        start: RuntimeParams<M>,
+        params: RuntimeParams<M>,
         execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>,
     ) {
         let topic = M::TOPIC;
@@ -83,7 +83,7 @@ impl<M: StateMachine> Task<M> {
         }
 
         let loaded =
-            blocking::replay(move || Runtime::load(start, Now::read()).map_err(std::io::Error::other));
+            blocking::replay(move || Runtime::load(params, Now::read()).map_err(std::io::Error::other));
         let mut runtime = match loaded.await.flatten() {
             Ok(runtime) => runtime,
             Err(error) => {

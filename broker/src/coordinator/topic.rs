@@ -248,12 +248,15 @@ mod tests {
             [("transaction.state.log.replication.factor", "2"), ("transaction.state.log.min.isr", "1")];
         assert_eq!(shape(&transactions), (50, 2, "1".into(), "104857600".into()));
 
-        let own = [
+        let share_overrides = [
             ("share.coordinator.state.topic.num.partitions", "7"),
             ("share.coordinator.state.topic.replication.factor", "4"),
             ("share.coordinator.state.topic.min.isr", "3"),
             ("share.coordinator.state.topic.segment.bytes", "2000000"),
         ];
-        assert_eq!(shape(&[&transactions[..], &own].concat()), (7, 4, "3".into(), "2000000".into()));
+        assert_eq!(
+            shape(&[&transactions[..], &share_overrides].concat()),
+            (7, 4, "3".into(), "2000000".into())
+        );
     }
 }

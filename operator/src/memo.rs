@@ -1,4 +1,4 @@
-//! Lets a simulation skip repeated calls of expensive pure functions. The shipped operator caches nothing.
+//! Lets a simulation skip repeated calls of expensive pure functions. Production builds cache nothing.
 
 use std::hash::Hash;
 

@@ -23,7 +23,7 @@ const RETRY_FORBIDDEN: Duration = Duration::from_secs(600);
 
 type Metadata = PartialObjectMeta<Secret>;
 
-/// Watches a namespace (all without one) until `stop`.
+/// Watches the namespace `scope` (`None` for all namespaces) until `stop`.
 pub async fn run(context: Arc<Context>, scope: Option<&str>, stop: CancellationToken) {
     let run = async {
         loop {
@@ -81,8 +81,8 @@ fn record(event: Event<Metadata>, scope: Option<&str>, context: &Context) {
     }
 }
 
-/// The cluster that re-creates a deleted Secret right away. A deleted CA triggers nothing, because it may be
-/// in the middle of being restored, and a new CA would lock out all clients.
+/// The cluster to reconcile so that a deleted Secret is re-created immediately. `None` for a CA Secret: it
+/// may be in the middle of being restored, and a new CA would lock out all clients.
 fn cluster_to_repair(secret: &Metadata) -> Option<ClusterKey> {
     let name = secret.labels().get(names::CLUSTER)?.clone();
     let cas = [names::cluster_ca_secret(&name), names::clients_ca_secret(&name)];

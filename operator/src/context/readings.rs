@@ -31,7 +31,7 @@ pub struct ClusterReading {
     pub store_usage: Option<StoreUsage>,
     /// The state of backup and restore at the last poll.
     pub backup: Option<BackupHealth>,
-    /// Earlier backups with this cluster's name. `None` until a broker has listed them.
+    /// `None` until a broker has listed the earlier backups.
     pub earlier_backups: Option<EarlierBackups>,
     /// The final restore point before hibernation. `None` unless this operator has begun to hibernate the
     /// cluster.

@@ -1,21 +1,21 @@
-//! The topic restores of one cluster. A broker can need minutes to plan one, so they run outside of the
-//! reconciliation, which asks for their state.
+//! The topic restores of one cluster. A broker can need minutes to plan a restore, so the requests run as
+//! background tasks that the reconciliation polls.
 
 use futures::FutureExt;
 use ottla_backup::protocol::TopicRestored;
 use std::{collections::HashMap, time::Duration};
 use tokio::{task::JoinHandle, time::Instant};
 
-/// Each one loads the backup's index into a broker's memory.
+/// Each restore loads the backup's index into a broker's memory.
 const AT_ONCE: usize = 2;
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Failures of requests that are not repeated are dropped after this time.
 const FORGET_AFTER: Duration = Duration::from_mins(10);
 
-/// A topic's name, and what it got.
+/// A topic's name and the result of its restore.
 type Restored = (String, TopicRestored);
 
-/// By request.
+/// The state of the restores, keyed by the text of their requests.
 #[derive(Default)]
 pub struct TopicRestores {
     running: HashMap<String, JoinHandle<Result<Restored, String>>>,
@@ -24,7 +24,8 @@ pub struct TopicRestores {
 }
 
 impl TopicRestores {
-    /// Starts `restore` if it is due. Returns why its last attempt failed. The metadata shows a success.
+    /// Starts `restore`, unless it is running, backing off or over the concurrency limit. Returns the error
+    /// of its last attempt. The caller sees a success in the cluster's metadata.
     pub fn advance(
         &mut self,
         request: &str,

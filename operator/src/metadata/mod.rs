@@ -234,7 +234,8 @@ impl Cluster {
         self.metrics.metadata.fetched();
     }
 
-    /// Drops the known image if the observer is over the budget. The caller then drops the observer.
+    /// Drops the published image if the observer exceeds the memory limit. The caller then drops the
+    /// observer.
     fn give_up_if_too_large(&self, observer: &Observer, limit: Option<u64>) -> bool {
         if !budget::is_exceeded(observer, limit) {
             return false;

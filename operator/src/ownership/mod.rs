@@ -1,7 +1,8 @@
 //! Decides which of several resources owns a topic, a prefix or a user (docs/decisions/0041).
 //!
-//! Creation times are lost when resources are re-created, so they decide only about names that do not exist
-//! in Kafka yet. [`choose`] is pure, and [`OwnerRecords`] keeps its decisions in Kafka.
+//! Creation times are lost when resources are re-created, so the oldest resource wins only if the name does
+//! not exist in Kafka yet. [`choose`] is a pure function, and [`OwnerRecords`] stores the chosen owners in
+//! Kafka.
 
 mod records;
 
@@ -13,7 +14,7 @@ use ottla_backup::state::{self, PlanId};
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeMap;
 
-/// The most resources that a message lists.
+/// The maximum number of resources listed in a message.
 const MAX_LISTED: usize = 5;
 
 /// The kinds of names that a resource can own.
@@ -46,7 +47,7 @@ impl OwnedKind {
     }
 }
 
-/// A resource that claims a name.
+/// A resource whose spec uses a given topic name, prefix or user name.
 #[derive(Clone, Copy, Debug)]
 pub struct Claimant<'a> {
     /// The resource's name, or `NAMESPACE/NAME` outside of the cluster's namespace.
@@ -55,18 +56,18 @@ pub struct Claimant<'a> {
     pub created: i64,
     /// Whether its status shows that it manages the name.
     pub is_in_effect: bool,
-    /// See [`is_designated`].
+    /// Whether it has the owner annotation. See [`is_designated`].
     pub is_designated: bool,
-    /// Whether it is recorded as a [`Successor`].
+    /// Whether it is recorded as the owner's renamed copy. See [`Successor`].
     pub is_successor: bool,
 }
 
-/// Why none of the claimants may act.
+/// The reason why no resource owns a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoOwner {
-    /// This recorded owner is missing. A GitOps tool can bring it back at any time.
+    /// The recorded owner, named here, does not exist. A GitOps tool may re-create it at any time.
     Reserved(String),
-    /// Nothing shows which is the owner. Has the first few claimants.
+    /// The owner is ambiguous. Contains the first few competing resources.
     Undecided(Vec<String>),
 }
 
@@ -93,15 +94,17 @@ impl NoOwner {
     }
 }
 
-/// Whether a resource is annotated as the owner. The value is its own name, so that a copy is not.
+/// Whether a resource is annotated as the owner. The value must be the resource's own name, so that the
+/// annotation has no effect on a copy of the manifest.
 pub fn is_designated(annotations: &BTreeMap<String, String>, resource: &str) -> bool {
     annotations.get(OWNER).is_some_and(|owner| owner == resource)
 }
 
-/// Returns the index of the owner. `exists` is whether Kafka has something under the name.
+/// Returns the index of the owner. `recorded` is the owner stored in Kafka, and `exists` is whether the name
+/// is in use there.
 ///
 /// # Errors
-/// No claimant may act.
+/// The owner is missing or ambiguous.
 pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) -> Result<usize, NoOwner> {
     let oldest = claimants.iter().enumerate().min_by_key(|(_, it)| (it.created, it.resource)).map(|it| it.0);
     if let Some(index) = oldest.filter(|_| Bug::OwnerChosenByAge.is_injected()) {
@@ -124,7 +127,7 @@ pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) 
         .ok_or_else(|| undecided(claimants))
 }
 
-/// Whether the cluster's metadata is still being restored. The records of owners arrive after the topics.
+/// Whether the cluster's metadata is still being restored. Owner records are restored after the topics.
 pub fn is_restoring(cluster: &KafkaCluster, image: &MetadataImage) -> bool {
     if cluster.spec.restore.is_none() || state::restored_point(image).is_some() {
         return false;

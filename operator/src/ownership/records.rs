@@ -1,4 +1,5 @@
-//! The recorded owners of contested names. They are in Kafka's metadata, so every restore point has them.
+//! Stores which resource owns a topic, prefix or user that several resources compete for. The owner records
+//! are in Kafka's metadata, so every backup includes them.
 //!
 //! Kafka has no free-form metadata. A record is therefore a config of the unused group ID
 //! `__ottla_owner:KIND:OWNER:NAME`, which no tenant's prefix can match.
@@ -18,8 +19,8 @@ const PROPERTY: &str = "share.auto.offset.reset";
 const VALUE: &str = "latest";
 const RECORDS_PER_REQUEST: usize = 200;
 
-/// A resource that was seen beside the owner with the same spec, as in a rename. It takes over when the owner
-/// is deleted, unless it was edited or re-created since.
+/// A resource that coexisted with the owner and had the same spec, as happens during a rename. It becomes the
+/// owner when the owner is deleted, unless it has been edited or re-created since.
 #[derive(Clone, Debug)]
 pub struct Successor(String);
 
@@ -34,9 +35,11 @@ impl Successor {
 #[derive(Clone, Debug)]
 pub struct OwnerRecords {
     kind: OwnedKind,
-    /// The owners in Kafka, by name. An interrupted change can leave several, of which the first counts.
+    /// The owners stored in Kafka, by name. An interrupted update can leave several, and the first is used.
     stored: BTreeMap<String, Vec<String>>,
+    /// The owners to save, by name.
     confirmed: BTreeMap<String, String>,
+    /// The names whose records are to be deleted.
     forgotten: BTreeSet<String>,
     stored_successors: BTreeMap<String, Vec<String>>,
     confirmed_successors: BTreeMap<String, String>,
@@ -65,17 +68,17 @@ impl OwnerRecords {
         self.stored.keys().map(String::as_str)
     }
 
-    /// The owner that Kafka has for a name.
+    /// The stored owner of a name.
     pub fn owner(&self, name: &str) -> Option<&str> {
         self.stored.get(name)?.first().map(String::as_str)
     }
 
-    /// Whether Kafka has this successor for a name.
+    /// Whether this successor is stored for a name.
     pub fn has_successor(&self, name: &str, successor: &Successor) -> bool {
         self.stored_successors.get(name).is_some_and(|successors| successors.contains(&successor.0))
     }
 
-    /// Notes the successor of a confirmed owner. With several candidates, there is none.
+    /// Sets the successor to save for a name, if the name has an owner to save and exactly one candidate.
     pub fn confirm_successor(&mut self, name: &str, candidates: &[Successor]) {
         if let [successor] = candidates
             && self.confirmed.contains_key(name)
@@ -84,7 +87,8 @@ impl OwnerRecords {
         }
     }
 
-    /// Notes the current owner of a name. It needs no record if it was never contested, or only in a rename.
+    /// Sets the owner to save for a name. No record is needed if no other resource ever competed for the
+    /// name, except during a rename.
     pub fn confirm(&mut self, name: &str, owner: &str, is_contested: bool) {
         let mut successors = self.stored_successors.get(name).into_iter().flatten();
         let is_renamed = successors.any(|it| it.split('@').next() == Some(owner));
@@ -96,7 +100,7 @@ impl OwnerRecords {
         }
     }
 
-    /// Drops the records of names that have no confirmed owner and do not exist.
+    /// Marks records for deletion if their name has no owner to save and does not exist in Kafka.
     pub fn forget_unused(&mut self, exists: impl Fn(&str) -> bool) {
         let unused = self.stored.keys().filter(|name| !self.confirmed.contains_key(*name) && !exists(name));
         self.forgotten.extend(unused.cloned());
@@ -124,7 +128,8 @@ impl OwnerRecords {
         Ok(())
     }
 
-    /// A name's additions come first, so that an interruption does not leave it without a record.
+    /// The config changes to write. Additions precede deletions, so that an interruption does not leave a
+    /// name without a record.
     pub(super) fn changes(&self) -> Vec<(ConfigResource, Vec<ConfigChange>)> {
         let tables = [
             (OWNER_PREFIX, &self.stored, &self.confirmed),
@@ -160,7 +165,7 @@ impl OwnerRecords {
     }
 }
 
-/// The resources in the group IDs with this prefix, by the name that they claim.
+/// Parses the group IDs with this prefix. Returns the resource names by owned name.
 fn read_groups(prefix: &str, kind: OwnedKind, image: &MetadataImage) -> BTreeMap<String, Vec<String>> {
     let prefix = format!("{prefix}{}:", kind.as_str());
     let groups =

@@ -1,4 +1,5 @@
-//! Whether the status tells the truth about the last point of a hibernation, and about the export.
+//! Tests that the status correctly reports the final restore point before hibernation, and whether the export
+//! of manifests and Secrets (`kubectl ottla backup export`) is up to date.
 
 use super::{
     api::{CLUSTERS, TENANTS, USERS, text},
@@ -16,7 +17,7 @@ fn backup_status(player: &Player, field: &str) -> String {
     text(&cluster["status"]["backup"][field]).to_owned()
 }
 
-/// Hibernates the cluster, and checks the reason that `BackupCurrent` keeps.
+/// Hibernates the cluster, and checks the reason of the `BackupCurrent` condition.
 fn hibernate(player: &mut Player, expected: &str) -> Verdict {
     player.take(Step::ToggleHibernation)?;
     player.apply();

@@ -1,4 +1,5 @@
-//! The shipped procedure of `kubectl ottla adopt` and the shipped operator take over a modeled cluster.
+//! Runs the production code of `kubectl ottla adopt` (in-place migration) and of the operator against a
+//! simulated Strimzi or Bitnami cluster.
 
 mod platform;
 pub(super) mod source;
@@ -33,7 +34,7 @@ struct AdoptionRun {
     layout: NodeLayout,
     harness: RefCell<Harness>,
     world: Shared,
-    /// Until the plugin crashes.
+    /// The number of writes until the kubectl plugin crashes.
     writes_left: Cell<usize>,
     /// The operator crashes after the first occurrence of each of its writes.
     crashes_operator: Cell<bool>,
@@ -50,7 +51,8 @@ enum Command {
     Commit,
 }
 
-/// A committed adoption, from which a history can go on. Its users `ada` and `bob` may write to `orders`.
+/// Returns a fully migrated cluster, as the start of other scenarios. Its users `ada` and `bob` may write to
+/// `orders`.
 pub(super) fn adopted_from_strimzi(seed: u64, before_commit: impl FnOnce(&mut World)) -> Harness {
     let run = AdoptionRun::new(SourceKind::Strimzi, seed);
     run.complete(Command::Adopt, usize::MAX);
@@ -183,7 +185,7 @@ impl AdoptionRun {
         }
     }
 
-    /// Runs the command again after each crash, and returns their number.
+    /// Reruns the command after each crash, and returns the number of crashes.
     fn complete(&self, command: Command, writes: usize) -> usize {
         if self.crashes_operator.get() {
             self.world.lock().faults.crashed_after = Some(BTreeSet::new());
@@ -200,7 +202,7 @@ impl AdoptionRun {
         self.fail(&format!("{command:?} makes no progress"))
     }
 
-    /// All that a rollback must restore.
+    /// A snapshot of the object state that a rollback must restore.
     fn objects(&self) -> Vec<(String, Value)> {
         let world = self.world.lock();
         let all = world.store.all().filter(|object| object.key.namespace == NAMESPACE);
@@ -256,7 +258,7 @@ fn adoption_rollback_and_commit_survive_a_crash_after_every_write() {
             assert!(run.complete(Command::RollBack, 1) > 20);
             run.assert_restored(&before);
             if kind == SourceKind::Bitnami {
-                // It has no CAs to import, so the next KafkaCluster generates its own.
+                // The Bitnami chart has no CAs to import, so the next KafkaCluster generates its own.
                 run.world.lock().ledger.secrets.retain(|name, _| !name.ends_with("-ca"));
             }
 

@@ -1,4 +1,5 @@
-//! The plugin's I/O, on the models. Kafka's protocol and the admission policy's CEL are not modeled.
+//! The kubectl plugin's I/O, backed by the simulation. Kafka's protocol and the admission policy's CEL are
+//! not modeled.
 
 use super::{AdoptionRun, source};
 use crate::{

@@ -63,7 +63,7 @@ fn labels(kind: SourceKind) -> Value {
     }
 }
 
-/// With the marks by which Helm recognizes its objects.
+/// Object metadata. For Bitnami, it includes Helm's ownership label and annotations.
 fn metadata(kind: SourceKind) -> Value {
     let mut metadata = json!({"labels": labels(kind)});
     if kind == SourceKind::Bitnami {
@@ -149,7 +149,7 @@ fn pod(kind: SourceKind, id: i32) -> Value {
         "spec": {"subdomain": "old-headless", "containers": [container], "volumes": volumes}})
 }
 
-/// As Strimzi's: valid for a year, and unable to sign a successor.
+/// A CA like Strimzi's: valid for a year, and with path length 0, so it cannot sign another CA.
 fn authority(name: &str) -> CertificateAuthority {
     let mut params = CertificateParams::default();
     let key = KeyPair::generate().unwrap();
@@ -214,7 +214,7 @@ impl World {
         );
     }
 
-    /// As the real ones, it has no finalizer.
+    /// Like a real Strimzi KafkaUser, it has no finalizer.
     fn add_strimzi_user(&mut self, name: &str) {
         let acl = json!({"resource": {"type": "topic", "name": "orders"}, "operations": ["Write"]});
         let user = json!({

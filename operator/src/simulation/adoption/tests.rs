@@ -1,4 +1,5 @@
-//! What preflight reports, and what becomes of access, settings and addresses at the commit.
+//! Tests of the preflight findings, and of access, settings and addresses after an adoption (in-place
+//! migration) is committed.
 
 use super::{AdoptionRun, Command, KINDS, adopted_from_strimzi, source};
 use crate::simulation::{

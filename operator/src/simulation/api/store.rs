@@ -84,7 +84,7 @@ impl Object {
     }
 }
 
-/// Who made a change.
+/// The author of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Actor {
     Operator,

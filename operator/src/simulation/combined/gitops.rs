@@ -88,7 +88,7 @@ fn prune(world: &mut World, key: &Key) {
     world.log(format!("gitops: prunes {}/{key}", key.namespace));
     let Ok(object) = world.store.delete(key, Actor::User) else { return };
 
-    // Neither a copy nor a failed undelete owns a topic, so pruning them permits no deletion.
+    // Neither a duplicate KafkaTopic nor a failed undelete owns a topic, so pruning them must not delete it.
     if TOPIC_OWNERS.iter().any(|owner| owner.key() == *key) && object["spec"]["restore"].is_null() {
         world.ledger.deleted_topics.insert(key.name.clone());
     }

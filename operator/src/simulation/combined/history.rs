@@ -1,5 +1,5 @@
-//! Generates and shortens combined histories. An action that is impossible at its time does nothing, so any
-//! part of a history is a history too.
+//! Generates and shrinks combined histories: random test scenarios that mix many features. An action that is
+//! not applicable is a no-op, so any subsequence of a history is valid too.
 
 use super::resource::{
     Resource::{self, *},
@@ -10,10 +10,11 @@ use ottla_testkit::Rng;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Starts with a settled cluster that has a backup and two teams, and ends once it has settled again.
+/// Starts with a converged cluster that has a backup and two tenants (teams), and ends once it has converged
+/// again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CombinedHistory {
-    /// Decides the timing of the models.
+    /// Seeds the simulation's timing.
     pub seed: u64,
     pub origin: Origin,
     pub has_gateway: bool,
@@ -24,7 +25,8 @@ pub struct CombinedHistory {
 pub enum Origin {
     OneNode,
     ThreeNodes,
-    /// From Strimzi. With `withdraws`, a user and an ACL are removed there before the adoption is committed.
+    /// Migrated from Strimzi. With `withdraws`, a user and an ACL are deleted in Strimzi during the
+    /// migration.
     Adopted {
         withdraws: bool,
     },
@@ -40,26 +42,28 @@ pub enum Action {
     },
     /// In seconds.
     Wait(u64),
-    /// The faults stop, and the last commit must take effect, unless the cluster is lost or hibernated.
+    /// Stops the faults and waits for convergence on the last commit, unless the cluster is lost or
+    /// hibernated.
     Settle,
     Inject(Fault),
-    /// Adds a copy beside its original, and waits until it is rejected.
+    /// Adds a duplicate of a resource, and waits until it is rejected.
     Paste(Resource),
-    /// A wrong commit prunes all `KafkaTopic`s in the namespace of this one.
+    /// A faulty commit prunes all `KafkaTopic`s in this resource's namespace.
     PruneTopics(Resource),
     /// Creates a `KafkaTopic` with `spec.restore` by hand. If that fails, the GitOps tool prunes it later.
     Undelete(Resource),
-    /// Names a Gateway that does not exist, until the cluster next settles.
+    /// Sets `parentRefs` to a nonexistent Gateway until the next `Settle`.
     MistypeParent,
     LoseTeamNamespace(Resource),
     Export,
-    /// Exports first if there is no export. The GitOps tool then leaves the cluster's namespace alone.
+    /// Deletes the cluster's namespace, after exporting its manifests if there is no export. The GitOps tool
+    /// then stops syncing that namespace.
     LoseNamespace,
     /// The GitOps tool resumes before the restore, so it will start an empty cluster.
     ResumeGitOps,
     /// `kubectl ottla restore cluster`.
     Restore,
-    /// `kubectl create` of the export, unless an empty cluster has been in the namespace.
+    /// `kubectl create` of the export. Acts as `Restore` if GitOps has recreated the cluster empty.
     RestoreByCreate,
 }
 
@@ -108,7 +112,7 @@ impl CombinedHistory {
         Self { seed, origin, has_gateway, actions: generator.actions }
     }
 
-    /// Leaves out whatever the history still `fails` without.
+    /// Removes every action and feature that is not needed to reproduce the failure.
     pub fn shortened(mut self, fails: impl Fn(&Self) -> bool) -> Self {
         let simplify = |history: &mut Self, change: &dyn Fn(&mut Self)| {
             let mut simpler = history.clone();
@@ -200,7 +204,8 @@ impl Generator {
         self.one_of(&[Action::Wait(0), Action::Wait(1), Action::Wait(10), Action::Settle]);
     }
 
-    /// The originals of copied topics and users are never removed one by one: a copy may take a free name.
+    /// Never removes a topic or user that can have a duplicate, because the duplicate could then legitimately
+    /// take over its name.
     fn edit(&mut self) -> Edit {
         let rng = &mut self.rng;
         match rng.below(16) {

@@ -1,8 +1,9 @@
-//! Invariants 8 to 10: who can read and write what, who owns each topic, and its retention.
+//! Checks invariants 8 (access), 9 (topic ownership) and 10 (topic retention).
 //!
-//! They compare Kafka's metadata with what people have committed, and read no status or record of the
-//! operator. A commit takes effect after any delay, so there are two bounds: the facts of any commit since
-//! the cluster last settled, and the facts of all these commits.
+//! The checks compare Kafka's metadata with the manifests in Git, and read none of the operator's state. A
+//! fact is one statement in the manifests, such as "this user exists". A commit can take effect after any
+//! delay, so there are two bounds: `upper` is the union of the facts of all commits since the cluster last
+//! converged, and `lower` is their intersection.
 
 use super::{
     repository::{Fact, Facts, RETENTION, Repository, SIGNATURE, is_effective, signature},
@@ -34,13 +35,13 @@ enum Permission {
 pub struct Intent {
     upper: Facts,
     lower: Facts,
-    /// The values that each topic's owner has asked for.
+    /// The allowed `retention.ms` values of each topic: those that its owning KafkaTopic has declared.
     retentions: BTreeMap<Resource, BTreeSet<String>>,
-    /// Users and tenants whose withdrawal may be in neither the backup nor a surviving resource.
+    /// Users and tenants whose revocation may be recorded in neither the backup nor a surviving resource.
     unrecorded: BTreeSet<Resource>,
-    /// Access that has stayed for that reason.
+    /// Permissions that remain because their revocation was not recorded.
     leftovers: BTreeSet<Permission>,
-    /// The cluster's namespace was lost since the cluster last settled.
+    /// The cluster's namespace was lost since the cluster last converged.
     is_recovering: bool,
     /// The hash of [`Ada`]'s password. That user is never deleted, and every export has its Secret.
     lasting_password: Option<Bytes>,
@@ -64,7 +65,7 @@ impl Intent {
         self.lasting_password = password_hash(kafka, Ada).cloned();
 
         self.leftovers = Permission::unwanted(&repository.facts, kafka).collect();
-        // A rejected reader has not taken over the password that the backup has for it.
+        // While its KafkaUser is rejected, `BlueReader`'s restored password is not managed by the operator.
         let is_reader_unmanaged = !is_shared(&repository.facts) && self.may_stay(BlueReader, repository);
         let users = self
             .leftovers
@@ -89,11 +90,11 @@ impl Intent {
         }
     }
 
-    /// `exported` is the intent at the time of the export that will be restored.
+    /// `exported` is the expected state at the time of the manifest export that will be restored.
     pub fn lose_cluster_namespace(&mut self, exported: &Self) {
         self.is_recovering = true;
 
-        // The export replaces the resources of this namespace, and it caught some changes half done.
+        // The export replaces the resources of this namespace, and may contain partly applied changes.
         let half_done = &exported.upper - &exported.lower;
         self.lower.retain(|fact| fact.resource().tenant().is_some() || exported.lower.contains(fact));
         self.lower.retain(|fact| !half_done.contains(fact));
@@ -102,20 +103,21 @@ impl Intent {
             self.retentions.entry(topic).or_default().extend(exported.retentions[&topic].iter().cloned());
         }
 
-        // The newest point may lack recent changes. What the owner's users were given is in their status.
+        // The newest restore point may lack recent changes. The access of non-tenant users is tracked in
+        // their status.
         self.unrecorded.extend(self.upper.difference(&self.lower).map(|fact| fact.resource()));
         self.unrecorded.extend([Ada, Bob]);
 
-        // A reader's ACL depends on two tenants, which go and return one at a time.
+        // A cross-tenant read ACL depends on two tenants, which are deleted and recreated one at a time.
         self.lower.remove(&Fact::Shared);
     }
 
-    /// Withdrawals can now reach an empty cluster, and are discarded with it.
+    /// GitOps recreates the cluster empty. Revocations applied to it are lost when the restore replaces it.
     pub fn start_empty_cluster(&mut self) {
         self.unrecorded.extend(Resource::all());
     }
 
-    /// Holds after every change to Kafka.
+    /// Checks the invariants that must hold after every change to Kafka.
     pub fn check(&self, kafka: &Kafka) -> Verdict {
         self.check_access(kafka)?;
         ensure(
@@ -132,7 +134,7 @@ impl Intent {
         Ok(())
     }
 
-    /// Holds once the last commit is in effect.
+    /// Checks the invariants that must hold once the last commit is in effect.
     pub fn check_settled(&self, repository: &Repository, kafka: &Kafka) -> Verdict {
         let facts = &repository.facts;
         let must_end = |permission: &Permission| {
@@ -174,10 +176,11 @@ impl Intent {
         )
     }
 
-    /// Even access whose withdrawal is unrecorded ends with its tenant's grant.
+    /// Whether a user may keep revoked access. Deleting its tenant removes that access even if the user's own
+    /// revocation was not recorded.
     fn may_stay(&self, user: Resource, repository: &Repository) -> bool {
         match user.tenant() {
-            // A team's resource decides all ACLs of its user.
+            // A tenant's KafkaUser is authoritative for all ACLs of its principal.
             Some(_) if user != BlueReader && is_effective(user, &repository.facts) => false,
             Some(tenant) if self.unrecorded.contains(&tenant) => true,
             Some(tenant) if !repository.has(tenant) => false,
@@ -264,7 +267,7 @@ impl Permission {
     }
 }
 
-/// Whether team `blue` may read [`RedA`].
+/// Whether tenant `blue` may read [`RedA`].
 pub fn is_shared(facts: &Facts) -> bool {
     facts.contains(&Fact::Shared) && is_effective(RedA, facts)
 }

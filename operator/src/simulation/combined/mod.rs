@@ -1,8 +1,8 @@
-//! Random histories that combine tenants, exports, lost namespaces, restores, undeletes, adoption, routes,
-//! balancing, hibernation and rejected resources.
+//! Random test scenarios ("histories") that combine tenants, exports, lost namespaces, restores, undeletes,
+//! adoption, routes, balancing, hibernation and rejected resources.
 //!
-//! People commit [`resource`]s to a [`repository`], which [`gitops`] applies. [`play`] carries out a
-//! [`history`], [`intent`] judges every change to Kafka, and [`settle`] judges the result.
+//! Users commit [`resource`]s to a [`repository`], which [`gitops`] applies. [`play`] runs a [`history`],
+//! [`intent`] checks every change to Kafka, and [`settle`] checks the converged state.
 
 mod gitops;
 mod history;
@@ -42,7 +42,7 @@ impl HistoryFailure {
     }
 }
 
-/// Plays a history, and returns its trace.
+/// Runs a history, and returns its trace.
 fn run(history: &CombinedHistory, bug: Option<Bug>) -> Result<Vec<String>, HistoryFailure> {
     let play = || {
         fault_injection::inject(bug);

@@ -1,4 +1,4 @@
-//! Carries out the actions of a combined history.
+//! Runs the actions of a combined history (a random test scenario that mixes many features).
 
 use super::{
     history::{Action, CombinedHistory, Edit, Fault, Origin},
@@ -47,7 +47,7 @@ pub struct CombinedRun {
     pub phase: Phase,
     /// The CA keys at the start.
     pub ca_keys: BTreeMap<String, String>,
-    /// An adopted cluster has no listener for certificates.
+    /// False for a cluster migrated from Strimzi, which has no mTLS listener.
     has_mutual_tls: bool,
     export: Option<SavedExport>,
 }
@@ -60,7 +60,7 @@ impl CombinedRun {
             harness.create_namespace(team.name());
         }
         world.lock().store.allocates_cluster_ips = true;
-        // Invariant 8 judges these passwords, in place of invariant 1.
+        // These passwords are checked against Git (invariant 8), so exempt them from invariant 1.
         world.lock().ledger.revoked_tenant_users.extend(PRINCIPALS.map(|user| user.name().to_owned()));
 
         let mut repository = Repository::new(base_spec(history.origin, &world.lock()), history.has_gateway);
@@ -99,7 +99,7 @@ impl CombinedRun {
         self.settle()
     }
 
-    /// Hands the current bounds to the world, which checks them after each change to Kafka.
+    /// Updates the expected state that the simulation checks after each change to Kafka.
     pub fn publish_intent(&mut self) {
         self.intent.commit(&self.repository);
         self.world.lock().ledger.intent = Some(self.intent.clone());
@@ -119,7 +119,7 @@ impl CombinedRun {
             Action::PruneTopics(topic) if can_settle => self.prune_topics(topic.tenant())?,
             Action::Undelete(topic) if can_settle => self.undelete(topic)?,
             Action::MistypeParent if can_settle && self.repository.has_gateway => self.mistype_parent()?,
-            // The plugin rightly refuses while the spec is not in effect.
+            // The plugin is expected to reject an export while the spec is not in effect.
             Action::Export if !is_lost => {
                 self.save_export().unwrap_or_else(|error| self.world.lock().log(error))
             }
@@ -164,7 +164,8 @@ impl CombinedRun {
         self.settle()
     }
 
-    /// No topic may be deleted, so this does not go through [`Self::sync`].
+    /// Prunes a namespace's KafkaTopics. The topics must survive, so this bypasses [`Self::sync`], which
+    /// would allow their deletion.
     fn prune_topics(&mut self, tenant: Option<Resource>) -> Verdict {
         let owners = TOPIC_OWNERS.into_iter().filter(|topic| topic.tenant() == tenant);
         if owners.filter(|topic| is_effective(*topic, &self.repository.facts)).count() < 2 {
@@ -302,7 +303,7 @@ fn base_spec(origin: Origin, world: &World) -> Value {
         Origin::Adopted { .. } => world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["spec"].clone(),
         Origin::ThreeNodes => secured(3),
         Origin::OneNode => {
-            // A topic with two replicas would rightly keep the extra broker from leaving.
+            // A topic with two replicas would block the removal of the extra broker.
             let mut spec = secured(1);
             for topics in ["default", "offsets.topic", "transaction.state.log"] {
                 spec["config"][format!("{topics}.replication.factor")] = json!("1");

@@ -1,4 +1,4 @@
-//! The Git repository with the manifests of the cluster's owner and of the teams.
+//! The simulated Git repository with the manifests of the cluster and its tenants.
 
 use super::resource::Resource::{self, *};
 use crate::simulation::{
@@ -15,7 +15,7 @@ pub const SIGNATURE: &str = "max.message.bytes";
 pub const GATEWAY_DOMAIN: &str = "example.org";
 const HOUR_MS: u64 = 3_600_000;
 
-/// A statement of the manifests on which access depends. More facts never mean less access.
+/// A statement in the manifests that grants access. Adding a fact never removes access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fact {
     Has(Resource),
@@ -43,7 +43,7 @@ pub struct Repository {
 }
 
 impl Fact {
-    /// The resource whose manifest states it.
+    /// The resource whose manifest contains this fact.
     pub fn resource(self) -> Resource {
         match self {
             Self::Has(resource) | Self::Writes(resource) => resource,
@@ -52,7 +52,7 @@ impl Fact {
     }
 }
 
-/// Whether a resource exists, is no mistake, and has the grant that it needs.
+/// Whether a resource exists and is not a duplicate, and its tenant, if any, exists too.
 pub fn is_effective(resource: Resource, facts: &Facts) -> bool {
     facts.contains(&Fact::Has(resource))
         && !resource.is_mistake()
@@ -64,7 +64,7 @@ pub fn signature(topic: Resource) -> String {
 }
 
 impl Repository {
-    /// Has both teams, and no mistake.
+    /// Starts with both tenants and no duplicates.
     pub fn new(base_spec: Value, has_gateway: bool) -> Self {
         let resources =
             Resource::all().filter(|resource| !resource.is_mistake() && *resource != RedNew).map(Fact::Has);

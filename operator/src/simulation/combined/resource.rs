@@ -1,4 +1,4 @@
-//! The tenants, topics and users that a combined history can have.
+//! The tenants, topics and users in the combined test scenarios.
 
 use crate::simulation::{
     api::{Key, TENANTS, TOPICS, USERS},
@@ -7,7 +7,7 @@ use crate::simulation::{
 use Resource::*;
 use serde::{Deserialize, Serialize};
 
-/// A tenant is named after its team's namespace. The copies and team `ads` are copy-and-paste mistakes.
+/// A tenant is named after its namespace. The `*Copy` resources and tenant `ads` are accidental duplicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Resource {
     Red,
@@ -35,7 +35,7 @@ pub enum Resource {
     AdsUser,
 }
 
-/// The rightful owner of each topic.
+/// The KafkaTopic that must own each topic.
 pub const TOPIC_OWNERS: [Resource; 5] = [Ledger, Orders, RedA, RedB, BlueA];
 /// One resource for each principal.
 pub const PRINCIPALS: [Resource; 7] = [Ada, Bob, RedApp, RedJob, RedNew, BlueReader, AdsUser];
@@ -98,7 +98,7 @@ impl Resource {
         }
     }
 
-    /// Whether it must never take effect.
+    /// Whether this is a duplicate, or belongs to the duplicate tenant. It must never take effect.
     pub fn is_mistake(self) -> bool {
         self.original().is_some() || self.tenant() == Some(Ads)
     }

@@ -1,4 +1,5 @@
-//! Scripted combined histories. The invariants judge them like the random ones.
+//! Hand-written scenarios ("histories") that mix features, checked by the same invariants as the random ones.
+//! `Paste` adds a duplicate resource, and `Settle` waits for convergence.
 
 use super::{
     history::{

@@ -49,7 +49,7 @@ impl Identity {
         Ok(Self { keystore, truststore })
     }
 
-    /// The stores, as properties of a broker or a command line tool.
+    /// The keystore and truststore properties for a broker or a command line tool.
     pub fn stores(&self) -> [(&str, &str); 4] {
         [
             ("ssl.keystore.type", "PEM"),

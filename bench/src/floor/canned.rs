@@ -27,7 +27,7 @@ pub(super) fn producer_id() -> InitProducerIdResponse {
     InitProducerIdResponse { producer_id: 1, producer_epoch: 0, ..Default::default() }
 }
 
-/// Describes the node's partitions under the first name requested.
+/// Lists all partitions under the first requested topic name.
 pub(super) fn metadata(node: &Node, request: MetadataRequest) -> MetadataResponse {
     let ids: Vec<_> = node.ports.iter().copied().map(i32::from).collect();
     let broker = |&id| MetadataResponseBroker {

@@ -1,4 +1,6 @@
-//! One connection, on its own thread. Any error closes it, so a response always means success.
+//! Serves one connection on a dedicated thread. Any error closes the connection, so a response always means
+//! success. The leader forwards produce requests to its followers and to a reader, which acts as the
+//! consumer.
 
 use std::net::TcpStream;
 
@@ -22,7 +24,7 @@ struct Session<'a> {
     reader: Option<Peer>,
 }
 
-/// A node that receives requests unchanged. Followers forward nothing, so it is connected on first use.
+/// A node that requests are forwarded to. The connection is opened lazily, because only leaders forward.
 struct Peer {
     port: u16,
     link: Option<Link>,
@@ -43,7 +45,7 @@ pub(super) fn serve(node: &Node, socket: TcpStream) -> anyhow::Result<()> {
     while let Some(frame) = session.client.receive()? {
         session.handle(&frame)?;
         group += 1;
-        // Requests that arrive together share a round trip to the copies, as they share a follower's fetch.
+        // Replicate pipelined requests in one round trip, as a real follower's fetch would.
         if session.copies.is_empty() || group == MAX_GROUP || !session.client.has_input()? {
             session.commit()?;
             group = 0;
@@ -78,7 +80,7 @@ impl Session<'_> {
     }
 
     fn produce(&mut self, request: ProduceRequest, frame: &[u8]) -> anyhow::Result<ProduceResponse> {
-        // Deciding by one partition means that only one node forwards a request, so it cannot circulate.
+        // Only the leader of the first partition forwards a request, which prevents forwarding loops.
         let first = request.topic_data.first().and_then(|topic| topic.partition_data.first());
         let is_leader =
             first.and_then(|partition| self.node.leader(partition.index)) == Some(self.node.options.port);

@@ -1,4 +1,5 @@
-//! Segment files per partition. Like a broker's, they are never overwritten, so appends pay for new pages.
+//! Segment files of the floor, the minimal baseline server. As in a broker, files are never overwritten, so
+//! appends include the cost of allocating page cache.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -51,7 +52,8 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes old segments forever, as late as a broker does, so that both free the same number of pages.
+    /// Deletes expired segments in an endless loop. It uses the same delay as a broker, so that both free the
+    /// same number of pages.
     pub fn enforce_retention(&self, bytes: u64) {
         loop {
             let expired = self.expire(bytes);
@@ -64,7 +66,8 @@ impl Store {
         }
     }
 
-    /// Takes out the oldest segments while at least `bytes` remain in the partition, as Kafka does.
+    /// Expires the oldest segments while at least `bytes` remain in the partition, as Kafka does. Returns the
+    /// files to delete.
     pub fn expire(&self, bytes: u64) -> Vec<PathBuf> {
         let mut expired = Vec::new();
         for (partition, log) in (0..).zip(&self.logs) {

@@ -1,5 +1,7 @@
 //! Measures the overhead of a secured listener: TLS compared with Apache Kafka's, and SCRAM with ACLs
 //! compared with no access control.
+//!
+//! The `pour` load generator produces at a fixed rate, and `flood` sends prebuilt batches unthrottled.
 
 mod server;
 

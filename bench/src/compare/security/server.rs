@@ -180,8 +180,8 @@ impl Server {
         })
     }
 
-    /// Runs a load with 1 KiB values at `rate` MB/s. `load` is `pour` or `flood`, optionally followed by
-    /// flags.
+    /// Runs a load with 1 KiB values at `rate` MB/s. `load` is the subcommand, `pour` (librdkafka) or `flood`
+    /// (prebuilt batches), optionally followed by flags.
     pub(super) fn run_load(
         &mut self,
         load: &str,

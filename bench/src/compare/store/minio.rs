@@ -1,4 +1,4 @@
-//! MinIO on loopback, behind the delaying proxy. Both stand in for other machines.
+//! Runs MinIO on loopback behind a proxy that adds latency, to emulate a remote object store.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -65,7 +65,7 @@ impl Minio {
         Ok(ottla_store::open(&StoreConfig::parse(&self.properties("").into_iter().collect())?)?)
     }
 
-    /// The properties of a client that uses the proxy, each after `prefix`.
+    /// The object store properties for connecting through the proxy, with `prefix` prepended to each key.
     pub fn properties(&self, prefix: &str) -> Vec<(String, String)> {
         let properties = [
             ("key.prefix", KEY_PREFIX),

@@ -1,4 +1,4 @@
-//! What the measurements of tiered storage and of backups share: an object store, records and a report.
+//! Helpers for the tiered storage and backup benchmarks: an object store, test data and a report.
 
 pub(super) mod minio;
 pub(super) mod partition;
@@ -17,8 +17,8 @@ use crate::connection::Connection;
 /// The limit for one step, such as an upload or a read.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Polls until `holds`. The pause is 2% of the time so far and at least 5 ms, which bounds both the error of
-/// a measured time and the load on the broker.
+/// Polls until `condition` returns true. The poll interval is 2% of the elapsed time and at least 5 ms, which
+/// bounds both the timing error and the load on the broker.
 pub(super) fn wait_for(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
     let start = Instant::now();
     while !holds().with_context(|| format!("waiting for {what}"))? {

@@ -1,4 +1,4 @@
-//! A topic with one partition that node 1 leads: writes it, tiers it and changes its replicas.
+//! Helpers to fill, tier and reassign a single-partition topic led by node 1.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -28,17 +28,17 @@ use crate::load::flood::{FloodOptions, flood};
 use crate::load::{self, Priority};
 
 pub(crate) const SEGMENT_BYTES: u64 = 128 << 20;
-/// Timestamps of ListOffsets.
+/// Sentinel timestamps in ListOffsets requests.
 const LATEST: i64 = -1;
 const LATEST_TIERED: i64 = -5;
 const TOPIC_RESOURCE: i8 = 2;
-/// Polls during an upload are rare, because they count toward the broker's CPU time.
+/// Poll infrequently during an upload, because each poll counts toward the broker's CPU time.
 const UPLOAD_POLL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Partition {
     pub topic: Str,
     pub leader: SocketAddr,
-    /// The leader's log.
+    /// The leader's partition directory.
     pub directory: PathBuf,
 }
 

@@ -14,7 +14,7 @@ use crate::load::Priority;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// It stops listening on drop.
+/// The proxy stops listening when dropped.
 pub(crate) struct DelayProxy {
     pub address: SocketAddr,
     state: Arc<Mutex<ProxyState>>,
@@ -60,7 +60,7 @@ impl DelayProxy {
         self.state.lock().delay = Duration::from_millis(milliseconds.into());
     }
 
-    /// Limits what each connection sends to the store.
+    /// Limits the upload bandwidth of each connection.
     pub fn set_upload_rate(&self, bytes_per_second: u64) {
         self.state.lock().upload_rate = Some(bytes_per_second.max(1));
     }

@@ -23,7 +23,8 @@ pub(crate) struct CheckingReader {
     check: BatchCheck,
 }
 
-/// All batches have the same records, so it checks the CRC of the first and compares the others with it.
+/// All batches have the same records, so only the first needs a CRC check. Later batches are compared with
+/// it.
 #[derive(Default)]
 struct BatchCheck(Option<Bytes>);
 
@@ -45,7 +46,7 @@ impl CheckingReader {
         Ok(bytes)
     }
 
-    /// Fetches once and advances `offset`. Returns the bytes of the whole batches received.
+    /// Fetches once and advances `offset`. Returns the total size of the complete batches received.
     pub fn fetch(&mut self, offset: &mut i64) -> anyhow::Result<u64> {
         let response = self.connection.call(&fetch(&self.topic, *offset, self.fetch_bytes), FETCH)?;
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();

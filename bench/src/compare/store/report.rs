@@ -1,4 +1,4 @@
-//! Medians and ranges of the measurements, and of the ratios within their pairs.
+//! Reports medians and ranges. A pair is a measured value and its baseline from the same round.
 
 use std::fmt::Debug;
 use std::path::Path;
@@ -23,7 +23,8 @@ struct Sample {
 }
 
 impl Report {
-    /// Runs all measures, also after a failure. Writes the results after each, and prints the final table.
+    /// Runs all benchmarks, continuing after a failure. Writes the results after each, and prints the final
+    /// table.
     pub fn collect<M: Debug>(
         directory: &Path,
         name: &str,

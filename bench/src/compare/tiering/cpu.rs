@@ -82,7 +82,7 @@ impl DirectoryDeployment {
         Ok(Self { cluster, _home: home })
     }
 
-    /// Each round has a new topic, so that no read finds its records in the broker's cache.
+    /// Each round uses a new topic, so that no read hits the broker's cache.
     fn round(&mut self, topic: &str, megabytes: u32, fetch_bytes: i32) -> anyhow::Result<RoundCost> {
         let partition = Partition::write(&mut self.cluster, topic, megabytes, SEGMENT_BYTES)?;
         let (uploaded, tiered) = self.cost(|| partition.upload())?;
@@ -94,7 +94,7 @@ impl DirectoryDeployment {
         Ok(RoundCost { tiered, read })
     }
 
-    /// The bytes that `step` moved, and the broker's CPU seconds per GiB of them.
+    /// Returns the bytes that `step` transferred, and the broker's CPU-seconds per GiB.
     fn cost(&mut self, step: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<(u64, f64)> {
         std::thread::sleep(SETTLE);
         let before = self.cluster.cpu_seconds()?;
@@ -103,7 +103,8 @@ impl DirectoryDeployment {
     }
 }
 
-/// The plugin does not load in Kafka 4.4. The earlier release is installed without its libraries.
+/// Aiven's plugin does not load in Kafka 4.4. Symlinks an earlier release's jars into `target`, together with
+/// the current release's third-party libraries.
 fn link_earlier_kafka(options: &Options, target: &Path) -> anyhow::Result<()> {
     let files = |name| anyhow::Ok(std::fs::read_dir(options.programs.peer(name)?)?.flatten());
     let is_library =

@@ -1,4 +1,4 @@
-//! Starts brokers with tiered storage, and prepares the remote records that several measures read.
+//! Starts brokers with tiered storage, and prepares the remote records that several benchmarks read.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl MinioDeployment {
         Ok(Self { cluster, minio, home })
     }
 
-    /// A new process has an empty cache and no freed memory to reuse. Returns its ID.
+    /// Restarts the broker to clear its cache and reset its heap. Returns the new PID.
     pub fn restart(&mut self) -> anyhow::Result<u32> {
         self.cluster.stop()?;
         self.cluster.start(None)?;
@@ -76,7 +76,8 @@ impl History {
         Ok(Self { deployment, partition, local_start, cache_bytes: options.cache_bytes() })
     }
 
-    /// The store's traffic since the previous call. Fails unless it accounts for `bytes_read`.
+    /// The object store traffic since the previous call. Fails if downloads plus the cache size are less than
+    /// `bytes_read`.
     pub fn take_traffic(&self, bytes_read: u64) -> anyhow::Result<Traffic> {
         let traffic @ Traffic { downloaded, .. } = self.deployment.minio.proxy.take_traffic();
         ensure!(

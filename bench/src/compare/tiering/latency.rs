@@ -1,5 +1,5 @@
-//! Compares the producers' latency beside uploads and a historical reader with that of an untiered topic.
-//! The load and the reader's pacing are those of the cold reader in [`crate::strain`].
+//! Compares produce latency on a tiered topic, during uploads and remote reads, with that on an untiered
+//! topic. The produce load and the read rate match the cold read scenario in [`crate::strain`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use crate::compare::store::reader::CheckingReader;
 use crate::compare::store::report::Report;
 use crate::load::MB;
 
-/// Segments are small, so that each partition rolls every few seconds.
+/// The producer's command line. Segments are small, so that each partition rolls every few seconds.
 const LOAD: &str = "pour --rate=20 --partitions=8 --linger=1 --topic-config=segment.bytes=8388608";
 /// Both topics delete their local segments at the same rate.
 const UNTIERED: &str = "--topic-config=retention.bytes=8388608";

@@ -1,4 +1,5 @@
-//! Measures tiered storage (KIP-405). Each result is a ratio from alternating pairs.
+//! Benchmarks tiered storage (KIP-405). Each result is the ratio of a measured run to a baseline run. The two
+//! form a pair, which is repeated `--pairs` times.
 
 mod cpu;
 mod deployment;
@@ -108,11 +109,11 @@ enum Measure {
     Cpu,
 }
 
-/// Runs the measures, writes the results after each, and prints the final table.
+/// Runs the selected benchmarks, writes the results after each, and prints the final table.
 ///
 /// # Errors
 ///
-/// A measure failed. The others still run.
+/// Fails if any benchmark fails, after running the remaining ones.
 pub fn run(mut options: Options) -> anyhow::Result<()> {
     if options.quick {
         (options.pairs, options.seconds, options.warm_up_rounds) = (1, 4, 0);
@@ -127,7 +128,8 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
 }
 
 impl Measure {
-    /// Consecutive measures share one history. The other measures need its ports.
+    /// Consecutive read, latency and memory benchmarks share one broker with tiered data. Any other benchmark
+    /// drops that fixture first, to free its ports.
     fn run(self, options: &Options, shared: &mut Option<History>, report: &mut Report) -> anyhow::Result<()> {
         let history = shared.take().filter(|_| matches!(self, Self::Read | Self::Latency | Self::Memory));
         let measure = match self {

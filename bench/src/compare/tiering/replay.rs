@@ -1,4 +1,5 @@
-//! Measures what the broker downloads for a slow and a fast consumer of many remote partitions.
+//! Measures read amplification: the bytes that the broker downloads for a slow and a fast consumer of many
+//! remote partitions.
 
 use std::time::{Duration, Instant};
 
@@ -100,7 +101,8 @@ fn replay(
     Ok(Replay { consumed_mb, downloaded_mb, seconds })
 }
 
-/// Fetches once and advances the positions. Returns the bytes. A partition that is still loading has none.
+/// Fetches once, advances the positions, and returns the bytes received. A partition that is still loading
+/// returns no records.
 fn poll(connection: &mut Connection, positions: &mut [Position<'_>]) -> anyhow::Result<usize> {
     let topics = positions
         .iter()

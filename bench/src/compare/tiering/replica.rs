@@ -42,7 +42,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 }
 
 fn catch_up(partition: &Partition, follower: &Node) -> anyhow::Result<CatchUp> {
-    // Otherwise this side would wait for the disk to write or discard the other side's files.
+    // Flush the previous measurement's writes and deletions, so that they do not slow down this one.
     rustix::fs::syncfs(std::fs::File::open(follower.home())?)?;
     std::thread::sleep(SETTLE);
 
@@ -57,7 +57,8 @@ fn catch_up(partition: &Partition, follower: &Node) -> anyhow::Result<CatchUp> {
     Ok(CatchUp { seconds, copied_bytes })
 }
 
-/// Waits until their files are gone, so that the deletion does not slow down the next pair.
+/// Removes the follower's replicas and waits until their files are deleted, so that the deletion does not
+/// slow down the next round.
 fn remove_replicas(partitions: [&Partition; 2], follower: &Node) -> anyhow::Result<()> {
     partitions.iter().try_for_each(|partition| partition.reassign(&[1]))?;
     let is_replica = |name: &str| partitions.iter().any(|partition| name.starts_with(&*partition.topic));

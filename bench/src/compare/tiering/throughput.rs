@@ -19,7 +19,7 @@ use crate::usage;
 const RANGE_BYTES: u64 = 4 << 20;
 const MAX_MANIFEST_BYTES: usize = 1 << 20;
 
-/// An object's key and a part of it.
+/// An object key and a byte range.
 type ObjectRange = (String, Range<u64>);
 
 struct ReadPass {

@@ -21,10 +21,10 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
     Ok(())
 }
 
-/// Uses a new broker and an empty store.
+/// Measures the upload rate in MB/s, with a new broker and an empty store.
 fn rate(options: &Options) -> anyhow::Result<f64> {
     let mut deployment = MinioDeployment::start(options, 1)?;
-    // The first upload also waits for the internal topics and the claim.
+    // Warm up: the first upload also waits for the internal topics and the bucket prefix ownership check.
     in_parallel(&deployment.write_segments("first", 1, 2)?, Partition::upload)?;
     let partitions = deployment.write_segments("upload", PARTITIONS, options.upload_mb)?;
 

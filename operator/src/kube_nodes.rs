@@ -112,8 +112,8 @@ impl KubeNodeWatch {
     /// Waits for the first result of the watch. Returns `None` if the operator has no permission to read
     /// nodes.
     pub async fn current(&self) -> Option<KubeNodes> {
-        let mut known = self.0.clone();
-        match known.wait_for(|state| *state != WatchState::Pending).await.as_deref() {
+        let mut receiver = self.0.clone();
+        match receiver.wait_for(|state| *state != WatchState::Pending).await.as_deref() {
             Ok(WatchState::Synced(kube_nodes)) => Some(kube_nodes.clone()),
             _ => None,
         }
@@ -121,9 +121,9 @@ impl KubeNodeWatch {
 
     /// Yields an item for each future change.
     pub fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
-        stream::unfold(self.0.clone(), async |mut watched| {
-            watched.changed().await.ok()?;
-            Some(((), watched))
+        stream::unfold(self.0.clone(), async |mut receiver| {
+            receiver.changed().await.ok()?;
+            Some(((), receiver))
         })
         .boxed()
     }
@@ -243,11 +243,11 @@ mod tests {
         };
 
         assert!(notifies(&|_| KubeNodes::default()), "the initial list");
-        assert!(notifies(&|now| now.with(&node("a", "10.0.0.1"))));
-        assert!(!notifies(&|now| now.with(&node("a", "10.0.0.1"))), "a heartbeat");
-        assert!(notifies(&|now| now.with(&node("a", "10.0.0.2"))));
-        assert!(!notifies(&|now| now.without("b")));
-        assert!(notifies(&|now| now.without("a")));
+        assert!(notifies(&|nodes| nodes.with(&node("a", "10.0.0.1"))));
+        assert!(!notifies(&|nodes| nodes.with(&node("a", "10.0.0.1"))), "a heartbeat");
+        assert!(notifies(&|nodes| nodes.with(&node("a", "10.0.0.2"))));
+        assert!(!notifies(&|nodes| nodes.without("b")));
+        assert!(notifies(&|nodes| nodes.without("a")));
         assert_eq!(
             *sender.borrow(),
             WatchState::Synced(KubeNodes::default().with(&node("a", "10.0.0.2")).without("a"))

@@ -119,11 +119,11 @@ where
 {
     let lease_namespace =
         options.lease_namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
-    let (keeper, leadership) =
+    let (elector, leadership) =
         LeaderElector::new(client.clone(), &lease_namespace, &options.lease_name, &options.identity);
 
     let metrics = Arc::new(Metrics::default());
-    let warm = Arc::new(AtomicBool::new(false));
+    let caches_synced = Arc::new(AtomicBool::new(false));
     let (kube_nodes, node_watch) = kube_nodes::watch(&client, stop.clone());
     let clusters = ClusterStates::default();
     let context = Arc::new(Context {
@@ -147,16 +147,16 @@ where
     });
     let health = Health {
         metrics,
-        warm: Arc::clone(&warm),
+        warm: Arc::clone(&caches_synced),
         leadership: leadership.clone(),
         cluster_label: options.cluster_label,
     };
 
     // Release the Lease last, because this instance may write until the controllers have stopped.
     let controllers_stopped = CancellationToken::new();
-    let lease = tokio::spawn(keeper.run(controllers_stopped.clone()));
+    let lease = tokio::spawn(elector.run(controllers_stopped.clone()));
     let http = tokio::spawn(serve(health, Arc::clone(&context)));
-    let controllers = controllers(&context, options, &leadership, &warm, stop);
+    let controllers = controllers(&context, options, &leadership, &caches_synced, stop);
     tokio::select! {
         biased;
         _ = future::join(controllers, node_watch) => {}
@@ -191,13 +191,13 @@ async fn controllers(
     context: &Arc<Context>,
     options: &Options,
     leadership: &Leadership,
-    warm: &Arc<AtomicBool>,
+    caches_synced: &Arc<AtomicBool>,
     stop: &CancellationToken,
 ) {
     let scopes = scopes(&options.watch_namespaces);
     let client = context.writer.client();
     let mut clusters = Vec::new();
-    let mut runs = Vec::new();
+    let mut cluster_controllers = Vec::new();
     let mut volume_markers = Vec::new();
     for scope in &scopes {
         let namespace = scope.map(str::to_owned);
@@ -210,7 +210,7 @@ async fn controllers(
         let reconcile_all = stream::select(lease_acquisitions(leadership), context.kube_nodes.changes());
         let (store, run) = controller::run(Arc::clone(context), *scope, reconcile_all, stop.clone());
         clusters.push(store);
-        runs.push(run);
+        cluster_controllers.push(run);
     }
     context.metrics.clusters.set_stores(clusters.clone());
 
@@ -220,7 +220,7 @@ async fn controllers(
         clusters.clone(),
         watches,
         leadership.clone(),
-        Arc::clone(warm),
+        Arc::clone(caches_synced),
         stop.clone(),
     );
     let namespaces: Vec<_> = scopes.iter().map(|scope| scope.map(str::to_owned)).collect();
@@ -245,7 +245,7 @@ async fn controllers(
         future::join_all(secrets),
         broker_stats::run(Arc::clone(context), stop.clone()),
         future::join5(
-            future::join_all(runs),
+            future::join_all(cluster_controllers),
             topics,
             disk_monitor,
             future::join_all(volume_markers),
@@ -257,11 +257,11 @@ async fn controllers(
 
 /// The namespaces to watch, deduplicated. If none is given, a single `None` stands for all namespaces.
 fn scopes(namespaces: &[String]) -> Vec<Option<&str>> {
-    let named: BTreeSet<_> =
+    let unique_names: BTreeSet<_> =
         namespaces.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).collect();
-    match named.is_empty() {
+    match unique_names.is_empty() {
         true => vec![None],
-        false => named.into_iter().map(Some).collect(),
+        false => unique_names.into_iter().map(Some).collect(),
     }
 }
 

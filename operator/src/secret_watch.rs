@@ -116,12 +116,12 @@ mod tests {
             respond.send_response(Response::builder().status(code).body(body).unwrap());
         }
 
-        let forgotten = async {
+        let version_dropped = async {
             while is_known() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(10), forgotten).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(10), version_dropped).await.unwrap();
     }
 
     #[test]

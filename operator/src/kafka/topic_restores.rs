@@ -52,9 +52,9 @@ impl TopicRestores {
 
     fn collect(&mut self) {
         self.running.retain(|request, task| {
-            let Some(ended) = task.now_or_never() else { return true };
+            let Some(result) = task.now_or_never() else { return true };
             self.failed.remove(request);
-            match ended.unwrap_or_else(|error| Err(error.to_string())) {
+            match result.unwrap_or_else(|error| Err(error.to_string())) {
                 Ok(restored) => self.restored.push(restored),
                 Err(error) => drop(self.failed.insert(request.clone(), (Instant::now(), error))),
             }

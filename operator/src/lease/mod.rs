@@ -116,8 +116,8 @@ pub struct NotHeld;
 impl Leadership {
     /// Permanent leadership, for tests and standalone tools.
     pub fn always() -> Self {
-        let far = Instant::now() + Duration::from_secs(365 * 24 * 3600);
-        Self(watch::channel(Some(far)).1)
+        let far_future = Instant::now() + Duration::from_secs(365 * 24 * 3600);
+        Self(watch::channel(Some(far_future)).1)
     }
 
     /// Leadership that has already expired.
@@ -191,17 +191,17 @@ impl LeaderElector {
         let (expiry, receiver) = watch::channel(None);
         let api = Api::namespaced(client, namespace);
         let election = Election::new(identity);
-        let keeper =
+        let elector =
             Self { api, name: name.to_owned(), election, expiry, epoch: Instant::now(), written: None };
-        (keeper, Leadership(receiver))
+        (elector, Leadership(receiver))
     }
 
     /// Runs until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            let sent = Instant::now();
+            let sent_at = Instant::now();
             match tokio::time::timeout(RENEW_DEADLINE / 2, self.try_acquire_or_renew()).await {
-                Ok(Ok(true)) => self.set_expiry(Some(sent + RENEW_DEADLINE)),
+                Ok(Ok(true)) => self.set_expiry(Some(sent_at + RENEW_DEADLINE)),
                 Ok(Ok(false)) => self.set_expiry(None),
                 Ok(Err(error)) => {
                     tracing::warn!(
@@ -226,8 +226,8 @@ impl LeaderElector {
     }
 
     fn set_expiry(&self, until: Option<Instant>) {
-        let held = self.expiry.borrow().is_some();
-        if held != until.is_some() {
+        let was_leader = self.expiry.borrow().is_some();
+        if was_leader != until.is_some() {
             tracing::info!(
                 lease = self.name,
                 is_leader = until.is_some(),
@@ -257,14 +257,14 @@ impl LeaderElector {
     /// Writes the Lease, unless another instance holds it. Returns whether it was written.
     async fn claim(&mut self, lease: Option<Lease>) -> Result<bool, kube::Error> {
         let action = self.election.next_action(lease.as_ref(), self.epoch.elapsed());
-        let claim = self.election.claim(lease, &self.name, crate::clock::now());
-        let written = match action {
+        let desired = self.election.claim(lease, &self.name, crate::clock::now());
+        let result = match action {
             LeaseAction::Wait => return Ok(false),
-            LeaseAction::Create => self.api.create(&PostParams::default(), &claim).await,
-            LeaseAction::Write => self.api.replace(&self.name, &PostParams::default(), &claim).await,
+            LeaseAction::Create => self.api.create(&PostParams::default(), &desired).await,
+            LeaseAction::Write => self.api.replace(&self.name, &PostParams::default(), &desired).await,
         };
 
-        match written {
+        match result {
             Ok(lease) => {
                 self.written = Some(lease);
                 Ok(true)
@@ -279,9 +279,9 @@ impl LeaderElector {
     }
 
     async fn release(self) {
-        let held = self.expiry.borrow().is_some();
+        let was_leader = self.expiry.borrow().is_some();
         self.expiry.send_replace(None);
-        if !held {
+        if !was_leader {
             return;
         }
 

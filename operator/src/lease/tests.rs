@@ -128,10 +128,10 @@ impl Server {
         let server = self.clone();
         let reachable = Arc::clone(reachable);
         tokio::spawn(async move {
-            let mut lost = Vec::new();
+            let mut pending_responses = Vec::new();
             while let Some((request, respond)) = handle.next_request().await {
                 if !reachable.load(Ordering::SeqCst) {
-                    lost.push(respond);
+                    pending_responses.push(respond);
                     continue;
                 }
                 let (parts, body) = request.into_parts();
@@ -141,8 +141,8 @@ impl Server {
             }
         });
 
-        let (keeper, leadership) = LeaderElector::new(Client::new(service, "x"), "x", "x", identity);
-        tokio::spawn(keeper.run(CancellationToken::new()));
+        let (elector, leadership) = LeaderElector::new(Client::new(service, "x"), "x", "x", identity);
+        tokio::spawn(elector.run(CancellationToken::new()));
         leadership
     }
 }

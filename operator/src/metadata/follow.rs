@@ -26,14 +26,14 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
     let new_observer = || Observer::new(cluster.id.as_str().into(), MAX_WAIT_MS);
     let mut observer = new_observer();
     let limit = MemoryUsage::now().limit;
-    let mut route = ControllerSelector::default();
+    let mut selector = ControllerSelector::default();
     let mut connection = None;
     let mut is_followed = false;
     let mut logged_at = Instant::now();
 
     loop {
         let controllers = cluster.controllers();
-        let Some(target) = route.next(&controllers).map(str::to_owned) else { return };
+        let Some(target) = selector.next(&controllers).map(str::to_owned) else { return };
         cluster.count_fetch();
         let outcome = match fetch(&mut connection, &target, &cluster.security, &observer.request()).await {
             Ok(response) => observer.receive(response).map_err(|error| error.to_string()),
@@ -46,9 +46,9 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
             continue;
         }
 
-        let pause = match outcome {
+        let backoff = match outcome {
             Ok(FetchOutcome::CaughtUp) => {
-                route.succeeded();
+                selector.succeeded();
                 cluster.confirm(&observer, &target);
                 if !std::mem::replace(&mut is_followed, true) {
                     tracing::info!(
@@ -60,11 +60,11 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
                 Duration::ZERO
             }
             Ok(FetchOutcome::Behind) => {
-                route.succeeded();
+                selector.succeeded();
                 Duration::ZERO
             }
-            Ok(FetchOutcome::NotLeader(Some((host, port)))) => route.redirected(address(&host, port)),
-            Ok(FetchOutcome::NotLeader(None)) => route.failed(),
+            Ok(FetchOutcome::NotLeader(Some((host, port)))) => selector.redirected(address(&host, port)),
+            Ok(FetchOutcome::NotLeader(None)) => selector.failed(),
             Err(error) => {
                 if is_followed || logged_at.elapsed() >= LOG_INTERVAL {
                     logged_at = Instant::now();
@@ -76,15 +76,15 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
                         "failed to fetch the cluster's metadata log; will retry"
                     );
                 }
-                route.failed()
+                selector.failed()
             }
         };
 
-        if !pause.is_zero() {
+        if !backoff.is_zero() {
             if std::mem::replace(&mut is_followed, false) {
                 cluster.on_leader_lost();
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(backoff).await;
         }
     }
 }

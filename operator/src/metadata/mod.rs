@@ -107,8 +107,8 @@ impl Metadata {
         }
 
         let mut clusters = self.clusters.lock();
-        if let Some(known) = clusters.get(key).filter(|known| known.cluster.id == id) {
-            *known.cluster.controllers.lock() = controllers;
+        if let Some(follower) = clusters.get(key).filter(|follower| follower.cluster.id == id) {
+            *follower.cluster.controllers.lock() = controllers;
             return;
         }
 
@@ -150,22 +150,29 @@ impl Metadata {
     /// The cluster's metadata image. `None` if it is unknown or stale.
     pub fn image(&self, key: &ClusterKey) -> Option<Arc<MetadataImage>> {
         let clusters = self.clusters.lock();
-        let known = clusters.get(key)?.cluster.confirmed.lock();
-        known.as_ref().filter(|known| known.is_fresh(Instant::now())).map(|known| Arc::clone(&known.image))
+        let confirmed = clusters.get(key)?.cluster.confirmed.lock();
+        confirmed
+            .as_ref()
+            .filter(|confirmed| confirmed.is_fresh(Instant::now()))
+            .map(|confirmed| Arc::clone(&confirmed.image))
     }
 
     /// The address (`host:port`) of the controller that last confirmed the metadata, unless that is stale.
     pub fn active_controller(&self, key: &ClusterKey) -> Option<String> {
         let clusters = self.clusters.lock();
-        let known = clusters.get(key)?.cluster.confirmed.lock();
-        known.as_ref().filter(|known| known.is_fresh(Instant::now())).map(|known| known.leader.clone())
+        let confirmed = clusters.get(key)?.cluster.confirmed.lock();
+        confirmed
+            .as_ref()
+            .filter(|confirmed| confirmed.is_fresh(Instant::now()))
+            .map(|confirmed| confirmed.leader.clone())
     }
 
     /// The IDs of the voters, unless the metadata is stale.
     pub fn voters(&self, key: &ClusterKey) -> Option<Vec<i32>> {
         let clusters = self.clusters.lock();
-        let known = clusters.get(key)?.cluster.confirmed.lock();
-        let voters = known.as_ref().filter(|known| known.is_fresh(Instant::now()))?.voters.as_ref()?;
+        let confirmed = clusters.get(key)?.cluster.confirmed.lock();
+        let voters =
+            confirmed.as_ref().filter(|confirmed| confirmed.is_fresh(Instant::now()))?.voters.as_ref()?;
         Some(voters.iter().map(|voter| voter.id).collect())
     }
 
@@ -199,23 +206,23 @@ impl Metadata {
     pub(crate) fn set_image(&self, key: &ClusterKey, image: MetadataImage) {
         self.follow(key, "id", vec!["127.0.0.1:1".to_owned()], ConnectionSecurity::default());
         let clusters = self.clusters.lock();
-        let known = ConfirmedImage {
+        let confirmed = ConfirmedImage {
             image: Arc::new(image),
             voters: None,
             leader: String::new(),
             at: Instant::now(),
         };
-        clusters.values().for_each(|follower| *follower.cluster.confirmed.lock() = Some(known.clone()));
+        clusters.values().for_each(|follower| *follower.cluster.confirmed.lock() = Some(confirmed.clone()));
         self.image_confirmed.notify_waiters();
     }
 
     /// Sets the metadata of one cluster as confirmed by `leader`, without connecting to it.
     pub(crate) fn set_image_from(&self, key: &ClusterKey, image: MetadataImage, leader: String) {
         self.follow(key, "id", vec![leader.clone()], ConnectionSecurity::default());
-        let followed = &self.clusters.lock()[key];
-        followed.task.abort();
-        let known = ConfirmedImage { image: Arc::new(image), voters: None, leader, at: Instant::now() };
-        *followed.cluster.confirmed.lock() = Some(known);
+        let follower = &self.clusters.lock()[key];
+        follower.task.abort();
+        let confirmed = ConfirmedImage { image: Arc::new(image), voters: None, leader, at: Instant::now() };
+        *follower.cluster.confirmed.lock() = Some(confirmed);
     }
 }
 
@@ -264,10 +271,10 @@ impl Cluster {
         let at = Instant::now();
         self.is_too_large.store(false, Ordering::Relaxed);
 
-        let mut known = self.confirmed.lock();
-        let debounce = match &*known {
-            Some(known) if known.is_fresh(at) && known.voters.as_ref() == voters => {
-                reconcile_delay(&known.image, image)
+        let mut confirmed = self.confirmed.lock();
+        let debounce = match &*confirmed {
+            Some(confirmed) if confirmed.is_fresh(at) && confirmed.voters.as_ref() == voters => {
+                reconcile_delay(&confirmed.image, image)
             }
             _ => Some(DEBOUNCE),
         };
@@ -277,8 +284,9 @@ impl Cluster {
         self.metrics.metadata.confirmed(&labels(&self.key), image.offset(), counts);
 
         let leader = leader.to_owned();
-        *known = Some(ConfirmedImage { image: Arc::new(image.clone()), voters: voters.cloned(), leader, at });
-        drop(known);
+        *confirmed =
+            Some(ConfirmedImage { image: Arc::new(image.clone()), voters: voters.cloned(), leader, at });
+        drop(confirmed);
 
         self.image_confirmed.notify_waiters();
         if let Some(delay) = debounce {
@@ -336,8 +344,8 @@ fn non_topic_configs(
 /// Whether the leaders or replicas of an existing topic have changed.
 fn has_changed_partitions(before: &MetadataImage, after: &MetadataImage) -> bool {
     let has_changed = |topic: &Arc<TopicImage>| {
-        let known = before.topics.by_name(&topic.name).filter(|known| !Arc::ptr_eq(known, topic));
-        known.is_some_and(|known| known != topic)
+        let previous = before.topics.by_name(&topic.name).filter(|previous| !Arc::ptr_eq(previous, topic));
+        previous.is_some_and(|previous| previous != topic)
     };
     after.topics.iter().any(has_changed)
 }

@@ -60,46 +60,46 @@ mod tests {
 
     #[test]
     fn tries_controllers_round_robin_with_backoff() {
-        let mut route = ControllerSelector::default();
+        let mut selector = ControllerSelector::default();
         let mut targets = Vec::new();
-        let pauses: Vec<_> = (0..9)
+        let delays: Vec<_> = (0..9)
             .map(|_| {
-                targets.push(route.next(&controllers()).unwrap().to_owned());
-                route.failed()
+                targets.push(selector.next(&controllers()).unwrap().to_owned());
+                selector.failed()
             })
             .collect();
 
         assert_eq!(targets[..4], ["a", "b", "c", "a"]);
-        assert!(pauses.is_sorted());
-        assert_eq!((pauses[0], pauses[8]), (INITIAL_BACKOFF, MAX_BACKOFF));
-        assert_eq!(route.next(&[]), None);
+        assert!(delays.is_sorted());
+        assert_eq!((delays[0], delays[8]), (INITIAL_BACKOFF, MAX_BACKOFF));
+        assert_eq!(selector.next(&[]), None);
     }
 
     #[test]
     fn follows_a_redirect_immediately_and_drops_a_failed_leader() {
-        let mut route = ControllerSelector::default();
-        assert_eq!(route.redirected("c".to_owned()), Duration::ZERO);
-        assert_eq!(route.next(&controllers()), Some("c"));
+        let mut selector = ControllerSelector::default();
+        assert_eq!(selector.redirected("c".to_owned()), Duration::ZERO);
+        assert_eq!(selector.next(&controllers()), Some("c"));
 
-        route.succeeded();
-        assert_eq!(route.failed(), INITIAL_BACKOFF);
-        assert_eq!(route.next(&controllers()), Some("a"));
+        selector.succeeded();
+        assert_eq!(selector.failed(), INITIAL_BACKOFF);
+        assert_eq!(selector.next(&controllers()), Some("a"));
     }
 
     #[test]
     fn tries_another_controller_after_a_redirect_to_an_unreachable_leader() {
-        let mut route = ControllerSelector::default();
+        let mut selector = ControllerSelector::default();
         for expected in ["b", "c", "a"] {
-            route.redirected("unreachable".to_owned());
-            route.failed();
-            assert_eq!(route.next(&controllers()), Some(expected));
+            selector.redirected("unreachable".to_owned());
+            selector.failed();
+            assert_eq!(selector.next(&controllers()), Some(expected));
         }
     }
 
     #[test]
     fn backs_off_in_a_redirect_loop() {
-        let mut route = ControllerSelector::default();
-        let pauses: Vec<_> = (0..5).map(|_| route.redirected("b".to_owned())).collect();
-        assert!(pauses[2] > Duration::ZERO && pauses.is_sorted());
+        let mut selector = ControllerSelector::default();
+        let delays: Vec<_> = (0..5).map(|_| selector.redirected("b".to_owned())).collect();
+        assert!(delays[2] > Duration::ZERO && delays.is_sorted());
     }
 }

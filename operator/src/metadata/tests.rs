@@ -66,28 +66,28 @@ impl Fixture {
 #[tokio::test(start_paused = true)]
 async fn debounces_changes_and_ignores_no_op_records() {
     let mut fixture = Fixture::new();
-    let mut ours = Box::pin(fixture.metadata.changes(Some("shop")));
-    let mut others = Box::pin(fixture.metadata.changes(Some("elsewhere")));
+    let mut same_namespace = Box::pin(fixture.metadata.changes(Some("shop")));
+    let mut other_namespace = Box::pin(fixture.metadata.changes(Some("elsewhere")));
     let mut all = Box::pin(fixture.metadata.changes(None));
 
     fixture.create_topic("a");
     fixture.create_topic("b");
-    assert_eq!(ours.next().await, Some(key()));
+    assert_eq!(same_namespace.next().await, Some(key()));
     assert_eq!(all.next().await, Some(key()));
 
     let started = Instant::now();
     fixture.create_topic("c");
-    assert_eq!(ours.next().await, Some(key()));
+    assert_eq!(same_namespace.next().await, Some(key()));
     assert!(started.elapsed() >= TOPICS_DEBOUNCE, "a new topic can wait");
 
     fixture.commit(RegisterBrokerRecord::default());
-    assert_eq!(ours.next().await, Some(key()));
-    assert!(started.elapsed() < TOPICS_DEBOUNCE + DEBOUNCE * 2, "a new broker cannot");
+    assert_eq!(same_namespace.next().await, Some(key()));
+    assert!(started.elapsed() < TOPICS_DEBOUNCE + DEBOUNCE * 2, "a new broker is urgent");
 
     fixture.commit(NoOpRecord::default());
     tokio::time::sleep(DEBOUNCE * 2).await;
-    assert_eq!(ours.next().now_or_never(), None);
-    assert_eq!(others.next().now_or_never(), None);
+    assert_eq!(same_namespace.next().now_or_never(), None);
+    assert_eq!(other_namespace.next().now_or_never(), None);
     assert_eq!(fixture.metadata.image(&key()).map(|image| image.offset()), Some(4));
 }
 
@@ -143,9 +143,9 @@ async fn a_cluster_over_the_memory_budget_is_dropped_until_it_fits() {
         fixture.create_topic(name);
     }
 
-    let gives_up = |limit| fixture.cluster().give_up_if_too_large(&fixture.observer, limit);
-    assert!(!gives_up(None) && !gives_up(Some(6_000)) && fixture.metadata.image(&key()).is_some());
-    assert!(gives_up(Some(4_000)));
+    let is_discarded = |limit| fixture.cluster().give_up_if_too_large(&fixture.observer, limit);
+    assert!(!is_discarded(None) && !is_discarded(Some(6_000)) && fixture.metadata.image(&key()).is_some());
+    assert!(is_discarded(Some(4_000)));
     assert!(fixture.metadata.is_too_large(&key()) && fixture.metadata.image(&key()).is_none());
 
     fixture.commit(NoOpRecord::default());

@@ -106,7 +106,11 @@ pub fn is_designated(annotations: &BTreeMap<String, String>, resource: &str) -> 
 /// # Errors
 /// The owner is missing or ambiguous.
 pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) -> Result<usize, NoOwner> {
-    let oldest = claimants.iter().enumerate().min_by_key(|(_, it)| (it.created, it.resource)).map(|it| it.0);
+    let oldest = claimants
+        .iter()
+        .enumerate()
+        .min_by_key(|(_, claimant)| (claimant.created, claimant.resource))
+        .map(|entry| entry.0);
     if let Some(index) = oldest.filter(|_| Bug::OwnerChosenByAge.is_injected()) {
         return Ok(index);
     }
@@ -146,7 +150,7 @@ fn only(claimants: &[Claimant<'_>], is_match: impl Fn(&Claimant<'_>) -> bool) ->
 }
 
 fn undecided(claimants: &[Claimant<'_>]) -> NoOwner {
-    let mut names: Vec<_> = claimants.iter().map(|it| it.resource).collect();
+    let mut names: Vec<_> = claimants.iter().map(|claimant| claimant.resource).collect();
     names.sort_unstable();
     NoOwner::Undecided(names.into_iter().take(MAX_LISTED).map(str::to_owned).collect())
 }

@@ -91,7 +91,7 @@ impl OwnerRecords {
     /// name, except during a rename.
     pub fn confirm(&mut self, name: &str, owner: &str, is_contested: bool) {
         let mut successors = self.stored_successors.get(name).into_iter().flatten();
-        let is_renamed = successors.any(|it| it.split('@').next() == Some(owner));
+        let is_renamed = successors.any(|successor| successor.split('@').next() == Some(owner));
 
         if is_renamed && !is_contested {
             self.forgotten.insert(name.to_owned());
@@ -139,14 +139,14 @@ impl OwnerRecords {
         let names: BTreeSet<_> = self.confirmed.keys().chain(&self.forgotten).collect();
         let mut changes = Vec::new();
         for name in names {
-            for (prefix, stored, confirmed) in tables {
+            for (prefix, stored, desired_by_name) in tables {
                 let stored = stored.get(name).map(Vec::as_slice).unwrap_or_default();
-                let wanted = confirmed.get(name);
+                let desired = desired_by_name.get(name);
 
-                let added = wanted.filter(|it| !stored.contains(*it));
-                changes.extend(added.map(|it| self.change(prefix, name, it, Some(VALUE))));
-                let removed = stored.iter().filter(|it| Some(*it) != wanted);
-                changes.extend(removed.map(|it| self.change(prefix, name, it, None)));
+                let added = desired.filter(|resource| !stored.contains(*resource));
+                changes.extend(added.map(|resource| self.change(prefix, name, resource, Some(VALUE))));
+                let removed = stored.iter().filter(|resource| Some(*resource) != desired);
+                changes.extend(removed.map(|resource| self.change(prefix, name, resource, None)));
             }
         }
         changes
@@ -156,10 +156,10 @@ impl OwnerRecords {
         &self,
         prefix: &str,
         name: &str,
-        holder: &str,
+        owner: &str,
         value: Option<&str>,
     ) -> (ConfigResource, Vec<ConfigChange>) {
-        let group = format!("{prefix}{}:{holder}:{name}", self.kind.as_str());
+        let group = format!("{prefix}{}:{owner}:{name}", self.kind.as_str());
         let resource = ConfigResource { resource_type: resource_type::GROUP, name: group.into() };
         (resource, vec![(PROPERTY.to_owned(), value.map(str::to_owned))])
     }

@@ -8,14 +8,14 @@ const OLD: Claimant<'static> =
 const NEW: Claimant<'static> = Claimant { resource: "new", created: 2, ..OLD };
 
 #[test]
-fn age_decides_only_about_a_name_that_does_not_exist() {
+fn oldest_resource_wins_only_if_the_name_is_unused_in_kafka() {
     assert_eq!(choose(&[NEW, OLD], None, false), Ok(1));
     assert_eq!(choose(&[OLD, NEW], None, true), Err(NoOwner::Undecided(vec!["new".into(), "old".into()])));
     assert_eq!(choose(&[NEW], None, true), Ok(0));
 }
 
 #[test]
-fn the_record_comes_before_the_status_and_the_status_before_the_annotation() {
+fn precedence_is_stored_owner_then_status_then_annotation() {
     let designated = Claimant { is_designated: true, ..NEW };
     let in_effect = Claimant { is_in_effect: true, ..OLD };
 
@@ -26,7 +26,7 @@ fn the_record_comes_before_the_status_and_the_status_before_the_annotation() {
 }
 
 #[test]
-fn only_a_designated_resource_replaces_a_missing_owner() {
+fn only_an_annotated_resource_replaces_a_missing_owner() {
     let in_effect = Claimant { is_in_effect: true, ..OLD };
 
     assert_eq!(choose(&[in_effect], Some("gone"), true), Err(NoOwner::Reserved("gone".into())));
@@ -35,7 +35,7 @@ fn only_a_designated_resource_replaces_a_missing_owner() {
 }
 
 #[test]
-fn a_record_is_written_once_replaced_and_removed() {
+fn owner_record_is_written_once_then_replaced_and_removed() {
     let mut image = MetadataImage::default();
     let mut reconcile = |owner: Option<&str>, is_contested: bool, exists: bool| {
         let mut records = OwnerRecords::read(OwnedKind::User, &image);

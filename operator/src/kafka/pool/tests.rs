@@ -94,8 +94,8 @@ async fn configs_returns_only_topic_overrides() {
     let (address, _) = broker(4, handler).await;
     let admin = Pool::new(Leadership::always(), Arc::new(Metrics::default())).admin(&key(), &address);
 
-    let found = admin.configs(&topic(), None).await.unwrap();
-    assert_eq!(found[&topic()[0]].keys().collect::<Vec<_>>(), ["retention.ms"]);
+    let overrides = admin.configs(&topic(), None).await.unwrap();
+    assert_eq!(overrides[&topic()[0]].keys().collect::<Vec<_>>(), ["retention.ms"]);
 
     let keys = admin.broker_config_types(0).await.unwrap();
     assert_eq!((keys["retention.ms"], keys["preallocate"]), (ConfigKind::Long, ConfigKind::Boolean));
@@ -147,11 +147,15 @@ async fn describes_the_quorum_and_voter_changes_are_idempotent() {
     .await;
     let admin = Pool::new(Leadership::always(), Arc::new(Metrics::default())).admin(&key(), &address);
 
-    let found = admin.quorum().await.unwrap();
-    assert_eq!(found.leader, Some(2));
-    assert_eq!(found.voters.iter().map(|v| v.id).collect::<Vec<_>>(), [1, 2]);
+    let description = admin.quorum().await.unwrap();
+    assert_eq!(description.leader, Some(2));
+    assert_eq!(description.voters.iter().map(|v| v.id).collect::<Vec<_>>(), [1, 2]);
     assert_eq!(
-        (found.observers[0].id, found.observers[0].caught_up_ms, found.observers[0].fetched_ms),
+        (
+            description.observers[0].id,
+            description.observers[0].caught_up_ms,
+            description.observers[0].fetched_ms
+        ),
         (3, 5, 7)
     );
 

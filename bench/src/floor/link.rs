@@ -107,11 +107,11 @@ impl Link {
             }
 
             let mut reader = self.tls.reader();
-            let plain = reader.fill_buf()?;
-            let wanted = plain.get(..length - self.frame.len()).unwrap_or(plain);
-            let count = wanted.len();
+            let plaintext = reader.fill_buf()?;
+            let chunk = plaintext.get(..length - self.frame.len()).unwrap_or(plaintext);
+            let count = chunk.len();
             ensure!(count > 0, "the peer closed the connection");
-            self.frame.extend_from_slice(wanted);
+            self.frame.extend_from_slice(chunk);
             reader.consume(count);
         }
         Ok(())

@@ -41,14 +41,14 @@ pub(super) fn serve(node: &Node, socket: TcpStream) -> anyhow::Result<()> {
         reader: node.options.reader.as_ref().map(peer),
     };
 
-    let mut group = 0;
+    let mut pending_requests = 0;
     while let Some(frame) = session.client.receive()? {
         session.handle(&frame)?;
-        group += 1;
+        pending_requests += 1;
         // Replicate pipelined requests in one round trip, as a real follower's fetch would.
-        if session.copies.is_empty() || group == MAX_GROUP || !session.client.has_input()? {
+        if session.copies.is_empty() || pending_requests == MAX_GROUP || !session.client.has_input()? {
             session.commit()?;
-            group = 0;
+            pending_requests = 0;
         }
     }
 

@@ -99,7 +99,7 @@ fn a_bad_crc_is_neither_acknowledged_nor_stored() {
 }
 
 #[test]
-fn a_batch_that_a_copy_rejects_is_not_acknowledged() {
+fn a_batch_that_a_follower_rejects_is_not_acknowledged() {
     assert!(Fixture::start("rejected", [1, 1, 0, 1]).produce(&batch(), 1).is_err());
 }
 
@@ -111,7 +111,7 @@ fn a_client_needs_a_certificate() {
 }
 
 #[test]
-fn retention_keeps_at_least_its_bytes_and_the_active_segment() {
+fn retention_keeps_retention_bytes_and_the_active_segment() {
     let scratch = scratch("retention");
     let store = Store::create(scratch.path(), 1, 25).unwrap();
     (0..5).for_each(|_| store.append(0, &[0; 10]).unwrap());

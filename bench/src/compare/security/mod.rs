@@ -69,13 +69,13 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         &mut table,
     )?;
 
-    if let Some(before) = &options.before {
-        let programs = BrokerOptions { ottla: Some(before.clone()), ..options.programs.clone() };
-        let before = Server::unsecured(&Options { programs, ..options.clone() }, 1)?;
+    if let Some(earlier_build) = &options.before {
+        let broker_options = BrokerOptions { ottla: Some(earlier_build.clone()), ..options.programs.clone() };
+        let earlier_build = Server::unsecured(&Options { programs: broker_options, ..options.clone() }, 1)?;
         compare_concurrently(
             "plain text, this build / before",
             (Server::unsecured(options, 0)?, Listener::Plain),
-            before,
+            earlier_build,
             options,
             &mut table,
         )?;
@@ -101,8 +101,8 @@ fn compare_tls(options: &Options, table: &mut Table) -> anyhow::Result<()> {
         };
 
         let steady = run_both("pour", RATE)?;
-        let peak = run_both("flood", 0)?.map(|phase| phase.outcome.rate);
-        let small = run_both(SMALL_FLOOD, 0)?.map(|phase| phase.outcome.rate);
+        let peak = run_both("flood", 0)?.map(|result| result.outcome.rate);
+        let small = run_both(SMALL_FLOOD, 0)?.map(|result| result.outcome.rate);
         table.record_fixed_rate("TLS, Ottla / Apache", &steady);
         table.record("TLS, Ottla / Apache: peak, MB/s", peak);
         table.record("TLS, Ottla / Apache: peak in batches of 16 KiB, MB/s", small);
@@ -122,15 +122,15 @@ fn compare_tls(options: &Options, table: &mut Table) -> anyhow::Result<()> {
 /// more than the few percent being measured.
 fn compare_concurrently(
     title: &str,
-    (mut one, listener): (Server, Listener),
-    mut other: Server,
+    (mut measured_server, listener): (Server, Listener),
+    mut baseline_server: Server,
     options: &Options,
     table: &mut Table,
 ) -> anyhow::Result<()> {
     let mut run_both = |load, rate| {
         std::thread::scope(|scope| -> anyhow::Result<[LoadRun; 2]> {
-            let first = scope.spawn(|| one.run_load(load, listener, rate, options.seconds));
-            let second = other.run_load(load, Listener::Plain, rate, options.seconds)?;
+            let first = scope.spawn(|| measured_server.run_load(load, listener, rate, options.seconds));
+            let second = baseline_server.run_load(load, Listener::Plain, rate, options.seconds)?;
             Ok([first.join().map_err(|_| anyhow::anyhow!("a load's thread panicked"))??, second])
         })
     };
@@ -143,7 +143,7 @@ fn compare_concurrently(
     for _ in (0..options.rounds).filter(|_| listener == Listener::Plain) {
         table.record(
             &format!("{title}: peak on a shared CPU, MB/s"),
-            run_both("flood", 0)?.map(|phase| phase.outcome.rate),
+            run_both("flood", 0)?.map(|result| result.outcome.rate),
         );
     }
     Ok(())
@@ -161,13 +161,13 @@ impl Table {
         }
     }
 
-    fn record_fixed_rate(&mut self, title: &str, phases: &[LoadRun; 2]) {
-        self.record(&format!("{title}: CPU-s per GiB"), phases.each_ref().map(LoadRun::cpu_per_gib));
+    fn record_fixed_rate(&mut self, title: &str, runs: &[LoadRun; 2]) {
+        self.record(&format!("{title}: CPU-s per GiB"), runs.each_ref().map(LoadRun::cpu_per_gib));
         self.record(
             &format!("{title}: p99, ms"),
-            phases.each_ref().map(|phase| phase.outcome.latency.p99_ms),
+            runs.each_ref().map(|result| result.outcome.latency.p99_ms),
         );
-        self.record(&format!("{title}: RSS, MB"), phases.each_ref().map(|phase| phase.resident as f64 / 1e6));
+        self.record(&format!("{title}: RSS, MB"), runs.each_ref().map(|result| result.resident as f64 / 1e6));
     }
 
     fn to_markdown(&self) -> String {

@@ -106,8 +106,9 @@ impl Server {
             std::path::absolute(&options.tmpfs)?.join(format!("ottla-bench-{}-{slot}", std::process::id()));
         std::fs::create_dir_all(&home)?;
 
-        let programs = BrokerOptions { port, ..options.programs.clone() };
-        let mut cluster = Cluster::format(kind, &home, &programs, 1, &[&common, extra_properties].concat())?;
+        let broker_options = BrokerOptions { port, ..options.programs.clone() };
+        let mut cluster =
+            Cluster::format(kind, &home, &broker_options, 1, &[&common, extra_properties].concat())?;
         cluster.start(Some(BROKER_CPU))?;
         Ok(Self { cluster, home })
     }
@@ -197,10 +198,10 @@ impl Server {
         arguments.extend(TMPFS_TOPIC_CONFIGS.map(|config| format!("--topic-config={config}")));
         arguments.extend(settings.iter().map(|(key, value)| format!("--client={key}={value}")));
 
-        let phase =
+        let load_run =
             LoadRun::run(&mut self.cluster, &arguments, Some(GENERATOR_CPU), &self.home, seconds + 120.0)?;
-        anyhow::ensure!(phase.outcome.failed == 0, "{} records have failed", phase.outcome.failed);
-        Ok(phase)
+        anyhow::ensure!(load_run.outcome.failed == 0, "{} records have failed", load_run.outcome.failed);
+        Ok(load_run)
     }
 
     /// Returns the seconds until all clients have completed the TLS handshake and fetched metadata. They all

@@ -28,7 +28,7 @@ pub(crate) struct Minio {
 }
 
 impl Minio {
-    pub fn start(programs: &BrokerOptions, home: Scratch, priority: Priority) -> anyhow::Result<Self> {
+    pub fn start(broker_options: &BrokerOptions, home: Scratch, priority: Priority) -> anyhow::Result<Self> {
         std::fs::create_dir_all(home.path().join("data").join(BUCKET))?;
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let proxy = DelayProxy::start(address, priority)?;
@@ -40,7 +40,7 @@ impl Minio {
             Priority::Idle => ["chrt", "--idle", "0"],
         };
         let process = child_command(&wrapper.map(str::to_owned), None)?
-            .arg(programs.peer("minio/bin/minio")?)
+            .arg(broker_options.peer("minio/bin/minio")?)
             .args(["server", &home.file("data"), "--address", &address.to_string()])
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())

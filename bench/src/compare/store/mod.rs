@@ -19,10 +19,13 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Polls until `condition` returns true. The poll interval is 2% of the elapsed time and at least 5 ms, which
 /// bounds both the timing error and the load on the broker.
-pub(super) fn wait_for(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+pub(super) fn wait_for(
+    description: &str,
+    mut condition: impl FnMut() -> anyhow::Result<bool>,
+) -> anyhow::Result<()> {
     let start = Instant::now();
-    while !holds().with_context(|| format!("waiting for {what}"))? {
-        ensure!(start.elapsed() < STEP_TIMEOUT, "timed out waiting for {what}");
+    while !condition().with_context(|| format!("waiting for {description}"))? {
+        ensure!(start.elapsed() < STEP_TIMEOUT, "timed out waiting for {description}");
         std::thread::sleep((start.elapsed() / 50).max(Duration::from_millis(5)));
     }
     Ok(())
@@ -36,8 +39,8 @@ pub(super) fn wait_for_brokers(cluster: &mut Cluster) -> anyhow::Result<()> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     wait_for("the brokers", || {
         let nodes = cluster.pids()?.len();
-        let response =
-            Connection::open(cluster.first_address()?, "bench").and_then(|mut it| it.call(&request, 9));
+        let response = Connection::open(cluster.first_address()?, "bench")
+            .and_then(|mut connection| connection.call(&request, 9));
         Ok(response.is_ok_and(|metadata| metadata.brokers.len() == nodes))
     })
 }

@@ -93,16 +93,16 @@ impl Partition {
 
     /// Enables tiering and waits until all closed segments are uploaded. Returns their size in bytes.
     pub fn upload(&self) -> anyhow::Result<u64> {
-        let mut closed = segments(&self.directory)?;
+        let mut closed_segments = segments(&self.directory)?;
         let mut connection = self.connect()?;
-        let (active, _) = closed.pop_last().context("the log has no segments")?;
+        let (active_base_offset, _) = closed_segments.pop_last().context("the log has no segments")?;
 
         self.configure("remote.storage.enable", "true")?;
         wait_for("the uploads", || {
             std::thread::sleep(UPLOAD_POLL);
-            Ok(self.offset(&mut connection, LATEST_TIERED)? == Some(active - 1))
+            Ok(self.offset(&mut connection, LATEST_TIERED)? == Some(active_base_offset - 1))
         })?;
-        Ok(closed.values().sum())
+        Ok(closed_segments.values().sum())
     }
 
     /// Sets the local retention and waits until it is applied. Returns the first offset on the disk.

@@ -81,18 +81,18 @@ impl Drop for DelayProxy {
 
 fn serve(client: &TcpStream, server: SocketAddr, state: &Mutex<ProxyState>) -> io::Result<()> {
     let server = TcpStream::connect(server)?;
-    let is_answered = AtomicBool::new(true);
+    let response_seen = AtomicBool::new(true);
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     std::thread::scope(|scope| {
         scope.spawn(|| {
             forward(&server, client, |bytes| {
                 state.lock().traffic.downloaded += bytes.len() as u64;
-                is_answered.store(true, Ordering::SeqCst);
+                response_seen.store(true, Ordering::SeqCst);
             });
         });
         forward(client, &server, |bytes| {
-            if is_answered.swap(false, Ordering::SeqCst) {
+            if response_seen.swap(false, Ordering::SeqCst) {
                 let delay = state.lock().delay;
                 std::thread::sleep(delay);
                 let traffic = &mut state.lock().traffic;

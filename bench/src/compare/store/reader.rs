@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_repeats_and_changes_fail_and_a_partial_batch_is_not_counted() {
+    fn rejects_missing_duplicate_and_corrupt_batches_and_ignores_a_partial_one() {
         let after_first =
             |next| BatchCheck::default().advance([batch(0, "a"), next].concat().into(), &mut 0).ok();
         let size = batch(0, "a").len();

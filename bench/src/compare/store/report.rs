@@ -103,8 +103,8 @@ impl Report {
 
 fn ratio_spread(mut ratios: Vec<f64>) -> Option<String> {
     ratios.sort_by(f64::total_cmp);
-    let [median, least, most] = [median(&ratios)?, *ratios.first()?, *ratios.last()?].map(format_ratio);
-    Some(format!("{median} ({least}–{most})"))
+    let [median, min, max] = [median(&ratios)?, *ratios.first()?, *ratios.last()?].map(format_ratio);
+    Some(format!("{median} ({min}–{max})"))
 }
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratios_are_taken_within_pairs() {
+    fn ratios_are_computed_per_pair_before_the_median() {
         let mut report = Report::default();
         for pair in [[1.0, 2.0], [2.0, 8.0], [3.0, 3.0]] {
             report.pair("time", pair);

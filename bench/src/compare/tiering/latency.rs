@@ -22,28 +22,28 @@ const TIERED: &str = "--topic-config=local.retention.bytes=8388608 --topic-confi
 const RAMP_SECONDS: u32 = 2;
 const COLD_FETCH_BYTES: i32 = 4_000_000;
 
-pub(super) fn measure(options: &Options, history: &mut History, report: &mut Report) -> anyhow::Result<()> {
-    let pids = history.deployment.cluster.pids()?;
+pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Report) -> anyhow::Result<()> {
+    let pids = fixture.deployment.cluster.pids()?;
     let mut offset = 0;
-    let history = &*history;
+    let fixture = &*fixture;
     let rate = f64::from(options.reader_rate);
 
     for pair in 0..options.pairs {
-        let alone = produce(options, history, &pids, &format!("untiered-{pair}"), UNTIERED)?;
-        history.take_traffic(0)?;
+        let untiered = produce(options, fixture, &pids, &format!("untiered-{pair}"), UNTIERED)?;
+        fixture.take_traffic(0)?;
 
         let stop = AtomicBool::new(false);
         let start = Instant::now();
         let (tiered, read) = std::thread::scope(|scope| {
-            let reader = scope.spawn(|| read_paced(history, &mut offset, rate, &stop));
-            let tiered = produce(options, history, &pids, &format!("tiered-{pair}"), TIERED);
+            let reader = scope.spawn(|| read_paced(fixture, &mut offset, rate, &stop));
+            let tiered = produce(options, fixture, &pids, &format!("tiered-{pair}"), TIERED);
             stop.store(true, Ordering::Relaxed);
             anyhow::Ok((tiered?, join(reader)?))
         })?;
 
         let read_rate = read as f64 / MB / start.elapsed().as_secs_f64();
-        let uploaded = history.take_traffic(read)?.uploaded as f64 / tiered.outcome.bytes as f64;
-        let sides = [&tiered, &alone];
+        let uploaded = fixture.take_traffic(read)?.uploaded as f64 / tiered.outcome.bytes as f64;
+        let sides = [&tiered, &untiered];
         report.pair(
             "latency: p99 ms, tiered with a reader / untiered",
             sides.map(|side| side.outcome.latency.p99_ms),
@@ -63,35 +63,35 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
 
 fn produce(
     options: &Options,
-    history: &History,
+    fixture: &History,
     pids: &[u32],
     topic: &str,
     configs: &str,
 ) -> anyhow::Result<LoadRun> {
     let seconds = u32::from(options.seconds) + RAMP_SECONDS;
-    let leader = history.partition.leader;
+    let leader = fixture.partition.leader;
     let command = format!(
         "{LOAD} {configs} --bootstrap={leader} --topic={topic} --seconds={seconds} --ramp={RAMP_SECONDS}"
     );
     let arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
 
-    let files = history.deployment.home.path();
-    let phase = LoadRun::run_with_pids(pids, &arguments, None, files, f64::from(seconds + 120))?;
-    ensure!(phase.outcome.failed == 0, "failed to produce {} records to {topic}", phase.outcome.failed);
+    let output_dir = fixture.deployment.home.path();
+    let load_run = LoadRun::run_with_pids(pids, &arguments, None, output_dir, f64::from(seconds + 120))?;
+    ensure!(load_run.outcome.failed == 0, "failed to produce {} records to {topic}", load_run.outcome.failed);
 
-    history.partition.target().delete_topic(topic)?;
-    Ok(phase)
+    fixture.partition.target().delete_topic(topic)?;
+    Ok(load_run)
 }
 
 /// Reads the remote records in a cycle, at `rate` MB/s at most. Returns the bytes read.
-fn read_paced(history: &History, offset: &mut i64, rate: f64, stop: &AtomicBool) -> anyhow::Result<u64> {
-    let mut reader = CheckingReader::open(&history.partition, COLD_FETCH_BYTES)?;
+fn read_paced(fixture: &History, offset: &mut i64, rate: f64, stop: &AtomicBool) -> anyhow::Result<u64> {
+    let mut reader = CheckingReader::open(&fixture.partition, COLD_FETCH_BYTES)?;
     let start = Instant::now();
     let mut bytes = 0;
 
     while !stop.load(Ordering::Relaxed) {
         bytes += reader.fetch(offset)?;
-        *offset %= history.local_start;
+        *offset %= fixture.local_start;
         let due = Duration::try_from_secs_f64(bytes as f64 / MB / rate)?;
         std::thread::sleep(due.saturating_sub(start.elapsed()));
     }

@@ -12,22 +12,22 @@ use crate::usage;
 
 const ALLOWANCE_MB: f64 = 32.0;
 
-pub(super) fn measure(options: &Options, history: &mut History, report: &mut Report) -> anyhow::Result<()> {
-    let allowed = options.cache_bytes() as f64 / MB + ALLOWANCE_MB;
+pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Report) -> anyhow::Result<()> {
+    let limit_mb = options.cache_bytes() as f64 / MB + ALLOWANCE_MB;
     for _ in 0..options.pairs {
-        let pid = history.deployment.restart()?;
+        let pid = fixture.deployment.restart()?;
         let idle = usage::resident(pid)? as f64 / MB;
-        let mut probe = CheckingReader::open(&history.partition, 1)?;
+        let mut probe = CheckingReader::open(&fixture.partition, 1)?;
         wait_for("the remote log metadata", || Ok(probe.fetch(&mut 0).is_ok()))?;
-        history.take_traffic(0)?;
+        fixture.take_traffic(0)?;
 
         let start = Instant::now();
-        let bytes = read_in_parallel(history, options.readers.into())?;
+        let bytes = read_in_parallel(fixture, options.readers.into())?;
         let seconds = start.elapsed().as_secs_f64();
 
-        let traffic = history.take_traffic(bytes)?;
+        let traffic = fixture.take_traffic(bytes)?;
         let extra = usage::resident_peak(pid)? as f64 / MB - idle;
-        report.pair("memory: MB, extra RSS / cache limit plus 32 MB", [extra, allowed]);
+        report.pair("memory: MB, extra RSS / cache limit plus 32 MB", [extra, limit_mb]);
         report.value("memory: idle RSS MB", idle);
         report.value("memory: MB/s of all readers", bytes as f64 / MB / seconds);
         report.value("memory: bytes downloaded per byte read", traffic.downloaded as f64 / bytes as f64);
@@ -36,10 +36,10 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
 }
 
 /// Each reader reads its own part of the remote offsets. Returns the bytes that all have read.
-fn read_in_parallel(history: &History, readers: i64) -> anyhow::Result<u64> {
-    let start = |index| history.local_start * index / readers;
+fn read_in_parallel(fixture: &History, readers: i64) -> anyhow::Result<u64> {
+    let start = |index| fixture.local_start * index / readers;
     let read =
-        |index| CheckingReader::open(&history.partition, FETCH_BYTES)?.read(start(index)..start(index + 1));
+        |index| CheckingReader::open(&fixture.partition, FETCH_BYTES)?.read(start(index)..start(index + 1));
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..readers).map(|index| scope.spawn(move || read(index))).collect();
         threads.into_iter().map(join).sum()

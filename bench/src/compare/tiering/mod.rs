@@ -121,17 +121,23 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
         (options.replay_mb, options.slow_mb, options.upload_mb) = (3, 10, 20);
     }
 
-    let mut history = None;
+    let mut fixture = None;
     Report::collect(&options.output, "tiering", &options.measures, |measure, report| {
-        measure.run(&options, &mut history, report)
+        measure.run(&options, &mut fixture, report)
     })
 }
 
 impl Measure {
     /// Consecutive read, latency and memory benchmarks share one broker with tiered data. Any other benchmark
     /// drops that fixture first, to free its ports.
-    fn run(self, options: &Options, shared: &mut Option<History>, report: &mut Report) -> anyhow::Result<()> {
-        let history = shared.take().filter(|_| matches!(self, Self::Read | Self::Latency | Self::Memory));
+    fn run(
+        self,
+        options: &Options,
+        cached_fixture: &mut Option<History>,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let fixture =
+            cached_fixture.take().filter(|_| matches!(self, Self::Read | Self::Latency | Self::Memory));
         let measure = match self {
             Self::Read => throughput::measure,
             Self::Latency => latency::measure,
@@ -142,9 +148,9 @@ impl Measure {
             Self::Cpu => return cpu::measure(options, report),
         };
 
-        let mut history = history.map_or_else(|| History::write(options), Ok)?;
-        measure(options, &mut history, report)?;
-        *shared = Some(history);
+        let mut fixture = fixture.map_or_else(|| History::write(options), Ok)?;
+        measure(options, &mut fixture, report)?;
+        *cached_fixture = Some(fixture);
         Ok(())
     }
 }

@@ -50,14 +50,20 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
     deployment.minio.proxy.set_delay(options.delay_ms);
 
     let cache_mb = options.cache_bytes() as f64 / MB;
-    let sides = |run: &Replay| [run.downloaded_mb, ALLOWED_RATIO * run.consumed_mb + cache_mb];
+    let actual_and_limit = |run: &Replay| [run.downloaded_mb, ALLOWED_RATIO * run.consumed_mb + cache_mb];
     for _ in 0..options.pairs {
         let slow = replay(&mut deployment, positions.clone(), SLOW_MB_PER_SECOND, options.slow_mb.into())?;
-        report.pair("replay, slow: MB, downloaded / 1.5 times the consumed plus the cache", sides(&slow));
+        report.pair(
+            "replay, slow: MB, downloaded / 1.5 times the consumed plus the cache",
+            actual_and_limit(&slow),
+        );
         report.value("replay, slow: bytes downloaded per byte read", slow.downloaded_mb / slow.consumed_mb);
 
         let fast = replay(&mut deployment, positions.clone(), f64::INFINITY, f64::INFINITY)?;
-        report.pair("replay, fast: MB, downloaded / 1.5 times the consumed plus the cache", sides(&fast));
+        report.pair(
+            "replay, fast: MB, downloaded / 1.5 times the consumed plus the cache",
+            actual_and_limit(&fast),
+        );
         report.value("replay, fast: bytes downloaded per byte read", fast.downloaded_mb / fast.consumed_mb);
         report.value("replay, fast: MB/s", fast.consumed_mb / fast.seconds);
     }
@@ -76,14 +82,14 @@ fn replay(
     let mut connection = positions.first().context("there are no partitions")?.partition.connect()?;
 
     let start = Instant::now();
-    let mut progressed = start;
+    let mut last_progress = start;
     let mut consumed_mb = 0.0;
     while !positions.is_empty() && consumed_mb < max_mb {
         let bytes = poll(&mut connection, &mut positions)?;
         if bytes > 0 {
-            progressed = Instant::now();
+            last_progress = Instant::now();
         }
-        ensure!(progressed.elapsed() < STALL_TIMEOUT, "{} partitions return no records", positions.len());
+        ensure!(last_progress.elapsed() < STALL_TIMEOUT, "{} partitions return no records", positions.len());
 
         // As in a fetch session, the partitions with records move to the end.
         positions.retain(|position| position.offset < position.local_start);

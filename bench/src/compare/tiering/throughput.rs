@@ -30,17 +30,17 @@ struct ReadPass {
     busy_cores: f64,
 }
 
-pub(super) fn measure(options: &Options, history: &mut History, report: &mut Report) -> anyhow::Result<()> {
+pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Report) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let store = history.deployment.minio.client()?;
-    let ranges = runtime.block_on(ranges(&*store, &history.partition.topic))?;
-    let mut reader = CheckingReader::open(&history.partition, FETCH_BYTES)?;
+    let store = fixture.deployment.minio.client()?;
+    let ranges = runtime.block_on(ranges(&*store, &fixture.partition.topic))?;
+    let mut reader = CheckingReader::open(&fixture.partition, FETCH_BYTES)?;
 
     for _ in 0..options.pairs {
-        let raw = timed(history, || runtime.block_on(download(&*store, &ranges, options.parallel_gets)))?;
-        let before = history.deployment.cluster.cpu_seconds()?;
-        let read = timed(history, || reader.read(0..history.local_start))?;
-        let cpu = history.deployment.cluster.cpu_seconds()? - before;
+        let raw = timed(fixture, || runtime.block_on(download(&*store, &ranges, options.parallel_gets)))?;
+        let before = fixture.deployment.cluster.cpu_seconds()?;
+        let read = timed(fixture, || reader.read(0..fixture.local_start))?;
+        let cpu = fixture.deployment.cluster.cpu_seconds()? - before;
         ensure!(read.bytes == raw.bytes, "read {} bytes, but the objects have {}", read.bytes, raw.bytes);
 
         let sides = [&read, &raw];
@@ -53,21 +53,21 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
     Ok(())
 }
 
-fn timed(history: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<ReadPass> {
-    history.take_traffic(0)?;
+fn timed(fixture: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<ReadPass> {
+    fixture.take_traffic(0)?;
 
-    let machine = usage::host_cpu_seconds()?;
+    let host_cpu_before = usage::host_cpu_seconds()?;
     let start = Instant::now();
     let bytes = read()?;
     let seconds = start.elapsed().as_secs_f64();
 
-    let traffic = history.take_traffic(bytes)?;
+    let traffic = fixture.take_traffic(bytes)?;
     Ok(ReadPass {
         bytes,
         mb_per_second: bytes as f64 / MB / seconds,
         downloaded_per_byte: traffic.downloaded as f64 / bytes as f64,
         requests_per_gib: traffic.requests as f64 * GIB / bytes as f64,
-        busy_cores: (usage::host_cpu_seconds()? - machine) / seconds,
+        busy_cores: (usage::host_cpu_seconds()? - host_cpu_before) / seconds,
     })
 }
 

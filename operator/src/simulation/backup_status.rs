@@ -43,7 +43,7 @@ fn await_export_state(player: &mut Player, expected: &str) -> Verdict {
 }
 
 #[test]
-fn hibernation_takes_a_last_point_or_reports_that_it_could_not() {
+fn hibernation_creates_a_final_restore_point_or_reports_failure() {
     script(0, &History { replicas: 3, is_secured: false, steps: Vec::new() }, |player| {
         player.enable_backup()?;
         set_store_down(player, true);
@@ -56,12 +56,12 @@ fn hibernation_takes_a_last_point_or_reports_that_it_could_not() {
 
         let before = backup_status(player, "newestPoint");
         hibernate(player, "AsExpected")?;
-        ensure(backup_status(player, "newestPoint") > before, "the status has no last point")
+        ensure(backup_status(player, "newestPoint") > before, "the status has no final restore point")
     });
 }
 
 #[test]
-fn a_cluster_that_stops_parsing_still_hibernates_with_a_failing_store() {
+fn a_cluster_with_an_unparsable_spec_still_hibernates_with_a_failing_store() {
     script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |player| {
         player.enable_backup()?;
         set_store_down(player, true);
@@ -93,7 +93,7 @@ fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
 }
 
 #[test]
-fn the_search_for_earlier_backups_ends_with_their_warning() {
+fn polling_for_earlier_backups_stops_when_the_warning_expires() {
     script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |player| {
         let requests = |player: &Player| player.harness.world.lock().kafka().unwrap().backup_name_requests();
         player.enable_backup()?;
@@ -106,6 +106,6 @@ fn the_search_for_earlier_backups_ends_with_their_warning() {
         player.harness.run_for(400)?;
         let before = requests(player);
         player.harness.run_for(400)?;
-        ensure(requests(player) == before, "the requests go on")
+        ensure(requests(player) == before, "the polling continues")
     });
 }

@@ -99,10 +99,10 @@ impl AdoptionRun {
 
     fn tick(&self) {
         self.world.lock().control_source(self.kind);
-        let verdict = self.harness.borrow_mut().run_for(1);
-        let verdict = verdict
+        let result = self.harness.borrow_mut().run_for(1);
+        let result = result
             .and_then(|()| if self.is_installed.get() { self.check(&self.world.lock()) } else { Ok(()) });
-        verdict.unwrap_or_else(|violation| self.fail(&violation));
+        result.unwrap_or_else(|violation| self.fail(&violation));
     }
 
     fn fail(&self, message: &str) -> ! {
@@ -116,8 +116,8 @@ impl AdoptionRun {
         let pods = world.store.list(PODS, NAMESPACE);
         let require = |holds: bool, violation: &str| if holds { Ok(()) } else { Err(violation.to_owned()) };
 
-        let claims: Vec<_> = pods.iter().flat_map(|pod| claims_of(pod)).collect();
-        require(BTreeSet::from_iter(&claims).len() == claims.len(), "two pods have the same PVC")?;
+        let pvcs: Vec<_> = pods.iter().flat_map(|pod| claims_of(pod)).collect();
+        require(BTreeSet::from_iter(&pvcs).len() == pvcs.len(), "two pods have the same PVC")?;
         require(kafka.nodes.values().filter(|node| node.is_ready).count() >= 2, "two nodes are down")?;
         require(
             kafka.partitions().all(|(_, _, partition)| partition.isr.len() >= 2),
@@ -154,10 +154,10 @@ impl AdoptionRun {
 
         let bootstrap = world.store.get(&key(SERVICES, "old-bootstrap")).unwrap();
         let selector = bootstrap["spec"]["selector"].as_object().unwrap();
-        let serves = pods.iter().any(|pod| {
+        let has_ready_endpoint = pods.iter().any(|pod| {
             pod.is_ready() && selector.iter().all(|(key, value)| pod["metadata"]["labels"][key] == *value)
         });
-        require(serves, "the old bootstrap Service selects no ready pod")
+        require(has_ready_endpoint, "the old bootstrap Service selects no ready pod")
     }
 
     fn preflight(&self) -> Result<(AdoptionPlan, preflight::Findings), AdoptionError> {
@@ -293,7 +293,7 @@ fn an_interrupted_adoption_can_be_rolled_back() {
 }
 
 #[test]
-fn a_node_that_does_not_start_is_given_back() {
+fn a_node_that_does_not_start_is_rolled_back() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Bitnami, 2);
         while run.world.lock().store.get(&key(CLUSTERS, CLUSTER)).is_none() {

@@ -57,14 +57,14 @@ fn binding(record: &AccessControlEntryRecord) -> AclBinding {
 }
 
 impl AdoptionRun {
-    fn write(&self, what: &Key, write: impl FnOnce(&mut Store) -> Written) -> Result<()> {
+    fn write(&self, object_key: &Key, write: impl FnOnce(&mut Store) -> Written) -> Result<()> {
         let mut world = self.world.lock();
         let before = world.store.changes.len();
         write(&mut world.store).map_err(|error| AdoptionError::Request(error.2))?;
         if world.store.changes.len() == before {
             return Ok(());
         }
-        world.log(format!("plugin: writes {what}"));
+        world.log(format!("plugin: writes {object_key}"));
         self.count_write()
     }
 
@@ -94,7 +94,7 @@ impl AdoptionRun {
     fn query_node<T>(
         &self,
         target: &NodeEndpoint,
-        answer: impl FnOnce(&Kafka, i32) -> Option<T>,
+        respond: impl FnOnce(&Kafka, i32) -> Option<T>,
     ) -> Result<T> {
         let world = self.world.lock();
         let node = world
@@ -102,9 +102,11 @@ impl AdoptionRun {
             .values()
             .find(|sandbox| sandbox.pod.key.name == target.pod)
             .and_then(|sandbox| world.node(sandbox));
-        let found =
-            node.filter(|node| node.listens_on(target.port)).and_then(|node| answer(world.kafka()?, node.id));
-        found.ok_or_else(|| AdoptionError::Request(format!("{}:{} does not answer", target.pod, target.port)))
+        let response = node
+            .filter(|node| node.listens_on(target.port))
+            .and_then(|node| respond(world.kafka()?, node.id));
+        response
+            .ok_or_else(|| AdoptionError::Request(format!("{}:{} does not answer", target.pod, target.port)))
     }
 }
 
@@ -127,14 +129,14 @@ impl Platform for AdoptionRun {
     }
 
     fn dry_run(&self, object: &Value) -> Result<()> {
-        let Some(claim) = object["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"].as_str() else {
+        let Some(pvc) = object["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"].as_str() else {
             return Ok(());
         };
-        let side = usize::from(object["metadata"]["labels"][names::CLUSTER].is_string());
+        let variable_index = usize::from(object["metadata"]["labels"][names::CLUSTER].is_string());
         match self
             .list(kinds::ADMISSION_POLICIES, "")?
             .iter()
-            .find(|policy| text(&policy["spec"]["variables"][side]["expression"]).contains(claim))
+            .find(|policy| text(&policy["spec"]["variables"][variable_index]["expression"]).contains(pvc))
         {
             Some(policy) => Err(AdoptionError::Request(format!("denied by {}", policy["metadata"]["name"]))),
             None => Ok(()),
@@ -181,11 +183,11 @@ impl Platform for AdoptionRun {
             ["cat", _] => source::properties(self.kind, self.layout, id()),
             _ => {
                 let slices = self.list("endpointslices", "kubernetes.io/service-name=old-headless")?;
-                let own = slices
+                let pod_endpoints = slices
                     .iter()
                     .flat_map(|slice| items(&slice["endpoints"]))
                     .filter(|endpoint| endpoint["hostname"] == pod);
-                own.map(|endpoint| text(&endpoint["addresses"][0])).collect()
+                pod_endpoints.map(|endpoint| text(&endpoint["addresses"][0])).collect()
             }
         })
     }

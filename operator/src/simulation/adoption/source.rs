@@ -84,8 +84,8 @@ pub fn properties(kind: SourceKind, layout: NodeLayout, id: i32) -> String {
         SourceKind::Strimzi => ("PLAIN-9092", "REPLICATION-9091", "CONTROLPLANE-9090", 9090, "SSL"),
         SourceKind::Bitnami => ("CLIENT", "INTERNAL", "CONTROLLER", 9093, "SASL_PLAINTEXT"),
     };
-    let own = host(id);
-    let next = port + 1;
+    let node_host = host(id);
+    let replication_port = port + 1;
     let voters = [0, 1, 2].map(|id| format!("{id}@{}:{port}", host(id))).join(",");
     let login = r#"plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="p" user_n="p";"#;
 
@@ -94,8 +94,10 @@ pub fn properties(kind: SourceKind, layout: NodeLayout, id: i32) -> String {
             "node.id={id}\nprocess.roles=broker,controller\nlog.dirs=/disk/log-{id}\nlog.retention.ms=-1"
         ),
         format!("controller.quorum.voters={voters}\ndefault.replication.factor=3\nmin.insync.replicas=2"),
-        format!("listeners={client}://:9092,{replication}://:{next},{controller}://:{port}"),
-        format!("advertised.listeners={client}://{own}:9092,{replication}://{own}:{next}"),
+        format!("listeners={client}://:9092,{replication}://:{replication_port},{controller}://:{port}"),
+        format!(
+            "advertised.listeners={client}://{node_host}:9092,{replication}://{node_host}:{replication_port}"
+        ),
         format!(
             "listener.security.protocol.map={client}:SASL_PLAINTEXT,{replication}:{protocol},{controller}:{protocol}"
         ),
@@ -256,7 +258,7 @@ impl World {
             let file = properties(kind, layout, id).replace(":SSL", ":PLAINTEXT");
             self.add(CONFIG_MAPS, &name, json!({"data": {"server.properties": file}}));
 
-            let wanted = DesiredCertificate {
+            let desired_cert = DesiredCertificate {
                 subject: name.clone(),
                 organization: None,
                 names: [host(id)].into(),
@@ -264,7 +266,7 @@ impl World {
                 validity: 365 * DAY,
                 renewal: None,
             };
-            let signed = wanted.issue(&ca, clock::now(), &KeyPair::generate().unwrap()).unwrap();
+            let signed = desired_cert.issue(&ca, clock::now(), &KeyPair::generate().unwrap()).unwrap();
             self.add_secret(&name, &[(&format!("{name}.crt"), &signed.certificate)]);
             self.add_service(kind, &name, &pod(kind, id)["metadata"]["labels"]);
         }

@@ -59,7 +59,7 @@ fn delete_bob_and_the_acls_of_ada(world: &mut World) {
 }
 
 #[test]
-fn access_that_is_withdrawn_before_the_commit_ends_with_it() {
+fn commit_applies_revocations_made_during_the_migration() {
     on_large_stack(|| {
         let harness = adopted_from_strimzi(4, |world| {
             assert_eq!(access(world).len(), 4);
@@ -73,7 +73,7 @@ fn access_that_is_withdrawn_before_the_commit_ends_with_it() {
 }
 
 #[test]
-fn a_commit_that_resumes_after_every_write_withdraws_nothing_else() {
+fn commit_that_crashes_after_every_write_revokes_nothing_extra() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Strimzi, 5);
         run.complete(Command::Adopt, usize::MAX);
@@ -132,7 +132,7 @@ fn preflight_reports_cipher_suites_preallocation_users_and_dropped_settings() {
 }
 
 #[test]
-fn rsa_suites_are_no_obstacle_where_tls_12_is_disabled() {
+fn rsa_suites_are_accepted_if_tls_12_is_disabled() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Strimzi, 7);
         for (name, value) in [
@@ -167,7 +167,7 @@ fn a_user_that_breaks_after_preflight_stops_the_commit_while_a_rollback_is_possi
 }
 
 #[test]
-fn the_dynamic_settings_of_strimzi_are_no_drift_and_end_with_the_commit() {
+fn commit_accepts_and_removes_strimzi_dynamic_settings() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Strimzi, 9);
         run.adopt_and_commit();
@@ -180,7 +180,7 @@ fn the_dynamic_settings_of_strimzi_are_no_drift_and_end_with_the_commit() {
 }
 
 #[test]
-fn the_commit_takes_the_objects_from_helm_and_deletes_its_records_in_any_namespace() {
+fn commit_removes_helm_ownership_and_release_secrets_in_any_namespace() {
     // Gzip and Base64 of `{"namespace": NAMESPACE, "chart": {"metadata": {"name": "kafka"}}}`, and the same
     // for the namespace `other`.
     const RELEASES: [(&str, &str); 2] = [
@@ -223,7 +223,7 @@ fn the_commit_takes_the_objects_from_helm_and_deletes_its_records_in_any_namespa
 }
 
 #[test]
-fn the_operator_repairs_what_clients_use_until_it_is_released() {
+fn operator_repairs_adopted_objects_until_their_annotation_is_removed() {
     for kind in KINDS {
         on_large_stack(|| {
             let run = AdoptionRun::new(kind, 11);
@@ -242,8 +242,8 @@ fn the_operator_repairs_what_clients_use_until_it_is_released() {
                     ])
                 })
             };
-            let trusted = || run.object(SECRETS, "old-cluster-ca-cert")["data"]["ca.crt"].clone();
-            let before = (routes(), trusted());
+            let ca_cert = || run.object(SECRETS, "old-cluster-ca-cert")["data"]["ca.crt"].clone();
+            let before = (routes(), ca_cert());
 
             // The invariants of an adoption need the bootstrap Service at all times.
             run.is_installed.set(false);
@@ -259,7 +259,7 @@ fn the_operator_repairs_what_clients_use_until_it_is_released() {
                 run.remove(SECRETS, "old-cluster-ca-cert");
             }
             run.sleep(15);
-            assert_eq!((routes(), trusted()), before);
+            assert_eq!((routes(), ca_cert()), before);
 
             run.is_installed.set(true);
             run.remove(SERVICES, "old-main-1");
@@ -270,7 +270,7 @@ fn the_operator_repairs_what_clients_use_until_it_is_released() {
 }
 
 #[test]
-fn a_super_user_of_the_controllers_reaches_no_broker_and_ends_with_the_commit() {
+fn controller_super_user_is_not_set_on_brokers_and_is_removed_at_commit() {
     on_large_stack(|| {
         let run = AdoptionRun::with_layout(SourceKind::Bitnami, source::NodeLayout::Dedicated, 12);
         let super_users = |ids: [i32; 3]| {

@@ -41,20 +41,20 @@ impl Owners {
 }
 
 fn leaves(object: &Value) -> BTreeSet<String> {
-    fn collect(value: &Value, path: String, found: &mut BTreeSet<String>) {
+    fn collect(value: &Value, path: String, pointers: &mut BTreeSet<String>) {
         let Value::Object(fields) = value else {
-            found.insert(path);
+            pointers.insert(path);
             return;
         };
         for (key, value) in fields.iter().filter(|(key, _)| !path.is_empty() || *key != "status") {
-            collect(value, format!("{path}/{}", key.replace('~', "~0").replace('/', "~1")), found);
+            collect(value, format!("{path}/{}", key.replace('~', "~0").replace('/', "~1")), pointers);
         }
     }
 
-    let mut found = BTreeSet::new();
-    collect(object, String::new(), &mut found);
-    found.retain(|pointer| !["/metadata/uid", "/metadata/resourceVersion"].contains(&pointer.as_str()));
-    found
+    let mut pointers = BTreeSet::new();
+    collect(object, String::new(), &mut pointers);
+    pointers.retain(|pointer| !["/metadata/uid", "/metadata/resourceVersion"].contains(&pointer.as_str()));
+    pointers
 }
 
 /// Removes a field, and the maps that this leaves empty.

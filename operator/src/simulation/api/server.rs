@@ -77,7 +77,7 @@ impl Call {
     }
 
     fn selects(&self, object: &Object) -> bool {
-        let wanted = &self.key;
+        let target = &self.key;
         let key = &object.key;
         let labels = &object["metadata"]["labels"];
         let terms = |name| self.parameter(name).split(',').filter(|term| !term.is_empty());
@@ -91,9 +91,9 @@ impl Call {
             })
         };
 
-        key.kind == wanted.kind
-            && (wanted.namespace.is_empty() || key.namespace == wanted.namespace)
-            && (wanted.name.is_empty() || key.name == wanted.name)
+        key.kind == target.kind
+            && (target.namespace.is_empty() || key.namespace == target.namespace)
+            && (target.name.is_empty() || key.name == target.name)
             && terms("labelSelector").all(has_label)
             && terms("fieldSelector").all(has_field)
     }
@@ -174,8 +174,8 @@ impl Cache {
         }
 
         let (events, receiver) = mpsc::unbounded();
-        let ends = now + call.parameter("timeoutSeconds").parse().unwrap_or(1800) * 1000;
-        self.watches.push(Watch { call: call.clone(), version, ends, events });
+        let deadline = now + call.parameter("timeoutSeconds").parse().unwrap_or(1800) * 1000;
+        self.watches.push(Watch { call: call.clone(), version, ends: deadline, events });
         Body::from_stream(receiver.map(Ok::<_, Infallible>))
     }
 }
@@ -208,7 +208,7 @@ impl World {
     fn read(&self, call: &Call) -> Result<String, Rejection> {
         let key = &call.key;
         let stale = self.cache.stale.get(&key.kind).filter(|_| call.parameter("resourceVersion") == "0");
-        let (version, mut found) = match stale {
+        let (version, mut objects) = match stale {
             Some((version, _)) => (*version, self.store.list_at(&key.kind, *version)),
             None if key.name.is_empty() => {
                 (self.store.changes.len(), self.store.list(&key.kind, &key.namespace))
@@ -216,11 +216,11 @@ impl World {
             None => (0, Vec::from_iter(self.store.get(key))),
         };
 
-        found.retain(|object| call.selects(object));
-        let items = found.iter().map(|object| call.render(object)).collect::<Vec<_>>().join(",");
+        objects.retain(|object| call.selects(object));
+        let items = objects.iter().map(|object| call.render(object)).collect::<Vec<_>>().join(",");
         match key.name.is_empty() {
             true => Ok(format!(r#"{{"metadata":{{"resourceVersion":"{version}"}},"items":[{items}]}}"#)),
-            false if found.is_empty() => Err(not_found(key)),
+            false if objects.is_empty() => Err(not_found(key)),
             false => Ok(items),
         }
     }
@@ -254,21 +254,21 @@ impl World {
 
         let store = &mut self.store;
         let key = &call.key;
-        let by = Actor::Operator;
+        let actor = Actor::Operator;
         match call.method {
             Method::POST => store.create(
                 &key.sibling(&key.kind, super::text(&body["metadata"]["name"])),
                 body.clone(),
-                by,
+                actor,
             ),
-            Method::PUT => store.update(key, by, |object| object.clone_from(body)),
+            Method::PUT => store.update(key, actor, |object| object.clone_from(body)),
             Method::PATCH if call.is_status => store.patch_status(key, body, call.is_apply),
             Method::PATCH if call.is_apply => store.apply(key, body, call.parameter("force") == "true"),
-            Method::PATCH => store.patch(key, by, body),
+            Method::PATCH => store.patch(key, actor, body),
             _ => {
                 let checked: Arc<Object> =
-                    store.update(key, by, |object| require(object, &body["preconditions"]))?;
-                store.delete(&checked.key, by)
+                    store.update(key, actor, |object| require(object, &body["preconditions"]))?;
+                store.delete(&checked.key, actor)
             }
         }
     }
@@ -280,11 +280,11 @@ impl Store {
             self.patched_status_fields.extend(body["status"].as_object().unwrap().keys().cloned());
         }
 
-        let kept = self.patched_status_fields.clone();
+        let patched_fields = self.patched_status_fields.clone();
         self.update(key, Actor::Operator, |object| {
             require(object, &body["metadata"]);
             if let Some(status) = object["status"].as_object_mut().filter(|_| is_apply) {
-                status.retain(|field, _| kept.contains(field));
+                status.retain(|field, _| patched_fields.contains(field));
             }
             json_patch::merge(&mut object["status"], &body["status"]);
         })

@@ -222,8 +222,9 @@ impl Store {
         }
 
         let uid = format!("uid-{:06}", self.changes.len());
-        let own = json!({"name": key.name, "uid": uid, "generation": 1, "creationTimestamp": timestamp(0)});
-        json_patch::merge(&mut value["metadata"], &own);
+        let server_metadata =
+            json!({"name": key.name, "uid": uid, "generation": 1, "creationTimestamp": timestamp(0)});
+        json_patch::merge(&mut value["metadata"], &server_metadata);
         if !key.namespace.is_empty() {
             value["metadata"]["namespace"] = json!(key.namespace);
         }
@@ -258,8 +259,8 @@ impl Store {
         if value["spec"] != before["spec"] {
             value["metadata"]["generation"] = json!(before["metadata"]["generation"].as_i64().unwrap() + 1);
         }
-        let is_released = before.is_terminating() && items(&value["metadata"]["finalizers"]).is_empty();
-        Ok(self.commit(key, value, owners, is_released && key.kind != PODS, by))
+        let is_finalized = before.is_terminating() && items(&value["metadata"]["finalizers"]).is_empty();
+        Ok(self.commit(key, value, owners, is_finalized && key.kind != PODS, by))
     }
 
     fn allocate_node_ports(&mut self, key: &Key, service: &mut Value, before: &Value) {
@@ -268,11 +269,12 @@ impl Store {
         }
 
         for port in service["spec"]["ports"].as_array_mut().unwrap() {
-            let known = items(&before["spec"]["ports"]).iter().find(|old| old["name"] == port["name"]);
+            let existing_port =
+                items(&before["spec"]["ports"]).iter().find(|old| old["name"] == port["name"]);
             if port["nodePort"].is_null() {
-                self.node_ports += u16::from(known.is_none());
+                self.node_ports += u16::from(existing_port.is_none());
                 port["nodePort"] =
-                    known.map_or(json!(30_000 + self.node_ports), |old| old["nodePort"].clone());
+                    existing_port.map_or(json!(30_000 + self.node_ports), |old| old["nodePort"].clone());
             }
         }
     }

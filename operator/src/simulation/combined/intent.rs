@@ -95,10 +95,10 @@ impl Intent {
         self.is_recovering = true;
 
         // The export replaces the resources of this namespace, and may contain partly applied changes.
-        let half_done = &exported.upper - &exported.lower;
+        let in_flight = &exported.upper - &exported.lower;
         self.lower.retain(|fact| fact.resource().tenant().is_some() || exported.lower.contains(fact));
-        self.lower.retain(|fact| !half_done.contains(fact));
-        self.upper.extend(half_done.iter().filter(|fact| fact.resource().kind() == TENANTS));
+        self.lower.retain(|fact| !in_flight.contains(fact));
+        self.upper.extend(in_flight.iter().filter(|fact| fact.resource().kind() == TENANTS));
         for topic in [Ledger, Orders] {
             self.retentions.entry(topic).or_default().extend(exported.retentions[&topic].iter().cloned());
         }
@@ -137,21 +137,21 @@ impl Intent {
     /// Checks the invariants that must hold once the last commit is in effect.
     pub fn check_settled(&self, repository: &Repository, kafka: &Kafka) -> Verdict {
         let facts = &repository.facts;
-        let must_end = |permission: &Permission| {
+        let must_be_revoked = |permission: &Permission| {
             let is_unshared = permission.user() == BlueReader && is_effective(BlueReader, facts);
             is_unshared || !self.may_stay(permission.user(), repository)
         };
-        if let Some(kept) = Permission::unwanted(facts, kafka).find(must_end) {
-            return Err(format!("8: withdrawn access stays: {kept}"));
+        if let Some(stale) = Permission::unwanted(facts, kafka).find(must_be_revoked) {
+            return Err(format!("8: withdrawn access stays: {stale}"));
         }
         if let Some(missing) = Permission::first_missing(facts, kafka) {
             return Err(format!("8: access is not granted: {missing}"));
         }
 
         TOPIC_OWNERS.into_iter().filter(|topic| is_effective(*topic, facts)).try_for_each(|topic| {
-            let found = topic_config(kafka, topic, RETENTION);
-            let problem = format!("10: topic {} still has the retention {found:?}", topic.name());
-            ensure(found == Some(repository.retention(topic)), problem)
+            let actual = topic_config(kafka, topic, RETENTION);
+            let problem = format!("10: topic {} still has the retention {actual:?}", topic.name());
+            ensure(actual == Some(repository.retention(topic)), problem)
         })
     }
 
@@ -166,11 +166,11 @@ impl Intent {
     }
 
     fn check_retention(&self, kafka: &Kafka, topic: Resource) -> Verdict {
-        let found = topic_config(kafka, topic, RETENTION);
+        let actual = topic_config(kafka, topic, RETENTION);
         ensure(
-            found.as_ref().is_some_and(|retention| self.retentions[&topic].contains(retention)),
+            actual.as_ref().is_some_and(|retention| self.retentions[&topic].contains(retention)),
             format!(
-                "10: topic {} has the retention {found:?}, which its owner did not ask for",
+                "10: topic {} has the retention {actual:?}, which its owner did not ask for",
                 topic.name()
             ),
         )
@@ -190,9 +190,12 @@ impl Intent {
 }
 
 fn check_owner(kafka: &Kafka, owner: Resource) -> Verdict {
-    let found = topic_config(kafka, owner, SIGNATURE);
-    let signer = Resource::all().find(|resource| Some(signature(*resource)) == found);
-    ensure(signer == Some(owner), format!("9: topic {} is configured by {signer:?}", owner.name()))
+    let actual = topic_config(kafka, owner, SIGNATURE);
+    let configured_by = Resource::all().find(|resource| Some(signature(*resource)) == actual);
+    ensure(
+        configured_by == Some(owner),
+        format!("9: topic {} is configured by {configured_by:?}", owner.name()),
+    )
 }
 
 fn password_hash(kafka: &Kafka, user: Resource) -> Option<&Bytes> {
@@ -229,10 +232,10 @@ impl Permission {
 
     fn first_missing(facts: &Facts, kafka: &Kafka) -> Option<Self> {
         // A user with a forbidden ACL keeps its password, but a new one gets none.
-        let is_due = |permission: &Self| {
+        let is_expected = |permission: &Self| {
             permission.follows_from(facts) && (permission.user() != BlueReader || is_shared(facts))
         };
-        Self::all().into_iter().find(|permission| is_due(permission) && !permission.is_held(kafka))
+        Self::all().into_iter().find(|permission| is_expected(permission) && !permission.is_held(kafka))
     }
 
     fn user(self) -> Resource {

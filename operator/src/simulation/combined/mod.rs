@@ -48,10 +48,10 @@ fn run(history: &CombinedHistory, bug: Option<Bug>) -> Result<Vec<String>, Histo
         fault_injection::inject(bug);
         let _log = std::env::var_os(REPLAY).map(|_| print_log());
         let mut run = CombinedRun::new(history);
-        let verdict = run.play(&history.actions);
+        let result = run.play(&history.actions);
 
         let trace = std::mem::take(&mut run.world.lock().trace);
-        match verdict {
+        match result {
             Ok(()) => Ok(trace),
             Err(violation) => Err(HistoryFailure { violation, trace }),
         }

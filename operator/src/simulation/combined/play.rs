@@ -56,8 +56,8 @@ impl CombinedRun {
     pub fn new(history: &CombinedHistory) -> Self {
         let harness = start_harness(history);
         let world = harness.world.clone();
-        for team in [Red, Blue, Ads] {
-            harness.create_namespace(team.name());
+        for tenant in [Red, Blue, Ads] {
+            harness.create_namespace(tenant.name());
         }
         world.lock().store.allocates_cluster_ips = true;
         // These passwords are checked against Git (invariant 8), so exempt them from invariant 1.
@@ -150,14 +150,14 @@ impl CombinedRun {
         self.publish_intent();
     }
 
-    fn paste(&mut self, copy: Resource) -> Verdict {
-        if !copy.original().is_some_and(|original| is_effective(original, &self.repository.facts)) {
+    fn paste(&mut self, duplicate: Resource) -> Verdict {
+        if !duplicate.original().is_some_and(|original| is_effective(original, &self.repository.facts)) {
             return Ok(());
         }
         self.settle()?;
 
         for resource in
-            Resource::all().filter(|resource| *resource == copy || resource.tenant() == Some(copy))
+            Resource::all().filter(|resource| *resource == duplicate || resource.tenant() == Some(duplicate))
         {
             self.commit(Edit::Add(resource));
         }
@@ -262,15 +262,15 @@ impl CombinedRun {
 
     fn restore(&mut self, method: Action) -> Verdict {
         let file = self.export.take().unwrap().file;
-        let refused = |refusal: String| format!("5: the restore is refused: {refusal}");
+        let to_violation = |error: String| format!("5: the restore is refused: {error}");
         if self.phase == Phase::Recreated {
             self.player.discard_cluster()?;
             let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
-            self.player.restore_with(&file, &options).map_err(refused)?;
+            self.player.restore_with(&file, &options).map_err(to_violation)?;
         } else if method == Action::RestoreByCreate {
             self.player.create_all(&file.items);
         } else {
-            self.player.restore(&file).map_err(refused)?;
+            self.player.restore(&file).map_err(to_violation)?;
         }
 
         self.repository.base_spec = cluster_spec(&file);

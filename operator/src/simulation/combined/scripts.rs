@@ -25,7 +25,7 @@ fn assert_passes(history: &CombinedHistory) -> String {
 }
 
 #[test]
-fn rejected_copies_have_no_effect_after_a_restore() {
+fn rejected_duplicates_have_no_effect_after_a_restore() {
     let copies = [Ads, LedgerCopy, RedACopy, AdaCopy].map(Paste);
     let from_export = [LoseNamespace, RestoreByCreate, APPLY];
     let from_git = [LoseNamespace, LoseTeamNamespace(Red), ResumeGitOps, APPLY, Wait(30), Restore];
@@ -36,28 +36,28 @@ fn rejected_copies_have_no_effect_after_a_restore() {
 }
 
 #[test]
-fn users_that_a_team_deletes_during_the_outage_are_revoked_after_the_restore() {
+fn tenant_users_deleted_during_the_outage_are_revoked_after_the_restore() {
     let before = [Export, Commit(Add(RedNew)), Settle, LoseNamespace];
     let outage = [Commit(Remove(RedApp)), Commit(Remove(RedNew)), APPLY, Wait(5)];
     assert_passes(&on_one_node(&[&before[..], &outage, &[RestoreByCreate]].concat()));
 }
 
 #[test]
-fn a_user_that_is_newer_than_the_export_and_has_no_resource_is_listed_and_ends_with_the_grant() {
+fn orphaned_user_newer_than_the_export_is_listed_and_revoked_on_tenant_deletion() {
     let before = [Export, Commit(Add(RedNew)), Settle, LoseNamespace];
     let outage = [LoseTeamNamespace(Red), Commit(Remove(RedNew))];
     assert_passes(&on_one_node(&[&before[..], &outage, &[Restore, Settle, Commit(Remove(Red))]].concat()));
 }
 
 #[test]
-fn an_old_export_brings_back_no_withdrawn_access() {
-    let withdrawals = [Remove(Red), Remove(Bob), ToggleWrite(Ada)].map(Commit);
+fn old_export_does_not_restore_revoked_access() {
+    let revocations = [Remove(Red), Remove(Bob), ToggleWrite(Ada)].map(Commit);
     let recovery = [Settle, LoseNamespace, Restore, Wait(90)];
-    assert_passes(&on_one_node(&[&[Export][..], &withdrawals, &recovery].concat()));
+    assert_passes(&on_one_node(&[&[Export][..], &revocations, &recovery].concat()));
 }
 
 #[test]
-fn access_that_is_withdrawn_during_an_adoption_stays_so_after_a_restore() {
+fn access_revoked_during_an_adoption_stays_revoked_after_a_restore() {
     let origin = Origin::Adopted { withdraws: true };
     assert_passes(&CombinedHistory { origin, ..on_one_node(&[LoseNamespace, Restore]) });
 }
@@ -74,19 +74,19 @@ fn mistyped_parent_refs_detach_no_route() {
 }
 
 #[test]
-fn deleting_a_failed_undelete_keeps_the_held_topic() {
+fn deleting_a_failed_undelete_keeps_a_topic_whose_deletion_is_blocked() {
     let trace = assert_passes(&on_one_node(&[PruneTopics(RedA), Undelete(RedA), APPLY, Wait(70)]));
     assert!(trace.contains("TopicDeletionHeld") && trace.contains("TopicExists"));
 }
 
 #[test]
-fn a_team_undeletes_its_topic() {
+fn a_tenant_undeletes_its_topic() {
     let trace = assert_passes(&on_one_node(&[Commit(Remove(RedB)), Undelete(RedB)]));
     assert!(trace.contains("TopicDeleted") && trace.contains("RestoreTopic red.b"));
 }
 
 #[test]
-fn deleting_a_copy_that_was_in_effect_in_an_empty_cluster_leaves_the_owners_password() {
+fn deleting_a_duplicate_user_after_recreate_and_restore_keeps_the_original_password() {
     let empty_cluster = [Paste(AdaCopy), LoseNamespace, ResumeGitOps, APPLY, Wait(30)];
     assert_passes(&on_one_node(&[&empty_cluster[..], &[Restore, Settle, Commit(Remove(AdaCopy))]].concat()));
 }

@@ -1,10 +1,12 @@
-//! Finds the top-level keys that only hold YAML anchors. The parser hides anchors, so this reads the text.
+//! Finds anchor holders: top-level keys that exist only to define YAML anchors. The parser hides anchors, so
+//! this module scans the raw text.
 
 use std::collections::BTreeSet;
 
 use crate::sensitive::is_sensitive;
 
-/// For each document of a file, the top-level keys in block style whose values all have a used anchor.
+/// For each document of a file, the block-style top-level keys whose values are all anchored and referenced
+/// by an alias.
 pub fn holder_keys(text: &str) -> Vec<BTreeSet<&str>> {
     // Comments and directives before the first `---` are not a document.
     let lines = text.lines().map(without_comment).filter(|line| !line.is_empty() && !line.starts_with('%'));
@@ -26,7 +28,7 @@ fn document_holder_keys<'a>(lines: &[&'a str]) -> BTreeSet<&'a str> {
         if is_holder(block, &aliases) {
             holders.insert(top_level_key(block));
         } else {
-            // The last value of a duplicate key counts.
+            // With duplicate keys, the last value wins.
             holders.remove(top_level_key(block));
         }
     }
@@ -43,10 +45,10 @@ fn top_level_key<'a>(block: &[&'a str]) -> &'a str {
     line.split(':').next().unwrap_or_default().trim_matches(['"', '\''])
 }
 
-/// The outermost anchors in these lines. `None` if a value is outside of them, or if a key that leads to one
-/// may be a security or retention setting.
+/// The outermost anchors in a block. `None` if any value is not under an anchor, or if a key on the path to
+/// an anchor may be a security or retention setting.
 fn covering_anchors<'a>(block: &[&'a str]) -> Option<Vec<&'a str>> {
-    // A real setting can have an anchor too, but none has one of these prefixes.
+    // Real settings can have anchors too, but their keys never start with these prefixes.
     let is_extension = ["x-", ".", "_"].into_iter().any(|prefix| top_level_key(block).starts_with(prefix));
 
     let mut anchors = Vec::new();

@@ -70,8 +70,8 @@ impl Listener {
         put(self.advertised.entry(broker.id).or_default(), key, value);
     }
 
-    /// The operator always creates a bootstrap load balancer, which must not be public if those of the
-    /// brokers are internal.
+    /// Copies the brokers' internal load balancer annotations to the listener. The operator always creates a
+    /// bootstrap load balancer, which must not be public if the per-broker load balancers are internal.
     fn keep_internal(&mut self, source: &Field<'_>) {
         let annotations =
             self.advertised.values().filter_map(|fields| fields.get("annotations")?.as_object());
@@ -190,7 +190,7 @@ impl Cluster {
         brokers
     }
 
-    /// Checks the cluster as a whole. `source` and `config` are the fields that findings refer to.
+    /// Validates the cluster and builds the KafkaCluster. Findings are reported on `source` and `config`.
     pub fn finish(&mut self, source: &Field<'_>, config: &Field<'_>) -> Value {
         if !(1..=MAX_LISTENERS).contains(&self.listeners.len()) {
             source
@@ -235,7 +235,8 @@ impl Cluster {
         }
     }
 
-    /// The operator derives these defaults from the number of brokers. Both sources use Kafka's.
+    /// Pins Kafka's replication defaults, which Strimzi and Bitnami use. Ottla's operator would derive them
+    /// from the number of brokers.
     fn keep_replication_defaults(&mut self, source: &Field<'_>) {
         let brokers = self.brokers().len().clamp(1, 3);
         for (key, ours) in [("default.replication.factor", brokers), ("min.insync.replicas", brokers - 1)] {

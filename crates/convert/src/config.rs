@@ -27,7 +27,7 @@ const TIERED_STORAGE_PREFIXES: [&str; 4] =
 /// Prefixes of properties that may look like security settings, but belong to components that Ottla lacks.
 const OBSOLETE_PREFIXES: [&str; 4] =
     ["zookeeper.", "cruise.control.", "strimzi.authorization.", "inter.broker.protocol.version"];
-/// The properties that a single listener can keep.
+/// The properties that are converted as per-listener overrides (`listener.name.*`).
 const LISTENER_OVERRIDES: [&str; 6] = [
     "connections.max.reauth.ms",
     "ssl.cipher.suites",
@@ -47,7 +47,7 @@ pub struct Property<'a> {
 }
 
 impl Property<'_> {
-    /// Reports the property as lost, which is an error for security and retention settings.
+    /// Reports that the property is not converted, which is an error for security and retention settings.
     pub fn lose<T>(&self, reason: &str) -> Option<T> {
         let outcome = if protects(&self.key, &self.value) { Outcome::Unsupported } else { Outcome::Dropped };
         self.reject(outcome, reason)
@@ -65,7 +65,7 @@ pub fn properties<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
         let value = match source.value {
             Value::Null => return None,
             Value::Array(_) => source.texts().join(","),
-            // A nested mapping stays unconsumed, and is reported as such.
+            // A nested mapping is left unread, and is reported later as unconverted.
             other => scalar(other)?,
         };
         source.consume();
@@ -112,7 +112,7 @@ fn allows_everyone(property: &Property<'_>, cluster: &Cluster) -> Option<bool> {
     Some(is_true)
 }
 
-/// Why a broker property cannot be kept, apart from the reasons that [`checked`] finds.
+/// Why a broker property cannot be converted. `validate_value` makes further checks.
 fn objection(name: &str, value: &str) -> Option<(Outcome, &'static str)> {
     let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
     Some(match classify(name, value) {

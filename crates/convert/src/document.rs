@@ -1,4 +1,5 @@
-//! A source object, with a record of the fields that the conversion has consumed.
+//! A source object. Tracks which fields the conversion has consumed (read or reported), so that the rest can
+//! be reported as unconverted.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -8,7 +9,7 @@ use serde_json::Value;
 use crate::output::text_at;
 use crate::report::Outcome;
 
-/// An outcome, the path of its field, and a message.
+/// A pending finding: its outcome, field path and message.
 pub type Note = (Outcome, String, String);
 
 /// One resource or values file.
@@ -17,9 +18,9 @@ pub struct Document {
     pub from_directory: bool,
     pub value: Value,
     pub notes: RefCell<BTreeSet<Note>>,
-    /// Paths that are accounted for, with everything below them.
+    /// Paths that were read or reported, each including its descendants.
     pub consumed: RefCell<BTreeSet<String>>,
-    /// Paths of the mappings and lists that the conversion has looked into.
+    /// Paths of the mappings and lists whose children were accessed.
     pub opened: RefCell<BTreeSet<String>>,
     /// Paths of the top-level keys that only hold YAML anchors.
     pub anchor_holders: BTreeSet<String>,

@@ -1,4 +1,5 @@
-//! A cursor into a [`Document`]. Reading a value consumes it, and a value of the wrong type is reported.
+//! A cursor into a [`Document`]. Reading a value marks it as consumed, so that it is not reported as
+//! unconverted. A value of the wrong type is reported as invalid.
 
 use std::ops::RangeInclusive;
 
@@ -85,7 +86,7 @@ impl<'a> Field<'a> {
         self.document.consumed.borrow_mut().insert(self.path.clone());
     }
 
-    /// The whole value, for a Kubernetes type that both sides share.
+    /// Copies the value verbatim, for a Kubernetes type that the source and the output share.
     pub fn copy(&self) -> Value {
         self.consume();
         if self.is_set() && self.value.is_string() {
@@ -167,7 +168,7 @@ impl<'a> Field<'a> {
         self.add_note(Outcome::Changed, message);
     }
 
-    /// Reports the field as dropped, if it is there.
+    /// Reports the field as dropped, if it is present.
     pub fn dropped(&self, message: &str) {
         if self.is_set() || self.exists() && !self.document.kind().is_empty() {
             self.report(Outcome::Dropped, message);
@@ -179,7 +180,7 @@ impl<'a> Field<'a> {
         paths.iter().for_each(|path| self.at(path).dropped(message));
     }
 
-    /// Reports an error that the user can waive, if the field is set.
+    /// If the field is set, reports an error that `--allow-drop` can waive.
     pub fn unsupported(&self, message: &str) {
         self.consume();
         if self.is_set() {

@@ -51,7 +51,8 @@ pub(crate) fn parse(input: &Input) -> Result<Vec<Document>, ConvertError> {
     Ok(documents)
 }
 
-/// Only in chart values: Helm ignores unknown keys, but Kubernetes does not.
+/// Marks the top-level keys that only define YAML anchors. Applies to chart values only: Helm ignores unknown
+/// keys, but Kubernetes does not.
 fn mark_anchor_holders(holders: &BTreeSet<&str>, documents: &mut [Document]) {
     for document in documents.iter_mut().filter(|document| document.kind().is_empty()) {
         let keys = document.value.as_object().into_iter().flat_map(Map::keys);

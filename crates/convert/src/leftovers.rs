@@ -1,4 +1,4 @@
-//! Reports the parts of a document that the conversion has not consumed.
+//! Reports leftovers: the fields of a document that the conversion has not consumed (read or reported).
 
 use crate::document::Document;
 use crate::field::Field;

@@ -3,7 +3,8 @@
 //! Reading a field marks it as consumed, and every field that is left over is reported. A security or
 //! retention setting that cannot be kept is an error, and a conversion with errors yields no resources.
 //!
-//! The public modules have the rules that an adoption shares with a conversion.
+//! The public modules have the rules that are shared with adoption, the in-place migration of a running
+//! cluster.
 
 mod anchors;
 mod bitnami;

@@ -1,4 +1,5 @@
-//! Applies the conversion's rules to the objects of a running Strimzi cluster, for an adoption.
+//! Applies the conversion rules to the objects of a running Strimzi cluster, for adoption (in-place migration
+//! to Ottla).
 //!
 //! Unlike a conversion, an adoption keeps names, credentials and CAs.
 
@@ -28,7 +29,7 @@ const ADOPTED_OF_CLUSTER: [&str; 10] = [
     "kafka.tieredStorage",
     "kafka.version",
 ];
-/// The same for `spec.kafka` and for the spec of a KafkaNodePool.
+/// Fields of `spec.kafka` and of a KafkaNodePool's spec that an adoption handles itself.
 const ADOPTED_OF_NODES: [&str; 15] = [
     "replicas",
     "resources",
@@ -92,7 +93,7 @@ pub fn dropped_settings(kafka: &Value, pools: &[Value]) -> Vec<Finding> {
     findings
 }
 
-/// Consumes these fields, and withdraws what a conversion reports about them.
+/// Marks these fields as handled, and removes any findings about them.
 fn mark_adopted(parent: &Field<'_>, paths: &[&str]) {
     for field in paths.iter().map(|path| parent.at(path)) {
         field.consume();
@@ -102,7 +103,7 @@ fn mark_adopted(parent: &Field<'_>, paths: &[&str]) {
     }
 }
 
-/// A document in which only the spec is left to account for.
+/// Wraps an object in a document, with everything but the spec marked as handled.
 fn document(kind: &str, object: &Value) -> Document {
     let input = Input { name: String::new(), bytes: Vec::new(), from_directory: false };
     let value = json!({"kind": kind, "metadata": object.get("metadata"), "spec": object.get("spec")});

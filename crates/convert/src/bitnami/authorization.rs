@@ -36,7 +36,7 @@ impl<'a> PropertyByRole<'a> {
     }
 }
 
-/// `pools` has the properties of each pool, and loses those that were converted.
+/// `pools` has the properties of each pool. Converted properties are removed from it.
 pub fn convert(pools: &mut [EffectiveProperties<'_>], cluster: &mut Cluster) {
     let authorizers = PropertyByRole::new(AUTHORIZER, pools, cluster).all();
     let lists = PropertyByRole::new(SUPER_USERS, pools, cluster);

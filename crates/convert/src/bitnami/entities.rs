@@ -10,7 +10,7 @@ use crate::field::Field;
 use crate::output::{put, resource, text_at};
 use crate::{Outcome, config, names};
 
-/// The sections with the logins of older charts, by falling precedence. Some charts read both.
+/// The sections that define SASL users in older charts, highest precedence first. Some charts read both.
 const LEGACY_LOGINS: [&str; 2] = ["auth.sasl.jaas", "auth.jaas"];
 
 /// The KafkaUsers, and a Secret if the values contain passwords.
@@ -81,7 +81,8 @@ fn secret(name: &str, namespace: &str, data: Map<String, Value>) -> Value {
     secret
 }
 
-/// The users' authentication type. With either one, they can use every mechanism of a `sasl` listener.
+/// The SCRAM type of the KafkaUsers, or `None` without SASL. A user of either SCRAM type can use every
+/// mechanism of a `sasl` listener.
 fn credential_type(cluster: &Cluster) -> Option<&'static str> {
     let authentication = cluster
         .listeners

@@ -19,7 +19,8 @@ pub fn text_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
     });
 
     let property = |parsed: ottla_log::properties::Property| {
-        // Kafka keeps the quotes. It starts with them in these two values, which then grant nothing.
+        // Kafka does not strip quotes. With these two properties it still starts, and the quoted value grants
+        // no access.
         let keeps_quotes = [ALLOW_EVERYONE, SUPER_USERS].contains(&parsed.key.as_str());
         let value = if keeps_quotes { parsed.value.trim() } else { parsed.value.trim().trim_matches('"') };
         embedded(field, &parsed.key, value)
@@ -62,7 +63,8 @@ pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
     properties
 }
 
-/// Replaces each template with one that is a valid YAML scalar, so that it affects only its own property.
+/// Replaces each Helm template with a placeholder that is a valid YAML scalar, so that the other properties
+/// still parse.
 fn mask_templates(text: &str) -> String {
     let mut parts = text.split("{{");
     let first = parts.next();

@@ -48,7 +48,7 @@ pub const MAX_NESTING: usize = 3;
 /// The values of one release.
 pub struct Chart<'a> {
     pub values: Field<'a>,
-    /// The major version, if the user or the release gave it.
+    /// The chart's major version, if known from `--chart-version` or the Flux or Argo CD resource.
     pub version: Option<u32>,
     /// Whether the chart is older than version 24.
     pub is_legacy: bool,
@@ -58,7 +58,7 @@ impl<'a> Chart<'a> {
     pub fn new(document: &'a Document, version: Option<u32>) -> Self {
         let mut values = document.root();
         for key in location(&document.value, MAX_NESTING).unwrap_or_default() {
-            // Kafka settings at the wrong level are left to the check for unconsumed fields.
+            // Misplaced Kafka settings are not dropped here. They are reported later as unconverted fields.
             let own = [key, "global", "sasl", "listeners", "extraConfig", "overrideConfiguration"];
             for (_, sibling) in values.entries().iter().filter(|(name, _)| !own.contains(name)) {
                 sibling.dropped("outside the values of the Kafka chart");
@@ -116,7 +116,7 @@ impl<'a> Chart<'a> {
         used
     }
 
-    /// A global value. Those of an umbrella chart take precedence.
+    /// A value under `global`. An umbrella chart's globals take precedence.
     pub fn global(&self, key: &str) -> Field<'a> {
         self.values.document.root().at("global").key(key).or(self.at("global").key(key))
     }
@@ -157,7 +157,8 @@ impl<'a> Chart<'a> {
     }
 }
 
-/// A file in a directory needs stronger evidence than one that the user names.
+/// Whether the document looks like the chart's values. The test is stricter for a file found in a directory
+/// than for a file named on the command line.
 pub fn recognizes(document: &Document, options: &Options) -> bool {
     let value = &document.value;
     let is_plausible = options.chart_version.is_some() || has_chart_keys(value);
@@ -183,7 +184,7 @@ pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError>
     }))
 }
 
-/// The keys that only hold anchors in each of the documents that defines them.
+/// The keys that contain nothing but YAML anchors in every document that defines them.
 fn merged_anchor_holders(earlier: &Document, later: &Document) -> BTreeSet<String> {
     let mut holders = &earlier.anchor_holders | &later.anchor_holders;
     for document in [earlier, later] {
@@ -197,7 +198,7 @@ fn merged_anchor_holders(earlier: &Document, later: &Document) -> BTreeSet<Strin
     holders
 }
 
-/// The keys that lead to the chart's values. They are empty unless the file is for an umbrella chart.
+/// The key path of the Kafka chart's values. It is empty unless the file is for an umbrella chart.
 pub fn location(value: &Value, depth: usize) -> Option<Vec<&str>> {
     if has_any(value, &DISTINCTIVE_KEYS)
         || has_legacy_property(value)

@@ -116,8 +116,8 @@ fn security(chart: &Chart<'_>, source: &Field<'_>) -> Value {
     spec
 }
 
-/// Older charts set `ssl.client.auth` for the whole broker, so one `mtls` listener also secures a `tls` one.
-/// The external protocol counts even if external access is disabled.
+/// Older charts set `ssl.client.auth` broker-wide, so an `mtls` listener makes `tls` listeners require client
+/// certificates too. `externalClientProtocol` has this effect even if external access is disabled.
 fn has_legacy_mtls(chart: &Chart<'_>) -> bool {
     ["auth.clientProtocol", "auth.externalClientProtocol"].iter().any(|path| chart.at(path).value == "mtls")
 }

@@ -12,7 +12,8 @@ use crate::property::{ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS};
 use crate::validation::check_together;
 use crate::value::Properties;
 
-/// The values that add properties, by rising precedence, with the chart versions that read them.
+/// The chart values that add broker properties, lowest precedence first, with the chart versions that support
+/// each.
 const ADDITIONS: [(&str, Range<u32>); 4] = [
     ("extraConfig", FIRST_WITH_ROLES..FIRST_WITH_OVERRIDES),
     ("extraConfigYaml", 29..FIRST_WITH_OVERRIDES),
@@ -47,7 +48,7 @@ pub const LEGACY: [(&str, &str); 23] = [
     ("transactionStateLogMinIsr", "transaction.state.log.min.isr"),
     ("transactionStateLogReplicationFactor", "transaction.state.log.replication.factor"),
 ];
-/// The defaults of those values that differ from Kafka's.
+/// The chart's defaults for the `LEGACY` values, where they differ from Kafka's.
 const LEGACY_DEFAULTS: [(&str, &str); 10] = [
     ("allowEveryoneIfNoAclFound", "true"),
     ("deleteTopicEnable", "false"),
@@ -160,7 +161,7 @@ fn additions<'a>(chart: &Chart<'a>, levels: &[&Field<'a>], has_file: bool) -> Ve
     all
 }
 
-/// Reports a field that is applied although only these chart versions read it.
+/// Reports that the field is applied on the assumption that the chart version is in `versions`.
 fn report_assumed_version(field: &Field<'_>, versions: &Range<u32>) {
     let others = match (versions.start, versions.end) {
         (FIRST_WITH_ROLES, u32::MAX) => return,
@@ -230,7 +231,8 @@ fn place_for_properties(chart: &Chart<'_>, has_file: bool) -> &'static str {
     }
 }
 
-/// The old defaults delete data and grant access, so they are kept only if the chart version is certain.
+/// The properties from the `LEGACY` values. Their chart defaults can delete data and grant access, so the
+/// defaults apply only if the chart version is known.
 fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
     let has_authorizer = chart.at("authorizerClassName").is_set();
     let property = |(name, key): (&str, &str)| {

@@ -13,7 +13,7 @@ use crate::{Input, input};
 
 const ELSEWHERE: &str = "can set security and retention settings outside the inline values: copy them into \
     those, or convert all values as files with --chart-version";
-/// A lower version is more likely that of another chart named `kafka`, such as a wrapper.
+/// A lower version probably belongs to another chart named `kafka`, such as a wrapper.
 const FIRST_PLAUSIBLE_VERSION: u32 = 10;
 
 /// One installation of the chart. A plain values file provides only `values`.
@@ -132,7 +132,7 @@ fn document(inline: &Field<'_>) -> Document {
     empty
 }
 
-/// The major version, unless the text is a range that may span several.
+/// The major version, or `None` for a range that may span several major versions.
 fn major(version: &str) -> Option<u32> {
     let version = version.trim().trim_start_matches(['^', '~', '=', 'v']);
     let major = version.split('.').next()?.parse().ok()?;

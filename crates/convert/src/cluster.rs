@@ -167,17 +167,23 @@ impl Cluster {
                 && !RESERVED_PORTS.map(i64::from).contains(port)
                 && self.listeners.iter().all(|other| other.port != *port)
         };
-        let free = std::iter::once(port).chain(19092..).find(is_free).unwrap_or(port);
-        if free != port {
-            source.changed(&format!("port {port} is reserved or taken, so the listener uses {free}"));
+        let free_port = std::iter::once(port).chain(19092..).find(is_free).unwrap_or(port);
+        if free_port != port {
+            source.changed(&format!("port {port} is reserved or taken, so the listener uses {free_port}"));
         }
 
         source.changed(&format!(
-            "clients bootstrap from the Service {}, port {free}",
+            "clients bootstrap from the Service {}, port {free_port}",
             bootstrap(&self.name, &name)
         ));
         let source_name = source_name.to_ascii_lowercase();
-        Listener { name, source_name, port: free, advertised: BTreeMap::new(), spec: json!({"type": kind}) }
+        Listener {
+            name,
+            source_name,
+            port: free_port,
+            advertised: BTreeMap::new(),
+            spec: json!({"type": kind}),
+        }
     }
 
     /// Limits a replication factor to the number of brokers, because no topic could be created otherwise.
@@ -218,9 +224,9 @@ impl Cluster {
     /// Data on a PVC must not depend on an `emptyDir`, so the operator allows only one mix: persistent
     /// controllers with ephemeral brokers. In any other mix, the ephemeral pools get PVCs.
     fn separate_ephemeral_storage(&mut self, source: &Field<'_>) {
-        let fits_mix =
+        let is_allowed_mix =
             |pool: &Pool| pool.roles == [if pool.is_ephemeral() { "broker" } else { "controller" }];
-        if self.pools.iter().all(Pool::is_ephemeral) || self.pools.iter().all(fits_mix) {
+        if self.pools.iter().all(Pool::is_ephemeral) || self.pools.iter().all(is_allowed_mix) {
             return;
         }
 
@@ -239,11 +245,13 @@ impl Cluster {
     /// from the number of brokers.
     fn keep_replication_defaults(&mut self, source: &Field<'_>) {
         let brokers = self.brokers().len().clamp(1, 3);
-        for (key, ours) in [("default.replication.factor", brokers), ("min.insync.replicas", brokers - 1)] {
-            if ours > 1 && !self.config.contains_key(key) {
+        for (key, operator_default) in
+            [("default.replication.factor", brokers), ("min.insync.replicas", brokers - 1)]
+        {
+            if operator_default > 1 && !self.config.contains_key(key) {
                 self.config.insert(key.to_owned(), 1.into());
                 source.changed(&format!(
-                    "added {key}: 1, the source's default. Remove it to get Ottla's safer {ours}"
+                    "added {key}: 1, the source's default. Remove it to get Ottla's safer {operator_default}"
                 ));
             }
         }

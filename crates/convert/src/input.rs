@@ -103,11 +103,11 @@ fn flatten(input: &Input, mut value: Value, notes: BTreeSet<Note>, documents: &m
         Value::Array(items) => {
             for (index, item) in items.into_iter().enumerate() {
                 let prefix = format!("{list_path}[{index}].");
-                let own = notes.iter().filter_map(|(outcome, path, message)| {
+                let item_notes = notes.iter().filter_map(|(outcome, path, message)| {
                     let path = if path == list_path { path } else { path.strip_prefix(&prefix)? };
                     Some((*outcome, path.to_owned(), message.clone()))
                 });
-                flatten(input, item, own.collect(), documents);
+                flatten(input, item, item_notes.collect(), documents);
             }
         }
         value => documents.push(Document::new(input, value, notes)),

@@ -48,15 +48,15 @@ impl Document {
             return;
         }
 
-        let is_opened = self.opened.borrow().contains(&field.path);
-        let is_guarded = || is_sensitive(&field.path) || contains_sensitive(field.value);
-        if is_opened && field.value.is_object() {
+        let is_visited = self.opened.borrow().contains(&field.path);
+        let has_sensitive_setting = || is_sensitive(&field.path) || contains_sensitive(field.value);
+        if is_visited && field.value.is_object() {
             field.entries().iter().for_each(|(_, child)| self.report_leftovers(child, message));
-        } else if is_opened && field.value.is_array() {
+        } else if is_visited && field.value.is_array() {
             field.items().iter().for_each(|item| self.report_leftovers(item, message));
         } else if self.anchor_holders.contains(&field.path) {
             field.report(Outcome::Dropped, "only holds YAML anchors, which are read where they are used");
-        } else if is_values && is_off(field.value) || !is_guarded() {
+        } else if is_values && is_off(field.value) || !has_sensitive_setting() {
             field.report(Outcome::Dropped, message.unwrap_or("unknown, unused or without an equivalent"));
         } else {
             field.report(Outcome::Unsupported, message.unwrap_or(SENSITIVE_LEFTOVER));

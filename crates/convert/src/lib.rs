@@ -113,23 +113,23 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
 
     let (manifests, rest): (Vec<_>, Vec<_>) = documents.into_iter().partition(strimzi::recognizes);
     let mut releases = Vec::new();
-    let mut owners = Vec::new();
-    let mut files = Vec::new();
+    let mut release_documents = Vec::new();
+    let mut values_files = Vec::new();
     let mut unrelated = Vec::new();
     for document in rest {
-        let is_wanted = manifests.is_empty() || !document.from_directory;
-        let found = if is_wanted { bitnami::releases(&document) } else { Vec::new() };
-        if !found.is_empty() {
-            releases.extend(found);
-            owners.push(document);
-        } else if is_wanted && bitnami::recognizes(&document, options) {
-            files.push(document);
+        let may_be_bitnami = manifests.is_empty() || !document.from_directory;
+        let embedded_releases = if may_be_bitnami { bitnami::releases(&document) } else { Vec::new() };
+        if !embedded_releases.is_empty() {
+            releases.extend(embedded_releases);
+            release_documents.push(document);
+        } else if may_be_bitnami && bitnami::recognizes(&document, options) {
+            values_files.push(document);
         } else {
             unrelated.push(document);
         }
     }
 
-    if let Some(values) = bitnami::merge(files)? {
+    if let Some(values) = bitnami::merge(values_files)? {
         if !releases.is_empty() {
             values
                 .root()
@@ -149,7 +149,7 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
 
     let documents = manifests
         .into_iter()
-        .chain(owners)
+        .chain(release_documents)
         .chain(releases.into_iter().map(|release| release.values))
         .chain(unrelated);
     let findings =

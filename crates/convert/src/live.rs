@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_keeps_its_credentials_and_loses_the_name_of_the_cluster_resource() {
+    fn user_keeps_its_credentials_and_cluster_acl_drops_its_resource_name() {
         let source = object(
             "authentication: {type: scram-sha-512}
 authorization: {acls: [{resource: {type: cluster, name: old}, operation: Alter}]}",
@@ -155,7 +155,7 @@ authorization: {acls: [{resource: {type: cluster, name: old}, operation: Alter}]
     }
 
     #[test]
-    fn an_acl_that_could_grant_more_yields_no_user() {
+    fn rejects_a_user_whose_acl_could_become_more_permissive() {
         for field in ["tpye: deny", "host: ''"] {
             let acl = format!("{{resource: {{type: cluster}}, operation: Alter, {field}}}");
             let converted = user(&object(&format!("authorization: {{acls: [{acl}]}}")), "demo");

@@ -22,13 +22,13 @@ struct PropertyByRole<'a> {
 
 impl<'a> PropertyByRole<'a> {
     fn new(key: &str, pools: &'a [EffectiveProperties<'a>], cluster: &Cluster) -> Self {
-        let mut found = Self { brokers: Vec::new(), controllers: Vec::new() };
+        let mut by_role = Self { brokers: Vec::new(), controllers: Vec::new() };
         for (properties, pool) in pools.iter().zip(&cluster.pools) {
             let role =
-                if pool.roles.contains(&"broker") { &mut found.brokers } else { &mut found.controllers };
+                if pool.roles.contains(&"broker") { &mut by_role.brokers } else { &mut by_role.controllers };
             role.push(properties.get(key).filter(|property| !property.value.is_empty()));
         }
-        found
+        by_role
     }
 
     fn all(&self) -> Vec<&'a Property<'a>> {
@@ -39,16 +39,16 @@ impl<'a> PropertyByRole<'a> {
 /// `pools` has the properties of each pool. Converted properties are removed from it.
 pub fn convert(pools: &mut [EffectiveProperties<'_>], cluster: &mut Cluster) {
     let authorizers = PropertyByRole::new(AUTHORIZER, pools, cluster).all();
-    let lists = PropertyByRole::new(SUPER_USERS, pools, cluster);
+    let super_user_lists = PropertyByRole::new(SUPER_USERS, pools, cluster);
     if authorizers.is_empty() {
-        for list in lists.all() {
+        for list in super_user_lists.all() {
             list.source.dropped("has no effect without an authorizer");
         }
     } else {
         authorizers.into_iter().for_each(report_authorizer);
         report_open_controllers(&PropertyByRole::new(ALLOW_EVERYONE, pools, cluster));
         put(&mut cluster.spec, "authorization", json!({"type": "simple"}));
-        put(&mut cluster.spec, "authorization.superUsers", super_user_names(&lists));
+        put(&mut cluster.spec, "authorization.superUsers", super_user_names(&super_user_lists));
     }
 
     for pool in pools {

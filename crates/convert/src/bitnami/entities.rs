@@ -16,25 +16,25 @@ const LEGACY_LOGINS: [&str; 2] = ["auth.sasl.jaas", "auth.jaas"];
 /// The KafkaUsers, and a Secret if the values contain passwords.
 pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
     let Some(kind) = credential_type(cluster) else {
-        let all: &[&str] =
+        let sasl_paths: &[&str] =
             if chart.is_legacy { &["auth.sasl", "auth.jaas", "auth.saslMechanisms"] } else { &["sasl"] };
-        chart.values.drop_all(all, "no client listener uses SASL");
+        chart.values.drop_all(sasl_paths, "no client listener uses SASL");
         return Vec::new();
     };
     report_other_logins(chart);
 
     let users = sasl_field(chart, "client.users", "clientUsers");
     let passwords = sasl_field(chart, "client.passwords", "clientPasswords");
-    let own_secret = sasl_field(chart, "existingSecret", "existingSecret");
+    let secret_field = sasl_field(chart, "existingSecret", "existingSecret");
     let default = if chart.is_legacy { "user" } else { "user1" };
-    let logins = if users.exists() { users.texts() } else { vec![default.to_owned()] };
-    let existing = existing_secret(&own_secret, logins.len());
-    let mut inline = inline_passwords(&passwords, own_secret.is_set()).into_iter();
+    let usernames = if users.exists() { users.texts() } else { vec![default.to_owned()] };
+    let existing_reference = existing_secret(&secret_field, usernames.len());
+    let mut inline = inline_passwords(&passwords, secret_field.is_set()).into_iter();
 
     let secret_name = format!("{}-client-passwords", cluster.name);
     let mut data = Map::new();
     let mut resources = Vec::new();
-    for login in logins {
+    for login in usernames {
         names::check_user(&users, &login);
         let name = names::resource(&login);
         let reference = inline.next().map(|password| {
@@ -43,7 +43,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
         });
 
         let mut spec = json!({"cluster": cluster.name, "authentication": {"type": kind}});
-        match reference.or_else(|| existing.clone()) {
+        match reference.or_else(|| existing_reference.clone()) {
             Some(reference) => put(&mut spec, "authentication.password.valueFrom.secretKeyRef", reference),
             None => passwords.changed(&format!("{login} gets a new password, in the Secret {name}")),
         }
@@ -120,16 +120,16 @@ fn inline_passwords(field: &Field<'_>, has_secret: bool) -> Vec<String> {
         return Vec::new();
     }
 
-    let written: Vec<String> = if field.value.is_array() {
+    let configured: Vec<String> = if field.value.is_array() {
         field.items().iter().map(|item| item.text().unwrap_or_default()).collect()
     } else {
         field.text().iter().flat_map(|text| text.split(',')).map(str::to_owned).collect()
     };
-    let joined = written.join(",");
+    let joined = configured.join(",");
     let words = joined.lines().next().unwrap_or_default().split([',', ';', ' ', '\t']);
     let passwords: Vec<_> = words.filter(|word| !word.is_empty()).map(str::to_owned).collect();
 
-    if passwords != written {
+    if passwords != configured {
         field.changed("split at commas, semicolons and spaces, and without empty entries, as in the chart");
     }
     passwords

@@ -11,13 +11,14 @@ pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
     let service_of =
         |pool: &str| chart.versioned(&format!("externalAccess.{pool}.service"), &["externalAccess.service"]);
     let services = brokers.iter().map(|broker| service_of(&broker.pool.name));
-    let main = services.reduce(Field::or).unwrap_or_else(|| service_of("controller"));
-    let kind = service_type(&main);
-    let mut listener = cluster.new_listener(&chart.at("externalAccess"), name, kind, service_port(&main));
+    let primary_service = services.reduce(Field::or).unwrap_or_else(|| service_of("controller"));
+    let kind = service_type(&primary_service);
+    let mut listener =
+        cluster.new_listener(&chart.at("externalAccess"), name, kind, service_port(&primary_service));
 
     for pool in brokers.chunk_by(|a, b| a.pool.name == b.pool.name) {
         let Some(service) = pool.first().map(|broker| service_of(&broker.pool.name)) else { continue };
-        if service_type(&service) != kind || service_port(&service) != service_port(&main) {
+        if service_type(&service) != kind || service_port(&service) != service_port(&primary_service) {
             service.changed(&format!("all brokers share one type and port: {kind}, {}", listener.port));
         }
 

@@ -59,8 +59,8 @@ impl<'a> Chart<'a> {
         let mut values = document.root();
         for key in location(&document.value, MAX_NESTING).unwrap_or_default() {
             // Misplaced Kafka settings are not dropped here. They are reported later as unconverted fields.
-            let own = [key, "global", "sasl", "listeners", "extraConfig", "overrideConfiguration"];
-            for (_, sibling) in values.entries().iter().filter(|(name, _)| !own.contains(name)) {
+            let kafka_keys = [key, "global", "sasl", "listeners", "extraConfig", "overrideConfiguration"];
+            for (_, sibling) in values.entries().iter().filter(|(name, _)| !kafka_keys.contains(name)) {
                 sibling.dropped("outside the values of the Kafka chart");
             }
             values = values.key(key);
@@ -107,13 +107,13 @@ impl<'a> Chart<'a> {
 
     /// Like [`Self::versioned`], for a value that some older charts accept under several names.
     pub fn renamed(&self, current: &str, legacy: &[&str]) -> Field<'a> {
-        let used = self.versioned(current, legacy);
+        let effective = self.versioned(current, legacy);
         for other in legacy.iter().filter(|_| self.is_legacy).map(|path| self.at(path)) {
-            if other.path != used.path {
-                other.dropped(&format!("{} overrides it", used.path));
+            if other.path != effective.path {
+                other.dropped(&format!("{} overrides it", effective.path));
             }
         }
-        used
+        effective
     }
 
     /// A value under `global`. An umbrella chart's globals take precedence.

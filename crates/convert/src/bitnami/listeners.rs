@@ -42,9 +42,9 @@ pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
 
     for listener in &mut cluster.listeners {
         // The chart adds these to every Service. They can make a load balancer internal.
-        let own = listener.spec.take();
+        let listener_spec = listener.spec.take();
         put(&mut listener.spec, "metadata.annotations", pods::labels(&chart.at("commonAnnotations")));
-        merge(&mut listener.spec, own);
+        merge(&mut listener.spec, listener_spec);
     }
 
     network_policy::convert(chart, cluster);
@@ -124,8 +124,9 @@ fn has_legacy_mtls(chart: &Chart<'_>) -> bool {
 
 /// As in Kafka, the chart-wide setting applies only to listeners without SASL.
 fn requires_certificate(chart: &Chart<'_>, source: &Field<'_>, protocol: &str) -> bool {
-    let own = source.at("sslClientAuth");
-    let field = if protocol == "SSL" { own.or(chart.at("tls.sslClientAuth")) } else { own };
+    let listener_setting = source.at("sslClientAuth");
+    let field =
+        if protocol == "SSL" { listener_setting.or(chart.at("tls.sslClientAuth")) } else { listener_setting };
     match (protocol, field.one_of(&["none", "requested", "required"])) {
         (_, Some("none")) => {}
         ("SSL", Some("requested")) => {
@@ -154,11 +155,11 @@ fn sasl(chart: &Chart<'_>) -> Value {
         );
     }
 
-    let kept: Vec<_> = MECHANISMS
+    let supported: Vec<_> = MECHANISMS
         .into_iter()
         .filter(|mechanism| configured.is_empty() || configured.iter().any(|name| name == mechanism))
         .collect();
-    match kept.as_slice() {
+    match supported.as_slice() {
         [] => json!({"type": "scram-sha-512"}),
         [scram] if *scram != "plain" => json!({"type": scram}),
         mechanisms => json!({"type": "sasl", "mechanisms": mechanisms}),
@@ -178,12 +179,12 @@ fn certificates(source: &Field<'_>, cluster: &mut Cluster) {
     }
 
     let issuer = has_engine.then(|| generated.at("certManager.existingIssuer"));
-    for own in ["existingSecret", "existingSecrets", "jksTruststoreSecret"]
+    for user_certificates in ["existingSecret", "existingSecrets", "jksTruststoreSecret"]
         .map(|key| source.at(key))
         .into_iter()
         .chain(issuer)
     {
-        own.unsupported(
+        user_certificates.unsupported(
             "your certificates would be replaced. Store them as PEM, and set certificateSecret and \
              authentication.trustSecret on the converted listeners (docs/operations/certificates.md)",
         );
@@ -231,11 +232,11 @@ fn report_overrides(chart: &Chart<'_>) {
 
     let listeners = chart.versioned("listeners.overrideListeners", &["listeners"]);
     let protocols = chart.versioned("listeners.securityProtocolMap", &["listenerSecurityProtocolMap"]);
-    let names_protocol = ["SSL", "SASL"]
+    let has_secure_protocol = ["SSL", "SASL"]
         .iter()
         .any(|protocol| listeners.value.to_string().to_ascii_uppercase().contains(protocol));
     let is_secured = !protocols.texts().iter().all(|entry| is_plaintext(entry));
-    for (field, is_secured) in [(listeners, names_protocol), (protocols, is_secured)] {
+    for (field, is_secured) in [(listeners, has_secure_protocol), (protocols, is_secured)] {
         if is_secured {
             field.unsupported(
                 "it overrides the listeners' protocols: check tls and authentication of each \

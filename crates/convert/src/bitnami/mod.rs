@@ -72,11 +72,11 @@ fn cluster_name(chart: &Chart<'_>, release: &Release, options: &Options) -> Stri
 
 fn rack(chart: &Chart<'_>, cluster: &mut Cluster) {
     let current = chart.at("brokerRackAwareness");
-    let older = chart.at("brokerRackAssignment");
-    if current.at("enabled").is_true() || older.is_set() {
+    let legacy = chart.at("brokerRackAssignment");
+    if current.at("enabled").is_true() || legacy.is_set() {
         let message =
             "the rack is the zone label of the Kubernetes node, which requires Kubernetes 1.35 or later";
-        older.or(current).report(crate::Outcome::Changed, message);
+        legacy.or(current).report(crate::Outcome::Changed, message);
         put(&mut cluster.spec, "rack", json!({"topologyKey": "topology.kubernetes.io/zone"}));
     }
 }

@@ -15,8 +15,8 @@ const FIRST_WITH_SHARED_RULE: u32 = 28;
 pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
     let source = chart.at("networkPolicy");
     let has_shared_rule = chart.version.map_or(!chart.is_legacy, |major| major >= FIRST_WITH_SHARED_RULE);
-    let is_default = has_shared_rule || chart.version.is_none() && source.is_set();
-    if !source.at("enabled").flag().unwrap_or(is_default) {
+    let is_enabled_by_default = has_shared_rule || chart.version.is_none() && source.is_set();
+    if !source.at("enabled").flag().unwrap_or(is_enabled_by_default) {
         return source.report(
             Outcome::Changed,
             "not enabled, so the operator restricts only the ports between nodes. To disable that, set \

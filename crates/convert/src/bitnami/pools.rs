@@ -177,9 +177,9 @@ fn resources(chart: &Chart<'_>, source: &Field<'_>) -> Value {
     }
 
     let names: Vec<_> = PRESETS.iter().map(|[name, ..]| *name).chain(["none"]).collect();
-    let chosen = field.one_of(&names);
+    let preset_name = field.one_of(&names);
     let Some([_, cpu, memory, cpu_limit, memory_limit]) =
-        PRESETS.iter().find(|[name, ..]| Some(*name) == chosen)
+        PRESETS.iter().find(|[name, ..]| Some(*name) == preset_name)
     else {
         field.changed(
             "without a preset or resources, the operator's default requests apply. See \

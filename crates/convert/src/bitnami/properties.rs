@@ -83,41 +83,41 @@ pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Clust
     let configs: Vec<Properties> = pools.iter().map(convert).collect();
 
     let is_broker: Vec<_> = cluster.pools.iter().map(|pool| pool.roles.contains(&"broker")).collect();
-    let of_brokers =
+    let broker_configs =
         || configs.iter().zip(&is_broker).filter(|(_, is_broker)| **is_broker).map(|pair| pair.0);
-    cluster.config = of_brokers().next().cloned().unwrap_or_default();
-    cluster.config.retain(|key, value| of_brokers().all(|config| config.get(key) == Some(&*value)));
+    cluster.config = broker_configs().next().cloned().unwrap_or_default();
+    cluster.config.retain(|key, value| broker_configs().all(|config| config.get(key) == Some(&*value)));
 
-    for ((pool, mut own), properties) in cluster.pools.iter_mut().zip(configs).zip(&pools) {
-        check_together(&chart.values, &own);
-        own.retain(|key, value| cluster.config.get(key) != Some(&*value));
+    for ((pool, mut pool_config), properties) in cluster.pools.iter_mut().zip(configs).zip(&pools) {
+        check_together(&chart.values, &pool_config);
+        pool_config.retain(|key, value| cluster.config.get(key) != Some(&*value));
         for (key, property) in properties {
             let is_dynamic = ottla_config::keys::broker(key).is_some_and(ottla_config::is_dynamic);
-            if is_dynamic && !pool.roles.contains(&"broker") && own.remove(key).is_some() {
+            if is_dynamic && !pool.roles.contains(&"broker") && pool_config.remove(key).is_some() {
                 property.lose::<()>("cannot be set for dedicated controllers alone: set it for all nodes");
             }
         }
-        put(&mut pool.spec, "config", own);
+        put(&mut pool.spec, "config", pool_config);
     }
 }
 
 fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> EffectiveProperties<'a> {
     let levels = if chart.is_legacy { vec![pool] } else { vec![&chart.values, pool] };
     let file = pool.at("config").or(chart.at("config"));
-    let mut all = legacy(chart, file.is_set());
-    all.extend(match chart.version {
+    let mut properties = legacy(chart, file.is_set());
+    properties.extend(match chart.version {
         Some(FIRST_WITH_OVERRIDES..) => formats::yaml_or_mapping(&file),
         _ => formats::text_or_mapping(&file),
     });
-    all.extend(additions(chart, &levels, file.is_set()));
+    properties.extend(additions(chart, &levels, file.is_set()));
     for level in &levels {
         let variables = level.at("extraEnvVars").items().into_iter().filter_map(formats::variable);
-        all.extend(variables.filter_map(|variable| applied_variable(chart, variable, file.is_set())));
+        properties.extend(variables.filter_map(|variable| applied_variable(chart, variable, file.is_set())));
         report_references(chart, level, file.is_set());
     }
 
     let mut effective = EffectiveProperties::new();
-    for property in all {
+    for property in properties {
         if let Some(earlier) = effective.get(&property.key).filter(|earlier| earlier.value != property.value)
         {
             earlier.source.changed(&format!("overridden by {}", property.source.path));
@@ -128,7 +128,7 @@ fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> EffectiveProperties<'a>
 }
 
 fn additions<'a>(chart: &Chart<'a>, levels: &[&Field<'a>], has_file: bool) -> Vec<Property<'a>> {
-    let mut all = Vec::new();
+    let mut properties = Vec::new();
     for (key, versions) in ADDITIONS {
         let ignored = match chart.version {
             Some(version) if !versions.contains(&version) => Some(format!("chart {version} ignores {key}")),
@@ -152,24 +152,26 @@ fn additions<'a>(chart: &Chart<'a>, levels: &[&Field<'a>], has_file: bool) -> Ve
             if chart.version.is_none() {
                 report_assumed_version(&field, &versions);
             }
-            all.extend(match key {
+            properties.extend(match key {
                 "overrideConfiguration" => formats::yaml_or_mapping(&field),
                 _ => formats::text_or_mapping(&field),
             });
         }
     }
-    all
+    properties
 }
 
 /// Reports that the field is applied on the assumption that the chart version is in `versions`.
 fn report_assumed_version(field: &Field<'_>, versions: &Range<u32>) {
-    let others = match (versions.start, versions.end) {
+    let other_versions = match (versions.start, versions.end) {
         (FIRST_WITH_ROLES, u32::MAX) => return,
         (first, u32::MAX) => format!("before {first}"),
         (..=FIRST_WITH_ROLES, end) => format!("from {end}"),
         (first, end) => format!("before {first} and from {end}"),
     };
-    field.changed(&format!("assumed to be in effect, but charts {others} ignore it: pass --chart-version"));
+    field.changed(&format!(
+        "assumed to be in effect, but charts {other_versions} ignore it: pass --chart-version"
+    ));
 }
 
 /// The image applies `KAFKA_CFG_` variables only if no `server.properties` is mounted. Charts from version 24

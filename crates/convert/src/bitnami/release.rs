@@ -28,23 +28,24 @@ pub struct Release {
 /// The releases of the Kafka chart that a resource installs.
 pub fn releases(document: &Document) -> Vec<Release> {
     let root = document.root();
-    let found: Vec<_> = match (text_at(root.value, "/apiVersion").split('/').next(), document.kind()) {
+    let releases: Vec<_> = match (text_at(root.value, "/apiVersion").split('/').next(), document.kind()) {
         (Some("helm.toolkit.fluxcd.io"), "HelmRelease") => flux(&root).into_iter().collect(),
         (Some("argoproj.io"), "Application") => {
-            let several = root.at("spec.sources");
-            let sources = if several.is_set() { several.items() } else { vec![root.at("spec.source")] };
+            let source_list = root.at("spec.sources");
+            let sources =
+                if source_list.is_set() { source_list.items() } else { vec![root.at("spec.source")] };
             sources.iter().filter_map(|source| argo(&root, source)).collect()
         }
         _ => Vec::new(),
     };
 
-    if !found.is_empty() {
+    if !releases.is_empty() {
         root.report(
             crate::Outcome::Changed,
             "only the Kafka chart's values, version, release name and namespace are converted",
         );
     }
-    found
+    releases
 }
 
 fn flux(root: &Field<'_>) -> Option<Release> {
@@ -92,13 +93,13 @@ fn argo(root: &Field<'_>, source: &Field<'_>) -> Option<Release> {
 /// `None` if neither the chart's name nor the values suggest the Kafka chart.
 fn read(chart: &Field<'_>, is_packaged: bool, version: &Field<'_>, inline: &Field<'_>) -> Option<Release> {
     let values = document(inline);
-    let is_named = text_at(chart.value, "").rsplit('/').next() == Some("kafka");
+    let is_named_kafka = text_at(chart.value, "").rsplit('/').next() == Some("kafka");
     let is_nested = location(&values.value, MAX_NESTING).map(|path| !path.is_empty());
-    if !is_named && is_nested.is_none() {
+    if !is_named_kafka && is_nested.is_none() {
         return None;
     }
 
-    let is_direct = is_named && is_packaged && is_nested != Some(true);
+    let is_direct = is_named_kafka && is_packaged && is_nested != Some(true);
     if !is_direct {
         chart.unsupported(&format!("the values.yaml of this chart {ELSEWHERE}"));
     }
@@ -123,8 +124,10 @@ fn document(inline: &Field<'_>) -> Document {
 
     let empty = new(json!({}));
     match parsed {
-        Ok(mut all) if all.len() <= 1 && all.iter().all(|document| document.value.is_object()) => {
-            return all.pop().unwrap_or(empty);
+        Ok(mut documents)
+            if documents.len() <= 1 && documents.iter().all(|document| document.value.is_object()) =>
+        {
+            return documents.pop().unwrap_or(empty);
         }
         Ok(_) => empty.root().invalid("must be one mapping of values"),
         Err(error) => empty.root().invalid(&error.to_string()),

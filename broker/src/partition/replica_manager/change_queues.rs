@@ -1,8 +1,8 @@
-//! Runs the file I/O that creates and deletes replicas, on one thread for each log directory that has some.
+//! Runs the file I/O that creates and deletes replicas, on one thread per log directory with pending changes.
 //!
-//! The metadata thread waits for a queue while it makes progress, so on a healthy disk a new replica exists
-//! when its metadata takes effect. A blocked queue finishes in the background. With several disks, so does
-//! a queue that makes progress but takes long, because the metadata of the other disks waits meanwhile.
+//! The metadata thread waits for a queue while the queue makes progress, so on a healthy disk a new replica
+//! exists when its metadata takes effect. A blocked queue finishes in the background. With several disks, so
+//! does a slow queue, because waiting would delay metadata updates for partitions on the other disks.
 //!
 //! A partition name has one change at a time, and a deletion ends only when its rename is durable. Otherwise
 //! a start after a power loss could find a deleted replica beside a new one of the same name.
@@ -20,10 +20,10 @@ use super::changes::{Change, Outcome};
 use crate::partition::{LogDirectory, STALL_TICK, TopicPartition};
 
 /// A queue is blocked once a single change, or with several disks the whole queue, has taken this many ticks
-/// of the disk watchdog. The disk's state would not show a wait for a lock or a sync.
+/// of the disk watchdog. The stall detector alone would miss a wait for a lock or a sync.
 const BLOCKED_TICKS: u32 = 5;
 
-/// A log directory, and what else the changes wait for.
+/// A log directory, and the path of a locked log or a move's target directory that the changes also wait for.
 type QueueId = (PathBuf, Option<PathBuf>);
 
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub(super) struct ChangeQueues {
 struct State {
     /// A queue is removed when it has drained.
     queues: BTreeMap<QueueId, Queue>,
-    /// The names whose outcome has not been taken.
+    /// The partitions with a change that is queued or running, or whose outcome has not been collected.
     pending: BTreeMap<TopicPartition, Pending>,
     finished: Vec<(TopicPartition, Outcome)>,
 }
@@ -64,7 +64,7 @@ impl Queue {
 }
 
 impl ChangeQueues {
-    /// Queues a change for [`ReplicaManager::run_changes`]. The name must have none pending.
+    /// Queues a change for [`ReplicaManager::run_changes`]. The partition must have no pending change.
     pub(super) fn push(&self, name: TopicPartition, change: Change, now: TimestampMs) {
         let directory = change.directory();
         let id = (directory.path().to_owned(), change.also_waits_for());
@@ -77,7 +77,7 @@ impl ChangeQueues {
         state.queues.entry(id).or_insert(empty).changes.push((name, change, now));
     }
 
-    /// If the name has a pending change, records that a creation waits for it and returns true.
+    /// If the partition has a pending change, records that a creation waits for it and returns true.
     pub(super) fn postpone_creation(&self, name: &TopicPartition) -> bool {
         self.state.lock().pending.get_mut(name).map(|pending| pending.is_awaited = true).is_some()
     }
@@ -147,7 +147,8 @@ impl ChangeQueues {
         Some(batch)
     }
 
-    /// A blocked queue stays so until it has drained, so that its backlog delays no further metadata.
+    /// Resets the queue's timeout. A blocked queue stays blocked until it has drained, so that its backlog
+    /// does not delay later metadata updates.
     fn record_progress(&self, id: &QueueId) {
         if let Some(queue) = self.state.lock().queues.get_mut(id).filter(|queue| !queue.is_blocked()) {
             queue.ticks_waited = 0;

@@ -23,7 +23,7 @@ pub(super) enum Change {
     Discard(Box<NewLog>),
 }
 
-/// A log to create. It already counts in [`LogDirectory::hosted`], so that placement stays balanced.
+/// A log to create. It is already in its directory's partition count, so that placement stays balanced.
 #[derive(Debug)]
 pub(super) struct Creation {
     pub(super) directory: Arc<LogDirectory>,
@@ -58,7 +58,8 @@ impl Change {
         }
     }
 
-    /// The blocked log or the second disk that it waits for. That must not delay the rest of its directory.
+    /// The path of the locked log or move target that a deletion must wait for. Such a deletion gets its own
+    /// queue, so that it does not delay other changes in its directory.
     pub(super) fn also_waits_for(&self) -> Option<PathBuf> {
         let Self::Delete { partition, move_target } = self else { return None };
         let log = || partition.directory().path().join(partition.name().to_string());

@@ -22,7 +22,7 @@ use crate::partition::{LogDirectory, Partition, TopicPartition};
 #[derive(Debug)]
 pub(super) struct CheckpointFiles {
     directories: Vec<DirectoryFiles>,
-    /// The logs are being closed, so only the shutdown still knows their offsets.
+    /// The logs are being closed, so only the shutdown code can checkpoint their final offsets.
     pub(super) is_closing: AtomicBool,
 }
 
@@ -212,7 +212,7 @@ impl ReplicaManager {
         files.is_some_and(|mut files| {
             let checkpointed = kind.file(&mut files).get(partition.name());
             let actual = kind.offset_of(partition);
-            // In a tiered log, a lower start offset claims remote records.
+            // In a tiered log, a lower checkpointed start offset would imply that those remote records exist.
             checkpointed > actual
                 || (kind == CheckpointKind::LogStart
                     && checkpointed < actual
@@ -234,7 +234,7 @@ impl ReplicaManager {
         }
 
         let Some(files) = self.checkpoints.of(directory) else { return };
-        // A copy that is being moved does not report its changes.
+        // Future replicas do not set the dirty flag, so always write during a move.
         let is_moving = !self.moves.all().is_empty();
         if files.are_high_watermarks_due.swap(false, Ordering::SeqCst) || is_moving {
             let has_failed = self.checkpoint_in(directory, CheckpointKind::HighWatermark).is_err();

@@ -58,7 +58,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Lets pending creations and deletions finish, because a clean shutdown vouches for their files too.
+    /// Lets pending creations and deletions finish, because the clean shutdown marker covers their files too.
     fn close_unhosted(&self, unclean: &UncleanDirs, now: TimestampMs) {
         self.changes.wait_until_drained();
 
@@ -159,7 +159,7 @@ fn close_one(partition: &Partition, unclean: &UncleanDirs, now: TimestampMs) {
     }
 }
 
-/// Closes the copy of an unfinished move, and returns its offsets.
+/// Closes the future replica of an unfinished log directory move, and returns its offsets.
 fn close_copy(moving: &Move, unclean: &UncleanDirs, now: TimestampMs) -> Option<Row> {
     let name = moving.partition().name();
     let target = moving.target();

@@ -135,7 +135,8 @@ impl ReplicaManager {
 
     /// Proposes removing lagging followers from the ISRs of the partitions that this broker leads.
     pub fn shrink_isrs(&self) {
-        // This skips paused leaders: their followers may be unable to read, and must stay in the ISR.
+        // This skips leaders on an unresponsive disk: their followers may be unable to fetch, and must stay
+        // in the ISR.
         self.context.due.take(PeriodicTask::IsrCheck).for_each(|partition| partition.shrink_isr());
     }
 

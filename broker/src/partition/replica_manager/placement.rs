@@ -39,7 +39,7 @@ impl ReplicaManager {
     }
 
     /// The assigned directory if it is online. Otherwise the one with the fewest partitions, avoiding
-    /// cordoned, paused and full directories, in that order of priority.
+    /// cordoned, unresponsive and full directories, in that order of priority.
     pub(super) fn choose_directory(&self, state: &PartitionImage) -> Option<Arc<LogDirectory>> {
         let assigned = state.directory_of(self.config.node_id);
         let online = || self.directories.iter().filter(|directory| !directory.is_offline());
@@ -91,8 +91,9 @@ impl ReplicaManager {
         misplaced.iter().filter_map(|name| placement(&self.get(name)?)).collect()
     }
 
-    /// The controller hands over a replica whose creation hangs only if it knows the directory. A postponed
-    /// creation then uses that directory, so a cordoned one is reported only once it has stalled.
+    /// The directories of replicas that are still being created. If a creation hangs on a stalled disk, the
+    /// controller moves the leadership only if it knows the directory. Reporting a directory also pins a
+    /// postponed creation to it, so a cordoned directory is reported only once it has stalled.
     fn misplaced_creations(&self, image: &MetadataImage) -> Vec<Placement> {
         let placement = |(name, directory): (TopicPartition, Arc<LogDirectory>)| {
             let topic = image.topics.by_name(&name.topic)?;

@@ -1,4 +1,5 @@
-//! Periodic maintenance of one log directory: retention, flushes, file deletion and producer expiration.
+//! Periodic maintenance of one log directory: retention, flushes, file deletion, producer expiration and
+//! resume points. A resume point is a checkpoint within a log that shortens its crash recovery.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use super::checkpoints::CheckpointKind;
 use crate::partition::due::PeriodicTask;
 use crate::partition::{LogDirectory, Partition};
 
-/// A new resume point replaces a usable one, so a long pass must not leave many waiting for the checkpoint.
+/// A new resume point replaces the old one, but is unusable until the recovery point is checkpointed. This
+/// limits the logs in that state.
 const RESUME_POINTS_PER_CHECKPOINT: usize = 128;
 
 impl ReplicaManager {
@@ -39,8 +41,8 @@ impl ReplicaManager {
                 self.persist_tiered_start(partition);
                 info!(partition = %partition.name(), segments = deleted, "retention deleted old log segments");
 
-                // Segments under a retention hold are deleted only when space is low, so skip the delete
-                // delay, during which the disk could fill up.
+                // A retention hold suspends retention for restored records. Their segments are deleted only
+                // when space is low, so skip the delete delay, during which the disk could fill up.
                 let is_held = partition.read_log(|log| log.config().held_below_epoch.is_some()) == Some(true);
                 if is_held && directory.file_system().is_mostly_full() {
                     partition.purge_files(TimestampMs(i64::MAX))?;
@@ -94,7 +96,7 @@ impl ReplicaManager {
     }
 }
 
-/// Leaves a log that is rolling to the next pass, so that it does not delay the checkpoint.
+/// Postpones a log that is rolling a segment to the next run, so that it does not delay the checkpoint.
 fn write_resume_point(partition: &Partition, now: TimestampMs) -> Result<(), LogError> {
     if partition.is_write_blocked() {
         partition.mark_due(PeriodicTask::ResumePoint);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 
-/// Runs `apply` beside a fast disk watchdog.
+/// Runs `apply` while the disk watchdog ticks rapidly.
 fn watched(fixture: &mut Fixture, apply: impl FnOnce(&mut Fixture) + Send) {
     let partitions = Arc::clone(&fixture.partitions);
     std::thread::scope(|scope| {
@@ -60,7 +60,7 @@ fn no_directory_recreates_a_replica_before_its_deletion_has_finished() {
     assert!(fixture.dir.path().join("d1/t-0").exists());
 }
 
-/// Moves partition 0 to this broker alone.
+/// Reassigns partition 0 to `leader` as its only replica.
 fn assign(leader: i32) -> PartitionChangeRecord {
     let replicas = Some(vec![leader]);
     let isr = Some(vec![leader]);

@@ -113,8 +113,8 @@ fn min_insync_replicas_is_dynamic() {
     assert_eq!(append(&partitions, RequiredAcks::All), ErrorCode::NotEnoughReplicas);
 }
 
-/// A disk that records the threads that create directories. Each blocks until `wanted` threads have arrived,
-/// or until a timeout.
+/// A disk that records the threads that create directories. Each blocks until `expected_threads` have
+/// arrived, or until a timeout.
 #[derive(Debug)]
 struct BarrierDisk {
     wanted: usize,

@@ -1,5 +1,5 @@
-//! Consumers' fetch sessions against random changes of a partition: an idle partition has no news, and new
-//! records wake the long poll. The cluster simulation checks the same for followers.
+//! Tests consumers' fetch sessions against random changes of a partition: a session skips only unchanged
+//! partitions, and new records wake the long poll. The cluster simulation checks the same for followers.
 
 use futures::FutureExt as _;
 use ottla_common::fault_injection::{Invariant, with_disabled};

@@ -31,7 +31,7 @@ pub(super) fn leadership(
     let is_listed =
         |replicas: &[String]| replicas.iter().any(|replica| matches_replica(replica, index, config.node_id));
     let configured = usize::try_from(topic.min_insync_replicas).unwrap_or(1);
-    let at_most = if is_enforced(Invariant::CountAdding) {
+    let max_min_isr = if is_enforced(Invariant::CountAdding) {
         usize::MAX
     } else {
         state.replicas.len() - state.adding_replicas.len()
@@ -45,7 +45,7 @@ pub(super) fn leadership(
         isr: state.isr.clone(),
         elr: state.elr.clone(),
         replicas: state.replicas.clone(),
-        min_isr: configured.min(at_most),
+        min_isr: configured.min(max_min_isr),
         durable_acks: topic.log.flush_messages == 1,
         throttled: Throttled {
             leading: is_listed(&topic.leader_throttled_replicas),

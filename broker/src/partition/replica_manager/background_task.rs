@@ -136,8 +136,8 @@ fn periodic(
     let isr_check: Periodic =
         ("lagging replicas", half_lag, half_lag, Arc::new(|manager, _| manager.shrink_isrs()));
 
-    let upkeep = partitions.directories.iter().flat_map(|directory| upkeep(partitions, directory));
-    file_systems.into_iter().map(space_check).chain(upkeep).chain([isr_check])
+    let maintenance = partitions.directories.iter().flat_map(|directory| upkeep(partitions, directory));
+    file_systems.into_iter().map(space_check).chain(maintenance).chain([isr_check])
 }
 
 fn space_check(file_system: Arc<FileSystem>) -> Periodic {

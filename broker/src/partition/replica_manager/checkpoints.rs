@@ -265,10 +265,13 @@ impl ReplicaManager {
         // directories rather than in neither.
         let moves = self.moves.all();
         let hosted = self.hosted_in(directory);
-        let copies = moves.iter().filter(|moving| std::ptr::eq(Arc::as_ptr(moving.target()), directory));
-        let copies = copies.filter_map(|moving| Some((moving.partition(), kind.offset_of_copy(moving)?)));
-        let originals = hosted.iter().filter_map(|partition| Some((partition, kind.offset_of(partition)?)));
-        let offsets = copies.chain(originals).map(|(partition, offset)| {
+        let future_offsets =
+            moves.iter().filter(|moving| std::ptr::eq(Arc::as_ptr(moving.target()), directory));
+        let future_offsets =
+            future_offsets.filter_map(|moving| Some((moving.partition(), kind.offset_of_copy(moving)?)));
+        let current_offsets =
+            hosted.iter().filter_map(|partition| Some((partition, kind.offset_of(partition)?)));
+        let offsets = future_offsets.chain(current_offsets).map(|(partition, offset)| {
             let name = partition.name();
             ((name.topic.to_string(), name.partition), offset)
         });
@@ -303,13 +306,13 @@ impl ReplicaManager {
             return true;
         }
 
-        let written: Result<(), _> =
+        let result: Result<(), _> =
             CheckpointKind::ALL.map(|kind| self.checkpoint_in(directory, kind)).into_iter().collect();
         if !has_entry() {
             return true;
         }
 
-        match written {
+        match result {
             Err(error) if error.is_no_space() => {
                 error!(partition = %name, %error, "failed to create partition: the disk is full. \
                      Free space or expand the disk (see docs/operations/disks.md)");

@@ -122,7 +122,7 @@ impl ReplicaManager {
         directories: Vec<Arc<LogDirectory>>,
         mut scans: Vec<DirectoryScan>,
     ) -> Self {
-        let left = scans.iter_mut().flat_map(DirectoryScan::take_preserved).collect();
+        let preserved = scans.iter_mut().flat_map(DirectoryScan::take_preserved).collect();
         let checkpoints = scans.into_iter().map(|scan| (scan.directory, scan.checkpoints)).collect();
         Self {
             config,
@@ -135,7 +135,7 @@ impl ReplicaManager {
             deleted: Default::default(),
             shortage: Default::default(),
             new: Default::default(),
-            moves: Moves::with_preserved(left),
+            moves: Moves::with_preserved(preserved),
             misplaced: Default::default(),
         }
     }
@@ -176,8 +176,8 @@ fn plan_load_jobs(
 
             let name = TopicPartition::new(topic.name.clone(), *index);
             let all_online = !directories.iter().any(|directory| directory.is_offline());
-            let place = locate_partition(scans, &name, topic.id, state, config.node_id, all_online);
-            let Some((place, checkpointed, copy)) = place else {
+            let location = locate_partition(scans, &name, topic.id, state, config.node_id, all_online);
+            let Some((location, checkpointed, copy)) = location else {
                 error!(partition = %name, "partition is offline because its log directory is offline (see \
                      docs/operations/disks.md#recover-from-a-failed-disk)");
                 // With no directory offline, the disk was replaced. The copy of an unfinished move must then
@@ -188,10 +188,10 @@ fn plan_load_jobs(
                 continue;
             };
 
-            place.record_log_found();
+            location.record_log_found();
             let leadership = leadership(config, (*index, state), &resolved);
             let restored = ottla_backup::state::restored_offsets(image, &topic.name, *index);
-            let directory = place;
+            let directory = location;
             let topic_id = topic.id;
             let topic = resolved.clone();
             jobs.push(LoadJob { name, topic_id, directory, topic, checkpointed, restored, copy, leadership });
@@ -203,7 +203,7 @@ fn plan_load_jobs(
 /// Finds a partition's directory, checkpointed state and future replica. A missing partition goes in its
 /// assigned directory, or else the emptiest one. Returns `None` if it may be in an unreadable directory.
 fn locate_partition(
-    found: &mut [DirectoryScan],
+    scans: &mut [DirectoryScan],
     name: &TopicPartition,
     topic_id: Uuid,
     state: &PartitionImage,
@@ -211,28 +211,28 @@ fn locate_partition(
     all_online: bool,
 ) -> Option<(Arc<LogDirectory>, Option<CheckpointedState>, Option<ResumableCopy>)> {
     let assigned = state.directory_of(node_id);
-    if let Some(at) = alter_log_dirs::claim_current_log(found, name, topic_id, assigned, all_online) {
-        let copy = alter_log_dirs::claim_resumable_copy(found, name, topic_id, at, assigned);
-        let found = found.get(at)?;
+    if let Some(at) = alter_log_dirs::claim_current_log(scans, name, topic_id, assigned, all_online) {
+        let copy = alter_log_dirs::claim_resumable_copy(scans, name, topic_id, at, assigned);
+        let scan = scans.get(at)?;
         return Some((
-            Arc::clone(&found.directory),
-            Some(found.checkpointed_state(name, state.replicas.len() == 1)),
+            Arc::clone(&scan.directory),
+            Some(scan.checkpointed_state(name, state.replicas.len() == 1)),
             copy,
         ));
     }
 
     // The log may not be in its assigned directory, if a move is in progress or its cancellation has not
     // reached the controller.
-    let has_copy = || found.iter().any(|scan| scan.has_copy(name, topic_id));
+    let has_copy = || scans.iter().any(|scan| scan.has_copy(name, topic_id));
     if !all_online && (is_electable(state, node_id) || has_copy()) {
         return None;
     }
 
-    let assigned_dir = found.iter().find(|scan| Some(scan.directory.id()) == assigned);
+    let assigned_dir = scans.iter().find(|scan| Some(scan.directory.id()) == assigned);
     let may_be_lost = !all_online || is_in_sync_in_assigned_dir(state, node_id);
-    let emptiest = || found.iter().min_by_key(|scan| (scan.directory.is_cordoned(), scan.len()));
-    let place = assigned_dir.or_else(|| if may_be_lost { None } else { emptiest() })?;
-    Some((Arc::clone(&place.directory), None, None))
+    let emptiest = || scans.iter().min_by_key(|scan| (scan.directory.is_cordoned(), scan.len()));
+    let chosen = assigned_dir.or_else(|| if may_be_lost { None } else { emptiest() })?;
+    Some((Arc::clone(&chosen.directory), None, None))
 }
 
 type OpenedPartition = (Arc<Partition>, Option<FutureLog>);
@@ -268,7 +268,7 @@ impl LoadJob {
     fn open(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<LoadOutcome> {
         let Self { name, topic_id, directory, topic, checkpointed, restored, copy, leadership } = self;
         let is_new = checkpointed.is_none();
-        let CheckpointedState { opening, high_watermark } = checkpointed.unwrap_or_default();
+        let CheckpointedState { opening: options, high_watermark } = checkpointed.unwrap_or_default();
         let config = topic.log.clone();
 
         let opened = match is_new {
@@ -278,7 +278,7 @@ impl LoadJob {
                 &name,
                 topic_id,
                 topic.log,
-                LogOpenOptions { restored, ..opening },
+                LogOpenOptions { restored, ..options },
                 now,
             ),
         };

@@ -98,8 +98,9 @@ impl ReplicaManager {
         let placement = |(name, directory): (TopicPartition, Arc<LogDirectory>)| {
             let topic = image.topics.by_name(&name.topic)?;
             let assigned = topic.partitions.get(&name.partition)?.directory_of(self.config.node_id)?;
-            let is_due = assigned != directory.id() && (directory.is_stalled() || !directory.is_cordoned());
-            is_due.then(|| (topic.id, name.partition, directory.id()))
+            let should_report =
+                assigned != directory.id() && (directory.is_stalled() || !directory.is_cordoned());
+            should_report.then(|| (topic.id, name.partition, directory.id()))
         };
         self.changes.pending_creations().into_iter().filter_map(placement).collect()
     }

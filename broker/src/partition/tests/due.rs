@@ -82,7 +82,7 @@ fn high_watermarks_are_checkpointed_after_every_change_and_only_then() {
 }
 
 #[test]
-fn an_idle_log_is_flushed_once_and_a_pass_after_the_shutdown_keeps_its_recovery_point() {
+fn an_idle_log_is_flushed_once_and_its_recovery_point_survives_shutdown() {
     let mut fixture = Fixture::new(1, &[]);
     append(&fixture.create(0), 10_000).unwrap();
     let checkpoint = || {

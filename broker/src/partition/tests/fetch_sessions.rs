@@ -90,13 +90,13 @@ impl Scenario {
         let context = self.fixture.partitions.context();
 
         let mut fetch = ServedFetch::begin(find, &self.sessions, self.request.clone(), context).unwrap();
-        let mut reading = fetch.read();
-        if !fetch.pending.is_complete(&reading) {
-            let (waiter, _) = fetch.pending.watch(&reading);
+        let mut result = fetch.read();
+        if !fetch.pending.is_complete(&result) {
+            let (waiter, _) = fetch.pending.watch(&result);
             self.change();
             fetch.pending.refresh(find);
-            reading = fetch.read();
-            if reading.bytes > 0 && waiter.woken().now_or_never().is_none() {
+            result = fetch.read();
+            if result.bytes > 0 && waiter.woken().now_or_never().is_none() {
                 return Err("not woken".to_owned());
             }
         }
@@ -104,11 +104,12 @@ impl Scenario {
 
         let is_committed = self.request.isolation_level == 1;
         let next = if is_committed { partition.last_stable_offset() } else { partition.high_watermark() };
-        let moves = fetch.pending.is_complete(&reading);
-        self.request.topics = if moves { from(next.0, partition.leadership().epoch) } else { Vec::new() };
+        let advances_offset = fetch.pending.is_complete(&result);
+        self.request.topics =
+            if advances_offset { from(next.0, partition.leadership().epoch) } else { Vec::new() };
 
         self.change();
-        self.request.session_id = fetch.finish(&self.sessions, reading).session_id;
+        self.request.session_id = fetch.finish(&self.sessions, result).session_id;
         self.request.session_epoch += 1;
         Ok(())
     }
@@ -161,25 +162,25 @@ impl FollowerClient {
         request.topics = if is_known { Vec::new() } else { from(offset, -1) };
 
         let mut fetch = ServedFetch::begin(find, &self.sessions, request, self.partition.context()).unwrap();
-        let mut reading = fetch.read();
-        let (waiter, _) = fetch.pending.watch(&reading);
+        let mut result = fetch.read();
+        let (waiter, _) = fetch.pending.watch(&result);
         meanwhile();
         if waiter.woken().now_or_never().is_some() {
             fetch.pending.refresh(find);
-            reading = fetch.read();
+            result = fetch.read();
         }
 
-        let is_prompt = fetch.pending.is_complete(&reading);
-        self.request.session_id = fetch.finish(&self.sessions, reading).session_id;
+        let completes_early = fetch.pending.is_complete(&result);
+        self.request.session_id = fetch.finish(&self.sessions, result).session_id;
         self.request.session_epoch += i32::from(self.request.session_epoch >= 0);
-        is_prompt
+        completes_early
     }
 }
 
 #[test]
-fn a_new_high_watermark_ends_one_poll_of_each_follower_if_consumers_read_from_them() {
-    for (is_on, session_epoch) in [(true, 0), (true, -1), (false, 0), (false, -1)] {
-        let selector = if is_on { ottla_config::RACK_AWARE } else { "" };
+fn with_follower_fetching_a_new_high_watermark_wakes_each_follower_once() {
+    for (has_follower_fetching, session_epoch) in [(true, 0), (true, -1), (false, 0), (false, -1)] {
+        let selector = if has_follower_fetching { ottla_config::RACK_AWARE } else { "" };
         let mut fixture = Fixture::new(1, &[("replica.selector.class", selector)]);
         let partition = fixture.create(0);
         let all = Some(vec![NODE, 2, 3, 4]);
@@ -192,8 +193,11 @@ fn a_new_high_watermark_ends_one_poll_of_each_follower_if_consumers_read_from_th
 
             let [between_fetches, waiting, last] = &mut followers;
             assert!(!between_fetches.fetch(end, || ()));
-            assert_eq!(waiting.fetch(end, || assert_eq!(last.fetch(end, || ()), is_on)), is_on);
-            assert_eq!(between_fetches.fetch(end, || ()), is_on);
+            assert_eq!(
+                waiting.fetch(end, || assert_eq!(last.fetch(end, || ()), has_follower_fetching)),
+                has_follower_fetching
+            );
+            assert_eq!(between_fetches.fetch(end, || ()), has_follower_fetching);
 
             assert!(!followers.iter_mut().any(|follower| follower.fetch(end, || ())), "no busy loop");
         }

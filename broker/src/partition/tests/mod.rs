@@ -185,7 +185,7 @@ fn a_leaders_epoch_begins_at_the_logs_end_when_it_is_elected() {
 /// When the ISR shrinks below the minimum, the controller assumes that the removed replica has all committed
 /// records. So nothing may be acknowledged without it.
 #[test]
-fn replicas_that_are_being_added_count_for_the_minimum_in_sync() {
+fn adding_replicas_count_toward_the_effective_min_isr() {
     let mut fixture = Fixture::new(1, &[("min.insync.replicas", "2")]);
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
@@ -200,7 +200,7 @@ fn replicas_that_are_being_added_count_for_the_minimum_in_sync() {
 
     fixture.change(PartitionChangeRecord { isr: Some(vec![NODE]), ..Default::default() });
     assert_eq!(append(&partition, 1).unwrap_err().code(), ErrorCode::NotEnoughReplicas);
-    assert_eq!(partition.high_watermark(), Offset(1), "the other would lead without the second record");
+    assert_eq!(partition.high_watermark(), Offset(1), "replica 2 could be elected without offset 1");
 }
 
 #[tokio::test]
@@ -279,13 +279,13 @@ fn new_partitions_survive_power_loss_once_synced() {
             let metadata = PartitionMetadata::read(&StdDisk, &path).ok().flatten();
             metadata.is_some_and(|metadata| metadata.topic_id == TOPIC.to_string())
         };
-        let kept = (0..count).filter(is_kept).count();
+        let surviving_count = (0..count).filter(is_kept).count();
 
         fixture.reload();
         for index in 0..count {
             append(&fixture.partitions.find("t", index).unwrap(), 1).unwrap();
         }
-        kept
+        surviving_count
     };
 
     let many = i32::try_from(replica_manager::MAX_EAGER_SYNCS).unwrap() + 3;
@@ -646,7 +646,7 @@ fn concurrent_updates_publish_the_latest_high_watermark() {
 }
 
 #[test]
-fn a_held_log_on_a_low_disk_frees_its_space_without_the_delete_delay() {
+fn a_log_under_a_retention_hold_skips_the_delete_delay_when_space_is_low() {
     for (is_held, free, waits) in [(true, 1 << 20, false), (true, 1 << 60, true), (false, 1 << 20, true)] {
         let mut fixture = Fixture::new(1, &[]);
         let partition = fixture.create(0);

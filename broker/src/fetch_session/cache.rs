@@ -64,8 +64,8 @@ impl IncrementalFetch {
         }
     }
 
-    /// The partitions that may have changed, in read order, and the count for [`ChangeFeed::watch`]. `None`
-    /// if the client has sent a later request.
+    /// The partitions that may have changed, in read order, and the wakeup count to pass to
+    /// [`ChangeFeed::watch`]. `None` if the client has sent a later request.
     pub fn targets(
         &self,
         isolation: Isolation,
@@ -74,8 +74,8 @@ impl IncrementalFetch {
         Some(self.session()?.partitions.targets(isolation, find))
     }
 
-    /// Skips those `targets` that `may_idle` until they change. They must have been read after the last
-    /// [`Self::targets`].
+    /// Marks the `targets` for which `may_idle` returns true as idle, so that fetches skip them until they
+    /// change. They must have been read after the last call of [`Self::targets`].
     pub fn set_idle<'a>(
         &self,
         targets: impl Iterator<Item = &'a FetchTarget>,
@@ -140,7 +140,7 @@ pub struct FetchSessionCache {
 struct Cache {
     sessions: HashMap<i32, Arc<Slot>>,
     seed: u64,
-    /// Until when no session of up to this rank evicts another.
+    /// Set after a failed eviction: until this time, new sessions of up to this rank attempt no eviction.
     backoff: Option<(Instant, Rank)>,
 }
 

@@ -1,5 +1,5 @@
-//! Fetch sessions (KIP-227): the broker remembers which partitions a client fetches, from request to request.
-//! A request names only the partitions that the client has changed, and a response only those with news.
+//! Fetch sessions (KIP-227): the broker remembers which partitions a client fetches. An incremental request
+//! lists only the partitions whose fetch parameters changed, and its response only those with new data.
 //!
 //! `cache` has the sessions and their epochs, and `partitions` tracks which partitions of one session must be
 //! read. Neither reads a clock.

@@ -1,4 +1,7 @@
 //! Limits the total memory of requests and unsent responses across all connections.
+//!
+//! Request frames have three size classes with separate pools: small (up to 32 KiB), ordinary (up to 1/32 of
+//! the budget) and large.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

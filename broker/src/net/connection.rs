@@ -198,7 +198,7 @@ impl<S: Service> Connection<S> {
                 "closing the client's connection"),
         }
 
-        // End the lifetime only when the client disconnects. If this node is shutting down, a controller must
+        // Signal the disconnect only while this node is running. During its own shutdown, a controller must
         // not conclude that the broker at the other end has failed.
         if !self.service.resources().stopping.is_cancelled() {
             self.peer.lifetime.end();

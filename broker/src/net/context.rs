@@ -38,10 +38,11 @@ pub struct ConnectionContext {
     pub host: Str,
     /// Pauses reading while the client is throttled.
     pub mute: Mute,
-    /// Ends when the client disconnects.
+    /// The state that request handlers keep per connection. It also signals the client's disconnect.
     pub lifetime: Arc<Lifetime>,
     pub(super) is_encrypted: bool,
-    /// Present if the client has presented a certificate, until the connection waits on it.
+    /// Watches for the revocation of the client's certificate, if any. The connection task takes it at
+    /// startup.
     pub(super) revocation: Option<RevocationWatch>,
     /// The times at which missing TLS and missing authentication were last recorded in permissive mode.
     violations_recorded_at: [Option<Instant>; 2],

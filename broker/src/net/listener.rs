@@ -23,8 +23,8 @@ use crate::config::ListenerName;
 
 /// How long to wait after a failed accept: the process is usually out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// The most bytes that wait in a send buffer that the kernel sizes, not counting those in flight. Otherwise a
-/// client that does not read would hold megabytes of the container's memory.
+/// The limit on unsent bytes in an autotuned send buffer, excluding bytes in flight. Without it, a client
+/// that does not read would use megabytes of the container's memory.
 const MAX_UNSENT: usize = 128 * 1024;
 
 sockopt_impl!(UnsentLowWater, SetOnly, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, usize);

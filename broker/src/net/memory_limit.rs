@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-/// The smallest budget, in bytes. It has room for the largest request of stock clients and for others beside
-/// it, and fits a container of 256 MiB.
+/// The minimum request memory, in bytes. It fits the largest request of standard clients plus other requests,
+/// and still suits a 256 MiB container.
 const SMALLEST: usize = 128 << 20;
 const LARGEST: usize = 1 << 30;
 /// The bytes of memory for each allowed connection. An idle one takes about 9 KB, so at the maximum they
@@ -28,8 +28,8 @@ pub(super) fn default_max_connections() -> usize {
     max_connections(read_file)
 }
 
-/// Whether the limit is too low for receive buffers that the kernel sizes. They count toward it, and each can
-/// fill with megabytes while the broker does not read.
+/// Whether the memory limit is too low for autotuned receive buffers. They count toward the limit, and each
+/// can grow to megabytes while the broker does not read.
 pub(super) fn is_small() -> bool {
     memory_limit(read_file).is_some_and(|limit| limit < 2 << 30)
 }

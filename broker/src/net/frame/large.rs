@@ -1,5 +1,6 @@
-//! Frames that need memory from the budget. While others wait for that memory, a slow frame moves to a
-//! temporary file. One that cannot move must keep a minimum rate.
+//! Reads frames that must reserve memory from the request memory budget. While other requests wait for
+//! memory, a slowly arriving frame is spooled to a temporary file. If it cannot be spooled, it must arrive at
+//! a minimum rate.
 
 use std::io;
 use std::sync::Once;
@@ -34,7 +35,7 @@ pub(super) struct LargeFrame(Option<Stage>);
 
 enum Stage {
     InMemory(BufferedFrame),
-    /// With up to [`MAX_SMALL_FRAME`] bytes that are not written yet.
+    /// The spool file, and up to [`MAX_SMALL_FRAME`] bytes that are not written to it yet.
     Spooled(SpoolFile, Vec<u8>),
     /// Waiting for the disk or for memory.
     Moving(AbortOnDropHandle<io::Result<Stage>>),
@@ -163,7 +164,7 @@ impl BufferedFrame {
         arrived.unwrap_or_default()
     }
 
-    /// Reads the rest of the frame, or returns the space to which it must move.
+    /// Reads the rest of the frame. Returns early with reserved disk space if the frame must be spooled.
     async fn fill(
         &mut self,
         stream: &mut Stream,

@@ -146,7 +146,8 @@ impl FrameReader {
     fn small_kind(&self) -> Option<SmallKind> {
         let is = |api: ApiKey| self.buffer.get(LENGTH..HEAD) == Some(&api.code().to_be_bytes()[..]);
 
-        // Joining members wait for each other, so the first must not use up the memory of the last.
+        // JoinGroup needs no reservation: its responses wait for all members, so early members could
+        // otherwise use up the memory that the last one needs.
         if is(ApiKey::JoinGroup) {
             return None;
         }
@@ -195,7 +196,7 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Reads toward a buffer length of `until` bytes. Allocates `space` bytes in total, but the OS only
+    /// Reads toward a buffer length of `until` bytes. Allocates `capacity` bytes in total, but the OS only
     /// commits the pages that are filled.
     async fn read(&mut self, stream: &mut Stream, until: usize, space: usize) -> io::Result<usize> {
         loop {

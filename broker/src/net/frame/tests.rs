@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::*;
 
-/// Each of its pools for small frames holds one of [`SIZE`] bytes.
+/// With this budget, each small-frame pool fits exactly one frame of [`SIZE`] bytes.
 const BUDGET: usize = 256 * 1024;
 const SIZE: usize = 30_000;
 

@@ -105,12 +105,15 @@ impl ConnectionContext {
             is_anonymous.then_some(MissingSecurity::Authentication),
         ];
         let policy = self.policy.load();
-        for (lack, recorded_at) in missing
+        for (missing_security, recorded_at) in missing
             .into_iter()
             .zip(&mut self.violations_recorded_at)
             .filter_map(|(protection, at)| Some((protection?, at)))
         {
-            match (policy.as_ref().map_or(Enforcement::Enforced, |policy| policy.enforcement(lack)), lack) {
+            match (
+                policy.as_ref().map_or(Enforcement::Enforced, |policy| policy.enforcement(missing_security)),
+                missing_security,
+            ) {
                 (Enforcement::Enforced, MissingSecurity::Tls) => return Err(FatalRequestError::NotEncrypted),
                 (Enforcement::Enforced, MissingSecurity::Authentication) => {
                     return Err(FatalRequestError::NotAuthenticated(api));
@@ -120,7 +123,7 @@ impl ConnectionContext {
                 {
                     violations.record_client(
                         &self.listener,
-                        lack,
+                        missing_security,
                         self.address,
                         client_id,
                         clock::monotonic(),

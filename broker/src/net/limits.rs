@@ -50,8 +50,8 @@ impl ConnectionLimits {
         let mut unknown = Vec::new();
         for (host, limit) in &network.max_connections_overrides {
             match addresses(host) {
-                Ok(found) => {
-                    limits.overrides.extend(found.into_iter().map(|address| (address, count(*limit))));
+                Ok(resolved_ips) => {
+                    limits.overrides.extend(resolved_ips.into_iter().map(|address| (address, count(*limit))));
                 }
                 Err(source) => unknown.push(UnknownHost { host: host.clone(), limit: *limit, source }),
             }
@@ -63,8 +63,9 @@ impl ConnectionLimits {
 
 fn addresses(host: &str) -> io::Result<Vec<IpAddr>> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    let found: Vec<_> = (bare, 0).to_socket_addrs()?.map(|address| address.ip().to_canonical()).collect();
-    if found.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(found) }
+    let resolved_ips: Vec<_> =
+        (bare, 0).to_socket_addrs()?.map(|address| address.ip().to_canonical()).collect();
+    if resolved_ips.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(resolved_ips) }
 }
 
 #[cfg(test)]

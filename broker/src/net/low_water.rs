@@ -109,7 +109,7 @@ mod tests {
         ) {
             let record = |length: &u16| [&[23, 3, 3][..], &length.to_be_bytes(), &vec![7; (*length).into()]].concat();
             let records: Vec<_> = lengths.iter().map(record).collect();
-            let expected: Vec<_> = records.iter().flat_map(|it| (1..it.len()).chain([0])).collect();
+            let expected: Vec<_> = records.iter().flat_map(|bytes| (1..bytes.len()).chain([0])).collect();
             let (mut low_water, mut passed) = (LowWater::default(), 0);
             for piece in records.concat().chunks(piece) {
                 low_water.track(piece);

@@ -68,14 +68,15 @@ impl SocketOptions {
         let network = &config.network;
         let size = |bytes: Option<i32>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
         // Kafka's default of 100 KiB would limit a connection to about that much per round trip.
-        let fixes_send = config.settings.is_set("socket.send.buffer.bytes");
-        let fixes_receive = config.settings.is_set("socket.receive.buffer.bytes") || memory_limit::is_small();
+        let has_fixed_send_buffer = config.settings.is_set("socket.send.buffer.bytes");
+        let has_fixed_receive_buffer =
+            config.settings.is_set("socket.receive.buffer.bytes") || memory_limit::is_small();
 
         Self {
             max_request_bytes: size(Some(network.max_request_bytes)).unwrap_or(0),
             max_unauthenticated_bytes: config.sasl.max_receive_bytes,
-            send_buffer_bytes: size(network.send_buffer_bytes).filter(|_| fixes_send),
-            receive_buffer_bytes: size(network.receive_buffer_bytes).filter(|_| fixes_receive),
+            send_buffer_bytes: size(network.send_buffer_bytes).filter(|_| has_fixed_send_buffer),
+            receive_buffer_bytes: size(network.receive_buffer_bytes).filter(|_| has_fixed_receive_buffer),
             backlog: u32::try_from(network.backlog)
                 .ok()
                 .filter(|_| config.settings.is_set("socket.listen.backlog.size"))

@@ -118,8 +118,9 @@ impl FrameReader {
                         continue;
                     }
 
-                    let space = if will_wait || length >= MMAP_THRESHOLD { until } else { LENGTH + length };
-                    self.read(stream, until, space).await?
+                    let capacity =
+                        if will_wait || length >= MMAP_THRESHOLD { until } else { LENGTH + length };
+                    self.read(stream, until, capacity).await?
                 }
                 Some(length) if length > SMALL && self.buffer.len() < HEAD => {
                     self.read(stream, HEAD, HEAD).await?
@@ -198,10 +199,10 @@ impl FrameReader {
 
     /// Reads toward a buffer length of `until` bytes. Allocates `capacity` bytes in total, but the OS only
     /// commits the pages that are filled.
-    async fn read(&mut self, stream: &mut Stream, until: usize, space: usize) -> io::Result<usize> {
+    async fn read(&mut self, stream: &mut Stream, until: usize, capacity: usize) -> io::Result<usize> {
         loop {
             self.readable(stream, until).await?;
-            match self.try_read(stream, until, space) {
+            match self.try_read(stream, until, capacity) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 other => return other,
             }
@@ -213,11 +214,11 @@ impl FrameReader {
         stream.readable_with(until.saturating_sub(self.buffer.len()), move || !budget.is_contended())
     }
 
-    fn try_read(&mut self, stream: &mut Stream, until: usize, space: usize) -> io::Result<usize> {
+    fn try_read(&mut self, stream: &mut Stream, until: usize, capacity: usize) -> io::Result<usize> {
         let buffered = self.buffer.len();
-        let room = until.saturating_sub(buffered).max(SMALL);
-        self.buffer.reserve(space.saturating_sub(buffered).max(room));
-        stream.try_read(&mut (&mut self.buffer).limit(room))
+        let read_limit = until.saturating_sub(buffered).max(SMALL);
+        self.buffer.reserve(capacity.saturating_sub(buffered).max(read_limit));
+        stream.try_read(&mut (&mut self.buffer).limit(read_limit))
     }
 
     fn split_frame(&mut self, length: usize) -> Frame {

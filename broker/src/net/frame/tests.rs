@@ -46,14 +46,14 @@ async fn waits(frame: impl Future<Output = Frame>) -> bool {
 /// A budget in which frames of `kind` have room for only one more of [`SIZE`] bytes.
 fn nearly_full(kind: SmallKind) -> (MemoryBudget, Vec<MemoryPermit>) {
     let budget = MemoryBudget::new(8 * BUDGET);
-    let mut held: Vec<_> = std::iter::from_fn(|| budget.try_reserve_small(kind, SIZE)).collect();
-    held.pop();
-    (budget, held)
+    let mut permits: Vec<_> = std::iter::from_fn(|| budget.try_reserve_small(kind, SIZE)).collect();
+    permits.pop();
+    (budget, permits)
 }
 
 #[tokio::test]
 async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_heartbeat() {
-    let (budget, _held) = nearly_full(SmallKind::Other);
+    let (budget, _permits) = nearly_full(SmallKind::Other);
     let fetch = request(ApiKey::Fetch, SIZE);
     let first = Peer::sending(&budget, &fetch).await.frame().await;
     let mut second = Peer::sending(&budget, &fetch).await;
@@ -77,20 +77,20 @@ async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_hea
 
 #[tokio::test]
 async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
-    let (budget, held) = nearly_full(SmallKind::Produce);
+    let (budget, permits) = nearly_full(SmallKind::Produce);
     let produce = request(ApiKey::Produce, SIZE);
     let first = Peer::sending(&budget, &produce).await.frame().await;
     let mut second = Peer::sending(&budget, &produce).await;
     let mut waiting = Box::pin(second.frame());
     assert!(waits(&mut waiting).await);
-    assert!(budget.is_contended(), "requests for a paused disk must learn of it");
+    assert!(budget.is_contended(), "requests that wait for a stalled disk must see the contention");
     assert!(budget.contended().now_or_never().is_none(), "evicting a large frame would not help");
 
     for (api, length) in [(ApiKey::Heartbeat, 50), (ApiKey::Fetch, SIZE), (ApiKey::Fetch, 40_000)] {
         Peer::sending(&budget, &request(api, length)).await.frame().await;
     }
 
-    drop((waiting, first, held));
+    drop((waiting, first, permits));
     assert_eq!((second.reader.buffer.capacity(), budget.used()), (SMALL, 0));
     assert_eq!(second.frame().await.bytes, produce[LENGTH..]);
 }

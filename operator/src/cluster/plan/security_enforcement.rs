@@ -1,8 +1,9 @@
-//! Decides from the nodes' reports which security settings move from permissive mode to enforcement, and
-//! builds the security status.
+//! Decides from the nodes' reports which security settings (`protections` in the status) move from permissive
+//! mode (`Stage::Trial`) to enforcement, and builds the security status.
 //!
-//! A setting is enforced once every node has observed clients for `quietSeconds` and has seen none that it
-//! would reject. A node that is down, or has restarted since, may have seen such a client.
+//! With `spec.security.target: closed`, a setting is enforced once every node has observed clients for
+//! `quietSeconds` and has seen none that it would reject. The status lists such clients as `openClients`. A
+//! node that is down, or has restarted since, may have seen one too.
 
 use crate::{
     certificates::later,

@@ -1,5 +1,6 @@
-//! Makes the defaults that derive from the number of brokers follow it. Kafka stores `min.insync.replicas` in
-//! the metadata when it creates the cluster or an internal topic, so a restart does not change it.
+//! Updates the replication defaults that depend on the broker count after scaling. Kafka stores
+//! `min.insync.replicas` in the metadata when it creates the cluster or an internal topic, so a restart does
+//! not change it.
 
 use crate::{
     cluster::{
@@ -17,7 +18,7 @@ use ottla_quorum::{
 
 const MIN_ISR: &str = "min.insync.replicas";
 const TRANSACTIONS_MIN_ISR: &str = "transaction.state.log.min.isr";
-/// The internal topics with their own minimum, and the broker properties with which users choose it.
+/// The internal topics with their own `min.insync.replicas`, and the broker properties that configure it.
 const INTERNAL: [(&str, &[&str]); 4] = [
     ("__transaction_state", &[TRANSACTIONS_MIN_ISR]),
     ("__share_group_state", &[TRANSACTIONS_MIN_ISR, "share.coordinator.state.topic.min.isr"]),
@@ -25,7 +26,7 @@ const INTERNAL: [(&str, &[&str]); 4] = [
     (tiering::INTERNAL_TOPICS[1], &[tiering::MIN_ISR]),
 ];
 
-/// Whether the nodes are those of the spec, all controllers vote, and the operator moves no replica.
+/// Whether the nodes match the spec, all controllers are voters, and the operator has no reassignment left.
 pub fn is_scaling_complete(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -59,7 +60,7 @@ pub fn min_isr(
     };
 
     let is_chosen = |key: &str| is_chosen(cluster, key);
-    // After a raise, the partition must still tolerate the loss of a broker.
+    // With the higher minimum, the partition must still tolerate the loss of a broker.
     let has_spare =
         |partition: &PartitionImage| to == "1" || (partition.isr.len() >= 3 && !partition.is_reassigning());
 
@@ -70,7 +71,8 @@ pub fn min_isr(
         due.extend(topic.map(|topic| ConfigResource::topic(topic.name.clone())));
     }
 
-    // A single replica is its own minimum. Only once after scaling, so that a value set by hand stays.
+    // Partitions with one replica are unaffected, because the minimum is capped at the replication factor.
+    // The cluster default is updated only once after scaling, so that later manual changes are kept.
     let inheriting =
         image.topics.iter().filter(|topic| !image.configs.topic(&topic.name).contains_key(MIN_ISR));
     let mut partitions = inheriting.flat_map(|topic| topic.partitions.values());

@@ -16,10 +16,11 @@ use ottla_api::KafkaCluster;
 use ottla_backup::state::{self, PlanId};
 use ottla_quorum::MetadataImage;
 
-/// Sets the backup settings of `cluster`. Returns whether they differ from the recorded ones.
+/// Sets the backup settings of `cluster`. Returns whether they differ from `status.appliedBackup`.
 ///
 /// # Errors
-/// The API server does not respond; within that, the settings cannot be applied.
+///
+/// The outer error is a failed API request. The inner error means that the settings are invalid.
 pub async fn resolve(
     cluster: &mut ValidatedCluster,
     resource: &KafkaCluster,
@@ -33,6 +34,7 @@ pub async fn resolve(
     if spec.backup.is_none() && spec.restore.is_none() && !has_record {
         return Ok(Ok(false));
     }
+
     // The status of `resource` comes from a watch, which may lag.
     let status = resource::status(&key, client).await?.unwrap_or_default();
     let applied: AppliedBackup =
@@ -55,6 +57,7 @@ pub async fn resolve(
             all.iter().any(|it| (it.source == own_id) == is_own)
         })
     };
+
     let choice = BackupChoice {
         backup: read(
             "spec.backup",

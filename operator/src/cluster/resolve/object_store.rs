@@ -30,10 +30,11 @@ enum ReadError {
     Unusable(String),
 }
 
-/// Sets the store of `cluster`. Returns whether it differs from the recorded one.
+/// Sets the tiered storage object store of `cluster`. Returns whether it differs from `status.appliedStore`.
 ///
 /// # Errors
-/// The API server does not respond; within that, no store can be applied.
+///
+/// The outer error is a failed API request. The inner error means that no valid store is available.
 pub async fn resolve(
     cluster: &mut ValidatedCluster,
     resource: &KafkaCluster,
@@ -71,7 +72,7 @@ pub async fn resolve(
     Ok(tiering::resolve(cluster, resource, choice).map(|()| cluster.store != applied))
 }
 
-/// Why the cluster may have remote segments.
+/// The reason why the store cannot be changed or removed, if the cluster may still have remote segments.
 fn obstacle(key: &ClusterKey, has_store: bool, context: &Context) -> Option<String> {
     let Some(image) = context.metadata.image(key) else {
         return Some("no controller is available to list the tiered topics".to_owned());
@@ -153,7 +154,7 @@ fn check_keys(name: &str, secret: &Secret, keys: &[(&str, &str)]) -> Result<(), 
     }
 }
 
-/// Only certificates leave the Secret, even if the file also has a private key.
+/// Extracts only the certificates, even if the file also contains a private key.
 fn ca_certificates(name: &str, secret: &Secret) -> Result<String, ReadError> {
     let text = certificates::text(secret, names::CA_FILE).unwrap_or_default();
     let all: String = certificates::split_bundle(text).map(|(pem, _)| pem).collect();

@@ -1,4 +1,5 @@
-//! Checks `spec.adoption` against the PVCs, and resolves what an adopted cluster has inherited.
+//! Validates `spec.adoption`, the in-place migration of an Apache Kafka cluster, against the PVCs. Also
+//! resolves the listener names and addresses that the cluster keeps from before the migration.
 
 use super::{Invalid, Node, ValidatedCluster};
 use crate::cluster::observe::Observed;
@@ -9,7 +10,7 @@ use ottla_api::{
     names,
 };
 
-/// The operator must never take an adopted PVC for missing, or start an empty node in place of an old one.
+/// Rejects a spec that would treat an adopted PVC as missing, or replace a migrated node with an empty one.
 pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed) -> Result<(), Invalid> {
     let invalid = |reason| Err(Invalid::Spec { field: "spec.adoption".to_owned(), reason });
     let Some(adoption) = &cluster.spec.adoption else {
@@ -42,7 +43,7 @@ pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed)
     Ok(())
 }
 
-/// Such a cluster is Ready, but may still lack its KafkaTopics and KafkaUsers.
+/// Warns about an unfinished commit. The cluster is Ready, but may still lack its KafkaTopics and KafkaUsers.
 pub(super) fn warning(cluster: &KafkaCluster) -> Option<String> {
     (cluster.spec.adoption.as_ref()?.phase == AdoptionPhase::Committing).then(|| {
         "spec.adoption: the commit is not finished; if it was interrupted, run kubectl ottla adopt --commit".to_owned()
@@ -55,7 +56,7 @@ impl ValidatedCluster {
         self.adoption.as_ref().filter(|adoption| adoption.is_pending())
     }
 
-    /// What a node has inherited.
+    /// The node's pre-migration settings, if it was adopted.
     pub fn adopted(&self, node: &Node) -> Option<&AdoptedNode> {
         self.adoption.as_ref()?.node(&node.pool, node.id.0)
     }

@@ -19,9 +19,10 @@ use ottla_config::JavaRegex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+/// How long retention is suspended after a restore.
 const HOLD_PROPERTY: &str = "ottla.restore.hold.retention.ms";
 
-/// Everything that brokers are rendered from. It is recorded in `status.appliedBackup`.
+/// The backup and restore settings in effect on the brokers, as recorded in `status.appliedBackup`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AppliedBackup {
@@ -29,7 +30,8 @@ pub struct AppliedBackup {
     pub backup: Option<WithStore<BackupSpec>>,
     /// `spec.restore`.
     pub restore: Option<WithStore<RestoreSpec>>,
-    /// The number of brokers that the restore waits for. Later scaling must not restart brokers for it.
+    /// The number of brokers that the restore waits for. It is frozen afterward, so that scaling restarts no
+    /// broker.
     pub restore_brokers: usize,
 }
 
@@ -51,7 +53,7 @@ pub struct BackupChoice {
     pub backup: Requested<BackupSpec>,
     /// `spec.restore`.
     pub restore: Requested<RestoreSpec>,
-    /// What the status has recorded.
+    /// The settings in `status.appliedBackup`.
     pub applied: AppliedBackup,
     /// Whether the brokers have committed to a restore point.
     pub is_restored: bool,
@@ -111,7 +113,7 @@ pub fn restore_target(restore: &RestoreSpec) -> String {
     digest(&json!([restore.cluster_id, restore.time]))
 }
 
-/// Checks what would keep brokers from starting.
+/// Rejects settings with which brokers would fail to start.
 ///
 /// # Errors
 /// A value is invalid, or the restore would meet existing data.
@@ -164,7 +166,7 @@ pub fn resolve(
     match (&mut chosen.restore, applied.restore) {
         (Some(new), Some(old)) if is_restored => {
             cluster.warnings.extend(ignored_changes(&old.spec, &new.spec));
-            // Damage is often found only by the download.
+            // `allowDamaged` may still change, because corruption is often detected only during the download.
             let allow_damaged = if reads_other { new.spec.allow_damaged } else { old.spec.allow_damaged };
             new.spec = RestoreSpec { allow_damaged, ..old.spec };
             chosen.restore_brokers = applied.restore_brokers;
@@ -211,7 +213,8 @@ fn ignored_changes(applied: &RestoreSpec, requested: &RestoreSpec) -> Vec<String
     warnings
 }
 
-/// A change that tiered storage refuses must not move a backup in the same `KafkaObjectStore`.
+/// If the backup shares its `KafkaObjectStore` with tiered storage, and a change to that store was rejected
+/// for tiered storage, the backup keeps the previous store too.
 fn with_shared_store(
     mut backup: WithStore<BackupSpec>,
     cluster: &ValidatedCluster,
@@ -236,7 +239,7 @@ fn choose<T: Clone>(
 ) -> Result<Option<WithStore<T>>, Invalid> {
     let Some(applied) = applied else { return Ok(requested?) };
 
-    // A new endpoint or new credentials may be what lets the download finish.
+    // The endpoint and credentials may change during a download, which may need them to finish.
     let objects = |settings: &WithStore<T>| (settings.store.bucket(), settings.store.base_prefix());
     match requested {
         Ok(new) if !is_needed || new.as_ref().map(objects) == Some(objects(applied)) => return Ok(new),

@@ -73,8 +73,8 @@ pub fn warnings(cluster: &KafkaCluster, nodes: &[Node]) -> Vec<String> {
 /// The static properties that the spec sets for a node.
 pub fn static_properties<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> BTreeMap<&'a str, &'a str> {
     let mut all = all_properties(cluster, node);
-    // During an adoption, retention settings exist only in the files, until the commit writes them to the
-    // metadata.
+    // During an in-place migration, dynamic properties such as retention must be in the file too. They are
+    // written to the metadata only when the migration is committed.
     all.retain(|key, value| cluster.pending_adoption().is_some() || !is_applied_dynamically(key, value));
     all
 }

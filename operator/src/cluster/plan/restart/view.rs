@@ -182,8 +182,8 @@ impl<'a> NodeView<'a> {
     }
 
     /// The source from which to repair the node without applying the pending change. Returns `None` if it
-    /// needs no repair, or if only a change would help. `waits` means that the node may not apply the current
-    /// spec yet.
+    /// needs no repair, or if only a change would help. `is_blocked` means that the node may not apply the
+    /// current spec yet.
     pub fn repair_source(&self, waits: bool, now: Timestamp) -> Option<RepairSource> {
         if waits && self.is_broken_by_change(now) {
             return self.last_ready_template.map(|_| RepairSource::LastServed);

@@ -124,7 +124,8 @@ pub(super) fn of_node<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Settin
     config.chain(variables).chain(arguments).collect()
 }
 
-/// One spelling for keys and variables. In a variable, a run of underscores may stand for `.`, `-` or `_`.
+/// Normalizes a property or environment variable name. In a variable, a run of underscores may stand for `.`,
+/// `-` or `_`.
 pub(super) fn normalized(key: &str) -> String {
     let key = key.trim().to_lowercase();
     key.split(['.', '-', '_']).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(".")

@@ -102,7 +102,7 @@ impl Simulation {
         self.world.observed.kube_nodes.as_ref().is_some_and(|all| all.is_draining(kube_node(index)))
     }
 
-    /// Simulates one eviction request of `kubectl drain`. It is denied for a ready pod whose PDB is closed.
+    /// Simulates one eviction request of `kubectl drain`. A PDB blocks it only for a ready pod.
     fn evict(&mut self, dice: &mut Dice) {
         let index = dice.below(self.world.cluster.nodes.len());
         let is_draining = self.is_draining(index);

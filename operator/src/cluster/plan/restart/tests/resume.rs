@@ -13,6 +13,7 @@ fn resumed(shape: impl Fn(&mut Value)) -> World {
 }
 
 impl World {
+    /// Makes the pod at `index` ready, and returns the nodes that count as restarting instead of failed.
     fn away_once_ready(&mut self, index: usize) -> Vec<i32> {
         self.observed.pods[index] = pod(&self.observed.stateful_sets[index], true);
         self.plan().restarting.iter().map(|id| id.0).collect()
@@ -50,9 +51,11 @@ fn a_pod_that_shuts_down_in_a_rolling_restart_is_no_outage_however_long_it_has_r
     let mut world = world(three, more_partitions);
     world.apply(&world.plan());
     assert_eq!(world.plan_after_ready(1, 3600).restart().unwrap().node, NodeId(1));
+
     let grace_ends = world.observed.at + SignedDuration::from_secs(120);
     world.observed.pods[1].metadata.deletion_timestamp = Some(Time(grace_ends));
     assert_eq!(world.plan().restarting, [NodeId(1)].into());
+
     world.observed.at = grace_ends + SignedDuration::from_secs(60);
     assert!(world.plan().restarting.is_empty(), "it is stuck in termination");
 }
@@ -74,7 +77,7 @@ fn nodes_take_the_defaults_for_a_new_size_once_scaling_is_complete() {
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
 }
 
-/// One node that serves with the broker image of the previous operator, and a spec that asks for three.
+/// A single node that still runs the previous operator release's broker image, with a spec scaled to three.
 fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
     let mut world = world(
         |_| {},
@@ -88,7 +91,7 @@ fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
     world
 }
 
-/// Creates the new nodes as a pass does, and returns their images.
+/// Creates the new nodes as a reconciliation would, and returns their images.
 fn add_nodes(world: &mut World) -> Vec<String> {
     let plan = world.plan();
     let none = Addresses::default();
@@ -111,10 +114,12 @@ fn add_nodes(world: &mut World) -> Vec<String> {
 fn scaling_does_not_begin_an_upgrade_that_awaits_approval() {
     let mut world = scaled_after_an_upgrade(|_| {});
     assert_eq!(add_nodes(&mut world), ["ottla-broker:1"; 2]);
+
     let plan = world.plan();
     assert!(!plan.awaits_scaling && !plan.is_requested && plan.write.is_empty(), "{plan:?}");
     let to_come = plan.remaining.unwrap();
     assert_eq!(to_come.nodes.len(), 3);
+
     world.cluster.approved.insert(to_come.id);
     assert!(world.plan().is_requested && !world.plan().write.is_empty());
 }
@@ -123,6 +128,7 @@ fn scaling_does_not_begin_an_upgrade_that_awaits_approval() {
 fn new_nodes_follow_a_requested_upgrade_when_its_rollout_does() {
     let upgrade = |spec: &mut Value| spec["image"] = json!("ottla-broker:2");
     assert_eq!(add_nodes(&mut scaled_after_an_upgrade(upgrade)), ["ottla-broker:2"; 2]);
+
     let mut world = scaled_after_an_upgrade(upgrade);
     world.cluster.rollout.paused = true;
     assert_eq!(add_nodes(&mut world), ["ottla-broker:1"; 2]);

@@ -73,11 +73,11 @@ pub enum ScaleDownStep {
 
 /// The existing nodes that are not in the spec, ordered by ID.
 pub fn leaving(cluster: &ValidatedCluster, observed: &Observed) -> Vec<LeavingNode> {
-    let wanted: BTreeSet<NodeId> = cluster.nodes.iter().map(|n| n.id).collect();
+    let desired_ids: BTreeSet<NodeId> = cluster.nodes.iter().map(|n| n.id).collect();
     let sets = observed.stateful_sets.iter().filter_map(pool_and_id);
     let maps = observed.config_maps.iter().filter_map(pool_and_id);
-    let found: BTreeMap<NodeId, String> = sets.chain(maps).map(|(pool, id)| (id, pool)).collect();
-    let removed = found.into_iter().filter(|(id, _)| !wanted.contains(id));
+    let existing_nodes: BTreeMap<NodeId, String> = sets.chain(maps).map(|(pool, id)| (id, pool)).collect();
+    let removed = existing_nodes.into_iter().filter(|(id, _)| !desired_ids.contains(id));
     removed.map(|(id, pool)| node(cluster, observed, id, pool)).collect()
 }
 
@@ -92,14 +92,14 @@ pub fn orphaned_brokers(
     let is_known = |id: NodeId| {
         cluster.nodes.iter().any(|node| node.id == id) || leaving.iter().any(|node| node.id == id)
     };
-    let claimed = observed
+    let pvc_nodes = observed
         .claims
         .iter()
         .filter_map(|pvc| names::parse_pvc_name(&cluster.name, &names::standard_name(pvc)));
-    let left =
-        claimed.filter(|(.., id)| !is_known(*id) && image.broker(id.0).is_some_and(|broker| broker.fenced));
-    let left: BTreeMap<NodeId, String> = left.map(|(_, pool, id)| (id, pool)).collect();
-    left.into_iter().map(|(id, pool)| node(cluster, observed, id, pool)).collect()
+    let orphans =
+        pvc_nodes.filter(|(.., id)| !is_known(*id) && image.broker(id.0).is_some_and(|broker| broker.fenced));
+    let orphans: BTreeMap<NodeId, String> = orphans.map(|(_, pool, id)| (id, pool)).collect();
+    orphans.into_iter().map(|(id, pool)| node(cluster, observed, id, pool)).collect()
 }
 
 fn node(cluster: &ValidatedCluster, observed: &Observed, id: NodeId, pool: String) -> LeavingNode {
@@ -188,8 +188,8 @@ fn check_replicas(
         1 => "1 partition still has a replica on it".to_owned(),
         count => format!("{count} partitions still have replicas on it"),
     };
-    let waits = moves.wait_reason.as_ref().map(|why| format!("; the reassignment is waiting: {why}"));
-    Some(RemovalState::HasReplicas(message + &waits.unwrap_or_default()))
+    let wait_message = moves.wait_reason.as_ref().map(|why| format!("; the reassignment is waiting: {why}"));
+    Some(RemovalState::HasReplicas(message + &wait_message.unwrap_or_default()))
 }
 
 fn removal_state(
@@ -283,13 +283,13 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_ids_leave() {
-        let found = two_leaving_nodes(false);
-        assert_eq!(found.iter().map(|n| (n.id.0, n.is_broker)).collect::<Vec<_>>(), [(1, true), (2, true)]);
+    fn removes_the_highest_node_ids() {
+        let nodes = two_leaving_nodes(false);
+        assert_eq!(nodes.iter().map(|n| (n.id.0, n.is_broker)).collect::<Vec<_>>(), [(1, true), (2, true)]);
     }
 
     #[test]
-    fn a_broker_with_partitions_stays_until_they_are_moved_and_keeps_its_vote() {
+    fn a_broker_with_replicas_keeps_running_and_remains_a_voter() {
         let moves = reassignment::ReassignmentPlan {
             wait_reason: Some("pod a is not ready".into()),
             ..reassignment::ReassignmentPlan::default()
@@ -317,15 +317,15 @@ mod tests {
 
     #[test]
     fn stops_one_node_at_a_time_once_it_is_empty_and_not_a_voter() {
-        let found = plan(
+        let result = plan(
             &two_leaving_nodes(false),
             &kafka_state(&[0], &[0]),
             &reassignment::ReassignmentPlan::default(),
         );
         let stop =
             ScaleDownStep::Stop { id: NodeId(2), name: "demo-main-2".into(), uid: "uid-demo-main-2".into() };
-        assert_eq!(found.step, Some(stop));
-        assert_eq!(found.pending.len(), 2);
+        assert_eq!(result.step, Some(stop));
+        assert_eq!(result.pending.len(), 2);
     }
 
     #[test]
@@ -353,24 +353,24 @@ mod tests {
     fn unregisters_a_stopped_broker_before_stopping_another() {
         let mut leaving = two_leaving_nodes(false);
         leaving[0].set = None;
-        let found = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
+        let result = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
         assert_eq!(
-            found.step,
+            result.step,
             Some(ScaleDownStep::Unregister { id: NodeId(1), is_broker: true }),
             "not the highest first"
         );
 
         leaving[0].has_pod = true;
-        let found = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
-        assert!(matches!(found.step, Some(ScaleDownStep::Stop { id: NodeId(2), .. })), "{found:?}");
+        let result = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
+        assert!(matches!(result.step, Some(ScaleDownStep::Stop { id: NodeId(2), .. })), "{result:?}");
     }
 
     #[test]
     fn removes_a_node_that_is_down_before_a_running_one() {
         let mut leaving = two_leaving_nodes(false);
         leaving[1].is_running = true;
-        let found = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
-        assert!(matches!(found.step, Some(ScaleDownStep::Stop { id: NodeId(1), .. })), "{found:?}");
+        let result = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
+        assert!(matches!(result.step, Some(ScaleDownStep::Stop { id: NodeId(1), .. })), "{result:?}");
     }
 
     #[test]

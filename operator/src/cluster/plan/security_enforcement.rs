@@ -93,14 +93,15 @@ fn general_blocker(
     since: Option<Timestamp>,
     now: Timestamp,
 ) -> Option<&'static str> {
-    let quiet = quiet_seconds(cluster);
-    let have_watched = reports.all.iter().all(|report| report.watched_ms / 1000 >= quiet.unsigned_abs());
+    let period_seconds = quiet_seconds(cluster);
+    let have_watched =
+        reports.all.iter().all(|report| report.watched_ms / 1000 >= period_seconds.unsigned_abs());
     if !reports.are_complete(cluster) {
         Some(
             "not enforced yet: waiting for all nodes to apply it in permissive mode and report the clients \
              that it would reject",
         )
-    } else if !have_watched || since.is_none_or(|since| now < later(since, quiet)) {
+    } else if !have_watched || since.is_none_or(|since| now < later(since, period_seconds)) {
         Some("waiting for the observation period (spec.security.quietSeconds) to pass on all nodes")
     } else if cluster.security.target != Some(Target::Closed) {
         Some("no client would be rejected; set spec.security.target: closed to enforce it")
@@ -118,7 +119,7 @@ struct Violations<'a> {
 
 impl<'a> Violations<'a> {
     fn of(cluster: &ValidatedCluster, reports: &'a Reports) -> Self {
-        let counts = |protection: &str, ago_ms: u64| {
+        let is_relevant = |protection: &str, ago_ms: u64| {
             cluster.has_stage(protection, Stage::Trial)
                 && ago_ms / 1000 < quiet_seconds(cluster).unsigned_abs()
         };
@@ -127,11 +128,11 @@ impl<'a> Violations<'a> {
 
         Self {
             clients: clients
-                .filter(|seen| counts(&setting_name(&seen.what), seen.ago_ms))
+                .filter(|seen| is_relevant(&setting_name(&seen.what), seen.ago_ms))
                 .map(|seen| &seen.what)
                 .collect(),
             denials: denials
-                .filter(|seen| counts(protections::AUTHORIZATION, seen.ago_ms))
+                .filter(|seen| is_relevant(protections::AUTHORIZATION, seen.ago_ms))
                 .map(|seen| &seen.what)
                 .collect(),
         }
@@ -190,8 +191,8 @@ mod tests {
         });
         let mut cluster = validated(&resource, &Observed::default()).unwrap();
         cluster.security.target = Some(Target::Closed);
-        let quiet = AccessReport { watched_ms: 1_000_000, ..AccessReport::default() };
-        let mut reports = Reports { all: vec![quiet; 2], ..Reports::default() };
+        let clean_report = AccessReport { watched_ms: 1_000_000, ..AccessReport::default() };
+        let mut reports = Reports { all: vec![clean_report; 2], ..Reports::default() };
 
         let first = plan(&cluster, None, &reports, Timestamp::UNIX_EPOCH);
         change(&mut cluster, &mut reports);

@@ -35,13 +35,13 @@ pub fn is_scaling_complete(
     let moves = &cluster.reassignment;
     let nodes = &cluster.nodes;
     let is_filling = moves.rebalance == Rebalance::Auto && !moves.record.filling.is_empty();
-    let votes = |id: i32| {
+    let is_voter = |id: i32| {
         kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.id == id))
     };
 
     nodes.iter().map(|node| &node.id.0).eq(&moves.known)
         && observed.stateful_sets.iter().all(|set| nodes.iter().any(|node| node.name == set.name_any()))
-        && (nodes.len() == 1 || cluster.controllers().all(|node| votes(node.id.0)))
+        && (nodes.len() == 1 || cluster.controllers().all(|node| is_voter(node.id.0)))
         && !is_filling
         && moves.record.partitions.is_empty()
 }
@@ -64,11 +64,11 @@ pub fn min_isr(
     let has_spare =
         |partition: &PartitionImage| to == "1" || (partition.isr.len() >= 3 && !partition.is_reassigning());
 
-    let mut due = Vec::new();
+    let mut resources = Vec::new();
     for (name, keys) in INTERNAL {
         let topic = image.topics.by_name(name).filter(|_| !keys.iter().any(|key| is_chosen(key)));
         let topic = topic.filter(|topic| topic.partitions.values().all(|partition| has_spare(partition)));
-        due.extend(topic.map(|topic| ConfigResource::topic(topic.name.clone())));
+        resources.extend(topic.map(|topic| ConfigResource::topic(topic.name.clone())));
     }
 
     // Partitions with one replica are unaffected, because the minimum is capped at the replication factor.
@@ -80,13 +80,14 @@ pub fn min_isr(
         && !is_chosen(MIN_ISR)
         && partitions.all(|partition| partition.replicas.len() == 1 || has_spare(partition))
     {
-        due.push(ConfigResource::default_broker());
+        resources.push(ConfigResource::default_broker());
     }
 
-    due.retain(|resource| {
+    resources.retain(|resource| {
         image.configs.get(resource).and_then(|all| all.get(MIN_ISR)).is_some_and(|value| &**value == from)
     });
-    due.into_iter()
+    resources
+        .into_iter()
         .map(|resource| ConfigUpdate { resource, key: MIN_ISR, value: Some(to.to_owned()) })
         .collect()
 }
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minimum_that_is_left_from_a_small_cluster_is_noticed() {
+    fn detects_a_min_isr_left_over_from_a_smaller_cluster() {
         assert!(has_low_min_isr(&scaled(3, 3, &json!({})), &world("1").image));
         assert!(!has_low_min_isr(&scaled(3, 3, &json!({})), &world("2").image));
         assert!(!has_low_min_isr(&scaled(2, 2, &json!({})), &world("1").image));
@@ -157,10 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn it_is_lowered_in_a_scale_down_and_a_chosen_value_stays() {
+    fn scale_down_lowers_min_isr_unless_the_user_set_it() {
         assert_eq!(changes(&scaled(3, 2, &json!({})), &world("2")), ["__transaction_state=1", "=1"]);
         assert!(changes(&scaled(2, 2, &json!({})), &world("2")).is_empty(), "it was set by hand");
-        let chosen = json!({MIN_ISR: 1, TRANSACTIONS_MIN_ISR: 1});
-        assert!(changes(&scaled(1, 3, &chosen), &world("1")).is_empty());
+        let user_config = json!({MIN_ISR: 1, TRANSACTIONS_MIN_ISR: 1});
+        assert!(changes(&scaled(1, 3, &user_config), &world("1")).is_empty());
     }
 }

@@ -30,8 +30,8 @@ pub async fn resolve(
     let key = cluster.key();
     let client = context.writer.client();
     let spec = &resource.spec;
-    let has_record = resource.status.as_ref().is_some_and(|status| status.applied_backup.is_some());
-    if spec.backup.is_none() && spec.restore.is_none() && !has_record {
+    let has_applied_settings = resource.status.as_ref().is_some_and(|status| status.applied_backup.is_some());
+    if spec.backup.is_none() && spec.restore.is_none() && !has_applied_settings {
         return Ok(Ok(false));
     }
 
@@ -49,12 +49,12 @@ pub async fn resolve(
     }
 
     let image = context.metadata.image(&key);
-    let reported = status.restore.unwrap_or_default();
-    let own_id = cluster.cluster_id.to_string();
+    let restore_status = status.restore.unwrap_or_default();
+    let cluster_id = cluster.cluster_id.to_string();
     let plans = image.as_deref().map(unfinished_plans);
-    let reads = |is_own| {
-        plans.as_ref().map_or(reported.downloading_topics > 0, |all| {
-            all.iter().any(|it| (it.source == own_id) == is_own)
+    let is_downloading = |from_own_backup| {
+        plans.as_ref().map_or(restore_status.downloading_topics > 0, |all| {
+            all.iter().any(|plan| (plan.source == cluster_id) == from_own_backup)
         })
     };
 
@@ -74,27 +74,27 @@ pub async fn resolve(
         )
         .await?,
         applied: applied.clone(),
-        is_restored: reported.point.is_some()
+        is_restored: restore_status.point.is_some()
             || image.as_ref().is_some_and(|image| image.configs.is_restored()),
-        reads_own: reads(true),
-        reads_other: reads(false),
+        reads_own: is_downloading(true),
+        reads_other: is_downloading(false),
     };
     Ok(backup::resolve(cluster, resource, choice).map(|()| cluster.backup != applied))
 }
 
 fn unfinished_plans(image: &MetadataImage) -> Vec<PlanId> {
-    let of_cluster =
+    let cluster_plan =
         state::get(image, state::CLUSTER, state::PLAN).filter(|_| state::restored_point(image).is_none());
-    state::topics_with(image, state::PLAN).into_iter().map(|(_, plan)| plan).chain(of_cluster).collect()
+    state::topics_with(image, state::PLAN).into_iter().map(|(_, plan)| plan).chain(cluster_plan).collect()
 }
 
 async fn read<T: Clone>(
     field: &'static str,
-    wanted: Option<(&T, &String)>,
+    settings: Option<(&T, &String)>,
     cluster: &ValidatedCluster,
     client: &Client,
 ) -> Result<Requested<T>, kube::Error> {
-    let Some((spec, name)) = wanted else { return Ok(Ok(None)) };
+    let Some((spec, name)) = settings else { return Ok(Ok(None)) };
     let store = object_store::requested(field, name, None, cluster, client).await?;
     Ok(store.map(|store| Some(WithStore { spec: spec.clone(), store })))
 }

@@ -43,10 +43,10 @@ pub async fn resolve(
 ) -> Result<Result<bool, Invalid>, kube::Error> {
     let key = cluster.key();
     let client = context.writer.client();
-    let on_claims = tiering::locations_on_claims(cluster, observed);
-    let has_record = resource.status.as_ref().is_some_and(|status| status.applied_store.is_some());
+    let pvc_locations = tiering::locations_on_claims(cluster, observed);
+    let has_applied_store = resource.status.as_ref().is_some_and(|status| status.applied_store.is_some());
     let requested = match &resource.spec.tiered_storage {
-        None if !has_record && on_claims.is_empty() => return Ok(Ok(false)),
+        None if !has_applied_store && pvc_locations.is_empty() => return Ok(Ok(false)),
         None => Ok(None),
         Some(spec) => requested("spec.tieredStorage", &spec.store, spec.key_prefix.clone(), cluster, client)
             .await?
@@ -54,15 +54,15 @@ pub async fn resolve(
     };
 
     // The status of `resource` comes from a watch, which may lag.
-    let record = resource::status(&key, client).await?.and_then(|status| status.applied_store);
-    let applied: Option<AppliedStore> = record.and_then(|json| serde_json::from_str(&json).ok());
+    let applied_json = resource::status(&key, client).await?.and_then(|status| status.applied_store);
+    let applied: Option<AppliedStore> = applied_json.and_then(|json| serde_json::from_str(&json).ok());
 
     let image = context.metadata.image(&key);
     let mut files = observed.config_maps.iter().flat_map(|map| map.data.iter().flatten());
     let choice = StoreChoice {
         requested,
         applied: applied.clone(),
-        on_claims,
+        on_claims: pvc_locations,
         is_in_use: image.iter().any(|image| metadata::tiered_topics(image).next().is_some())
             || files.any(|(_, text)| text.contains("rsm.config.storage.backend.class")),
         metadata_partitions: image
@@ -80,7 +80,7 @@ fn obstacle(key: &ClusterKey, has_store: bool, context: &Context) -> Option<Stri
     if let Some(topic) = metadata::tiered_topics(&image).next() {
         return Some(format!("topic {topic} is tiered"));
     }
-    match context.clusters.reading(key, |reading| reading.store_usage).flatten() {
+    match context.clusters.reading(key, |stats| stats.store_usage).flatten() {
         Some(usage) => {
             (usage.remote_bytes > 0).then(|| "brokers are still deleting remote segments".to_owned())
         }
@@ -132,7 +132,7 @@ async fn read(
 
 async fn read_spec(name: &str, namespace: &str, client: &Client) -> Result<KafkaObjectStoreSpec, ReadError> {
     match Api::<DeserializeGuard<KafkaObjectStore>>::namespaced(client.clone(), namespace).get(name).await {
-        Ok(found) => found.0.map(|it| it.spec).map_err(|it| unusable(it.error)),
+        Ok(parsed) => parsed.0.map(|store| store.spec).map_err(|invalid| unusable(invalid.error)),
         // A missing CRD gives the same code.
         Err(kube::Error::Api(status)) if status.code == 404 => Err(unusable("not found; create it")),
         Err(kube::Error::Api(status)) if status.code == 403 => {

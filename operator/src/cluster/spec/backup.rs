@@ -103,8 +103,8 @@ impl AppliedBackup {
             ]
         });
 
-        let own = backup.chain(restore).filter_map(|(key, value)| Some((key.to_owned(), value?)));
-        own.chain(self.store_properties()).collect()
+        let properties = backup.chain(restore).filter_map(|(key, value)| Some((key.to_owned(), value?)));
+        properties.chain(self.store_properties()).collect()
     }
 }
 
@@ -116,7 +116,7 @@ pub fn restore_target(restore: &RestoreSpec) -> String {
 /// Rejects settings with which brokers would fail to start.
 ///
 /// # Errors
-/// A value is invalid, or the restore would meet existing data.
+/// A value is invalid, or the cluster to restore into already has data.
 pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observed) -> Result<(), Invalid> {
     let invalid = |field: &str, reason: String| Invalid::Spec { field: field.to_owned(), reason };
     for pattern in resource.spec.backup.iter().flat_map(|backup| &backup.exclude_topics) {
@@ -148,51 +148,60 @@ pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observ
 pub fn resolve(
     cluster: &mut ValidatedCluster,
     resource: &KafkaCluster,
-    choice: BackupChoice,
+    inputs: BackupChoice,
 ) -> Result<(), Invalid> {
-    let BackupChoice { backup, restore, applied, is_restored, reads_own, reads_other } = choice;
-    let needs_backup = reads_own || (reads_other && applied.restore.is_none());
+    let BackupChoice {
+        backup,
+        restore,
+        applied,
+        is_restored,
+        reads_own: reads_own_backup,
+        reads_other: reads_other_backup,
+    } = inputs;
+    let needs_backup = reads_own_backup || (reads_other_backup && applied.restore.is_none());
     // Otherwise a manifest without the field would turn a pending restore into an empty cluster.
-    let needs_restore = reads_other || (!is_restored && resource.spec.restore.is_none());
+    let needs_restore = reads_other_backup || (!is_restored && resource.spec.restore.is_none());
 
     let backup = backup
         .map(|requested| requested.map(|backup| with_shared_store(backup, cluster, resource, &applied)));
-    let mut chosen = AppliedBackup {
+    let mut effective = AppliedBackup {
         backup: choose(cluster, "spec.backup", backup, applied.backup.as_ref(), needs_backup)?,
         restore: choose(cluster, "spec.restore", restore, applied.restore.as_ref(), needs_restore)?,
         restore_brokers: 0,
     };
 
-    match (&mut chosen.restore, applied.restore) {
+    match (&mut effective.restore, applied.restore) {
         (Some(new), Some(old)) if is_restored => {
             cluster.warnings.extend(ignored_changes(&old.spec, &new.spec));
             // `allowDamaged` may still change, because corruption is often detected only during the download.
-            let allow_damaged = if reads_other { new.spec.allow_damaged } else { old.spec.allow_damaged };
+            let allow_damaged =
+                if reads_other_backup { new.spec.allow_damaged } else { old.spec.allow_damaged };
             new.spec = RestoreSpec { allow_damaged, ..old.spec };
-            chosen.restore_brokers = applied.restore_brokers;
+            effective.restore_brokers = applied.restore_brokers;
         }
-        (Some(_), _) => chosen.restore_brokers = cluster.brokers().count(),
+        (Some(_), _) => effective.restore_brokers = cluster.brokers().count(),
         (None, _) => {}
     }
 
-    if chosen.stores().next().is_none() {
+    if effective.stores().next().is_none() {
         return Ok(());
     }
 
-    chosen.stores().try_for_each(|(_, store)| tiering::check_service_accounts(cluster, store))?;
+    effective.stores().try_for_each(|(_, store)| tiering::check_service_accounts(cluster, store))?;
     cluster.brokers().try_for_each(|node| tiering::check_config(cluster, resource, node, objection))?;
-    if chosen.restore.as_ref().is_some_and(|restore| restore.spec.retention_hold.is_some()) {
+    if effective.restore.as_ref().is_some_and(|restore| restore.spec.retention_hold.is_some()) {
         cluster
             .brokers()
             .try_for_each(|node| tiering::check_config(cluster, resource, node, hold_conflict))?;
     }
 
-    let rendered = json!([chosen.properties(), Vec::from_iter(chosen.stores().map(|(_, store)| store))]);
+    let rendered =
+        json!([effective.properties(), Vec::from_iter(effective.stores().map(|(_, store)| store))]);
     for node in cluster.nodes.iter_mut().filter(|node| node.is_broker()) {
         node.request = digest(&json!([node.request, rendered]));
     }
 
-    cluster.backup = chosen;
+    cluster.backup = effective;
     Ok(())
 }
 
@@ -223,8 +232,8 @@ fn with_shared_store(
 ) -> WithStore<BackupSpec> {
     let is_shared =
         resource.spec.tiered_storage.as_ref().is_some_and(|tiered| tiered.store == backup.spec.store);
-    let is_refused = matches!(cluster.store_problem, Some(StoreProblem::ChangeRefused { .. }));
-    if let Some(old) = applied.backup.as_ref().filter(|_| is_shared && is_refused) {
+    let is_rejected = matches!(cluster.store_problem, Some(StoreProblem::ChangeRefused { .. }));
+    if let Some(old) = applied.backup.as_ref().filter(|_| is_shared && is_rejected) {
         backup.store.clone_from(&old.store);
     }
     backup
@@ -240,9 +249,9 @@ fn choose<T: Clone>(
     let Some(applied) = applied else { return Ok(requested?) };
 
     // The endpoint and credentials may change during a download, which may need them to finish.
-    let objects = |settings: &WithStore<T>| (settings.store.bucket(), settings.store.base_prefix());
+    let location = |settings: &WithStore<T>| (settings.store.bucket(), settings.store.base_prefix());
     match requested {
-        Ok(new) if !is_needed || new.as_ref().map(objects) == Some(objects(applied)) => return Ok(new),
+        Ok(new) if !is_needed || new.as_ref().map(location) == Some(location(applied)) => return Ok(new),
         Ok(_) => cluster
             .warnings
             .push(format!("{field}: the change waits until the restore and its download have ended")),

@@ -36,9 +36,9 @@ pub fn apply(
         cluster.warnings.push(format!("{FIELD}.fromNodes has no effect: {cause}; use {FIELD}.subnets"));
     }
 
-    let given = configured_subnets(spec)?;
-    subnets.retain(|subnet, _| !given.contains_key(subnet));
-    let (value, omitted) = joined(given.iter().chain(&subnets));
+    let user_subnets = configured_subnets(spec)?;
+    subnets.retain(|subnet, _| !user_subnets.contains_key(subnet));
+    let (value, omitted) = joined(user_subnets.iter().chain(&subnets));
     if omitted > 0 {
         cluster.warnings.push(format!(
             "{FIELD}: {omitted} subnet(s) exceed the size limit and are ignored; give larger ones in \
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn given_subnets_take_precedence_over_those_of_nodes() {
+    fn configured_subnets_take_precedence_over_node_subnets() {
         let all = [("a", 0), ("a", 1), ("b", 2), ("b", 4)].map(|(zone, n)| (zone, format!("10.0.{n}.0/24")));
         let clients = json!({"fromNodes": true, "subnets": {"c": ["10.0.4.1/24"]}});
         let cluster = applied(clients, nodes(all)).unwrap();

@@ -93,8 +93,8 @@ pub fn dynamic_properties(cluster: &ValidatedCluster) -> BTreeMap<String, String
 
 /// The dynamic properties of one broker.
 pub fn node_dynamic_properties(node: &Node) -> BTreeMap<String, String> {
-    let own = node.config.iter().filter(|(key, entry)| is_applied_dynamically(key, &entry.value));
-    own.map(|(key, entry)| (key.clone(), entry.value.clone())).collect()
+    let entries = node.config.iter().filter(|(key, entry)| is_applied_dynamically(key, &entry.value));
+    entries.map(|(key, entry)| (key.clone(), entry.value.clone())).collect()
 }
 
 /// The path of the spec field that sets `key` for a node.

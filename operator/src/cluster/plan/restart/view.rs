@@ -86,7 +86,8 @@ pub fn views<'a>(
 impl<'a> NodeView<'a> {
     fn new(node: &'a Node, rendered: &'a NodeWorkload, observed: &'a Observed) -> Self {
         let set = pinned::deployed_set(&node.name, observed);
-        let is_lost = set.is_some() && observed.stateful_sets.iter().all(|s| s.name_any() != node.name);
+        let is_set_deleted =
+            set.is_some() && observed.stateful_sets.iter().all(|s| s.name_any() != node.name);
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name);
         let config_map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
@@ -103,7 +104,7 @@ impl<'a> NodeView<'a> {
             node,
             rendered,
             set,
-            is_lost,
+            is_lost: is_set_deleted,
             last_ready_template,
             config_map,
             pod,
@@ -184,8 +185,8 @@ impl<'a> NodeView<'a> {
     /// The source from which to repair the node without applying the pending change. Returns `None` if it
     /// needs no repair, or if only a change would help. `is_blocked` means that the node may not apply the
     /// current spec yet.
-    pub fn repair_source(&self, waits: bool, now: Timestamp) -> Option<RepairSource> {
-        if waits && self.is_broken_by_change(now) {
+    pub fn repair_source(&self, is_blocked: bool, now: Timestamp) -> Option<RepairSource> {
+        if is_blocked && self.is_broken_by_change(now) {
             return self.last_ready_template.map(|_| RepairSource::LastServed);
         }
 
@@ -251,8 +252,9 @@ impl<'a> NodeView<'a> {
 
     /// Whether a directory must be formatted, but the pod was created without that step.
     fn lacks_formatting(&self) -> bool {
-        let due = self.template_annotation(names::FORMATS);
-        due.is_some() && self.pod.is_some_and(|pod| pod.annotations().get(names::FORMATS) != due)
+        let ids_to_format = self.template_annotation(names::FORMATS);
+        ids_to_format.is_some()
+            && self.pod.is_some_and(|pod| pod.annotations().get(names::FORMATS) != ids_to_format)
     }
 
     /// Describes the node's pending restart for the status.
@@ -277,8 +279,8 @@ impl<'a> NodeView<'a> {
     }
 }
 
-fn classify_change(present: &StatefulSet, rendered: &StatefulSet) -> TemplateChange {
-    let same = |key| present.annotations().get(key) == rendered.annotations().get(key);
+fn classify_change(existing: &StatefulSet, rendered: &StatefulSet) -> TemplateChange {
+    let same = |key| existing.annotations().get(key) == rendered.annotations().get(key);
     match (same(names::TEMPLATE), same(names::REQUEST)) {
         (true, _) => TemplateChange::None,
         (false, true) => TemplateChange::Implicit,

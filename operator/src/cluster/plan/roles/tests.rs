@@ -98,13 +98,13 @@ impl World {
 
     /// Applies the next voter change, if any. All other running nodes are observers.
     fn change_voters(&mut self) -> quorum::QuorumPlan {
-        let wanted: BTreeSet<i32> = self.cluster.controllers().map(|n| n.id.0).collect();
+        let desired_voters: BTreeSet<i32> = self.cluster.controllers().map(|n| n.id.0).collect();
         let quorum = self.kafka_state.quorum.as_mut().unwrap();
         let ids = self.observed.pods.iter().map(|p| p.labels()[names::NODE].parse::<i32>().unwrap());
         let observers = ids.filter(|id| quorum.voters.iter().all(|v| v.id != *id));
         quorum.observers = observers.map(replica).collect();
 
-        let plan = quorum::plan(&wanted, &without_broker_observers(quorum, &self.observed));
+        let plan = quorum::plan(&desired_voters, &without_broker_observers(quorum, &self.observed));
         match plan {
             quorum::QuorumPlan::Step(VoterChange::Add { id, .. }) => quorum.voters.push(replica(id)),
             quorum::QuorumPlan::Step(VoterChange::Remove { id, .. }) => quorum.voters.retain(|v| v.id != id),
@@ -134,9 +134,9 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
         (&[("a", BOTH, 1)], &[("a", BROKER, 1), ("b", CONTROLLER, 1)]),
     ] {
         let mut world = World::new(before);
-        let least = world.voters().len();
+        let min_voters = world.voters().len();
         world.set_pools(after);
-        let wanted: BTreeSet<i32> = world.cluster.controllers().map(|n| n.id.0).collect();
+        let desired_voters: BTreeSet<i32> = world.cluster.controllers().map(|n| n.id.0).collect();
 
         let mut rounds = 0;
         loop {
@@ -145,7 +145,7 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
             let settled = world.change_voters() == quorum::QuorumPlan::Settled;
             let voters = world.voters();
             assert!(voters.iter().all(|id| world.has_role(*id, names::CONTROLLER)), "{voters:?}");
-            assert!(voters.len() >= least);
+            assert!(voters.len() >= min_voters);
             if settled && restarted.is_empty() {
                 break;
             }
@@ -153,7 +153,7 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
             assert!(rounds < 30, "{before:?} to {after:?} does not end: {voters:?}");
         }
 
-        assert_eq!(world.voters(), wanted);
+        assert_eq!(world.voters(), desired_voters);
         for node in &world.cluster.nodes {
             assert_eq!(world.has_role(node.id.0, names::CONTROLLER), node.is_controller());
         }

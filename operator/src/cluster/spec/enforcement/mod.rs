@@ -90,14 +90,14 @@ pub(super) fn of_node<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Settin
         is_config: true,
     });
 
-    let own = spec
+    let pool_variables = spec
         .node_pools
         .iter()
         .filter(|node_pool| node_pool.name == node.pool)
         .flat_map(|node_pool| &node_pool.pods.env);
-    let own: Vec<_> = own.map(|var| &var.name).collect();
+    let pool_variables: Vec<_> = pool_variables.map(|var| &var.name).collect();
     let env = node.pods.env.iter().map(|var| {
-        let owner = if own.contains(&&var.name) { pool.as_str() } else { "spec" };
+        let owner = if pool_variables.contains(&&var.name) { pool.as_str() } else { "spec" };
         (format!("{owner}.pods.env[{}]", var.name), var)
     });
     let overridden = node.container().into_iter().flat_map(|container| container.env.iter().flatten());
@@ -146,10 +146,10 @@ fn rejection_reason(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> 
     let mut internal = inherited
         .chain(["controller", "replication"])
         .map(|name| format!("listener.name.{}.", normalized(name)));
-    let opens_nodes = key == names::PLAINTEXT_BETWEEN_NODES
+    let weakens_internal_listeners = key == names::PLAINTEXT_BETWEEN_NODES
         || internal.any(|prefix| matches!(key.strip_prefix(&prefix), Some(ANONYMOUS | PLAINTEXT)));
 
-    if is_secured && opens_nodes && !is(value, "false") {
+    if is_secured && weakens_internal_listeners && !is(value, "false") {
         return Some(
             "would let unauthenticated clients act as nodes of a secured cluster: remove it".to_owned(),
         );

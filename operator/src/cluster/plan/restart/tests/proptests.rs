@@ -47,14 +47,14 @@ impl Simulation {
         };
         let world = world(shape, |_| {});
 
-        let at_a_time = 1 + dice.below(3);
+        let max_unavailable = 1 + dice.below(3);
         let specs = SPECS.map(|change| {
-            let wanted = cluster(|s| {
+            let resource = cluster(|s| {
                 shape(s);
                 change(s);
-                s["rollout"] = json!({"maxUnavailable": at_a_time});
+                s["rollout"] = json!({"maxUnavailable": max_unavailable});
             });
-            let validated = validated(&wanted, &world.observed).unwrap();
+            let validated = validated(&resource, &world.observed).unwrap();
             let rendered = workload(&validated, &world.observed, &Addresses::default());
             (validated, rendered)
         });
@@ -108,12 +108,12 @@ impl Simulation {
         let is_draining = self.is_draining(index);
         let observed = &mut self.world.observed;
         let name = &self.world.cluster.nodes[index].name;
-        let is_open =
+        let is_evictable =
             observed.budgets.iter().any(|budget| budget.name_any() == *name && pdb::allows_eviction(budget));
 
         let pod = &mut observed.pods[index];
         let is_scheduled = pod.spec.is_some() && pod.metadata.deletion_timestamp.is_none();
-        if is_draining && is_scheduled && (is_open || !is_ready(pod)) {
+        if is_draining && is_scheduled && (is_evictable || !is_ready(pod)) {
             pod.metadata.deletion_timestamp = Some(Time(observed.at));
         }
     }
@@ -194,8 +194,8 @@ impl Simulation {
 
         self.world.apply(&plan);
         let budgets = pdb::build(&self.world.cluster, &self.world.observed, &plan.evictable);
-        let begun = plan.restarts.iter().take_while(|_| !fails(8));
-        let restarted = begun.map(|restart| self.stop(restart)).collect();
+        let started_restarts = plan.restarts.iter().take_while(|_| !fails(8));
+        let restarted = started_restarts.map(|restart| self.stop(restart)).collect();
         self.world.observed.budgets = budgets;
         restarted
     }
@@ -217,14 +217,14 @@ impl Simulation {
         let id = restart.node.0;
         let observed = &self.world.observed;
         let down = observed.pods.iter().filter(|pod| !is_ready(pod)).count();
-        assert!(down < self.world.cluster.rollout.max_concurrent_restarts(), "{id} stops, {down} are away");
+        assert!(down < self.world.cluster.rollout.max_concurrent_restarts(), "{id} stops, {down} are down");
 
         let nodes = self.world.cluster.nodes.iter().zip(&observed.pods);
         let mut others = nodes.filter(|(node, pod)| node.id != restart.node && is_ready(pod));
-        let is_open = |name: &str| {
+        let is_evictable = |name: &str| {
             observed.budgets.iter().any(|budget| budget.name_any() == name && pdb::allows_eviction(budget))
         };
-        assert!(!others.any(|(node, _)| is_open(&node.name)), "{id} stops, another one may be evicted");
+        assert!(!others.any(|(node, _)| is_evictable(&node.name)), "{id} stops, another one may be evicted");
         self.assert_safe_to_stop(id);
     }
 
@@ -249,10 +249,10 @@ impl Simulation {
 
     fn has_converged(&self) -> bool {
         let template = |pod: &Pod| pod.annotations().get(names::TEMPLATE).cloned();
-        let wanted =
+        let desired =
             self.world.workload.nodes.iter().map(|n| n.stateful_set.annotations().get(names::TEMPLATE));
-        let has = self.world.observed.pods.iter().map(template);
-        has.zip(wanted).all(|(has, wanted)| has.as_ref() == wanted)
+        let actual = self.world.observed.pods.iter().map(template);
+        actual.zip(desired).all(|(actual, desired)| actual.as_ref() == desired)
             && self.healthy_nodes().len() == self.specs[0].0.nodes.len()
     }
 }
@@ -295,6 +295,6 @@ fn run(seed: u64) {
 
 #[test]
 fn every_stop_is_safe_and_all_nodes_reach_the_latest_spec() {
-    let seeds = std::env::var("OTTLA_SEEDS").ok().and_then(|it| it.parse().ok()).unwrap_or(50);
+    let seeds = std::env::var("OTTLA_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(50);
     (0..seeds).for_each(run);
 }

@@ -47,7 +47,7 @@ fn ready_controllers_without_a_broker_are_an_outage() {
 }
 
 #[test]
-fn a_pod_that_shuts_down_in_a_rolling_restart_is_no_outage_however_long_it_has_run() {
+fn a_long_running_pod_that_terminates_for_a_restart_is_not_an_outage() {
     let mut world = world(three, more_partitions);
     world.apply(&world.plan());
     assert_eq!(world.plan_after_ready(1, 3600).restart().unwrap().node, NodeId(1));
@@ -61,7 +61,7 @@ fn a_pod_that_shuts_down_in_a_rolling_restart_is_no_outage_however_long_it_has_r
 }
 
 #[test]
-fn nodes_take_the_defaults_for_a_new_size_once_scaling_is_complete() {
+fn nodes_restart_with_new_replication_defaults_after_scaling() {
     let mut world = world(|_| {}, three);
     world.apply(&world.plan());
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
@@ -94,15 +94,15 @@ fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
 /// Creates the new nodes as a reconciliation would, and returns their images.
 fn add_nodes(world: &mut World) -> Vec<String> {
     let plan = world.plan();
-    let none = Addresses::default();
+    let no_addresses = Addresses::default();
     if let Some(running) = &plan.running_image {
         let image = (running.image.as_str(), running.is_requested);
-        world.workload.start_new_nodes_with(image, &world.cluster, &world.observed, &none);
+        world.workload.start_new_nodes_with(image, &world.cluster, &world.observed, &no_addresses);
     }
 
     world.apply(&plan);
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
-    world.workload = workload(&world.cluster, &world.observed, &none);
+    world.workload = workload(&world.cluster, &world.observed, &no_addresses);
     world.cluster.reassignment.known = [0, 1, 2].into();
     world.cluster.replication_defaults.pending = true;
 
@@ -117,15 +117,15 @@ fn scaling_does_not_begin_an_upgrade_that_awaits_approval() {
 
     let plan = world.plan();
     assert!(!plan.awaits_scaling && !plan.is_requested && plan.write.is_empty(), "{plan:?}");
-    let to_come = plan.remaining.unwrap();
-    assert_eq!(to_come.nodes.len(), 3);
+    let remaining = plan.remaining.unwrap();
+    assert_eq!(remaining.nodes.len(), 3);
 
-    world.cluster.approved.insert(to_come.id);
+    world.cluster.approved.insert(remaining.id);
     assert!(world.plan().is_requested && !world.plan().write.is_empty());
 }
 
 #[test]
-fn new_nodes_follow_a_requested_upgrade_when_its_rollout_does() {
+fn new_nodes_use_the_new_image_unless_the_rollout_is_paused() {
     let upgrade = |spec: &mut Value| spec["image"] = json!("ottla-broker:2");
     assert_eq!(add_nodes(&mut scaled_after_an_upgrade(upgrade)), ["ottla-broker:2"; 2]);
 

@@ -21,7 +21,7 @@ pub enum BackupError {
     /// An object is missing or corrupt.
     #[error("the backup is damaged: {0}")]
     Damaged(String),
-    /// Another cluster has written the newest point.
+    /// Another cluster has written the newest restore point.
     #[error(
         "another cluster with the same cluster ID writes to {0}, so this one has stopped its backup. \
          Configure another prefix for this cluster"
@@ -30,7 +30,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// A failure that may pass.
+    /// A retriable failure.
     pub fn unavailable(cause: impl Display) -> Self {
         Self::Unavailable(cause.to_string())
     }

@@ -1,4 +1,5 @@
-//! A run of one partition's batches within a pack, and what a reader must know about it.
+//! Index entries for backed-up records. A *pack* is a backup object with record batches, and an *extent* is
+//! one partition's part of a pack.
 
 use std::ops::Range;
 
@@ -6,12 +7,12 @@ use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::batch::{Batch, crc32c};
 use serde::{Deserialize, Serialize};
 
-/// Names an object with the batches of many partitions.
+/// Identifies a pack, which can contain the batches of many partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PackId {
-    /// The point for which it was uploaded.
+    /// The sequence number of the restore point for which the pack was uploaded.
     pub sequence: u64,
-    /// Random, and counted up within one upload.
+    /// Starts at a random value, and is incremented for each pack of an upload.
     pub nonce: u64,
 }
 

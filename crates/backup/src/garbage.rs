@@ -1,4 +1,5 @@
-//! Deletes what no point in the retention window and no running restore needs.
+//! Deletes the objects that no retained restore point and no running restore needs. A *pack* is a backup
+//! object with record batches. A *catalog* is a snapshot of the backup's index at one restore point.
 //!
 //! A restore stores its plan and then checks that its catalog still exists. The collection deletes catalogs
 //! and then reads the plans. So one of the two always sees the other.
@@ -19,28 +20,29 @@ use crate::timeline::{ChainPosition, StepKind};
 const CURSOR: &str = "collection";
 const PAGES_PER_CURSOR: u32 = 16;
 
-/// One garbage collection. It may run beside later points.
+/// One garbage collection. It may run while later points are created.
 ///
 /// It lists nothing within the retention window, and holds only the IDs of the packs that are needed.
 pub struct Collection {
     repository: Repository,
     scope: CollectionScope,
     phase: Phase,
-    /// The first catalog that stays.
+    /// The oldest catalog to keep.
     oldest: PointId,
-    /// The packs up to `oldest` that stay.
+    /// The packs up to `oldest` that are still referenced.
     needed: BTreeSet<PackId>,
 }
 
-/// What the coordinator knew when the collection became due.
+/// The coordinator's state when the collection became due.
 pub(crate) struct CollectionScope {
-    /// The last catalog up to this moment stays, and everything after it.
+    /// The last catalog up to this position is kept, and everything after it.
     pub(crate) keep_from: ChainPosition,
-    /// Packs from this sequence number on may belong to an upload that no point has yet.
+    /// Packs from this sequence number on may belong to an upload that no point references yet.
     pub(crate) unpublished_from: u64,
     /// The sequence number of the newest point.
     pub(crate) newest: u64,
-    /// As of that point.
+    /// Packs referenced by a later point than the one they were uploaded for, with that later sequence
+    /// number.
     pub(crate) late_packs: BTreeMap<PackId, u64>,
 }
 
@@ -50,6 +52,7 @@ enum Phase {
     Catalogs { from: u64 },
     ReadPlans,
     Points { after: u64 },
+    // The objects that record clock jumps and gaps between points.
     Steps { kind: StepKind, from: u64 },
     ReadCursor,
     Packs { after: PackId, pages: u32 },
@@ -87,7 +90,8 @@ impl Collection {
             Phase::ReadCursor => self.read_cursor().await?,
             Phase::Packs { after, pages } => self.delete_packs(after, pages).await?,
             Phase::DeleteCursor => {
-                // Also if there is none, so that denied deletes show long before the first point expires.
+                // Delete the cursor even if it is absent, to detect denied deletes long before the first
+                // point expires.
                 self.delete(&[self.repository.key(CURSOR)]).await?;
                 Phase::Finished
             }
@@ -96,7 +100,7 @@ impl Collection {
         Ok(())
     }
 
-    /// Comes first, because a damaged catalog needs the earlier ones.
+    /// Runs before any deletion, because a corrupt catalog can be rebuilt only from the earlier ones.
     async fn read_oldest(&mut self) -> Result<Phase, BackupError> {
         let repository = &self.repository;
         let Some(oldest) = repository.catalog_before(&self.scope.keep_from).await? else {
@@ -135,7 +139,8 @@ impl Collection {
             }
         }
 
-        // After the plans: a point takes over the packs of a restored topic before its plan is deleted.
+        // Read the points after the plans: a restored topic's plan is deleted only once a point references
+        // its packs.
         let last = repository.last_sequence(self.scope.newest).await?;
         let mut points = repository.successors(self.scope.newest..last);
         while let Some(point) = points.next().await {

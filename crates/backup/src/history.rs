@@ -1,4 +1,5 @@
-//! Finds a point, and loads its state from the last catalog before it.
+//! Selects a restore point, and loads its state by replaying the points after the preceding catalog. A
+//! *catalog* is a snapshot of the backup's index at one restore point.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,7 +34,7 @@ pub struct PointChoice {
 pub struct ChosenPoint {
     /// Its state.
     pub catalog: Catalog,
-    /// How it falls short of what was asked for.
+    /// Warnings about how the point differs from the requested one.
     pub warnings: Vec<String>,
 }
 
@@ -75,14 +76,15 @@ impl Repository {
         catalog.header.id.sequence = last;
 
         // A catalog of the skipped points can still appear, through a slow upload or a repair of the bucket.
-        // A collection that starts from it must keep the packs that those points had stopped using.
+        // A garbage collection that starts from that catalog must keep the packs (record data objects) that
+        // the skipped points had stopped using.
         let mut reused: BTreeMap<_, _> = catalog.packs().map(|pack| (pack, last + 1)).collect();
         catalog.late_packs.append(&mut reused);
         Ok(catalog)
     }
 
-    /// It goes back by at most one point. A copy of the cluster's disks could know the writer of an earlier
-    /// one, and would then take over the backup.
+    /// Falls back by at most one point. A cluster cloned from this one's disks could know the writer nonce of
+    /// an earlier point, and would then take over the backup.
     async fn last_readable_header(&self, last: u64) -> Result<PointHeader, BackupError> {
         let point = match self.read::<Point>(&self.point_key(last)).await {
             Err(BackupError::Damaged(_)) if last > 1 => self.read::<Point>(&self.point_key(last - 1)).await,
@@ -132,7 +134,7 @@ impl Repository {
         self.usable_point(found, choice).await
     }
 
-    /// As [`Self::choose`], but without a time it is the last point that has the topic.
+    /// Like [`Self::choose`], but defaults to the last point that contains the topic.
     pub(crate) async fn choose_with_topic(
         &self,
         name: &str,
@@ -171,7 +173,7 @@ impl Repository {
         }
     }
 
-    /// The points that follow each of these, in order.
+    /// Streams the point after each of the `sequences`, in order.
     pub(crate) fn successors(&self, sequences: Range<u64>) -> BoxStream<'_, Result<Point, BackupError>> {
         let read =
             move |previous: u64| async move { self.read::<Point>(&self.point_key(previous + 1)).await };
@@ -249,7 +251,7 @@ impl Repository {
         }))
     }
 
-    /// The state at a moment. Its sequence number is 0 if that is before the window.
+    /// The state at `position`. Its sequence number is 0 if that is before the restore window.
     async fn replay(&self, position: ChainPosition) -> Result<Catalog, BackupError> {
         let base = self.catalog_before(&position).await?;
         let mut catalog = match base {

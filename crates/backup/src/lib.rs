@@ -1,8 +1,10 @@
 //! Continuous backup and point-in-time restore (`docs/decisions/0038`).
 //!
-//! - Leaders copy committed batches into *packs* ([`upload`]). An [`Extent`] is one partition's part of one.
-//! - The [`coordinator`] takes a consistent sample of all partitions and publishes it as a [`Point`].
-//! - A [`Catalog`] is the sum of all points up to one. The [`Repository`] stores these objects.
+//! - Leaders [`upload`] committed batches into objects called *packs*. An [`Extent`] is one partition's part
+//!   of a pack.
+//! - The [`coordinator`] samples all partitions' offsets consistently, and publishes the changes as a restore
+//!   point ([`Point`]).
+//! - A [`Catalog`] is the state after applying all points so far. The [`Repository`] stores these objects.
 //! - [`garbage`] deletes expired objects, and the [`audit`] finds missing ones. Both work page by page.
 //! - [`restore`] turns a catalog into a plan, and downloads it into logs.
 //!

@@ -1,4 +1,5 @@
-//! Lists a backup one page at a time. Packs, points and catalogs grow with its age, so nothing lists all.
+//! Paginated listings of a backup's restore points, packs (record data objects) and catalogs (index
+//! snapshots). Their number grows with the backup's age, so they are never listed in full.
 
 use std::ops::Range;
 
@@ -9,7 +10,7 @@ use crate::error::BackupError;
 use crate::extent::PackId;
 use crate::repository::Repository;
 
-/// What a cloud store returns for one request.
+/// The page size of cloud object stores.
 pub(crate) const PAGE_KEYS: usize = 1000;
 /// Later than every point.
 pub(crate) const ANY_TIME: TimestampMs = TimestampMs(i64::MAX);
@@ -108,7 +109,8 @@ impl Repository {
         Ok(found)
     }
 
-    /// It lists the points after a recent one, so that a missing point is not taken for the end of the chain.
+    /// Finds the newest sequence number by listing after `known`, so that a missing point is not mistaken for
+    /// the end.
     pub(crate) async fn last_sequence(&self, mut known: u64) -> Result<u64, BackupError> {
         loop {
             let page = self.points_after(known).await?;
@@ -134,7 +136,7 @@ fn parse_catalog(name: &str) -> Option<PointId> {
     Some(PointId { sequence: parse_sequence(sequence)?, time: TimestampMs(time.parse().ok()?) })
 }
 
-/// Only numbers of the full width are listed in their order.
+/// Accepts only zero-padded numbers, because no others sort numerically.
 pub(crate) fn parse_sequence(digits: &str) -> Option<u64> {
     digits.parse().ok().filter(|_| digits.len() == 12)
 }

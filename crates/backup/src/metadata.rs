@@ -11,7 +11,7 @@ use crate::error::BackupError;
 
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
-/// Its records are not backed up: each point has the outcome of the open transactions instead.
+/// This topic is not backed up: each restore point stores the outcome of the open transactions instead.
 pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The names of an ACL's codes, from 0.
@@ -19,7 +19,7 @@ const RESOURCE_TYPES: &str = "? ? Topic Group Cluster TransactionalId Delegation
 const OPERATIONS: &str = "? ? All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
                           AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
 
-/// Adds to `point` how the metadata differs from the catalog's.
+/// Adds to a restore point the metadata changes since `catalog`, the state at the previous point.
 pub(crate) fn record_changes(
     point: &mut Point,
     catalog: &Catalog,
@@ -61,7 +61,7 @@ fn topic_entry(image: &MetadataImage, topic: &TopicImage) -> TopicEntry {
 fn is_backed_up(record: &MetadataRecord) -> bool {
     match record {
         MetadataRecord::Config(config) => match config.resource_type {
-            // A takeover is consent for one cluster only.
+            // Approval to take over a tiered storage prefix must not carry over to a restored cluster.
             resource_type::BROKER => {
                 config.resource_name.is_empty() && &*config.name != "ottla.remote.takeover"
             }

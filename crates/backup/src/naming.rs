@@ -1,4 +1,5 @@
-//! The names of backups. They tell a cluster that was re-created empty that its predecessor has a backup.
+//! Labels backups with their cluster's name, so that a cluster that was recreated empty can detect its
+//! predecessor's backup.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +12,16 @@ use crate::repository::Repository;
 const MAX_NAME_BYTES: usize = 160;
 
 impl Repository {
-    /// Names this backup, and returns the others in its location that have the same name or none.
-    /// A restored cluster gets an empty list.
+    /// Stores this backup's name, and returns the other backups in its location that have the same name or no
+    /// name. The list is empty for a restored cluster.
     ///
     /// # Errors
-    /// The name is invalid, this backup has no point yet, or the store failed.
+    /// The name is invalid, this backup has no restore point yet, or the store failed.
     pub async fn record_name(&self, name: &str) -> Result<Vec<EarlierBackup>, BackupError> {
         check_name(name)?;
         let is_restored = self.parent().await?.is_some();
 
-        // The names are part of the keys, so that many clusters need no more than a listing.
+        // The names are part of the keys, so that one listing returns the names of all clusters.
         let directory = format!("{}backups/names/", self.location.prefix);
         let entries = BTreeSet::from_iter(self.location.names(&directory).await?);
         let own = format!("{}.{name}", self.cluster_id);

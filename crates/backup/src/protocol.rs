@@ -1,5 +1,8 @@
-//! The messages between nodes, and from tools. They travel in a tagged field of DescribeCluster, which
-//! brokers and controllers both serve. Apache Kafka ignores the field. New variants go last.
+//! The backup messages between nodes, and from tools. They are sent in a tagged field of DescribeCluster,
+//! which brokers and controllers both serve. Apache Kafka ignores the field. Add new variants at the end.
+//!
+//! A *point* is a restore point. A *pack* is a backup object with record batches. A *retention hold* suspends
+//! retention for a restored topic.
 //!
 //! A released message never changes. A response's `details` travel in a second tagged field, which earlier
 //! releases neither send nor read.
@@ -82,17 +85,17 @@ macro_rules! requests {
 }
 
 requests! {
-    /// Samples the partitions that the broker leads.
+    /// Returns the offsets of the partitions that the broker leads.
     Sample(SampleScope) -> Vec<PartitionSample>;
-    /// Returns the coordinators that are held.
+    /// Returns the transaction coordinators that were paused.
     Hold(HoldRequest) -> Vec<HeldCoordinator>;
-    /// Returns the partitions whose hold had not lapsed.
+    /// Returns the `__transaction_state` partitions whose pause had not timed out.
     Release(ReleaseRequest) -> Vec<i32>;
     /// Returns `None` for a log that the broker does not lead in that epoch.
     Epochs(EpochsRequest) -> Vec<Option<EpochHistory>>;
     /// Uploads packs.
     Upload(UploadRequest) -> Vec<TaskOutcome>;
-    /// Returns the complete replicas.
+    /// Returns the fully downloaded replicas.
     Downloaded(DownloadedRequest) -> Vec<PartitionKey>;
     /// Returns the groups that accepted their offsets.
     CommitOffsets(CommitOffsetsRequest) -> Vec<String>;
@@ -108,7 +111,7 @@ requests! {
     TakePoint(PointRequest) -> TimestampMs;
     /// From a tool or the operator.
     RestoreDamagedTopic(DamagedTopicRestore) -> TopicRestored, with details;
-    /// From a tool or the operator. Returns the topics whose hold was changed.
+    /// From a tool or the operator. Returns the topics whose retention hold was changed.
     ChangeRetentionHold(RetentionHoldChange) -> Vec<String>;
     /// Returns the share groups that accepted their start offsets.
     ResetShareOffsets(ShareOffsetsRequest) -> Vec<String>;
@@ -118,19 +121,19 @@ requests! {
     Name(NameRequest) -> Vec<EarlierBackup>;
 }
 
-/// Holds the broker's transaction coordinators.
+/// Pauses the broker's transaction coordinators.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct HoldRequest {
-    /// Names the hold.
+    /// Identifies the pause.
     pub nonce: u64,
-    /// It lapses after this time.
+    /// The coordinators resume by themselves after this time.
     pub duration_ms: i64,
 }
 
-/// Ends a hold.
+/// Resumes the transaction coordinators.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct ReleaseRequest {
-    /// Names the hold.
+    /// The nonce of the request that paused them.
     pub nonce: u64,
 }
 
@@ -164,7 +167,7 @@ pub struct StatusRequest;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct ProbeRequest;
 
-/// Takes a point with everything that was committed before this request.
+/// Creates a restore point with everything that was committed before this request.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct PointRequest;
 
@@ -172,7 +175,7 @@ pub struct PointRequest;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DamagedTopicRestore(pub TopicRestore);
 
-/// Moves the end of retention holds.
+/// Changes the expiry time of retention holds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RetentionHoldChange {
     /// The default is all topics that have a hold.
@@ -194,7 +197,7 @@ pub struct AbortTransactionsRequest {
     pub topic: String,
 }
 
-/// Records the name of the cluster beside its backup.
+/// Stores the cluster's name with its backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NameRequest(pub String);
 
@@ -247,7 +250,7 @@ pub struct PartitionSample {
     pub compacted_bytes: Option<u64>,
 }
 
-/// A transaction coordinator that acts on no further record until it is released.
+/// A paused transaction coordinator, which processes no further record until it is resumed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldCoordinator {
     /// Its partition of `__transaction_state`.
@@ -258,12 +261,12 @@ pub struct HeldCoordinator {
     pub committing: Vec<(String, i32, i64)>,
 }
 
-/// A change of the cluster metadata. Each can be repeated.
+/// An idempotent change of the cluster metadata.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum MetadataChange {
     /// Sets and removes values.
     State(Vec<StateEntry>),
-    /// Commits an empty cluster to a plan, and raises its next producer ID to this.
+    /// Binds an empty cluster to a restore plan, and raises its next producer ID to the given value.
     BeginRestore(PlanId, i64),
     /// Creates topics.
     CreateTopics(PlanId, Vec<RestoredTopic>),
@@ -274,7 +277,7 @@ pub enum MetadataChange {
     EndDownloads(Vec<(String, u32)>),
 }
 
-/// The topic exists and serves clients. Its replicas still download.
+/// The result of a topic restore. The topic serves clients while its replicas are still downloading.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicRestored {
     /// The time of the point.
@@ -283,14 +286,14 @@ pub struct TopicRestored {
     pub bytes: u64,
     /// When its retention resumes.
     pub hold_until: TimestampMs,
-    /// The groups that had offsets, and whether each got them back.
+    /// The groups that had offsets, and whether each group's offsets were restored.
     pub groups: Vec<(String, bool)>,
     /// Empty from a broker of an earlier release.
     #[serde(skip)]
     pub details: RestoreDetails,
 }
 
-/// What a restored topic lacks.
+/// The warnings and the data loss of a topic restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreDetails {
     /// For example, that an older or a partial point was used.
@@ -299,10 +302,10 @@ pub struct RestoreDetails {
     pub lost: Vec<LostRange>,
 }
 
-/// One broker's part in backups and restores.
+/// One broker's backup and restore status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
-    /// Whether this broker takes the points. Only then are the next three fields set.
+    /// Whether this broker is the backup coordinator. Only then are the next three fields set.
     pub is_coordinator: bool,
     /// The earliest time that can be restored.
     pub oldest_point: Option<TimestampMs>,
@@ -325,16 +328,16 @@ pub struct BackupStatus {
     pub details: StatusDetails,
 }
 
-/// The health of a backup beyond its last point.
+/// Further backup health information.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusDetails {
     /// Whether this broker is configured to back up.
     pub is_enabled: bool,
-    /// Of the coordinator: how long it has had no new complete point. A wrong clock cannot lower it.
+    /// Coordinator only: the time since the last complete point. A wrong clock cannot lower it.
     pub point_age_ms: u64,
-    /// Of the coordinator: about how much memory its index takes.
+    /// Coordinator only: the approximate memory usage of the index.
     pub index_bytes: u64,
-    /// Of the coordinator, each with a message.
+    /// Coordinator only: the current problems and their messages.
     pub problems: BTreeMap<ProblemKind, String>,
     /// The records that restores have left out.
     pub lost: Vec<LostRange>,

@@ -1,4 +1,6 @@
-//! The keys of a backup's objects, and checked access to them.
+//! The object keys of a backup, and checksum-verified access to its restore points, packs and catalogs. A
+//! *pack* is a backup object with record batches, and an *extent* is one partition's part of a pack. A
+//! *catalog* is a snapshot of the backup's index at one restore point.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -134,7 +136,7 @@ impl Repository {
         self.read(&self.location.cluster_key(&self.cluster_id)).await
     }
 
-    /// Lists the cluster in its location, and checks that conditional writes work there.
+    /// Registers the cluster in the backup location, and checks that conditional writes work there.
     pub(crate) async fn register(&self, parent: Option<String>) -> Result<(), BackupError> {
         let key = self.location.cluster_key(&self.cluster_id);
         for _ in 0..2 {
@@ -274,7 +276,7 @@ impl Repository {
         Err(BackupError::Damaged(format!("{key} fails its checksum in bytes {start} to {end}")))
     }
 
-    /// Starts a transfer on another thread, if there is one.
+    /// Runs a transfer on another thread, if a spawner is configured.
     pub(crate) fn detach<T: Send + 'static>(
         &self,
         transfer: BoxFuture<'static, Result<T, BackupError>>,

@@ -1,4 +1,9 @@
-//! The broker that takes the points. Its state is in the store, so any broker can take over.
+//! The backup coordinator: the broker that creates restore points. Its state is in the object store, so any
+//! broker can take over.
+//!
+//! A *pack* is a backup object with record batches, and an *extent* is one partition's part of a pack. A
+//! *catalog* is a snapshot of the backup's index at one restore point. The *audit* is a background scan for
+//! missing objects.
 
 mod chain;
 mod draft;
@@ -27,19 +32,21 @@ use crate::repository::Repository;
 use crate::state::{self, LostRange};
 use crate::timeline::{next_time, retention_start};
 
-/// The most points between two catalogs: one hour at the default interval.
+/// The maximum number of points between two catalogs: one hour at the default interval.
 const POINTS_PER_CATALOG: u64 = 720;
-/// The audit lists one page for each such period of the interval.
+/// Each audit step lists one page per this many ms of the backup interval.
 const AUDIT_PAGE_MS: i64 = 5000;
-/// The most extents that one step of the audit downloads.
+/// The maximum number of possibly corrupt extents that one audit step downloads.
 const SUSPECTS_PER_AUDIT: usize = 16;
 
-/// Takes the points of one cluster.
+/// Creates the restore points of one cluster.
 pub struct BackupCoordinator {
     repository: Repository,
     settings: BackupSettings,
     chain: Option<Chain>,
+    /// Full re-uploads of partitions that are in progress.
     bases: BTreeMap<PartitionKey, PendingBase>,
+    /// Packs of which less than half is still referenced.
     wasteful: BTreeSet<PackId>,
     window: Option<(TimestampMs, TimestampMs)>,
     probes: BrokerProbes,
@@ -48,7 +55,8 @@ pub struct BackupCoordinator {
     audited: PackId,
     /// Packs that the newest point needs and the store has lost.
     missing: BTreeSet<PackId>,
-    /// What restores have left out. An undeleted topic can have taken over the corrupt extents.
+    /// The offset ranges that restores have skipped. A restored topic can still reference the corrupt
+    /// extents.
     lost: Vec<LostRange>,
     /// The packs and positions of the extents in `lost` that the audit has found intact.
     verified: BTreeSet<(PackId, u64)>,
@@ -57,7 +65,7 @@ pub struct BackupCoordinator {
     has_collected: bool,
 }
 
-/// A published point.
+/// A published restore point.
 pub struct PointTaken {
     /// Its sequence number and time.
     pub id: PointId,
@@ -100,7 +108,7 @@ impl BackupCoordinator {
         self.index_bytes
     }
 
-    /// What is wrong with the backup, apart from the last attempt to take a point.
+    /// The backup's problems, excluding the result of the last attempt to create a point.
     pub fn problems(&self) -> BTreeMap<ProblemKind, String> {
         let missing = self.missing.first().map(|first| {
             format!(
@@ -132,7 +140,7 @@ impl BackupCoordinator {
         ))
     }
 
-    /// Some of the unchecked extents with offsets that a restore has left out.
+    /// The next unchecked extents that overlap offsets skipped by a restore.
     fn suspects(&self, catalog: &Catalog) -> Vec<Extent> {
         let overlapping = self.lost.iter().filter_map(|lost| {
             let key = catalog.topics.get(&lost.topic)?.key(lost.partition);
@@ -149,7 +157,7 @@ impl BackupCoordinator {
         unchecked.take(SUSPECTS_PER_AUDIT).cloned().collect()
     }
 
-    /// Has the next points replace what an audit has found missing.
+    /// Schedules the objects that an audit found missing for re-upload with the next points.
     pub fn repair(&mut self, report: AuditReport) {
         self.audited = report.cursor.unwrap_or_default();
         self.lacks_point |= report.lacks_point;
@@ -157,7 +165,7 @@ impl BackupCoordinator {
         self.verified.extend(report.verified);
     }
 
-    /// Takes and publishes the next point. It may be cancelled.
+    /// Creates and publishes the next restore point. The future may be canceled.
     ///
     /// # Errors
     /// The store or the quorum is not available, or another cluster writes this backup.
@@ -165,7 +173,7 @@ impl BackupCoordinator {
         let mut chain = match self.chain.take().filter(|chain| !chain.is_outdated) {
             Some(chain) => chain,
             None => {
-                // Another coordinator may have deleted their packs.
+                // Another coordinator may have deleted the packs of the pending uploads.
                 self.bases.clear();
                 Chain::load(&self.repository, &self.settings).await?
             }
@@ -189,7 +197,7 @@ impl BackupCoordinator {
     ) -> Result<PointTaken, BackupError> {
         chain.bridge_damage(cluster, &self.repository, &self.settings).await?;
         chain.publish(&self.repository).await?;
-        // The window starts at the first catalog.
+        // The restore window starts at the first catalog.
         if chain.needs_catalog || (chain.last_catalog.is_none() && chain.catalog.id().sequence > 0) {
             chain.write_catalog(&self.repository).await?;
         }
@@ -207,7 +215,7 @@ impl BackupCoordinator {
         Ok(PointTaken { id: point.header.id, problem: point.header.problem, has_backlog, collection })
     }
 
-    /// Samples the cluster and has its records uploaded. Also returns whether a backlog is left.
+    /// Samples all partitions' offsets and requests the uploads. Also returns whether a backlog remains.
     async fn build_point(
         &mut self,
         chain: &mut Chain,
@@ -258,7 +266,7 @@ impl BackupCoordinator {
         self.probes.agreed_time(own)
     }
 
-    /// Writes a catalog and returns a collection, each if it is due.
+    /// Writes a catalog if one is due, and returns a garbage collection if one is due.
     async fn maintain(
         &mut self,
         chain: &mut Chain,

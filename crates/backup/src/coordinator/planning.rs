@@ -1,4 +1,5 @@
-//! Decides what to upload for one partition. Pure.
+//! Decides what to upload for one partition, without I/O. A *pack* is a backup object with record batches,
+//! and an *extent* is one partition's part of a pack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +12,18 @@ use crate::extent::{Extent, PackId, total_bytes};
 use crate::protocol::{EpochHistory, PartitionSample};
 use crate::upload::{LogRange, UploadWork};
 
-/// The most extents of one partition that are uploaded again for one point.
+/// The maximum number of a partition's extents to re-upload per restore point.
 const REPAIRS_PER_POINT: usize = 32;
 
-/// A new copy of a log. It replaces the old extents as a whole, because a compacted part could lack the
-/// tombstone or the marker for an older record. Only a point that is sampled after the copy may use it,
-/// because the cleaner removes records on the strength of later ones.
+/// A full re-upload of a log (a *base*) that is in progress. It replaces all old extents at once, because a
+/// compacted part could lack the tombstone or the marker for an older record. Only a restore point sampled
+/// after the upload may use it, because the cleaner removes records that later ones supersede.
 pub(super) struct PendingBase {
     pub(super) epoch: LeaderEpoch,
     pub(super) end: Offset,
     pub(super) cleanings: Option<u64>,
     pub(super) extents: Vec<Extent>,
-    /// What is wrong with the extents that it replaces.
+    /// The corruption that this upload repairs, if any.
     pub(super) repairs: Option<BackupError>,
 }
 
@@ -46,7 +47,7 @@ pub(super) fn range_after(extents: &[Extent], start: Offset, end: Offset) -> Log
     LogRange { from, is_log_start: extents.is_empty(), end }
 }
 
-/// How many extents a new leader's log has. All replicas have those below `restored_end`.
+/// The number of leading extents that match a new leader's log. Extents below `restored_end` always match.
 pub(super) fn common_extents(
     extents: &[Extent],
     epochs: &EpochHistory,
@@ -67,8 +68,8 @@ pub(super) fn common_extents(
     }
 }
 
-/// Whether the backup of a compacted log has outgrown the log, or still has removed records from before the
-/// `oldest` point. A record that was erased with a tombstone must leave the store some day.
+/// Whether the backup of a compacted log is much larger than the log, or still has compacted-away records
+/// from before the `oldest` restore point. A record deleted by a tombstone must eventually leave the store.
 pub(super) fn has_outgrown(
     stored: &PartitionBackup,
     sample: &PartitionSample,
@@ -100,8 +101,8 @@ pub(super) fn next_rewrites(
     work
 }
 
-/// Uncleaned records are uploaded like new ones. Unlike a rewrite, that needs none below the log start,
-/// and tells a failed read from records that the cleaner has removed.
+/// Re-uploads uncompacted records like new ones. Unlike a rewrite, this needs no records below the log start
+/// offset, and distinguishes a failed read from compaction.
 fn repair(stored: &PartitionBackup, index: usize, lost: &Extent) -> UploadWork {
     if lost.is_compacted {
         return UploadWork::Rewrite(vec![lost.clone()]);
@@ -139,7 +140,7 @@ fn next_rewrite<'a>(
     runs.find_map(full_prefix).or_else(moved)
 }
 
-/// The packs up to a sequence number of which less than half is in use.
+/// The packs up to sequence number `up_to` whose bytes are less than half referenced.
 pub(super) fn wasteful_packs(catalog: &Catalog, up_to: u64) -> BTreeSet<PackId> {
     let mut used = BTreeMap::<_, u64>::new();
     for extent in catalog.extents().filter(|extent| extent.pack.sequence <= up_to) {

@@ -1,21 +1,22 @@
-//! Judges the brokers' clocks and memory. Pure.
+//! Checks the brokers' reported clocks and memory limits, without I/O.
 
 use ottla_log::TimestampMs;
 
 use crate::protocol::BrokerProbe;
 use crate::time::{self, CLOCK_TOLERANCE_MS};
 
-/// A restore holds two catalogs, the plan and its list of requests, and one of them also in encoded form.
+/// A restore's memory use as a multiple of the index size: two catalogs (index snapshots), the plan, its list
+/// of requests, and one encoded copy.
 pub(crate) const INDEX_COPIES: u64 = 5;
-/// The catalog of such an index has about three quarters of the largest size that can be stored.
+/// An index of this size encodes to about three quarters of the maximum object size.
 const LARGE_INDEX_BYTES: u64 = 7 << 29;
 
-/// The answers of the brokers, by their IDs. Those of earlier releases give none.
+/// The probe responses by broker ID. Brokers of earlier releases send none.
 #[derive(Default)]
 pub(super) struct BrokerProbes(pub(super) Vec<(i32, BrokerProbe)>);
 
 impl BrokerProbes {
-    /// The coordinator's `own` time, unless most brokers agree on another.
+    /// Returns the coordinator's `local_time`, unless a majority of brokers agree on a different time.
     pub(super) fn agreed_time(&self, own: TimestampMs) -> TimestampMs {
         let mut times: Vec<_> = self.0.iter().map(|(_, probe)| probe.now).collect();
         times.sort_unstable();

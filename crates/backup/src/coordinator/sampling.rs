@@ -1,10 +1,12 @@
-//! Samples all partitions consistently. Each round ends on all brokers before the next starts.
+//! Takes a consistent sample of all partitions' offsets. Each round ends on all brokers before the next
+//! starts.
 //!
-//! 1. Log start offsets, so that nothing is missing that was deleted after a later commit.
-//! 2. The transaction coordinators are held. They report the commits that they have acted on.
-//! 3. Committed offsets, then share state, then all other partitions. Each refers only to what follows it.
-//! 4. The coordinators are released, and confirm that their hold has not lapsed.
-//! 5. Fresh metadata confirms that each answer came from the leader.
+//! 1. Read the log start offsets. This comes first, so that the sample reflects no later deletion.
+//! 2. Pause (*hold*) the transaction coordinators, which report the commits in progress.
+//! 3. Read the end offsets of `__consumer_offsets`, the share state, and all other partitions. Each of these
+//!    refers only to data that is sampled later.
+//! 4. Resume the coordinators, which confirm that the pause had not timed out.
+//! 5. Confirm with fresh metadata that each response came from the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,17 +22,17 @@ use crate::protocol::{
     BackupCall, HeldCoordinator, HoldRequest, PartitionSample, ReleaseRequest, SampleScope,
 };
 
-/// The longest hold in each attempt.
+/// The maximum pause of the transaction coordinators, for each attempt.
 const HOLDS_MS: [i64; 2] = [250, 1000];
 
 /// The cluster at one moment.
 pub(super) struct ClusterSample {
     pub(super) image: Arc<MetadataImage>,
-    /// With their leaders.
+    /// Each partition's leader ID and offsets.
     pub(super) partitions: BTreeMap<PartitionKey, (i32, PartitionSample)>,
     pub(super) committing: BTreeSet<(PartitionKey, i64)>,
     pub(super) problem: Option<String>,
-    /// The brokers that answered in every round.
+    /// The brokers that responded in every round.
     pub(super) brokers: Vec<i32>,
 }
 
@@ -95,7 +97,7 @@ type SamplesByBroker = BTreeMap<(i32, PartitionKey), PartitionSample>;
 
 struct Rounds<'a> {
     cluster: &'a dyn BackupCluster,
-    /// A broker that fails is not asked again, so that it does not prolong the hold.
+    /// A broker that fails is skipped in later rounds, so that it does not prolong the pause.
     brokers: Vec<i32>,
     failures: BTreeMap<i32, BackupError>,
 }

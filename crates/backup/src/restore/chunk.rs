@@ -1,4 +1,5 @@
-//! Splits a partition into chunks that can be turned into segments independently of each other.
+//! Splits a partition's backed-up records into chunks that can be converted to segments independently. An
+//! *extent* is one partition's consecutive batches in a backup object.
 
 use std::ops::Range;
 
@@ -6,7 +7,7 @@ use ottla_log::Offset;
 
 use super::partition::PartitionPlan;
 
-/// A range of a partition that starts with a whole extent.
+/// An offset range of a partition that starts at an extent boundary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryChunk {
     /// It can start below the log start offset.
@@ -18,8 +19,8 @@ pub struct HistoryChunk {
 }
 
 impl PartitionPlan {
-    /// The newest part of `missing`. It exceeds `max_bytes` only to get a batch, so a chunk without batches
-    /// covers all of `missing`.
+    /// Returns the newest part of `missing`. It exceeds `max_bytes` only to include at least one batch, so a
+    /// chunk without batches covers all of `missing`.
     pub fn newest_chunk(&self, missing: &Range<Offset>, max_bytes: u64) -> HistoryChunk {
         let oldest = self.extents.partition_point(|extent| extent.offsets.end <= missing.start);
         let mut first = self.extents.partition_point(|extent| extent.offsets.start < missing.end);

@@ -1,8 +1,9 @@
-//! Restores around missing and corrupt packs.
+//! Restores a backup that has missing or corrupt packs. A *pack* is a backup object with record batches, and
+//! an *extent* is one partition's part of a pack.
 //!
-//! A lost extent is replaced by the markers that earlier records wait for, and by an empty batch. So its
-//! offsets look compacted, and the surviving records of each transaction keep its outcome. The replacement
-//! follows from the plan alone, so it is the same on all replicas.
+//! A lost extent is replaced by the markers that end earlier transactions, and by an empty batch. Its offsets
+//! thus look compacted, and each transaction's surviving records keep their outcome. The replacement is
+//! derived only from the restore plan, so it is the same on all replicas.
 
 use std::ops::Range;
 
@@ -22,7 +23,7 @@ use crate::state::LostRange;
 
 const RANGES_IN_MESSAGE: usize = 20;
 
-/// Adds to the report of a damaged pack how to restore without it.
+/// Extends a corruption error with instructions for restoring without the affected records.
 pub fn without_consent(error: BackupError) -> BackupError {
     match error {
         BackupError::Damaged(cause) => BackupError::Damaged(format!(
@@ -34,15 +35,15 @@ pub fn without_consent(error: BackupError) -> BackupError {
 }
 
 impl PartitionPlan {
-    /// The offsets that are lost with the extent that contains `offset`.
+    /// The offset range of the extent that contains `offset`, clamped to the log start offset.
     pub fn lost_with(&self, offset: Offset) -> Range<Offset> {
         let extent = self.extents_in(&(offset..Offset::MAX)).first();
         extent
             .map_or(offset..offset, |extent| extent.offsets.start.max(self.offsets.start)..extent.offsets.end)
     }
 
-    /// The batches that replace the extent that contains `offset`. None spans `limit`, because tiered storage
-    /// can already have the rest of the extent.
+    /// The batches that replace the extent that contains `offset`. No batch spans `limit`, because tiered
+    /// storage may already have the rest of the extent.
     pub(super) fn replacement(&self, offset: Offset, limit: Offset) -> Result<Bytes, BackupError> {
         let (earlier, rest) =
             self.extents.split_at(self.extents.partition_point(|extent| extent.offsets.end <= offset));
@@ -62,7 +63,7 @@ impl PartitionPlan {
             let last = end.0 - 1;
             let mut header =
                 BatchHeader::parse(&BatchBuilder::new(0).build()).map_err(BackupError::damaged)?;
-            // Only a compacted log has more offsets in one extent, and it may have gaps.
+            // Only a compacted log can overflow the offset delta, and such a log may have gaps.
             header.last_offset_delta = i32::try_from(last.saturating_sub(filler.offsets.end.0)).unwrap_or(0);
             header.max_timestamp = lost.max_timestamp.0;
             header.seal(&[]);
@@ -83,7 +84,7 @@ impl RestorePlan {
         self.lost.iter().filter_map(with_id).collect()
     }
 
-    /// The records in these ascending packs.
+    /// The offset ranges stored in `packs`, which must be sorted.
     pub(super) fn ranges_in(&self, packs: &[PackId]) -> Vec<LostRange> {
         let mut ranges = Vec::new();
         for topic in &self.topics {
@@ -106,8 +107,8 @@ impl RestorePlan {
 }
 
 impl Repository {
-    /// Checks as many of the plan's packs as one round of requests can, because clients wait meanwhile.
-    /// That finds an incomplete copy or an expiry rule. The download finds the rest.
+    /// Checks a sample of the plan's packs with one round of requests, because clients are waiting. This
+    /// detects an incomplete bucket copy or a lifecycle rule. The download detects any other damage.
     pub(super) async fn spot_check(
         &self,
         plan: &mut RestorePlan,
@@ -147,10 +148,11 @@ pub(super) fn report_losses(cause: &str, lost: &[LostRange]) -> BackupError {
     without_consent(BackupError::Damaged(format!("{cause}. Damaged partitions: {}", names.join(", "))))
 }
 
-/// Those of the transactions that end in the extent, and whether each commits.
+/// Returns the `transactions` that end in the extent, and whether each commits.
 ///
-/// Aborts come first and in their order, so that none moves to a higher offset. There, a consumer could take
-/// it for the end of the producer's next aborted transaction, and deliver that one's records.
+/// Aborts come first, in their original order, so that no abort marker moves to a higher offset. A consumer
+/// could mistake a moved marker for the end of the producer's next aborted transaction, and deliver that
+/// transaction's records.
 fn ended_in(extent: &Extent, transactions: &[OpenTransaction]) -> Vec<(OpenTransaction, bool)> {
     let mut ended = Vec::new();
     for open in transactions {

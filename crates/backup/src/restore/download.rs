@@ -1,4 +1,5 @@
-//! Downloads many partitions at once, each in the order of its offsets. Neighbors in a pack share a request.
+//! Downloads many partitions concurrently, each in offset order. A *pack* is a backup object with record
+//! batches, and an *extent* is one partition's part of a pack. Adjacent extents share a request.
 
 use std::ops::Range;
 
@@ -12,23 +13,23 @@ use crate::error::BackupError;
 use crate::extent::{Extent, PackId};
 use crate::repository::Repository;
 
-/// Unused bytes between two extents that cost less than another request.
+/// The largest gap between two extents that is cheaper to download than to skip with another request.
 const MAX_SKIPPED_BYTES: u64 = 256 << 10;
 /// A window is a group of requests that run together.
 const WINDOW_BYTES: u64 = 16 << 20;
 const WINDOW_REQUESTS: usize = 16;
 const CONCURRENT_WINDOWS: usize = 4;
 
-/// Receives the batches of the partitions, which it knows by their position in the list. It may block.
+/// Receives downloaded batches. Partitions are identified by their index in the requested list. It may block.
 pub trait DownloadTarget: Send {
-    /// Takes the next batches. The first and the last can lie outside the requested range.
+    /// Appends the next batches. The first and the last can lie outside the requested range.
     ///
     /// # Errors
-    /// They cannot be stored. The partition then gets no more.
+    /// The batches cannot be stored. This ends the partition's download.
     fn append(&mut self, index: usize, batches: Bytes) -> Result<(), BackupError>;
 
-    /// The records at these offsets are missing or corrupt. If this succeeds, the partition goes on without
-    /// them. Otherwise it gets no more batches.
+    /// Called if the records at these offsets are missing or corrupt. `Ok` skips them, and an error ends the
+    /// partition's download.
     fn accept_loss(
         &mut self,
         _index: usize,
@@ -38,7 +39,7 @@ pub trait DownloadTarget: Send {
         ready(Err(damage)).boxed()
     }
 
-    /// The partition has all its batches.
+    /// Called after the partition's last batch.
     ///
     /// # Errors
     /// They cannot be stored.
@@ -51,7 +52,7 @@ pub trait DownloadTarget: Send {
 struct PackRead {
     pack: PackId,
     range: Range<u64>,
-    /// With the index of their partition.
+    /// Each extent, with the index of its partition.
     extents: Vec<(usize, Extent)>,
 }
 

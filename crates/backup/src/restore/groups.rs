@@ -43,16 +43,16 @@ pub struct GroupOffset {
     pub offset: i64,
     /// The leader epoch of the record before it, or -1.
     pub leader_epoch: i32,
-    /// The consumer's own text.
+    /// The metadata string of the commit.
     pub metadata: String,
 }
 
 /// The groups of one partition of `__consumer_offsets`.
 pub(super) struct GroupState {
-    /// With their topic's name.
+    /// The committed offsets, each with its topic name.
     pub(super) offsets: Vec<(String, GroupOffset)>,
     share_records: Vec<(Bytes, Bytes)>,
-    /// Groups whose last commit is among these records get an earlier one, or none.
+    /// Skipped corrupt ranges. A group whose last commit is in one gets an earlier offset, or none.
     pub(super) lost: Vec<LostRange>,
 }
 
@@ -68,7 +68,7 @@ struct GroupReplay {
     lost: Vec<LostRange>,
 }
 
-/// Replays each partition of `__consumer_offsets` as of the catalog's point.
+/// Replays each partition of `__consumer_offsets` up to the restore point that `catalog` describes.
 pub(super) async fn load(
     repository: &Repository,
     catalog: &Catalog,
@@ -162,7 +162,7 @@ impl GroupReplay {
     }
 }
 
-/// A copy of the key in its current form, if its kind is restored.
+/// Returns the key in the current format, or `None` if its record type is not restored.
 fn kept_key(key: Bytes) -> Option<Bytes> {
     let (kind, rest) = split_prefix(key).ok()?;
     let kind = match kind {
@@ -173,7 +173,7 @@ fn kept_key(key: Bytes) -> Option<Bytes> {
     Some([&kind.to_be_bytes()[..], &rest].concat().into())
 }
 
-/// `None` if the point lacks the topic.
+/// Returns `None` if the restore point lacks the topic.
 fn restored_offset(
     catalog: &Catalog,
     key: &OffsetCommitKey,

@@ -1,8 +1,8 @@
 //! Restores a cluster or a topic.
 //!
-//! A [`RestorePlan`] fixes what each partition gets. Its replicas start as empty logs at the end offset and
-//! serve at once. `read` answers fetches of older offsets until `download` has put them in front of the log.
-//! The records of a tiered topic go to tiered storage instead, one `chunk` at a time.
+//! A [`RestorePlan`] lists each partition's records. Replicas start as empty logs at the end offset and serve
+//! clients immediately. `read` serves fetches of older offsets until `download` has prepended them to the
+//! log. The records of a tiered topic go to tiered storage instead, one `chunk` at a time.
 
 mod chunk;
 mod damage;
@@ -28,7 +28,8 @@ pub use verify::{VerifyOptions, restore_log, verify};
 
 pub use crate::metadata::decode_record;
 
-/// For the output of a restore. A broker cannot tell that a fetch has an offset from before the restore.
+/// A warning that every restore prints, because a broker cannot detect a fetch offset from before the
+/// restore.
 pub const CONSUMER_NOTICE: &str = "aiokafka consumers, and consumers that keep their own offsets in memory \
     or outside Kafka, can skip new records. Stop them and rewind them before producers write (see \
     docs/operations/disaster-recovery.md#clients-after-a-restore)";

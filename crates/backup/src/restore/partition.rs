@@ -1,4 +1,4 @@
-//! What one partition is restored from.
+//! The restore plan of one partition. An *extent* is one partition's consecutive batches in a backup object.
 
 use std::ops::Range;
 
@@ -17,13 +17,13 @@ pub struct PartitionPlan {
     /// The log start offset and the log end offset.
     pub offsets: Range<Offset>,
     pub(crate) extents: Vec<Extent>,
-    /// Describes `added_batches`, which follow the extents.
+    /// Describes `added_batches`: batches that the restore generates and appends after the extents.
     pub(crate) added: Extent,
     pub(crate) added_batches: Vec<u8>,
 }
 
 impl PartitionPlan {
-    /// A partition as the point has it, with a marker for each open transaction.
+    /// Plans a partition as of a restore point, with a marker for each open transaction.
     pub(super) fn of(catalog: &Catalog, key: PartitionKey) -> Result<Self, BackupError> {
         let stored = catalog.partitions.get(&key).cloned().unwrap_or_default();
         let added = stored.extents.last().map_or_else(|| Extent::at(stored.start), Extent::successor);

@@ -1,4 +1,5 @@
-//! Turns a point into a plan. A stored plan also keeps its packs from being deleted.
+//! Builds a restore plan from a catalog (the backup's index at one restore point). A stored plan also
+//! protects its packs (record data objects) from garbage collection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -27,7 +28,7 @@ const EPOCH_ORIGIN: i64 = 1_767_225_600;
 const PRODUCER_IDS_PER_MS: i64 = 1000;
 /// A topic is created in one batch of metadata records, with two for each partition.
 const MAX_TOPIC_PARTITIONS: i32 = 19_000;
-/// More partitions than any cluster has. It bounds the memory that a forged catalog can claim.
+/// More partitions than any cluster has. It bounds the memory allocated for a forged catalog.
 const MAX_PARTITIONS: i64 = 4_000_000;
 
 /// Everything that a restore creates.
@@ -39,13 +40,13 @@ pub struct RestorePlan {
     pub topics: Vec<RestoredTopic>,
     /// Their partitions.
     pub partitions: BTreeMap<PartitionKey, PartitionPlan>,
-    /// Of a cluster: ACLs, users, quotas and configs, as encoded metadata records.
+    /// Cluster restores only: ACLs, users, quotas and configs, as encoded metadata records.
     pub records: Vec<Vec<u8>>,
-    /// Of a cluster: above every producer ID that a surviving client can have.
+    /// Cluster restores only: higher than every producer ID that a surviving client can have.
     pub first_producer_id: i64,
-    /// Of a cluster: access that was revoked after the point.
+    /// Cluster restores only: access that was revoked after the point.
     pub revoked: BTreeSet<String>,
-    /// The damage that the planning has found and accepted. It is not stored.
+    /// The missing or corrupt ranges that planning found and was allowed to skip. Not stored.
     #[serde(skip)]
     pub lost: Vec<LostRange>,
 }
@@ -55,11 +56,11 @@ pub struct RestorePlan {
 pub struct TopicPlan {
     /// The topic and its records.
     pub plan: RestorePlan,
-    /// The offsets that groups had for it, if they were asked for.
+    /// The consumer groups' offsets for the topic, if requested.
     pub offsets: Vec<GroupOffset>,
-    /// Likewise the start offsets of share groups.
+    /// The share groups' start offsets, if requested.
     pub share_offsets: Vec<GroupOffset>,
-    /// How the point falls short of what was asked for.
+    /// Warnings about how the restore point differs from the requested one.
     pub warnings: Vec<String>,
 }
 
@@ -82,12 +83,13 @@ pub struct RestoredTopic {
     pub hold_until: TimestampMs,
 }
 
-/// What a plan takes from the moment of the restore.
+/// The current time and the options of a restore.
 #[derive(Debug, Clone, Copy)]
 pub struct RestoreTerms {
-    /// Epochs and producer IDs follow from it, so that a second restore of a point does not repeat them.
+    /// Leader epochs and producer IDs are derived from this time, so that a second restore does not reuse
+    /// them.
     pub now: TimestampMs,
-    /// How long no record is deleted for its age.
+    /// How long time-based retention is suspended.
     pub hold_ms: i64,
     /// Whether the records of missing or corrupt packs may be left out.
     pub allows_damaged: bool,
@@ -110,7 +112,7 @@ impl RestorePlan {
             .collect()
     }
 
-    /// The names of the first few, for a message.
+    /// Formats the first 20 partition names for a message.
     pub(super) fn name_partitions<'a>(&self, mut keys: impl Iterator<Item = &'a PartitionKey>) -> String {
         let name = |key: &PartitionKey| {
             let topic = self.topics.iter().find(|topic| topic.id == *key.topic_id().as_bytes());

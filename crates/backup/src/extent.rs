@@ -79,9 +79,9 @@ impl Extent {
         let header = &batch.header;
         let base = Offset(header.base_offset);
         let producer_id = header.producer_id;
-        let is_whole = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
+        let has_all_records = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
 
-        self.is_compacted |= base != self.offsets.end || !is_whole;
+        self.is_compacted |= base != self.offsets.end || !has_all_records;
         self.offsets.end = Offset(header.next_offset());
         self.bytes += batch.bytes.len() as u64;
         self.last_epoch = LeaderEpoch(header.partition_leader_epoch);

@@ -65,8 +65,8 @@ impl Repository {
         drop(points);
 
         // With a newer catalog, the point may have expired together with the packs of this state.
-        let intact = catalog.id().sequence;
-        if intact == last || self.last_catalog(0..u64::MAX, ANY_TIME).await? != base {
+        let last_intact = catalog.id().sequence;
+        if last_intact == last || self.last_catalog(0..u64::MAX, ANY_TIME).await? != base {
             return Err(BackupError::unavailable("the backup has changed while it was loaded"));
         }
 
@@ -127,11 +127,13 @@ impl Repository {
             return self.usable_point(self.newest().await?, choice).await;
         };
 
-        let found = self.closest_before(target).await?;
-        if behind_ms(found.id(), target) > found.header.interval_ms && self.is_newest(found.id()).await? {
+        let candidate = self.closest_before(target).await?;
+        if behind_ms(candidate.id(), target) > candidate.header.interval_ms
+            && self.is_newest(candidate.id()).await?
+        {
             return Err(self.outside_window(target).await?);
         }
-        self.usable_point(found, choice).await
+        self.usable_point(candidate, choice).await
     }
 
     /// Like [`Self::choose`], but defaults to the last point that contains the topic.
@@ -145,18 +147,20 @@ impl Repository {
             return self.choose(choice).await;
         }
 
-        let mut found = self.newest().await?;
+        let mut candidate = self.newest().await?;
         let mut next_time = now;
-        let deleted =
-            found.deleted.iter().rfind(|topic| topic.name == name && !found.topics.contains_key(name));
+        let deleted = candidate
+            .deleted
+            .iter()
+            .rfind(|topic| topic.name == name && !candidate.topics.contains_key(name));
         if let Some(last) = deleted.map(|topic| topic.last_point) {
-            drop(found);
-            found = self.retained_state(last).await?;
+            drop(candidate);
+            candidate = self.retained_state(last).await?;
             next_time = self.time_of(last.sequence.saturating_add(1)).await?.unwrap_or(now);
         }
 
-        let pause = pause_warning(&found, next_time);
-        let mut chosen = self.usable_point(found, choice).await?;
+        let pause = pause_warning(&candidate, next_time);
+        let mut chosen = self.usable_point(candidate, choice).await?;
         chosen.warnings.extend(pause);
         Ok(chosen)
     }
@@ -181,22 +185,28 @@ impl Repository {
     }
 
     /// Falls back from a partial point to the last complete one, unless the choice allows it.
-    async fn usable_point(&self, found: Catalog, choice: PointChoice) -> Result<ChosenPoint, BackupError> {
-        let target = choice.time.unwrap_or(found.id().time);
-        let usable = if choice.allows_partial { Some(found.id()) } else { found.last_complete };
+    async fn usable_point(
+        &self,
+        candidate: Catalog,
+        choice: PointChoice,
+    ) -> Result<ChosenPoint, BackupError> {
+        let target = choice.time.unwrap_or(candidate.id().time);
+        let usable = if choice.allows_partial { Some(candidate.id()) } else { candidate.last_complete };
         let Some(usable) = usable.filter(|point| point.sequence > 0) else {
             return Err(self.outside_window(target).await?);
         };
-        if behind_ms(usable, target) > GAP_MS.max(longest_pause_ms(found.header.interval_ms)) {
-            return Err(gap(&found, usable, target));
+        if behind_ms(usable, target) > GAP_MS.max(longest_pause_ms(candidate.header.interval_ms)) {
+            return Err(gap(&candidate, usable, target));
         }
 
-        let warnings =
-            partial_warning(&found, usable).into_iter().chain(pause_warning(&found, target)).collect();
-        if usable == found.id() {
-            return Ok(ChosenPoint { catalog: found, warnings });
+        let warnings = partial_warning(&candidate, usable)
+            .into_iter()
+            .chain(pause_warning(&candidate, target))
+            .collect();
+        if usable == candidate.id() {
+            return Ok(ChosenPoint { catalog: candidate, warnings });
         }
-        drop(found);
+        drop(candidate);
         Ok(ChosenPoint { catalog: self.retained_state(usable).await?, warnings })
     }
 
@@ -211,25 +221,25 @@ impl Repository {
     async fn closest_before(&self, target: TimestampMs) -> Result<Catalog, BackupError> {
         let mut resets = self.clock_resets().await?;
         let mut closest = Catalog::default();
-        let mut second = PointId::default();
+        let mut second_closest = PointId::default();
         let mut end = u64::MAX;
         while end > 0 {
             let first = resets.pop().map(|reset| reset.to).unwrap_or_default();
             if first.time <= target {
-                let mut found =
+                let mut candidate =
                     self.replay(ChainPosition { sequences: first.sequence..end, time: target }).await?;
-                if found.id().time > closest.id().time {
-                    std::mem::swap(&mut found, &mut closest);
+                if candidate.id().time > closest.id().time {
+                    std::mem::swap(&mut candidate, &mut closest);
                 }
-                second = std::cmp::max_by_key(second, found.id(), |point| point.time);
+                second_closest = std::cmp::max_by_key(second_closest, candidate.id(), |point| point.time);
             }
             end = first.sequence;
         }
 
-        let has_rival =
-            second.sequence > 0 && behind_ms(second, target) < closest.header.interval_ms.saturating_mul(2);
-        if has_rival && closest.id().time != target {
-            return Err(ambiguous(target, closest.id(), second));
+        let is_ambiguous = second_closest.sequence > 0
+            && behind_ms(second_closest, target) < closest.header.interval_ms.saturating_mul(2);
+        if is_ambiguous && closest.id().time != target {
+            return Err(ambiguous(target, closest.id(), second_closest));
         }
         Ok(closest)
     }
@@ -259,16 +269,16 @@ impl Repository {
             None => Catalog::default(),
         };
 
-        let known = base.unwrap_or_default().sequence;
+        let base_sequence = base.unwrap_or_default().sequence;
         let is_beyond = |id: PointId| {
             id.sequence >= position.sequences.end
                 || (id.sequence >= position.sequences.start && id.time > position.time)
         };
-        let next = self.catalogs_from(known + 1).await?.items.first().copied();
+        let next = self.catalogs_from(base_sequence + 1).await?.items.first().copied();
         let last = match next.filter(|point| is_beyond(*point)) {
             Some(_) if base.is_none() => return Ok(catalog),
             Some(next) => next.sequence,
-            None => self.last_sequence(known).await?,
+            None => self.last_sequence(base_sequence).await?,
         };
 
         let mut points =
@@ -303,10 +313,10 @@ fn behind_ms(point: PointId, target: TimestampMs) -> i64 {
     target.0.saturating_sub(point.time.0)
 }
 
-fn partial_warning(found: &Catalog, used: PointId) -> Option<String> {
-    let problem = found.problem()?;
-    let partial = time::format(found.id().time);
-    Some(if used == found.id() {
+fn partial_warning(candidate: &Catalog, used: PointId) -> Option<String> {
+    let problem = candidate.problem()?;
+    let partial = time::format(candidate.id().time);
+    Some(if used == candidate.id() {
         format!("the restore point of {partial} is partial, so its transactions can be incomplete: {problem}")
     } else {
         format!(
@@ -318,9 +328,9 @@ fn partial_warning(found: &Catalog, used: PointId) -> Option<String> {
     })
 }
 
-fn pause_warning(found: &Catalog, until: TimestampMs) -> Option<String> {
-    (behind_ms(found.id(), until) > longest_pause_ms(found.header.interval_ms)).then(|| {
-        let [from, until] = [found.id().time, until].map(time::format);
+fn pause_warning(candidate: &Catalog, until: TimestampMs) -> Option<String> {
+    (behind_ms(candidate.id(), until) > longest_pause_ms(candidate.header.interval_ms)).then(|| {
+        let [from, until] = [candidate.id().time, until].map(time::format);
         format!("the backup has a gap from {from} to {until}, so records from that time are not restored")
     })
 }
@@ -333,11 +343,11 @@ fn ambiguous(target: TimestampMs, one: PointId, other: PointId) -> BackupError {
     ))
 }
 
-fn gap(found: &Catalog, usable: PointId, target: TimestampMs) -> BackupError {
+fn gap(candidate: &Catalog, usable: PointId, target: TimestampMs) -> BackupError {
     let target = time::format(target);
     let usable = time::format(usable.time);
-    let partial = found.problem().map(|problem| {
-        format!(", or allow the partial point of {}, in which {problem}", time::format(found.id().time))
+    let partial = candidate.problem().map(|problem| {
+        format!(", or allow the partial point of {}, in which {problem}", time::format(candidate.id().time))
     });
     BackupError::Refused(format!(
         "the backup has a gap at {target}. Set the time to {usable}, the last restore point before it{}",

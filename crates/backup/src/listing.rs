@@ -84,7 +84,7 @@ impl Repository {
         mut sequences: Range<u64>,
         time: TimestampMs,
     ) -> Result<Option<PointId>, BackupError> {
-        let mut found = None;
+        let mut best_match = None;
         let mut page_span = 0_u64;
         let mut stride = 0_u64;
         while !sequences.is_empty() {
@@ -97,7 +97,7 @@ impl Repository {
                 sequences.end = from;
                 continue;
             };
-            found = Some(*last);
+            best_match = Some(*last);
             if !page.has_more || page.items.last() != Some(last) {
                 break;
             }
@@ -106,7 +106,7 @@ impl Repository {
             page_span = last.sequence.saturating_sub(first.sequence);
             stride = stride.saturating_mul(2).max(page_span);
         }
-        Ok(found)
+        Ok(best_match)
     }
 
     /// Finds the newest sequence number by listing after `known`, so that a missing point is not mistaken for

@@ -97,8 +97,11 @@ pub(crate) fn revoked_since(restored: &Catalog, newest: &Catalog) -> BTreeSet<St
             };
             let kind = name(RESOURCE_TYPES, acl.resource_type);
             let operation = name(OPERATIONS, acl.operation);
-            let how = if is_removed { "Allow removed" } else { "Deny added" };
-            Some(format!("access of {} to {} ({kind}, {operation}, {how})", acl.principal, acl.resource_name))
+            let change = if is_removed { "Allow removed" } else { "Deny added" };
+            Some(format!(
+                "access of {} to {} ({kind}, {operation}, {change})",
+                acl.principal, acl.resource_name
+            ))
         }
         MetadataRecord::UserScramCredential(user) if is_removed => Some(format!("password of {}", user.name)),
         MetadataRecord::DelegationToken(token) if is_removed => {

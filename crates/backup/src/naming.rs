@@ -24,21 +24,21 @@ impl Repository {
         // The names are part of the keys, so that one listing returns the names of all clusters.
         let directory = format!("{}backups/names/", self.location.prefix);
         let entries = BTreeSet::from_iter(self.location.names(&directory).await?);
-        let own = format!("{}.{name}", self.cluster_id);
-        if !entries.contains(&own) {
-            self.write(&format!("{directory}{own}"), encode(&())).await?;
+        let own_entry = format!("{}.{name}", self.cluster_id);
+        if !entries.contains(&own_entry) {
+            self.write(&format!("{directory}{own_entry}"), encode(&())).await?;
         }
         if is_restored {
             return Ok(Vec::new());
         }
 
         let clusters = self.location.clusters().await?;
-        let named: BTreeSet<&str> =
+        let named_clusters: BTreeSet<&str> =
             entries.iter().filter_map(|entry| Some(entry.split_once('.')?.0)).collect();
         let others = clusters.into_iter().filter(|id| *id != self.cluster_id);
         Ok(others
             .map(|id| EarlierBackup { is_named: entries.contains(&format!("{id}.{name}")), cluster_id: id })
-            .filter(|backup| backup.is_named || !named.contains(backup.cluster_id.as_str()))
+            .filter(|backup| backup.is_named || !named_clusters.contains(backup.cluster_id.as_str()))
             .collect())
     }
 }

@@ -367,12 +367,12 @@ pub enum ProblemKind {
 impl SampleScope {
     /// Whether the topic is sampled in this round.
     pub fn includes(self, topic: &str) -> bool {
-        let own = match topic {
+        let topic_scope = match topic {
             OFFSETS_TOPIC => Self::Offsets,
             SHARE_STATE_TOPIC => Self::ShareState,
             _ => Self::Data,
         };
-        self == own || self == Self::All
+        self == topic_scope || self == Self::All
     }
 }
 
@@ -430,6 +430,6 @@ fn field(fields: &[RawTaggedField], tag: u32) -> Option<&[u8]> {
 }
 
 fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BackupError> {
-    let unknown = "a node does not support this backup request: run the same Ottla release on all nodes";
-    decode("the message", bytes).map_err(|_| BackupError::Refused(unknown.to_owned()))
+    let message = "a node does not support this backup request: run the same Ottla release on all nodes";
+    decode("the message", bytes).map_err(|_| BackupError::Refused(message.to_owned()))
 }

@@ -259,11 +259,11 @@ impl BackupCoordinator {
     }
 
     async fn read_clocks(&mut self, cluster: &dyn BackupCluster, brokers: &[i32]) -> TimestampMs {
-        let own = cluster.now();
+        let local_time = cluster.now();
         let results = call_each(cluster, for_all(brokers, &ProbeRequest)).await;
         self.probes =
             BrokerProbes(results.into_iter().filter_map(|(id, probe)| Some((id, probe.ok()?))).collect());
-        self.probes.agreed_time(own)
+        self.probes.agreed_time(local_time)
     }
 
     /// Writes a catalog if one is due, and returns a garbage collection if one is due.

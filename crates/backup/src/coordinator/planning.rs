@@ -86,38 +86,42 @@ pub(super) fn has_outgrown(
 /// Repairs come before merges. If the log no longer has an extent's records, a new base replaces it.
 pub(super) fn next_rewrites(
     stored: &PartitionBackup,
-    missing: &BTreeSet<PackId>,
-    wasteful: &BTreeSet<PackId>,
+    missing_packs: &BTreeSet<PackId>,
+    sparse_packs: &BTreeSet<PackId>,
     settings: &BackupSettings,
 ) -> Vec<UploadWork> {
     let extents = &stored.extents;
-    let lost =
-        extents.iter().enumerate().filter(|(_, extent)| extent.bytes > 0 && missing.contains(&extent.pack));
+    let lost_extents = extents
+        .iter()
+        .enumerate()
+        .filter(|(_, extent)| extent.bytes > 0 && missing_packs.contains(&extent.pack));
     let mut work: Vec<_> =
-        lost.take(REPAIRS_PER_POINT).map(|(index, extent)| repair(stored, index, extent)).collect();
+        lost_extents.take(REPAIRS_PER_POINT).map(|(index, extent)| repair(stored, index, extent)).collect();
     if work.is_empty() {
-        work.extend(next_rewrite(extents, wasteful, settings).map(|run| UploadWork::Rewrite(run.to_vec())));
+        work.extend(
+            next_rewrite(extents, sparse_packs, settings).map(|run| UploadWork::Rewrite(run.to_vec())),
+        );
     }
     work
 }
 
 /// Re-uploads uncompacted records like new ones. Unlike a rewrite, this needs no records below the log start
 /// offset, and distinguishes a failed read from compaction.
-fn repair(stored: &PartitionBackup, index: usize, lost: &Extent) -> UploadWork {
-    if lost.is_compacted {
-        return UploadWork::Rewrite(vec![lost.clone()]);
+fn repair(stored: &PartitionBackup, index: usize, lost_extent: &Extent) -> UploadWork {
+    if lost_extent.is_compacted {
+        return UploadWork::Rewrite(vec![lost_extent.clone()]);
     }
 
     let mut range =
-        range_after(stored.extents.get(..index).unwrap_or_default(), stored.start, lost.offsets.end);
-    range.from.level = lost.level;
+        range_after(stored.extents.get(..index).unwrap_or_default(), stored.start, lost_extent.offsets.end);
+    range.from.level = lost_extent.level;
     UploadWork::Tail(range)
 }
 
 /// The first run of small extents to merge, or the first extent in a pack that is mostly unused.
 fn next_rewrite<'a>(
     extents: &'a [Extent],
-    wasteful: &BTreeSet<PackId>,
+    sparse_packs: &BTreeSet<PackId>,
     settings: &BackupSettings,
 ) -> Option<&'a [Extent]> {
     let is_small = |extent: &Extent| extent.bytes < settings.pack_bytes / 4;
@@ -131,13 +135,13 @@ fn next_rewrite<'a>(
     };
 
     let mut runs = extents.chunk_by(|one, next| is_small(one) && is_small(next) && one.level == next.level);
-    let moved = || {
+    let in_sparse_pack = || {
         extents
             .iter()
-            .find(|extent| extent.bytes > 0 && wasteful.contains(&extent.pack))
+            .find(|extent| extent.bytes > 0 && sparse_packs.contains(&extent.pack))
             .map(std::slice::from_ref)
     };
-    runs.find_map(full_prefix).or_else(moved)
+    runs.find_map(full_prefix).or_else(in_sparse_pack)
 }
 
 /// The packs up to sequence number `up_to` whose bytes are less than half referenced.

@@ -17,13 +17,13 @@ pub(super) struct BrokerProbes(pub(super) Vec<(i32, BrokerProbe)>);
 
 impl BrokerProbes {
     /// Returns the coordinator's `local_time`, unless a majority of brokers agree on a different time.
-    pub(super) fn agreed_time(&self, own: TimestampMs) -> TimestampMs {
+    pub(super) fn agreed_time(&self, local_time: TimestampMs) -> TimestampMs {
         let mut times: Vec<_> = self.0.iter().map(|(_, probe)| probe.now).collect();
         times.sort_unstable();
-        let median = times.get(times.len() / 2).copied().unwrap_or(own);
+        let median = times.get(times.len() / 2).copied().unwrap_or(local_time);
 
         let votes = times.iter().filter(|time| agree(**time, median)).count();
-        if votes >= 2 && 2 * votes > times.len() && !agree(own, median) { median } else { own }
+        if votes >= 2 && 2 * votes > times.len() && !agree(local_time, median) { median } else { local_time }
     }
 
     pub(super) fn clock_problem(&self) -> Option<String> {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn any_wrong_clock_is_named() {
+    fn clock_skew_is_reported_with_the_broker_id() {
         assert_eq!(clocks(&[RIGHT, RIGHT]).clock_problem(), None);
         assert!(clocks(&[RIGHT, RIGHT, WRONG]).clock_problem().unwrap().contains("broker 3"));
     }

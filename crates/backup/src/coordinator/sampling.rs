@@ -107,7 +107,7 @@ impl Rounds<'_> {
         let mut rows = Vec::new();
         for (broker, result) in call_each(self.cluster, for_all(&self.brokers, &request)).await {
             match result {
-                Ok(own) => rows.extend(own.into_iter().map(|row| (broker, row))),
+                Ok(broker_rows) => rows.extend(broker_rows.into_iter().map(|row| (broker, row))),
                 Err(error) => drop(self.failures.insert(broker, error)),
             }
         }
@@ -159,7 +159,7 @@ impl ClusterSample {
             topics.by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| &topic.partitions)
         {
             let leader = (state.leader, *index, state.leader_epoch);
-            let Some((_, found)) = held
+            let Some((_, paused_coordinator)) = held
                 .iter()
                 .find(|(broker, coordinator)| (*broker, coordinator.index, coordinator.epoch.0) == leader)
             else {
@@ -169,9 +169,11 @@ impl ClusterSample {
                 continue;
             };
 
-            self.committing.extend(found.committing.iter().filter_map(|(topic, index, producer_id)| {
-                Some((PartitionKey::new(topics.by_name(topic)?.id, *index), *producer_id))
-            }));
+            self.committing.extend(paused_coordinator.committing.iter().filter_map(
+                |(topic, index, producer_id)| {
+                    Some((PartitionKey::new(topics.by_name(topic)?.id, *index), *producer_id))
+                },
+            ));
         }
     }
 }

@@ -47,25 +47,25 @@ impl PartitionPlan {
     pub(super) fn replacement(&self, offset: Offset, limit: Offset) -> Result<Bytes, BackupError> {
         let (earlier, rest) =
             self.extents.split_at(self.extents.partition_point(|extent| extent.offsets.end <= offset));
-        let Some(lost) = rest.first() else { return Ok(Bytes::new()) };
-        let start = lost.offsets.start;
-        let added = Extent { last_epoch: lost.last_epoch, ..Extent::at(start) };
+        let Some(lost_extent) = rest.first() else { return Ok(Bytes::new()) };
+        let start = lost_extent.offsets.start;
+        let added = Extent { last_epoch: lost_extent.last_epoch, ..Extent::at(start) };
         let mut filler = Self { offsets: start..start, added, ..Self::default() };
 
         for (open, commit) in
-            earlier.last().map(|previous| ended_in(lost, &previous.open)).unwrap_or_default()
+            earlier.last().map(|previous| ended_in(lost_extent, &previous.open)).unwrap_or_default()
         {
-            filler.add_marker(open, commit, lost.max_timestamp)?;
+            filler.add_marker(open, commit, lost_extent.max_timestamp)?;
         }
 
-        let end = lost.offsets.end.min(limit);
+        let end = lost_extent.offsets.end.min(limit);
         if filler.offsets.end < end {
             let last = end.0 - 1;
             let mut header =
                 BatchHeader::parse(&BatchBuilder::new(0).build()).map_err(BackupError::damaged)?;
             // Only a compacted log can overflow the offset delta, and such a log may have gaps.
             header.last_offset_delta = i32::try_from(last.saturating_sub(filler.offsets.end.0)).unwrap_or(0);
-            header.max_timestamp = lost.max_timestamp.0;
+            header.max_timestamp = lost_extent.max_timestamp.0;
             header.seal(&[]);
             filler.offsets.end = Offset(last - i64::from(header.last_offset_delta));
             filler.add_batch(header.to_bytes().to_vec())?;
@@ -90,11 +90,11 @@ impl RestorePlan {
         for topic in &self.topics {
             let key = |index| PartitionKey::new(Uuid::from_bytes(topic.id), index);
             for (key, partition) in self.partitions.range(key(0)..=key(i32::MAX)) {
-                let lost = partition
+                let lost_extents = partition
                     .extents
                     .iter()
                     .filter(|extent| extent.bytes > 0 && packs.binary_search(&extent.pack).is_ok());
-                ranges.extend(lost.map(|extent| LostRange {
+                ranges.extend(lost_extents.map(|extent| LostRange {
                     topic: topic.name.clone(),
                     partition: key.index,
                     offsets: partition.lost_with(extent.offsets.start),
@@ -155,15 +155,16 @@ pub(super) fn report_losses(cause: &str, lost: &[LostRange]) -> BackupError {
 /// transaction's records.
 fn ended_in(extent: &Extent, transactions: &[OpenTransaction]) -> Vec<(OpenTransaction, bool)> {
     let mut ended = Vec::new();
-    for open in transactions {
-        let is_same =
-            |producer_id: i64, first: Offset| producer_id == open.producer_id && first < extent.offsets.start;
+    for transaction in transactions {
+        let is_same = |producer_id: i64, first: Offset| {
+            producer_id == transaction.producer_id && first < extent.offsets.start
+        };
         if !extent.open.iter().any(|other| is_same(other.producer_id, other.first)) {
             let abort = extent.aborted.iter().find(|range| is_same(range.producer_id, range.first));
-            ended.push((*open, abort.map(|range| range.marker)));
+            ended.push((*transaction, abort.map(|range| range.marker)));
         }
     }
 
     ended.sort_by_key(|(_, abort)| abort.unwrap_or(Offset::MAX));
-    ended.into_iter().map(|(open, abort)| (open, abort.is_none())).collect()
+    ended.into_iter().map(|(transaction, abort)| (transaction, abort.is_none())).collect()
 }

@@ -34,9 +34,9 @@ pub trait DownloadTarget: Send {
         &mut self,
         _index: usize,
         _offsets: Range<Offset>,
-        damage: BackupError,
+        corruption: BackupError,
     ) -> BoxFuture<'_, Result<(), BackupError>> {
-        ready(Err(damage)).boxed()
+        ready(Err(corruption)).boxed()
     }
 
     /// Called after the partition's last batch.
@@ -65,32 +65,32 @@ type Downloaded = Vec<(usize, Offset, Result<Bytes, BackupError>)>;
 /// The store is not available.
 pub async fn download(
     repository: &Repository,
-    wanted: &[(&PartitionPlan, Range<Offset>)],
+    ranges: &[(&PartitionPlan, Range<Offset>)],
     target: &mut dyn DownloadTarget,
 ) -> Result<Vec<Result<(), BackupError>>, BackupError> {
     let finish = |target: &mut dyn DownloadTarget, index: usize| {
-        let added = wanted.get(index).map(|(plan, _)| Bytes::copy_from_slice(&plan.added_batches));
+        let added = ranges.get(index).map(|(plan, _)| Bytes::copy_from_slice(&plan.added_batches));
         target.append(index, added.unwrap_or_default()).and_then(|()| target.finish(index))
     };
 
     let mut remaining = Vec::new();
-    for (index, (plan, range)) in wanted.iter().enumerate() {
+    for (index, (plan, range)) in ranges.iter().enumerate() {
         let count = plan.extents_in(range).len();
         remaining.push(if count == 0 { finish(target, index).map(|()| 0) } else { Ok(count) });
     }
 
     let start = |window| repository.detach(read_window(repository.clone(), window));
-    let mut windows = stream::iter(windows(requests(wanted))).map(start).buffered(CONCURRENT_WINDOWS).boxed();
+    let mut windows = stream::iter(windows(requests(ranges))).map(start).buffered(CONCURRENT_WINDOWS).boxed();
     while let Some(window) = windows.next().await {
         for (index, offset, content) in window? {
             let Some(state) = remaining.get_mut(index) else { continue };
             let Ok(count) = *state else { continue };
 
-            let content = match (content, wanted.get(index)) {
-                (Err(damage), Some((plan, range))) => {
+            let content = match (content, ranges.get(index)) {
+                (Err(corruption), Some((plan, range))) => {
                     let mut lost = plan.lost_with(offset);
                     lost.end = lost.end.min(range.end);
-                    let accepted = target.accept_loss(index, lost, damage).await;
+                    let accepted = target.accept_loss(index, lost, corruption).await;
                     accepted.and_then(|()| plan.replacement(offset, range.end))
                 }
                 (content, _) => content,
@@ -111,9 +111,9 @@ pub async fn download(
 }
 
 /// Orders the extents as they were uploaded, except where a partition needs one earlier.
-fn requests(wanted: &[(&PartitionPlan, Range<Offset>)]) -> Vec<PackRead> {
+fn requests(ranges: &[(&PartitionPlan, Range<Offset>)]) -> Vec<PackRead> {
     let mut ordered = Vec::new();
-    for (index, (plan, range)) in wanted.iter().enumerate() {
+    for (index, (plan, range)) in ranges.iter().enumerate() {
         let mut rank = (PackId { sequence: u64::MAX, nonce: 0 }, 0);
         for extent in plan.extents_in(range).iter().rev() {
             rank = rank.min((extent.pack, extent.position));
@@ -178,11 +178,11 @@ fn read_window(
             };
 
             for (index, extent) in &request.extents {
-                let batches = content.clone().and_then(|all| {
+                let batches = content.clone().and_then(|body| {
                     let at = |position: u64| {
-                        usize::try_from(position - request.range.start).unwrap_or(usize::MAX).min(all.len())
+                        usize::try_from(position - request.range.start).unwrap_or(usize::MAX).min(body.len())
                     };
-                    repository.checked(extent, all.slice(at(extent.position)..at(extent.range().end)))
+                    repository.checked(extent, body.slice(at(extent.position)..at(extent.range().end)))
                 });
                 let batches = if extent.bytes == 0 { Ok(Bytes::new()) } else { batches };
                 downloaded.push((*index, extent.offsets.start, batches));

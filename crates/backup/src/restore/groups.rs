@@ -77,10 +77,10 @@ pub(super) async fn load(
     let Some(topic) = catalog.topics.get(OFFSETS_TOPIC) else { return Ok(Vec::new()) };
     let plans = (0..topic.partitions).map(|index| PartitionPlan::of(catalog, topic.key(index)));
     let plans: Vec<_> = plans.collect::<Result<_, _>>()?;
-    let wanted: Vec<_> = plans.iter().map(|plan| (plan, plan.offsets.clone())).collect();
+    let ranges: Vec<_> = plans.iter().map(|plan| (plan, plan.offsets.clone())).collect();
     let mut replays: Vec<_> =
         plans.iter().map(|_| GroupReplay { allows_damaged, ..GroupReplay::default() }).collect();
-    let results = download(repository, &wanted, &mut replays).await?;
+    let results = download(repository, &ranges, &mut replays).await?;
     replays
         .into_iter()
         .zip(results)
@@ -98,10 +98,10 @@ impl DownloadTarget for Vec<GroupReplay> {
         &mut self,
         index: usize,
         offsets: Range<Offset>,
-        damage: BackupError,
+        corruption: BackupError,
     ) -> BoxFuture<'_, Result<(), BackupError>> {
         let Some(replay) = self.get_mut(index).filter(|replay| replay.allows_damaged) else {
-            return Box::pin(ready(Err(without_consent(damage))));
+            return Box::pin(ready(Err(without_consent(corruption))));
         };
 
         let partition = i32::try_from(index).unwrap_or(i32::MAX);
@@ -139,7 +139,7 @@ impl GroupReplay {
     fn end_transaction(&mut self, producer_id: i64, commits: bool) {
         for (key, value) in self.pending.remove(&producer_id).filter(|_| commits).unwrap_or_default() {
             // As in compaction, the later record wins, and not the later commit.
-            if self.committed.get(&key).is_none_or(|known| known.0 < value.0) {
+            if self.committed.get(&key).is_none_or(|existing| existing.0 < value.0) {
                 self.committed.insert(key, value);
             }
         }

@@ -30,20 +30,20 @@ impl PartitionPlan {
         let mut plan =
             Self { offsets: stored.offsets(), extents: stored.extents, added, added_batches: Vec::new() };
 
-        for open in plan.added.open.clone() {
-            let commit = catalog.header.committing.contains(&(key, open.producer_id));
-            plan.add_marker(open, commit, catalog.id().time)?;
+        for transaction in plan.added.open.clone() {
+            let commit = catalog.header.committing.contains(&(key, transaction.producer_id));
+            plan.add_marker(transaction, commit, catalog.id().time)?;
         }
         Ok(plan)
     }
 
     pub(super) fn add_marker(
         &mut self,
-        open: OpenTransaction,
+        transaction: OpenTransaction,
         commit: bool,
         time: TimestampMs,
     ) -> Result<(), BackupError> {
-        let OpenTransaction { producer_id, producer_epoch, .. } = open;
+        let OpenTransaction { producer_id, producer_epoch, .. } = transaction;
         let marker =
             Marker { producer_id, producer_epoch, coordinator_epoch: 0, commit, transaction_version: 0 };
         self.add_batch(marker.batch(time).into())
@@ -72,13 +72,13 @@ impl PartitionPlan {
 
     /// The aborted transactions with records in this range.
     pub(super) fn aborted(&self, range: &Range<Offset>) -> Vec<AbortedTxn> {
-        let mut found = Vec::new();
+        let mut transactions = Vec::new();
         for extent in self.extents_in(&(range.start..Offset::MAX)).iter().chain([&self.added]) {
             let overlapping = extent
                 .aborted
                 .iter()
                 .filter(|aborted| aborted.marker >= range.start && aborted.first < range.end);
-            found.extend(overlapping.map(|aborted| AbortedTxn {
+            transactions.extend(overlapping.map(|aborted| AbortedTxn {
                 producer_id: aborted.producer_id,
                 first_offset: aborted.first,
                 last_offset: aborted.marker,
@@ -90,6 +90,6 @@ impl PartitionPlan {
             }
         }
 
-        found
+        transactions
     }
 }

@@ -139,10 +139,11 @@ impl RestorePlan {
         name: &str,
         entry: &TopicEntry,
         partitions: Vec<PartitionPlan>,
-        terms: RestoreTerms,
+        options: RestoreTerms,
     ) {
-        let by_time = i32::try_from(terms.now.0 / 1000 - EPOCH_ORIGIN).unwrap_or(0);
-        let in_data = partitions.iter().map(|partition| partition.added.last_epoch.0).max().unwrap_or(0);
+        let epoch_from_time = i32::try_from(options.now.0 / 1000 - EPOCH_ORIGIN).unwrap_or(0);
+        let max_stored_epoch =
+            partitions.iter().map(|partition| partition.added.last_epoch.0).max().unwrap_or(0);
 
         self.topics.push(RestoredTopic {
             name: name.to_owned(),
@@ -150,8 +151,8 @@ impl RestorePlan {
             replicas: entry.replicas,
             configs: entry.configs.clone(),
             partitions: partitions.iter().map(|partition| partition.offsets.clone()).collect(),
-            leader_epoch: LeaderEpoch(by_time.max(in_data.saturating_add(1))),
-            hold_until: TimestampMs(terms.now.0.saturating_add(terms.hold_ms)),
+            leader_epoch: LeaderEpoch(epoch_from_time.max(max_stored_epoch.saturating_add(1))),
+            hold_until: TimestampMs(options.now.0.saturating_add(options.hold_ms)),
         });
         self.partitions.extend((0..).map(|index| entry.key(index)).zip(partitions));
     }
@@ -165,7 +166,7 @@ impl Repository {
     pub async fn plan_cluster(
         &self,
         catalog: &Catalog,
-        terms: RestoreTerms,
+        options: RestoreTerms,
     ) -> Result<RestorePlan, BackupError> {
         check_size(catalog)?;
 
@@ -175,23 +176,23 @@ impl Repository {
             first_producer_id: catalog
                 .header
                 .next_producer_id
-                .max(terms.now.0.saturating_mul(PRODUCER_IDS_PER_MS)),
+                .max(options.now.0.saturating_mul(PRODUCER_IDS_PER_MS)),
             ..RestorePlan::default()
         };
 
         for (name, entry) in &catalog.topics {
             let partitions = match name.as_str() {
                 OFFSETS_TOPIC => {
-                    let groups = groups::load(self, catalog, terms.allows_damaged).await?;
+                    let groups = groups::load(self, catalog, options.allows_damaged).await?;
                     plan.lost.extend(groups.iter().flat_map(|loaded| &loaded.lost).cloned());
-                    groups.into_iter().map(|loaded| loaded.into_log(terms.now)).collect()
+                    groups.into_iter().map(|loaded| loaded.into_log(options.now)).collect()
                 }
                 _ => partitions_of(catalog, entry),
             };
-            plan.add_topic(name, entry, partitions?, terms);
+            plan.add_topic(name, entry, partitions?, options);
         }
 
-        self.spot_check(&mut plan, terms.allows_damaged).await?;
+        self.spot_check(&mut plan, options.allows_damaged).await?;
         Ok(plan)
     }
 
@@ -203,11 +204,11 @@ impl Repository {
         &self,
         request: &TopicRestore,
         id: Uuid,
-        terms: RestoreTerms,
+        options: RestoreTerms,
     ) -> Result<TopicPlan, BackupError> {
         let name = &request.topic;
         let ChosenPoint { catalog, mut warnings } =
-            self.choose_with_topic(name, request.point, terms.now).await?;
+            self.choose_with_topic(name, request.point, options.now).await?;
         check_size(&catalog)?;
         let entry = catalog
             .topics
@@ -222,26 +223,26 @@ impl Repository {
                 ))
             })?;
         let mut plan = RestorePlan { point: catalog.id(), ..RestorePlan::default() };
-        let renewed = TopicEntry { id: *id.as_bytes(), ..entry.clone() };
-        plan.add_topic(&request.new_name, &renewed, partitions_of(&catalog, entry)?, terms);
-        self.spot_check(&mut plan, terms.allows_damaged).await?;
+        let new_entry = TopicEntry { id: *id.as_bytes(), ..entry.clone() };
+        plan.add_topic(&request.new_name, &new_entry, partitions_of(&catalog, entry)?, options);
+        self.spot_check(&mut plan, options.allows_damaged).await?;
         warnings.extend(plan.aborted_transactions_warning());
 
         let mut offsets = Vec::<GroupOffset>::new();
         let mut share_offsets = Vec::new();
         if request.group_offsets {
-            for groups in groups::load(self, &catalog, terms.allows_damaged).await? {
+            for groups in groups::load(self, &catalog, options.allows_damaged).await? {
                 offsets.extend(groups.offsets.into_iter().map(|(_, offset)| offset));
                 plan.lost.extend(groups.lost);
             }
 
             let shares =
-                ShareReplay::load(self, &catalog, Uuid::from_bytes(entry.id), terms.allows_damaged).await?;
+                ShareReplay::load(self, &catalog, Uuid::from_bytes(entry.id), options.allows_damaged).await?;
             share_offsets = shares.offsets(id, &plan.partitions);
             plan.lost.extend(shares.lost);
         }
         offsets.retain(|offset| offset.partition == entry.key(offset.partition.index));
-        offsets.iter_mut().for_each(|offset| offset.partition = renewed.key(offset.partition.index));
+        offsets.iter_mut().for_each(|offset| offset.partition = new_entry.key(offset.partition.index));
         Ok(TopicPlan { plan, offsets, share_offsets, warnings })
     }
 

@@ -127,6 +127,7 @@ impl RunningProducer {
 }
 
 fn client(load: &Arc<Load>, reports: &Arc<DeliveryReports>, producer: u32) -> anyhow::Result<Client> {
+    // `--patience` is the timeout of each final step, in seconds.
     let timeout = load.options.patience + load.options.seconds;
     let mut config = load.options.target.config();
     config.set("client.id", format!("verify-{producer}"));

@@ -1,4 +1,7 @@
-//! Restores points into real logs, and compares them with what the cluster had committed.
+//! Restores each restore point into real logs, and compares them with the cluster's committed data.
+//!
+//! A restore point is a cluster state that a backup can restore. Packs are the objects that store its record
+//! batches.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,14 +30,15 @@ use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, KEYED, TOPIC};
 /// The offset and the leader epoch of each key's last record.
 pub(super) type KeyedView = BTreeMap<Option<Bytes>, (i64, i32)>;
 
-/// What was committed before an attempt began. A complete point has all of it.
+/// The data committed before the coordinator started on a restore point. A complete restore point must
+/// contain all of it.
 #[derive(Default)]
 pub(super) struct Expectation {
     ends: BTreeMap<PartitionId, i64>,
     transactions: Vec<i64>,
-    /// Earlier views of the compacted topic belong to other attempts.
+    /// The index of the first sample of the compacted topic that was taken for this restore point.
     first_view: usize,
-    /// Whether the faults had ended.
+    /// Whether fault injection had already stopped.
     is_healed: bool,
 }
 
@@ -59,7 +63,8 @@ impl Expectation {
 }
 
 impl Backups {
-    /// Also checks earlier points whose coordinator never learned that they were published.
+    /// Checks restore point `id`, and any earlier ones that were published without their coordinator seeing
+    /// the response.
     pub(super) fn check_up_to(
         &mut self,
         id: PointId,
@@ -85,7 +90,7 @@ impl Backups {
             expectation = &unknown;
         }
 
-        // Garbage collection comes closest to this one.
+        // Recheck the oldest retained restore point, which garbage collection is most likely to damage.
         let retained = self.checked.iter().rev().take_while(|(point, _)| self.is_retained(**point));
         let Some((oldest, checksum)) = retained.last() else { return Ok(()) };
         ensure(self.restore(oldest.sequence)?.checksum() == *checksum, || format!("{oldest:?} has changed"))
@@ -95,14 +100,15 @@ impl Backups {
         self.age_ms(id) <= RETENTION_MS
     }
 
-    /// The time from a point to the newest checked one. A clock jump may cost one interval.
+    /// The time from a restore point to the newest checked one. A clock jump counts as one backup interval.
     fn age_ms(&self, id: PointId) -> i64 {
         let times = self.checked.range(id..).map(|(point, _)| point.time.0);
         let steps = [id.time.0].into_iter().chain(times.clone()).zip(times).map(|(from, to)| to - from);
         steps.map(|step| if step.abs() > DAY_MS / 2 { INTERVAL_MS } else { step }).sum()
     }
 
-    /// With the lost packs put back, every point is exact. Without them it lacks only their records.
+    /// Restores from a copy of the store that still has all packs. If packs were lost, also checks that a
+    /// restore from the damaged store misses only their records.
     fn restore(&self, sequence: u64) -> Result<Restored, Violation> {
         let intact = self.world.repository_with_lost_packs();
         let damaged = intact.is_some().then(|| self.world.repository());
@@ -179,7 +185,7 @@ impl Restored {
             .iter()
             .filter(|(id, _)| &*id.0 != OFFSETS_TOPIC && !checker.is_partition_exempt(&id.0, id.1))
         {
-            // The restore has added the markers with the point's time.
+            // Exclude the transaction markers added by the restore, which have the restore point's timestamp.
             let original: Vec<_> =
                 all.iter().filter(|batch| batch.header.max_timestamp != self.id.time.0).collect();
             let end = log.end_offset().0 - i64::try_from(all.len() - original.len()).unwrap();
@@ -204,7 +210,8 @@ impl Restored {
         if are_transactions_exempt(checker) { Ok(()) } else { self.check_transactions(expectation, ledger) }
     }
 
-    /// The backup can have more keys: a replica that was cleaned and then truncated has lost some.
+    /// Checks the compacted topic against its leader. The backup may have extra keys, because a replica that
+    /// is compacted and then truncated loses keys.
     fn check_keyed(&self, views: &[(i64, KeyedView)]) -> Result<(), Violation> {
         let Some((log, all)) = self.logs.get(&(KEYED.into(), 0)) else { return Ok(()) };
         let end = log.end_offset().0;
@@ -259,7 +266,8 @@ fn view(all: &[Batch]) -> KeyedView {
     view
 }
 
-/// `None` if a backup cannot sample it. The view is empty if the disk is broken.
+/// The leader's end offset and latest record per key, or `None` if the partition cannot be sampled for a
+/// backup. The map is empty if the disk has failed.
 pub(super) fn view_of_leader(partition: &Partition) -> Option<(i64, KeyedView)> {
     let sample = partition.backup_sample()?;
     let mut all = Vec::<Batch>::new();

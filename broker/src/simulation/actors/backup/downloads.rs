@@ -1,4 +1,5 @@
-//! Restores a partition again on a small disk that fails at any step, and compares it with the intact log.
+//! Restores a partition with injected I/O errors, full disks and power failures, and compares the result with
+//! a fault-free restore.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ struct FaultyReplica<'a> {
     plan: &'a PartitionPlan,
     disk: FaultyDisk,
     segment_bytes: u32,
-    /// Set if the topic is tiered: how much of it fits onto the disk.
+    /// For a tiered topic, the maximum bytes to stage on the local disk at a time.
     chunk_bytes: Option<u64>,
     tier: Tier,
 }

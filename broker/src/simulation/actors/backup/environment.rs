@@ -1,4 +1,5 @@
-//! The cluster and the store, as a backup coordinator sees them.
+//! Simulates the cluster and the object store for a backup coordinator. Packs are the objects in which a
+//! backup stores record batches.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +23,7 @@ use tokio::sync::oneshot;
 use crate::simulation::node::CLUSTER;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
-/// Keeps a clock that is behind from showing a negative time.
+/// Keeps timestamps positive when a clock is skewed backward.
 const CLOCK_ORIGIN_MS: i64 = 10 * DAY_MS;
 
 type Sent = (i32, BackupRequest, oneshot::Sender<Result<DescribeClusterResponse, BackupError>>);
@@ -52,7 +53,7 @@ impl BackupWorld {
         Self { objects: Arc::default(), rng: Mutex::new(Rng::new(seed)), state: Mutex::default() }
     }
 
-    /// Answers the reads of the metadata, and returns the requests to brokers.
+    /// Completes pending metadata reads, and returns the queued requests to brokers.
     pub(super) fn exchange(&self, now: i64, is_faulty: bool, truth: &MetadataImage) -> Vec<Sent> {
         let mut state = self.state.lock();
         (state.now, state.is_faulty) = (now, is_faulty);
@@ -72,7 +73,7 @@ impl BackupWorld {
         repository(Arc::clone(&self.objects) as _)
     }
 
-    /// The backup as if the store had lost nothing. `None` if it has not.
+    /// A copy of the backup that includes the lost packs, or `None` if no pack was lost.
     pub(super) fn repository_with_lost_packs(&self) -> Option<Repository> {
         let mut objects = Some(self.state.lock().lost.clone()).filter(|lost| !lost.is_empty())?;
         objects.extend(self.objects.objects.lock().clone());
@@ -82,14 +83,15 @@ impl BackupWorld {
         Some(repository(Arc::new(store)))
     }
 
-    /// Removes the pack at this position, counted around all packs.
+    /// Deletes the pack at `position`, modulo the number of packs.
     pub(super) fn lose_pack(&self, position: usize) {
         let mut objects = self.objects.objects.lock();
         let key = objects.keys().rev().filter(|key| key.contains("/packs/")).cycle().nth(position).cloned();
         self.state.lock().lost.extend(key.and_then(|key| objects.remove_entry(&key)));
     }
 
-    /// If the brokers share the error, no majority corrects the coordinator, as in a cluster of one node.
+    /// Skews the coordinator's clock. With `is_shared`, the brokers get the same skew, so comparing clocks
+    /// cannot detect it, as in a single-node cluster.
     pub(super) fn set_clock_error(&self, error_ms: i64, is_shared: bool) {
         let mut state = self.state.lock();
         state.coordinator_clock_error_ms = error_ms;
@@ -104,7 +106,7 @@ impl BackupWorld {
         }
     }
 
-    /// A request is lost, or its response.
+    /// While faults are enabled, drops the request and the response with probability `1 / one_in` each.
     fn attempt<'a, T: Send + 'a>(
         &'a self,
         one_in: usize,
@@ -185,7 +187,7 @@ impl Store for BackupWorld {
         self.attempt(150, self.objects.list(directory))
     }
 
-    /// Short pages, so that every listing has to continue.
+    /// Returns small pages while faults are enabled, to exercise pagination.
     fn list_page<'a>(
         &'a self,
         directory: &'a str,
@@ -196,7 +198,8 @@ impl Store for BackupWorld {
         self.attempt(300, self.objects.list_page(directory, after, limit))
     }
 
-    /// During the faults, a new copy of a log takes several points.
+    /// While faults are enabled, the budget is so small that a full upload of a log spans several restore
+    /// points.
     fn upload_budget_bytes(&self) -> usize {
         if self.state.lock().is_faulty { 2_000 } else { 1 << 20 }
     }

@@ -1,4 +1,4 @@
-//! Compares a restore that goes on without lost packs with the intact one.
+//! Compares a restore that skips lost packs (the objects that store record batches) with a complete restore.
 
 use std::ops::Range;
 
@@ -35,8 +35,8 @@ impl DownloadTarget for DamagedReplica {
     }
 }
 
-/// Exactly the reported offsets are missing, and no transaction changes its outcome.
-/// Returns whether any offsets are lost.
+/// Checks that exactly the offsets reported as lost are missing, and that no transaction changes its outcome.
+/// Returns whether any offsets were lost.
 pub(super) async fn check_damaged_restore(
     repository: &Repository,
     plan: &PartitionPlan,

@@ -1,9 +1,11 @@
-//! Runs the shipped backup coordinator against the cluster's brokers and a faulty store. Coordinators crash
-//! at any moment, and a second one sometimes runs beside the first. `checks` restores every point.
-//! With some seeds the clocks jump by days, or the store loses packs. `downloads` adds small disks and
-//! restarts to the restores.
+//! Runs the production backup coordinator against the simulated brokers and a faulty object store. The
+//! coordinator publishes restore points, whose record batches are stored in objects called packs.
 //!
-//! The linearizable metadata read is modeled, and so is the part of the metadata log that has the nonces.
+//! Coordinators crash at random, and two sometimes run concurrently. With some seeds, clocks jump by days or
+//! the store loses packs. `checks` restores every restore point, and `downloads` injects disk faults into
+//! restores.
+//!
+//! Linearizable metadata reads and the backup's records in the metadata log are mocked.
 
 mod checks;
 mod downloads;
@@ -46,15 +48,15 @@ const READERS: &str = "readers";
 
 pub(super) struct Backups {
     world: Arc<BackupWorld>,
-    /// Published points that are not checked yet.
+    /// Published restore points that have not been checked yet.
     taken: Vec<(PointId, Expectation)>,
-    /// A checksum of what each checked point restores.
+    /// The checksum of the restored data of each checked restore point.
     checked: BTreeMap<PointId, u32>,
     committed_ends: BTreeMap<PartitionId, i64>,
     /// The compacted topic at each sample, with its high watermark.
     keyed: Vec<(i64, KeyedView)>,
     failure: Option<BackupError>,
-    /// A complete point that needs no lost pack was taken after the faults had ended.
+    /// Whether a complete restore point without lost packs was published after fault injection stopped.
     has_caught_up: bool,
 }
 
@@ -117,7 +119,8 @@ async fn coordinate(wire: Wire, backups: Shared, pause_ms: usize) {
     }
 }
 
-/// Points and other collections run between its steps, and a crash can end it after any step.
+/// Runs a garbage collection, interleaved with new restore points and other collections. It may crash after
+/// any step.
 async fn collect_garbage(wire: Wire, backups: Shared, mut collection: Collection) {
     wire.sleep(wire.below(2_000)).await;
     while !collection.is_finished() && !wire.fails(100) {
@@ -182,7 +185,8 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
 }
 
 impl Backups {
-    /// The store loses nothing but packs, and only one cluster writes to it.
+    /// Fails the test on corruption or rejection errors. Neither should occur, because the store loses only
+    /// packs and has a single writing cluster.
     fn record_error(&mut self, error: &BackupError) {
         if matches!(error, BackupError::Damaged(_) | BackupError::Refused(_)) {
             self.failure = Some(error.clone());
@@ -210,6 +214,7 @@ fn handle(
     let mut response = Box::pin(async move {
         match request {
             BackupRequest::Sample(scope) => SampleScope::respond(&Ok(logs.sample(scope))),
+            // A hold delays transaction completion while the restore point's offsets are sampled.
             BackupRequest::Hold(HoldRequest { nonce, duration_ms }) => {
                 HoldRequest::respond(&Ok(leader::hold(&transactions, nonce, duration_ms).await))
             }
@@ -225,12 +230,13 @@ fn handle(
         }
     });
 
-    // The first poll runs on this node's clock, and hands the coordinators their jobs.
+    // Poll once now, so that the request is submitted to the coordinator shards on this node's clock.
     poll_once(&mut response).map_or_else(|| response as _, |response| ready(response).boxed_local())
 }
 
 impl World {
-    /// Shows the coordinators the time and the metadata, delivers their requests and checks their points.
+    /// Updates the backup coordinators' clock and metadata, delivers their requests, and checks new restore
+    /// points.
     pub(super) fn serve_backups(&mut self, wire: &Wire) -> Result<(), Violation> {
         let Some(shared) = self.client.actors.backups.clone() else { return Ok(()) };
         let mut backups = shared.borrow_mut();
@@ -255,7 +261,7 @@ impl World {
         Ok(())
     }
 
-    /// What keeps the backup from being current, once the faults are over.
+    /// Returns the reason why the backup has not caught up since fault injection stopped, if any.
     pub(in crate::simulation) fn backup_unconverged(&self) -> Option<String> {
         let backups = self.client.actors.backups.as_ref()?.borrow();
         let is_led = self

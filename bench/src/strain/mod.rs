@@ -187,12 +187,13 @@ impl Bench<'_> {
             self.fill_cold_topic()?;
         }
         if self.uses(Scenario::LargeFrames) {
-            let bounded = ["retention.bytes=4000000", "segment.bytes=4000000", "file.delete.delay.ms=1000"];
+            let retention_configs =
+                ["retention.bytes=4000000", "segment.bytes=4000000", "file.delete.delay.ms=1000"];
             self.target().ensure_topic(&Topic {
                 name: LARGE_TOPIC.to_owned(),
                 partitions: loads::LARGE_PARTITIONS,
                 replication: 1,
-                configs: bounded
+                configs: retention_configs
                     .iter()
                     .filter_map(|pair| crate::client::parse_key_value(pair).ok())
                     .collect(),
@@ -259,27 +260,36 @@ impl Bench<'_> {
 
     fn run_scenario(&mut self, number: usize, scenario: Scenario) -> anyhow::Result<ScenarioResult> {
         let pid = self.node.pid()?;
-        let broker = usage::cpu_seconds(pid)?;
-        let machine = usage::host_cpu_seconds()?;
+        let broker_cpu = usage::cpu_seconds(pid)?;
+        let host_cpu = usage::host_cpu_seconds()?;
         let own_cpu = usage::cpu_seconds(std::process::id())?;
         let since = Instant::now();
         let memory = MemoryPeak::start(vec![pid]);
 
-        let strain = self.start_stress_clients(scenario)?;
+        let stress = self.start_stress_clients(scenario)?;
         let outcome = self.run_producer(&format!("load-{number}"), self.options.seconds);
         let resident = memory.finish();
-        let group = self.limit.map(MemoryLimit::usage).transpose()?;
-        let strain = strain.finish().and_then(|bytes| outcome.map(|outcome| (bytes, outcome)));
+        let cgroup_usage = self.limit.map(MemoryLimit::usage).transpose()?;
+        let stress = stress.finish().and_then(|bytes| outcome.map(|outcome| (bytes, outcome)));
 
         // If the broker has exited, report that instead of the resulting client errors.
         let pid = self.node.pid()?;
-        let (strain, outcome) = strain?;
+        let (stress, outcome) = stress?;
 
-        let broker = usage::cpu_seconds(pid)? - broker;
-        let machine = usage::host_cpu_seconds()? - machine;
+        let broker_cpu = usage::cpu_seconds(pid)? - broker_cpu;
+        let host_cpu = usage::host_cpu_seconds()? - host_cpu;
         let own_cpu = usage::cpu_seconds(std::process::id())? - own_cpu;
-        let others = (machine - broker - own_cpu - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
-        Ok(ScenarioResult { with: scenario, outcome, resident, cpu: broker, others, strain, group })
+        let other_cores =
+            (host_cpu - broker_cpu - own_cpu - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
+        Ok(ScenarioResult {
+            with: scenario,
+            outcome,
+            resident,
+            cpu: broker_cpu,
+            others: other_cores,
+            strain: stress,
+            group: cgroup_usage,
+        })
     }
 
     fn target(&self) -> Target {
@@ -328,7 +338,8 @@ impl Bench<'_> {
 /// Renders the results as a table. Ratios are relative to the first run without other clients.
 #[must_use]
 pub fn table(rows: &[ScenarioResult]) -> String {
-    let alone = rows.iter().find(|row| row.with == Scenario::Alone).map(|row| row.outcome.latency.p99_ms);
+    let baseline_p99 =
+        rows.iter().find(|row| row.with == Scenario::Alone).map(|row| row.outcome.latency.p99_ms);
     let limited = rows.iter().any(|row| row.group.is_some());
     let mut text = String::from(
         "| other clients | p50 ms | p99 ms | ratio | p99.9 ms | MB/s | failed | RSS MB | broker's CPUs | \
@@ -346,7 +357,8 @@ pub fn table(rows: &[ScenarioResult]) -> String {
             name(row.with),
             latency.p50_ms,
             latency.p99_ms,
-            alone.map_or(String::new(), |alone| format!("{:.2}", latency.p99_ms / alone)),
+            baseline_p99
+                .map_or(String::new(), |baseline_p99| format!("{:.2}", latency.p99_ms / baseline_p99)),
             latency.p999_ms,
             row.outcome.rate,
             row.outcome.failed,

@@ -62,12 +62,12 @@ impl Audit {
                     let offset = message.offset();
                     let read = message.payload().and_then(record::read);
                     if self.advance(partition, offset + 1) {
-                        let whole = read.is_some_and(|(_, is_intact)| is_intact);
+                        let padding_intact = read.is_some_and(|(_, is_intact)| is_intact);
                         on_record(LogRecord {
                             partition,
                             offset,
                             id: read.map(|(id, _)| id),
-                            is_intact: whole,
+                            is_intact: padding_intact,
                         });
                     }
                 }

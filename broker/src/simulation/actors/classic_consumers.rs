@@ -19,49 +19,48 @@ use super::ownership::GROUP;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
 /// Runs one member until it leaves or crashes.
-pub(super) async fn run_member(wire: &Wire, slot: usize, name: Str) {
-    let topics = random_topics(wire);
+pub(super) async fn run_member(sim: &Wire, slot: usize, name: Str) {
+    let topics = random_topics(sim);
     let subscribed = topics.iter().flat_map(|topic| partitions_of(topic)).collect();
-    wire.0.ownership.borrow_mut().slots.get_mut(&slot).unwrap().subscribed = subscribed;
+    sim.0.ownership.borrow_mut().slots.get_mut(&slot).unwrap().subscribed = subscribed;
 
     let mut id = Str::default();
     let mut generation = None;
     for attempt in 0.. {
         let outcome = match generation {
-            Some(generation) => heartbeat(wire, id.clone(), generation).await.map(|()| generation),
+            Some(generation) => heartbeat(sim, id.clone(), generation).await.map(|()| generation),
             None => {
-                rebalance(wire, slot, &mut id, join_request(format!("{name}-{attempt}").into(), &topics))
-                    .await
+                rebalance(sim, slot, &mut id, join_request(format!("{name}-{attempt}").into(), &topics)).await
             }
         };
         match outcome {
-            Ok(known) => generation = Some(known),
+            Ok(current_generation) => generation = Some(current_generation),
             Err(error) if error.is_retriable() => {}
             Err(error) => {
                 id = if error == ErrorCode::UnknownMemberId { Str::default() } else { id };
                 generation = None;
-                wire.0.ownership.borrow_mut().retain_owned(slot, |_| false);
+                sim.0.ownership.borrow_mut().retain_owned(slot, |_| false);
             }
         }
 
-        wire.sleep(if generation.is_some() { 700 } else { 100 }).await;
-        if wire.fails(40) {
+        sim.sleep(if generation.is_some() { 700 } else { 100 }).await;
+        if sim.fails(40) {
             break;
         }
     }
 
-    wire.0.ownership.borrow_mut().retain_owned(slot, |_| false);
-    if wire.below(3) > 0 {
+    sim.0.ownership.borrow_mut().retain_owned(slot, |_| false);
+    if sim.below(3) > 0 {
         let leaving = [LeavingMember { member_id: id, instance_id: None }];
-        let _ = call_coordinator(wire, move |shard, context, reply| {
+        let _ = call_coordinator(sim, move |shard, context, reply| {
             reply.send(Ok(shard.leave(&GROUP.into(), &leaving, context)))
         })
         .await;
     }
 }
 
-async fn heartbeat(wire: &Wire, id: Str, generation: i32) -> Result<(), ErrorCode> {
-    let response = call_coordinator(wire, move |shard, context, reply| {
+async fn heartbeat(sim: &Wire, id: Str, generation: i32) -> Result<(), ErrorCode> {
+    let response = call_coordinator(sim, move |shard, context, reply| {
         reply.send(shard.heartbeat(
             &GROUP.into(),
             MemberRef { member_id: &id, instance_id: None },
@@ -73,10 +72,10 @@ async fn heartbeat(wire: &Wire, id: Str, generation: i32) -> Result<(), ErrorCod
 }
 
 /// Sends JoinGroup and SyncGroup, and acquires the assigned partitions. Returns the generation.
-async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: JoinRequest) -> Result<i32, ErrorCode> {
+async fn rebalance(sim: &Wire, slot: usize, id: &mut Str, join: JoinRequest) -> Result<i32, ErrorCode> {
     let join = JoinRequest { member_id: id.clone(), ..join };
     let (joined, _) =
-        call_coordinator(wire, |shard, context, reply| shard.join(&GROUP.into(), join, reply, context))
+        call_coordinator(sim, |shard, context, reply| shard.join(&GROUP.into(), join, reply, context))
             .await?;
     let JoinResponse { generation, members, .. } = joined.map_err(|rejection| {
         if rejection.error == ErrorCode::MemberIdRequired {
@@ -84,7 +83,7 @@ async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: JoinRequest) ->
         }
         rejection.error
     })?;
-    wire.0.ownership.borrow_mut().slots.get_mut(&slot).unwrap().member_id = id.clone();
+    sim.0.ownership.borrow_mut().slots.get_mut(&slot).unwrap().member_id = id.clone();
 
     let member_id = id.clone();
     let assignments = assign(&members);
@@ -97,7 +96,7 @@ async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: JoinRequest) ->
         assignments,
     };
     let (synced, snapshot) =
-        call_coordinator(wire, |shard, context, reply| shard.sync(&GROUP.into(), sync, reply, context))
+        call_coordinator(sim, |shard, context, reply| shard.sync(&GROUP.into(), sync, reply, context))
             .await?;
 
     let assigned =
@@ -105,7 +104,7 @@ async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: JoinRequest) ->
     let to_partitions = |topic: &TopicPartition| {
         partitions_of(&topic.topic).filter(|(_, index)| topic.partitions.contains(index)).collect::<Vec<_>>()
     };
-    wire.0.ownership.borrow_mut().acquire(
+    sim.0.ownership.borrow_mut().acquire(
         slot,
         &assigned.iter().flat_map(to_partitions).collect::<Partitions>(),
         &snapshot,

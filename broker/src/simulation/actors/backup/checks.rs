@@ -51,13 +51,13 @@ struct Restored {
 }
 
 impl Expectation {
-    pub(super) fn now(wire: &Wire, backups: &Backups) -> Self {
-        let transactions = wire.0.ledger.borrow().committed();
+    pub(super) fn now(sim: &Wire, backups: &Backups) -> Self {
+        let transactions = sim.0.ledger.borrow().committed();
         Self {
             ends: backups.committed_ends.clone(),
             transactions,
             first_view: backups.keyed.len(),
-            is_healed: !wire.0.is_faulty.get(),
+            is_healed: !sim.0.is_faulty.get(),
         }
     }
 }
@@ -72,13 +72,13 @@ impl Backups {
         ledger: &Ledger,
         checker: &mut Checker,
     ) -> Result<(), Violation> {
-        let unknown = Expectation::default();
+        let no_expectation = Expectation::default();
         let mut expectation = expectation;
         let mut next = self.is_retained(id).then_some(id.sequence);
         while let Some(sequence) = next {
             let restored = self.restore(sequence)?;
             let checked = restored.check(expectation, &self.keyed, ledger, checker);
-            checked.map_err(|why| format!("point {}: {why}", restored.id.sequence))?;
+            checked.map_err(|reason| format!("point {}: {reason}", restored.id.sequence))?;
             self.checked.insert(restored.id, restored.checksum());
             checker.counters.restored_points += 1;
             checker.counters.complete_points += u64::from(restored.is_complete);
@@ -87,7 +87,7 @@ impl Backups {
             let previous = sequence - 1;
             let is_unchecked = previous > 0 && self.checked.keys().all(|point| point.sequence != previous);
             next = (is_unchecked && self.age_ms(restored.id) < RETENTION_MS).then_some(previous);
-            expectation = &unknown;
+            expectation = &no_expectation;
         }
 
         // Recheck the oldest retained restore point, which garbage collection is most likely to damage.
@@ -126,8 +126,8 @@ impl Backups {
                 return Err(BackupError::Unavailable(format!("its time selects {:?}", catalog.id())));
             }
 
-            let terms = RestoreTerms { now: id.time, hold_ms: 0, allows_damaged: false };
-            let plan = repository.plan_cluster(&catalog, terms).await?;
+            let options = RestoreTerms { now: id.time, hold_ms: 0, allows_damaged: false };
+            let plan = repository.plan_cluster(&catalog, options).await?;
             let mut logs = BTreeMap::new();
             let mut needs_lost_pack = false;
             let mut rng = Rng::new(id.time.0.unsigned_abs() ^ plan.bytes());
@@ -136,8 +136,8 @@ impl Backups {
             for topic in &plan.topics {
                 for (index, _) in (0..).zip(&topic.partitions) {
                     let partition = &plan.partitions[&PartitionKey::new(Uuid::from_bytes(topic.id), index)];
-                    let place = (Arc::new(FaultyDisk::in_memory()) as _, Path::new("/restored"));
-                    let log = restore_log(&repository, partition, place, id.time).await?;
+                    let destination = (Arc::new(FaultyDisk::in_memory()) as _, Path::new("/restored"));
+                    let log = restore_log(&repository, partition, destination, id.time).await?;
                     let batches = read_all(&log);
                     if is_new && rng.one_in(4) {
                         check_faulty_downloads(&repository, partition, &log, &mut rng).await?;
@@ -176,19 +176,19 @@ impl Restored {
     fn check(
         &self,
         expectation: &Expectation,
-        keyed: &[(i64, KeyedView)],
+        compacted_samples: &[(i64, KeyedView)],
         ledger: &Ledger,
         checker: &Checker,
     ) -> Result<(), Violation> {
-        for (id, (log, all)) in self
+        for (id, (log, log_batches)) in self
             .logs
             .iter()
             .filter(|(id, _)| &*id.0 != OFFSETS_TOPIC && !checker.is_partition_exempt(&id.0, id.1))
         {
             // Exclude the transaction markers added by the restore, which have the restore point's timestamp.
             let original: Vec<_> =
-                all.iter().filter(|batch| batch.header.max_timestamp != self.id.time.0).collect();
-            let end = log.end_offset().0 - i64::try_from(all.len() - original.len()).unwrap();
+                log_batches.iter().filter(|batch| batch.header.max_timestamp != self.id.time.0).collect();
+            let end = log.end_offset().0 - i64::try_from(log_batches.len() - original.len()).unwrap();
             checker.check_restored(id, log.start_offset().0..end, &original)?;
 
             let expected = expectation.ends.get(id).copied().filter(|_| self.is_complete).unwrap_or(0);
@@ -206,38 +206,41 @@ impl Restored {
             return Ok(());
         }
 
-        self.check_keyed(&keyed[expectation.first_view..])?;
+        self.check_keyed(&compacted_samples[expectation.first_view..])?;
         if are_transactions_exempt(checker) { Ok(()) } else { self.check_transactions(expectation, ledger) }
     }
 
     /// Checks the compacted topic against its leader. The backup may have extra keys, because a replica that
     /// is compacted and then truncated loses keys.
     fn check_keyed(&self, views: &[(i64, KeyedView)]) -> Result<(), Violation> {
-        let Some((log, all)) = self.logs.get(&(KEYED.into(), 0)) else { return Ok(()) };
+        let Some((log, log_batches)) = self.logs.get(&(KEYED.into(), 0)) else { return Ok(()) };
         let end = log.end_offset().0;
-        let own = view(all);
+        let restored = view(log_batches);
         let views: Vec<_> = views.iter().filter(|(at, _)| *at == end).map(|(_, view)| view).collect();
-        let matches = views.iter().any(|view| view.iter().all(|(key, record)| own.get(key) == Some(record)));
-        ensure(matches, || format!("{KEYED} has {own:?} at {end}, its leader had {views:?}"))
+        let matches =
+            views.iter().any(|view| view.iter().all(|(key, record)| restored.get(key) == Some(record)));
+        ensure(matches, || format!("{KEYED} has {restored:?} at {end}, its leader had {views:?}"))
     }
 
     fn check_transactions(&self, expectation: &Expectation, ledger: &Ledger) -> Result<(), Violation> {
         let mut visible = BTreeMap::<_, Vec<i64>>::new();
-        for (index, (log, all)) in
+        for (index, (log, log_batches)) in
             (0..ATOMIC_PARTITIONS).filter_map(|index| Some((index, self.logs.get(&(ATOMIC.into(), index))?)))
         {
             let aborted = log.aborted_transactions(log.start_offset(), log.end_offset()).unwrap();
-            for (at, batch) in all
+            for (at, batch) in log_batches
                 .iter()
                 .enumerate()
                 .filter(|(_, batch)| !batch.header.is_control() && batch.header.record_count > 0)
             {
                 let producer = batch.header.producer_id;
                 let offset = batch.header.base_offset;
-                let ends = all[at..]
+                let has_marker = log_batches[at..]
                     .iter()
                     .any(|later| later.header.is_control() && later.header.producer_id == producer);
-                ensure(ends, || format!("the transaction at {offset} of {ATOMIC}-{index} has no marker"))?;
+                ensure(has_marker, || {
+                    format!("the transaction at {offset} of {ATOMIC}-{index} has no marker")
+                })?;
 
                 if !aborted.iter().any(|txn| {
                     txn.producer_id == producer && (txn.first_offset.0..txn.last_offset.0).contains(&offset)
@@ -249,17 +252,17 @@ impl Restored {
         }
 
         for (group, expected) in ledger.check_prefix(&visible, &expectation.transactions)? {
-            let found =
+            let actual =
                 self.offsets.iter().find(|commit| *commit.group == *group).map(|commit| commit.offset);
-            ensure(found == expected, || format!("{group} has the offset {found:?}, not {expected:?}"))?;
+            ensure(actual == expected, || format!("{group} has the offset {actual:?}, not {expected:?}"))?;
         }
         Ok(())
     }
 }
 
-fn view(all: &[Batch]) -> KeyedView {
+fn view(log_batches: &[Batch]) -> KeyedView {
     let mut view = KeyedView::new();
-    for batch in all {
+    for batch in log_batches {
         let records = batch.records().unwrap().map(Result::unwrap);
         view.extend(records.map(|record| (record.key, (record.offset, batch.header.partition_leader_epoch))));
     }
@@ -270,17 +273,17 @@ fn view(all: &[Batch]) -> KeyedView {
 /// backup. The map is empty if the disk has failed.
 pub(super) fn view_of_leader(partition: &Partition) -> Option<(i64, KeyedView)> {
     let sample = partition.backup_sample()?;
-    let mut all = Vec::<Batch>::new();
+    let mut log_batches = Vec::<Batch>::new();
     loop {
-        let next = all.last().map_or(sample.start, |batch| Offset(batch.header.next_offset()));
+        let next = log_batches.last().map_or(sample.start, |batch| Offset(batch.header.next_offset()));
         match partition
             .read(next, 1 << 20, Isolation::ReadUncommitted, true)
             .ok()
             .and_then(|read| read.records.read().ok())
         {
             None => return Some((sample.end.0, KeyedView::new())),
-            Some(records) if records.is_empty() => return Some((sample.end.0, view(&all))),
-            Some(records) => all.extend(batches(&records).map(Result::unwrap)),
+            Some(records) if records.is_empty() => return Some((sample.end.0, view(&log_batches))),
+            Some(records) => log_batches.extend(batches(&records).map(Result::unwrap)),
         }
     }
 }

@@ -60,19 +60,19 @@ pub(super) async fn check_faulty_downloads(
     }
 
     let log = replica.restore().await?;
-    let found = if replica.chunk_bytes.is_some() { replica.tiered_outcomes() } else { local_outcomes(&log) };
+    let actual = if replica.chunk_bytes.is_some() { replica.tiered_outcomes() } else { local_outcomes(&log) };
     let expected = local_outcomes(intact);
-    if found == expected {
+    if actual == expected {
         return Ok(());
     }
 
-    let first = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
+    let first = actual.iter().zip(&expected).take_while(|(actual, expected)| actual == expected).count();
     let describe =
         |(bytes, is_aborted): &(Bytes, bool)| (batches(bytes).next().unwrap().unwrap().header, *is_aborted);
     Err(BackupError::Damaged(format!(
         "an interrupted download (chunks of {:?} bytes) has {:?} instead of {:?}",
         replica.chunk_bytes,
-        found.get(first).map(describe),
+        actual.get(first).map(describe),
         expected.get(first).map(describe)
     )))
 }
@@ -81,8 +81,8 @@ impl FaultyReplica<'_> {
     fn open(&self) -> Result<Log, BackupError> {
         let config = LogConfig { segment_bytes: self.segment_bytes, ..LogConfig::default() };
         let restored = Some((self.plan.offsets.start, self.plan.offsets.end));
-        let opening = LogOpenOptions { restored, ..LogOpenOptions::default() };
-        Log::open("/restored".into(), config, Arc::new(self.disk.clone()), opening, NOW)
+        let options = LogOpenOptions { restored, ..LogOpenOptions::default() };
+        Log::open("/restored".into(), config, Arc::new(self.disk.clone()), options, NOW)
             .map_err(BackupError::unavailable)
     }
 
@@ -114,8 +114,8 @@ impl FaultyReplica<'_> {
         }
 
         let chunk = self.plan.newest_chunk(&(self.plan.offsets.start..copied_from), max_bytes);
-        let begun = log.begin_staging(&chunk.offsets, &chunk.open_transactions, NOW);
-        let mut prefix = begun.map_err(BackupError::unavailable)?;
+        let staging = log.begin_staging(&chunk.offsets, &chunk.open_transactions, NOW);
+        let mut prefix = staging.map_err(BackupError::unavailable)?;
         self.fill(&mut prefix).await?;
 
         let mut staged = prefix.into_staged().map_err(BackupError::unavailable)?;
@@ -132,8 +132,8 @@ impl FaultyReplica<'_> {
     }
 
     async fn fill(&self, prefix: &mut RestoredPrefix) -> Result<(), BackupError> {
-        let wanted = [(self.plan, prefix.remaining())];
-        download(self.repository, &wanted, prefix).await?.into_iter().collect()
+        let ranges = [(self.plan, prefix.remaining())];
+        download(self.repository, &ranges, prefix).await?.into_iter().collect()
     }
 
     fn tiered_outcomes(&self) -> Vec<(Bytes, bool)> {
@@ -149,7 +149,7 @@ fn local_outcomes(log: &Log) -> Vec<(Bytes, bool)> {
 }
 
 /// Each batch, and whether it has aborted records.
-fn outcomes(all: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
+fn outcomes(log_batches: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
     let outcome = |batch: Batch| {
         let header = batch.header;
         let covers = |txn: &AbortedTxn| {
@@ -158,18 +158,18 @@ fn outcomes(all: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
         };
         (batch.bytes, !header.is_control() && aborted.iter().any(covers))
     };
-    all.into_iter().map(outcome).collect()
+    log_batches.into_iter().map(outcome).collect()
 }
 
 pub(super) fn read_all(log: &Log) -> Vec<Batch> {
-    let mut all = Vec::new();
+    let mut log_batches = Vec::new();
     let mut next = log.start_offset();
 
     loop {
         let slice = log.read(next, 1 << 20, log.end_offset(), true).unwrap();
-        all.extend(batches(&slice.records.read().unwrap()).map(Result::unwrap));
+        log_batches.extend(batches(&slice.records.read().unwrap()).map(Result::unwrap));
         if std::mem::replace(&mut next, slice.next_offset) == slice.next_offset {
-            return all;
+            return log_batches;
         }
     }
 }

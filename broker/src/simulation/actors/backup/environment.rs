@@ -54,11 +54,11 @@ impl BackupWorld {
     }
 
     /// Completes pending metadata reads, and returns the queued requests to brokers.
-    pub(super) fn exchange(&self, now: i64, is_faulty: bool, truth: &MetadataImage) -> Vec<Sent> {
+    pub(super) fn exchange(&self, now: i64, faults_enabled: bool, latest_image: &MetadataImage) -> Vec<Sent> {
         let mut state = self.state.lock();
-        (state.now, state.is_faulty) = (now, is_faulty);
+        (state.now, state.is_faulty) = (now, faults_enabled);
         for reader in std::mem::take(&mut state.image_readers) {
-            let mut image = truth.clone();
+            let mut image = latest_image.clone();
             state.entries.iter().for_each(|entry| image.apply(&entry.record()).unwrap());
             drop(reader.send(image));
         }
@@ -112,14 +112,14 @@ impl BackupWorld {
         one_in: usize,
         operation: StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
-        let travel = move || match self.state.lock().is_faulty && self.rng.lock().one_in(one_in) {
+        let maybe_fail = move || match self.state.lock().is_faulty && self.rng.lock().one_in(one_in) {
             true => Err(StoreError { kind: StoreErrorKind::Unavailable, message: "timed out".to_owned() }),
             false => Ok(()),
         };
         Box::pin(async move {
-            travel()?;
+            maybe_fail()?;
             let result = operation.await;
-            travel().and(result)
+            maybe_fail().and(result)
         })
     }
 }

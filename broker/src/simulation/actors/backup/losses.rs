@@ -52,25 +52,25 @@ pub(super) async fn check_damaged_restore(
 
     let mut expected = outcomes(intact, plan.offsets.start);
     expected.retain(|(offset, _)| !replica.lost.iter().any(|range| range.contains(offset)));
-    let found = outcomes(&replica.batches, plan.offsets.start);
+    let actual = outcomes(&replica.batches, plan.offsets.start);
     let is_ordered =
         replica.batches.is_sorted_by(|one, next| one.header.next_offset() <= next.header.base_offset);
-    if found != expected || !is_ordered {
+    if actual != expected || !is_ordered {
         let lost = replica.lost;
-        return Err(BackupError::Damaged(format!("without {lost:?} a log has {found:?}, not {expected:?}")));
+        return Err(BackupError::Damaged(format!("without {lost:?} a log has {actual:?}, not {expected:?}")));
     }
     Ok(true)
 }
 
-fn outcomes(all: &[Batch], start: Offset) -> Vec<BatchOutcome> {
+fn outcomes(log_batches: &[Batch], start: Offset) -> Vec<BatchOutcome> {
     let mut outcomes = Vec::new();
-    for (at, batch) in all.iter().enumerate() {
+    for (at, batch) in log_batches.iter().enumerate() {
         let header = &batch.header;
         if header.is_control() || header.record_count == 0 || header.last_offset() < start.0 {
             continue;
         }
 
-        let later = if header.is_transactional() { &all[at..] } else { &[] };
+        let later = if header.is_transactional() { &log_batches[at..] } else { &[] };
         let mut markers = later
             .iter()
             .filter(|batch| batch.header.is_control() && batch.header.producer_id == header.producer_id);

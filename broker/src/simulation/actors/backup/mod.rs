@@ -62,53 +62,53 @@ pub(super) struct Backups {
 
 type Shared = Rc<RefCell<Backups>>;
 
-pub(super) fn start(wire: &Wire) -> Shared {
-    let world = Arc::new(BackupWorld::new(wire.below(1 << 30).unsigned_abs()));
-    let (taken, checked, committed_ends, keyed, failure, has_caught_up) = Default::default();
+pub(super) fn start(sim: &Wire) -> Shared {
+    let world = Arc::new(BackupWorld::new(sim.below(1 << 30).unsigned_abs()));
+    let (unchecked, checked, committed_ends, compacted_samples, failure, has_caught_up) = Default::default();
     let backups = Rc::new(RefCell::new(Backups {
         world,
-        taken,
+        taken: unchecked,
         checked,
         committed_ends,
-        keyed,
+        keyed: compacted_samples,
         failure,
         has_caught_up,
     }));
 
-    wire.spawn(coordinate(wire.clone(), Rc::clone(&backups), 700));
-    wire.spawn(coordinate(wire.clone(), Rc::clone(&backups), 15_000));
-    (0..PARTITIONS).for_each(|index| wire.spawn(commit_high_watermarks(wire.clone(), index)));
-    if wire.below(3) == 0 {
-        wire.spawn(shift_clocks(wire.clone(), Arc::clone(&backups.borrow().world)));
+    sim.spawn(coordinate(sim.clone(), Rc::clone(&backups), 700));
+    sim.spawn(coordinate(sim.clone(), Rc::clone(&backups), 15_000));
+    (0..PARTITIONS).for_each(|index| sim.spawn(commit_high_watermarks(sim.clone(), index)));
+    if sim.below(3) == 0 {
+        sim.spawn(shift_clocks(sim.clone(), Arc::clone(&backups.borrow().world)));
     }
-    if wire.below(3) == 0 {
-        wire.spawn(lose_packs(wire.clone(), Arc::clone(&backups.borrow().world)));
+    if sim.below(3) == 0 {
+        sim.spawn(lose_packs(sim.clone(), Arc::clone(&backups.borrow().world)));
     }
 
     backups
 }
 
-async fn coordinate(wire: Wire, backups: Shared, pause_ms: usize) {
+async fn coordinate(sim: Wire, backups: Shared, pause_ms: usize) {
     let world = Arc::clone(&backups.borrow().world);
-    let pack_bytes = 500 + wire.below(4_000).unsigned_abs();
+    let pack_bytes = 500 + sim.below(4_000).unsigned_abs();
     let settings =
         BackupSettings { pack_bytes, merge_count: 3, ..BackupSettings::new(INTERVAL_MS, RETENTION_MS) };
     let mut coordinator = BackupCoordinator::new(world.faulty_repository(), settings);
     while !backups.borrow().has_caught_up {
-        wire.sleep(50 + wire.below(pause_ms)).await;
-        let expectation = Expectation::now(&wire, &backups.borrow());
-        let crash = wire.sleep(if wire.fails(12) { wire.below(300) } else { 600_000 });
-        let Either::Left((taken, _)) = select(pin!(coordinator.take_point(&*world)), pin!(crash)).await
+        sim.sleep(50 + sim.below(pause_ms)).await;
+        let expectation = Expectation::now(&sim, &backups.borrow());
+        let crash = sim.sleep(if sim.fails(12) { sim.below(300) } else { 600_000 });
+        let Either::Left((point, _)) = select(pin!(coordinator.take_point(&*world)), pin!(crash)).await
         else {
             continue;
         };
-        let taken = taken.inspect_err(|error| backups.borrow_mut().record_error(error));
-        let Ok(taken) = taken else { continue };
-        tracing::info!(at = wire.0.now.get(), ?taken.id, ?taken.problem, "a point is published");
-        backups.borrow_mut().taken.push((taken.id, expectation));
+        let point = point.inspect_err(|error| backups.borrow_mut().record_error(error));
+        let Ok(point) = point else { continue };
+        tracing::info!(at = sim.0.now.get(), taken.id = ?point.id, taken.problem = ?point.problem, "a point is published");
+        backups.borrow_mut().taken.push((point.id, expectation));
 
-        if let Some(collection) = taken.collection {
-            wire.spawn(collect_garbage(wire.clone(), Rc::clone(&backups), collection));
+        if let Some(collection) = point.collection {
+            sim.spawn(collect_garbage(sim.clone(), Rc::clone(&backups), collection));
         }
         if let Some(audit) = coordinator.next_audit() {
             match audit.run().await {
@@ -121,33 +121,33 @@ async fn coordinate(wire: Wire, backups: Shared, pause_ms: usize) {
 
 /// Runs a garbage collection, interleaved with new restore points and other collections. It may crash after
 /// any step.
-async fn collect_garbage(wire: Wire, backups: Shared, mut collection: Collection) {
-    wire.sleep(wire.below(2_000)).await;
-    while !collection.is_finished() && !wire.fails(100) {
+async fn collect_garbage(sim: Wire, backups: Shared, mut collection: Collection) {
+    sim.sleep(sim.below(2_000)).await;
+    while !collection.is_finished() && !sim.fails(100) {
         collection.step().await.unwrap_or_else(|error| backups.borrow_mut().record_error(&error));
-        wire.sleep(wire.below(30)).await;
+        sim.sleep(sim.below(30)).await;
     }
 }
 
-async fn shift_clocks(wire: Wire, world: Arc<BackupWorld>) {
-    while wire.0.is_faulty.get() {
-        world.set_clock_error((wire.below(3) - 1) * DAY_MS, wire.below(2) == 0);
-        wire.sleep(500 + wire.below(8_000)).await;
+async fn shift_clocks(sim: Wire, world: Arc<BackupWorld>) {
+    while sim.0.is_faulty.get() {
+        world.set_clock_error((sim.below(3) - 1) * DAY_MS, sim.below(2) == 0);
+        sim.sleep(500 + sim.below(8_000)).await;
     }
     world.set_clock_error(0, true);
 }
 
-async fn lose_packs(wire: Wire, world: Arc<BackupWorld>) {
-    while wire.0.is_faulty.get() {
-        world.lose_pack(usize::try_from(wire.below(100)).unwrap());
-        wire.sleep(500 + wire.below(8_000)).await;
+async fn lose_packs(sim: Wire, world: Arc<BackupWorld>) {
+    while sim.0.is_faulty.get() {
+        world.lose_pack(usize::try_from(sim.below(100)).unwrap());
+        sim.sleep(500 + sim.below(8_000)).await;
     }
 }
 
-async fn commit_high_watermarks(wire: Wire, partition: i32) {
+async fn commit_high_watermarks(sim: Wire, partition: i32) {
     let mut committed = 0;
-    while wire.0.is_faulty.get() {
-        wire.sleep(10 + wire.below(40)).await;
+    while sim.0.is_faulty.get() {
+        sim.sleep(10 + sim.below(40)).await;
         let read = move |broker: &mut Broker, _| {
             ready(
                 broker
@@ -157,7 +157,7 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
                     .ok_or(ErrorCode::NotLeaderOrFollower),
             )
         };
-        let offset = wire.call(To::Leader(TOPIC.into(), partition), false, read).await.unwrap_or(0);
+        let offset = sim.call(To::Leader(TOPIC.into(), partition), false, read).await.unwrap_or(0);
 
         if offset > committed {
             let topic = TOPIC.into();
@@ -178,7 +178,7 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
                     metadata,
                 }],
             };
-            drop(wire.run_on_coordinator(|shard, context| shard.commit(commit, context)).await);
+            drop(sim.run_on_coordinator(|shard, context| shard.commit(commit, context)).await);
             committed = offset;
         }
     }
@@ -201,8 +201,9 @@ fn handle(
 ) -> LocalBoxFuture<'static, DescribeClusterResponse> {
     let partitions = Arc::clone(&broker.partitions);
     let image = Arc::clone(&broker.image);
-    if let (BackupRequest::Sample(SampleScope::Data), Some(keyed)) = (&request, partitions.find(KEYED, 0)) {
-        backups.borrow_mut().keyed.extend(checks::view_of_leader(&keyed));
+    if let (BackupRequest::Sample(SampleScope::Data), Some(compacted)) = (&request, partitions.find(KEYED, 0))
+    {
+        backups.borrow_mut().keyed.extend(checks::view_of_leader(&compacted));
     }
 
     let logs =
@@ -221,7 +222,7 @@ fn handle(
             BackupRequest::Release(ReleaseRequest { nonce }) => {
                 ReleaseRequest::respond(&Ok(leader::release(&transactions, nonce).await))
             }
-            BackupRequest::Epochs(wanted) => EpochsRequest::respond(&Ok(logs.epochs(&wanted.0))),
+            BackupRequest::Epochs(query) => EpochsRequest::respond(&Ok(logs.epochs(&query.0))),
             BackupRequest::Upload(request) => {
                 UploadRequest::respond(&upload(&repository, &logs, request).await)
             }
@@ -237,18 +238,18 @@ fn handle(
 impl World {
     /// Updates the backup coordinators' clock and metadata, delivers their requests, and checks new restore
     /// points.
-    pub(super) fn serve_backups(&mut self, wire: &Wire) -> Result<(), Violation> {
+    pub(super) fn serve_backups(&mut self, sim: &Wire) -> Result<(), Violation> {
         let Some(shared) = self.client.actors.backups.clone() else { return Ok(()) };
         let mut backups = shared.borrow_mut();
         backups.committed_ends = self.checker.committed_ends();
 
         for (id, request, reply) in backups.world.exchange(self.now, self.faulty, &self.checker.latest_image)
         {
-            let own = wire.clone();
+            let task_sim = sim.clone();
             let shared = Rc::clone(&shared);
-            wire.spawn(async move {
-                own.sleep(own.below(if own.fails(25) { 600 } else { 40 })).await;
-                let response = own
+            sim.spawn(async move {
+                task_sim.sleep(task_sim.below(if task_sim.fails(25) { 600 } else { 40 })).await;
+                let response = task_sim
                     .call(To::Broker(id), false, move |broker, _| handle(broker, &shared, request).map(Ok));
                 drop(reply.send(response.await.map_err(BackupError::unavailable)));
             });
@@ -256,7 +257,7 @@ impl World {
 
         backups.failure.take().map_or(Ok(()), |failure| Err(format!("the backup fails: {failure}")))?;
         for (id, expectation) in std::mem::take(&mut backups.taken) {
-            backups.check_up_to(id, &expectation, &wire.0.ledger.borrow(), &mut self.checker)?;
+            backups.check_up_to(id, &expectation, &sim.0.ledger.borrow(), &mut self.checker)?;
         }
         Ok(())
     }
@@ -264,14 +265,14 @@ impl World {
     /// Returns the reason why the backup has not caught up since fault injection stopped, if any.
     pub(in crate::simulation) fn backup_unconverged(&self) -> Option<String> {
         let backups = self.client.actors.backups.as_ref()?.borrow();
-        let is_led = self
+        let all_have_leaders = self
             .checker
             .latest_image
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.values())
             .all(|partition| partition.leader >= 0);
-        (is_led && !backups.has_caught_up)
+        (all_have_leaders && !backups.has_caught_up)
             .then(|| "the backup has no complete point with all its packs since the faults".to_owned())
     }
 }

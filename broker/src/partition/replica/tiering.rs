@@ -83,7 +83,7 @@ pub struct RemoteFetch {
     pub min_one: bool,
     /// Whether the reader needs the aborted transactions.
     pub reads_committed: bool,
-    /// The log's truncation counter, [`Log::generation`], at the time of the fetch.
+    /// [`Log::generation`], which changes when the log is truncated or replaced, or tiering is toggled.
     pub generation: u64,
 }
 

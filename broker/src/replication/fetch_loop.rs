@@ -38,7 +38,7 @@ pub(crate) struct FetcherInbox {
 }
 
 impl FetcherInbox {
-    /// Queues adding or updating a partition, or removing it if `followed` is `None`.
+    /// Queues adding or updating a partition, or removing it if `assignment` is `None`.
     pub(super) fn push(&self, key: FollowedKey, followed: Option<FollowerAssignment>) {
         self.changes.lock().push((key, followed));
         self.changed.notify_one();

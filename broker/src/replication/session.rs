@@ -125,7 +125,7 @@ mod tests {
         FetchParams { leader_epoch: 3, position }
     }
 
-    /// Of partitions 0 to 2, only these are fetched.
+    /// The changes for partitions 0 to 2, given the index and offset of each partition to fetch.
     fn wanted(all: &[(i32, i64)]) -> [(FollowedKey, Option<FetchParams>); 3] {
         [0, 1, 2]
             .map(|index| (key(index), all.iter().find(|entry| entry.0 == index).map(|entry| params(entry.1))))

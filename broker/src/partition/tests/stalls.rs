@@ -89,7 +89,8 @@ fn the_batches_behind_a_rejected_one_wait_for_its_retry() {
     }
 }
 
-/// The result for an acks=1 batch that waits for a handover when `event` happens.
+/// The result for an acks=1 batch after `event`. Its acknowledgment was delayed by a pending handover: the
+/// controller may have elected another leader because of a disk stall.
 fn withheld_until(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Option<Result<(), ErrorCode>> {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);

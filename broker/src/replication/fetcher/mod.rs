@@ -25,7 +25,7 @@ use crate::partition::{FollowerPosition, LeaderBounds, TopicPartition};
 /// learned of its election. It doubles with each failure, and starts low because producers wait for
 /// followers.
 const INITIAL_BACKOFF_MS: i64 = 10;
-/// How often a follower checks whether its bootstrap from tiered storage is done, before the pause doubles.
+/// The number of checks for a finished bootstrap from tiered storage after which their backoff doubles.
 const BOOTSTRAP_CHECKS: u32 = 12;
 /// Caps the exponential backoff at about eleven minutes.
 const MAX_BACKOFF_DOUBLINGS: u32 = 16;

@@ -305,7 +305,7 @@ impl World {
         }
     }
 
-    /// Runs one step of one of a broker's fetchers. With `losses`, messages may be dropped.
+    /// Runs one step of one of a broker's fetchers.
     fn fetch(&mut self, id: i32, losses: bool) {
         let lost = losses && self.rng.one_in(12);
         let now = self.now();

@@ -139,11 +139,11 @@ mod tests {
         Arc::new(image)
     }
 
-    fn connections(newest: &Arc<Mutex<Arc<MetadataImage>>>) -> Connections {
-        let newest = Arc::clone(newest);
+    fn connections(current_image: &Arc<Mutex<Arc<MetadataImage>>>) -> Connections {
+        let current_image = Arc::clone(current_image);
         let timeout = Duration::from_secs(10);
         Connections::new(
-            Arc::new(move || newest.lock().clone()),
+            Arc::new(move || current_image.lock().clone()),
             "INTERNAL".into(),
             "broker-2".into(),
             timeout,
@@ -165,13 +165,13 @@ mod tests {
     async fn reuses_a_connection_until_it_fails_then_uses_the_current_address() {
         let first = flaky_broker().await;
         let second = flaky_broker().await;
-        let newest = Arc::new(Mutex::new(image(&first.0)));
-        let mut peer = connections(&newest).peer(1);
+        let current_image = Arc::new(Mutex::new(image(&first.0)));
+        let mut peer = connections(&current_image).peer(1);
 
         let mut succeeded = Vec::new();
         for _ in 0..3 {
             succeeded.push(peer.call(|_| MetadataRequest::default()).await.is_ok());
-            *newest.lock() = image(&second.0);
+            *current_image.lock() = image(&second.0);
         }
         assert_eq!(succeeded, [true, true, false]);
         assert_eq!((first.1.load(Ordering::SeqCst), second.1.load(Ordering::SeqCst)), (1, 0));
@@ -190,7 +190,7 @@ mod tests {
             MetadataRequest::default()
         };
 
-        peer.call(request).await.expect("answered");
+        peer.call(request).await.expect("a response");
         assert_eq!(negotiated, Some(4));
     }
 
@@ -211,9 +211,9 @@ mod tests {
         let short = [("replica.socket.timeout.ms", "50"), ("replica.fetch.wait.max.ms", "50")];
         for (overrides, times_out) in [(&short[..], true), (&[], false)] {
             let deadline = Config::from_overrides(overrides).expect("valid").replication.socket_timeout;
-            let newest = image(&address);
+            let current_image = image(&address);
             let connections = Connections::new(
-                Arc::new(move || Arc::clone(&newest)),
+                Arc::new(move || Arc::clone(&current_image)),
                 "INTERNAL".into(),
                 "2".into(),
                 deadline,

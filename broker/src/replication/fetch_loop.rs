@@ -39,8 +39,8 @@ pub(crate) struct FetcherInbox {
 
 impl FetcherInbox {
     /// Queues adding or updating a partition, or removing it if `assignment` is `None`.
-    pub(super) fn push(&self, key: FollowedKey, followed: Option<FollowerAssignment>) {
-        self.changes.lock().push((key, followed));
+    pub(super) fn push(&self, key: FollowedKey, assignment: Option<FollowerAssignment>) {
+        self.changes.lock().push((key, assignment));
         self.changed.notify_one();
     }
 
@@ -50,7 +50,7 @@ impl FetcherInbox {
     }
 
     fn has_additions(&self) -> bool {
-        self.changes.lock().iter().any(|(_, followed)| followed.is_some())
+        self.changes.lock().iter().any(|(_, assignment)| assignment.is_some())
     }
 }
 
@@ -189,10 +189,10 @@ impl FetchLoop {
     /// Handles the result of [`FetchAction::Work`] or [`FetchAction::Background`].
     pub(crate) fn on_work_done(&mut self, positions: FetchPositions, now: Millis) {
         match positions {
-            FetchPositions::Found(found) => {
-                for (key, found) in found {
-                    match found {
-                        Some((followed, position)) => self.fetcher.follow(key, followed, position),
+            FetchPositions::Found(lookups) => {
+                for (key, lookup) in lookups {
+                    match lookup {
+                        Some((assignment, position)) => self.fetcher.follow(key, assignment, position),
                         None => self.fetcher.forget(&key),
                     }
                 }
@@ -201,16 +201,16 @@ impl FetchLoop {
                 self.resume(reached, now);
                 self.slow_work.add(deferred, now);
             }
-            FetchPositions::Finished(reached) => {
-                self.slow_work.finish(reached.iter().map(|(command, _)| command));
-                self.resume(reached, now);
+            FetchPositions::Finished(results) => {
+                self.slow_work.finish(results.iter().map(|(command, _)| command));
+                self.resume(results, now);
                 self.recheck_inbox();
             }
         }
     }
 
-    fn resume(&mut self, reached: Vec<(LogCommand, Option<FollowerPosition>)>, now: Millis) {
-        for (command, position) in reached {
+    fn resume(&mut self, results: Vec<(LogCommand, Option<FollowerPosition>)>, now: Millis) {
+        for (command, position) in results {
             self.fetcher.complete_command(&command, position, now);
         }
     }

@@ -52,16 +52,16 @@ impl LogWork {
     }
 
     pub(crate) fn run(self, partitions: &ReplicaManager, now: TimestampMs) -> FetchPositions {
-        let position = |key, followed: FollowerAssignment| {
-            let position = find(partitions, &key, &followed.name)?.follower_position(now).ok()?;
-            Some((followed, position))
+        let position = |key, assignment: FollowerAssignment| {
+            let position = find(partitions, &key, &assignment.name)?.follower_position(now).ok()?;
+            Some((assignment, position))
         };
-        let found = |(key, followed): (_, Option<_>)| {
+        let look_up = |(key, followed): (_, Option<_>)| {
             (key, followed.and_then(|assignment| position(key, assignment)))
         };
 
         match self {
-            Self::Find(changes) => FetchPositions::Found(changes.into_iter().map(found).collect()),
+            Self::Find(changes) => FetchPositions::Found(changes.into_iter().map(look_up).collect()),
             Self::Apply(commands) => append_quickly(partitions, commands, now),
             Self::Slow(commands) => FetchPositions::Finished(execute_commands(partitions, commands, now)),
         }
@@ -123,7 +123,7 @@ pub fn execute_commands(
     for command in commands {
         let partition = find(partitions, &command.key, &command.name);
         needs_checkpoint |= !matches!(command.action, LogAction::Append { .. });
-        let done =
+        let updated_partition =
             partition.filter(|partition| match execute_command(partitions, partition, &command, now) {
                 Ok(()) => true,
                 Err(error) => {
@@ -133,7 +133,7 @@ pub fn execute_commands(
                     matches!(error, FollowError::Moved { .. })
                 }
             });
-        outcomes.push((command, done));
+        outcomes.push((command, updated_partition));
     }
 
     let affected = outcomes.iter().filter_map(|(command, _)| find(partitions, &command.key, &command.name));

@@ -59,7 +59,7 @@ impl IsrProposer {
     /// Delivers the final outcomes, and schedules a retry for the other proposals.
     pub(crate) fn handle_response(&mut self, result: Result<AlterPartitionResponse, PeerError>, now: Millis) {
         let proposals = std::mem::take(&mut self.in_flight);
-        let answers = match result {
+        let outcomes = match result {
             Ok(response) => parse_outcomes(&response, proposals),
             Err(error) => {
                 debug!(%error, "failed to send ISR changes to the controller");
@@ -67,9 +67,9 @@ impl IsrProposer {
             }
         };
 
-        let (retries, decided): (Vec<_>, Vec<_>) =
-            answers.into_iter().partition(|(_, outcome)| *outcome == ProposalOutcome::Retry);
-        deliver_outcomes(decided);
+        let (retries, final_outcomes): (Vec<_>, Vec<_>) =
+            outcomes.into_iter().partition(|(_, outcome)| *outcome == ProposalOutcome::Retry);
+        deliver_outcomes(final_outcomes);
         self.retry = (!retries.is_empty()).then_some((now.plus(RETRY_BACKOFF_MS), retries));
     }
 

@@ -35,7 +35,7 @@ fn readers_do_not_wait_for_a_locked_log() {
 }
 
 #[test]
-fn a_quick_append_leaves_a_locked_log_and_a_roll_to_the_queue() {
+fn a_nonblocking_append_fails_if_the_log_is_locked_or_must_roll() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     let would_block =
@@ -107,7 +107,7 @@ fn withheld_until(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Option<R
 }
 
 #[test]
-fn a_pending_handover_withholds_acknowledgments_until_its_outcome_is_known() {
+fn a_pending_handover_delays_acks_until_the_leader_is_known() {
     assert_eq!(withheld_until(|_, partition| partition.notify_changed()), None);
 
     for (leader, expected) in [(NODE, Ok(())), (2, Err(ErrorCode::NotLeaderOrFollower))] {
@@ -120,7 +120,7 @@ fn a_pending_handover_withholds_acknowledgments_until_its_outcome_is_known() {
 }
 
 #[test]
-fn a_pending_handover_does_not_withhold_what_no_successor_can_lose() {
+fn a_pending_handover_does_not_delay_acks_for_committed_batches_or_an_isr_of_one() {
     let alone = PartitionChangeRecord { isr: Some(vec![NODE]), ..Default::default() };
     let without_successor = withheld_until(|fixture, partition| {
         fixture.change(alone);

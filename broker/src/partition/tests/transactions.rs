@@ -85,7 +85,11 @@ fn in_version_2_the_next_transaction_is_verified_while_the_marker_is_in_flight()
     assert_eq!(write(&partition, 1, 0, next), ErrorCode::None);
 
     let again = partition.append_marker(abort(1, 2), NOW);
-    assert_eq!(again.unwrap_err().code(), ErrorCode::InvalidProducerEpoch, "it would end the next one");
+    assert_eq!(
+        again.unwrap_err().code(),
+        ErrorCode::InvalidProducerEpoch,
+        "it would abort the next transaction"
+    );
     let former = partition.append_marker(Marker { coordinator_epoch: 2, ..abort(2, 2) }, NOW);
     assert_eq!(former.unwrap_err().code(), ErrorCode::TransactionCoordinatorFenced);
     assert_eq!((partition.last_stable_offset(), aborted(&partition)), (Offset(2), vec![(0, 1)]));
@@ -120,7 +124,7 @@ fn a_coordinator_writes_into_transactions_without_sequences() {
 }
 
 #[test]
-fn a_guard_outlives_a_new_epoch_but_not_another_leader() {
+fn a_guard_survives_an_epoch_bump_but_not_a_leader_change() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = replicated(&mut fixture);
     let before = guard(&partition, 0, 0, false);
@@ -136,7 +140,7 @@ fn a_guard_outlives_a_new_epoch_but_not_another_leader() {
 }
 
 #[test]
-fn a_guard_does_not_outlive_a_leader_that_this_broker_never_saw() {
+fn a_skipped_leader_epoch_invalidates_a_guard() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = replicated(&mut fixture);
     let before = guard(&partition, 0, 0, false);

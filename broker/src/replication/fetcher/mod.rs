@@ -45,9 +45,9 @@ impl FollowerAssignment {
     pub fn for_broker(node_id: i32, topic: &Str, index: i32, state: &PartitionImage) -> Option<(i32, Self)> {
         let has_other_leader = state.leader >= 0 && state.leader != node_id;
         let follows = has_other_leader && state.replicas.contains(&node_id);
-        let followed =
+        let assignment =
             || Self { name: TopicPartition::new(topic.clone(), index), leader_epoch: state.leader_epoch };
-        follows.then(|| (state.leader, followed()))
+        follows.then(|| (state.leader, assignment()))
     }
 }
 
@@ -179,8 +179,8 @@ impl Fetcher {
     }
 
     /// Starts fetching a partition from `position`, or updates its leader epoch.
-    pub fn follow(&mut self, key: FollowedKey, followed: FollowerAssignment, position: FollowerPosition) {
-        self.partitions.insert(key, FollowedPartition::new(followed, position));
+    pub fn follow(&mut self, key: FollowedKey, assignment: FollowerAssignment, position: FollowerPosition) {
+        self.partitions.insert(key, FollowedPartition::new(assignment, position));
         self.dirty.insert(key);
     }
 
@@ -213,12 +213,14 @@ impl Fetcher {
             return FetcherStep::Wait(Some(self.backoff_until));
         }
 
-        let mut wake = self.is_throttling.then(|| now.plus(self.settings.backoff_ms));
+        let mut wake_at = self.is_throttling.then(|| now.plus(self.settings.backoff_ms));
         for key in &self.dirty {
             let Some(progress) = self.partitions.get_mut(key) else { continue };
             match progress.state {
                 FetchState::Backoff(until) if until <= now => progress.state = FetchState::Fetching,
-                FetchState::Backoff(until) => wake = Some(wake.map_or(until, |wake| wake.min(until))),
+                FetchState::Backoff(until) => {
+                    wake_at = Some(wake_at.map_or(until, |wake_at| wake_at.min(until)))
+                }
                 _ => {}
             }
         }
@@ -231,11 +233,11 @@ impl Fetcher {
         }
 
         if dirty().filter(|partition| partition.next_params().is_none()).count() == self.partitions.len() {
-            return FetcherStep::Wait(wake);
+            return FetcherStep::Wait(wake_at);
         }
 
         // Shorten the long poll so that it ends when the earliest backoff does.
-        let until = wake.map_or(i64::MAX, |wake| wake.since(now));
+        let until = wake_at.map_or(i64::MAX, |wake_at| wake_at.since(now));
         let max_wait_ms = i32::try_from(until)
             .map_or(self.settings.max_wait_ms, |until| until.min(self.settings.max_wait_ms));
 

@@ -199,7 +199,7 @@ fn a_response_discarded_while_leaderless_causes_a_full_fetch() {
 
     fetcher.follow(key(0), followed(0, 4), at(10));
     let next = expect_fetch(fetcher.step(Millis(2)));
-    assert_eq!((next.session_epoch, offsets(&next)), (0, vec![(0, 10), (1, 10)]), "the high watermark, too");
+    assert_eq!((next.session_epoch, offsets(&next)), (0, vec![(0, 10), (1, 10)]), "a full fetch");
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn an_unreachable_leader_causes_exponential_backoff() {
 }
 
 #[test]
-fn a_bootstrap_is_checked_often_at_first_and_then_at_the_backoff() {
+fn polling_for_a_tiered_bootstrap_backs_off_gradually() {
     let mut fetcher = fetcher(1);
     let mut now = Millis(0);
     let mut pauses = Vec::new();

@@ -112,9 +112,9 @@ struct World {
 type Failure = String;
 
 impl World {
-    fn new(seed: u64, broken: Scenario) -> Self {
+    fn new(seed: u64, scenario: Scenario) -> Self {
         let mut rng = Rng::new(seed);
-        let durable = broken == Scenario::CountUnsynced || rng.one_in(2);
+        let durable = scenario == Scenario::CountUnsynced || rng.one_in(2);
 
         let mut controller_image = MetadataImage::empty("cluster".into());
         let topic = TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() };
@@ -143,7 +143,7 @@ impl World {
         };
         let mut world = Self {
             rng,
-            broken,
+            broken: scenario,
             durable,
             now: Arc::new(AtomicI64::new(1000)),
             controller_image,
@@ -306,8 +306,8 @@ impl World {
     }
 
     /// Runs one step of one of a broker's fetchers.
-    fn fetch(&mut self, id: i32, losses: bool) {
-        let lost = losses && self.rng.one_in(12);
+    fn fetch(&mut self, id: i32, drops_messages: bool) {
+        let lost = drops_messages && self.rng.one_in(12);
         let now = self.now();
         let at = self.rng.below(NODES.len());
         let Some(up) = self.node(id).up.as_mut().filter(|up| !up.fetchers.is_empty()) else { return };
@@ -373,7 +373,7 @@ impl World {
     }
 
     /// Delivers a broker's AlterPartition request or its response. Either may be dropped.
-    fn propose(&mut self, id: i32, losses: bool) {
+    fn propose(&mut self, id: i32, drops_messages: bool) {
         let now = self.now();
         let Some(up) = self.node(id).up.as_mut() else { return };
         if let Some(result) = up.alter_response.take() {
@@ -381,8 +381,8 @@ impl World {
         }
 
         let Some(request) = up.proposer.next_request(up.broker_epoch, now) else { return };
-        let request_lost = losses && self.rng.one_in(6);
-        let response_lost = losses && self.rng.one_in(6);
+        let request_lost = drops_messages && self.rng.one_in(6);
+        let response_lost = drops_messages && self.rng.one_in(6);
         let response = (!request_lost).then(|| self.alter_partition(&request(3))).filter(|_| !response_lost);
         self.node(id).up.as_mut().unwrap().alter_response = Some(response.ok_or_else(no_response));
     }
@@ -608,19 +608,19 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
 }
 
 /// The number of schedules needed to detect an injected bug.
-fn schedules_to_detect(broken: Scenario) -> u64 {
+fn schedules_to_detect(scenario: Scenario) -> u64 {
     for seed in 0..1000 {
-        if let Err(failure) = World::new(seed, broken).run() {
-            println!("{broken:?}: seed {seed}: {failure}");
+        if let Err(failure) = World::new(seed, scenario).run() {
+            println!("{scenario:?}: seed {seed}: {failure}");
             return seed + 1;
         }
     }
-    panic!("{broken:?} is not found within 1000 schedules");
+    panic!("{scenario:?} is not found within 1000 schedules");
 }
 
 #[test]
 fn injected_bugs_are_detected() {
-    for broken in [Scenario::AckUnreplicated, Scenario::NoTruncation, Scenario::CountUnsynced] {
-        println!("{broken:?}: {} schedules", schedules_to_detect(broken));
+    for scenario in [Scenario::AckUnreplicated, Scenario::NoTruncation, Scenario::CountUnsynced] {
+        println!("{scenario:?}: {} schedules", schedules_to_detect(scenario));
     }
 }

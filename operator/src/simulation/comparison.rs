@@ -1,4 +1,5 @@
-//! Histories that also run on kind, to keep the models honest.
+//! Test scenarios ("histories") that also run on a kind cluster, to validate the simulation against
+//! Kubernetes.
 //!
 //! `tests/simulated-histories.json` records what the user does in each step, and how the objects change in
 //! the simulation. `tests/e2e/test_simulated_histories.py` repeats the steps on kind and expects the same.
@@ -72,7 +73,8 @@ impl Recorder {
             "gone": &before - &after, "new": &after - &before})
     }
 
-    /// One line with the facts that do not depend on the platform. The test on kind has the same function.
+    /// A one-line summary of the object's platform-independent attributes. The e2e test has the same
+    /// function.
     fn describe(&mut self, object: &Object) -> String {
         let uids = self.uids.entry(object.key.clone()).or_default();
         uids.insert(object.uid().to_owned());

@@ -15,7 +15,8 @@ use ottla_client::admin::Identity;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::json;
 
-/// Where a restarted operator learns about the cluster. Usually both apply, and one hides a bug in the other.
+/// Where a restarted operator reads the cluster's ID and security mode. They are tested separately, because
+/// either source can mask a bug in the other.
 #[derive(Clone, Copy, Debug)]
 enum Source {
     /// The status has no cluster ID.

@@ -79,7 +79,7 @@ impl World {
     }
 
     fn control_set(&mut self, set: &Object) {
-        // The StatefulSet of a cluster to adopt has its own model.
+        // The StatefulSet of a Bitnami cluster is simulated in `adoption::source`.
         if set["spec"]["template"].is_null() {
             return;
         }

@@ -14,7 +14,8 @@ use ottla_api::names;
 
 /// How long convergence may take, in seconds.
 const CONVERGENCE_TIMEOUT: u64 = 900;
-/// With a backup, the status gets the newest point every five minutes. This is less than half of that.
+/// With a backup, the operator writes the newest restore point to the status every five minutes, so the
+/// required idle time is less than half of that.
 const BACKUP_SILENCE_SECONDS: u64 = 130;
 
 impl Player {
@@ -41,14 +42,15 @@ impl Player {
             .map_err(|reason| format!("5: after {CONVERGENCE_TIMEOUT} s, {reason}"))
     }
 
-    /// Lets the operator accept the wanted spec, then replaces it by an invalid one with other settings.
+    /// Lets the operator accept the desired spec, then replaces it with an invalid one that has other
+    /// settings.
     pub fn reject_next_spec(&mut self) -> Verdict {
         self.apply();
         self.harness.run_until(CONVERGENCE_TIMEOUT, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let generation = cluster["metadata"]["generation"].to_string();
             let record = world.store.get(&key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER)));
-            // A restored record can have the same generation.
+            // A restored ConfigMap can have the same generation, so compare the UID too.
             ensure(
                 record.is_some_and(|record| {
                     record["data"]["generation"] == generation && record["data"]["uid"] == cluster.uid()

@@ -1,4 +1,4 @@
-//! Histories of clusters with ephemeral storage.
+//! Scenarios for clusters with ephemeral storage.
 
 use super::{
     api::{CLUSTERS, PODS, SETS, text},
@@ -14,7 +14,8 @@ use std::collections::BTreeSet;
 const DELETE_ALL: [Step; 4] =
     [DeleteOfNode(PODS, 0), DeleteOfNode(PODS, 1), DeleteOfNode(PODS, 2), Wait { seconds: 20 }];
 
-/// Runs a script on a ready, secured cluster. `controllers` are persistent ones in a pool of their own.
+/// Runs a script on a ready, secured cluster. `controllers` is the number of dedicated controllers, which
+/// have persistent storage.
 fn simulate(replicas: usize, controllers: usize, run: impl FnOnce(&mut Player) -> Verdict + Send) {
     let seed = ottla_testkit::seeds::env_number("OTTLA_OPERATOR_SEED").unwrap_or(0);
     script(seed, &History { replicas, is_secured: true, steps: Vec::new() }, |player| {

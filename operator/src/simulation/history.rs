@@ -1,4 +1,4 @@
-//! Histories: what the user does and what goes wrong, generated from a seed.
+//! A history is a test scenario: a sequence of user actions and faults, generated from a seed.
 
 use super::{
     api::{CLUSTERS, CONFIG_MAPS, PODS, SECRETS, SERVICES, SETS, TOPICS, USERS},
@@ -20,6 +20,7 @@ pub enum Step {
     Settle,
     EditStatic,
     EditDynamic,
+    /// Makes the spec invalid, or valid again.
     ToggleTypo,
     /// Sets a value that the CRD of a later release allows, and that this operator cannot parse.
     ToggleUnparsable,
@@ -49,6 +50,7 @@ pub enum Step {
         down_seconds: u64,
     },
     KillProcess(usize),
+    /// Deletes a node's object of this kind.
     DeleteOfNode(&'static str, usize),
     LoseVolume {
         node: usize,

@@ -9,8 +9,8 @@ use crate::fault_injection::Bug;
 /// Seeds that a search may try.
 const SEEDS: u64 = 1000;
 
-/// Plays random histories until one violates an invariant with the `expected` message. To save time, it skips
-/// those that cannot trigger the bug.
+/// Runs random test scenarios (histories) until one violates an invariant with the `expected` message. To
+/// save time, it skips scenarios that cannot trigger the bug.
 fn assert_found(bug: Bug, expected: &str, can_trigger: impl Fn(&History) -> bool) {
     let candidates =
         (0..SEEDS).map(|seed| (seed, History::generate(seed))).filter(|(_, history)| can_trigger(history));

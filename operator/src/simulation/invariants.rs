@@ -1,4 +1,6 @@
-//! Invariants 1 to 4, which hold throughout a history. Each message starts with the invariant's number.
+//! The invariants that hold throughout a test scenario: (1) no data or credentials are lost, (2) restarts are
+//! safe, (3) certificates are renewed and access is revoked, and (4) the status is accurate. Each message
+//! starts with the invariant's number.
 
 use super::{
     api::{Actor, CLAIMS, CLUSTERS, Change, Object, PODS, SECRETS, SETS, USERS, items, text},
@@ -17,17 +19,17 @@ use ottla_quorum::MetadataImage;
 use ottla_wire::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a status may be wrong, or a deleted user keep access, while nothing hinders the operator.
+/// How long a status may be wrong, or a deleted user keep access, while no fault affects the operator.
 const BOUND: Ms = 150_000;
-/// How old the operator's view of a node may be: a restart permit is valid for 30 s.
+/// Maximum age of the operator's view of a node. The controller's approval of a restart is valid for 30 s.
 const VIEW: Ms = 35_000;
 
-/// What the user has asked for, and what the invariants remember.
+/// The user's destructive actions, and the state that the invariant checks keep.
 #[derive(Default)]
 pub struct Ledger {
     pub deleted_topics: BTreeSet<String>,
     pub deleted_users: BTreeSet<String>,
-    /// Tenants' users whose grant or resource was removed.
+    /// Tenant users whose KafkaTenant or KafkaUser was deleted.
     pub revoked_tenant_users: BTreeSet<String>,
     /// Names of PersistentVolumes that a fault destroyed.
     pub lost_volumes: BTreeSet<String>,
@@ -36,9 +38,9 @@ pub struct Ledger {
     pub has_disabled_tiering: bool,
     /// The namespace was lost with its volumes, so clusters with new IDs may start.
     pub has_lost_namespace: bool,
-    /// The bounds of invariants 8 to 10, in a history that has them.
+    /// Expected access, topic ownership and retention (invariants 8 to 10). Set only in combined scenarios.
     pub intent: Option<Intent>,
-    /// Directory IDs of the first voters that were formatted.
+    /// Directory IDs of the initial voters that were formatted.
     pub formatted: BTreeSet<Uuid>,
     /// CA keys and passwords, by Secret.
     pub secrets: BTreeMap<String, String>,
@@ -46,21 +48,21 @@ pub struct Ledger {
     pub certificates: BTreeMap<String, BTreeSet<String>>,
     /// The certificates that users had when they were deleted.
     pub revoked: BTreeSet<String>,
-    /// The ID of the cluster that has replaced one without any volume left.
+    /// The ID of the new cluster that started after all volumes were lost.
     restarted_as: Option<String>,
     checked: usize,
     available_at: Option<Ms>,
-    /// Since when each problem has lasted.
+    /// When each current problem was first seen.
     problems: BTreeMap<String, Ms>,
 }
 
 impl World {
-    /// The Kafka cluster of the history. It has predecessors if all volumes were lost.
+    /// The current Kafka cluster. Earlier ones exist if all volumes were lost.
     pub fn kafka(&self) -> Option<&Kafka> {
         self.ledger.restarted_as.as_ref().map_or(self.clusters.values().next(), |id| self.clusters.get(id))
     }
 
-    /// The first volume is being formatted with this cluster ID.
+    /// Called when the first volume is formatted with this cluster ID.
     pub fn check_new_cluster(&mut self, id: &str) {
         if !self.ledger.has_lost_namespace && self.store.all().any(|object| object.key.kind == CLAIMS) {
             return;
@@ -156,7 +158,7 @@ impl World {
         self.faults.node_lost_at.is_some_and(|at| self.now < at + VIEW)
     }
 
-    /// The operator stops a node.
+    /// Checks that it is safe for the operator to stop a node.
     fn check_stop(&mut self, change: &Change) {
         let id: i32 = text(&change.after["metadata"]["labels"][names::NODE]).parse().unwrap();
         let Some(kafka) =
@@ -192,7 +194,7 @@ impl World {
         }
     }
 
-    /// The operator has sent a request that changes the metadata.
+    /// Checks a metadata change that the operator has requested.
     pub fn check_kafka_change(&mut self, cluster: &str, before: &MetadataImage, are_new_voters: bool) {
         if self.is_empty_successor(cluster) {
             return;
@@ -203,6 +205,7 @@ impl World {
         if tiered(&self.clusters[cluster].image) < tiered(before) && !self.ledger.has_disabled_tiering {
             self.violate("1: the remote records of a topic are deleted".to_owned());
         }
+
         let kafka = &self.clusters[cluster];
         let after = &kafka.image;
         let ledger = &self.ledger;
@@ -214,6 +217,7 @@ impl World {
         let topics = topics
             .filter(|name| !ledger.deleted_topics.contains(&***name))
             .map(|name| format!("1: topic {name} is deleted"));
+
         let users = before
             .security
             .scram
@@ -225,6 +229,7 @@ impl World {
                 !ledger.deleted_users.contains(&***name) && !ledger.revoked_tenant_users.contains(&***name)
             })
             .map(|name| format!("1: the password of {name} is deleted"));
+
         let has_no_majority = are_new_voters
             && !self.has_recent_node_loss()
             && kafka.live_voters().len() <= kafka.voter_count() / 2;
@@ -317,8 +322,8 @@ impl World {
     }
 }
 
-/// What breaks if node `id` stops and only the processes in `remaining` keep running. This shares no logic
-/// with the model's restart permits, so a wrong permit is detected too.
+/// Describes the outage if node `id` stops and only the processes in `remaining` keep running. This shares no
+/// logic with the simulated controller's restart approval, so a wrong approval is detected too.
 fn harm_of_stop(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
     let left = |ids: &[i32]| ids.iter().filter(|id| remaining.contains(id)).count();
     let voters = kafka.live_voters();

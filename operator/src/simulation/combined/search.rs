@@ -1,4 +1,4 @@
-//! The random search, and proof that it finds injected bugs.
+//! Runs random test scenarios ("histories"), and checks that they detect injected bugs.
 
 use super::{
     HistoryFailure, REPLAY,
@@ -11,9 +11,9 @@ use ottla_testkit::seeds;
 
 /// Random histories per run.
 const HISTORIES: u64 = 30;
-/// Shortening plays a history dozens of times, so later failures print only their seed.
+/// Shrinking reruns a history dozens of times, so later failures print only their seed.
 const SHORTENED_FAILURES: usize = 3;
-/// The seeds among which an injected bug must be found, and how many of them may be played.
+/// The number of seeds in which an injected bug must be found, and the maximum number that are run.
 const BUG_SEEDS: u64 = 5000;
 const BUG_ATTEMPTS: usize = 40;
 
@@ -54,8 +54,8 @@ fn random_histories_keep_the_invariants() {
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
-/// Plays random histories until one has the `expected` violation, and has none without the bug. To save time,
-/// it skips the large clusters and the histories that lack the `needed` actions in this order.
+/// Runs random histories until one has the `expected` violation with the bug, and none without it. To save
+/// time, it skips the large clusters and the histories that lack the `needed` actions in this order.
 fn assert_found(bug: Bug, expected: &str, needed: &[Action]) {
     let can_trigger = |history: &CombinedHistory| {
         let mut actions = history.actions.iter();

@@ -1,4 +1,5 @@
-//! Waits until the last commit is in effect, each status shows that, and the backup has the result.
+//! Waits for convergence: the last Git commit is in effect, each status reports that, and the result is
+//! backed up. Error messages start with the number of the violated invariant.
 
 use super::{
     intent::is_shared,
@@ -26,7 +27,7 @@ use serde_json::json;
 
 const TIMEOUT_SECONDS: u64 = 900;
 const ROUND_SECONDS: u64 = 3;
-/// Together they last longer than the operator waits before it deletes a topic.
+/// Consecutive passing rounds required. Together they exceed the operator's topic deletion delay.
 const SETTLED_ROUNDS: usize = 2;
 
 impl CombinedRun {
@@ -66,7 +67,7 @@ impl CombinedRun {
         Err(format!("{problem} (after {TIMEOUT_SECONDS} s)"))
     }
 
-    /// The owner does what the status of a restored resource advises, once that is as Git has it.
+    /// Simulates an administrator who applies the fix that a restored resource's status suggests.
     fn follow_advice(&self) {
         let mut world = self.world.lock();
         for resource in

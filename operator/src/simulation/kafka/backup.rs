@@ -1,5 +1,6 @@
-//! Backup and restore. A point is a copy of the metadata, and only the newest one can be restored.
-//! A backup stays with its [`Kafka`], which the world keeps after all of its nodes are gone.
+//! Simulated backup and restore. A restore point ("point") is a copy of the metadata, and only the newest one
+//! can be restored. A backup is stored in its [`Kafka`], which the simulation keeps after all of its nodes
+//! are gone.
 
 use super::{Kafka, Node, network::Peer};
 use crate::{clock, ids, simulation::world::World};
@@ -25,6 +26,7 @@ use ottla_wire::{
 };
 use std::sync::Arc;
 
+/// How long retention is suspended for a restored topic.
 const RETENTION_HOLD_MS: i64 = 86_400_000;
 
 #[derive(Default)]
@@ -96,7 +98,7 @@ impl World {
         }
     }
 
-    /// The other backups that have the name of this cluster's backup, or none.
+    /// The backups of other clusters that have the same name as this cluster's backup, or no name.
     fn earlier_backups(&self, cluster: &str) -> Vec<EarlierBackup> {
         let own = &self.clusters[cluster];
         if own.image.configs.is_restored() {
@@ -187,7 +189,7 @@ impl Kafka {
     }
 
     fn end_restore(&mut self, point: &RestorePoint) {
-        // The shipped decoder accepts only the kinds of records that are backed up.
+        // The production decoder accepts only the record types that are backed up.
         for record in point.image.to_records() {
             if let Ok(record) = decode_record(&record.encode().unwrap()) {
                 self.append(record);

@@ -1,9 +1,9 @@
 //! A Kafka cluster: a real metadata log and image, written by a simplified controller. There are no records,
 //! so replicas catch up after a random delay.
 //!
-//! [`node`] is one process, [`partitions`] maintains ISRs and leaders, and [`permits`] answers whether a node
+//! [`node`] is one process, [`partitions`] maintains ISRs and leaders, and [`permits`] decides whether a node
 //! may stop. [`network`] routes the operator's connections to [`requests`], [`users`] and [`admin_port`].
-//! [`backup`] takes and restores points, and [`authorizer`] evaluates the ACLs.
+//! [`backup`] simulates backup and restore, and [`authorizer`] evaluates the ACLs.
 
 mod admin_port;
 mod authorizer;
@@ -84,7 +84,7 @@ impl Kafka {
         kafka
     }
 
-    /// Takes the first voters from `--initial-controllers`, and returns the directory ID of node `id`.
+    /// Sets the initial voters from `--initial-controllers`, and returns the directory ID of node `id`.
     pub fn bootstrap(&mut self, list: &str, id: i32) -> Uuid {
         let voter = |entry: &str| {
             let [id, host, port, directory] = entry.split(['@', ':']).collect::<Vec<_>>()[..] else {
@@ -153,7 +153,7 @@ impl Kafka {
         self.voters.as_ref().map_or(0, VoterSet::len)
     }
 
-    /// The voters that run with the directory that they vote with.
+    /// The running voters whose directory ID matches the voter set.
     pub fn live_voters(&self) -> Vec<i32> {
         let runs = |voter: &&Voter| {
             self.nodes

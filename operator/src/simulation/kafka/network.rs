@@ -90,7 +90,7 @@ pub async fn connect_admin(
     Ok((stream, presented))
 }
 
-/// All that decides whether a TLS handshake with an admin port succeeds.
+/// The inputs that determine whether a TLS handshake with an admin port succeeds.
 #[derive(PartialEq)]
 pub struct Handshake {
     client: Identity,
@@ -138,7 +138,7 @@ async fn reach(world: Shared, address: &str) -> io::Result<(Peer, bool)> {
     Ok((Peer { world, cluster, id }, i32::from(port) == names::ADMIN_PORT))
 }
 
-/// A connection that `serve` answers until the node exits.
+/// Opens a connection that `serve` handles until the node exits.
 fn open<Serving>(peer: &Peer, serve: impl FnOnce(DuplexStream) -> Serving) -> Box<dyn Stream>
 where
     Serving: Future<Output = io::Result<()>> + Send + 'static,
@@ -177,7 +177,7 @@ impl World {
     /// The process behind a Service's DNS name or a pod's IP address.
     fn route(&mut self, host: &str, mut port: u16) -> Option<(String, i32)> {
         let endpoints: Vec<&Sandbox> = match host.split('.').collect::<Vec<_>>()[..] {
-            // The old name of an adopted node. Its EndpointSlice is named after the Service that it leads to.
+            // The pre-migration DNS alias of a node. Its EndpointSlice has the name of the target Service.
             [hostname, _, namespace, "svc"] => {
                 let slices = self.store.list("endpointslices", namespace);
                 let alias = slices.iter().find(|slice| slice["endpoints"][0]["hostname"] == hostname)?;

@@ -12,7 +12,7 @@ pub struct ObjectStore {
     pub is_down: bool,
     /// The secret access key that it accepts.
     pub key: String,
-    /// The number of another cluster's claim on the prefix.
+    /// Set if another cluster owns the bucket prefix: the number of its ownership record.
     pub foreign_claim: Option<u64>,
     /// Where the segments of the tiered topics are.
     pub uploaded_to: Option<String>,

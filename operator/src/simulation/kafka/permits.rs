@@ -1,4 +1,5 @@
-//! Restart permits, with the rules of the broker's `controller::permits` for one node at a time.
+//! Restart permits: the active controller's time-limited approvals to stop a node. Follows the rules of the
+//! broker's `controller::permits`, for one node at a time.
 
 use super::Kafka;
 use crate::simulation::world::Ms;
@@ -50,8 +51,8 @@ impl Kafka {
         Permit::Granted { for_ms: LEASE, cost }
     }
 
-    /// What breaks if `node` stops while the nodes in `unavailable` are missing. Harm that no waiting avoids
-    /// is a cost, not a blocker.
+    /// The impact of stopping `node` while the nodes in `unavailable` are down. An outage that waiting cannot
+    /// avoid is reported as a cost, and does not block the restart.
     fn impact_of_stopping(&self, node: i32, unavailable: &BTreeSet<i32>) -> (Vec<Blocker>, StopImpact) {
         let mut blockers = Vec::new();
         let mut cost = StopImpact::default();
@@ -81,7 +82,7 @@ impl Kafka {
         (blockers, cost)
     }
 
-    /// Forgets permits that expired unused, and those whose node is back.
+    /// Removes permits that expired unused, or whose node has recovered.
     pub(super) fn observe_permits(&mut self, now: Ms) {
         let mut granted = std::mem::take(&mut self.permits.granted);
         granted.retain(|id, (until, started)| match self.nodes.get(id) {

@@ -79,18 +79,18 @@ impl Recorder {
         let uids = self.uids.entry(object.key.clone()).or_default();
         uids.insert(object.uid().to_owned());
 
-        let mut facts = vec![format!("{} #{}", object.key, uids.len())];
+        let mut attributes = vec![format!("{} #{}", object.key, uids.len())];
         let owners = items(&object["metadata"]["ownerReferences"]).iter();
-        facts.extend(owners.map(|owner| format!("owner={}", text(&owner["kind"]))));
-        facts.extend(object["spec"]["replicas"].as_i64().map(|count| format!("replicas={count}")));
-        facts.extend(object["data"].as_object().into_iter().flat_map(|data| data.keys().cloned()));
+        attributes.extend(owners.map(|owner| format!("owner={}", text(&owner["kind"]))));
+        attributes.extend(object["spec"]["replicas"].as_i64().map(|count| format!("replicas={count}")));
+        attributes.extend(object["data"].as_object().into_iter().flat_map(|data| data.keys().cloned()));
         for type_ in ["Ready", "Progressing", "Degraded"] {
-            facts
+            attributes
                 .extend(object.condition(type_)["status"].as_str().map(|status| format!("{type_}={status}")));
         }
 
-        facts[1..].sort();
-        facts.join(" ")
+        attributes[1..].sort();
+        attributes.join(" ")
     }
 }
 
@@ -98,7 +98,7 @@ fn record(history: &History) -> Vec<Value> {
     let mut player = Player::new(0, history);
     let mut recorder = Recorder::default();
     let steps = [None].into_iter().chain(history.steps.iter().map(Some));
-    let play = |step: Option<&Step>| {
+    let record_step = |step: Option<&Step>| {
         step.into_iter().for_each(|step| player.take(*step).unwrap());
         // A resource that was still terminating has to be applied again.
         for _ in 0..2 {
@@ -109,19 +109,19 @@ fn record(history: &History) -> Vec<Value> {
         recorder.record(&name, &player.harness.world.lock())
     };
 
-    steps.map(play).collect()
+    steps.map(record_step).collect()
 }
 
 #[test]
 fn the_recorded_histories_are_current() {
     let all = histories().map(|(name, history)| (name, super::on_large_stack(|| record(&history))));
-    let found = format!("{:#}\n", json!(BTreeMap::from(all)));
+    let actual = format!("{:#}\n", json!(BTreeMap::from(all)));
     if std::env::var_os("OTTLA_RECORD_HISTORIES").is_some() {
-        std::fs::write(FILE, &found).unwrap();
+        std::fs::write(FILE, &actual).unwrap();
     }
 
     assert!(
-        std::fs::read_to_string(FILE).unwrap() == found,
+        std::fs::read_to_string(FILE).unwrap() == actual,
         "{FILE} is out of date: run this test with OTTLA_RECORD_HISTORIES=1, and review the difference"
     );
 }

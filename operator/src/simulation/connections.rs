@@ -89,8 +89,8 @@ fn restart_operator(player: &mut Player, source: Source) {
             player.harness.world.lock().store.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
         }
         Source::Status => {
-            let record = key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER));
-            player.harness.world.lock().store.delete(&record, Actor::User).unwrap();
+            let last_valid_spec = key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER));
+            player.harness.world.lock().store.delete(&last_valid_spec, Actor::User).unwrap();
             player.take(Step::ToggleTypo).unwrap();
             player.apply();
         }

@@ -26,7 +26,7 @@ impl World {
         }
 
         for namespace in namespaces {
-            self.store.list(CLAIMS, &namespace).iter().for_each(|claim| self.control_claim(claim));
+            self.store.list(CLAIMS, &namespace).iter().for_each(|pvc| self.control_claim(pvc));
             self.store.list(SETS, &namespace).iter().for_each(|set| self.control_set(set));
             self.store.list(PODS, &namespace).iter().for_each(|pod| self.schedule(pod));
         }
@@ -39,8 +39,8 @@ impl World {
 
     /// Deletes the objects of one random kind per tick.
     fn empty_namespace(&mut self, namespace: &Object) {
-        let inside = self.store.all().filter(|object| object.key.namespace == namespace.key.name);
-        let kinds: Vec<_> = inside.map(|object| object.key.kind.clone()).collect();
+        let objects = self.store.all().filter(|object| object.key.namespace == namespace.key.name);
+        let kinds: Vec<_> = objects.map(|object| object.key.kind.clone()).collect();
         let Some(kind) = kinds.get(self.rng.below(kinds.len())) else {
             return drop(self.store.patch(
                 &namespace.key,
@@ -54,28 +54,27 @@ impl World {
         }
     }
 
-    fn control_claim(&mut self, claim: &Object) {
-        let patch = if claim.is_terminating() {
-            let pods = self.store.list(PODS, &claim.key.namespace);
+    fn control_claim(&mut self, pvc: &Object) {
+        let patch = if pvc.is_terminating() {
+            let pods = self.store.list(PODS, &pvc.key.namespace);
             let mounts = |pod: &Object| {
-                pod["spec"]["nodeName"].is_string() && claims_of(pod).any(|name| name == claim.key.name)
+                pod["spec"]["nodeName"].is_string() && claims_of(pod).any(|name| name == pvc.key.name)
             };
             if pods.iter().any(|pod| mounts(pod)) {
                 return;
             }
             json!({"metadata": {"finalizers": null}})
-        } else if claim["status"]["phase"].is_null() {
-            let name =
-                claim["spec"]["volumeName"].as_str().map_or(format!("pv-{}", claim.uid()), str::to_owned);
+        } else if pvc["status"]["phase"].is_null() {
+            let name = pvc["spec"]["volumeName"].as_str().map_or(format!("pv-{}", pvc.uid()), str::to_owned);
             self.volumes.entry(name.clone()).or_insert(Volume::Empty);
-            let capacity = &claim["spec"]["resources"]["requests"];
+            let capacity = &pvc["spec"]["resources"]["requests"];
             json!({"spec": {"volumeName": name, "storageClassName": "standard"},
                 "status": {"phase": "Bound", "capacity": capacity}})
         } else {
             return;
         };
 
-        self.store.patch(&claim.key, Kubernetes, &patch).unwrap();
+        self.store.patch(&pvc.key, Kubernetes, &patch).unwrap();
     }
 
     fn control_set(&mut self, set: &Object) {

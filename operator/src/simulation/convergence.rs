@@ -20,13 +20,13 @@ const BACKUP_SILENCE_SECONDS: u64 = 130;
 
 impl Player {
     pub fn converge(&mut self) -> Verdict {
-        let wanted = self.wanted.clone();
+        let desired = self.wanted.clone();
         let check = |world: &World| {
             let kafka = world.kafka().ok_or("no node has started")?;
-            wanted.check_cluster(world, kafka)?;
-            wanted.check_topics(world, kafka)?;
-            wanted.check_store(world, kafka)?;
-            wanted.users.iter().try_for_each(|name| check_user(world, kafka, name))
+            desired.check_cluster(world, kafka)?;
+            desired.check_topics(world, kafka)?;
+            desired.check_store(world, kafka)?;
+            desired.users.iter().try_for_each(|name| check_user(world, kafka, name))
         };
 
         // A resource that was still terminating has to be applied again.
@@ -49,11 +49,12 @@ impl Player {
         self.harness.run_until(CONVERGENCE_TIMEOUT, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let generation = cluster["metadata"]["generation"].to_string();
-            let record = world.store.get(&key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER)));
+            let last_valid = world.store.get(&key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER)));
             // A restored ConfigMap can have the same generation, so compare the UID too.
             ensure(
-                record.is_some_and(|record| {
-                    record["data"]["generation"] == generation && record["data"]["uid"] == cluster.uid()
+                last_valid.is_some_and(|last_valid| {
+                    last_valid["data"]["generation"] == generation
+                        && last_valid["data"]["uid"] == cluster.uid()
                 }),
                 "a valid spec is not accepted",
             )
@@ -70,8 +71,8 @@ impl Player {
     pub fn await_silence(&mut self) -> Verdict {
         let seconds = if self.wanted.spec.has_backup { BACKUP_SILENCE_SECONDS } else { RESYNC_SECONDS };
         self.harness.run_until(CONVERGENCE_TIMEOUT + RESYNC_SECONDS, |world| {
-            let (at, what) = &world.last_write;
-            ensure(world.now > at + seconds * 1000, format!("the operator still writes: {what}"))
+            let (at, request) = &world.last_write;
+            ensure(world.now > at + seconds * 1000, format!("the operator still writes: {request}"))
         })?;
         self.converge()
     }
@@ -139,18 +140,18 @@ impl Wanted {
     fn check_topics(&self, world: &World, kafka: &Kafka) -> Verdict {
         for (name, count) in &self.topics {
             check_ready(world, TOPICS, name)?;
-            let found = kafka.image.topics.by_name(name).map(|topic| topic.partitions.len());
-            ensure(found == Some(*count), format!("topic {name} has {found:?} partitions"))?;
+            let actual = kafka.image.topics.by_name(name).map(|topic| topic.partitions.len());
+            ensure(actual == Some(*count), format!("topic {name} has {actual:?} partitions"))?;
         }
 
         let replicas = self.spec.replicas.min(3);
         for (topic, index, partition) in kafka.partitions() {
-            let is_small = topic.name.starts_with("__") && partition.replicas.len() < replicas;
+            let has_too_few_replicas = topic.name.starts_with("__") && partition.replicas.len() < replicas;
             let is_settled = partition.leader >= 0
                 && partition.isr.len() == partition.replicas.len()
                 && !partition.is_reassigning();
             ensure(
-                is_settled && !is_small,
+                is_settled && !has_too_few_replicas,
                 format!(
                     "{}-{index} has replicas {:?} and ISR {:?}",
                     topic.name, partition.replicas, partition.isr

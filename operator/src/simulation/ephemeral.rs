@@ -33,8 +33,9 @@ impl Player {
     /// Checks how many Kafka clusters have existed, and whether a loss of data was reported.
     fn expect_clusters(&self, count: usize, is_loss_reported: bool) -> Verdict {
         let world = self.harness.world.lock();
-        let found = (world.clusters.len(), world.trace.iter().any(|line| line.contains("EphemeralDataLost")));
-        ensure(found == (count, is_loss_reported), format!("clusters and reported loss are {found:?}"))?;
+        let actual =
+            (world.clusters.len(), world.trace.iter().any(|line| line.contains("EphemeralDataLost")));
+        ensure(actual == (count, is_loss_reported), format!("clusters and reported loss are {actual:?}"))?;
         let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
         ensure(
             *text(&cluster["status"]["clusterId"]) == *world.kafka().unwrap().image.cluster_id,
@@ -42,11 +43,14 @@ impl Player {
         )
     }
 
-    fn await_reason(&mut self, reason: &str, words: &str) -> Verdict {
+    fn await_reason(&mut self, reason: &str, message_part: &str) -> Verdict {
         self.harness.run_until(300, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let ready = cluster.condition("Ready");
-            ensure(ready["reason"] == reason && text(&ready["message"]).contains(words), ready.to_string())
+            ensure(
+                ready["reason"] == reason && text(&ready["message"]).contains(message_part),
+                ready.to_string(),
+            )
         })
     }
 }

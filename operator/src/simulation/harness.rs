@@ -40,8 +40,8 @@ impl Environment for Outside {
         Box::pin(network::connect(self.world.clone(), address.to_owned()))
     }
 
-    fn connect_admin(&self, address: &str, name: ServerName<'static>, own: Identity) -> ConnectingAdmin {
-        Box::pin(network::connect_admin(self.world.clone(), address.to_owned(), name, own))
+    fn connect_admin(&self, address: &str, name: ServerName<'static>, identity: Identity) -> ConnectingAdmin {
+        Box::pin(network::connect_admin(self.world.clone(), address.to_owned(), name, identity))
     }
 
     fn now(&self) -> Duration {
@@ -69,13 +69,13 @@ impl Harness {
     /// A Kubernetes cluster with a few nodes and a running operator.
     pub fn new(seed: u64) -> Self {
         let world = Shared::new(World::new(seed));
-        let outside = Arc::new(Outside { world: world.clone(), wall_clock: AtomicU64::new(START) });
-        simulated::set(Some(outside.clone()));
+        let environment = Arc::new(Outside { world: world.clone(), wall_clock: AtomicU64::new(START) });
+        simulated::set(Some(environment.clone()));
         ids::seeded::set(Some(Rng::new(!seed)));
         // kube draws the jitter of its watch retries from this generator.
         fastrand::seed(seed);
 
-        let harness = Self { world, outside, operator: None, downtime: 0 };
+        let harness = Self { world, outside: environment, operator: None, downtime: 0 };
         let create = |kind, name: &str, object| {
             harness.world.lock().store.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
         };
@@ -129,9 +129,9 @@ impl Harness {
             self.world.lock().faults.is_operator_down = self.downtime > 0;
         } else {
             let Process { main, runtime } = self.operator.get_or_insert_with(|| start(&self.world));
-            let ended =
+            let exit =
                 runtime.block_on(async { tokio::time::timeout(Duration::from_millis(TICK), main).await });
-            assert!(ended.is_err(), "the operator has exited: {ended:?}");
+            assert!(exit.is_err(), "the operator has exited: {exit:?}");
         }
 
         self.outside.wall_clock.fetch_add(TICK, Relaxed);

@@ -30,7 +30,7 @@ fn assert_found(bug: Bug, expected: &str, can_trigger: impl Fn(&History) -> bool
 macro_rules! has {
     ($history:expr, $($step:pat),+) => {{
         let mut steps = $history.steps.iter();
-        $(steps.any(|it| matches!(it, $step)))&&+
+        $(steps.any(|step| matches!(step, $step)))&&+
     }};
 }
 

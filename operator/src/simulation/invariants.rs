@@ -174,7 +174,7 @@ impl World {
             return;
         }
 
-        let stays = |other: &i32| {
+        let keeps_running = |other: &i32| {
             let sandbox = self
                 .sandboxes
                 .values()
@@ -188,14 +188,14 @@ impl World {
         };
 
         let remaining: Vec<_> =
-            kafka.nodes.keys().copied().filter(|other| *other != id && stays(other)).collect();
-        if let Some(harm) = harm_of_stop(kafka, id, &remaining) {
-            self.violate(format!("2: the operator stops node {id}, although {harm}"));
+            kafka.nodes.keys().copied().filter(|other| *other != id && keeps_running(other)).collect();
+        if let Some(outage) = harm_of_stop(kafka, id, &remaining) {
+            self.violate(format!("2: the operator stops node {id}, although {outage}"));
         }
     }
 
     /// Checks a metadata change that the operator has requested.
-    pub fn check_kafka_change(&mut self, cluster: &str, before: &MetadataImage, are_new_voters: bool) {
+    pub fn check_kafka_change(&mut self, cluster: &str, before: &MetadataImage, voters_changed: bool) {
         if self.is_empty_successor(cluster) {
             return;
         }
@@ -208,14 +208,14 @@ impl World {
 
         let kafka = &self.clusters[cluster];
         let after = &kafka.image;
-        let ledger = &self.ledger;
+        let state = &self.ledger;
         let topics = before
             .topics
             .iter()
             .filter(|topic| after.topics.by_id(&topic.id).is_none())
             .map(|topic| &topic.name);
         let topics = topics
-            .filter(|name| !ledger.deleted_topics.contains(&***name))
+            .filter(|name| !state.deleted_topics.contains(&***name))
             .map(|name| format!("1: topic {name} is deleted"));
 
         let users = before
@@ -226,11 +226,11 @@ impl World {
             .map(|key| &key.1);
         let users = users
             .filter(|name| {
-                !ledger.deleted_users.contains(&***name) && !ledger.revoked_tenant_users.contains(&***name)
+                !state.deleted_users.contains(&***name) && !state.revoked_tenant_users.contains(&***name)
             })
             .map(|name| format!("1: the password of {name} is deleted"));
 
-        let has_no_majority = are_new_voters
+        let has_no_majority = voters_changed
             && !self.has_recent_node_loss()
             && kafka.live_voters().len() <= kafka.voter_count() / 2;
         let quorum = has_no_majority.then(|| "2: the new voters have no majority".to_owned());
@@ -247,8 +247,8 @@ impl World {
     }
 
     pub fn check_intent(&mut self, cluster: &str) {
-        let verdict = self.ledger.intent.as_ref().map(|intent| intent.check(&self.clusters[cluster]));
-        if let Some(Err(violation)) = verdict {
+        let result = self.ledger.intent.as_ref().map(|expected| expected.check(&self.clusters[cluster]));
+        if let Some(Err(violation)) = result {
             self.violate(violation);
         }
     }
@@ -263,35 +263,36 @@ impl World {
             return;
         }
 
-        let mut found = Vec::new();
+        let mut problems = Vec::new();
         if let (Some(cluster), Some(kafka)) = (self.store.get(&key(CLUSTERS, CLUSTER)), self.kafka()) {
-            found.extend(
+            problems.extend(
                 (cluster.is_ready() && !is_available)
                     .then(|| "4: Ready is True while no broker serves".to_owned()),
             );
             let unusable = unusable_partition(kafka).filter(|_| cluster.is_ready());
-            found
+            problems
                 .extend(unusable.map(|partition| {
                     format!("4: Ready is True while clients cannot produce to {partition}")
                 }));
-            found.extend(unenforced(&cluster, kafka));
+            problems.extend(unenforced(&cluster, kafka));
 
             let is_gone =
                 |name: &&String| self.store.get(&key(USERS, name)).is_none_or(|user| user.is_terminating());
-            let kept = self
+            let users_with_access = self
                 .ledger
                 .deleted_users
                 .iter()
                 .filter(is_gone)
                 .filter(|name| is_available && has_access(kafka, name));
-            found.extend(kept.map(|name| format!("3: the deleted user {name} keeps access")));
+            problems.extend(users_with_access.map(|name| format!("3: the deleted user {name} keeps access")));
             let accepts = |id: &i32| self.ledger.revoked.iter().any(|pem| kafka.nodes[id].accepts(pem));
             let accepting = kafka.serving().filter(accepts);
-            found.extend(accepting.map(|id| format!("3: node {id} accepts a certificate of a deleted user")));
+            problems
+                .extend(accepting.map(|id| format!("3: node {id} accepts a certificate of a deleted user")));
         }
 
-        self.ledger.problems.retain(|problem, _| found.contains(problem));
-        for problem in found {
+        self.ledger.problems.retain(|problem, _| problems.contains(problem));
+        for problem in problems {
             let since = *self.ledger.problems.entry(problem.clone()).or_insert(self.now);
             if self.now > since.max(self.faults.hindered_until) + BOUND {
                 self.violate(problem);
@@ -309,13 +310,15 @@ impl World {
         let users = self.store.list(USERS, NAMESPACE).into_iter().filter(|_| is_available(kafka)).filter_map(
             |user| {
                 let secret = self.store.get(&key(SECRETS, &user.key.name))?.secret();
-                let facts = CertificateInfo::read(certificates::text(&secret, "user.crt")?)?;
-                Some((user.key.to_string(), Some(facts.not_after)))
+                let cert_info = CertificateInfo::read(certificates::text(&secret, "user.crt")?)?;
+                Some((user.key.to_string(), Some(cert_info.not_after)))
             },
         );
 
-        let expired: Vec<_> =
-            nodes.chain(users).filter(|(_, end)| end.is_none_or(|expiry| expiry <= clock::now())).collect();
+        let expired: Vec<_> = nodes
+            .chain(users)
+            .filter(|(_, not_after)| not_after.is_none_or(|expiry| expiry <= clock::now()))
+            .collect();
         if let Some((owner, _)) = expired.first() {
             self.violate(format!("3: the certificate of {owner} has expired"));
         }
@@ -325,21 +328,21 @@ impl World {
 /// Describes the outage if node `id` stops and only the processes in `remaining` keep running. This shares no
 /// logic with the simulated controller's restart approval, so a wrong approval is detected too.
 fn harm_of_stop(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
-    let left = |ids: &[i32]| ids.iter().filter(|id| remaining.contains(id)).count();
+    let count_remaining = |ids: &[i32]| ids.iter().filter(|id| remaining.contains(id)).count();
     let voters = kafka.live_voters();
     let size = kafka.voter_count();
     if size < 3 {
         return None;
     }
 
-    if voters.contains(&id) && 2 * left(&voters) <= size {
-        return Some(format!("only {} of {size} voters remain", left(&voters)));
+    if voters.contains(&id) && 2 * count_remaining(&voters) <= size {
+        return Some(format!("only {} of {size} voters remain", count_remaining(&voters)));
     }
 
-    let serves = kafka.image.active_broker(id).is_some();
-    kafka.partitions().filter(|(_, _, partition)| serves && partition.isr.contains(&id)).find_map(
+    let is_active = kafka.image.active_broker(id).is_some();
+    kafka.partitions().filter(|(_, _, partition)| is_active && partition.isr.contains(&id)).find_map(
         |(topic, index, partition)| {
-            let count = left(&partition.isr);
+            let count = count_remaining(&partition.isr);
             let minimum = kafka.min_isr(&topic.name, partition);
             let has_spare = partition.replicas.len() > minimum;
             (has_spare && count < minimum).then(|| {

@@ -74,13 +74,13 @@ fn assert_found(bug: Bug, expected: &str, needed: &[Action]) {
 }
 
 #[test]
-fn the_search_finds_a_copy_that_takes_a_topic_after_a_restore() {
+fn the_search_finds_a_duplicate_that_takes_over_a_topic_after_a_restore() {
     let needed = [Action::Paste(Resource::LedgerCopy), Action::ResumeGitOps];
     assert_found(Bug::OwnerChosenByAge, "9: topic ledger", &needed);
 }
 
 #[test]
-fn the_search_finds_a_copy_that_takes_a_prefix_after_a_restore() {
+fn the_search_finds_a_duplicate_tenant_that_takes_over_a_prefix_after_a_restore() {
     assert_found(Bug::OwnerChosenByAge, "8: access", &[Action::Paste(Resource::Ads), Action::ResumeGitOps]);
 }
 
@@ -91,7 +91,7 @@ fn the_search_finds_a_deleted_user_that_a_restore_brings_back() {
 }
 
 #[test]
-fn the_search_finds_a_held_topic_that_goes_with_a_failed_undelete() {
+fn the_search_finds_a_protected_topic_deleted_after_a_failed_undelete() {
     assert_found(Bug::AnyClaimLiftsHold, "1: topic red.a is deleted", &[Action::Undelete(Resource::RedA)]);
 }
 
@@ -107,7 +107,7 @@ fn a_printed_history_replays_exactly() {
 }
 
 #[test]
-fn a_shortened_history_has_only_what_its_failure_needs() {
+fn shrinking_keeps_only_the_actions_that_cause_the_failure() {
     let needed = [Action::Export, Action::ResumeGitOps];
     let fails = |history: &CombinedHistory| needed.iter().all(|action| history.actions.contains(action));
     let mut histories = (0..BUG_SEEDS).map(CombinedHistory::generate);

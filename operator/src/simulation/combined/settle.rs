@@ -56,8 +56,8 @@ impl CombinedRun {
             self.player.harness.run_for(ROUND_SECONDS)?;
 
             settled_rounds += 1;
-            if let Err(found) = self.check_settled(&self.world.lock()) {
-                problem = found;
+            if let Err(reason) = self.check_settled(&self.world.lock()) {
+                problem = reason;
                 settled_rounds = 0;
             }
             if settled_rounds == SETTLED_ROUNDS {
@@ -93,8 +93,8 @@ impl CombinedRun {
         self.intent.check_settled(&self.repository, kafka)?;
         self.check_resources(world, kafka).map_err(unsettled)?;
 
-        let found = world.ca_keys();
-        let is_same = self.ca_keys.iter().all(|(secret, key)| found.get(secret) == Some(key));
+        let current_keys = world.ca_keys();
+        let is_same = self.ca_keys.iter().all(|(secret, key)| current_keys.get(secret) == Some(key));
         ensure(is_same, "1: the key of a CA is replaced")?;
         ensure(kafka.is_backed_up(), format!("5: Kafka's metadata still changes: {}", world.last_write.1))
     }

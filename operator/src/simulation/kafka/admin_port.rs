@@ -77,16 +77,15 @@ impl Kafka {
     fn caught_up(&self, id: i32, now: Ms) -> CaughtUp {
         let node = &self.nodes[&id];
         let lagging = self.lagging(id);
-        let found = usize::from(node.epoch.is_some());
-        let open_for_ms = now.checked_sub(node.recovered_at).filter(|_| found > 0);
+        let log_count = usize::from(node.epoch.is_some());
+        let open_for_ms = now.checked_sub(node.recovered_at).filter(|_| log_count > 0);
 
         CaughtUp {
             caught_up: node.is_ready && lagging.is_empty(),
-            logs: node
-                .config
-                .roles
-                .broker
-                .then_some(LogRecoveryCounts { found, opened: usize::from(open_for_ms.is_some()) }),
+            logs: node.config.roles.broker.then_some(LogRecoveryCounts {
+                found: log_count,
+                opened: usize::from(open_for_ms.is_some()),
+            }),
             open_for_ms,
             coordinators_loaded: node.is_ready,
             lagging_count: lagging.len(),

@@ -100,15 +100,15 @@ impl World {
 
     /// The backups of other clusters that have the same name as this cluster's backup, or no name.
     fn earlier_backups(&self, cluster: &str) -> Vec<EarlierBackup> {
-        let own = &self.clusters[cluster];
-        if own.image.configs.is_restored() {
+        let kafka = &self.clusters[cluster];
+        if kafka.image.configs.is_restored() {
             return Vec::new();
         }
 
         self.clusters
             .iter()
             .filter(|(id, other)| id.as_str() != cluster && !other.backup.points.is_empty())
-            .filter(|(_, other)| other.backup.name.is_none() || other.backup.name == own.backup.name)
+            .filter(|(_, other)| other.backup.name.is_none() || other.backup.name == kafka.backup.name)
             .map(|(id, other)| EarlierBackup {
                 cluster_id: id.clone(),
                 is_named: other.backup.name.is_some(),

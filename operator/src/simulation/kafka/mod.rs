@@ -108,20 +108,20 @@ impl Kafka {
 
     pub fn tick(&mut self, now: Ms, rng: &mut Rng) {
         self.elect(now, rng);
-        let is_led = self.leader.is_some();
+        let has_leader = self.leader.is_some();
         for node in self.nodes.values_mut().filter(|node| !node.config.roles.broker) {
-            node.is_ready = is_led;
+            node.is_ready = has_leader;
         }
 
-        if is_led {
+        if has_leader {
             self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.heartbeat(id, now));
             let brokers = self.image.cluster.brokers.values();
-            let silent: Vec<_> = brokers
+            let dead_brokers: Vec<_> = brokers
                 .filter(|broker| !broker.fenced && self.broker(broker.id).is_none())
                 .map(|broker| broker.id)
                 .collect();
             // The session times out after a few seconds.
-            silent.into_iter().filter(|_| rng.one_in(4)).for_each(|id| self.change_broker(id, 1, 0));
+            dead_brokers.into_iter().filter(|_| rng.one_in(4)).for_each(|id| self.change_broker(id, 1, 0));
 
             if !self.awaits_restore() {
                 self.create_internal_topics(rng);
@@ -155,19 +155,19 @@ impl Kafka {
 
     /// The running voters whose directory ID matches the voter set.
     pub fn live_voters(&self) -> Vec<i32> {
-        let runs = |voter: &&Voter| {
+        let is_running = |voter: &&Voter| {
             self.nodes
                 .get(&voter.id)
                 .is_some_and(|node| node.config.roles.controller && node.directory == voter.directory_id)
         };
-        self.voters.iter().flat_map(VoterSet::iter).filter(runs).map(|voter| voter.id).collect()
+        self.voters.iter().flat_map(VoterSet::iter).filter(is_running).map(|voter| voter.id).collect()
     }
 
     /// The active controller's value of a broker property, dynamic defaults included.
     pub fn setting(&self, key: &'static str) -> Option<String> {
         let cluster = self.image.configs.default_broker();
-        let fixed = &self.controller()?.settings;
-        let layers = BrokerLayers { cluster: &*cluster, ..BrokerLayers::static_only(fixed) };
+        let static_settings = &self.controller()?.settings;
+        let layers = BrokerLayers { cluster: &*cluster, ..BrokerLayers::static_only(static_settings) };
         layers.synonyms(&[key]).into_iter().next().map(|synonym| synonym.value)
     }
 

@@ -128,16 +128,16 @@ impl Node {
     pub fn accepts(&self, certificate: &str) -> bool {
         let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()).unwrap();
         let issuer = fingerprint(pem.parse_x509().unwrap().issuer().as_raw());
-        let facts = CertificateInfo::from_der(&pem.contents).unwrap();
-        clock::now() < facts.not_after
-            && !self.revoked.revokes(&issuer, &facts.subject, facts.not_before.as_second())
+        let cert_info = CertificateInfo::from_der(&pem.contents).unwrap();
+        clock::now() < cert_info.not_after
+            && !self.revoked.revokes(&issuer, &cert_info.subject, cert_info.not_before.as_second())
     }
 
     /// Whether the node enforces a security setting, named as in `status.security.protections`.
-    pub fn enforces(&self, protection: &str) -> bool {
+    pub fn enforces(&self, setting_name: &str) -> bool {
         let config = &self.config;
-        let Some((listener, setting)) = protection.split_once('.') else {
-            return match protection {
+        let Some((listener, setting)) = setting_name.split_once('.') else {
+            return match setting_name {
                 "nodes" => !config.allows_plaintext_from_nodes,
                 _ => config
                     .authorizer

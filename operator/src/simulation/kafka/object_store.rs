@@ -72,7 +72,7 @@ impl Kafka {
             .default_broker()
             .get("ottla.remote.takeover")
             .map(|value| value.parse().unwrap());
-        self.object_store.foreign_claim.take_if(|claim| Some(*claim) == takeover);
+        self.object_store.foreign_claim.take_if(|number| Some(*number) == takeover);
 
         for name in INTERNAL_TOPICS {
             if self.create_topic(name, 1, replicas, rng).is_ok() {

@@ -24,8 +24,9 @@ impl Kafka {
 
     /// The effective `min.insync.replicas`, which is at most the number of replicas.
     pub fn min_isr(&self, topic: &str, partition: &PartitionImage) -> usize {
-        let own = self.image.configs.topic(topic).get(MIN_ISR).map(ToString::to_string);
-        let configured = own.or_else(|| self.setting(MIN_ISR)).map_or(1, |value| value.parse().unwrap());
+        let topic_override = self.image.configs.topic(topic).get(MIN_ISR).map(ToString::to_string);
+        let configured =
+            topic_override.or_else(|| self.setting(MIN_ISR)).map_or(1, |value| value.parse().unwrap());
         partition.replicas.len().min(configured)
     }
 
@@ -106,9 +107,9 @@ impl Kafka {
             let is_settled = partition.isr.len() == partition.replicas.len()
                 && partition.leader >= 0
                 && !partition.is_reassigning();
-            let is_due =
+            let needs_update =
                 !is_settled || partition.isr.iter().any(|id| self.image.active_broker(*id).is_none());
-            is_due
+            needs_update
                 .then(|| (topic.id, index, self.next_state(partition, now, rng)))
                 .filter(|(_, _, next)| next != partition)
         };
@@ -141,9 +142,9 @@ impl Kafka {
             }
         }
 
-        let stays = |id: &i32| !partition.removing_replicas.contains(id);
-        let target: Vec<_> = next.replicas.iter().copied().filter(stays).collect();
-        let isr: Vec<_> = next.isr.iter().copied().filter(stays).collect();
+        let is_in_target = |id: &i32| !partition.removing_replicas.contains(id);
+        let target: Vec<_> = next.replicas.iter().copied().filter(is_in_target).collect();
+        let isr: Vec<_> = next.isr.iter().copied().filter(is_in_target).collect();
         let shrinks = next.removing_replicas.len() > next.adding_replicas.len();
         let is_copied =
             next.adding_replicas.iter().all(|id| isr.contains(id)) && (!shrinks || isr.len() == target.len());
@@ -207,13 +208,14 @@ impl Kafka {
     /// A broker has come back with an empty directory. Where it was the last in-sync replica, it stays in the
     /// ISR, and the partition is offline.
     pub(super) fn replace_directory(&mut self, id: i32) {
-        let last = self.partitions().filter(|(_, _, partition)| partition.isr == [id]);
-        let last: Vec<_> =
-            last.map(|(topic, index, partition)| (topic.id, index, partition.clone())).collect();
+        let sole_isr_partitions = self.partitions().filter(|(_, _, partition)| partition.isr == [id]);
+        let sole_isr_partitions: Vec<_> = sole_isr_partitions
+            .map(|(topic, index, partition)| (topic.id, index, partition.clone()))
+            .collect();
         self.drop_from_isrs(id);
-        for (topic, index, mut it) in last {
-            (it.leader, it.directories) = (-1, vec![directory_id::LOST; it.replicas.len()]);
-            self.append(it.to_record(topic, index, MetadataVersion::LATEST));
+        for (topic, index, mut offline) in sole_isr_partitions {
+            (offline.leader, offline.directories) = (-1, vec![directory_id::LOST; offline.replicas.len()]);
+            self.append(offline.to_record(topic, index, MetadataVersion::LATEST));
         }
     }
 

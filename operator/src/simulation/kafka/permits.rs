@@ -39,8 +39,8 @@ impl Kafka {
         if now < self.permits.silent_until && (brokers.len() > 1 || self.voter_count() > 1) {
             blockers.push(Blocker::NewController { for_ms: self.permits.silent_until - now });
         }
-        let (harm, cost) = self.impact_of_stopping(node, &unavailable);
-        blockers.extend(harm);
+        let (availability_blockers, cost) = self.impact_of_stopping(node, &unavailable);
+        blockers.extend(availability_blockers);
         if !blockers.is_empty() {
             return Permit::Refused { count: blockers.len(), blockers };
         }
@@ -56,16 +56,16 @@ impl Kafka {
     fn impact_of_stopping(&self, node: i32, unavailable: &BTreeSet<i32>) -> (Vec<Blocker>, StopImpact) {
         let mut blockers = Vec::new();
         let mut cost = StopImpact::default();
-        let stays = |id: &i32| *id != node && !unavailable.contains(id);
-        let serves = self.image.active_broker(node).is_some();
+        let stays_up = |id: &i32| *id != node && !unavailable.contains(id);
+        let is_active = self.image.active_broker(node).is_some();
 
-        for (topic, index, it) in
-            self.partitions().filter(|(_, _, state)| serves && state.isr.contains(&node))
+        for (topic, index, image) in
+            self.partitions().filter(|(_, _, state)| is_active && state.isr.contains(&node))
         {
             let partition = format!("{}-{index}", topic.name);
-            let min_isr = self.min_isr(&topic.name, it);
-            let in_sync: Vec<_> = it.isr.iter().copied().filter(stays).collect();
-            if in_sync.len() < min_isr && in_sync.len() + 1 == it.replicas.len() {
+            let min_isr = self.min_isr(&topic.name, image);
+            let in_sync: Vec<_> = image.isr.iter().copied().filter(stays_up).collect();
+            if in_sync.len() < min_isr && in_sync.len() + 1 == image.replicas.len() {
                 cost.partitions.push(partition);
             } else if in_sync.len() < min_isr {
                 blockers.push(Blocker::BelowMinIsr { partition, in_sync, min_isr });
@@ -73,10 +73,10 @@ impl Kafka {
         }
 
         let live = self.live_voters();
-        let all = self.voter_count();
-        let voters: Vec<_> = live.iter().copied().filter(stays).collect();
-        if live.contains(&node) && voters.len() <= all / 2 {
-            cost.majority = voters.len() + 1 == all;
+        let voter_count = self.voter_count();
+        let voters: Vec<_> = live.iter().copied().filter(stays_up).collect();
+        if live.contains(&node) && voters.len() <= voter_count / 2 {
+            cost.majority = voters.len() + 1 == voter_count;
             blockers.extend((!cost.majority).then_some(Blocker::Majority { voters }));
         }
         (blockers, cost)
@@ -93,9 +93,9 @@ impl Kafka {
     }
 
     fn is_back(&self, id: i32) -> bool {
-        let votes = self.voters.as_ref().is_some_and(|voters| voters.get(id).is_some());
+        let is_voter = self.voters.as_ref().is_some_and(|voters| voters.get(id).is_some());
         (self.image.broker(id).is_none() || self.serving().any(|broker| broker == id))
-            && (!votes || self.live_voters().contains(&id))
+            && (!is_voter || self.live_voters().contains(&id))
             && self.lagging(id).is_empty()
     }
 

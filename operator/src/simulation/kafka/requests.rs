@@ -82,9 +82,9 @@ pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io
 }
 
 async fn await_records(peer: &Peer, request: &FetchRequest) {
-    let asked = &request.topics[0].partitions[0];
-    let waits = |kafka: &Kafka| kafka.leader == Some(peer.id) && asked.fetch_offset == kafka.end();
-    if let Some(appended) = peer.with(|kafka| waits(kafka).then(|| Arc::clone(&kafka.appended))) {
+    let partition = &request.topics[0].partitions[0];
+    let must_wait = |kafka: &Kafka| kafka.leader == Some(peer.id) && partition.fetch_offset == kafka.end();
+    if let Some(appended) = peer.with(|kafka| must_wait(kafka).then(|| Arc::clone(&kafka.appended))) {
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         tokio::time::timeout(wait, appended.notified()).await.ok();
     }
@@ -99,8 +99,8 @@ impl World {
         let kafka = self.clusters.get_mut(&peer.cluster).unwrap();
         let rng = &mut self.rng;
         // The next tick notices that the leader has exited.
-        let is_led = kafka.leader.is_some_and(|id| kafka.nodes.contains_key(&id));
-        let read = match key {
+        let has_leader = kafka.leader.is_some_and(|id| kafka.nodes.contains_key(&id));
+        let response = match key {
             ApiKey::ApiVersions => frame.respond(versions),
             ApiKey::Fetch => frame.respond(|request| kafka.fetch(peer.id, &request)),
             ApiKey::Metadata => frame.respond(|_: MetadataRequest| {
@@ -117,19 +117,19 @@ impl World {
                 frame.respond(|request| kafka.describe_credentials(request))
             }
             ApiKey::DescribeDelegationToken => frame.respond(|request| kafka.describe_tokens(&request)),
-            _ if !is_led => return None,
+            _ if !has_leader => return None,
             ApiKey::DescribeQuorum => frame.respond(|_: DescribeQuorumRequest| kafka.describe_quorum()),
             _ => {
                 let before = kafka.image.clone();
                 let voters = kafka.voters.clone();
-                let answer = kafka.change(key, frame, rng);
-                let are_new_voters = voters != kafka.voters;
-                self.check_kafka_change(&peer.cluster, &before, are_new_voters);
+                let write_response = kafka.change(key, frame, rng);
+                let voters_changed = voters != kafka.voters;
+                self.check_kafka_change(&peer.cluster, &before, voters_changed);
                 self.operator_wrote(format!("{key:?}"));
-                answer
+                write_response
             }
         };
-        Some(read)
+        Some(response)
     }
 }
 
@@ -233,8 +233,9 @@ impl Kafka {
         let voters = self.voters.as_ref().unwrap();
         let now = crate::clock::now().as_millisecond();
         let state = |replica_id, replica_directory_id| {
-            let runs = self.nodes.get(&replica_id).is_some_and(|node| node.directory == replica_directory_id);
-            let at = if runs { now } else { -1 };
+            let is_running =
+                self.nodes.get(&replica_id).is_some_and(|node| node.directory == replica_directory_id);
+            let at = if is_running { now } else { -1 };
             message!(describe_quorum_response::ReplicaState {
                 replica_id,
                 replica_directory_id,
@@ -322,14 +323,14 @@ impl Kafka {
             let topic =
                 Arc::clone(self.image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?);
             let first = &topic.partitions[&0];
-            let present = i32::try_from(topic.partitions.len()).unwrap();
+            let current_count = i32::try_from(topic.partitions.len()).unwrap();
             let replicas = first.replicas.len() - first.adding_replicas.len();
             if self.serving().next().is_none() {
                 return Err(ErrorCode::InvalidReplicationFactor);
             }
 
-            (present..count).for_each(|index| self.place(topic.id, index, replicas, rng));
-            if count > present { Ok(()) } else { Err(ErrorCode::InvalidPartitions) }
+            (current_count..count).for_each(|index| self.place(topic.id, index, replicas, rng));
+            if count > current_count { Ok(()) } else { Err(ErrorCode::InvalidPartitions) }
         };
 
         let results = request.topics.into_iter().map(|topic| {
@@ -343,13 +344,13 @@ impl Kafka {
 
     fn delete_topics(&mut self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
         let responses = request.topics.into_iter().map(|entry| {
-            let found = self.image.topics.by_id(&entry.topic_id).map(drop).ok_or(ErrorCode::UnknownTopicId);
-            if found.is_ok() {
+            let result = self.image.topics.by_id(&entry.topic_id).map(drop).ok_or(ErrorCode::UnknownTopicId);
+            if result.is_ok() {
                 self.append(message!(RemoveTopicRecord { topic_id: entry.topic_id }));
             }
             message!(delete_topics_response::DeletableTopicResult {
                 topic_id: entry.topic_id,
-                error_code: code(found)
+                error_code: code(result)
             })
         });
         message!(DeleteTopicsResponse { responses: responses.collect() })

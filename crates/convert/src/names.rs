@@ -1,5 +1,5 @@
-//! Fits source names into Ottla's limits. The result depends only on the name, so that resources that are
-//! converted separately still refer to each other.
+//! Sanitizes and truncates source names to meet Ottla's naming rules. The mapping is deterministic, so
+//! resources that are converted separately still refer to each other.
 
 use ottla_api::names::{MAX_CLUSTER_NAME, MAX_LABEL, MAX_LISTENER_NAME, MAX_NODE_NAME, RESERVED_LISTENERS};
 
@@ -13,8 +13,9 @@ pub fn pool(source: &Field<'_>, name: &str, limit: usize) -> String {
     reported(source, name, dns_label(name, limit))
 }
 
-/// The longest pool name that fits the StatefulSets `CLUSTER-POOL-ID` and the Services
-/// `CLUSTER-POOL-ID-LISTENER`. `listener` is the length of the longest name of a listener with such Services.
+/// The maximum pool name length, given the StatefulSet names `CLUSTER-POOL-ID` and the Service names
+/// `CLUSTER-POOL-ID-LISTENER`. `listener_name_len` is the longest name among the listeners that have
+/// per-broker Services.
 pub fn pool_limit(cluster: &str, highest_id: i64, listener: usize) -> usize {
     let node = MAX_NODE_NAME.min(MAX_LABEL - 1 - listener.min(MAX_LISTENER_NAME));
     node.saturating_sub(format!("{cluster}--{highest_id}").len())
@@ -78,7 +79,7 @@ fn reported(source: &Field<'_>, name: &str, fitted: String) -> String {
     fitted
 }
 
-/// A name that had to change gets a hash suffix, which keeps similar names apart.
+/// A modified name gets a hash suffix, to avoid collisions between similar names.
 fn dns_label(name: &str, limit: usize) -> String {
     let replaced = name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     let mut label = replaced.trim_matches('-').to_owned();

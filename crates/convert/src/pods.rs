@@ -1,4 +1,4 @@
-//! Converts the Kubernetes settings that both sources share: scheduling, resources and metadata.
+//! Converts the Kubernetes settings common to Strimzi and Bitnami: scheduling, resources and metadata.
 
 use ottla_api::names::{BROKER_CONTAINER, CLUSTER, POOL};
 use serde_json::{Map, Value, json};
@@ -13,7 +13,8 @@ pub const JVM: &str = "Ottla does not run on a JVM";
 pub const PROBES: &str = "Ottla has its own probes, which spec.pods can tune";
 pub const EXTRAS: &str = "written for the source's image. If you still need it, see docs/operations/pods.md";
 const TEMPLATE: &str = "contains a Helm template: replace it with its result";
-/// Labels and annotations that belong to a tool. Copying them would hand it the new objects.
+/// Labels and annotations that mark an object as managed by a tool. If they were copied, that tool would
+/// treat the new objects as its own.
 const OWNED_KEYS: [&str; 9] = [
     "strimzi.io/",
     "ottla.dev/",
@@ -26,7 +27,7 @@ const OWNED_KEYS: [&str; 9] = [
     "app.kubernetes.io/managed-by",
 ];
 
-/// Labels or annotations, without those of the source's and our tools.
+/// Labels or annotations, excluding `OWNED_KEYS`.
 pub fn labels(field: &Field<'_>) -> Map<String, Value> {
     let mut all = literals(field);
     all.retain(|key, _| {
@@ -92,7 +93,7 @@ pub fn pull_secrets(field: &Field<'_>) -> Vec<Value> {
     field.items().iter().filter_map(name).map(|name| json!({"name": name})).collect()
 }
 
-/// Copies the fields that have the names of a `PodSpec` into a pool.
+/// Copies the standard `PodSpec` fields into a pool.
 pub fn pod_spec(source: &Field<'_>, pool: &mut Value) {
     put(pool, "pods.nodeSelector", strings(&source.at("nodeSelector")));
     put(pool, "pods.tolerations", source.at("tolerations").items().iter().map(toleration).collect::<Value>());
@@ -137,7 +138,7 @@ fn spread(source: &Field<'_>) -> Value {
     })
 }
 
-/// Maps a label of the source's Kafka pods to one of ours.
+/// Maps a label of the source's Kafka pods to the equivalent Ottla label.
 pub type Relabel<'a> = &'a dyn Fn(&str, &str) -> Option<(&'static str, String)>;
 
 /// An affinity whose selectors for the source's Kafka pods match the new pods instead.

@@ -1,4 +1,5 @@
-//! Classifies the broker properties of another Kafka installation, for conversion and adoption alike.
+//! Classifies the broker properties of another Kafka installation, for both conversion and adoption (in-place
+//! migration).
 
 use ottla_api::properties::is_operator_owned;
 use ottla_config::keys::{self, Key, Status, Visibility};
@@ -110,7 +111,7 @@ pub fn preallocates(key: &str, value: &str) -> bool {
     matches!(key, "log.preallocate" | "preallocate") && boolean(value.trim()) == Some(true)
 }
 
-/// One spelling for equal values of a broker property, such as `A,B` for the list `A, B`.
+/// The canonical form of a broker property's value, such as `A,B` for the list `A, B`.
 pub fn normalized(key: &str, value: &str) -> String {
     definition(key).and_then(|known| known.normalize(value).ok()).unwrap_or_else(|| value.trim().to_owned())
 }

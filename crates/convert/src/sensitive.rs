@@ -54,7 +54,7 @@ pub fn is_sensitive(key: &str) -> bool {
             .any(|word| WORDS.contains(&word) || STEMS.iter().any(|stem| word.starts_with(stem)))
 }
 
-/// Whether losing this Kafka or Java property can remove a protection.
+/// Whether dropping this Kafka or Java property could weaken security or change retention.
 pub fn protects(key: &str, value: &str) -> bool {
     // Ottla has no JMX port to protect, and no JVM that needs a source of randomness.
     let is_for_jvm = key.contains(".jmxremote") || key.ends_with("java.security.egd");
@@ -85,7 +85,7 @@ pub fn contains_sensitive(value: &Value) -> bool {
     }
 }
 
-/// Whether a value only disables a feature, so that dropping it removes no protection.
+/// Whether a value only disables a feature, so that it is safe to drop.
 pub fn is_off(value: &Value) -> bool {
     match value {
         Value::Bool(flag) => !flag,

@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 pub struct SuperUsers {
     /// Super users on every broker, for `spec.authorization.superUsers`.
     pub names: Vec<String>,
-    /// Omitted, because another broker lacks them.
+    /// Omitted, because they are not super users on every broker.
     pub on_some_brokers: Vec<String>,
     /// Omitted, because only dedicated controllers have them.
     pub only_on_controllers: Vec<String>,
-    /// Those of `names` that a dedicated controller lacks, and that gain access to it.
+    /// The subset of `names` that were not super users on every dedicated controller, and now will be.
     pub new_on_controllers: Vec<String>,
     /// The brokers' entries that are not `User:NAME`, verbatim.
     pub malformed: Vec<String>,

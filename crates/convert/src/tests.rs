@@ -1,4 +1,4 @@
-//! The output is built as JSON, so these tests tie its fields and limits to the API.
+//! The output is built as untyped JSON, so these tests check its fields and limits against the CRD types.
 
 use ottla_api::{KafkaCluster, KafkaTopic, KafkaUser};
 use serde::Serialize;
@@ -75,7 +75,8 @@ fn round_trip<T: DeserializeOwned + Serialize>(resource: &Value) -> Value {
     serde_json::to_value(serde_json::from_value::<T>(resource.clone()).unwrap()).unwrap()
 }
 
-/// The API types add defaults, and silently lose the fields that they do not know.
+/// Asserts that `actual` contains every field of `expected`. Equality would be too strict, because the API
+/// types add defaults. They also drop unknown fields silently, which this check detects.
 fn assert_kept(written: &Value, read: &Value, path: &str) {
     match written {
         Value::Object(fields) => {

@@ -10,7 +10,7 @@ const ECDSA: &str = "TLS_ECDHE_ECDSA_WITH_";
 /// The ciphers that Ottla offers with TLS 1.2 and 1.3.
 const CIPHERS: [&str; 3] = ["AES_256_GCM_SHA384", "AES_128_GCM_SHA256", "CHACHA20_POLY1305_SHA256"];
 
-/// The cipher list with the ECDSA counterpart of each supported RSA suite, if it lacks one.
+/// The cipher list plus the ECDSA counterpart of each supported RSA suite. `None` if nothing is missing.
 ///
 /// A TLS 1.2 suite names the key type. The RSA suites stay, for listeners with the user's own certificate.
 pub fn with_ecdsa_suites(key: &str, value: &str) -> Option<String> {

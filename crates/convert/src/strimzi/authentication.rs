@@ -1,5 +1,5 @@
-//! Converts the authentication of a Strimzi listener. A listener never loses its authentication: if that
-//! cannot be converted, neither can the listener.
+//! Converts the authentication of a Strimzi listener. Fails closed: if the authentication cannot be
+//! converted, the listener is not converted either.
 
 use serde_json::{Value, json};
 

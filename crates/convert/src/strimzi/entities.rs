@@ -121,7 +121,7 @@ fn authentication_type(source: &Field<'_>) -> &'static str {
     source.at("type").required().one_of(&["scram-sha-512", "tls", "tls-external"]).unwrap_or_default()
 }
 
-/// Reports how a user's login differs in a new cluster.
+/// Reports how a user's credentials change in the new cluster.
 pub fn report_new_credentials(root: &Field<'_>, cluster: Option<&Cluster>) {
     let source = root.at("spec.authentication");
     if !source.is_set() {

@@ -11,7 +11,8 @@ use crate::output::put;
 
 const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
-/// Runs once `listener` has the address of each broker, and removes those that the template gives.
+/// Sets the listener's `hosts`, and drops the per-broker overrides that equal the template's result.
+/// `listener` must already have each broker's address.
 pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut Listener) {
     let type_ = source.at("type");
     let host = source.at("configuration.bootstrap.host");
@@ -58,7 +59,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
     }
 }
 
-/// The template that gives each broker its host, if their hosts differ only in the node ID.
+/// Infers a host name template, if the brokers' hosts differ only in the node ID.
 fn template(cluster: &Cluster, listener: &Listener) -> Option<String> {
     let host = |id: i64| Some((id, listener.advertised.get(&id)?.get("host")?.as_str()?));
     let hosts: Vec<_> = cluster.brokers().iter().map(|broker| host(broker.id)).collect::<Option<_>>()?;

@@ -25,7 +25,7 @@ pub fn convert(kafka: &Field<'_>, cluster: &mut Cluster) {
     }
 }
 
-/// Whether the type relies on an object that routes by host name.
+/// Whether the listener type needs an Ingress, Route or TLSRoute.
 fn is_routed(kind: &str) -> bool {
     matches!(kind, "ingress" | "route" | "tlsroute")
 }

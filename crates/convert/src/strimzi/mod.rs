@@ -99,7 +99,7 @@ fn cluster_label(document: &Document) -> Field<'_> {
 /// The index of the Kafka that a resource belongs to: the one in its namespace, or else the only candidate.
 fn owner(document: &Document, kafkas: &[&Document], options: &Options) -> Option<usize> {
     let name = cluster_label(document).text().or_else(|| options.cluster.clone());
-    // Topic and user operators can watch another namespace. Pools are always in that of their Kafka.
+    // Topic and user operators can watch another namespace. Pools are always in their Kafka's namespace.
     let can_own = |kafka: &Document| {
         name.as_ref().is_none_or(|name| name == kafka.name())
             && (kafka.namespace().is_empty()
@@ -124,7 +124,7 @@ fn watched_namespace<'a>(kafka: &'a Document, kind: &str) -> &'a str {
     }
 }
 
-/// Consumes everything outside `spec`. Returns the name, and the labels and annotations to keep.
+/// Marks everything outside `spec` as handled. Returns the name, and the labels and annotations to keep.
 fn header(document: &Document) -> (String, Value) {
     let root = document.root();
     let versions = [

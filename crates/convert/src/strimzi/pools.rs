@@ -157,7 +157,8 @@ fn relabel(
     }
 }
 
-/// The IDs in the status of an exported pool, then those in its annotation, then the lowest free ones.
+/// The pool's Strimzi node IDs: first from `status.nodeIds`, then from the `next-node-ids` annotation, then
+/// the lowest unused IDs.
 fn source_ids(source: &Field<'_>, cluster: &Cluster) -> Vec<i64> {
     let root = source.document.root();
     let replicas = source.at("replicas").required().number(0..=MAX_REPLICAS).unwrap_or(1);

@@ -39,7 +39,7 @@ fn converted(text: &str) -> Conversion {
     converted_with(text, &Options::default())
 }
 
-/// Asserts that exactly this field stops the conversion, and converts again without it.
+/// Asserts that this field fails the conversion, then converts again with `--allow-drop` for it.
 #[track_caller]
 fn waived(text: &str, path: &str) -> Conversion {
     let rejected = attempt(&[file(text)]).unwrap();

@@ -16,18 +16,18 @@ pub fn pool(source: &Field<'_>, name: &str, limit: usize) -> String {
 /// The maximum pool name length, given the StatefulSet names `CLUSTER-POOL-ID` and the Service names
 /// `CLUSTER-POOL-ID-LISTENER`. `listener_name_len` is the longest name among the listeners that have
 /// per-broker Services.
-pub fn pool_limit(cluster: &str, highest_id: i64, listener: usize) -> usize {
-    let node = MAX_NODE_NAME.min(MAX_LABEL - 1 - listener.min(MAX_LISTENER_NAME));
-    node.saturating_sub(format!("{cluster}--{highest_id}").len())
+pub fn pool_limit(cluster: &str, highest_id: i64, listener_name_len: usize) -> usize {
+    let max_node_name = MAX_NODE_NAME.min(MAX_LABEL - 1 - listener_name_len.min(MAX_LISTENER_NAME));
+    max_node_name.saturating_sub(format!("{cluster}--{highest_id}").len())
 }
 
 pub fn listener(source: &Field<'_>, name: &str) -> String {
     let name = name.to_ascii_lowercase();
-    let mut fitted: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
-    if RESERVED_LISTENERS.contains(&fitted.as_str()) {
-        fitted.push('1');
+    let mut sanitized: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
+    if RESERVED_LISTENERS.contains(&sanitized.as_str()) {
+        sanitized.push('1');
     }
-    reported(source, &name, dns_label(&fitted, MAX_LISTENER_NAME).replace('-', ""))
+    reported(source, &name, dns_label(&sanitized, MAX_LISTENER_NAME).replace('-', ""))
 }
 
 /// The name of the resource for a Kafka topic or user.
@@ -70,13 +70,13 @@ fn is_resource_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
-fn reported(source: &Field<'_>, name: &str, fitted: String) -> String {
-    if fitted != name {
+fn reported(source: &Field<'_>, name: &str, new_name: String) -> String {
+    if new_name != name {
         source.changed(&format!(
-            "renamed to {fitted}, because the name is too long, reserved or not a DNS label"
+            "renamed to {new_name}, because the name is too long, reserved or not a DNS label"
         ));
     }
-    fitted
+    new_name
 }
 
 /// A modified name gets a hash suffix, to avoid collisions between similar names.

@@ -29,8 +29,8 @@ const OWNED_KEYS: [&str; 9] = [
 
 /// Labels or annotations, excluding `OWNED_KEYS`.
 pub fn labels(field: &Field<'_>) -> Map<String, Value> {
-    let mut all = literals(field);
-    all.retain(|key, _| {
+    let mut entries = literals(field);
+    entries.retain(|key, _| {
         let is_owned = OWNED_KEYS.iter().any(|prefix| key.starts_with(prefix));
         let is_converted = ["cluster", "kraft", "node-pools", "next-node-ids", "managed"]
             .map(Some)
@@ -45,7 +45,7 @@ pub fn labels(field: &Field<'_>) -> Map<String, Value> {
         }
         !is_owned
     });
-    all
+    entries
 }
 
 /// The labels of a selector. None can be dropped, because the selector would match more.

@@ -165,14 +165,14 @@ mod tests {
     }
 
     #[test]
-    fn no_property_of_the_operator_is_portable() {
+    fn operator_owned_properties_are_not_portable() {
         for (key, _) in ottla_api::properties::OPERATOR_OWNED_KEYS {
             assert_ne!(classify(key, "1"), PropertyClass::Portable, "{key}");
         }
     }
 
     #[test]
-    fn equal_values_get_one_spelling() {
+    fn normalizes_equivalent_values() {
         assert_eq!(normalized("listener.name.a.ssl.cipher.suites", "A, B"), "A,B");
         assert_eq!(normalized("log.preallocate", "TRUE"), "true");
         assert_eq!(normalized("unknown", " A, B "), "A, B");

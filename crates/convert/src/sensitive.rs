@@ -63,11 +63,12 @@ pub fn protects(key: &str, value: &str) -> bool {
 
 /// A line has either one property or several command line options.
 fn has_protection(line: &str) -> bool {
-    let is_protection = |text: &str| text.split_once('=').is_some_and(|(key, value)| protects(key, value));
+    let is_sensitive_pair =
+        |text: &str| text.split_once('=').is_some_and(|(key, value)| protects(key, value));
     if line.trim_start().starts_with('-') {
-        line.split_whitespace().any(is_protection)
+        line.split_whitespace().any(is_sensitive_pair)
     } else {
-        is_protection(line)
+        is_sensitive_pair(line)
     }
 }
 

@@ -21,8 +21,8 @@ pub struct SuperUsers {
 
 /// Compares the `super.users` of each broker and each dedicated controller. An unset list is empty.
 pub fn by_role(brokers: &[&str], controllers: &[&str]) -> SuperUsers {
-    let of_brokers: Vec<BTreeSet<_>> = brokers.iter().map(|list| principals(list).collect()).collect();
-    let of_controllers: Vec<BTreeSet<_>> =
+    let broker_sets: Vec<BTreeSet<_>> = brokers.iter().map(|list| principals(list).collect()).collect();
+    let controller_sets: Vec<BTreeSet<_>> =
         controllers.iter().map(|list| principals(list).collect()).collect();
     let mut users = SuperUsers::default();
     let mut seen = BTreeSet::new();
@@ -31,11 +31,11 @@ pub fn by_role(brokers: &[&str], controllers: &[&str]) -> SuperUsers {
     {
         match user_name(principal) {
             None => users.malformed.push(principal.to_owned()),
-            Some(name) if of_brokers.iter().any(|users| !users.contains(principal)) => {
+            Some(name) if broker_sets.iter().any(|users| !users.contains(principal)) => {
                 users.on_some_brokers.push(name);
             }
             Some(name) => {
-                if of_controllers.iter().any(|users| !users.contains(principal)) {
+                if controller_sets.iter().any(|users| !users.contains(principal)) {
                     users.new_on_controllers.push(name.clone());
                 }
                 users.names.push(name);

@@ -77,25 +77,25 @@ fn round_trip<T: DeserializeOwned + Serialize>(resource: &Value) -> Value {
 
 /// Asserts that `actual` contains every field of `expected`. Equality would be too strict, because the API
 /// types add defaults. They also drop unknown fields silently, which this check detects.
-fn assert_kept(written: &Value, read: &Value, path: &str) {
-    match written {
+fn assert_kept(expected: &Value, actual: &Value, path: &str) {
+    match expected {
         Value::Object(fields) => {
             for (key, field) in fields {
-                assert_kept(field, &read[key], &format!("{path}.{key}"));
+                assert_kept(field, &actual[key], &format!("{path}.{key}"));
             }
         }
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
-                assert_kept(item, &read[index], &format!("{path}[{index}]"));
+                assert_kept(item, &actual[index], &format!("{path}[{index}]"));
             }
         }
-        Value::Number(number) => assert_eq!(number.as_f64(), read.as_f64(), "{path}"),
-        _ => assert_eq!(written, read, "{path}"),
+        Value::Number(number) => assert_eq!(number.as_f64(), actual.as_f64(), "{path}"),
+        _ => assert_eq!(expected, actual, "{path}"),
     }
 }
 
 #[test]
-fn the_api_types_know_every_field_of_the_output() {
+fn output_round_trips_through_the_api_types() {
     for text in [
         include_str!("../tests/fixtures/bitnami-umbrella.yaml"),
         include_str!("../tests/fixtures/strimzi-secured.yaml"),
@@ -109,18 +109,18 @@ fn the_api_types_know_every_field_of_the_output() {
 
         for resource in conversion.resources.iter().filter(|resource| resource["kind"] != "Secret") {
             let kind = resource["kind"].as_str().unwrap();
-            let read = match kind {
+            let round_tripped = match kind {
                 "KafkaCluster" => round_trip::<KafkaCluster>(resource),
                 "KafkaTopic" => round_trip::<KafkaTopic>(resource),
                 _ => round_trip::<KafkaUser>(resource),
             };
-            assert_kept(resource, &read, kind);
+            assert_kept(resource, &round_tripped, kind);
         }
     }
 }
 
 #[test]
-fn the_limits_are_those_of_the_crd() {
+fn limits_match_the_crd() {
     let crd: Value =
         serde_yaml::from_str(include_str!("../../../crds/kafkaclusters.ottla.dev.yaml")).unwrap();
     let spec = crd.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties").unwrap();

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_without_a_usable_suite_is_found() {
+    fn detects_a_tls_version_without_a_usable_suite() {
         for list in ["", RSA_ONLY, "TLS_CHACHA20_POLY1305_SHA256"] {
             assert!(!loses_tls12(CIPHER_SUITES, list) && !excludes_tls13(CIPHER_SUITES, list), "{list}");
         }

@@ -25,7 +25,7 @@ pub fn convert(source: &Field<'_>, tls: bool) -> Result<Value, &'static str> {
 
 fn oauth(source: &Field<'_>) -> Result<Value, &'static str> {
     let audience = source.at("clientId").text().filter(|_| source.at("checkAudience").is_true());
-    let (Some(issuer), Some(keys), Some(audience)) =
+    let (Some(issuer), Some(jwks_url), Some(audience)) =
         (source.at("validIssuerUri").text(), source.at("jwksEndpointUri").text(), audience)
     else {
         return Err("its OAuth authentication needs validIssuerUri, jwksEndpointUri, and clientId with \
@@ -33,7 +33,7 @@ fn oauth(source: &Field<'_>) -> Result<Value, &'static str> {
     };
 
     let mut converted =
-        json!({"type": "oauth", "oauth": {"issuer": issuer, "jwksUrl": keys, "audience": audience}});
+        json!({"type": "oauth", "oauth": {"issuer": issuer, "jwksUrl": jwks_url, "audience": audience}});
     put(&mut converted, "oauth.userClaim", source.at("userNameClaim").text());
 
     let trusted = source.at("tlsTrustedCertificates");

@@ -138,9 +138,12 @@ pub fn report_new_credentials(root: &Field<'_>, cluster: Option<&Cluster>) {
         _ => source.changed("the user gets a new password. To keep the old one, set password.valueFrom"),
     }
 
-    let needed = kind.trim_end_matches("-external");
+    let required_auth_type = kind.trim_end_matches("-external");
     if cluster.is_some_and(|cluster| {
-        cluster.listeners.iter().all(|listener| text_at(&listener.spec, "/authentication/type") != needed)
+        cluster
+            .listeners
+            .iter()
+            .all(|listener| text_at(&listener.spec, "/authentication/type") != required_auth_type)
     }) {
         source
             .at("type")

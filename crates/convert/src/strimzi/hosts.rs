@@ -24,7 +24,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
         ));
     };
 
-    let broker = template(cluster, listener).unwrap_or_else(|| {
+    let broker_template = template(cluster, listener).unwrap_or_else(|| {
         let template = format!("b{{id}}-{bootstrap}");
         host.changed(&format!(
             "brokers without an entry in advertised get the host {template}: check hosts.broker"
@@ -34,15 +34,19 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
     let port =
         listener.advertised.values().find_map(|fields| fields.get("port")?.as_i64()).unwrap_or(ROUTED_PORT);
 
-    for (id, own) in &mut listener.advertised {
-        let templated = json!({"host": broker.replace("{id}", &id.to_string()), "port": port});
-        if let Value::Object(fields) = own {
+    for (id, overrides) in &mut listener.advertised {
+        let templated = json!({"host": broker_template.replace("{id}", &id.to_string()), "port": port});
+        if let Value::Object(fields) = overrides {
             fields.retain(|key, value| templated.get(key) != Some(value));
         }
     }
     listener.advertised.retain(|_, entry| entry.as_object().is_some_and(|fields| !fields.is_empty()));
 
-    put(&mut listener.spec, "hosts", json!({"bootstrap": bootstrap, "broker": broker, "port": port}));
+    put(
+        &mut listener.spec,
+        "hosts",
+        json!({"bootstrap": bootstrap, "broker": broker_template, "port": port}),
+    );
     if kind == "tlsroute" {
         let parents = source.at("configuration.parentRefs").required().items();
         put(&mut listener.spec, "parentRefs", parents.iter().map(parent).collect::<Value>());
@@ -64,11 +68,15 @@ fn template(cluster: &Cluster, listener: &Listener) -> Option<String> {
     let host = |id: i64| Some((id, listener.advertised.get(&id)?.get("host")?.as_str()?));
     let hosts: Vec<_> = cluster.brokers().iter().map(|broker| host(broker.id)).collect::<Option<_>>()?;
     let (id, first) = hosts.first().map(|(id, host)| (id.to_string(), host))?;
-    let replaced =
+    let with_placeholder =
         |(at, _): (usize, _)| Some(format!("{}{{id}}{}", first.get(..at)?, first.get(at + id.len()..)?));
-    let fits =
+    let matches_all_hosts =
         |template: &String| hosts.iter().all(|(id, host)| template.replace("{id}", &id.to_string()) == *host);
-    first.match_indices(&id).filter_map(replaced).find(fits).map(|template| template.to_ascii_lowercase())
+    first
+        .match_indices(&id)
+        .filter_map(with_placeholder)
+        .find(matches_all_hosts)
+        .map(|template| template.to_ascii_lowercase())
 }
 
 fn parent(source: &Field<'_>) -> Value {

@@ -108,17 +108,17 @@ fn certificate(source: &Field<'_>, kind: &str, spec: &mut Value) {
     names.dedup();
     put(spec, "alternativeNames", names);
 
-    let own = source.at("configuration.brokerCertChainAndKey");
-    if !own.is_set() {
+    let custom_certificate = source.at("configuration.brokerCertChainAndKey");
+    if !custom_certificate.is_set() {
         source.at("tls").changed("certificates come from a new cluster CA, which clients must trust");
     } else if [("certificate", "tls.crt"), ("key", "tls.key")]
         .iter()
-        .all(|(key, name)| own.at(key).text().as_deref() == Some(name))
+        .all(|(key, name)| custom_certificate.at(key).text().as_deref() == Some(name))
     {
-        own.changed("the certificate must be valid for the new cluster's advertised hosts");
-        put(spec, "certificateSecret", own.at("secretName").required().text());
+        custom_certificate.changed("the certificate must be valid for the new cluster's advertised hosts");
+        put(spec, "certificateSecret", custom_certificate.at("secretName").required().text());
     } else {
-        own.unsupported(
+        custom_certificate.unsupported(
             "the Secret's keys must be tls.crt and tls.key: rename them there and here. Otherwise the \
              cluster CA issues the certificates",
         );
@@ -168,18 +168,18 @@ fn bootstrap_metadata(configuration: &Field<'_>, template: &Field<'_>, kind: &st
             metadata.get_mut("annotations").filter(|_| kind != "internal")
         {
             source.at("annotations").changed("they apply to all Services of the listener");
-            let identifies = |key: &str| {
+            let is_service_specific = |key: &str| {
                 ["name", "ip", "ips", "ipv4", "ipv6", "allocations"]
                     .iter()
                     .any(|suffix| key.to_ascii_lowercase().ends_with(suffix))
             };
-            for key in annotations.keys().filter(|key| identifies(key)) {
+            for key in annotations.keys().filter(|key| is_service_specific(key)) {
                 source
                     .at("annotations")
                     .key(key)
                     .dropped("names a single Service: annotate the bootstrap Service yourself");
             }
-            annotations.retain(|key, _| !identifies(key));
+            annotations.retain(|key, _| !is_service_specific(key));
         }
         put(spec, "metadata", metadata);
     }

@@ -167,9 +167,9 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
         }
     };
 
-    let labeled =
+    let name_from_label =
         || label.text().or_else(|| options.cluster.clone()).map(|text| names::cluster(&label, &text));
-    let cluster_name = cluster.map(|cluster| cluster.name.clone()).or_else(labeled);
+    let cluster_name = cluster.map(|cluster| cluster.name.clone()).or_else(name_from_label);
     match &cluster_name {
         None => label.invalid("is missing: add it, or pass --kafka NAME"),
         Some(name) if !label.is_set() => {

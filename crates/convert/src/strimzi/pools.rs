@@ -56,11 +56,11 @@ fn max_pool_name(root: &Field<'_>, pools: &[&Document], cluster: &str) -> usize 
     let nodes: i64 =
         pools.iter().filter_map(|pool| pool.root().at("spec.replicas").number(0..=MAX_REPLICAS)).sum();
     let listeners = root.at("spec.kafka.listeners").value.as_array().into_iter().flatten();
-    let exposed = listeners
+    let name_lengths = listeners
         .filter(|listener| text_at(listener, "/type") != "internal")
         .map(|listener| text_at(listener, "/name").len());
     // A reserved listener name grows by one character.
-    names::pool_limit(cluster, (nodes - 1).max(0), exposed.max().unwrap_or(0) + 1)
+    names::pool_limit(cluster, (nodes - 1).max(0), name_lengths.max().unwrap_or(0) + 1)
 }
 
 fn node_pool(document: &Document, kafka: &Field<'_>, cluster: &mut Cluster) {
@@ -170,9 +170,9 @@ fn source_ids(source: &Field<'_>, cluster: &Cluster) -> Vec<i64> {
         Some(first.trim().parse::<i64>().ok()?..=last.trim().parse().ok()?)
     });
 
-    let mut taken: BTreeSet<_> = cluster.pools.iter().flat_map(|pool| &pool.source_ids).copied().collect();
+    let mut used_ids: BTreeSet<_> = cluster.pools.iter().flat_map(|pool| &pool.source_ids).copied().collect();
     let candidates = exported.iter().filter_map(|id| id.value.as_i64()).chain(requested.flatten()).chain(0..);
-    candidates.filter(|id| taken.insert(*id)).take(usize::try_from(replicas).unwrap_or(0)).collect()
+    candidates.filter(|id| used_ids.insert(*id)).take(usize::try_from(replicas).unwrap_or(0)).collect()
 }
 
 fn storage(source: &Field<'_>) -> Value {
@@ -193,9 +193,9 @@ fn storage(source: &Field<'_>) -> Value {
     let is_ephemeral = |volume: &Field<'_>| {
         volume.at("type").required().one_of(&["persistent-claim", "ephemeral"]) == Some("ephemeral")
     };
-    let (ephemeral, claims): (Vec<_>, Vec<_>) =
+    let (ephemeral, pvcs): (Vec<_>, Vec<_>) =
         ordered.into_iter().map(|entry| entry.1).partition(is_ephemeral);
-    if let ([only], []) = (ephemeral.as_slice(), claims.as_slice()) {
+    if let ([only], []) = (ephemeral.as_slice(), pvcs.as_slice()) {
         let mut storage = json!({"type": "ephemeral"});
         put(&mut storage, "size", only.at("sizeLimit").quantity());
         return storage;
@@ -204,19 +204,19 @@ fn storage(source: &Field<'_>) -> Value {
     for volume in &ephemeral {
         volume.dropped("a pool has either PVCs or one ephemeral volume");
     }
-    if claims.is_empty() {
+    if pvcs.is_empty() {
         return json!({"type": "ephemeral"});
     }
 
-    let deleted = claims.iter().filter(|claim| claim.at("deleteClaim").is_true()).count();
-    if (1..claims.len()).contains(&deleted) {
+    let delete_claim_count = pvcs.iter().filter(|claim| claim.at("deleteClaim").is_true()).count();
+    if (1..pvcs.len()).contains(&delete_claim_count) {
         source.changed("deleteClaim differs between the volumes, so all PVCs are retained");
     }
-    let volumes = claims.iter().map(|claim| {
+    let volumes = pvcs.iter().map(|claim| {
         let mut volume = json!({"id": id(claim), "size": claim.at("size").required().quantity()});
         put(&mut volume, "class", claim.at("class").text());
         volume
     });
-    let policy = if deleted == claims.len() { "Delete" } else { "Retain" };
+    let policy = if delete_claim_count == pvcs.len() { "Delete" } else { "Retain" };
     json!({"deletionPolicy": policy, "volumes": volumes.collect::<Value>()})
 }

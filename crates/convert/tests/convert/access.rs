@@ -6,7 +6,7 @@ const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.author
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 #[test]
-fn only_true_opens_resources_without_acls() {
+fn allow_everyone_is_enabled_only_by_the_literal_true() {
     for (value, expected) in [("TRUE", "true"), ("yes", "false"), ("\"true\"", "false")] {
         let conversion = converted(&format!("extraConfig: |\n  {AUTHORIZER}\n  {ALLOW_EVERYONE}={value}"));
         check(&conversion, &format!("/0/spec/config/{ALLOW_EVERYONE}"), expected);

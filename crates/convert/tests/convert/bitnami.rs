@@ -73,7 +73,7 @@ overrideConfiguration:
 }
 
 #[test]
-fn settings_that_cannot_be_kept_need_approval() {
+fn unsupported_settings_require_allow_drop() {
     for (values, path) in [
         ("existingConfigmap: mine", "existingConfigmap"),
         ("logRetentionHours: 1", "logRetentionHours"),
@@ -105,7 +105,7 @@ fn internal_load_balancers_get_no_public_bootstrap() {
 }
 
 #[test]
-fn unused_security_settings_need_no_approval() {
+fn unused_security_settings_do_not_require_allow_drop() {
     let conversion = converted("sasl: {}\ntls: {type: JKS}\nnetworkPolicy: {addExternalClientAccess: true}");
     assert!(has(&conversion, Outcome::Dropped, "tls"));
     assert!(has(&conversion, Outcome::Dropped, "networkPolicy.addExternalClientAccess"));
@@ -124,7 +124,7 @@ fn old_defaults_need_the_chart_version() {
 }
 
 #[test]
-fn authentication_is_not_guessed_away() {
+fn ambiguous_authentication_default_requires_the_chart_version() {
     for values in [
         "replicaCount: 1",
         "{kraft: {enabled: true}, deleteTopicEnable: true}",
@@ -146,8 +146,8 @@ fn files_are_merged_only_in_a_known_order() {
     let conversion = attempt(&files).unwrap();
     check(&conversion, "/0/spec/nodePools/0/replicas", "5");
     check(&conversion, "/0/metadata/name", "market");
-    let found = files.map(|input| Input { from_directory: true, ..input });
-    assert!(matches!(attempt(&found), Err(ConvertError::SeveralValues(_))));
+    let directory_files = files.map(|input| Input { from_directory: true, ..input });
+    assert!(matches!(attempt(&directory_files), Err(ConvertError::SeveralValues(_))));
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn users_need_no_change_for_another_scram_mechanism() {
 }
 
 #[test]
-fn the_minimum_isr_of_a_topic_is_limited_to_the_brokers() {
+fn topic_min_isr_is_capped_at_the_broker_count() {
     let conversion = converted(&UMBRELLA.replace("cleanup.policy: compact", "min.insync.replicas: 3"));
     check(&conversion, "/4/spec/config", "{min.insync.replicas: 2}");
 }
@@ -209,7 +209,7 @@ fn passwords_are_split_as_the_chart_splits_them() {
 }
 
 #[test]
-fn jvm_options_need_approval_only_if_they_protect_kafka() {
+fn only_kafka_security_jvm_options_require_allow_drop() {
     let jmx = "-Dcom.sun.management.jmxremote.authenticate=false -Dcom.sun.management.jmxremote.ssl=false";
     let values = |options: &str| format!("extraEnvVars: [{{name: KAFKA_JMX_OPTS, value: '{options}'}}]");
     assert!(has(&converted(&values(jmx)), Outcome::Dropped, "extraEnvVars[0]"));
@@ -236,16 +236,16 @@ fn a_used_anchor_does_not_exempt_a_sensitive_setting() {
 }
 
 #[test]
-fn a_holder_must_be_one_in_every_document_that_defines_it() {
-    let holder = "kraft: {enabled: true}\ndefaults: &a {retention.ms: 5}\nunrelated: *a";
+fn anchor_only_key_is_dropped_only_if_anchor_only_in_every_document() {
+    let anchors_only = "kraft: {enabled: true}\ndefaults: &a {retention.ms: 5}\nunrelated: *a";
 
     for (other, outcome) in [
         ("kraft: {enabled: true}", Outcome::Dropped),
-        (holder, Outcome::Dropped),
+        (anchors_only, Outcome::Dropped),
         ("kraft: {enabled: true}\ndefaults: &a {tls: true}", Outcome::Unsupported),
         ("{kraft: {enabled: true}, defaults: {tls: true}}", Outcome::Unsupported),
     ] {
-        for texts in [[holder, other], [other, holder]] {
+        for texts in [[anchors_only, other], [other, anchors_only]] {
             let files = attempt(&texts.map(file)).unwrap();
             assert!(has(&files, outcome, "defaults"), "{texts:?}");
 

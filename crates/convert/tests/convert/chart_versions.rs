@@ -1,19 +1,19 @@
 use super::*;
 
 #[test]
-fn properties_that_the_chart_ignores_are_lost() {
+fn properties_that_the_chart_ignores_are_dropped() {
     let values = "extraConfig: num.partitions=2\noverrideConfiguration: {num.partitions: 4}";
-    for (version, kept, used, ignored) in
+    for (version, expected, effective_key, ignored_key) in
         [(31, "2", "extraConfig", "overrideConfiguration"), (32, "4", "overrideConfiguration", "extraConfig")]
     {
         let conversion = converted_with(values, &chart(version));
-        check(&conversion, "/0/spec/config/num.partitions", kept);
-        assert!(has(&conversion, Outcome::Dropped, &format!("{ignored}[num.partitions]")));
-        assert!(conversion.report().contains(&format!("set it in {used}")));
+        check(&conversion, "/0/spec/config/num.partitions", expected);
+        assert!(has(&conversion, Outcome::Dropped, &format!("{ignored_key}[num.partitions]")));
+        assert!(conversion.report().contains(&format!("set it in {effective_key}")));
 
         let retention = file(values.replace("num.partitions", "log.retention.hours"));
         let conversion = ottla_convert::convert(&[retention], &chart(version)).unwrap();
-        assert!(has(&conversion, Outcome::Unsupported, &format!("{ignored}[log.retention.hours]")));
+        assert!(has(&conversion, Outcome::Unsupported, &format!("{ignored_key}[log.retention.hours]")));
     }
 
     assert!(has(&attempt(&[file(values)]).unwrap(), Outcome::Invalid, ""));
@@ -63,7 +63,7 @@ fn variables_have_no_effect_where_the_chart_mounts_a_file() {
 }
 
 #[test]
-fn variables_of_an_old_chart_are_applied_and_never_guessed_away() {
+fn env_vars_apply_to_old_charts_and_are_an_error_if_the_version_is_unknown() {
     check(&converted_with(VARIABLES, &chart(23)), RETENTION, "1");
     assert!(has(&attempt(&[file(VARIABLES)]).unwrap(), Outcome::Unsupported, "extraEnvVars[0]"));
 
@@ -104,7 +104,7 @@ fn properties_that_depend_on_an_unknown_version_are_reported() {
 }
 
 #[test]
-fn an_ignored_plaintext_map_needs_no_approval() {
+fn ignored_plaintext_protocol_map_does_not_require_allow_drop() {
     let conversion =
         converted_with("extraConfig: listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT", &chart(32));
     assert!(has(&conversion, Outcome::Dropped, "extraConfig[listener.security.protocol.map]"));

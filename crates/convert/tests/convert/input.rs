@@ -24,7 +24,7 @@ fn pointers(value: &Value, prefix: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_form_of_a_file_does_not_matter() {
+fn encoding_and_syntax_do_not_affect_the_output() {
     let windows = format!("\u{feff}{}", SECURED.replace('\n', "\r\n"));
     let mut exported = json!({"apiVersion": "v1", "kind": "List", "items": documents(SECURED)});
     exported["items"][0]["status"] = json!({"listeners": [{"certificates": ["x"]}]});

@@ -39,7 +39,7 @@ fn a_release_provides_values_version_name_and_namespace() {
 }
 
 #[test]
-fn values_from_elsewhere_need_approval() {
+fn external_values_require_allow_drop() {
     waived(&format!("{FLUX}  valuesFrom: [{{kind: Secret, name: a}}]"), "spec.valuesFrom");
     for key in ["valueFiles", "parameters", "fileParameters"] {
         waived(&format!("{ARGO}      {key}: [a]"), &format!("spec.source.helm.{key}"));

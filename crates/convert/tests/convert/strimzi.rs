@@ -50,7 +50,7 @@ fn security_and_retention_are_kept() {
 }
 
 #[test]
-fn settings_that_cannot_be_kept_need_approval() {
+fn unsupported_settings_require_allow_drop() {
     for (from, to, path) in [
         ("log.retention.ms: -1", "log.retention.hour: 5", "spec.kafka.config[log.retention.hour]"),
         ("log.retention.ms: -1", "log.retention.ms: 7d", "spec.kafka.config[log.retention.ms]"),
@@ -80,7 +80,7 @@ fn settings_that_cannot_be_kept_need_approval() {
 }
 
 #[test]
-fn dropping_a_plugin_does_not_open_the_cluster() {
+fn dropping_a_plugin_does_not_leave_the_cluster_unsecured() {
     let conversion = waived(&SECURED.replace("{type: tls}}", "{type: custom}}"), "spec.kafka.listeners[0]");
     check(&conversion, "/0/spec/listeners/0/name", "vans");
     let conversion = waived(&SECURED.replace("{type: simple,", "{type: opa,"), "spec.kafka.authorization");
@@ -88,7 +88,7 @@ fn dropping_a_plugin_does_not_open_the_cluster() {
 }
 
 #[test]
-fn an_approval_covers_one_field_of_one_object() {
+fn allow_drop_covers_one_field_of_one_object() {
     let errors = |allowed: &str| {
         let options = Options { allow_drop: vec![allowed.to_owned()], ..Options::default() };
         ottla_convert::convert(&[file(SECURED.replace("{retention.ms:", "{retention:"))], &options)
@@ -210,7 +210,7 @@ fn incomplete_or_contradictory_clusters_are_rejected() {
 }
 
 #[test]
-fn losing_the_token_type_check_needs_approval() {
+fn dropping_the_token_type_check_requires_allow_drop() {
     let oauth = "{type: oauth, validIssuerUri: idp, jwksEndpointUri: 'https://idp.example/keys', clientId: k";
     for rest in ["", ", checkAccessTokenType: true"] {
         let text = SECURED.replace("{type: tls}}", &[oauth, ", checkAudience: true", rest, "}}"].concat());
@@ -231,7 +231,7 @@ fn a_misspelled_kind_or_api_version_is_an_error() {
 }
 
 #[test]
-fn tls_properties_fit_the_certificates_of_the_operator() {
+fn tls_properties_are_adapted_to_operator_certificates() {
     let with = |property: &str| SECURED.replace("log.retention.ms: -1", property);
     let suites = "TLS_AES_256_GCM_SHA384,TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384";
     let conversion = converted(&with(&format!("ssl.cipher.suites: '{suites}'")));
@@ -255,7 +255,7 @@ fn preallocation_is_not_carried_over() {
 }
 
 #[test]
-fn a_plugin_needs_approval_only_if_it_protects_something() {
+fn only_security_plugins_require_allow_drop() {
     let with = |key: &str| SECURED.replace("log.retention.ms: -1", &format!("{key}: org.example.Custom"));
     let conversion = converted(&with("group.share.persister.class.name"));
     assert!(has(&conversion, Outcome::Dropped, "spec.kafka.config[group.share.persister.class.name]"));

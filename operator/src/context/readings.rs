@@ -40,7 +40,7 @@ pub struct ClusterReading {
     pub load: Option<Arc<ClusterLoad>>,
 }
 
-/// Earlier backups with the same name as a cluster's backup. They suggest that the cluster should have been
+/// Earlier backups that have this cluster's name or no name. They suggest that the cluster should have been
 /// restored rather than created empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EarlierBackups {

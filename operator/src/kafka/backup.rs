@@ -31,7 +31,7 @@ impl Admin {
         PointRequest::result_of(&response.map_err(BackupError::unavailable)?).map(ottla_backup::time::format)
     }
 
-    /// Sets the backup's name, and returns the earlier backups with that name.
+    /// Sets the backup's name, and returns the earlier backups that have the same name or no name.
     ///
     /// # Errors
     /// An object store request failed, or the broker runs an earlier release.

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// Watches a namespace (all without one) until `stop`.
+/// Watches the namespace `scope` (`None` for all namespaces) until `stop`.
 pub async fn run(context: Arc<Context>, scope: Option<&str>, stop: CancellationToken) {
     let drills = watch_children::<Job>(&context, scope, names::DRILL_OF, |spec| spec.backup.is_some());
     let has_gateway = |spec: &KafkaClusterSpec| {
@@ -27,7 +27,8 @@ pub async fn run(context: Arc<Context>, scope: Option<&str>, stop: CancellationT
     stop.run_until_cancelled(futures::future::join3(watch(&context, scope), drills, routes)).await;
 }
 
-/// Watches the objects whose `label` names their cluster, once a cluster `needs` them.
+/// Watches the objects whose `label` names their cluster. Starts once `is_needed` is true for any cluster's
+/// spec.
 async fn watch_children<K>(
     context: &Context,
     scope: Option<&str>,

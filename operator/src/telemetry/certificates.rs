@@ -1,4 +1,4 @@
-//! When the CAs and certificates of each cluster expire. Only the instance that holds the Lease knows.
+//! Metrics for the expiry times of each cluster's CAs and certificates. Only the leader exports them.
 
 use super::{ClusterLabels, clusters::gauges};
 use parking_lot::Mutex;
@@ -18,7 +18,8 @@ pub type Expiries = BTreeMap<(&'static str, String), i64>;
 #[derive(Clone, Debug, Default)]
 pub struct CertificateExpiries {
     clusters: ByCluster,
-    /// A metric of their own, because users may ask for shorter lifetimes than the alert allows.
+    /// User certificates have a separate metric, because their validity may be shorter than the expiry
+    /// alert's threshold.
     users: ByCluster,
 }
 

@@ -42,7 +42,7 @@ pub struct Reconcile {
     pub result: &'static str,
 }
 
-/// Labels of a shutdown permit request.
+/// Labels of a shutdown permit request, which asks the active controller whether a node can stop safely.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Permit {
     answer: &'static str,

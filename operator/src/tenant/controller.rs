@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 const DEBOUNCE: Duration = Duration::from_millis(200);
-/// Usage changes with every new topic, and is in no hurry.
+/// Tenant usage changes with every new topic, and its status update is not urgent.
 const METADATA_DEBOUNCE: Duration = Duration::from_secs(3);
 
 /// Runs until `stop`.
@@ -84,7 +84,7 @@ impl TenantController {
 
     async fn changed(&self, event: Event<GuardedTenant>) {
         match event {
-            // The operator's own status writes change no grant.
+            // The operator's own status updates do not affect topics or users.
             Event::Apply(DeserializeGuard(Ok(tenant))) if is_reconciled(&tenant) => {
                 self.context.tenants.tenant_triggers.schedule(cluster_of(&tenant), METADATA_DEBOUNCE);
             }
@@ -104,7 +104,7 @@ impl TenantController {
         }
     }
 
-    /// Has a cluster's tenants, topics and users reconciled.
+    /// Queues the reconciliation of a cluster's tenants, topics and users.
     fn reconcile_members(&self, key: ClusterKey) {
         let Context { triggers, tenants, .. } = &*self.context;
         triggers.schedule(key.clone(), DEBOUNCE);
@@ -113,7 +113,7 @@ impl TenantController {
     }
 
     async fn schedule(&self) {
-        // A cluster that is missing from a partial list is not gone.
+        // Wait for the full list, so that a missing cluster is not mistaken for a deleted one.
         future::join_all(self.clusters.iter().map(Store::wait_until_ready)).await;
 
         let batches = BatchLoop {
@@ -165,7 +165,7 @@ impl TenantController {
 }
 
 impl BatchController for TenantController {
-    // The watches run beside the loop, because topics and users depend on them too.
+    // The watches run outside the loop, because the topic and user controllers also depend on them.
     type Event = ();
     type Outcome = ();
 
@@ -189,7 +189,7 @@ impl BatchController for TenantController {
 
 fn is_reconciled(tenant: &KafkaTenant) -> bool {
     let observed = tenant.status.as_ref().and_then(|status| status.observed_generation);
-    // An annotation ends these states, and changes no generation.
+    // These conditions are resolved by editing an annotation, which does not change the generation.
     let mut conditions = tenant.status.iter().flat_map(|status| &status.conditions);
     let awaits_annotation = conditions
         .any(|condition| condition.reason == PREFIX_OVERLAPS || condition.reason == ACCESS_WITHDRAWN);

@@ -1,6 +1,7 @@
-//! Which tenants of a cluster are in effect, and which of them a name belongs to. Pure.
+//! Determines a cluster's active tenants, and the tenant that a topic or user name belongs to. A
+//! `KafkaTenant` grants namespaces the use of all names with its prefix. Does no I/O.
 //!
-//! The prefixes of the tenants in effect never overlap, so a name has at most one tenant.
+//! The prefixes of active tenants never overlap, so a name has at most one tenant.
 
 use super::prefixes::{self, PrefixVerdict};
 use crate::{
@@ -27,20 +28,20 @@ pub const PREFIX_OVERLAPS: &str = "PrefixOverlaps";
 pub struct Grants {
     cluster: ClusterKey,
     by_prefix: BTreeMap<String, KafkaTenant>,
-    /// Tenants without effect, each with the reason.
+    /// Tenants that are inactive because of a prefix conflict, each with its condition message.
     pub overlapping: Vec<(KafkaTenant, String)>,
-    /// The prefixes in a conflict without a recorded owner.
+    /// The prefixes whose owner is ambiguous: several tenants use them, and none is recorded as the owner.
     undecided: Vec<String>,
-    /// The owners of contested prefixes. Save them before a tenant's resources change anything.
+    /// The owners of conflicting prefixes. They must be saved before a tenant's resources are applied.
     pub owners: OwnerRecords,
-    /// Why the cluster does not isolate tenants now. Their resources then change nothing.
+    /// Set to the reason if the cluster does not enforce ACLs. Tenants' resources are then not applied.
     pub suspension: Option<String>,
     /// `spec.authorization.superUsers`.
     pub super_users: Vec<String>,
 }
 
 impl Grants {
-    /// Of tenants whose prefixes overlap, at most one is in effect.
+    /// Resolves prefix conflicts. Among tenants whose prefixes overlap, at most one is active.
     pub fn new(cluster: &KafkaCluster, mut tenants: Vec<KafkaTenant>, image: &MetadataImage) -> Self {
         let mut grants = Self {
             cluster: ClusterKey::of(cluster),
@@ -74,7 +75,7 @@ impl Grants {
         grants
     }
 
-    /// The tenants that are in effect.
+    /// The active tenants.
     pub fn tenants(&self) -> impl Iterator<Item = &KafkaTenant> {
         self.by_prefix.values()
     }
@@ -84,7 +85,7 @@ impl Grants {
         self.tenant_of_name(name).filter(|tenant| tenant.includes(namespace))
     }
 
-    /// The tenant whose prefix `name` has.
+    /// The active tenant whose prefix matches `name`.
     pub fn tenant_of_name(&self, name: &str) -> Option<&KafkaTenant> {
         let (prefix, tenant) =
             self.by_prefix.range::<str, _>((Bound::Unbounded, Bound::Included(name))).next_back()?;
@@ -97,7 +98,8 @@ impl Grants {
         self.undecided.iter().any(|prefix| name.starts_with(prefix)) && self.tenant_of_name(name).is_none()
     }
 
-    /// Whether the prefix of `name` is undecided, and one of its claimants would let `namespace` use it.
+    /// Whether the owner of the prefix of `name` is ambiguous, and one of the competing tenants includes
+    /// `namespace`.
     pub fn is_undecided_for(&self, namespace: &str, name: &str) -> bool {
         self.is_undecided(name)
             && self
@@ -106,7 +108,8 @@ impl Grants {
                 .any(|(tenant, _)| tenant.includes(namespace) && name.starts_with(&tenant.spec.prefix))
     }
 
-    /// The condition of a resource for which [`Self::find`] has no tenant. `field` sets its name in Kafka.
+    /// The condition of a resource for which [`Self::find`] returns no tenant. `field` is the spec field that
+    /// contains `name`.
     pub fn rejection(&self, namespace: &str, name: &str, field: &str) -> Outcome {
         let granted = self.tenants().filter(|tenant| tenant.includes(namespace));
         let prefixes = Vec::from_iter(granted.map(|tenant| tenant.spec.prefix.as_str())).join(" or ");

@@ -27,7 +27,8 @@ pub enum TenantError {
     Write(#[from] WriteError),
 }
 
-/// Reconciles the tenants of the cluster `key`. `watched` is empty if the operator watches all namespaces.
+/// Reconciles the tenants of the cluster `key`. `watched_namespaces` is empty if the operator watches all
+/// namespaces.
 ///
 /// # Errors
 /// Kafka or the API server does not respond.
@@ -63,7 +64,8 @@ pub async fn reconcile(
     report_owners(key, &ClusterFacts { grants: &grants, watched, limits_error }, &image, context).await
 }
 
-/// Writes the statuses of the tenants in effect. Their users stay as reported until those are reconciled.
+/// Writes the statuses of the active tenants. Their user counts stay unchanged until the user controller has
+/// run.
 async fn report_owners(
     key: &ClusterKey,
     facts: &ClusterFacts<'_>,
@@ -92,8 +94,8 @@ async fn report_owners(
     Ok(())
 }
 
-/// A tenant whose spec was applied or rejected keeps its status while the cluster is unavailable. Every
-/// tenant keeps its usage, which shows that it owns its prefix.
+/// Reports that the cluster is unavailable, except on tenants whose spec was already applied or rejected.
+/// `status.usage` is always preserved, because it marks the tenant as the owner of its prefix.
 async fn report_waiting(
     key: &ClusterKey,
     tenants: &[KafkaTenant],

@@ -1,4 +1,4 @@
-//! The status of a tenant, and the partition limits that Kafka is to enforce. Pure.
+//! Computes the status of a tenant, and the partition limits that Kafka enforces. Does no I/O.
 
 use super::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED};
 use kube::ResourceExt;
@@ -9,11 +9,11 @@ use ottla_api::{
 };
 use std::collections::BTreeSet;
 
-/// The most names in `status.unmanagedUsers`.
+/// The maximum length of `status.unmanagedUsers`.
 const MAX_UNMANAGED_USERS: usize = 100;
 
-/// The value of the broker property with the limits. `None` if no tenant has one. A prefix with an undecided
-/// owner keeps its entry of the `current` value.
+/// The value of the broker property with the partition limits. `None` if no tenant has a limit. A prefix
+/// whose owner is ambiguous keeps its entry from the `current` value.
 pub fn partition_limits(grants: &Grants, current: &str) -> Option<String> {
     let limit =
         |tenant: &KafkaTenant| Some(format!("{}:{}", tenant.spec.prefix, tenant.limits().partitions?));
@@ -22,14 +22,14 @@ pub fn partition_limits(grants: &Grants, current: &str) -> Option<String> {
         .filter(|limits| !limits.is_empty())
 }
 
-/// Lists the users that have no resource.
+/// Sets the list of users that exist in Kafka but have no `KafkaUser`.
 pub fn set_unmanaged_users(status: &mut KafkaTenantStatus, users: Option<&BTreeSet<String>>) {
     status.unmanaged_users = users.into_iter().flatten().take(MAX_UNMANAGED_USERS).cloned().collect();
     status.unmanaged_user_count =
         users.and_then(|users| i64::try_from(users.len()).ok()).filter(|count| *count > 0);
 }
 
-/// What applies to all tenants of a cluster.
+/// The status inputs that all tenants of a cluster share.
 pub struct ClusterFacts<'a> {
     /// The tenants.
     pub grants: &'a Grants,
@@ -39,7 +39,7 @@ pub struct ClusterFacts<'a> {
     pub limits_error: Option<String>,
 }
 
-/// The condition of a tenant that is in effect.
+/// The condition of an active tenant.
 pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, facts: &ClusterFacts<'_>) -> Outcome {
     if let Some(why) = &facts.grants.suspension {
         return Outcome::degraded(NOT_ENFORCED, why, false);

@@ -1,7 +1,8 @@
-//! Grants that the cluster's owner has removed.
+//! Tracks withdrawals: revocations of a namespace's permission (its grant) to use a tenant's prefix.
 //!
-//! Each is noted in Kafka, so that a backup has it and an older export cannot bring the grant back. A note is
-//! the default value of a group property on an unused group ID, which has no effect on any broker.
+//! Each revocation leaves a tombstone in Kafka. Backups include the tombstones, so after a restore, an older
+//! exported `KafkaTenant` manifest cannot grant the access again. A tombstone is a group config with its
+//! default value on an unused group ID, which has no effect on any broker.
 
 use crate::kafka::{Admin, KafkaError};
 use kube::ResourceExt;
@@ -16,11 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Condition reason of an exported resource whose access was withdrawn after the export.
 pub const ACCESS_WITHDRAWN: &str = "AccessWithdrawn";
 
-/// Followed by `CLUSTER_ID:NAMESPACE:PREFIX`.
+/// The start of a tombstone's group ID, followed by `CLUSTER_ID:NAMESPACE:PREFIX`.
 const GROUP_PREFIX: &str = "__ottla_withdrawn:";
 const PROPERTY: &str = "share.auto.offset.reset";
 const VALUE: &str = "latest";
-/// Notes in one request.
 const BATCH: usize = 250;
 
 /// One namespace's permission to use one prefix.
@@ -43,22 +43,23 @@ struct Note<'a> {
 pub struct RestoredWithdrawals(BTreeMap<String, BTreeSet<String>>);
 
 impl RestoredWithdrawals {
-    /// Visits every group config, so call it once for all tenants.
+    /// Reads the tombstones. This scans every group config, so call it once for all tenants.
     pub fn read(image: &MetadataImage) -> Self {
         let mut by_prefix = BTreeMap::<_, BTreeSet<_>>::new();
-        // After a removal on this very cluster, a grant is the owner's newer decision.
+        // Skip tombstones written by this cluster. Without a restore, an existing grant is newer than its
+        // tombstone.
         for note in notes(image).filter(|note| note.cluster_id != &*image.cluster_id) {
             by_prefix.entry(note.grant.prefix).or_default().insert(note.grant.namespace);
         }
         Self(by_prefix)
     }
 
-    /// Whether [`withhold`] can remove a namespace from a tenant with this prefix.
+    /// Whether [`remove_revoked_namespaces`] can affect a tenant with this prefix.
     pub fn may_withhold(&self, prefix: &str) -> bool {
         self.0.contains_key(prefix)
     }
 
-    /// The condition of a tenant from which [`withhold`] would remove a namespace.
+    /// The condition of a tenant that [`remove_revoked_namespaces`] would change.
     pub fn outcome(&self, tenant: &KafkaTenant) -> Option<Outcome> {
         let withheld = Vec::from_iter(self.withheld_namespaces(tenant));
         if withheld.is_empty() {
@@ -92,7 +93,7 @@ pub fn withhold(tenants: &mut [KafkaTenant], image: &MetadataImage) {
     }
 }
 
-/// Notes that grants were removed.
+/// Writes tombstones for revoked grants.
 ///
 /// # Errors
 /// Kafka does not respond.
@@ -106,12 +107,12 @@ pub async fn record_withdrawals(
     write(&groups, Some(VALUE), admin).await
 }
 
-/// The notes about grants that are in effect again.
+/// The tombstones of grants that are active again.
 pub fn obsolete_notes(granted: &BTreeSet<NamespaceGrant>, image: &MetadataImage) -> Vec<ConfigResource> {
     notes(image).filter(|note| granted.contains(&note.grant)).map(|note| note.group.clone()).collect()
 }
 
-/// Deletes the result of [`obsolete_notes`].
+/// Deletes the result of [`obsolete_tombstones`].
 ///
 /// # Errors
 /// Kafka does not respond.

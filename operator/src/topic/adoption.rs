@@ -1,4 +1,4 @@
-//! Which overrides a topic keeps when a `KafkaTopic` adopts it.
+//! Determines which config overrides an existing topic keeps when a `KafkaTopic` adopts it.
 //!
 //! A resource manages a topic once its status has the topic's ID. Until then the overrides that protect data
 //! are read from Kafka and left alone. The status write that records the ID also records these overrides, so

@@ -182,7 +182,8 @@ fn rejection_outcome(step: &TopicStep, error: &KafkaError) -> Option<Outcome> {
         return None;
     }
 
-    // The brokers name a property that the operator sets itself.
+    // The brokers' message refers to a property that only the operator can set, so point to the spec field
+    // instead.
     if *code == ErrorCode::InvalidConfig
         && message.contains(REMOTE_STORAGE)
         && message.contains(tiering::ENABLE)

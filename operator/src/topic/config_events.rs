@@ -10,10 +10,11 @@ use kube::runtime::events::EventType;
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeSet;
 
-/// Reports the config changes of `due`.
+/// Publishes events for the config changes among the steps of the `due` topics.
 ///
-/// `after` is the metadata that includes them. It also shows a change whose response was lost, and a request
-/// that changed nothing. Without it, the topics in `acknowledged` count as changed.
+/// `after` is the metadata image after the changes. Comparing it with `before` also detects a change whose
+/// response was lost, and skips a request that changed nothing. If it is `None`, the topics in `acknowledged`
+/// count as changed.
 pub async fn publish(
     reconciler: &TopicReconciler<'_>,
     due: &[DueTopic<'_>],

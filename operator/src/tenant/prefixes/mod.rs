@@ -1,4 +1,5 @@
-//! Applies the rules of [`crate::ownership`] to the prefixes of tenants. Pure.
+//! Decides which tenant owns a prefix when prefixes overlap, using the rules of [`crate::ownership`]. Does no
+//! I/O.
 
 use super::withdrawals::RestoredWithdrawals;
 use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords, Successor};
@@ -10,9 +11,10 @@ use std::cmp::Reverse;
 /// Whether a tenant owns its prefix.
 pub enum PrefixVerdict {
     Owner,
-    /// Another tenant owns it. Has the condition's message.
+    /// Another tenant owns the prefix. Contains the condition message.
     Rejected(String),
-    /// This tenant may be the owner, so its users keep their access. Has the condition's message.
+    /// The owner is ambiguous. It may be this tenant, so its users keep their access. Contains the condition
+    /// message.
     Undecided(String),
 }
 
@@ -22,7 +24,8 @@ pub fn assign(
     records: &mut OwnerRecords,
     image: &MetadataImage,
 ) -> Vec<PrefixVerdict> {
-    // Overlap is not transitive. The strongest claims come first, so that their losers contest no others.
+    // Overlap is not transitive. Process the highest-priority tenants first, so that a tenant that has
+    // already lost does not block a third one.
     tenants.sort_by_cached_key(|tenant| {
         let claim = claimant(tenant, records);
         let is_recorded = records.owner(&tenant.spec.prefix) == Some(claim.resource);
@@ -68,7 +71,8 @@ fn choose<'a>(
         overlapping.filter(|tenant| owner_of(&tenant.spec.prefix, owners).is_none()).collect();
     let claimants: Vec<_> = rivals.iter().copied().map(|rival| claimant(rival, records)).collect();
 
-    // Removing a grant revokes its users, so a prefix stays reserved even if nothing is left under it.
+    // Deleting a tenant revokes its users, so a recorded prefix stays reserved even if no topic or user has
+    // it.
     let recorded = recorded_owner(prefix, records);
     let exists = recorded.is_some()
         || (rivals.len() > 1 && rivals.iter().any(|rival| is_used(&rival.spec.prefix, image)));
@@ -90,7 +94,8 @@ fn update_records(
             || records.names().any(|recorded| recorded != prefix && overlap(recorded, prefix));
         records.confirm(prefix, name(owner), is_contested);
 
-        // While a namespace is withheld, reconcilers see different specs and would undo each other's work.
+        // After a restore, some controllers remove revoked namespaces from the specs. They would disagree on
+        // which specs are equal, and overwrite each other's successor records.
         let copies = tenants.iter().filter(|tenant| name(tenant) != name(owner) && tenant.spec == owner.spec);
         let copies = copies.filter(|_| !withdrawals.may_withhold(prefix));
         records.confirm_successor(prefix, &Vec::from_iter(copies.map(successor)));
@@ -144,7 +149,8 @@ fn overlap(left: &str, right: &str) -> bool {
     left.bytes().zip(right.bytes()).all(|(left, right)| unify(left) == unify(right))
 }
 
-/// This may be a rename. Deleting the owner revokes its users, unless this tenant is sure to take over.
+/// The message for a tenant with exactly the owner's prefix, which may be a rename. Deleting the owner would
+/// revoke its users, so the message advises that only if this tenant is sure to become the owner.
 fn same_prefix_message(
     tenant: &KafkaTenant,
     owner: &KafkaTenant,

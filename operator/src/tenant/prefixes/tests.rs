@@ -1,4 +1,4 @@
-//! Which tenant keeps a prefix when the resources are re-created.
+//! Tests which tenant owns a prefix after the `KafkaTenant`s are re-created.
 
 use super::*;
 use crate::{
@@ -24,7 +24,7 @@ fn in_effect(tenant: &KafkaTenant) -> KafkaTenant {
     KafkaTenant { status: Some(status), ..tenant.clone() }
 }
 
-/// Saves the records, and returns the tenants that are in effect.
+/// Saves the owner records to `image`, and returns the names of the active tenants.
 fn reconcile(tenants: &[&KafkaTenant], image: &mut MetadataImage) -> Vec<String> {
     let grants = Grants::new(&secured_cluster(), tenants.iter().copied().cloned().collect(), image);
     grants.owners.apply_to(image);

@@ -55,8 +55,8 @@ const MEMORY_CHECK_EVENTS: usize = 100;
 /// How long topic reconciliation stays suspended after memory ran low.
 const SUSPENSION_PERIOD: Duration = Duration::from_secs(300);
 
-/// Reconciles until `stop` is canceled, then waits for running reconciliations. Sets `is_warm` once the
-/// caches have synced.
+/// Reconciles until `stop` is canceled, then waits for running reconciliations. Sets `caches_synced` after
+/// the initial sync.
 pub async fn run(
     context: Arc<Context>,
     clusters: Vec<Store<Guarded>>,

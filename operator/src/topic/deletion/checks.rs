@@ -1,4 +1,4 @@
-//! What the API server itself must confirm before a topic is deleted, because watches can lag.
+//! Safety checks before a topic is deleted. They read directly from the API server, because watches can lag.
 
 use super::{
     plan::{self, DeletionContext},
@@ -15,7 +15,6 @@ use kube::{Api, ResourceExt, api::ListParams, core::PartialObjectMeta};
 use ottla_api::{KafkaCluster, KafkaTenant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Topics that the API server lists at once.
 const PAGE: u32 = 500;
 
 /// The state of the CRD, the namespaces and the cluster.
@@ -35,7 +34,8 @@ pub async fn deletion_context(
     let namespace = permitted(namespaces.get_opt(&input.key.namespace).await)?.map(active_uid);
     let tenant = match tenant_namespace {
         Some(name) => {
-            // The watch still has resources of a namespace that was deleted and created again.
+            // Detects that the watch cache still has `KafkaTopic`s from before the namespace was deleted and
+            // re-created.
             let is_outdated = |found: &PartialObjectMeta<Namespace>| {
                 let created = found.creation_timestamp().map_or(i64::MIN, |time| time.0.as_second());
                 input
@@ -71,8 +71,9 @@ fn active_uid<K>(object: Option<PartialObjectMeta<K>>) -> Option<String> {
     object.filter(|object| object.metadata.deletion_timestamp.is_none())?.metadata.uid
 }
 
-/// Whether no resource is about the `topics` that are to be deleted, and the watch has missed no deletion.
-/// A lagging watch can make a mass deletion look like a small one, or miss that a grant was removed first.
+/// Whether no `KafkaTopic` refers to the `topics` that are to be deleted, and the watch has missed no
+/// deletion. A lagging watch can make a mass deletion look small, or miss that the namespace was first
+/// removed from its tenant.
 pub async fn are_gone(
     reconciler: &TopicReconciler<'_>,
     tenant_namespace: Option<&str>,
@@ -111,8 +112,8 @@ pub async fn are_gone(
     Ok(unseen.is_empty())
 }
 
-/// The topics that resources in a namespace claim. `None` if one does not parse, or if the resources in
-/// `source`, whose topics are to be deleted, cannot be read.
+/// The topic names of the `KafkaTopic`s in `namespace`. `None` if one does not parse, or if listing is
+/// forbidden in `source`, the namespace whose topics are to be deleted.
 async fn claimed_in(
     reconciler: &TopicReconciler<'_>,
     namespace: &str,

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// The released name of this module in `RUST_LOG` filters.
 const LOG_TARGET: &str = "ottla_operator::topic::deletion_events";
 
-/// Topics that an event names.
+/// The maximum number of topics listed in an event.
 const NAMED: usize = 5;
 
 pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, context: &Context) {
@@ -59,7 +59,7 @@ pub async fn report_held(
     report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicDeletionHeld", note).await;
 }
 
-/// As many names as leave room for the command in an event.
+/// Lists the topics, truncated so that the kubectl command still fits in the event.
 fn abbreviate(topics: &BTreeSet<String>) -> String {
     const MAX_LENGTH: usize = 300;
 

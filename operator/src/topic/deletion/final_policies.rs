@@ -1,5 +1,5 @@
-//! The `deletionPolicy` that resources had when they were deleted. Only a watch's delete event has it: the
-//! record can lack a last change to `Retain`.
+//! The `deletionPolicy` that `KafkaTopic`s had when they were deleted. Only the watch's delete event has it
+//! reliably: the stored list of deletable topics can miss a last-moment change to `Retain`.
 
 use crate::triggers::ClusterKey;
 use ottla_api::DeletionPolicy;
@@ -8,10 +8,11 @@ use std::{
     mem,
 };
 
-/// By the topic's name in Kafka, after the resource's namespace if that is a tenant's.
+/// The policies by Kafka topic name. For a tenant's resource, the key is prefixed with its namespace.
 pub type FinalPolicies = BTreeMap<String, DeletionPolicy>;
 
-/// Deletions that no reconciliation has taken yet. A standby keeps the recent ones for its takeover.
+/// Deletions that no reconciliation has processed yet. A standby keeps the recent ones in case it becomes the
+/// leader.
 #[derive(Debug, Default)]
 pub struct ObservedDeletions {
     recent: HashMap<ClusterKey, FinalPolicies>,
@@ -19,19 +20,19 @@ pub struct ObservedDeletions {
 }
 
 impl ObservedDeletions {
-    /// A resource was deleted.
+    /// Records the deletion of a `KafkaTopic`.
     pub fn insert(&mut self, cluster: &ClusterKey, topic: &str, policy: DeletionPolicy) {
         self.recent.entry(cluster.clone()).or_default().insert(topic.to_owned(), policy);
     }
 
-    /// The topic has a resource again.
+    /// Discards a deletion because the topic has a `KafkaTopic` again.
     pub fn remove(&mut self, cluster: &ClusterKey, topic: &str) {
         for all in [&mut self.recent, &mut self.older] {
             all.get_mut(cluster).and_then(|policies| policies.remove(topic));
         }
     }
 
-    /// Removes and returns those of a cluster.
+    /// Removes and returns the deletions of a cluster.
     pub fn take(&mut self, cluster: &ClusterKey) -> FinalPolicies {
         let mut policies = self.older.remove(cluster).unwrap_or_default();
         policies.extend(self.recent.remove(cluster).unwrap_or_default());

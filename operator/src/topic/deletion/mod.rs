@@ -1,4 +1,7 @@
-//! Maintains the records of a cluster's topics, and deletes from Kafka those that [`plan`] selects.
+//! Maintains a cluster's deletion records, and deletes from Kafka the topics that [`plan`] selects. A
+//! deletion record is a list, stored in ConfigMaps, of the topics to delete when their `KafkaTopic` is
+//! deleted. A "held" topic awaits the user's confirmation, and `claims` maps each topic name to the
+//! `KafkaTopic` that owns it.
 //!
 //! Each namespace with resources has its own record, so the safeguards apply to each tenant separately.
 
@@ -42,7 +45,7 @@ pub struct DeletionState {
     pub final_policies: FinalPolicies,
     /// Topics whose resources are gone.
     gone: GoneSince,
-    /// The remainder of a confirmed deletion.
+    /// The topics whose deletion the user has confirmed, but that are not deleted yet.
     confirmed: Confirmed,
     /// Topics whose deletion the brokers rejected, with the time of the attempt.
     rejected_at: BTreeMap<String, Duration>,
@@ -114,7 +117,7 @@ struct RecordChanges {
     add: Vec<(String, Uuid)>,
     /// Topics that must no longer be deleted through this record.
     remove: Vec<String>,
-    /// Whether topics in the record have no resource in effect.
+    /// Whether any topic in the record has no `KafkaTopic` that manages it.
     is_missing: bool,
 }
 
@@ -184,7 +187,8 @@ impl RecordReconciler<'_> {
         state.final_policies.retain(|name, _| before.topics.contains_key(name));
 
         let changes = self.changes(&before, &state.final_policies);
-        // A restored record gets the current UIDs right away, so that later deletions count.
+        // Update the UIDs of a record restored from a backup immediately, so that later deletions are not
+        // ignored.
         let is_restored =
             !before.topics.is_empty() && (before.cluster != cluster.metadata.uid || may_have_new_namespace);
         if changes == RecordChanges::default() && before.held.is_empty() && !is_restored {

@@ -33,7 +33,7 @@ async fn watch_children<K>(
     context: &Context,
     scope: Option<&str>,
     label: &str,
-    needs: fn(&KafkaClusterSpec) -> bool,
+    is_needed: fn(&KafkaClusterSpec) -> bool,
 ) where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Send + 'static,
 {
@@ -42,7 +42,7 @@ async fn watch_children<K>(
         .clusters
         .all()
         .iter()
-        .any(|guarded| guarded.0.as_ref().is_ok_and(|cluster| needs(&cluster.spec)))
+        .any(|guarded| guarded.0.as_ref().is_ok_and(|cluster| is_needed(&cluster.spec)))
     {
         tokio::time::sleep(PAUSE).await;
     }

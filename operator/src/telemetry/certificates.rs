@@ -42,19 +42,19 @@ impl CertificateExpiries {
     /// Replaces the series of a cluster's users.
     pub fn set_users(&self, namespace: &str, cluster: &str, expiries: Expiries) {
         let mut users = self.users.lock();
-        let of = labels(namespace, cluster);
+        let cluster_labels = labels(namespace, cluster);
         match expiries.is_empty() {
-            true => users.remove(&of),
-            false => users.insert(of, expiries),
+            true => users.remove(&cluster_labels),
+            false => users.insert(cluster_labels, expiries),
         };
     }
 
     /// The expiries of a cluster, plus the earliest of its users' certificates.
     pub fn of(&self, namespace: &str, cluster: &str) -> Expiries {
-        let of = labels(namespace, cluster);
-        let mut all = self.clusters.lock().get(&of).cloned().unwrap_or_default();
+        let cluster_labels = labels(namespace, cluster);
+        let mut all = self.clusters.lock().get(&cluster_labels).cloned().unwrap_or_default();
         let users = self.users.lock();
-        let earliest = users.get(&of).into_iter().flatten().min_by_key(|(_, at)| **at);
+        let earliest = users.get(&cluster_labels).into_iter().flatten().min_by_key(|(_, at)| **at);
         all.extend(earliest.map(|(key, at)| (key.clone(), *at)));
         all
     }
@@ -71,8 +71,10 @@ fn labels(namespace: &str, cluster: &str) -> ClusterLabels {
 
 impl Collector for CertificateExpiries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        let all = self.clusters.lock().clone().into_iter().flat_map(|(of, expiries)| {
-            expiries.into_iter().map(move |((kind, name), at)| (Labels { of: of.clone(), kind, name }, at))
+        let all = self.clusters.lock().clone().into_iter().flat_map(|(cluster_labels, expiries)| {
+            expiries
+                .into_iter()
+                .map(move |((kind, name), at)| (Labels { of: cluster_labels.clone(), kind, name }, at))
         });
         gauges(
             &mut encoder,
@@ -83,7 +85,8 @@ impl Collector for CertificateExpiries {
 
         // Other pods can read the metrics and must not see user names, so there is one series per cluster.
         let users = self.users.lock().clone().into_iter();
-        let earliest = users.filter_map(|(of, expiries)| Some((of, expiries.into_values().min()?)));
+        let earliest = users
+            .filter_map(|(cluster_labels, expiries)| Some((cluster_labels, expiries.into_values().min()?)));
         let help = "Earliest expiry time among the cluster's KafkaUser certificates";
         gauges(&mut encoder, "user_certificate_expiry_timestamp_seconds", help, earliest)
     }

@@ -69,17 +69,23 @@ struct ListenerLabels {
 
 impl Collector for KafkaClusters {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let all: Vec<_> = self.all().iter().map(|cluster| read(cluster)).collect();
-        let conditions = all.iter().flat_map(|(of, status)| conditions(of, status.as_ref()));
+        let statuses: Vec<_> = self.all().iter().map(|cluster| read(cluster)).collect();
+        let conditions = statuses.iter().flat_map(|(labels, status)| conditions(labels, status.as_ref()));
         gauges(&mut encoder, "condition", "1 if this condition of the KafkaCluster is True", conditions)?;
 
-        let due = all.iter().map(|(of, status)| (of.clone(), pending_restarts(status.as_ref())));
-        gauges(&mut encoder, "rollout_nodes", "Nodes with a pending restart", due)?;
+        let restarts = statuses.iter().map(|(of, status)| (of.clone(), pending_restarts(status.as_ref())));
+        gauges(&mut encoder, "rollout_nodes", "Nodes with a pending restart", restarts)?;
 
-        let open = all.iter().flat_map(|(of, status)| unauthenticated_listeners(of, status.as_ref()));
-        gauges(&mut encoder, "listener_open", "1 if the listener accepts unauthenticated clients", open)?;
+        let listeners =
+            statuses.iter().flat_map(|(of, status)| unauthenticated_listeners(of, status.as_ref()));
+        gauges(
+            &mut encoder,
+            "listener_open",
+            "1 if the listener accepts unauthenticated clients",
+            listeners,
+        )?;
 
-        let drills = all.iter().filter_map(|(of, status)| {
+        let drills = statuses.iter().filter_map(|(of, status)| {
             let at: jiff::Timestamp = status.as_ref()?.backup.as_ref()?.last_drill.as_ref()?.parse().ok()?;
             Some((of.clone(), at.as_second()))
         });
@@ -90,7 +96,7 @@ impl Collector for KafkaClusters {
             drills,
         )?;
 
-        let rollouts = all.iter().flat_map(|(of, status)| rollout(of, status.as_ref()));
+        let rollouts = statuses.iter().flat_map(|(of, status)| rollout(of, status.as_ref()));
         gauges(
             &mut encoder,
             "rollout",
@@ -214,9 +220,9 @@ mod tests {
             assert!(text.contains(&line), "{line} in {text}");
         }
 
-        let central = crate::telemetry::without_cluster(&text);
+        let stripped_text = crate::telemetry::without_cluster(&text);
         let condition = r#"{namespace="shop",ottla_cluster="demo",condition="Ready"} 1"#;
-        assert!(central.contains(condition) && !central.contains(",cluster="), "{central}");
-        assert_eq!(central.lines().count(), text.lines().count());
+        assert!(stripped_text.contains(condition) && !stripped_text.contains(",cluster="), "{stripped_text}");
+        assert_eq!(stripped_text.lines().count(), text.lines().count());
     }
 }

@@ -39,8 +39,8 @@ pub async fn run(
     scopes: Vec<Option<String>>,
     stop: CancellationToken,
 ) {
-    let watched = scopes.iter().flatten().cloned().collect();
-    let controller = TenantController { context, clusters, watched };
+    let watched_namespaces = scopes.iter().flatten().cloned().collect();
+    let controller = TenantController { context, clusters, watched: watched_namespaces };
     let watches = future::join_all(scopes.iter().map(|scope| controller.watch(scope.as_deref())));
     stop.run_until_cancelled(future::join(watches, controller.schedule())).await;
 }
@@ -140,9 +140,10 @@ impl TenantController {
         let backoff_key = BackoffKey::new("KafkaTenant", &key);
         let result =
             tokio::time::timeout(RECONCILE_DEADLINE, reconcile(&key, cluster, &self.watched, context));
-        let error = result
-            .await
-            .map_or_else(|late| Some(late.to_string()), |reconciled| reconciled.err().map(|e| e.to_string()));
+        let error = result.await.map_or_else(
+            |timeout| Some(timeout.to_string()),
+            |reconciled| reconciled.err().map(|e| e.to_string()),
+        );
 
         context.metrics.reconciled(
             "KafkaTenant",

@@ -111,17 +111,18 @@ impl Grants {
     /// The condition of a resource for which [`Self::find`] returns no tenant. `field` is the spec field that
     /// contains `name`.
     pub fn rejection(&self, namespace: &str, name: &str, field: &str) -> Outcome {
-        let granted = self.tenants().filter(|tenant| tenant.includes(namespace));
-        let prefixes = Vec::from_iter(granted.map(|tenant| tenant.spec.prefix.as_str())).join(" or ");
-        let ClusterKey { namespace: home, name: cluster } = &self.cluster;
+        let matching_tenants = self.tenants().filter(|tenant| tenant.includes(namespace));
+        let prefixes =
+            Vec::from_iter(matching_tenants.map(|tenant| tenant.spec.prefix.as_str())).join(" or ");
+        let ClusterKey { namespace: cluster_namespace, name: cluster } = &self.cluster;
 
         let message = match prefixes.is_empty() {
             _ if self.is_undecided_for(namespace, name) => format!(
-                "{field}: several KafkaTenants in namespace {home} claim the prefix of {name}, so nothing \
+                "{field}: several KafkaTenants in namespace {cluster_namespace} claim the prefix of {name}, so nothing \
                  under it is changed; ask the cluster's owner to resolve the conflict"
             ),
             true => format!(
-                "spec.clusterNamespace: no KafkaTenant in namespace {home} grants namespace {namespace} \
+                "spec.clusterNamespace: no KafkaTenant in namespace {cluster_namespace} grants namespace {namespace} \
                  access to KafkaCluster {cluster}; ask the cluster's owner for one"
             ),
             false => format!(
@@ -156,12 +157,12 @@ pub fn topic_usage(image: &MetadataImage, prefix: &str) -> TenantUsage {
 fn suspension(cluster: &KafkaCluster) -> Option<String> {
     let security = cluster.status.as_ref().and_then(|status| status.security.as_ref());
     let stage = security.and_then(|security| security.protections.get(protections::AUTHORIZATION));
-    let weakening = security
+    let weakening_override = security
         .and_then(|security| security.overrides.iter().find(|entry| enforcement::weakens_acls(entry)));
 
     let problem = match (&cluster.spec.authorization, stage) {
         (None, _) => "it has no spec.authorization",
-        (_, Some(Stage::Enforced)) => weakening?,
+        (_, Some(Stage::Enforced)) => weakening_override?,
         _ => "status.security.protections.authorization is not Enforced yet",
     };
     Some(format!(

@@ -35,7 +35,7 @@ pub enum TenantError {
 pub async fn reconcile(
     key: &ClusterKey,
     cluster: Option<KafkaCluster>,
-    watched: &[String],
+    watched_namespaces: &[String],
     context: &Context,
 ) -> Result<(), TenantError> {
     let Some(tenants) = context.tenants.of(key) else { return Ok(()) };
@@ -55,27 +55,33 @@ pub async fn reconcile(
     if !grants.owners.is_empty() {
         grants.owners.save(&context.kafka.any_broker(key)).await?;
     }
-    for (tenant, why) in &grants.overlapping {
-        let outcome = Outcome::degraded(PREFIX_OVERLAPS, why, false);
+    for (tenant, message) in &grants.overlapping {
+        let outcome = Outcome::degraded(PREFIX_OVERLAPS, message, false);
         write(tenant, &outcome, KafkaTenantStatus::default(), context).await?;
     }
 
     let limits_error = set_limits(key, &grants, &image, context).await?;
-    report_owners(key, &ClusterFacts { grants: &grants, watched, limits_error }, &image, context).await
+    report_owners(
+        key,
+        &ClusterFacts { grants: &grants, watched: watched_namespaces, limits_error },
+        &image,
+        context,
+    )
+    .await
 }
 
 /// Writes the statuses of the active tenants. Their user counts stay unchanged until the user controller has
 /// run.
 async fn report_owners(
     key: &ClusterKey,
-    facts: &ClusterFacts<'_>,
+    inputs: &ClusterFacts<'_>,
     image: &MetadataImage,
     context: &Context,
 ) -> Result<(), TenantError> {
     let counts = context.tenants.user_counts(key);
     let unmanaged = context.tenants.unmanaged_users(key);
     let withdrawals = RestoredWithdrawals::read(image);
-    for tenant in facts.grants.tenants() {
+    for tenant in inputs.grants.tenants() {
         let mut observed = tenant.status.clone().unwrap_or_default();
         let users = match &counts {
             Some(counts) => counts.get(&tenant.name_any()).copied(),
@@ -88,7 +94,7 @@ async fn report_owners(
             status::set_unmanaged_users(&mut observed, unmanaged.get(&tenant.name_any()));
         }
 
-        let outcome = withdrawals.outcome(tenant).unwrap_or_else(|| status::outcome(tenant, usage, facts));
+        let outcome = withdrawals.outcome(tenant).unwrap_or_else(|| status::outcome(tenant, usage, inputs));
         write(tenant, &outcome, observed, context).await?;
     }
     Ok(())
@@ -124,13 +130,13 @@ async fn set_limits(
 ) -> Result<Option<String>, KafkaError> {
     let configs = image.configs.default_broker();
     let current = configs.get(PARTITION_LIMITS).map(|value| &**value);
-    let wanted = status::partition_limits(grants, current.unwrap_or_default());
-    if current == wanted.as_deref() {
+    let desired = status::partition_limits(grants, current.unwrap_or_default());
+    if current == desired.as_deref() {
         return Ok(None);
     }
 
     let admin = context.kafka.any_broker(key);
-    let change = [(PARTITION_LIMITS.to_owned(), wanted)];
+    let change = [(PARTITION_LIMITS.to_owned(), desired)];
     match admin.alter_configs(&ConfigResource::default_broker(), &change).await {
         Ok(()) => Ok(None),
         Err(error) if error.is_permanent() => Ok(Some(error.to_string())),

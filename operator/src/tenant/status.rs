@@ -17,8 +17,8 @@ const MAX_UNMANAGED_USERS: usize = 100;
 pub fn partition_limits(grants: &Grants, current: &str) -> Option<String> {
     let limit =
         |tenant: &KafkaTenant| Some(format!("{}:{}", tenant.spec.prefix, tenant.limits().partitions?));
-    let kept = current.split(',').filter(|entry| grants.is_undecided(entry)).map(str::to_owned);
-    Some(Vec::from_iter(grants.tenants().filter_map(limit).chain(kept)).join(","))
+    let retained_entries = current.split(',').filter(|entry| grants.is_undecided(entry)).map(str::to_owned);
+    Some(Vec::from_iter(grants.tenants().filter_map(limit).chain(retained_entries)).join(","))
         .filter(|limits| !limits.is_empty())
 }
 
@@ -40,12 +40,12 @@ pub struct ClusterFacts<'a> {
 }
 
 /// The condition of an active tenant.
-pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, facts: &ClusterFacts<'_>) -> Outcome {
-    if let Some(why) = &facts.grants.suspension {
-        return Outcome::degraded(NOT_ENFORCED, why, false);
+pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &ClusterFacts<'_>) -> Outcome {
+    if let Some(explanation) = &inputs.grants.suspension {
+        return Outcome::degraded(NOT_ENFORCED, explanation, false);
     }
 
-    let unenforced = facts.limits_error.as_ref().filter(|_| tenant.limits().partitions.is_some());
+    let unenforced = inputs.limits_error.as_ref().filter(|_| tenant.limits().partitions.is_some());
     let unenforced = unenforced.map(|error| {
         let message = format!(
             "spec.limits.partitions does not apply to Kafka clients, because the brokers rejected it: {error}. \
@@ -54,18 +54,18 @@ pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, facts: &ClusterFacts<'_
         ("LimitNotEnforced", message)
     });
 
-    let problem = unenforced.or_else(|| wrong_namespace(tenant, facts)).or_else(|| excess(tenant, usage));
+    let problem = unenforced.or_else(|| wrong_namespace(tenant, inputs)).or_else(|| excess(tenant, usage));
     match problem {
         Some((reason, message)) => Outcome::degraded(reason, message, true),
         None => Outcome::ready(format!("the tenant can use names that start with {}", tenant.spec.prefix)),
     }
 }
 
-fn wrong_namespace(tenant: &KafkaTenant, facts: &ClusterFacts<'_>) -> Option<(&'static str, String)> {
+fn wrong_namespace(tenant: &KafkaTenant, inputs: &ClusterFacts<'_>) -> Option<(&'static str, String)> {
     tenant.spec.namespaces.iter().find_map(|name| {
         let problem = if tenant.namespace().as_ref() == Some(name) {
             "is the cluster's own namespace, where the prefix and the limits restrict no resource; remove it"
-        } else if !facts.watched.is_empty() && !facts.watched.contains(name) {
+        } else if !inputs.watched.is_empty() && !inputs.watched.contains(name) {
             "is not watched by the operator; add it to the Helm value watchNamespaces"
         } else {
             return None;
@@ -116,27 +116,27 @@ mod tests {
     fn only_tenants_in_effect_have_a_partition_limit() {
         let limited =
             |name, age, prefix| tenant(name, age, &json!({"prefix": prefix, "limits": {"partitions": age}}));
-        let of = |tenants| {
+        let limits_of = |tenants| {
             partition_limits(&Grants::new(&secured_cluster(), tenants, &MetadataImage::default()), "")
         };
         let tenants = vec![limited("b", 3, "b."), limited("a", 2, "a-"), limited("c", 1, "b.c.")];
-        assert_eq!(of(tenants).as_deref(), Some("a-:2,b.:3"));
-        assert_eq!(of(vec![tenant("a", 0, &json!({}))]), None);
+        assert_eq!(limits_of(tenants).as_deref(), Some("a-:2,b.:3"));
+        assert_eq!(limits_of(vec![tenant("a", 0, &json!({}))]), None);
     }
 
     #[test]
     fn a_tenant_reports_why_its_spec_is_not_in_effect() {
         let red = tenant("red", 0, &json!({"limits": {"partitions": 4}}));
         let grants = Grants::new(&secured_cluster(), vec![red.clone()], &MetadataImage::default());
-        let found = |partitions, watched: &[String], limits_error| {
-            let facts = ClusterFacts { grants: &grants, watched, limits_error };
-            let outcome = outcome(&red, TenantUsage { partitions, ..TenantUsage::default() }, &facts);
+        let condition = |partitions, watched: &[String], limits_error| {
+            let inputs = ClusterFacts { grants: &grants, watched, limits_error };
+            let outcome = outcome(&red, TenantUsage { partitions, ..TenantUsage::default() }, &inputs);
             (outcome.reason, outcome.state)
         };
 
-        assert_eq!(found(4, &[], None), ("Ready", State::Ready));
-        assert_eq!(found(5, &[], None), (LIMIT_EXCEEDED, State::ReadyDegraded));
-        assert_eq!(found(4, &["shop".into()], None).0, "InvalidNamespace");
-        assert_eq!(found(4, &[], Some("unknown property".into())).0, "LimitNotEnforced");
+        assert_eq!(condition(4, &[], None), ("Ready", State::Ready));
+        assert_eq!(condition(5, &[], None), (LIMIT_EXCEEDED, State::ReadyDegraded));
+        assert_eq!(condition(4, &["shop".into()], None).0, "InvalidNamespace");
+        assert_eq!(condition(4, &[], Some("unknown property".into())).0, "LimitNotEnforced");
     }
 }

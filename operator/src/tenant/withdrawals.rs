@@ -48,7 +48,7 @@ impl RestoredWithdrawals {
         let mut by_prefix = BTreeMap::<_, BTreeSet<_>>::new();
         // Skip tombstones written by this cluster. Without a restore, an existing grant is newer than its
         // tombstone.
-        for note in notes(image).filter(|note| note.cluster_id != &*image.cluster_id) {
+        for note in notes(image).filter(|tombstone| tombstone.cluster_id != &*image.cluster_id) {
             by_prefix.entry(note.grant.prefix).or_default().insert(note.grant.namespace);
         }
         Self(by_prefix)
@@ -61,8 +61,8 @@ impl RestoredWithdrawals {
 
     /// The condition of a tenant that [`remove_revoked_namespaces`] would change.
     pub fn outcome(&self, tenant: &KafkaTenant) -> Option<Outcome> {
-        let withheld = Vec::from_iter(self.withheld_namespaces(tenant));
-        if withheld.is_empty() {
+        let revoked = Vec::from_iter(self.withheld_namespaces(tenant));
+        if revoked.is_empty() {
             return None;
         }
 
@@ -70,9 +70,9 @@ impl RestoredWithdrawals {
             "spec.namespaces: the restored backup shows that the grant for {} was removed, so this exported \
              KafkaTenant does not restore it. Remove the namespace or delete the tenant, or remove the \
              annotation {EXPORTED_AT} to grant access again",
-            withheld.join(", ")
+            revoked.join(", ")
         );
-        Some(Outcome::degraded(ACCESS_WITHDRAWN, message, withheld.len() < tenant.spec.namespaces.len()))
+        Some(Outcome::degraded(ACCESS_WITHDRAWN, message, revoked.len() < tenant.spec.namespaces.len()))
     }
 
     fn withheld_namespaces(&self, tenant: &KafkaTenant) -> BTreeSet<String> {
@@ -88,8 +88,8 @@ impl RestoredWithdrawals {
 pub fn withhold(tenants: &mut [KafkaTenant], image: &MetadataImage) {
     let withdrawals = RestoredWithdrawals::read(image);
     for tenant in tenants {
-        let withheld = withdrawals.withheld_namespaces(tenant);
-        tenant.spec.namespaces.retain(|namespace| !withheld.contains(namespace));
+        let revoked = withdrawals.withheld_namespaces(tenant);
+        tenant.spec.namespaces.retain(|namespace| !revoked.contains(namespace));
     }
 }
 
@@ -108,8 +108,14 @@ pub async fn record_withdrawals(
 }
 
 /// The tombstones of grants that are active again.
-pub fn obsolete_notes(granted: &BTreeSet<NamespaceGrant>, image: &MetadataImage) -> Vec<ConfigResource> {
-    notes(image).filter(|note| granted.contains(&note.grant)).map(|note| note.group.clone()).collect()
+pub fn obsolete_notes(
+    active_grants: &BTreeSet<NamespaceGrant>,
+    image: &MetadataImage,
+) -> Vec<ConfigResource> {
+    notes(image)
+        .filter(|tombstone| active_grants.contains(&tombstone.grant))
+        .map(|note| note.group.clone())
+        .collect()
 }
 
 /// Deletes the result of [`obsolete_tombstones`].
@@ -175,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn one_read_finds_each_tenants_own_notes() {
+    fn finds_the_revoked_namespaces_of_each_prefix() {
         let grant = |index: u32| NamespaceGrant {
             prefix: format!("t{}.", index % 200),
             namespace: format!("n{index}"),
@@ -195,14 +201,14 @@ mod tests {
         let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "jobs".to_owned() };
         let mut image = image_with_notes([grant.clone()]);
 
-        for (cluster_id, is_exported, kept) in [("new", true, 1), ("new", false, 2), ("old", true, 2)] {
+        for (cluster_id, is_exported, remaining) in [("new", true, 1), ("new", false, 2), ("old", true, 2)] {
             image.cluster_id = cluster_id.into();
             let mut red = tenant("red", 0, &json!({"namespaces": ["red", "jobs"]}));
             red.annotations_mut().extend(is_exported.then(|| (EXPORTED_AT.to_owned(), String::new())));
-            assert_eq!(RestoredWithdrawals::read(&image).outcome(&red).is_some(), kept == 1);
+            assert_eq!(RestoredWithdrawals::read(&image).outcome(&red).is_some(), remaining == 1);
 
             withhold(std::slice::from_mut(&mut red), &image);
-            assert_eq!(red.spec.namespaces, ["red", "jobs"][..kept]);
+            assert_eq!(red.spec.namespaces, ["red", "jobs"][..remaining]);
         }
         assert_eq!(obsolete_notes(&[grant].into(), &image).len(), 1);
     }

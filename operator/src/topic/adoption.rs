@@ -38,21 +38,21 @@ pub fn is_managed(topic: &Topic, id: Uuid) -> bool {
 ///
 /// An override stays until the value in `spec.config` is in effect. Otherwise, removing a value that the
 /// brokers rejected would reset the override.
-pub fn adopted_config(topic: &Topic, present: Option<&ExistingTopic>) -> Overrides {
-    let Some(present) = present else { return topic.status_digest.adopted_config().clone() };
+pub fn adopted_config(topic: &Topic, existing: Option<&ExistingTopic>) -> Overrides {
+    let Some(existing) = existing else { return topic.status_digest.adopted_config().clone() };
 
-    let mut adopted: Vec<_> = if is_managed(topic, present.id) {
+    let mut adopted: Vec<_> = if is_managed(topic, existing.id) {
         topic.status_digest.adopted_config().to_vec()
     } else {
-        let protective = present.config.iter().filter(|(key, _)| protects_data(key));
+        let protective = existing.config.iter().filter(|(key, _)| protects_data(key));
         protective.map(|(key, value)| (Box::from(&**key), Box::from(&**value))).collect()
     };
 
     if let (Ok(config), false) = (&topic.config, adopted.is_empty()) {
-        let pending = configs::changes(config, &*present.config, |_| false);
-        let is_named = |key: &str| config.iter().any(|(named, _)| **named == *key);
+        let pending = configs::changes(config, &*existing.config, |_| false);
+        let is_in_spec = |key: &str| config.iter().any(|(spec_key, _)| **spec_key == *key);
         adopted.retain(|(key, _)| {
-            !is_named(key) || pending.iter().any(|(pending_key, _)| **pending_key == **key)
+            !is_in_spec(key) || pending.iter().any(|(pending_key, _)| **pending_key == **key)
         });
     }
 

@@ -49,7 +49,7 @@ pub async fn apply_changes<'a>(
     now: Duration,
 ) -> ChangeResults<'a> {
     let mut create = Vec::new();
-    let mut grow = Vec::new();
+    let mut add_partitions = Vec::new();
     let mut alter = Vec::new();
     for (name, topic, step) in
         due.iter().flat_map(|entry| entry.steps.iter().map(|step| (entry.name, entry.topic, step)))
@@ -63,7 +63,9 @@ pub async fn apply_changes<'a>(
             TopicStep::Restore(spec) => {
                 attempts.record_rejection(name, step, restore::advance(admin, topic, spec), now);
             }
-            TopicStep::AddPartitions(count) => grow.push(RequestEntry { name, step, payload: *count }),
+            TopicStep::AddPartitions(count) => {
+                add_partitions.push(RequestEntry { name, step, payload: *count })
+            }
             TopicStep::AlterConfig(changes) => alter.push(RequestEntry { name, step, payload: changes }),
         }
     }
@@ -77,9 +79,9 @@ pub async fn apply_changes<'a>(
         results.record_response(batch, "created topics", admin.create_topics(&topics).await, attempts, now);
     }
 
-    for batch in
-        batches(&grow, MAX_TOPICS_PER_REQUEST, MAX_PARTITIONS_PER_REQUEST, |entry| count(entry.payload))
-    {
+    for batch in batches(&add_partitions, MAX_TOPICS_PER_REQUEST, MAX_PARTITIONS_PER_REQUEST, |entry| {
+        count(entry.payload)
+    }) {
         let topics: Vec<_> = batch.iter().map(|entry| (entry.name, entry.payload)).collect();
         results.record_response(
             batch,
@@ -212,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tiering_without_a_store_names_the_field_of_the_cluster() {
+    fn tiering_rejection_points_to_spec_tiered_storage() {
         let message = "remote.storage.enable=true requires tiered storage: set \
                        remote.log.storage.system.enable=true on all brokers and controllers";
         let error = KafkaError::Broker { code: ErrorCode::InvalidConfig, message: message.to_owned() };

@@ -27,9 +27,13 @@ pub fn assign(
     // Overlap is not transitive. Process the highest-priority tenants first, so that a tenant that has
     // already lost does not block a third one.
     tenants.sort_by_cached_key(|tenant| {
-        let claim = claimant(tenant, records);
-        let is_recorded = records.owner(&tenant.spec.prefix) == Some(claim.resource);
-        (Reverse((is_recorded, claim.is_in_effect, claim.is_designated)), claim.created, tenant.name_any())
+        let candidate = claimant(tenant, records);
+        let is_recorded = records.owner(&tenant.spec.prefix) == Some(candidate.resource);
+        (
+            Reverse((is_recorded, candidate.is_in_effect, candidate.is_designated)),
+            candidate.created,
+            tenant.name_any(),
+        )
     });
     let tenants = &*tenants;
 
@@ -67,17 +71,18 @@ fn choose<'a>(
     }
 
     let overlapping = tenants.iter().filter(|tenant| overlap(&tenant.spec.prefix, prefix));
-    let mut rivals: Vec<_> =
+    let mut candidates: Vec<_> =
         overlapping.filter(|tenant| owner_of(&tenant.spec.prefix, owners).is_none()).collect();
-    let claimants: Vec<_> = rivals.iter().copied().map(|rival| claimant(rival, records)).collect();
+    let claimants: Vec<_> =
+        candidates.iter().copied().map(|candidate| claimant(candidate, records)).collect();
 
     // Deleting a tenant revokes its users, so a recorded prefix stays reserved even if no topic or user has
     // it.
     let recorded = recorded_owner(prefix, records);
     let exists = recorded.is_some()
-        || (rivals.len() > 1 && rivals.iter().any(|rival| is_used(&rival.spec.prefix, image)));
+        || (candidates.len() > 1 && candidates.iter().any(|rival| is_used(&rival.spec.prefix, image)));
     let index = ownership::choose(&claimants, recorded, exists)?;
-    Ok(rivals.swap_remove(index))
+    Ok(candidates.swap_remove(index))
 }
 
 fn update_records(
@@ -86,11 +91,12 @@ fn update_records(
     owners: &[&KafkaTenant],
     image: &MetadataImage,
 ) {
-    let claims = |prefix: &str| tenants.iter().filter(|tenant| overlap(&tenant.spec.prefix, prefix)).count();
+    let overlap_count =
+        |prefix: &str| tenants.iter().filter(|tenant| overlap(&tenant.spec.prefix, prefix)).count();
     let withdrawals = RestoredWithdrawals::read(image);
     for owner in owners {
         let prefix = owner.spec.prefix.as_str();
-        let is_contested = claims(prefix) > 1
+        let is_contested = overlap_count(prefix) > 1
             || records.names().any(|recorded| recorded != prefix && overlap(recorded, prefix));
         records.confirm(prefix, name(owner), is_contested);
 
@@ -102,7 +108,7 @@ fn update_records(
     }
 
     records.forget_unused(|prefix| {
-        owner_of(prefix, owners).is_none() && (claims(prefix) > 0 || is_used(prefix, image))
+        owner_of(prefix, owners).is_none() && (overlap_count(prefix) > 0 || is_used(prefix, image))
     });
 }
 
@@ -137,16 +143,16 @@ fn claimant<'a>(tenant: &'a KafkaTenant, records: &OwnerRecords) -> Claimant<'a>
 
 /// Whether Kafka has a topic or a user with the prefix.
 fn is_used(prefix: &str, image: &MetadataImage) -> bool {
-    let mut with_acls = image.security.acls.values().filter_map(|acl| acl.principal.strip_prefix("User:"));
+    let mut acl_users = image.security.acls.values().filter_map(|acl| acl.principal.strip_prefix("User:"));
     image.topics.with_prefix(prefix).next().is_some()
         || image.security.scram.keys().any(|(_, user)| user.starts_with(prefix))
-        || with_acls.any(|user| user.strip_prefix("CN=").unwrap_or(user).starts_with(prefix))
+        || acl_users.any(|user| user.strip_prefix("CN=").unwrap_or(user).starts_with(prefix))
 }
 
 /// Kafka rejects topics that differ only in `.` and `_`, so one tenant could block another's names.
 fn overlap(left: &str, right: &str) -> bool {
-    let unify = |byte| if byte == b'_' { b'.' } else { byte };
-    left.bytes().zip(right.bytes()).all(|(left, right)| unify(left) == unify(right))
+    let normalize = |byte| if byte == b'_' { b'.' } else { byte };
+    left.bytes().zip(right.bytes()).all(|(left, right)| normalize(left) == normalize(right))
 }
 
 /// The message for a tenant with exactly the owner's prefix, which may be a rename. Deleting the owner would
@@ -159,9 +165,9 @@ fn same_prefix_message(
 ) -> String {
     let prefix = tenant.spec.prefix.as_str();
     let old = name(owner);
-    let claims = tenants.iter().filter(|other| overlap(&other.spec.prefix, prefix)).count();
+    let overlap_count = tenants.iter().filter(|other| overlap(&other.spec.prefix, prefix)).count();
 
-    let next_step = if claims > 2 {
+    let next_step = if overlap_count > 2 {
         format!("keep {old} for now, and first delete the other tenants that overlap it")
     } else if tenant.spec != owner.spec {
         format!("keep {old} for now, and first give this one the same spec")

@@ -53,7 +53,7 @@ fn a_rejected_tenant_gets_the_prefix_only_with_the_annotation() {
 }
 
 #[test]
-fn without_a_record_a_used_prefix_has_no_owner_and_keeps_its_limit() {
+fn used_prefix_without_an_owner_record_is_ambiguous_and_keeps_its_partition_limit() {
     let tenants = vec![claiming("ads", 2, "red."), claiming("red", 1, "red.")];
     let grants = Grants::new(&secured_cluster(), tenants, &image());
 
@@ -72,7 +72,7 @@ fn a_rejected_tenant_blocks_no_third_tenant() {
 }
 
 #[test]
-fn a_renamed_tenant_keeps_the_grant_and_leaves_no_record() {
+fn renamed_tenant_keeps_its_prefix_and_the_owner_record_is_removed() {
     let image = &mut image();
     let old = in_effect(&claiming("red", 1, "red."));
     let new = tenant("team-red", 0, &json!({"prefix": "red.", "namespaces": ["red"]}));
@@ -83,7 +83,7 @@ fn a_renamed_tenant_keeps_the_grant_and_leaves_no_record() {
 }
 
 #[test]
-fn a_copy_does_not_undo_a_later_change_to_the_owner() {
+fn copy_does_not_take_over_if_the_owners_spec_has_changed_since() {
     let image = &mut image();
     let spec = json!({"prefix": "red.", "namespaces": ["red", "jobs"]});
     let copy = tenant("copy", 0, &spec);

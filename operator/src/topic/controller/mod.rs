@@ -62,20 +62,20 @@ pub async fn run(
     clusters: Vec<Store<Guarded>>,
     watches: Watches,
     leadership: Leadership,
-    is_warm: Arc<AtomicBool>,
+    caches_synced: Arc<AtomicBool>,
     stop: CancellationToken,
 ) {
     let triggers = context.triggers.clone();
-    let waiting = clusters.clone();
+    let stores = clusters.clone();
     let synced = async move {
-        for store in &waiting {
+        for store in &stores {
             // This fails only if the watch has ended, which means that the operator is shutting down.
             let _ = store.wait_until_ready().await;
         }
     };
 
     let metadata = context.metadata.changes(None).boxed();
-    let mut controller = Controller::new(context, clusters, watches, is_warm);
+    let mut controller = Controller::new(context, clusters, watches, caches_synced);
     controller.start_watches();
 
     BatchLoop { triggers, metadata, leadership: Some(leadership), stop }.run(controller, synced).await;
@@ -104,7 +104,7 @@ impl Controller {
         context: Arc<Context>,
         clusters: Vec<Store<Guarded>>,
         watches: Watches,
-        is_warm: Arc<AtomicBool>,
+        caches_synced: Arc<AtomicBool>,
     ) -> Self {
         Self {
             context,
@@ -118,7 +118,7 @@ impl Controller {
             states: HashMap::new(),
             writes: Arc::new(Semaphore::new(status::MAX_CONCURRENT_WRITES)),
             reports: FuturesUnordered::new(),
-            is_warm,
+            is_warm: caches_synced,
         }
     }
 

@@ -36,8 +36,8 @@ pub async fn deletion_context(
         Some(name) => {
             // Detects that the watch cache still has `KafkaTopic`s from before the namespace was deleted and
             // re-created.
-            let is_outdated = |found: &PartialObjectMeta<Namespace>| {
-                let created = found.creation_timestamp().map_or(i64::MIN, |time| time.0.as_second());
+            let is_outdated = |live_namespace: &PartialObjectMeta<Namespace>| {
+                let created = live_namespace.creation_timestamp().map_or(i64::MIN, |time| time.0.as_second());
                 input
                     .topics
                     .iter()
@@ -93,11 +93,12 @@ pub async fn are_gone(
         }
     }
 
-    let claimed =
+    let cached_names =
         record.topics.keys().map(String::as_str).filter(|name| reconciler.claims.contains_key(name));
-    let mut unseen: BTreeSet<_> = claimed.filter(|name| !record.held.contains(*name)).collect();
-    let granted = tenants.values().flat_map(|tenant| &tenant.spec.namespaces);
-    for namespace in granted.chain([&cluster.namespace]).collect::<BTreeSet<_>>() {
+    let mut unconfirmed_names: BTreeSet<_> =
+        cached_names.filter(|name| !record.held.contains(*name)).collect();
+    let tenant_namespaces = tenants.values().flat_map(|tenant| &tenant.spec.namespaces);
+    for namespace in tenant_namespaces.chain([&cluster.namespace]).collect::<BTreeSet<_>>() {
         let Some(names) = claimed_in(reconciler, namespace, tenant_namespace).await? else {
             return Ok(false);
         };
@@ -105,11 +106,11 @@ pub async fn are_gone(
             return Ok(false);
         }
         for name in &names {
-            unseen.remove(name.as_str());
+            unconfirmed_names.remove(name.as_str());
         }
     }
 
-    Ok(unseen.is_empty())
+    Ok(unconfirmed_names.is_empty())
 }
 
 /// The topic names of the `KafkaTopic`s in `namespace`. `None` if one does not parse, or if listing is

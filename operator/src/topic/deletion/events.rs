@@ -16,10 +16,10 @@ const LOG_TARGET: &str = "ottla_operator::topic::deletion_events";
 const NAMED: usize = 5;
 
 pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, context: &Context) {
-    let named = topics.iter().take(NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
+    let topic_list = topics.iter().take(NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
     let more = if topics.len() > NAMED { " and others" } else { "" };
     let note = format!(
-        "kept {} topic(s) without a KafkaTopic, because the KafkaCluster or the CRD was re-created, or a tenant's namespace was deleted: {named}{more}. Apply their KafkaTopics to manage them again",
+        "kept {} topic(s) without a KafkaTopic, because the KafkaCluster or the CRD was re-created, or a tenant's namespace was deleted: {topic_list}{more}. Apply their KafkaTopics to manage them again",
         topics.len()
     );
     tracing::info!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
@@ -29,13 +29,13 @@ pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, 
 pub async fn report_held(
     cluster: &KafkaCluster,
     topics: &BTreeSet<String>,
-    value: &str,
+    confirmation: &str,
     deletion_context: &DeletionContext,
     context: &Context,
 ) {
     let count = topics.len();
-    let named = abbreviate(topics);
-    let why = match deletion_context.max_unconfirmed {
+    let topic_list = abbreviate(topics);
+    let reason = match deletion_context.max_unconfirmed {
         Some(max) if count > max => format!("spec.topicDeletion.maxUnconfirmed is {max}"),
         _ if deletion_context.is_forbidden => {
             "the operator has no permission to check whether the namespace or the CRD is being deleted"
@@ -49,7 +49,7 @@ pub async fn report_held(
     };
 
     let note = format!(
-        "the KafkaTopics of {count} topic(s) are gone ({named}), and the topics are kept because {why}. Apply the KafkaTopics again to manage them. To delete the topics and their records permanently: kubectl annotate kafkaclusters.ottla.dev {} -n {} --overwrite {}={value}",
+        "the KafkaTopics of {count} topic(s) are gone ({topic_list}), and the topics are kept because {reason}. Apply the KafkaTopics again to manage them. To delete the topics and their records permanently: kubectl annotate kafkaclusters.ottla.dev {} -n {} --overwrite {}={confirmation}",
         cluster.name_any(),
         cluster.namespace().unwrap_or_default(),
         plan::CONFIRM
@@ -68,11 +68,11 @@ fn abbreviate(topics: &BTreeSet<String>) -> String {
         length += name.len() + 2;
         length <= MAX_LENGTH
     };
-    let named: Vec<_> = topics.iter().map(String::as_str).take_while(fits).collect();
+    let listed_names: Vec<_> = topics.iter().map(String::as_str).take_while(fits).collect();
 
-    match topics.len() - named.len() {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
+    match topics.len() - listed_names.len() {
+        0 => listed_names.join(", "),
+        more => format!("{} and {more} more", listed_names.join(", ")),
     }
 }
 
@@ -80,9 +80,12 @@ pub async fn report_deleted(cluster: &KafkaCluster, topics: &[&str], context: &C
     let note = match topics {
         [topic] => format!("deleted topic {topic}, because its KafkaTopic was deleted"),
         _ => {
-            let named = topics.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
+            let topic_list = topics.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
             let more = if topics.len() > NAMED { " and others" } else { "" };
-            format!("deleted {} topics, because their KafkaTopics were deleted: {named}{more}", topics.len())
+            format!(
+                "deleted {} topics, because their KafkaTopics were deleted: {topic_list}{more}",
+                topics.len()
+            )
         }
     };
 

@@ -52,19 +52,19 @@ mod tests {
     #[test]
     fn the_latest_deletion_counts_until_it_expires() {
         let key = ClusterKey { namespace: "shop".into(), name: "demo".into() };
-        let mut all = ObservedDeletions::default();
+        let mut deletions = ObservedDeletions::default();
 
-        all.insert(&key, "expired", DeletionPolicy::Delete);
-        all.expire();
+        deletions.insert(&key, "expired", DeletionPolicy::Delete);
+        deletions.expire();
         for topic in ["a", "b", "back"] {
-            all.insert(&key, topic, DeletionPolicy::Delete);
+            deletions.insert(&key, topic, DeletionPolicy::Delete);
         }
-        all.expire();
-        all.insert(&key, "b", DeletionPolicy::Retain);
-        all.remove(&key, "back");
+        deletions.expire();
+        deletions.insert(&key, "b", DeletionPolicy::Retain);
+        deletions.remove(&key, "back");
 
         let expected = [("a".into(), DeletionPolicy::Delete), ("b".into(), DeletionPolicy::Retain)];
-        assert_eq!(all.take(&key), expected.into());
-        assert!(all.take(&key).is_empty());
+        assert_eq!(deletions.take(&key), expected.into());
+        assert!(deletions.take(&key).is_empty());
     }
 }

@@ -72,10 +72,10 @@ pub async fn reconcile_records(
         now: input.now,
     };
 
-    let granted =
+    let tenant_namespaces =
         input.grants.iter().flat_map(|grants| grants.tenants()).flat_map(|tenant| &tenant.spec.namespaces);
     let mut owners: BTreeMap<_, Vec<_>> =
-        granted.map(|namespace| (Some(namespace.as_str()), Vec::new())).collect();
+        tenant_namespaces.map(|namespace| (Some(namespace.as_str()), Vec::new())).collect();
     owners.insert(None, Vec::new());
     claims
         .values()
@@ -199,9 +199,10 @@ impl RecordReconciler<'_> {
         let mut record = before.clone();
         changes.remove.iter().for_each(|name| _ = record.topics.remove(name));
         let deletion_context = self.deletion_context(&record, state).await?;
-        let live =
+        let managed_topics =
             record.topics.keys().filter(|name| self.manager(name, &record).is_some()).cloned().collect();
-        let mut decision = plan::decide(&record, &live, &deletion_context, &mut state.gone, input.now);
+        let mut decision =
+            plan::decide(&record, &managed_topics, &deletion_context, &mut state.gone, input.now);
         decision.spare(|name| claims.contains_key(name));
         state.confirmed =
             Confirmed { value: deletion_context.confirmed.clone(), topics: decision.confirmed.clone() };
@@ -264,8 +265,8 @@ impl RecordReconciler<'_> {
         let names: BTreeSet<_> = due.iter().map(|(name, _)| name.as_str()).collect();
         // A resource that cannot be parsed might name any topic, and a resource whose grant is not known yet
         // might become the owner.
-        let is_awaited = || input.topics.iter().any(|topic| names.contains(topic.topic_name()));
-        if input.has_unreadable || (input.grants.is_none() && is_awaited()) {
+        let has_pending_resource = || input.topics.iter().any(|topic| names.contains(topic.topic_name()));
+        if input.has_unreadable || (input.grants.is_none() && has_pending_resource()) {
             return Ok(None);
         }
         if !checks::are_gone(reconciler, self.maps.tenant_namespace, record, &names).await? {
@@ -313,7 +314,7 @@ async fn delete_batch(
     let mut results = reconciler.admin.delete_topics(&ids).await?;
 
     let mut deleted = Vec::new();
-    let mut failed = Ok(());
+    let mut outcome = Ok(());
     for (name, id) in batch {
         match results.remove(id) {
             Some(Ok(())) => {
@@ -326,7 +327,7 @@ async fn delete_batch(
                 state.rejected_at.insert((*name).clone(), reconciler.input.now);
                 report_deletion_rejected(reconciler.cluster, name, &error, reconciler.context).await;
             }
-            Some(Err(error)) => failed = Err(error),
+            Some(Err(error)) => outcome = Err(error),
             None => {}
         }
     }
@@ -334,5 +335,5 @@ async fn delete_batch(
     if !deleted.is_empty() {
         report_deleted(reconciler.cluster, &deleted, reconciler.context).await;
     }
-    failed
+    outcome
 }

@@ -64,7 +64,7 @@ impl ReadAhead {
         self.permit = None;
     }
 
-    /// Whether the next read is worth a buffer, and has the memory for it.
+    /// Whether the next read is large enough to benefit from a buffer, and memory for one is available.
     fn poll_may_read_ahead(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.last_read_size < RUSTLS_READ_SIZE || !self.is_enabled {
             return Poll::Ready(Ok(false));

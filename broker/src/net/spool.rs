@@ -1,4 +1,5 @@
-//! Temporary files for requests that arrive slowly while others wait for their memory (decision 33).
+//! Spools slowly arriving requests to temporary files, which frees their memory for requests that are waiting
+//! (`docs/decisions/0033`).
 //!
 //! The files have no name, so the kernel removes them when they are closed, also after a crash.
 
@@ -17,14 +18,14 @@ use tokio::time::Instant;
 use crate::blocking;
 use crate::storage::{FileSystem, descriptors};
 
-/// The most that all files hold together, in bytes.
+/// The maximum total size of the spool files, in bytes.
 const CAPACITY: usize = 1 << 30;
 /// How long the rate of a request is measured.
 const SAMPLE: Duration = Duration::from_millis(50);
-/// A request is slow if its rest would take longer than this.
+/// A request is slow if its remaining bytes would take longer than this to arrive.
 const PROMPT: Duration = Duration::from_millis(250);
 
-/// Lists the directories that can take the files now.
+/// Lists the directories that can currently store spool files.
 pub trait SpoolDirectories: std::fmt::Debug + Send + Sync {
     /// Each usable directory with its file system, in order of preference.
     fn usable(&self) -> Vec<(PathBuf, Arc<FileSystem>)>;
@@ -44,8 +45,8 @@ impl RequestSpool {
         Self { directories, bytes: Arc::new(Semaphore::new(CAPACITY)), files }
     }
 
-    /// Reserves space for one request. All files together take at most half of what producers may still
-    /// write.
+    /// Reserves space for one request. The spool files use at most half of the disk space that is left for
+    /// producers.
     pub(super) fn reserve(&self, length: usize) -> Option<SpoolSpace> {
         let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(u32::try_from(length).ok()?).ok()?;
         let permits = [bytes, Arc::clone(&self.files).try_acquire_owned().ok()?];
@@ -66,7 +67,7 @@ pub(super) struct SpoolSpace {
 
 /// The part of a request that has arrived. Its I/O blocks.
 pub(super) struct SpoolFile {
-    /// With its reservation. `None` once it is closed.
+    /// The file and its reservation, or `None` once it is closed.
     file: Option<(File, [OwnedSemaphorePermit; 2])>,
     pub(super) written: usize,
     pub(super) length: usize,
@@ -101,7 +102,8 @@ impl SpoolFile {
 }
 
 impl Drop for SpoolFile {
-    /// Closing the file deletes it, which waits for the disk. A worker gets here when the client disconnects.
+    /// Closing the file deletes it, which may block on the disk. This runs on a Tokio worker when the client
+    /// disconnects, so the file is closed on the blocking pool.
     fn drop(&mut self) {
         if let (Some(file), Ok(runtime)) = (self.file.take(), Handle::try_current()) {
             runtime.spawn(blocking::spool_io(move || {

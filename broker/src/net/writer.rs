@@ -244,7 +244,7 @@ fn read_cached(file: &std::fs::File, bytes: &mut [u8], position: u64) -> Result<
     }
 }
 
-/// Only files in memory have seals. `fstatfs` could wait for a network file system.
+/// Only in-memory files support `F_GET_SEALS`. `fstatfs` could block on a network file system.
 fn is_on_tmpfs(file: &std::fs::File) -> bool {
     rustix::fs::fcntl_get_seals(file).is_ok()
 }

@@ -1,5 +1,6 @@
-//! Watches the log directories for stalls, and reports stalled ones to the controller (decision 34). It
-//! runs on the control runtime, which never waits for a log directory.
+//! Watches the log directories for stalls, and reports them to the controller, which hands over the
+//! leadership of their partitions to other brokers (`docs/decisions/0034`). It runs on the control runtime,
+//! which never blocks on a log directory.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::cluster_client::FreshMetadata;
 use crate::partition::{DiskState, Handover, HandoverProgress, LogDirectory, MetadataBarrier, STALL_TICK};
 use crate::replication::Connections;
 
-/// Reads barriers on request, so that no tick waits for the controller.
+/// Fetches the metadata barrier: the offset that the broker must apply to see all leader changes caused by a
+/// stall report. It runs concurrently, so that the watchdog loop never waits for the controller.
 #[derive(Default)]
 struct BarrierReader {
     requested: Notify,
@@ -63,7 +65,8 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle, replicas: 
     broker.resources.stopping.run_until_cancelled(all).await;
 }
 
-/// Reports the stalled directories, and releases the acknowledgments of those whose handover has settled.
+/// Reports the stalled directories. Once a recovered directory's leader changes are applied, wakes its
+/// partitions so that they acknowledge writes again.
 fn advance_handovers(broker: &Broker, handovers: &mut [Handover], barriers: &BarrierReader) {
     let directories = broker.partitions.directories();
     let progress = HandoverProgress {
@@ -109,8 +112,8 @@ fn tick(broker: &Broker, directory: &LogDirectory) {
     }
 }
 
-/// The kernel's count for a block device. Network and virtual file systems have none, and it stays 0 if the
-/// device's statistics are off.
+/// The number of sectors written to a block device, from sysfs. `None` for network and virtual file systems,
+/// or if the device's I/O statistics are disabled.
 fn sectors_written(device: u64) -> Option<u64> {
     let major = rustix::fs::major(device);
     let minor = rustix::fs::minor(device);

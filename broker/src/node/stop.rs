@@ -27,8 +27,8 @@ impl Node {
         let started_at = Instant::now();
         info!("broker stopping");
         if self.broker.ready.swap(false, Ordering::AcqRel) {
-            // Do this first, because a restore point can only be completed while all partitions have a
-            // leader.
+            // Create the backup's final restore point first, because that requires a leader for every
+            // partition.
             let last_point = self.broker.backup.take_last_point("the shutdown", LAST_POINT_TIMEOUT);
             self.failed.run_until_cancelled(last_point).await;
         }

@@ -1,7 +1,9 @@
-//! Learns of a handover from the other replicas, if no controller confirms it (decision 34).
+//! Detects that a partition on a stalled disk has a new leader (a successor) by querying its other replicas,
+//! in case no controller confirms the change (`docs/decisions/0034`).
 //!
 //! While its metadata log is stalled, a node cannot follow a change of the active controller. It is then
-//! fenced without knowing it, and its consumers would get empty responses instead of a reason to leave.
+//! fenced without knowing it, and its consumers would get empty responses instead of an error that redirects
+//! them.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use crate::replication::Connections;
 const INTERVAL: Duration = Duration::from_secs(1);
 const ROUND: Duration = Duration::from_secs(5);
 
-/// Asks the other replicas of a stalled directory's partitions whether they have taken over.
+/// Checks whether another replica has become the leader of a partition in a stalled log directory.
 pub(super) struct SuccessorCheck {
     replicas: Arc<InterBrokerSender<SuccessorQuery, Connections>>,
 }
@@ -46,7 +48,7 @@ impl SuccessorCheck {
                 }
             }
 
-            // A silent replica must not delay the next round. Its queued queries are dropped.
+            // An unresponsive replica must not delay the next round. Its queued queries are dropped.
             let _ = tokio::time::timeout(ROUND, join_all(checks)).await;
         }
     }
@@ -69,7 +71,7 @@ impl SuccessorCheck {
     }
 }
 
-/// Whether a replica leads the partition in a later epoch than this one.
+/// Queries whether a replica leads `partition` in a leader epoch after `epoch`.
 struct SuccessorQuery {
     partition: TopicPartition,
     epoch: i32,
@@ -100,7 +102,8 @@ impl BatchedRequest for SuccessorQuery {
         OffsetForLeaderEpochRequest { topics: topics.into_iter().map(topic).collect(), ..Default::default() }
     }
 
-    /// A follower returns an error, and the leader of an earlier epoch knows no end offset.
+    /// Only a newer leader returns an end offset: a follower returns an error, and a leader of an earlier
+    /// epoch does not know the requested epoch.
     fn results(queries: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
         let mut moved = HashSet::new();
         for topic in &response.topics {

@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Idle entities are looked for when there are so many.
+/// The minimum number of entities at which idle ones are evicted.
 const MANY: usize = 1024;
 
 /// The state of each quota entity.
 #[derive(Debug)]
 pub(super) struct QuotaEntities<K, V> {
     states: HashMap<K, V>,
-    /// Idle entities are forgotten when there are so many.
+    /// The number of entities that triggers the next eviction.
     sweep_at: usize,
 }
 
@@ -21,7 +21,8 @@ impl<K, V> Default for QuotaEntities<K, V> {
 }
 
 impl<K: Eq + Hash, V: Default> QuotaEntities<K, V> {
-    /// The entity's state, or a new one. Forgets idle entities if there are many.
+    /// Returns the entity's state, creating it if needed. Evicts idle entities first if `sweep_at` is
+    /// reached.
     pub(super) fn of(&mut self, entity: K, is_idle: impl Fn(&mut V) -> bool) -> &mut V {
         if self.states.len() >= self.sweep_at {
             self.states.retain(|_, state| !is_idle(state));

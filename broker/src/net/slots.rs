@@ -121,7 +121,7 @@ impl ConnectionSlots {
     }
 
     /// `None` while no slot is free. `Some(None)` if the address has reached its limit.
-    #[expect(clippy::option_option, reason = "no room, or not for this address")]
+    #[expect(clippy::option_option, reason = "distinguishes the total limit from the per-IP limit")]
     fn try_acquire(self: &Arc<Self>, address: IpAddr, protected: bool) -> Option<Option<ConnectionSlot>> {
         let mut state = self.state.lock();
         if !state.has_room(protected) {
@@ -161,15 +161,17 @@ impl SlotTable {
             return;
         }
 
-        let closing = self.open.values().filter(|open| open.shared.evicted.is_cancelled()).count();
+        let closing =
+            self.open.values().filter(|connection| connection.shared.evicted.is_cancelled()).count();
         let surplus = self.open.len().saturating_sub(closing).saturating_sub(self.limits.all);
         if surplus == 0 {
             return;
         }
 
-        let is_evictable = |open: &&OpenConnection| !open.protected && !open.shared.evicted.is_cancelled();
+        let is_evictable =
+            |connection: &&OpenConnection| !connection.protected && !connection.shared.evicted.is_cancelled();
         let mut candidates: Vec<_> = self.open.values().filter(is_evictable).collect();
-        candidates.sort_by_key(|open| open.shared.last_use.load(Ordering::Relaxed));
+        candidates.sort_by_key(|connection| connection.shared.last_use.load(Ordering::Relaxed));
         for open in candidates.into_iter().take(surplus) {
             open.shared.evicted.cancel();
         }

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_is_slow_if_its_rest_would_take_long() {
+    async fn a_request_is_slow_if_its_remaining_time_exceeds_the_threshold() {
         for (missing, is_slow) in [(1_000_000, true), (900_000, true), (800_000, false), (1, false)] {
             let mut rate = ArrivalRate::default();
             assert_eq!(rate.is_slow(1_000_000).now_or_never(), None);

@@ -137,11 +137,11 @@ fn poll_plain_text(stream: &mut TlsStream<ReadAhead>, context: &mut Context<'_>)
 /// A short read has drained the socket, so this clears Tokio's readiness flag. That saves a system call that
 /// would return no data.
 fn read_plain(socket: &TcpStream, buffer: &mut impl BufMut) -> io::Result<usize> {
-    let room = buffer.chunk_mut().len();
+    let capacity = buffer.chunk_mut().len();
     let mut read = 0;
     let outcome = socket.try_io(Interest::READABLE, || {
         read = socket.try_read_buf(buffer)?;
-        if (1..room).contains(&read) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(read) }
+        if (1..capacity).contains(&read) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(read) }
     });
     if read > 0 { Ok(read) } else { outcome }
 }

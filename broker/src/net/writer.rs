@@ -104,13 +104,13 @@ impl ResponseWriter {
     async fn copy_region(&mut self, stream: &mut Stream, mut region: FileRegion) -> io::Result<()> {
         let mut remaining = region.len;
         while remaining > 0 {
-            let room = self.budget.response_chunk_size().saturating_sub(self.size);
-            if room == 0 {
+            let chunk_remaining = self.budget.response_chunk_size().saturating_sub(self.size);
+            if chunk_remaining == 0 {
                 self.flush(stream, true).await?;
                 continue;
             }
 
-            region.len = remaining.min(room);
+            region.len = remaining.min(chunk_remaining);
             // Count the chunk during the disk read too, or all writers that wait for the disk would choose
             // large chunks.
             let _loading = self.budget.track_unsent(region.len);

@@ -29,13 +29,13 @@ impl BarrierReader {
         loop {
             self.requested.notified().await;
 
-            let answer = broker.lifecycle.stall_response();
-            let offset = match answer.confirmed_offset {
+            let response = broker.lifecycle.stall_response();
+            let offset = match response.confirmed_offset {
                 Some(offset) => Some(offset),
                 None => metadata.last_offset().await,
             };
             if let Some(offset) = offset {
-                *self.latest.lock() = Some(MetadataBarrier { report: answer.report, offset });
+                *self.latest.lock() = Some(MetadataBarrier { report: response.report, offset });
             }
         }
     }
@@ -46,7 +46,7 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle, replicas: 
     let directories = broker.partitions.directories();
     let mut handovers = vec![Handover::Settled; directories.len()];
     let barriers = BarrierReader::default();
-    let successors = SuccessorCheck::new(replicas);
+    let successor_check = SuccessorCheck::new(replicas);
 
     let watch = async {
         loop {
@@ -61,7 +61,7 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle, replicas: 
         }
     };
 
-    let all = futures::future::join3(watch, barriers.run(&broker), successors.run(&broker.partitions));
+    let all = futures::future::join3(watch, barriers.run(&broker), successor_check.run(&broker.partitions));
     broker.resources.stopping.run_until_cancelled(all).await;
 }
 

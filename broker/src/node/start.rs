@@ -182,7 +182,7 @@ async fn start_broker(
 
     // An active controller has all committed metadata, so the logs can be opened while the broker registers.
     // Later changes are applied like any others. The only controller of a cluster is active by now.
-    let early =
+    let early_loader =
         controller.is_active().then(|| LogLoader::spawn(&context, directories.clone(), controller.image()));
 
     let client_id = Str::from(format!("broker-{}", config.node_id));
@@ -191,8 +191,8 @@ async fn start_broker(
     let lifecycle = Lifecycle::start(&control.handle(), channel.clone(), request, interval);
     let broker_epoch = lifecycle.wait_until_registered().await.map_err(StartError::Registration)?;
 
-    let loading = match early {
-        Some(early) => early,
+    let loading = match early_loader {
+        Some(early_loader) => early_loader,
         None => LogLoader::spawn(
             &context,
             directories,
@@ -226,7 +226,7 @@ async fn start_broker(
     node.broker.catch_up().await;
 
     // Listen before the broker is unfenced: other brokers send clients here as soon as it is.
-    let listen = |reserved: BoundSocket| reserved.listen_on(node.control.acceptor());
+    let listen = |bound_socket: BoundSocket| bound_socket.listen_on(node.control.acceptor());
     let listeners = listeners.into_iter().map(listen).collect::<Result<_, _>>()?;
     node.broker.lifecycle.unfence().await;
     node.broker.catch_up().await;
@@ -263,13 +263,13 @@ async fn bind(node: &NodeContext) -> Result<Vec<BoundSocket>, BindError> {
     let mut bound = Vec::new();
     let for_clients =
         |listener: &&crate::config::Listener| !config.controller_listener_names.contains(&listener.name);
-    let single = config.listeners.iter().filter(for_clients).count() == 1;
+    let has_one_listener = config.listeners.iter().filter(for_clients).count() == 1;
 
     for listener in config.listeners.iter().filter(for_clients) {
         let name = listener.name.clone();
         let options = SocketOptions::of(config);
         let mut socket = BoundSocket::bind(name, &listener.host, listener.port, options).await?;
-        if !single && listener.name == config.inter_broker_listener_name {
+        if !has_one_listener && listener.name == config.inter_broker_listener_name {
             socket.protect();
         }
         bound.push(socket);
@@ -286,9 +286,9 @@ fn registration(
     let mut endpoints = BrokerRegistration::endpoints(&config.advertised_listeners);
     for endpoint in endpoints.iter_mut().filter(|endpoint| endpoint.port == 0) {
         // With port 0 the OS chose the port, so advertise the actual one.
-        let own = bound.iter().find(|listener| listener.name().as_str() == &*endpoint.name);
+        let socket = bound.iter().find(|listener| listener.name().as_str() == &*endpoint.name);
         endpoint.port =
-            own.and_then(|listener| listener.local_addr().ok()).map_or(0, |address| address.port());
+            socket.and_then(|listener| listener.local_addr().ok()).map_or(0, |address| address.port());
     }
 
     Ok(BrokerRegistration {
@@ -390,19 +390,19 @@ fn assemble(
     let forwarding = ControllerChannel::new(context.controller.clone(), client_id, FORWARDING_TIMEOUT);
 
     let tiering = tiering.map(|runtime| {
-        let links = cluster_links(
+        let clients = cluster_links(
             &context,
             channel.clone(),
             broker_connections(config, &context.controller, "tiering"),
         );
-        runtime.start(&current_config.remote_storage, Arc::clone(&partitions), links, stopping.clone())
+        runtime.start(&current_config.remote_storage, Arc::clone(&partitions), clients, stopping.clone())
     });
 
     let connections = broker_connections_with_timeout(config, &context.controller, "backup", UPLOAD_TIMEOUT);
-    let links = cluster_links(&context, channel.clone(), connections);
+    let clients = cluster_links(&context, channel.clone(), connections);
     let backup = BackupService::start(
         backup,
-        links,
+        clients,
         tiering.clone().map(|storage| -> Arc<dyn ImportTier> { storage }),
         (Arc::clone(&partitions), Arc::clone(&image)),
         (tasks.clone(), stopping.clone()),
@@ -466,11 +466,11 @@ fn transaction_rpc(
     let controller = &context.controller;
     let metrics = Arc::clone(&context.metrics);
     let images = controller.image_changes();
-    let link = |purpose| broker_connections(config, controller, purpose);
-    let verifier = Verifier::new(link("verifier"), images.clone(), &config.producers, metrics);
+    let connections_for = |purpose| broker_connections(config, controller, purpose);
+    let verifier = Verifier::new(connections_for("verifier"), images.clone(), &config.producers, metrics);
     let leadership_check =
-        LeadershipCheck::new(link("witnesses"), FreshMetadata::new(controller.clone(), config));
-    (verifier, MarkerSender::new(link("markers"), images, seed), leadership_check)
+        LeadershipCheck::new(connections_for("witnesses"), FreshMetadata::new(controller.clone(), config));
+    (verifier, MarkerSender::new(connections_for("markers"), images, seed), leadership_check)
 }
 
 fn sharing(
@@ -483,8 +483,8 @@ fn sharing(
     let controller = &context.controller;
     let states = coordinators::share_states(config);
     states.apply(image, partitions);
-    let links = (controller.image_changes(), channel, broker_connections(config, controller, "sharing"));
-    SharePartitionManager::new(Arc::clone(config), links, Arc::clone(partitions), states)
+    let clients = (controller.image_changes(), channel, broker_connections(config, controller, "sharing"));
+    SharePartitionManager::new(Arc::clone(config), clients, Arc::clone(partitions), states)
 }
 
 fn cluster_links(
@@ -542,8 +542,9 @@ impl Node {
 
     /// The address of a listener.
     pub fn address(&self, listener: &str) -> Option<std::net::SocketAddr> {
-        let found = self.addresses.iter().find(|(name, _)| name.as_str().eq_ignore_ascii_case(listener));
-        found.map(|(_, address)| *address)
+        let listener_address =
+            self.addresses.iter().find(|(name, _)| name.as_str().eq_ignore_ascii_case(listener));
+        listener_address.map(|(_, address)| *address)
     }
 
     /// The address of the health and metrics listener, if enabled.

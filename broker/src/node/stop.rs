@@ -29,8 +29,8 @@ impl Node {
         if self.broker.ready.swap(false, Ordering::AcqRel) {
             // Create the backup's final restore point first, because that requires a leader for every
             // partition.
-            let last_point = self.broker.backup.take_last_point("the shutdown", LAST_POINT_TIMEOUT);
-            self.failed.run_until_cancelled(last_point).await;
+            let final_restore_point = self.broker.backup.take_last_point("the shutdown", LAST_POINT_TIMEOUT);
+            self.failed.run_until_cancelled(final_restore_point).await;
         }
 
         // The broker keeps serving until leadership has moved, and then redirects clients to the new leaders.

@@ -55,16 +55,16 @@ impl SuccessorCheck {
 
     async fn check(&self, partition: Arc<Partition>) {
         let leadership = partition.leadership();
-        let mut answers = FuturesUnordered::new();
+        let mut responses = FuturesUnordered::new();
         for &replica in &leadership.replicas {
             if replica != leadership.leader {
                 let query = SuccessorQuery { partition: partition.name().clone(), epoch: leadership.epoch };
-                answers.push(self.replicas.send(replica, query));
+                responses.push(self.replicas.send(replica, query));
             }
         }
 
-        while let Some(answer) = answers.next().await {
-            if answer == Some(true) {
+        while let Some(is_new_leader) = responses.next().await {
+            if is_new_leader == Some(true) {
                 return partition.confirm_successor(leadership.epoch);
             }
         }

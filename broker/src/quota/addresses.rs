@@ -29,8 +29,8 @@ pub fn resolve_host(host: &str) -> Vec<IpAddr> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return vec![address.to_canonical()];
     }
-    let found = (host, 0).to_socket_addrs().into_iter().flatten();
-    found.map(|address| address.ip().to_canonical()).collect()
+    let socket_addresses = (host, 0).to_socket_addrs().into_iter().flatten();
+    socket_addresses.map(|address| address.ip().to_canonical()).collect()
 }
 
 impl IpLimits {

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_ones_do_not_pile_up() {
+    fn evicts_idle_entities() {
         let mut entities: QuotaEntities<usize, usize> = QuotaEntities::default();
         for entity in 0..100_000 {
             *entities.of(entity, |state| *state % 100 > 0) = entity;

@@ -27,7 +27,7 @@ impl ClientQuotaLimits {
         let mut limits = Self::default();
         for (entity, values) in &image.quotas {
             let entity_name = |kind: &str| {
-                let (_, name) = entity.iter().find(|(found, _)| &**found == kind)?;
+                let (_, name) = entity.iter().find(|(entity_type, _)| &**entity_type == kind)?;
                 Some(name.clone().map_or(EntityName::Default, EntityName::Named))
             };
             let key = (entity_name("user"), entity_name("client-id"));

@@ -91,7 +91,7 @@ fn check_features(spec: &KafkaClusterSpec, pool: &NodePool) -> Result<(), Invali
     Err(Invalid::Spec { field: field.to_owned(), reason })
 }
 
-/// Admission cannot see the PVCs that an earlier cluster or a removed pool has left.
+/// Rejects PVCs left by an earlier cluster or a removed pool, which the CRD's validation rules cannot see.
 fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) -> Result<(), Invalid> {
     let is_persistent = |name: &str| {
         cluster.spec.node_pools.iter().any(|pool| pool.name == name && !pool.storage.is_ephemeral())
@@ -111,7 +111,8 @@ fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) ->
     Ok(())
 }
 
-/// A pool can be replaced by another in two edits, of which the operator has rejected the first.
+/// Rejects a change of storage type. The CRD's rules miss it if a pool is replaced in two edits, and the
+/// operator rejected the first.
 fn check_running_nodes(cluster: &KafkaCluster, observed: &Observed) -> Result<(), Invalid> {
     for set in observed.stateful_sets.iter().filter(|set| pod::template_has_role(set, names::EPHEMERAL)) {
         let role =

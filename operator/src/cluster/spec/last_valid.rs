@@ -1,8 +1,8 @@
 //! The last spec that passed all checks. The operator reconciles it while the current spec is rejected
 //! (docs/decisions/0030).
 //!
-//! The record is a ConfigMap, which more users may write than a `KafkaCluster`. So it counts only if its
-//! digest is in the cluster's status.
+//! The spec is saved in a ConfigMap. More users may write ConfigMaps than a `KafkaCluster`, so the saved spec
+//! is trusted only if its digest is in the cluster's status.
 
 use crate::cluster::observe::Observed;
 use kube::ResourceExt;
@@ -26,7 +26,7 @@ pub fn data(cluster: &KafkaCluster) -> Data {
     entries.map(|(key, value)| (key.to_owned(), value)).into()
 }
 
-/// The SHA-256 digest of a record.
+/// The SHA-256 digest of the ConfigMap's data.
 pub fn digest(data: &Data) -> String {
     fingerprint(&serde_json::to_vec(data).unwrap_or_default())
 }
@@ -36,13 +36,14 @@ pub fn digests(cluster: &KafkaCluster) -> &[String] {
     cluster.status.as_ref().map_or(&[], |status| &status.last_valid_spec_digests)
 }
 
-/// The record, not yet verified. That of an earlier `KafkaCluster` of the same name is ignored.
+/// The ConfigMap's data, not yet verified. Data saved for an earlier `KafkaCluster` of the same name is
+/// ignored.
 pub fn record<'a>(cluster: &KafkaCluster, observed: &'a Observed) -> Option<&'a Data> {
     let data = observed.last_valid_spec.as_ref()?.data.as_ref()?;
     (data.get(UID) == cluster.metadata.uid.as_ref()).then_some(data)
 }
 
-/// `cluster` with the spec and generation of a record, if its digest is among `digests`.
+/// `cluster` with the spec and generation from `saved_data`, if its digest is among `digests`.
 pub fn of(cluster: &KafkaCluster, record: &Data, digests: &[String]) -> Option<KafkaCluster> {
     let spec = record.get(SPEC).filter(|_| digests.contains(&digest(record)))?;
     let mut last = KafkaCluster { spec: serde_json::from_str(spec).ok()?, ..cluster.clone() };
@@ -51,7 +52,8 @@ pub fn of(cluster: &KafkaCluster, record: &Data, digests: &[String]) -> Option<K
     Some(last)
 }
 
-/// A typo elsewhere must not keep a user from stopping a rollout or from protecting the data.
+/// Copies the safety settings from the rejected spec, so that an unrelated typo cannot keep a user from
+/// pausing a rollout or retaining PVCs.
 fn adopt_safeguards(last: &mut KafkaClusterSpec, rejected: &KafkaClusterSpec) {
     last.rollout.paused |= rejected.rollout.paused;
     if rejected.rollout.approval == Approval::Manual {

@@ -89,9 +89,9 @@ pub struct ValidatedCluster {
     pub has_custom_image: bool,
     /// The settings and state of partition reassignment.
     pub reassignment: reassignment::Reassignment,
-    /// The size that defaults derive from, and whether the user has changed it.
+    /// The broker count on which the replication defaults are based, and whether an update is pending.
     pub replication_defaults: ReplicationDefaults,
-    /// The members of `nodes` that are no longer in the spec. See [`stranded`].
+    /// Removed brokers that are added back to `nodes`, because partitions still need them. See [`stranded`].
     pub stranded: Vec<NodeId>,
     /// The rolling restart policy.
     pub rollout: Rollout,
@@ -103,7 +103,7 @@ pub struct ValidatedCluster {
     pub store: Option<AppliedStore>,
     /// The backup and restore settings, once [`backup::resolve`] has chosen them.
     pub backup: backup::AppliedBackup,
-    /// Why a store is the last accepted one, and not the requested one.
+    /// Why the requested object store was rejected, if the previous one stays in effect.
     pub store_problem: Option<StoreProblem>,
     /// The settings inherited from a Strimzi or Bitnami cluster.
     pub adoption: Option<Adoption>,
@@ -189,7 +189,7 @@ pub enum Invalid {
          into a KafkaCluster with another name"
     )]
     RestoreOverData(String),
-    /// This Secret lacks the CA of the export that the cluster comes from.
+    /// This Secret lacks the CA named in the exported manifests that the cluster is restored from.
     #[error(
         "spec.restore: Secret {0} is missing or has another CA than the export, so existing clients could \
          not connect. Run kubectl ottla restore cluster FILE --replace-secrets. To restore with other CAs, \

@@ -12,14 +12,15 @@ use std::net::Ipv6Addr;
 /// GKE serves the tokens of Workload Identity here. Brokers have no default for it.
 const GKE_TOKEN_SERVER: &str = "http://metadata.google.internal";
 
-/// The broker property and the Secret's key of each part of a proxy's login.
+/// The broker property and Secret key for the proxy's username and password.
 pub const PROXY_SECRET_KEYS: [(&str, &str); 2] =
     [("proxy.username.file", "username"), ("proxy.password.file", "password")];
 
 /// A broker property without `rsm.config.storage.`, and its value if it is set.
 type Setting<'a> = (&'static str, Option<&'a str>);
 
-/// Everything that nodes are rendered from. It has no credentials, and is recorded in `status.appliedStore`.
+/// The object store settings in effect on the nodes, as recorded in `status.appliedStore`. Has no
+/// credentials.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppliedStore {
@@ -45,7 +46,7 @@ pub enum StorePurpose {
 }
 
 impl StorePurpose {
-    /// The start of the store's broker properties.
+    /// The prefix of the store's broker properties.
     pub fn property_prefix(self) -> &'static str {
         match self {
             Self::Tiering => "rsm.config.",
@@ -69,7 +70,7 @@ impl StorePurpose {
         self.volume() + "-ca"
     }
 
-    /// The volume with the proxy's login. It is mounted under `/etc`.
+    /// The volume with the proxy credentials. It is mounted under `/etc`.
     pub fn proxy_volume(self) -> String {
         self.volume() + "-proxy"
     }
@@ -161,7 +162,7 @@ impl AppliedStore {
         }
     }
 
-    /// The name of the Secret with the proxy's login.
+    /// The name of the Secret with the proxy credentials.
     pub fn proxy_secret(&self) -> Option<&str> {
         self.spec.proxy.as_ref()?.secret.as_deref()
     }
@@ -176,8 +177,8 @@ impl AppliedStore {
         }
     }
 
-    /// Checks what the schema cannot, and what must not depend on the installed CRD: brokers would expand a
-    /// `${...}` in any value.
+    /// Validates the settings. Some checks repeat the CRD schema, which may be outdated in the cluster,
+    /// because brokers would expand a `${...}` in any value.
     ///
     /// # Errors
     /// The first problem.

@@ -24,18 +24,18 @@ pub struct Reassignment {
     pub known: BTreeSet<i32>,
     /// `None` if balancing is off.
     pub balance: Option<BalanceSettings>,
-    /// The last `status.balance`, with the spent budget.
+    /// The last `status.balance`, which tracks the bytes moved today.
     pub balance_status: Option<BalanceStatus>,
 }
 
 /// `spec.reassignment.balance`, validated.
 #[derive(Clone, Debug)]
 pub struct BalanceSettings {
-    /// Whether the proposal is applied.
+    /// Whether moves are executed or only proposed.
     pub mode: BalanceMode,
     /// How far a broker's load may differ from its share.
     pub tolerance_percent: i32,
-    /// The budget in bytes.
+    /// The maximum bytes to move per day.
     pub max_moved_per_day: u64,
     /// The time over which the load is averaged.
     pub window_minutes: i32,
@@ -70,7 +70,8 @@ impl BalanceSettings {
         f64::from(self.tolerance_percent) / 100.0
     }
 
-    /// Internal topics stay in place too, because a new leader must load a coordinator's state.
+    /// Whether a topic is excluded from balancing. Internal topics always are, because a leader change forces
+    /// a coordinator to reload its state.
     pub fn excludes(&self, topic: &str) -> bool {
         topic.starts_with("__") || self.excluded.iter().any(|pattern| pattern.is_match(topic))
     }

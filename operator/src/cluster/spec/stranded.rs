@@ -1,7 +1,8 @@
-//! Starts a broker again that the spec no longer has, if partitions cannot do without it. It can lose its
-//! StatefulSet during a scale-down, or when the cluster is re-created with fewer nodes.
+//! Restarts stranded brokers: those that are no longer in the spec and have no StatefulSet, but still host
+//! replicas that partitions need. This can happen during a scale-down, or when the cluster is recreated with
+//! fewer nodes.
 //!
-//! Its objects are rendered as if it were part of its pool, until it has a StatefulSet. The usual scale-down
+//! Such a broker is rendered as a member of its pool until it has a StatefulSet again. The usual scale-down
 //! then moves its replicas and removes it.
 
 use crate::cluster::observe::Observed;
@@ -10,7 +11,7 @@ use ottla_api::{KafkaCluster, ids::NodeId, names};
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeSet;
 
-/// Adds such brokers to `resource`, and returns them. `wanted` are the nodes that it has without them.
+/// Adds the stranded brokers to `resource`, and returns their IDs. `desired_ids` are the nodes in the spec.
 pub fn include(
     resource: &mut KafkaCluster,
     wanted: &[NodeId],
@@ -40,7 +41,7 @@ pub fn include(
     added
 }
 
-/// The pools and IDs of the unwanted nodes that have no StatefulSet, and whose PVCs are all usable.
+/// The pools and IDs of the removed nodes that have no StatefulSet, and whose PVCs are all usable.
 fn stopped_nodes(cluster: &str, wanted: &[NodeId], observed: &Observed) -> BTreeSet<(String, NodeId)> {
     let mut excluded: BTreeSet<_> = observed.stateful_sets.iter().filter_map(names::pool_and_id).collect();
     let mut nodes = BTreeSet::new();

@@ -72,9 +72,9 @@ impl StoreProblem {
 
 /// The inputs of [`resolve`].
 pub struct StoreChoice {
-    /// What the spec asks for; `None` without `spec.tieredStorage`.
+    /// The store in the spec; `None` without `spec.tieredStorage`.
     pub requested: Result<Option<AppliedStore>, StoreProblem>,
-    /// What the status has recorded.
+    /// The store in `status.appliedStore`.
     pub applied: Option<AppliedStore>,
     /// The locations on the PVCs, which outlive the status.
     pub on_claims: Vec<String>,
@@ -215,7 +215,8 @@ fn objection(key: &str, value: Option<&str>) -> Option<&'static str> {
     }
 }
 
-/// Checks a store property that users may set beside a `KafkaObjectStore`; `None` for any other.
+/// Validates a tuning property that users may set in addition to a `KafkaObjectStore`. Returns `None` for any
+/// other property.
 pub(super) fn check_tuning(key: &str, value: Option<&str>) -> Option<Result<(), &'static str>> {
     let (is_valid, rule) = match key {
         "storage.attempt.timeout.ms" | "storage.operation.timeout.ms" => (
@@ -251,7 +252,8 @@ fn check_partitions(cluster: &ValidatedCluster, count: usize) -> Result<(), Inva
     Err(Invalid::Spec { field: configuration::field(node, PARTITIONS), reason })
 }
 
-/// The property is dynamic, so it is reset when the annotation is removed.
+/// Passes the annotation that takes over ownership of the bucket prefix to the brokers. The property is
+/// dynamic, so it is reset when the annotation is removed.
 fn apply_takeover_annotation(cluster: &mut ValidatedCluster, resource: &KafkaCluster) {
     let Some(value) = resource.annotations().get(names::STORE_TAKEOVER) else { return };
 

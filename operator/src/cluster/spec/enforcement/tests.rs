@@ -96,7 +96,7 @@ fn a_property_that_weakens_nothing_is_accepted() {
     assert!(validated(&unsecured, &Observed::default()).is_ok());
 }
 
-/// What the security status reports for a spec that is accepted. Each is a warning, too.
+/// The overrides that the security status reports for a valid spec. Each must also be a warning.
 fn overrides(change: impl FnOnce(&mut Value)) -> Vec<String> {
     let cluster = cluster(|spec| {
         secure(spec);

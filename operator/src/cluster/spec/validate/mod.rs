@@ -111,7 +111,8 @@ pub fn validate(
     Ok(validated)
 }
 
-/// A status of an earlier release has no size, so that upgrading the operator restarts no node.
+/// Detects whether scaling has changed the replication defaults. A status from an earlier release has no
+/// broker count, and counts as unchanged, so that an operator upgrade restarts no node.
 fn replication_defaults(
     cluster: &KafkaCluster,
     nodes: &[Node],
@@ -122,7 +123,7 @@ fn replication_defaults(
     let before = cluster.status.as_ref().and_then(|status| status.replication_defaults);
     let before = before.filter(|_| !Bug::DefaultsIgnoreScaling.is_injected());
 
-    // A restore loses the status, but can bring back the ConfigMaps of another size.
+    // Restoring Kubernetes objects loses the status, but can bring back ConfigMaps for another broker count.
     let is_restored = cluster.status.as_ref().is_none_or(|status| status.nodes.is_empty());
     let files = observed.config_maps.iter().filter_map(|map| map.data.as_ref()?.get(names::CONFIG_FILE));
     let is_outdated = |(key, value): (&str, &str)| {

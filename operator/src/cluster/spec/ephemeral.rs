@@ -145,7 +145,7 @@ pub(super) fn cluster_id(nodes: &[Node], observed: &Observed) -> Option<ClusterI
     if nodes.iter().any(|node| node.ephemeral.is_none()) {
         return None;
     }
-    let mut pods = observed.pods.iter().filter(|it| pod::may_hold_data(it));
+    let mut pods = observed.pods.iter().filter(|candidate| pod::may_hold_data(candidate));
     pods.find_map(|pod| pod.annotations().get(names::CLUSTER_ID)?.parse().ok())
 }
 

@@ -5,26 +5,26 @@ use ottla_api::cluster::{Listener, ListenerType};
 use std::collections::BTreeMap;
 
 /// # Errors
-/// The first name that is no DNS name, or that a proxy could not tell from another.
+/// The first name that is not a valid DNS name, or is used twice with the same port.
 pub fn check(listeners: &[Listener], nodes: &[Node]) -> Result<(), Invalid> {
     let mut used = BTreeMap::new();
     for (listener, hosts) in
         listeners.iter().filter_map(|listener| Some((listener, listener.hosts.as_ref()?)))
     {
         let field = |part: &str| format!("spec.listeners[{}].{part}", listener.name);
-        let mut all = vec![(field("hosts.bootstrap"), hosts.bootstrap.clone(), hosts.port)];
+        let mut addresses = vec![(field("hosts.bootstrap"), hosts.bootstrap.clone(), hosts.port)];
         for node in nodes.iter().filter(|node| node.is_broker()) {
-            let own = listener.advertised_by(node.id);
-            let port = own.and_then(|advertised| advertised.port).unwrap_or(hosts.port);
-            match own.and_then(|advertised| advertised.host.clone()) {
+            let overrides = listener.advertised_by(node.id);
+            let port = overrides.and_then(|advertised| advertised.port).unwrap_or(hosts.port);
+            match overrides.and_then(|advertised| advertised.host.clone()) {
                 // The user's own proxy may route by port.
                 Some(_) if listener.type_ != ListenerType::Gateway => {}
-                Some(host) => all.push((field(&format!("advertised[{}].host", node.id)), host, port)),
-                None => all.push((field("hosts.broker"), hosts.of(node.id), port)),
+                Some(host) => addresses.push((field(&format!("advertised[{}].host", node.id)), host, port)),
+                None => addresses.push((field("hosts.broker"), hosts.of(node.id), port)),
             }
         }
 
-        for (field, host, port) in all {
+        for (field, host, port) in addresses {
             let reason = match used.insert((host.clone(), port), field.clone()) {
                 Some(other) => format!("{host}:{port} is also the address of {other}; use another name"),
                 None if is_dns_name(&host) => continue,
@@ -54,7 +54,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn every_host_must_be_a_dns_name_of_its_own() {
+    fn every_host_must_be_a_unique_dns_name() {
         for (bootstrap, broker, problem) in [
             ("kafka.example.org", "b{id}.example.org", ""),
             ("b0.example.org", "b{id}.example.org", "is also the address of"),
@@ -67,11 +67,14 @@ mod tests {
                 spec["listeners"][1]["hosts"] = json!({"bootstrap": bootstrap, "broker": broker});
             });
 
-            let found = validated(&resource, &Default::default())
+            let message = validated(&resource, &Default::default())
                 .err()
                 .map(|error| error.to_string())
                 .unwrap_or_default();
-            assert!(found.contains(problem) && found.is_empty() == problem.is_empty(), "{broker}: {found}");
+            assert!(
+                message.contains(problem) && message.is_empty() == problem.is_empty(),
+                "{broker}: {message}"
+            );
         }
     }
 }

@@ -167,8 +167,8 @@ pub fn assign(
         .map(|r| (r.pool.clone(), r.node))
         .chain(sets.iter().filter_map(pool_and_id))
         .collect();
-    let mut taken: BTreeSet<NodeId> = known.iter().map(|(_, node)| *node).collect();
-    taken.extend(cluster.spec.node_pools.iter().flat_map(|pool| &pool.leaving).map(|id| NodeId(*id)));
+    let mut used_ids: BTreeSet<NodeId> = known.iter().map(|(_, node)| *node).collect();
+    used_ids.extend(cluster.spec.node_pools.iter().flat_map(|pool| &pool.leaving).map(|id| NodeId(*id)));
     let deployed: BTreeSet<NodeId> = sets.iter().filter_map(pool_and_id).map(|(_, node)| node).collect();
     let previous = cluster.status.as_ref().map(|s| s.node_ids.as_slice()).unwrap_or_default();
 
@@ -180,7 +180,7 @@ pub fn assign(
         candidates.sort_by_key(|node| (!previous.contains(&node.0), !deployed.contains(node), *node));
 
         for index in 0..usize::try_from(pool.replicas).unwrap_or(0) {
-            let node = candidates.get(index).copied().unwrap_or_else(|| lowest_free(&mut taken));
+            let node = candidates.get(index).copied().unwrap_or_else(|| lowest_free(&mut used_ids));
             let mut directories: BTreeMap<i32, Directory> = recorded
                 .iter()
                 .filter(|r| r.node == node && r.directory.removal.holds_data())
@@ -195,8 +195,8 @@ pub fn assign(
         }
     }
 
-    let first_voters = first_voters(cluster, &nodes, &recorded, !sets.is_empty());
-    Ok(Identity { cluster_id, nodes, first_voters })
+    let initial_voters = first_voters(cluster, &nodes, &recorded, !sets.is_empty());
+    Ok(Identity { cluster_id, nodes, first_voters: initial_voters })
 }
 
 impl Directory {
@@ -281,9 +281,9 @@ fn cluster_id(
     }
 }
 
-fn lowest_free(taken: &mut BTreeSet<NodeId>) -> NodeId {
-    let node = (0..).map(NodeId).find(|id| !taken.contains(id)).unwrap_or(NodeId(i32::MAX));
-    taken.insert(node);
+fn lowest_free(used_ids: &mut BTreeSet<NodeId>) -> NodeId {
+    let node = (0..).map(NodeId).find(|id| !used_ids.contains(id)).unwrap_or(NodeId(i32::MAX));
+    used_ids.insert(node);
     node
 }
 

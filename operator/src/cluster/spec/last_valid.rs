@@ -44,10 +44,10 @@ pub fn record<'a>(cluster: &KafkaCluster, observed: &'a Observed) -> Option<&'a 
 }
 
 /// `cluster` with the spec and generation from `saved_data`, if its digest is among `digests`.
-pub fn of(cluster: &KafkaCluster, record: &Data, digests: &[String]) -> Option<KafkaCluster> {
-    let spec = record.get(SPEC).filter(|_| digests.contains(&digest(record)))?;
+pub fn of(cluster: &KafkaCluster, saved_data: &Data, digests: &[String]) -> Option<KafkaCluster> {
+    let spec = saved_data.get(SPEC).filter(|_| digests.contains(&digest(saved_data)))?;
     let mut last = KafkaCluster { spec: serde_json::from_str(spec).ok()?, ..cluster.clone() };
-    last.metadata.generation = record.get(GENERATION)?.parse().ok();
+    last.metadata.generation = saved_data.get(GENERATION)?.parse().ok();
     adopt_safeguards(&mut last.spec, &cluster.spec);
     Some(last)
 }

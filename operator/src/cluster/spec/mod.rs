@@ -261,8 +261,8 @@ impl ValidatedCluster {
     }
 
     /// Whether a security setting is at this enforcement stage.
-    pub fn has_stage(&self, protection: &str, stage: Stage) -> bool {
-        self.protections.get(protection) == Some(&stage)
+    pub fn has_stage(&self, setting: &str, stage: Stage) -> bool {
+        self.protections.get(setting) == Some(&stage)
     }
 
     /// Whether the spec enables any security setting.

@@ -127,7 +127,7 @@ impl AppliedStore {
 
     /// The store's broker properties.
     pub fn properties_for(&self, purpose: StorePurpose, key_prefix: String) -> Vec<(String, String)> {
-        let start = purpose.property_prefix();
+        let property_prefix = purpose.property_prefix();
         let mut settings = self.backend();
         if self.spec.credentials.workload_identity.is_some() {
             settings.push(("workload.identity", Some("true")));
@@ -144,8 +144,8 @@ impl AppliedStore {
         }
 
         let all = settings.into_iter().filter_map(|(key, value)| Some((key, value?.to_owned()))).chain(files);
-        let all = all.map(|(key, value)| (format!("{start}storage.{key}"), value));
-        all.chain([(format!("{start}key.prefix"), key_prefix)]).collect()
+        let all = all.map(|(key, value)| (format!("{property_prefix}storage.{key}"), value));
+        all.chain([(format!("{property_prefix}key.prefix"), key_prefix)]).collect()
     }
 
     /// The broker property and the Secret's key of each credential.

@@ -26,13 +26,13 @@ pub fn desired_stages(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> 
     let target = spec.security.as_ref().and_then(|security| security.target);
     let before = previous_stages(cluster);
 
-    let of_listeners = spec.listeners.iter().flat_map(|listener| {
+    let listener_settings = spec.listeners.iter().flat_map(|listener| {
         [
             (name(&listener.name, MissingSecurity::Tls), listener.tls),
             (name(&listener.name, MissingSecurity::Authentication), listener.authentication.is_some()),
         ]
     });
-    let settings = of_listeners.chain([(AUTHORIZATION.to_owned(), spec.authorization.is_some())]);
+    let settings = listener_settings.chain([(AUTHORIZATION.to_owned(), spec.authorization.is_some())]);
 
     let staged = settings.map(|(name, is_enabled)| {
         let stage = match (is_enabled, target, before.get(&name)) {
@@ -88,12 +88,12 @@ mod tests {
 
     #[test]
     fn securing_one_listener_never_relaxes_another() {
-        let half =
+        let partly_secured =
             || json!({"security": {"protections": {"internal.tls": "Absent", "external.tls": "Enforced"}}});
-        assert_eq!(stages(Some("closed"), half()), [Trial, Enforced, Absent]);
-        assert_eq!(stages(Some("trial"), half()), [Trial, Enforced, Absent]);
-        assert_eq!(stages(Some("open"), half()), [Trial, Trial, Absent]);
-        assert_eq!(stages(None, half()), [Enforced, Enforced, Absent]);
+        assert_eq!(stages(Some("closed"), partly_secured()), [Trial, Enforced, Absent]);
+        assert_eq!(stages(Some("trial"), partly_secured()), [Trial, Enforced, Absent]);
+        assert_eq!(stages(Some("open"), partly_secured()), [Trial, Trial, Absent]);
+        assert_eq!(stages(None, partly_secured()), [Enforced, Enforced, Absent]);
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub fn requires_inter_node_tls(
     let line = format!("{}=false", names::PLAINTEXT_BETWEEN_NODES);
     let disables_plaintext = |map: &ConfigMap| {
         let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));
-        text.is_some_and(|text| text.lines().any(|it| it == line))
+        text.is_some_and(|text| text.lines().any(|candidate| candidate == line))
     };
 
     let has_image = |set: &StatefulSet| {

@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 /// Adds the stranded brokers to `resource`, and returns their IDs. `desired_ids` are the nodes in the spec.
 pub fn include(
     resource: &mut KafkaCluster,
-    wanted: &[NodeId],
+    desired_ids: &[NodeId],
     observed: &Observed,
     image: &MetadataImage,
 ) -> Vec<NodeId> {
     let mut added = Vec::new();
-    for (pool, id) in stopped_nodes(&resource.name_any(), wanted, observed) {
+    for (pool, id) in stopped_nodes(&resource.name_any(), desired_ids, observed) {
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
         if image.broker(id.0).is_some()
             && partitions.any(|partition| {
@@ -36,13 +36,13 @@ pub fn include(
     if !added.is_empty() {
         // Otherwise the pool could grow by another node that has retained PVCs.
         resource.status.get_or_insert_default().node_ids =
-            wanted.iter().chain(&added).map(|id| id.0).collect();
+            desired_ids.iter().chain(&added).map(|id| id.0).collect();
     }
     added
 }
 
 /// The pools and IDs of the removed nodes that have no StatefulSet, and whose PVCs are all usable.
-fn stopped_nodes(cluster: &str, wanted: &[NodeId], observed: &Observed) -> BTreeSet<(String, NodeId)> {
+fn stopped_nodes(cluster: &str, desired_ids: &[NodeId], observed: &Observed) -> BTreeSet<(String, NodeId)> {
     let mut excluded: BTreeSet<_> = observed.stateful_sets.iter().filter_map(names::pool_and_id).collect();
     let mut nodes = BTreeSet::new();
     for claim in &observed.claims {
@@ -51,7 +51,7 @@ fn stopped_nodes(cluster: &str, wanted: &[NodeId], observed: &Observed) -> BTree
         let is_lost = claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost"));
         match is_lost || claim.metadata.deletion_timestamp.is_some() {
             true => excluded.extend(node),
-            false => nodes.extend(node.filter(|(_, id)| !wanted.contains(id))),
+            false => nodes.extend(node.filter(|(_, id)| !desired_ids.contains(id))),
         }
     }
 

@@ -103,9 +103,9 @@ pub fn locations_on_claims(cluster: &ValidatedCluster, observed: &Observed) -> V
 pub fn resolve(
     cluster: &mut ValidatedCluster,
     resource: &KafkaCluster,
-    choice: StoreChoice,
+    inputs: StoreChoice,
 ) -> Result<(), Invalid> {
-    let store = match (accepted_store(cluster, resource, &choice), choice.applied) {
+    let store = match (accepted_store(cluster, resource, &inputs), inputs.applied) {
         (Ok(store), _) => store,
         (Err(problem), None) => return Err(problem.into()),
         (Err(problem), applied) => {
@@ -119,7 +119,7 @@ pub fn resolve(
 
     check_service_accounts(cluster, &store)?;
     cluster.nodes.iter().try_for_each(|node| check_config(cluster, resource, node, objection))?;
-    choice.metadata_partitions.into_iter().try_for_each(|count| check_partitions(cluster, count))?;
+    inputs.metadata_partitions.into_iter().try_for_each(|count| check_partitions(cluster, count))?;
 
     for node in &mut cluster.nodes {
         // A changed store counts as a changed spec, so its rolling restart starts by itself.
@@ -134,20 +134,20 @@ pub fn resolve(
 fn accepted_store(
     cluster: &ValidatedCluster,
     resource: &KafkaCluster,
-    choice: &StoreChoice,
+    inputs: &StoreChoice,
 ) -> Result<Option<AppliedStore>, StoreProblem> {
-    let requested = choice.requested.clone()?;
+    let requested = inputs.requested.clone()?;
     let location = |store: &AppliedStore| store.location(cluster.cluster_id);
     let to = requested.as_ref().map_or_else(|| "no store".to_owned(), location);
 
     let mut recorded =
-        choice.applied.as_ref().map_or_else(|| choice.on_claims.clone(), |applied| vec![location(applied)]);
-    if recorded.is_empty() && requested.is_some() && choice.is_in_use {
+        inputs.applied.as_ref().map_or_else(|| inputs.on_claims.clone(), |applied| vec![location(applied)]);
+    if recorded.is_empty() && requested.is_some() && inputs.is_in_use {
         recorded.push("an unrecorded one".to_owned());
     }
 
     let from = recorded.first().filter(|_| !recorded.contains(&to)).cloned();
-    let Some((from, obstacle)) = from.zip(choice.obstacle.clone()) else { return Ok(requested) };
+    let Some((from, obstacle)) = from.zip(inputs.obstacle.clone()) else { return Ok(requested) };
 
     let id = digest(&json!([from, to]));
     match resource.annotations().get(names::STORE_CHANGE) == Some(&id)
@@ -163,14 +163,18 @@ fn accepted_store(
 /// # Errors
 /// The first pool without one.
 pub fn check_service_accounts(cluster: &ValidatedCluster, store: &AppliedStore) -> Result<(), Invalid> {
-    let has_none = |node: &&Node| {
+    let lacks_service_account = |node: &&Node| {
         let overridden = node
             .overrides
             .as_ref()
             .and_then(|template| template.spec.as_ref()?.service_account_name.as_ref());
         overridden.is_none() && node.pods.service_account.is_none()
     };
-    match cluster.brokers().find(has_none).filter(|_| store.spec.credentials.workload_identity.is_some()) {
+    match cluster
+        .brokers()
+        .find(lacks_service_account)
+        .filter(|_| store.spec.credentials.workload_identity.is_some())
+    {
         None => Ok(()),
         Some(node) => Err(Invalid::Spec {
             field: "spec.pods.serviceAccountName".to_owned(),
@@ -184,18 +188,18 @@ pub(super) fn check_config(
     cluster: &ValidatedCluster,
     resource: &KafkaCluster,
     node: &Node,
-    objection: fn(&str, Option<&str>) -> Option<&'static str>,
+    find_conflict: fn(&str, Option<&str>) -> Option<&'static str>,
 ) -> Result<(), Invalid> {
     let common =
         cluster.config.iter().map(|(key, value)| (format!("spec.config[{key}]"), &**key, Some(&**value)));
-    let own = enforcement::of_node(&resource.spec, node)
+    let node_properties = enforcement::of_node(&resource.spec, node)
         .into_iter()
         .map(|setting| (setting.field, setting.key, setting.value));
 
-    common.chain(own).try_for_each(|(field, key, value)| {
+    common.chain(node_properties).try_for_each(|(field, key, value)| {
         let key = enforcement::normalized(key);
         let value = value.filter(|value| !value.contains("${")).map(str::trim);
-        let reason = objection(key.trim_start_matches("cfg."), value);
+        let reason = find_conflict(key.trim_start_matches("cfg."), value);
         reason.map_or(Ok(()), |reason| Err(Invalid::Spec { field, reason: reason.to_owned() }))
     })
 }
@@ -258,8 +262,8 @@ fn apply_takeover_annotation(cluster: &mut ValidatedCluster, resource: &KafkaClu
     let Some(value) = resource.annotations().get(names::STORE_TAKEOVER) else { return };
 
     let advice = match value.parse::<u64>() {
-        Ok(claim) => {
-            cluster.config.insert(TAKEOVER.to_owned(), claim.to_string());
+        Ok(number) => {
+            cluster.config.insert(TAKEOVER.to_owned(), number.to_string());
             "remove it once the condition StoreFenced is False"
         }
         Err(_) => "ignored, because it is not the number from the condition StoreFenced",

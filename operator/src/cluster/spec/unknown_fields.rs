@@ -33,7 +33,7 @@ pub fn extract(input: &Value, recognized: &Value) -> Option<Value> {
                 rest
             };
             let rest: Vec<_> = input.iter().zip(recognized).map(item).collect();
-            rest.iter().any(|it| !it.is_null()).then_some(Value::Array(rest))
+            rest.iter().any(|value| !value.is_null()).then_some(Value::Array(rest))
         }
         _ => None,
     }
@@ -174,8 +174,8 @@ mod tests {
                 }
             });
 
-            let found = validate(&cluster, &workload, &Observed::default(), &writer).await.unwrap();
-            assert_eq!(found.map_err(|error| error.to_string()), expected.map_err(str::to_owned));
+            let result = validate(&cluster, &workload, &Observed::default(), &writer).await.unwrap();
+            assert_eq!(result.map_err(|error| error.to_string()), expected.map_err(str::to_owned));
             assert_eq!(steps(&requests).len(), 1);
             assert!(steps(&requests)[0].contains("dryRun=All"), "{:?}", steps(&requests));
 

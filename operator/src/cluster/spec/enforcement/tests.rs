@@ -59,7 +59,7 @@ fn a_property_that_weakens_security_is_rejected_in_every_config() {
 }
 
 #[test]
-fn it_is_rejected_as_a_variable_or_an_argument_too() {
+fn insecure_variables_and_arguments_are_rejected() {
     for (key, value) in WEAKENING {
         for (prefix, dash) in [("KAFKA_", "___"), ("KAFKA_CFG_", "_")] {
             let name = format!("{prefix}{}", key.to_uppercase().replace('.', "_").replace('-', dash));
@@ -123,8 +123,11 @@ fn an_override_that_admits_no_anonymous_or_plaintext_client_is_accepted_and_repo
         ("listener.name.tokens.sasl.oauthbearer.expected.audience", "other"),
         ("listener.name.tokens.oauthbearer.sasl.oauthbearer.jwks.endpoint.url", "file:/other"),
     ] {
-        let found = overrides(|spec| spec["config"][key] = json!(value));
-        assert!(found.len() == 1 && found[0].starts_with(&format!("spec.config[{key}]: ")), "{found:?}");
+        let messages = overrides(|spec| spec["config"][key] = json!(value));
+        assert!(
+            messages.len() == 1 && messages[0].starts_with(&format!("spec.config[{key}]: ")),
+            "{messages:?}"
+        );
     }
 
     assert_eq!(

@@ -195,9 +195,9 @@ pub fn check_not_reserved(field: &str, variable: &str) -> Result<(), Invalid> {
     };
 
     let key = rest.strip_prefix("CFG_").unwrap_or(rest).to_ascii_lowercase().replace('_', ".");
-    let owned = owned_hint(&key);
-    let owned = owned.or((variable == names::RACK).then_some("set spec.rack"));
-    match owned {
+    let reserved_hint = owned_hint(&key);
+    let reserved_hint = reserved_hint.or((variable == names::RACK).then_some("set spec.rack"));
+    match reserved_hint {
         Some(hint) => Err(invalid_field(field.to_owned(), format!("is set by the operator: {hint}"))),
         None => Ok(()),
     }
@@ -262,10 +262,10 @@ pub enum Kind {
 pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
     let Some(spec) = &template.spec else { return BTreeSet::new() };
 
-    let mut found = BTreeSet::new();
+    let mut required_objects = BTreeSet::new();
     let mut add = |kind, name: Option<&String>, optional: Option<bool>| {
         if let Some(name) = name.filter(|name| !name.is_empty() && optional != Some(true)) {
-            found.insert(Reference { kind, name: name.clone() });
+            required_objects.insert(Reference { kind, name: name.clone() });
         }
     };
 
@@ -285,9 +285,10 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
 
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     // These come from the node's ConfigMap, which the operator creates.
-    let own = [names::ADVERTISED_LISTENERS, names::FIRST_CONTROLLERS];
-    let variables =
-        containers.flat_map(|c| c.env.iter().flatten()).filter(|v| !own.contains(&v.name.as_str()));
+    let operator_variables = [names::ADVERTISED_LISTENERS, names::FIRST_CONTROLLERS];
+    let variables = containers
+        .flat_map(|c| c.env.iter().flatten())
+        .filter(|v| !operator_variables.contains(&v.name.as_str()));
     for source in variables.filter_map(|v| v.value_from.as_ref()) {
         let config_map = source.config_map_key_ref.as_ref();
         let secret = source.secret_key_ref.as_ref();
@@ -295,7 +296,7 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
         add(Kind::Secret, secret.map(|s| &s.name), secret.and_then(|s| s.optional));
     }
 
-    found
+    required_objects
 }
 
 impl std::fmt::Display for Reference {

@@ -58,8 +58,8 @@ fn errors_name_the_field_where_the_value_was_set() {
             "spec.pods.volumes[a].configMap.name: is missing",
         ),
     ] {
-        let found = rejection(pods);
-        assert!(found.starts_with(expected), "{found}");
+        let message = rejection(pods);
+        assert!(message.starts_with(expected), "{message}");
     }
 }
 
@@ -86,13 +86,13 @@ fn rejects_overrides_of_reserved_labels_and_variables() {
     };
     let env = |name: &str| json!({"spec": {"containers": [{"name": "broker", "env": [{"name": name, "value": "x"}]}]}});
 
-    let found = error_for(json!({"metadata": {"labels": {"ottla.dev/cluster": "other"}}}));
-    assert!(found.contains("metadata.labels[ottla.dev/cluster]: is set by the operator"), "{found}");
+    let message = error_for(json!({"metadata": {"labels": {"ottla.dev/cluster": "other"}}}));
+    assert!(message.contains("metadata.labels[ottla.dev/cluster]: is set by the operator"), "{message}");
 
-    let found = error_for(env("KAFKA_PROCESS_ROLES"));
+    let message = error_for(env("KAFKA_PROCESS_ROLES"));
     assert!(
-        found.contains("KAFKA_PROCESS_ROLES: is set by the operator: set spec.nodePools[].roles"),
-        "{found}"
+        message.contains("KAFKA_PROCESS_ROLES: is set by the operator: set spec.nodePools[].roles"),
+        "{message}"
     );
 }
 
@@ -115,13 +115,13 @@ fn rejects_an_invalid_quantity() {
         (json!({"limits": {"memory": -1}}), "spec.resources.limits[memory]: -1 is not a quantity"),
     ] {
         let resource = cluster(|s| s["resources"] = resources);
-        let found = validated(&resource, &Observed::default()).unwrap_err().to_string();
-        assert!(found.starts_with(expected), "{found}");
+        let message = validated(&resource, &Observed::default()).unwrap_err().to_string();
+        assert!(message.starts_with(expected), "{message}");
     }
 }
 
 #[test]
-fn the_request_digest_covers_pod_settings_but_not_service_or_pvc_metadata() {
+fn the_spec_digest_covers_pod_settings_but_not_service_or_pvc_metadata() {
     let request = |change: &dyn Fn(&mut Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].request.clone()
     };
@@ -167,7 +167,7 @@ fn references_lists_only_required_user_objects() {
     }}))
     .unwrap();
 
-    let found: Vec<_> = references(&template).iter().map(ToString::to_string).collect();
+    let actual: Vec<_> = references(&template).iter().map(ToString::to_string).collect();
     let expected = [
         "PriorityClass high",
         "ServiceAccount kafka",
@@ -177,5 +177,5 @@ fn references_lists_only_required_user_objects() {
         "ConfigMap sure",
         "PersistentVolumeClaim shared",
     ];
-    assert_eq!(found, expected);
+    assert_eq!(actual, expected);
 }

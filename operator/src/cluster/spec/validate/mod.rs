@@ -175,10 +175,10 @@ fn invalid_field(field: impl Into<String>, reason: impl Into<String>) -> Invalid
 pub fn render_config(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, String>, Invalid> {
     let config = config.rendered().map_err(|e| invalid_field(format!("{field}[{}]", e.key), e.reason))?;
     for key in config.keys() {
-        let owned = owned_hint(key);
+        let reserved_hint = owned_hint(key);
         let reserved_prefixes =
             ["controller.quorum.voters", "listener.name.controller.", "listener.name.replication."];
-        if let Some(hint) = owned {
+        if let Some(hint) = reserved_hint {
             return Err(invalid_field(format!("{field}[{key}]"), format!("is set by the operator: {hint}")));
         }
         if reserved_prefixes.iter().any(|prefix| key.starts_with(prefix)) {
@@ -290,7 +290,7 @@ fn resolve_nodes(
 
 /// The volumes of a node: the metadata log volume first, then by ID. With this order, the pod template is the
 /// same whether a volume is in the spec or being removed. An existing PVC keeps its size and class;
-/// [`crate::cluster::resolve_volumes`] handles expansion.
+/// [`crate::cluster::volumes`] handles expansion.
 fn resolve_volumes(
     pool: &NodePool,
     (node, adopted): (&str, Option<&AdoptedNode>),
@@ -369,7 +369,7 @@ fn restart_annotation(cluster: &KafkaCluster, node: &str, observed: &Observed) -
 /// The pool's resources, or else the cluster's.
 fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources>, Invalid> {
     let (field, configured) = match &pool.resources {
-        Some(own) => (format!("spec.nodePools[{}].resources", pool.name), Some(own)),
+        Some(pool_resources) => (format!("spec.nodePools[{}].resources", pool.name), Some(pool_resources)),
         None => ("spec.resources".to_owned(), cluster.spec.resources.as_ref()),
     };
 

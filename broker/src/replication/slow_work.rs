@@ -11,9 +11,10 @@ use ottla_common::clock::Millis;
 use super::fetcher::{LogAction, LogCommand};
 use super::session::FollowedKey;
 
-/// The most jobs of one fetcher that run at a time.
+/// The maximum number of concurrent jobs per fetcher.
 pub(super) const MAX_RUNNING: usize = 16;
-/// How long the next fetch waits for new jobs, in ms. Quick ones then cost their partitions no round trip.
+/// How long the next fetch waits for new jobs, in ms. If a job finishes in time, its partition misses no
+/// fetch.
 const GRACE_MS: i64 = 20;
 
 /// Queues a fetcher's background jobs, and limits their threads and memory.
@@ -23,7 +24,7 @@ pub(super) struct SlowWork {
     running: usize,
     /// The partitions with a queued or running command.
     partitions: BTreeSet<FollowedKey>,
-    /// Those of them that were added at `added_at`.
+    /// The partitions whose unfinished command was added most recently, at `added_at`.
     latest: BTreeSet<FollowedKey>,
     added_at: Millis,
     bytes: usize,
@@ -31,7 +32,7 @@ pub(super) struct SlowWork {
 }
 
 impl SlowWork {
-    /// It is full once it holds more records than two responses.
+    /// Creates a queue that is full once its records exceed two maximum-size fetch responses.
     pub(super) fn new(response_max_bytes: i32) -> Self {
         Self { max_bytes: usize::try_from(response_max_bytes).unwrap_or(0) * 2, ..Self::default() }
     }
@@ -95,8 +96,9 @@ impl SlowWork {
         Some(self.added_at.plus(GRACE_MS)).filter(|until| !self.latest.is_empty() && *until > now)
     }
 
-    /// How long the leader may hold a fetch, in ms. A partition resumes only with the next fetch, and to
-    /// abandon one would close the connection. The wait is a fraction of what the jobs have taken so far.
+    /// The limit for the next fetch's `max_wait_ms`. It is low while jobs run, because a partition resumes
+    /// only with the following fetch, and abandoning a fetch would close the connection. It grows with the
+    /// jobs' elapsed time.
     pub(super) fn max_wait_ms(&self, now: Millis) -> i32 {
         if self.partitions.is_empty() {
             return i32::MAX;

@@ -104,8 +104,8 @@ impl FetcherSupervisor {
             return None;
         }
 
-        // The metadata names the target of a move just before the log is swapped, and does not change after
-        // it.
+        // Prefer the directory in the metadata. During a log directory move, the metadata changes just before
+        // the log is swapped, and no later update would reassign the fetcher.
         let assigned = partition.directory_of(self.settings.node_id);
         let directory =
             assigned.filter(|id| self.directory(*id).is_some()).unwrap_or(hosted.directory().id());

@@ -82,7 +82,8 @@ impl ServedFetch {
 
             let is_missed = match ErrorCode::try_from(data.error_code).unwrap() {
                 ErrorCode::None => reading.bytes > 0 || (data.high_watermark, data.log_start_offset) != known,
-                // A failed directory is announced a moment later, and an outdated broker epoch not at all.
+                // Sessions are notified of a failed directory with a short delay, and never of a stale broker
+                // epoch.
                 ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => false,
                 _ => true,
             };

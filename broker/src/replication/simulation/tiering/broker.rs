@@ -1,4 +1,4 @@
-//! Drives the shipped steps of one broker's tiered storage, by polling its tasks in a random order.
+//! Runs one broker's production tiered storage code, by polling its tasks in a random order.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl TieredBroker {
             loop {
                 drop(shared.load(StateLog::Metadata(0)).await);
                 drop(shared.check_ownership("cluster").await);
-                // As a deposed leader of the metadata partition that has not heard of the topic yet.
+                // Simulate a stale leader of the remote log metadata partition, whose image lacks the topic.
                 drop(shared.delete_orphans(StateLog::Metadata(0), &MetadataImage::default()).await);
                 futures::pending!();
             }

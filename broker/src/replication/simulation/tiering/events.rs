@@ -1,4 +1,4 @@
-//! What clients, operators and faults do in the tiered storage simulation.
+//! The random client operations, background work and faults of the tiered storage simulation.
 
 use std::sync::Arc;
 
@@ -136,7 +136,7 @@ impl TieredWorld {
         }
     }
 
-    /// A consumer reads a remote offset, or tries again where it had to wait.
+    /// Reads a random remote offset as a consumer, or retries a read that was pending.
     fn probe(&mut self, id: i32, replica: &Partition) -> Result<(), Failure> {
         let key = (id, replica.name().partition);
         let offset =

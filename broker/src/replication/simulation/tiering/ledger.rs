@@ -1,4 +1,4 @@
-//! Every batch that a leader has appended to one partition, and the checks against them.
+//! The reference model of one partition: every batch that a leader has appended, and the checks against them.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) struct Entry {
 #[derive(Default)]
 pub(super) struct Ledger {
     entries: BTreeMap<BatchId, Entry>,
-    /// Retention or DeleteRecords may have removed the offsets below.
+    /// Retention or DeleteRecords may have removed the records below this offset.
     pub deletable: Offset,
 }
 
@@ -47,7 +47,7 @@ impl Ledger {
         self.deletable = self.deletable.max(old.map_or(Offset::ZERO, |(id, _)| id.0));
     }
 
-    /// What a replica's log must be, judged by its last batch alone. Newest first.
+    /// The batches that a replica's log must contain, derived from its last batch. Newest first.
     pub(super) fn log_of(&self, replica: &Partition) -> impl Iterator<Item = &Entry> + Clone {
         let last = ending_at(replica, replica.log_end_offset()).and_then(|id| self.entries.get(&id));
         std::iter::successors(last, |entry| self.entries.get(&entry.previous?))
@@ -62,7 +62,8 @@ impl Ledger {
         headers.map(|header| header.producer_id).filter(|id| !ended.contains(id)).collect()
     }
 
-    /// Every batch that has left a replica's disk and may not be deleted is in a finished remote segment.
+    /// Checks that every retained batch that is no longer on the replica's disk is in a fully uploaded
+    /// segment.
     pub(super) fn check_stored(
         &self,
         replica: &Partition,
@@ -97,8 +98,8 @@ impl Ledger {
         })
     }
 
-    /// A `read_committed` read has the replica's own batches without a gap, and names the aborted ones.
-    /// Returns the next offset.
+    /// Checks that a `read_committed` read returns the replica's batches without a gap, and lists the aborted
+    /// transactions. Returns the next offset.
     pub(super) fn check_read(
         &self,
         replica: &Partition,

@@ -1,9 +1,9 @@
-//! The same three brokers with a tiered topic. The store fails, stalls and corrupts downloads. Disks are
-//! lost, and half of the seeds have unclean elections.
+//! The three-broker replication simulation with a tiered topic. The object store fails, stalls and corrupts
+//! downloads. Disks are lost, and half of the seeds have unclean elections.
 //!
-//! Always: what has left a replica's disk is in the store, and a remote read returns that replica's own
-//! records. Once faults stop, every replica serves the whole log and every object has a finished segment.
-//! After the topic is deleted, no object is left.
+//! Safety: records that local retention deleted are in the object store, and a remote read matches that
+//! replica's log. Liveness: once faults stop, every replica serves the whole log and every object belongs to
+//! a finished segment. After the topic is deleted, no object is left.
 //!
 //! `OTTLA_TIERING_SEED` replays one seed. `OTTLA_TIERING_FIRST_SEED` and `OTTLA_TIERING_SEEDS` give a range.
 
@@ -107,7 +107,7 @@ impl TieredWorld {
             .collect()
     }
 
-    /// Ends and starts the tiered storage of brokers that have stopped and started.
+    /// Stops the tiered storage of killed brokers, and starts that of restarted ones.
     fn follow_world(&mut self) {
         self.brokers.retain(|id, _| self.world.up(*id).is_some());
         for (id, up) in NODES.into_iter().filter_map(|id| Some((id, self.world.up(id)?))) {
@@ -201,7 +201,8 @@ impl TieredWorld {
         lost.map_or(Ok(()), |(at, _)| Err(format!("broker {id} lacks the acknowledged record {at:?}")))
     }
 
-    /// Whether each object has a finished segment. An upload of a discarded history may stay unfinished.
+    /// Whether each object belongs to a finished segment. After an unclean election, an upload of truncated
+    /// records may stay unfinished.
     fn has_no_orphan(&self) -> bool {
         let state = self.services.state.lock();
         let objects = self.services.store.objects.lock();

@@ -38,7 +38,7 @@ pub(super) struct Services {
 
 #[derive(Debug, Default)]
 pub(super) struct ServiceState {
-    /// One in so many operations fails.
+    /// With `Some(n)`, one in `n` operations fails.
     pub faults: Option<usize>,
     pub is_store_down: bool,
     pub late: Vec<Write>,

@@ -129,9 +129,9 @@ impl FetcherSupervisor {
     ) -> Option<FetchLoop> {
         let mut started = None;
         match self.followed.get(&key) {
-            Some((known, same)) if *known == id && *same == assignment => return None,
+            Some((current_id, current)) if *current_id == id && *current == assignment => return None,
             // The same fetcher continues with the new leader epoch.
-            Some((known, _)) if *known == id => {}
+            Some((current_id, _)) if *current_id == id => {}
             _ => {
                 self.forget(key);
                 let directory = self.directory(id.2);

@@ -39,12 +39,15 @@ impl ServedFetch {
         let version = if request.replica_state.replica_id < 0 { 13 } else { 18 };
         let limits = FetchLimits::capped_at(i32::MAX, version, &request);
         let session = (request.session_id, request.session_epoch);
-        let (wanted, forgotten) = fetch::partitions(request);
+        let (fetch_params, forgotten) = fetch::partitions(request);
 
-        let begun = sessions
-            .begin(session, true, wanted, &forgotten, Instant::now())
+        let session_context = sessions
+            .begin(session, true, fetch_params, &forgotten, Instant::now())
             .map_err(|error| FetchResponse { error_code: error.code(), ..Default::default() })?;
-        Ok(Self { context: Arc::clone(context), pending: PendingFetch::new(begun, limits, 0, context, find) })
+        Ok(Self {
+            context: Arc::clone(context),
+            pending: PendingFetch::new(session_context, limits, 0, context, find),
+        })
     }
 
     /// Reads the data that is currently available to the client.
@@ -53,12 +56,13 @@ impl ServedFetch {
     }
 
     fn read_targets(&self, targets: &[FetchTarget]) -> FetchResult {
-        let (mut reading, mut access) = (reading::FetchResult::of(targets), reading::DiskAccess::None);
+        let mut result = FetchResult::of(targets);
+        let mut access = reading::DiskAccess::None;
         loop {
-            let rows = targets.iter().skip(reading.responses.len()).map(|target| (target, None));
-            match reading::read_partitions(&mut reading, rows, &self.pending.limits, access) {
+            let rows = targets.iter().skip(result.responses.len()).map(|target| (target, None));
+            match reading::read_partitions(&mut result, rows, &self.pending.limits, access) {
                 Some(device) => access = reading::DiskAccess::Device(device),
-                None => return reading,
+                None => return result,
             }
         }
     }
@@ -77,11 +81,11 @@ impl ServedFetch {
         session.idle()?.into_iter().find_map(|(params, log_start)| {
             let known = (params.offset, log_start);
             let partition = find(&params.key);
-            let reading = self.read_targets(&[FetchTarget { params, partition }]);
-            let (key, data) = &reading.responses[0];
+            let result = self.read_targets(&[FetchTarget { params, partition }]);
+            let (key, data) = &result.responses[0];
 
             let is_missed = match ErrorCode::try_from(data.error_code).unwrap() {
-                ErrorCode::None => reading.bytes > 0 || (data.high_watermark, data.log_start_offset) != known,
+                ErrorCode::None => result.bytes > 0 || (data.high_watermark, data.log_start_offset) != known,
                 // Sessions are notified of a failed directory with a short delay, and never of a stale broker
                 // epoch.
                 ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => false,
@@ -92,8 +96,8 @@ impl ServedFetch {
     }
 
     /// Builds the response, with its records in memory.
-    pub(crate) fn finish(self, sessions: &FetchSessionCache, reading: FetchResult) -> FetchResponse {
-        let (session_id, rows) = self.pending.finish(sessions, reading, &self.context, Instant::now());
+    pub(crate) fn finish(self, sessions: &FetchSessionCache, result: FetchResult) -> FetchResponse {
+        let (session_id, rows) = self.pending.finish(sessions, result, &self.context, Instant::now());
 
         let mut responses = Vec::new();
         for (key, mut data) in rows {
@@ -116,8 +120,8 @@ pub(super) fn fetch(
     match ServedFetch::begin(find, sessions, request, partitions.context()) {
         Ok(served) => {
             assert_eq!(served.missed_change(find), None);
-            let reading = served.read();
-            served.finish(sessions, reading)
+            let result = served.read();
+            served.finish(sessions, result)
         }
         Err(rejection) => rejection,
     }
@@ -164,14 +168,14 @@ pub(crate) fn run_without_truncations(
     let is_truncation = |command: &LogCommand| matches!(command.action, LogAction::Truncate { .. });
     let (truncations, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_truncation);
 
-    let mut reached = execute_commands(partitions, others, now);
+    let mut results = execute_commands(partitions, others, now);
     for command in truncations {
         let mut position =
             partitions.get(&command.name).and_then(|partition| partition.follower_position(now).ok());
         position.iter_mut().for_each(|position| position.last_epoch = LeaderEpoch::NONE);
-        reached.push((command, position));
+        results.push((command, position));
     }
-    FetchPositions::Finished(reached)
+    FetchPositions::Finished(results)
 }
 
 /// Counts the deferred commands whose action matches `predicate`.
@@ -193,7 +197,7 @@ fn in_memory(records: Records) -> Bytes {
 
 /// The raw batches from the one that contains `start` up to `end`.
 pub(crate) fn content(partition: &Partition, start: Offset, end: Offset) -> Vec<Bytes> {
-    let mut found = Vec::new();
+    let mut raw_batches = Vec::new();
     let mut at = start;
     while at < end {
         let read = partition.read(at, 1 << 20, Isolation::LogEnd, true).unwrap();
@@ -202,14 +206,14 @@ pub(crate) fn content(partition: &Partition, start: Offset, end: Offset) -> Vec<
             let batch = batch.unwrap();
             at = Offset(batch.header.next_offset());
             if at <= end {
-                found.push(batch.bytes.clone());
+                raw_batches.push(batch.bytes.clone());
             }
         }
         if bytes.is_empty() {
             break;
         }
     }
-    found
+    raw_batches
 }
 
 /// Offsets, epoch and checksum of each batch.

@@ -85,8 +85,8 @@ async fn follow(leader: &Leader, overrides: &[(&str, &str)]) {
 async fn follow_in_phases(partitions: &[i32], leader: &Leader, overrides: &[(&str, &str)]) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().display().to_string();
-    let own = [("log.dirs", path.as_str()), ("node.id", "2")];
-    let config = Config::from_overrides(&[&own[..], overrides].concat()).unwrap();
+    let base_settings = [("log.dirs", path.as_str()), ("node.id", "2")];
+    let config = Config::from_overrides(&[&base_settings[..], overrides].concat()).unwrap();
     let disk: Arc<dyn Disk> = Arc::new(StdDisk);
     let file_system = FileSystem::new(Arc::clone(&disk), dir.path(), Some(0));
     let failed = Arc::new(Notify::new());

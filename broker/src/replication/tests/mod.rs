@@ -234,11 +234,11 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
     let old = append(&leader.partition(), RequiredAcks::Leader, "before");
 
     let failures = Arc::new(Mutex::new(failures));
-    let wires = WireConnector { leader: Arc::clone(&leader.partitions), version, failures };
+    let connector = WireConnector { leader: Arc::clone(&leader.partitions), version, failures };
     let replication = Replication::new(
         &follower.config,
         Arc::clone(&follower.partitions),
-        wires,
+        connector,
         Handle::current(),
         tracker.clone(),
     )

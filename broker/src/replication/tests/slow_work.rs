@@ -39,8 +39,8 @@ impl Follower {
             partition_max_bytes: max_bytes,
             backoff_ms: 1000,
         };
-        let steps = FetchLoop::new(1, settings, Arc::clone(&node.partitions));
-        let mut follower = Self { node, steps, jobs: Vec::new(), now: Millis(0) };
+        let fetch_loop = FetchLoop::new(1, settings, Arc::clone(&node.partitions));
+        let mut follower = Self { node, steps: fetch_loop, jobs: Vec::new(), now: Millis(0) };
 
         (0..PARTITIONS).for_each(|index| follower.follow(index, 0));
         follower.next_fetch(0).unwrap();

@@ -71,12 +71,13 @@ impl TieredBroker {
         }
     }
 
-    fn consume(&self, most: usize) {
+    fn consume(&self, max_batches: usize) {
         for (log, position) in self.process.view.positions() {
             let mut state = self.process.services.state.lock();
             let all = state.topics.entry(log).or_default();
             let new = &all[all.partition_point(|batch| batch.header.base_offset < position.1.0)..];
-            let records = new.iter().take(most).map(|batch| &*batch.bytes).collect::<Vec<_>>().concat();
+            let records =
+                new.iter().take(max_batches).map(|batch| &*batch.bytes).collect::<Vec<_>>().concat();
             drop(state);
             self.storage.consume(log, position, &records.into()).unwrap();
         }

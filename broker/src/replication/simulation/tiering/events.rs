@@ -121,12 +121,12 @@ impl TieredWorld {
         replicas.retain(|(_, replica)| {
             replica.name() == leader.name() && replica.log_end_offset() == leader.log_end_offset()
         });
-        let known = replicas
+        let open_producer = replicas
             .iter()
             .flat_map(|(_, replica)| replica.active_producers().unwrap())
             .find(|producer| producer.txn_start.is_some());
         let oldest = self.ledger(leader).open_transactions(leader).pop();
-        let Some(producer_id) = oldest.or(known.map(|producer| producer.producer_id)) else { return };
+        let Some(producer_id) = oldest.or(open_producer.map(|producer| producer.producer_id)) else { return };
 
         let commit = self.world.rng.one_in(2);
         let marker =

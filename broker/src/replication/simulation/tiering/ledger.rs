@@ -79,20 +79,20 @@ impl Ledger {
         }
 
         let keys = remote.finished().map(|segment| SegmentKeys::of("", segment).unwrap());
-        let whole =
+        let complete_segments =
             keys.filter(|keys| objects.contains_key(&keys.indexes) && objects.contains_key(&keys.manifest));
-        let stored: Vec<_> = whole
+        let stored: Vec<_> = complete_segments
             .filter_map(|keys| objects.get(&keys.log))
             .flat_map(batches)
             .flatten()
             .map(|batch| batch.bytes)
             .collect();
 
-        let mut gone = self.log_of(replica).map(|entry| &entry.batch);
+        let mut expected_batches = self.log_of(replica).map(|entry| &entry.batch);
         let is_needed = |batch: &Batch| {
             (self.deletable.0..replica.local_start_offset().0).contains(&batch.header.last_offset())
         };
-        let lost = gone.find(|batch| is_needed(batch) && !stored.contains(&batch.bytes));
+        let lost = expected_batches.find(|batch| is_needed(batch) && !stored.contains(&batch.bytes));
         lost.map_or(Ok(()), |batch| {
             Err(format!("offset {} is neither local nor remote", batch.header.base_offset))
         })

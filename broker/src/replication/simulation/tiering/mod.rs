@@ -129,7 +129,7 @@ impl TieredWorld {
             let checked = self.ledger(&replica).check_stored(&replica, remote, &objects);
             checked.map_err(|failure| format!("{} on broker {id}: {failure}", replica.name()))?;
             if self.brokers[&id].storage.is_fenced() {
-                return Err(format!("broker {id} takes its own cluster's claim for another's"));
+                return Err(format!("broker {id} wrongly believes that another cluster owns its prefix"));
             }
         }
         Ok(())
@@ -278,15 +278,16 @@ fn tiered_records_survive_faults_and_leave_no_orphans() {
 }
 
 #[test]
-fn broken_rules_of_tiered_storage_are_found() {
+fn injected_tiered_storage_bugs_are_detected() {
     for invariant in [Invariant::AwaitUpload, Invariant::ConfirmTopicDeletion] {
-        let found = (0..50).find_map(|seed| with_disabled(invariant, || TieredWorld::new(seed).run().err()));
-        println!("{invariant:?}: {}", found.expect("the bug is not found within 50 seeds"));
+        let failure =
+            (0..50).find_map(|seed| with_disabled(invariant, || TieredWorld::new(seed).run().err()));
+        println!("{invariant:?}: {}", failure.expect("the bug is not found within 50 seeds"));
     }
 }
 
 #[test]
-fn a_replica_that_starts_at_the_leaders_log_start_claims_no_remote_records_after_a_crash() {
+fn a_reset_to_the_leaders_log_start_offset_survives_a_crash() {
     let TieredWorld { mut world, .. } = TieredWorld::new(0);
     world.apply(2);
     let partitions = Arc::clone(&world.up(2).unwrap().partitions);

@@ -71,8 +71,8 @@ impl Services {
 
     async fn travel(&self) -> Result<(), StoreError> {
         let faults = self.state.lock().faults;
-        let patience = if faults.is_some() && self.one_in(40) { 30 } else { 2 };
-        while !self.one_in(patience) {
+        let mean_polls = if faults.is_some() && self.one_in(40) { 30 } else { 2 };
+        while !self.one_in(mean_polls) {
             futures::pending!();
         }
         if faults.is_some_and(|faults| self.one_in(faults)) { Err(unavailable()) } else { Ok(()) }
@@ -123,9 +123,9 @@ impl Services {
             .get(&leader.0)
             .and_then(|partitions| partitions.get(&name))
             .ok_or_else(unavailable)?;
-        let answer = partition.check_leader(leader.1).map(|()| read(&partition))?;
+        let response = partition.check_leader(leader.1).map(|()| read(&partition))?;
         self.travel().await?;
-        Ok(answer)
+        Ok(response)
     }
 }
 

@@ -77,8 +77,8 @@ pub(super) struct Checker {
     pub(super) durable: bool,
     /// Whether retention deletes old records.
     has_retention: bool,
-    /// Whether compaction makes the replicas of `atomic` differ in their batches. The ledger compares their
-    /// visible records instead.
+    /// Whether compaction removes markers, so that replicas of the transactional topic have different
+    /// batches. The transaction ledger then compares their visible records instead.
     cleans_markers: bool,
     pub(super) counters: Counters,
     quorum_leaders: BTreeMap<i32, i32>,
@@ -88,7 +88,7 @@ pub(super) struct Checker {
     pub(super) latest_image: MetadataImage,
     leaders: BTreeMap<(Str, i32, i32), i32>,
     pub(super) histories: BTreeMap<PartitionId, PartitionHistory>,
-    /// Each group's highest acknowledged offset commit for partition 0 of `t`.
+    /// Each group's highest acknowledged offset commit for partition 0 of the main test topic.
     pub(super) groups: BTreeMap<Str, i64>,
     pub(super) generations: Generations,
     pub(super) planned_stop: Option<PlannedStop>,

@@ -1,5 +1,5 @@
-//! Answers the requests of other brokers. Markers and leadership checks go through the shipped handlers. The
-//! other requests are decoded here, and decided by the shipped coordinators.
+//! Handles inter-broker requests. Transaction markers and leadership checks use the production handlers.
+//! Other requests are decoded here and passed to the production coordinators.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -59,7 +59,8 @@ fn respond<R: Message, F: Future<Output: Message> + 'static>(
     let response = handler(decode_exact(request.body.clone(), version).unwrap());
     let mut response =
         response.map(move |message| Ok(encode_to_bytes(&message, version).unwrap())).boxed_local();
-    // The first poll appends, so it must happen while the thread's clocks are this node's.
+    // The first poll appends to the log, so it must run while the thread-local clock is set to this node's
+    // time.
     poll_once(&mut response).map_or(response, |done| ready(done).boxed_local())
 }
 

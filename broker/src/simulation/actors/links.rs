@@ -1,5 +1,5 @@
-//! Carries the requests of the shipped senders to other brokers. It delays, reorders, duplicates and loses
-//! them, and resets connections while a request is still on its way.
+//! Delivers inter-broker requests from the production senders. It delays, reorders, duplicates and drops
+//! them, and resets connections while requests are in flight.
 
 use std::future::ready;
 use std::pin::pin;
@@ -25,8 +25,8 @@ use crate::simulation::senders::{EncodedRequest, Mailbox, Outgoing};
 use crate::simulation::world::World;
 use crate::transaction_rpc::MarkerSender;
 
-/// After so many ms the followers know that a transaction's outcome is committed, so that a new coordinator
-/// can send its markers at once.
+/// Marker writes count as slow after this delay. By then, the followers know that the transaction's outcome
+/// is committed, so a new coordinator can send the markers immediately.
 const SLOW_MARKERS_MS: i64 = 100;
 
 /// Runs the senders' tasks and timers in simulation time.
@@ -51,7 +51,7 @@ impl SenderRuntime {
     }
 }
 
-/// Carries out a coordinator's command, until its task ends with `stop`.
+/// Writes the markers and reports the result to the coordinator. Runs until `stop` is canceled.
 pub(super) async fn write_markers(
     wire: Wire,
     (coordinator, markers): (To, MarkerSender<Mailbox>),
@@ -104,7 +104,7 @@ pub(super) async fn write_markers(
 }
 
 impl World {
-    /// Takes what running brokers have sent.
+    /// Collects and transmits the outgoing requests of all running brokers.
     pub(super) fn collect_requests(&mut self, wire: &Wire) {
         let running = self.nodes.iter().filter(|node| node.paused_until <= self.now);
         for (from, broker) in running.filter_map(|node| Some((node.id, node.up.as_ref()?.broker.as_ref()?))) {
@@ -114,7 +114,8 @@ impl World {
                         self.checker.counters.broker_requests += 1;
                         wire.spawn(transmit(wire.clone(), from, request, reply));
                     }
-                    // `FreshMetadata` needs real connections. This stands for its result.
+                    // `FreshMetadata` needs real connections, so reply with the latest committed image
+                    // instead.
                     Outgoing::ReadMetadata(reply) if self.reaches_controller(from) => {
                         drop(reply.send(self.checker.latest_image.clone().into()));
                     }
@@ -124,7 +125,7 @@ impl World {
         }
     }
 
-    /// Partitions refuse only the markers of a coordinator that has been replaced.
+    /// Checks that partitions reject markers only from a coordinator that has been replaced.
     pub(super) fn check_coordinator_not_fenced(&self, wire: &Wire) -> Result<(), Violation> {
         let Some(epoch) = wire.0.fenced_in_epoch.take() else { return Ok(()) };
         let is_replaced = self
@@ -169,8 +170,8 @@ async fn transmit(wire: Wire, from: i32, request: EncodedRequest, reply: oneshot
     }
 }
 
-/// A marker of transaction version 1 can only be repeated by a sender that has had no response. A copy that
-/// followed the response could not be told from the next transaction's marker.
+/// Whether the request is safe to duplicate. In transaction version 1, a marker may be resent only if it got
+/// no response, because a later duplicate is indistinguishable from the next transaction's marker.
 fn is_idempotent(request: &EncodedRequest) -> bool {
     markers_of(request).iter().all(|marker| marker.transaction_version >= 2)
 }
@@ -182,8 +183,8 @@ fn markers_of(request: &EncodedRequest) -> Vec<WritableTxnMarker> {
     decode_exact::<WriteTxnMarkersRequest>(request.body.clone(), request.version).unwrap().markers
 }
 
-/// Delivers the markers whose connection was reset at the worst moment for them: when the next transaction
-/// has written its records, and has not ended.
+/// Delivers the markers that were delayed by a connection reset. Called at the most dangerous time: after the
+/// next transaction has written its records, but before it ends.
 pub(super) async fn deliver_held_markers(wire: &Wire) {
     let held = wire.0.held_markers.take();
     join_all(held.into_iter().map(|(from, request)| deliver(wire, from, request))).await;

@@ -6,7 +6,7 @@
 //! - `consumers` and `classic_consumers` share a group. `ownership` tracks the owner of each partition.
 //! - Other scenarios run the `threads` of a streams group and the `queue` of a share group instead.
 //!
-//! All actors are futures. Their requests go through a [`Wire`], which delays and drops them, and delivers
+//! All actors are futures. Their requests go through a `SimHandle`, which delays and drops them, and delivers
 //! some long after the sender has timed out. `links` delivers inter-broker requests to their `handlers`.
 
 mod backup;
@@ -166,7 +166,7 @@ impl Actors {
 }
 
 impl Drop for Actors {
-    /// Breaks a reference cycle: queued requests and actors own a clone of the `Wire`.
+    /// Breaks a reference cycle: queued requests and actors own a clone of the `SimHandle`.
     fn drop(&mut self) {
         if let Some(wire) = &self.wire {
             drop((wire.0.requests.take(), wire.0.spawned.take()));

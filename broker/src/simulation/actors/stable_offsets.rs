@@ -1,5 +1,5 @@
-//! A client that commits an offset and then asks every broker for it, as a stable offset. A coordinator that
-//! has been replaced without knowing it must not answer with an older one.
+//! A client that commits an offset and then fetches it from every broker with `require_stable`. A stale group
+//! coordinator must not return an older offset.
 
 use std::sync::Arc;
 

@@ -143,8 +143,8 @@ impl Checker {
         let offset = image.offset();
         ensure(offset >= before, || format!("node {id} went back from metadata {before} to {offset}"))?;
         if offset > before {
-            let same = self.images.entry(offset).or_insert_with(|| image.clone());
-            ensure(same == image, || format!("node {id} has other metadata at {offset}"))?;
+            let known_image = self.images.entry(offset).or_insert_with(|| image.clone());
+            ensure(known_image == image, || format!("node {id} has other metadata at {offset}"))?;
             if offset > self.latest_image.offset() {
                 self.record_image(image.clone())?;
             }
@@ -310,7 +310,7 @@ impl Checker {
         &self,
         id: &PartitionId,
         offsets: std::ops::Range<i64>,
-        found: &[&ottla_wire::batch::Batch],
+        restored: &[&ottla_wire::batch::Batch],
     ) -> Result<(), Violation> {
         if (self.cleans_markers && &*id.0 == ATOMIC) || offsets.is_empty() {
             return Ok(());
@@ -320,15 +320,15 @@ impl Checker {
         let mut next = offsets.start;
         ensure(next <= history.deleted, || format!("{id:?} is restored only from {next} on"))?;
 
-        for batch in found {
+        for batch in restored {
             let base = batch.header.base_offset;
             let epoch = batch.header.partition_leader_epoch;
-            let own = Batch { next: batch.header.next_offset(), epoch, content: digest(&batch.bytes) };
-            let is_committed = base < history.deleted || history.committed.get(&base) == Some(&own);
-            ensure(is_committed && (base..own.next).contains(&next), || {
-                format!("{id:?} has {own:?} at {next}")
+            let actual = Batch { next: batch.header.next_offset(), epoch, content: digest(&batch.bytes) };
+            let is_committed = base < history.deleted || history.committed.get(&base) == Some(&actual);
+            ensure(is_committed && (base..actual.next).contains(&next), || {
+                format!("{id:?} has {actual:?} at {next}")
             })?;
-            next = own.next;
+            next = actual.next;
         }
 
         ensure(next == offsets.end, || format!("{id:?} is restored up to {next} of {offsets:?}"))
@@ -376,9 +376,9 @@ impl Checker {
         let from = from.max(start).max(history.deleted);
         let mut to = from;
         if from < high_watermark {
-            let found = batches(partition, from, high_watermark);
+            let log_batches = batches(partition, from, high_watermark);
             to = history
-                .compare(from, &found, true)
+                .compare(from, &log_batches, true)
                 .map_err(|reason| format!("{id:?} on {node}: {reason}"))?;
         }
         history.compared.insert(node, to);
@@ -432,9 +432,14 @@ impl PartitionHistory {
 
     /// Compares a range of a log with the history, and returns its end offset. If `committed`, batches beyond
     /// the history are added to it.
-    fn compare(&mut self, from: i64, found: &[(i64, Batch)], committed: bool) -> Result<i64, Violation> {
+    fn compare(
+        &mut self,
+        from: i64,
+        log_batches: &[(i64, Batch)],
+        committed: bool,
+    ) -> Result<i64, Violation> {
         let mut position = from;
-        for (base, batch) in found {
+        for (base, batch) in log_batches {
             if *base < self.deleted {
                 // A fully or partly deleted batch is not checked. The next batch starts at its end.
                 if committed {
@@ -486,8 +491,8 @@ impl PartitionHistory {
         let end = partition.log_end_offset().0;
         ensure(end >= self.end, || format!("ends at {end}, {} was committed", self.end))?;
 
-        let found = batches(partition, partition.log_start_offset().0.max(self.deleted), end);
-        self.compare(0, &found, false)?;
+        let log_batches = batches(partition, partition.log_start_offset().0.max(self.deleted), end);
+        self.compare(0, &log_batches, false)?;
 
         let last = self.acked.last_key_value().map_or(0, |(_, (next, _))| *next);
         ensure(end >= last, || format!("ends at {end}, {last} was acknowledged"))

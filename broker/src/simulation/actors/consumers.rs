@@ -24,21 +24,21 @@ const SLOTS: usize = 4;
 /// The time that a member has to revoke partitions.
 pub(super) const REBALANCE_TIMEOUT_MS: i32 = 5_000;
 
-pub(super) fn start(wire: &Wire) {
+pub(super) fn start(sim: &Wire) {
     for slot in 0..SLOTS {
-        let wire = wire.clone();
-        wire.clone().spawn(async move {
+        let sim = sim.clone();
+        sim.clone().spawn(async move {
             for incarnation in 0.. {
-                wire.sleep(wire.below(4_000)).await;
+                sim.sleep(sim.below(4_000)).await;
                 let name = Str::from(format!("member-{slot}-{incarnation}"));
-                wire.0.ownership.borrow_mut().slots.insert(slot, ConsumerSlot::default());
+                sim.0.ownership.borrow_mut().slots.insert(slot, ConsumerSlot::default());
 
-                if wire.below(5) < 3 {
-                    classic_consumers::run_member(&wire, slot, name).await;
+                if sim.below(5) < 3 {
+                    classic_consumers::run_member(&sim, slot, name).await;
                 } else {
-                    Consumer::new(&wire, slot, name).run().await;
+                    Consumer::new(&sim, slot, name).run().await;
                 }
-                wire.0.ownership.borrow_mut().slots.remove(&slot);
+                sim.0.ownership.borrow_mut().slots.remove(&slot);
             }
         });
     }
@@ -46,12 +46,12 @@ pub(super) fn start(wire: &Wire) {
 
 /// Runs a group's background work outside the coordinator, which may be unloaded before the work finishes.
 pub(super) async fn run_group_work(
-    wire: Wire,
+    sim: Wire,
     coordinator: To,
     stop: CancellationToken,
     (id, work): (Str, BackgroundWork),
 ) {
-    wire.sleep(wire.below(300)).await;
+    sim.sleep(sim.below(300)).await;
     let outcome = work.run();
 
     let report = move |broker: &mut Broker, _| {
@@ -62,15 +62,15 @@ pub(super) async fn run_group_work(
         }
         std::future::ready(Ok(()))
     };
-    let _ = wire.call(coordinator, false, report).await;
+    let _ = sim.call(coordinator, false, report).await;
 }
 
 /// Sends one request to the coordinator. Returns the response and the group's state right after the request.
 pub(super) async fn call_coordinator<T: Send + 'static>(
-    wire: &Wire,
+    sim: &Wire,
     request: impl FnOnce(&mut Shard, &mut WriteContext<Shard>, Reply<T>) + Send + 'static,
 ) -> Result<(T, GroupSnapshot), ErrorCode> {
-    let shared = wire.clone();
+    let shared = sim.clone();
     let handle = move |broker: &mut Broker, _| {
         shared.0.ownership.borrow_mut().request_count += 1;
         let number = shared.0.ownership.borrow().request_count;
@@ -82,15 +82,15 @@ pub(super) async fn call_coordinator<T: Send + 'static>(
         futures::future::join(response, snapshot).map(|(response, snapshot)| Ok((response?, snapshot?)))
     };
 
-    let (response, snapshot) = wire.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await?;
-    let is_current = wire.0.ownership.borrow_mut().record_response(&snapshot);
+    let (response, snapshot) = sim.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await?;
+    let is_current = sim.0.ownership.borrow_mut().record_response(&snapshot);
     if is_current { Ok((response, snapshot)) } else { Err(ErrorCode::NetworkException) }
 }
 
 /// Picks one of the two topics, or both.
-pub(super) fn random_topics(wire: &Wire) -> BTreeSet<Str> {
-    let chosen: &[&str] = [&[TOPIC][..], &[ATOMIC], &[TOPIC, ATOMIC], &[TOPIC, ATOMIC]]
-        [usize::try_from(wire.below(4)).unwrap()];
+pub(super) fn random_topics(sim: &Wire) -> BTreeSet<Str> {
+    let chosen: &[&str] =
+        [&[TOPIC][..], &[ATOMIC], &[TOPIC, ATOMIC], &[TOPIC, ATOMIC]][usize::try_from(sim.below(4)).unwrap()];
     chosen.iter().map(|name| Str::from(*name)).collect()
 }
 
@@ -161,8 +161,8 @@ impl<'a> Consumer<'a> {
         (self.topics, self.uses_regex, self.needs_full_heartbeat) =
             (random_topics(self.wire), self.wire.below(3) == 0, true);
 
-        let mut holdings = self.wire.0.ownership.borrow_mut();
-        let slot = holdings.slots.get_mut(&self.slot).unwrap();
+        let mut ownership = self.wire.0.ownership.borrow_mut();
+        let slot = ownership.slots.get_mut(&self.slot).unwrap();
         (slot.member_id, slot.subscribed) =
             (self.id.clone(), self.topics.iter().flat_map(|topic| partitions_of(topic)).collect());
     }
@@ -236,11 +236,11 @@ impl<'a> Consumer<'a> {
         let Some((epoch, partition, request_number)) =
             self.delayed_commit.take_if(|_| self.wire.below(5) == 0)
         else {
-            let holdings = self.wire.0.ownership.borrow();
-            let last = holdings
+            let ownership = self.wire.0.ownership.borrow();
+            let last = ownership
                 .owned(self.slot)
                 .pop_last()
-                .map(|partition| (self.epoch, partition, holdings.request_count));
+                .map(|partition| (self.epoch, partition, ownership.request_count));
             self.delayed_commit = self.delayed_commit.or(last);
             return;
         };

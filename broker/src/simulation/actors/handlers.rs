@@ -98,7 +98,7 @@ fn add_partition(
     let partitions = [(name.clone(), partition_index)];
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
 
-    let decided = broker.transactions.submit("", move |transactions, context, reply| {
+    let result = broker.transactions.submit("", move |transactions, context, reply| {
         transactions.when_complete(&id.clone(), context, move |transactions, context| {
             let outcome = if verify_only {
                 let is_added = transactions.verify(&id, producer, &partitions).map(|added| added == [true]);
@@ -110,7 +110,7 @@ fn add_partition(
         });
     });
 
-    decided.map(move |outcome| {
+    result.map(move |outcome| {
         let partition_error_code = outcome.err().unwrap_or_default().code();
         let row =
             AddPartitionsToTxnPartitionResult { partition_index, partition_error_code, ..Default::default() };

@@ -78,8 +78,8 @@ impl Ledger {
         counters.abandoned_transactions =
             count(TransactionOutcome::Open) + count(TransactionOutcome::Unknown);
 
-        let twice = self.issued_twice.filter(|_| !are_transactions_exempt(checker));
-        ensure(twice.is_none(), || format!("{twice:?} is given to two producers"))
+        let duplicate = self.issued_twice.filter(|_| !are_transactions_exempt(checker));
+        ensure(duplicate.is_none(), || format!("{duplicate:?} is given to two producers"))
     }
 
     /// The transactions whose commit was acknowledged.
@@ -137,8 +137,8 @@ pub(super) fn are_transactions_exempt(checker: &Checker) -> bool {
 impl World {
     /// Returns the reason if transactions have not all completed after the faults have ended.
     pub(in crate::simulation) fn transactions_unconverged(&self) -> Option<String> {
-        let wire = self.client.actors.wire.as_ref().filter(|_| !are_transactions_exempt(&self.checker))?;
-        if wire.0.ledger.borrow().producers > 0 || !wire.0.requests.borrow().is_empty() {
+        let sim = self.client.actors.wire.as_ref().filter(|_| !are_transactions_exempt(&self.checker))?;
+        if sim.0.ledger.borrow().producers > 0 || !sim.0.requests.borrow().is_empty() {
             return Some("producers still run".to_owned());
         }
 
@@ -166,15 +166,15 @@ impl World {
 
         match self.brokers().find_map(|broker| broker.transactions.machine("")) {
             None => Some("there is no transaction coordinator".to_owned()),
-            Some(machine) => {
-                (machine.open() > 0).then(|| "the coordinator has an open transaction".to_owned())
+            Some(coordinator) => {
+                (coordinator.open() > 0).then(|| "the coordinator has an open transaction".to_owned())
             }
         }
     }
 
     /// Compares every replica and the committed offsets with the outcomes that the producers saw.
     pub(in crate::simulation) fn check_transactions(&mut self) -> Result<(), Violation> {
-        let Some(wire) = self.client.actors.wire.as_ref().filter(|_| !are_transactions_exempt(&self.checker))
+        let Some(sim) = self.client.actors.wire.as_ref().filter(|_| !are_transactions_exempt(&self.checker))
         else {
             return Ok(());
         };
@@ -183,16 +183,18 @@ impl World {
         let mut visible = BTreeMap::new();
         for index in 0..ATOMIC_PARTITIONS {
             for replica in self.brokers().filter_map(|broker| broker.partitions.find(ATOMIC, index)) {
-                let own = read_committed(&replica)?;
-                let first = visible.entry(index).or_insert_with(|| own.clone());
-                ensure(*first == own, || format!("replicas of {ATOMIC}-{index} show {first:?} and {own:?}"))?;
+                let replica_visible = read_committed(&replica)?;
+                let first = visible.entry(index).or_insert_with(|| replica_visible.clone());
+                ensure(*first == replica_visible, || {
+                    format!("replicas of {ATOMIC}-{index} show {first:?} and {replica_visible:?}")
+                })?;
             }
         }
 
-        for (group, expected) in wire.0.ledger.borrow().check(&visible)? {
-            let found = self.brokers().find_map(|broker| broker.groups.committed(&group, &ATOMIC.into(), 0));
-            ensure(found.is_none_or(|found| found == expected), || {
-                format!("{group} has the offset {found:?}, not {expected:?}")
+        for (group, expected) in sim.0.ledger.borrow().check(&visible)? {
+            let actual = self.brokers().find_map(|broker| broker.groups.committed(&group, &ATOMIC.into(), 0));
+            ensure(actual.is_none_or(|actual| actual == expected), || {
+                format!("{group} has the offset {actual:?}, not {expected:?}")
             })?;
         }
         Ok(())

@@ -53,42 +53,42 @@ impl SenderRuntime {
 
 /// Writes the markers and reports the result to the coordinator. Runs until `stop` is canceled.
 pub(super) async fn write_markers(
-    wire: Wire,
+    sim: Wire,
     (coordinator, markers): (To, MarkerSender<Mailbox>),
     stop: CancellationToken,
     WriteMarkers { id, marker, partitions }: WriteMarkers,
 ) {
-    tracing::info!(at = wire.0.now.get(), %id, ?marker, ?partitions, "a coordinator sends markers");
+    tracing::info!(at = sim.0.now.get(), %id, ?marker, ?partitions, "a coordinator sends markers");
     // Only in version 2 can a successor send markers while this coordinator is paused and still in the ISR.
-    let may_be_slow = wire.0.scenario == Scenario::MovingCoordinator && marker.transaction_version >= 2;
+    let may_be_slow = sim.0.scenario == Scenario::MovingCoordinator && marker.transaction_version >= 2;
     let writing = async {
-        if may_be_slow && wire.fails(2) {
-            wire.sleep(3 * SLOW_MARKERS_MS).await;
+        if may_be_slow && sim.fails(2) {
+            sim.sleep(3 * SLOW_MARKERS_MS).await;
         }
         markers.write(marker, partitions).await
     };
 
-    let outcome = match select(pin!(writing), pin!(wire.sleep(SLOW_MARKERS_MS))).await {
+    let outcome = match select(pin!(writing), pin!(sim.sleep(SLOW_MARKERS_MS))).await {
         Either::Left((outcome, _)) => outcome,
         Either::Right(((), writing)) => {
             if let To::Node(at, _) = coordinator {
-                wire.0.waits_for_markers.set(Some(at));
+                sim.0.waits_for_markers.set(Some(at));
             }
             writing.await
         }
     };
 
     let are_written = outcome.is_ok();
-    tracing::info!(at = wire.0.now.get(), %id, ?marker, are_written, "a coordinator has sent its markers");
+    tracing::info!(at = sim.0.now.get(), %id, ?marker, are_written, "a coordinator has sent its markers");
 
     loop {
         let id = id.clone();
         let stop = stop.clone();
-        let own = wire.clone();
+        let handler_sim = sim.clone();
         let report = move |broker: &mut Broker, _| {
             if !stop.is_cancelled() {
                 if !are_written {
-                    own.0.fenced_in_epoch.set(broker.transaction_leader_epoch());
+                    handler_sim.0.fenced_in_epoch.set(broker.transaction_leader_epoch());
                 }
                 broker.transactions.report(
                     "",
@@ -98,21 +98,21 @@ pub(super) async fn write_markers(
             }
             ready(Ok(()))
         };
-        let _ = wire.call(coordinator.clone(), false, report).await;
-        wire.sleep(100).await;
+        let _ = sim.call(coordinator.clone(), false, report).await;
+        sim.sleep(100).await;
     }
 }
 
 impl World {
     /// Collects and transmits the outgoing requests of all running brokers.
-    pub(super) fn collect_requests(&mut self, wire: &Wire) {
+    pub(super) fn collect_requests(&mut self, sim: &Wire) {
         let running = self.nodes.iter().filter(|node| node.paused_until <= self.now);
         for (from, broker) in running.filter_map(|node| Some((node.id, node.up.as_ref()?.broker.as_ref()?))) {
             for outgoing in broker.senders.mailbox.take() {
                 match outgoing {
                     Outgoing::Request(request, reply) => {
                         self.checker.counters.broker_requests += 1;
-                        wire.spawn(transmit(wire.clone(), from, request, reply));
+                        sim.spawn(transmit(sim.clone(), from, request, reply));
                     }
                     // `FreshMetadata` needs real connections, so reply with the latest committed image
                     // instead.
@@ -126,8 +126,8 @@ impl World {
     }
 
     /// Checks that partitions reject markers only from a coordinator that has been replaced.
-    pub(super) fn check_coordinator_not_fenced(&self, wire: &Wire) -> Result<(), Violation> {
-        let Some(epoch) = wire.0.fenced_in_epoch.take() else { return Ok(()) };
+    pub(super) fn check_coordinator_not_fenced(&self, sim: &Wire) -> Result<(), Violation> {
+        let Some(epoch) = sim.0.fenced_in_epoch.take() else { return Ok(()) };
         let is_replaced = self
             .checker
             .latest_image
@@ -147,25 +147,25 @@ impl World {
     }
 }
 
-async fn transmit(wire: Wire, from: i32, request: EncodedRequest, reply: oneshot::Sender<Bytes>) {
+async fn transmit(sim: Wire, from: i32, request: EncodedRequest, reply: oneshot::Sender<Bytes>) {
     let is_remote = from != request.to;
-    if is_remote && !is_idempotent(&request) && wire.fails(4) {
-        return wire.0.held_markers.borrow_mut().push((from, request));
+    if is_remote && !is_idempotent(&request) && sim.fails(4) {
+        return sim.0.held_markers.borrow_mut().push((from, request));
     }
 
-    let is_reset = is_remote && wire.fails(15);
-    if is_remote && (is_reset || is_idempotent(&request)) && wire.fails(15) {
-        deliver_later(&wire, from, request.clone());
+    let is_reset = is_remote && sim.fails(15);
+    if is_remote && (is_reset || is_idempotent(&request)) && sim.fails(15) {
+        deliver_later(&sim, from, request.clone());
     }
     if is_reset {
-        deliver_later(&wire, from, request);
-        return wire.sleep(wire.below(150)).await;
+        deliver_later(&sim, from, request);
+        return sim.sleep(sim.below(150)).await;
     }
 
-    if is_remote && wire.fails(8) {
-        wire.sleep(wire.below(300)).await;
+    if is_remote && sim.fails(8) {
+        sim.sleep(sim.below(300)).await;
     }
-    if let Some(response) = deliver(&wire, from, request).await {
+    if let Some(response) = deliver(&sim, from, request).await {
         drop(reply.send(response));
     }
 }
@@ -185,30 +185,30 @@ fn markers_of(request: &EncodedRequest) -> Vec<WritableTxnMarker> {
 
 /// Delivers the markers that were delayed by a connection reset. Called at the most dangerous time: after the
 /// next transaction has written its records, but before it ends.
-pub(super) async fn deliver_held_markers(wire: &Wire) {
-    let held = wire.0.held_markers.take();
-    join_all(held.into_iter().map(|(from, request)| deliver(wire, from, request))).await;
+pub(super) async fn deliver_held_markers(sim: &Wire) {
+    let delayed = sim.0.held_markers.take();
+    join_all(delayed.into_iter().map(|(from, request)| deliver(sim, from, request))).await;
 }
 
-fn deliver_later(wire: &Wire, from: i32, request: EncodedRequest) {
-    let own = wire.clone();
-    let delay = wire.below(2_000);
-    wire.spawn(async move {
-        own.sleep(delay).await;
-        deliver(&own, from, request).await;
+fn deliver_later(sim: &Wire, from: i32, request: EncodedRequest) {
+    let task_sim = sim.clone();
+    let delay = sim.below(2_000);
+    sim.spawn(async move {
+        task_sim.sleep(delay).await;
+        deliver(&task_sim, from, request).await;
     });
 }
 
-async fn deliver(wire: &Wire, from: i32, request: EncodedRequest) -> Option<Bytes> {
+async fn deliver(sim: &Wire, from: i32, request: EncodedRequest) -> Option<Bytes> {
     let link = To::Link(from, request.to);
     let is_remote = from != request.to;
-    let own = wire.clone();
+    let handler_sim = sim.clone();
 
     let handle = move |broker: &mut Broker, _| {
         for marker in markers_of(&request) {
-            tracing::info!(at = own.0.now.get(), from, to = request.to, ?marker, "a marker arrives");
+            tracing::info!(at = handler_sim.0.now.get(), from, to = request.to, ?marker, "a marker arrives");
         }
         handlers::handle(broker, &request)
     };
-    wire.call(link, is_remote, handle).await.ok()
+    sim.call(link, is_remote, handle).await.ok()
 }

@@ -168,8 +168,8 @@ impl Actors {
 impl Drop for Actors {
     /// Breaks a reference cycle: queued requests and actors own a clone of the `SimHandle`.
     fn drop(&mut self) {
-        if let Some(wire) = &self.wire {
-            drop((wire.0.requests.take(), wire.0.spawned.take()));
+        if let Some(sim) = &self.wire {
+            drop((sim.0.requests.take(), sim.0.spawned.take()));
         }
     }
 }
@@ -177,9 +177,9 @@ impl Drop for Actors {
 impl World {
     /// Runs all actors until none can make progress.
     pub(super) fn run_actors(&mut self) -> Result<(), Violation> {
-        let wire = self.wire();
-        wire.0.now.set(self.now);
-        wire.0.is_faulty.set(self.faulty);
+        let sim = self.wire();
+        sim.0.now.set(self.now);
+        sim.0.is_faulty.set(self.faulty);
 
         let senders =
             Rc::clone(self.client.actors.senders.get_or_insert_with(|| SenderRuntime::new().into()));
@@ -187,46 +187,46 @@ impl World {
         senders.run_until(self.now);
 
         loop {
-            self.spawn_coordinator_commands(&wire)?;
+            self.spawn_coordinator_commands(&sim)?;
             let actors = &mut self.client.actors.running;
-            actors.append(&mut wire.0.spawned.borrow_mut());
+            actors.append(&mut sim.0.spawned.borrow_mut());
             actors.retain_mut(|actor| poll_once(actor).is_none());
 
             senders.run_until(self.now);
-            self.collect_requests(&wire);
-            self.serve_backups(&wire)?;
+            self.collect_requests(&sim);
+            self.serve_backups(&sim)?;
 
             let due: Vec<_> =
-                wire.0.requests.borrow_mut().extract_if(.., |(due_at, ..)| *due_at <= self.now).collect();
-            if due.is_empty() && wire.0.spawned.borrow().is_empty() {
+                sim.0.requests.borrow_mut().extract_if(.., |(due_at, ..)| *due_at <= self.now).collect();
+            if due.is_empty() && sim.0.spawned.borrow().is_empty() {
                 let is_exempt = self.checker.is_exempt(OFFSETS_TOPIC);
-                wire.0.ownership.borrow().report(&mut self.checker, is_exempt)?;
-                wire.0.threads.borrow().report(&mut self.checker, is_exempt)?;
-                wire.0.queue.borrow().report(&mut self.checker, is_exempt)?;
+                sim.0.ownership.borrow().report(&mut self.checker, is_exempt)?;
+                sim.0.threads.borrow().report(&mut self.checker, is_exempt)?;
+                sim.0.queue.borrow().report(&mut self.checker, is_exempt)?;
 
-                self.check_coordinator_not_fenced(&wire)?;
-                let stale_read = wire.0.stale_read.take();
+                self.check_coordinator_not_fenced(&sim)?;
+                let stale_read = sim.0.stale_read.take();
                 ensure(is_exempt || stale_read.is_none(), || stale_read.unwrap_or_default())?;
-                return wire.0.ledger.borrow_mut().report(&mut self.checker);
+                return sim.0.ledger.borrow_mut().report(&mut self.checker);
             }
 
             for (_, to, handler) in due {
-                self.dispatch_actor_request(&wire, to, handler)?;
+                self.dispatch_actor_request(&sim, to, handler)?;
             }
         }
     }
 
     /// Returns the reason if the consumer group has not converged, or differs from a replay of its log.
     pub(super) fn consumers_unconverged(&self) -> Option<String> {
-        let wire = self.client.actors.wire.as_ref().filter(|_| !self.checker.is_exempt(OFFSETS_TOPIC))?;
-        let reason = wire.0.ownership.borrow().unconverged();
+        let sim = self.client.actors.wire.as_ref().filter(|_| !self.checker.is_exempt(OFFSETS_TOPIC))?;
+        let reason = sim.0.ownership.borrow().unconverged();
         reason.or_else(|| self.differs_from_replay::<Consumer>())
     }
 
     /// Like `consumers_unconverged`, for the share group and the streams group.
     pub(super) fn share_and_streams_unconverged(&self) -> Option<String> {
-        let wire = self.client.actors.wire.as_ref().filter(|wire| {
-            wire.0.scenario == Scenario::ShareAndStreams && !self.checker.is_exempt(OFFSETS_TOPIC)
+        let wire = self.client.actors.wire.as_ref().filter(|sim| {
+            sim.0.scenario == Scenario::ShareAndStreams && !self.checker.is_exempt(OFFSETS_TOPIC)
         })?;
         let reason = wire
             .0
@@ -244,8 +244,8 @@ impl World {
         let both = |broker: &Broker| {
             Some((entries(broker.groups.machine(GROUP)?), entries(&broker.groups.replay(GROUP)?)))
         };
-        let (alive, replayed) = self.brokers().find_map(both)?;
-        (alive != replayed).then(|| format!("a group is {alive:?}, and {replayed:?} after a replay"))
+        let (in_memory, replayed) = self.brokers().find_map(both)?;
+        (in_memory != replayed).then(|| format!("a group is {in_memory:?}, and {replayed:?} after a replay"))
     }
 
     fn brokers(&self) -> impl Iterator<Item = &Broker> {
@@ -253,16 +253,16 @@ impl World {
     }
 
     fn wire(&mut self) -> Wire {
-        if let Some(wire) = &self.client.actors.wire {
-            return wire.clone();
+        if let Some(sim) = &self.client.actors.wire {
+            return sim.clone();
         }
 
-        let (now, is_faulty, requests, spawned, ledger, ownership, threads, queue) = Default::default();
+        let (now, faults_enabled, requests, spawned, ledger, ownership, threads, queue) = Default::default();
         let rng = RefCell::new(Rng::new(self.rng.below(1 << 30) as u64));
-        let wire = Wire(Rc::new(Shared {
+        let sim = Wire(Rc::new(Shared {
             scenario: self.settings.scenario,
             now,
-            is_faulty,
+            is_faulty: faults_enabled,
             rng,
             requests,
             spawned,
@@ -277,25 +277,25 @@ impl World {
         }));
 
         if self.settings.scenario == Scenario::ShareAndStreams {
-            threads::start(&wire);
-            queue::start(&wire);
+            threads::start(&sim);
+            queue::start(&sim);
         } else {
-            producers::start(&wire);
-            consumers::start(&wire);
-            stable_offsets::start(&wire, i32::try_from(self.nodes.len()).unwrap());
+            producers::start(&sim);
+            consumers::start(&sim);
+            stable_offsets::start(&sim, i32::try_from(self.nodes.len()).unwrap());
         }
 
         self.client.actors.backups =
-            (self.settings.scenario == Scenario::Backup).then(|| backup::start(&wire));
-        self.client.actors.wire.insert(wire).clone()
+            (self.settings.scenario == Scenario::Backup).then(|| backup::start(&sim));
+        self.client.actors.wire.insert(sim).clone()
     }
 
-    fn spawn_coordinator_commands(&mut self, wire: &Wire) -> Result<(), Violation> {
+    fn spawn_coordinator_commands(&mut self, sim: &Wire) -> Result<(), Violation> {
         for (node_index, node) in self.nodes.iter_mut().enumerate() {
             let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { continue };
             for (stop, command) in broker.groups.commands.drain(..) {
-                wire.spawn(consumers::run_group_work(
-                    wire.clone(),
+                sim.spawn(consumers::run_group_work(
+                    sim.clone(),
                     To::Node(node_index, node.incarnation),
                     stop,
                     command,
@@ -303,39 +303,41 @@ impl World {
             }
             for (stop, command) in broker.transactions.commands.drain(..) {
                 let coordinator = (To::Node(node_index, node.incarnation), broker.senders.markers.clone());
-                let sender = links::write_markers(wire.clone(), coordinator, stop.clone(), command);
-                wire.spawn(stop.run_until_cancelled_owned(sender).map(drop));
+                let sender = links::write_markers(sim.clone(), coordinator, stop.clone(), command);
+                sim.spawn(stop.run_until_cancelled_owned(sender).map(drop));
             }
         }
 
-        let waiting = wire.0.waits_for_markers.take();
-        waiting.filter(|_| wire.fails(2)).map_or(Ok(()), |node_index| self.hand_over_and_back(node_index))
+        let waiting = sim.0.waits_for_markers.take();
+        waiting.filter(|_| sim.fails(2)).map_or(Ok(()), |node_index| self.hand_over_and_back(node_index))
     }
 
-    fn dispatch_actor_request(&mut self, wire: &Wire, to: To, handler: Handler) -> Result<(), Violation> {
-        let found = match to.clone() {
+    fn dispatch_actor_request(&mut self, sim: &Wire, to: To, handler: Handler) -> Result<(), Violation> {
+        let target_node = match to.clone() {
             To::Node(node_index, incarnation) => {
                 Some(node_index).filter(|node_index| self.nodes[*node_index].incarnation == incarnation)
             }
             To::Link(from, id) if self.is_cut_either_way(from, id) => None,
             To::Broker(id) | To::Link(_, id) => self.nodes.iter().position(|node| node.id == id),
-            To::Leader(..) if wire.fails(15) => self.random_running_node(),
+            To::Leader(..) if sim.fails(15) => self.random_running_node(),
             To::Leader(topic, index) => {
                 let leader = self.checker.latest_image.partition(&topic, index).map(|state| state.leader);
                 self.nodes.iter().position(|node| Some(node.id) == leader)
             }
         };
 
-        if let Some(until) =
-            found.map(|node_index| self.nodes[node_index].paused_until).filter(|until| *until > self.now)
+        if let Some(until) = target_node
+            .map(|node_index| self.nodes[node_index].paused_until)
+            .filter(|until| *until > self.now)
             && matches!(to, To::Link(..))
         {
             // The request waits in the socket buffer of the paused broker.
-            wire.0.requests.borrow_mut().push((until, to, handler));
+            sim.0.requests.borrow_mut().push((until, to, handler));
             return Ok(());
         }
 
-        let Some(node_index) = found.filter(|node_index| self.nodes[*node_index].paused_until <= self.now)
+        let Some(node_index) =
+            target_node.filter(|node_index| self.nodes[*node_index].paused_until <= self.now)
         else {
             return Ok(());
         };
@@ -344,10 +346,10 @@ impl World {
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
 
         let handled = handler(broker, To::Node(node_index, node.incarnation));
-        let wire = wire.clone();
+        let sim = sim.clone();
         // A handler keeps its partition alive, and a partition must not outlive its node for long.
-        wire.clone()
-            .spawn(async move { drop(select(handled, Box::pin(wire.sleep(RESPONSE_TIMEOUT_MS))).await) });
+        sim.clone()
+            .spawn(async move { drop(select(handled, Box::pin(sim.sleep(RESPONSE_TIMEOUT_MS))).await) });
         self.run_node(node_index)
     }
 }

@@ -93,23 +93,24 @@ impl Ownership {
         self.slots[&slot].owned.keys().copied().collect()
     }
 
-    pub(super) fn retain_owned(&mut self, slot: usize, keeps: impl Fn(&TopicPartition) -> bool) {
-        self.slots.get_mut(&slot).unwrap().owned.retain(|partition, _| keeps(partition));
+    pub(super) fn retain_owned(&mut self, slot: usize, predicate: impl Fn(&TopicPartition) -> bool) {
+        self.slots.get_mut(&slot).unwrap().owned.retain(|partition, _| predicate(partition));
     }
 
     /// Records that a client starts consuming its newly assigned partitions.
     pub(super) fn acquire(&mut self, slot: usize, assigned: &Partitions, snapshot: &GroupSnapshot) {
         for partition in assigned.difference(&self.owned(slot)) {
-            let own = &self.slots[&slot].member_id;
+            let member_id = &self.slots[&slot].member_id;
             for other in self.slots.values() {
-                let Some(theirs) = other.owned.get(partition) else { continue };
-                let (later, earlier) = if theirs.number < snapshot.number {
+                let Some(other_snapshot) = other.owned.get(partition) else { continue };
+                let (later, earlier) = if other_snapshot.number < snapshot.number {
                     (snapshot, &other.member_id)
                 } else {
-                    (theirs, own)
+                    (other_snapshot, member_id)
                 };
                 if later.members.contains_key(earlier) {
-                    self.violation = Some(format!("{own} and {} both read {partition:?}", other.member_id));
+                    self.violation =
+                        Some(format!("{member_id} and {} both read {partition:?}", other.member_id));
                 }
             }
 

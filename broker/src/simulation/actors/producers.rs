@@ -27,22 +27,22 @@ const TIMEOUT_MS: i32 = 6_000;
 
 /// Starts two producers with distinct transactional IDs, and a third that occasionally fences one of them by
 /// reusing its ID.
-pub(super) fn start(wire: &Wire) {
+pub(super) fn start(sim: &Wire) {
     for (id, version, max_pause_ms) in [
         ("one", TransactionProtocol::One, 300),
         ("two", TransactionProtocol::Two, 300),
         ("two", TransactionProtocol::Two, 9_000),
     ] {
-        let wire = wire.clone();
+        let sim = sim.clone();
         let id = Str::from(id);
-        wire.0.ledger.borrow_mut().producers += 1;
+        sim.0.ledger.borrow_mut().producers += 1;
 
-        wire.clone().spawn(async move {
-            while wire.0.is_faulty.get() {
-                wire.sleep(50 + wire.below(max_pause_ms)).await;
-                let _ = ProducerSession::run(&wire, &id, version).await;
+        sim.clone().spawn(async move {
+            while sim.0.is_faulty.get() {
+                sim.sleep(50 + sim.below(max_pause_ms)).await;
+                let _ = ProducerSession::run(&sim, &id, version).await;
             }
-            wire.0.ledger.borrow_mut().producers -= 1;
+            sim.0.ledger.borrow_mut().producers -= 1;
         });
     }
 }
@@ -58,36 +58,36 @@ struct ProducerSession {
 
 impl ProducerSession {
     /// Writes transactions until the producer is fenced, cannot determine an outcome, or crashes.
-    async fn run(wire: &Wire, id: &Str, version: TransactionProtocol) -> Result<(), ErrorCode> {
-        let fresh = wire.0.ledger.borrow_mut().fresh_producer_id();
+    async fn run(sim: &Wire, id: &Str, version: TransactionProtocol) -> Result<(), ErrorCode> {
+        let new_producer_id = sim.0.ledger.borrow_mut().fresh_producer_id();
         let init = move |state: &mut Transactions, id: &Str, context: &mut _| {
-            state.init(id, TIMEOUT_MS, None, Some(fresh), context)
+            state.init(id, TIMEOUT_MS, None, Some(new_producer_id), context)
         };
-        let producer = call_coordinator(wire, id, false, init).await?;
+        let producer = call_coordinator(sim, id, false, init).await?;
 
-        let mut this = Self { wire: wire.clone(), id: id.clone(), version, producer };
+        let mut this = Self { wire: sim.clone(), id: id.clone(), version, producer };
         let mut sequences = [0; 2];
-        wire.0.ledger.borrow_mut().record_issued(producer);
+        sim.0.ledger.borrow_mut().record_issued(producer);
 
-        while wire.0.is_faulty.get() {
-            wire.sleep(wire.below(200)).await;
-            let number = wire.0.ledger.borrow_mut().begin(id);
+        while sim.0.is_faulty.get() {
+            sim.sleep(sim.below(200)).await;
+            let number = sim.0.ledger.borrow_mut().begin(id);
             let written = this.write(number, &mut sequences).await;
-            tracing::info!(at = wire.0.now.get(), %id, number, ?written, "a transaction is written");
+            tracing::info!(at = sim.0.now.get(), %id, number, ?written, "a transaction is written");
 
             if version == TransactionProtocol::One {
-                links::deliver_held_markers(wire).await;
+                links::deliver_held_markers(sim).await;
             }
-            if wire.fails(15) || !wire.0.is_faulty.get() {
+            if sim.fails(15) || !sim.0.is_faulty.get() {
                 return Ok(());
             }
 
-            let next = this.end(number, written.is_ok() && !wire.fails(4)).await?;
+            let next = this.end(number, written.is_ok() && !sim.fails(4)).await?;
             match version {
                 // Only an epoch bump keeps a delayed batch out of the next transaction.
                 TransactionProtocol::One => written?,
                 TransactionProtocol::Two => {
-                    (this.producer, sequences) = (wire.0.ledger.borrow_mut().record_issued(next), [0; 2])
+                    (this.producer, sequences) = (sim.0.ledger.borrow_mut().record_issued(next), [0; 2])
                 }
             }
         }
@@ -166,27 +166,28 @@ impl ProducerSession {
     async fn attempt(&self, partition: (Str, i32), sequence: i32, payload: Payload) -> Result<(), ErrorCode> {
         let this = self.clone();
         let to = To::Leader(partition.0.clone(), partition.1);
-        let serve = move |broker: &mut Broker, here: To| {
+        let serve = move |broker: &mut Broker, this_node: To| {
             let Producer { id, epoch } = this.producer;
-            let adds = this.version == TransactionProtocol::Two;
-            let found =
+            let adds_partition = this.version == TransactionProtocol::Two;
+            let local_replica =
                 broker.partitions.find(&partition.0, partition.1).ok_or(ErrorCode::NotLeaderOrFollower);
-            let guard = found.and_then(|replica| {
+            let guard = local_replica.and_then(|replica| {
                 replica
-                    .begin_verification(id, epoch, sequence, adds, clock::now())
+                    .begin_verification(id, epoch, sequence, adds_partition, clock::now())
                     .map_err(|error| error.code())
             });
 
             let verifier = std::sync::Arc::clone(&broker.senders.verifier);
             async move {
                 let guard = guard?;
-                if guard.is_some() && (adds || this.wire.0.scenario != Scenario::NoVerification) {
+                if guard.is_some() && (adds_partition || this.wire.0.scenario != Scenario::NoVerification) {
                     single_result(Ok(verifier
-                        .verify(&this.id, id, epoch, !adds, vec![partition.clone()])
+                        .verify(&this.id, id, epoch, !adds_partition, vec![partition.clone()])
                         .await))?;
                 }
-                let wire = this.wire.clone();
-                wire.call(here, true, move |broker, _| this.append(broker, partition.1, guard, payload)).await
+                let sim = this.wire.clone();
+                sim.call(this_node, true, move |broker, _| this.append(broker, partition.1, guard, payload))
+                    .await
             }
         };
 
@@ -258,7 +259,7 @@ type Replicated = LocalBoxFuture<'static, Result<(), ErrorCode>>;
 
 /// Runs an operation on the transaction coordinator, and retries on the same errors as real clients.
 async fn call_coordinator<T: Send + 'static>(
-    wire: &Wire,
+    sim: &Wire,
     id: &Str,
     may_be_late: bool,
     operation: impl FnOnce(
@@ -273,11 +274,11 @@ async fn call_coordinator<T: Send + 'static>(
     for _ in 0..8 {
         let id = id.clone();
         let operation = operation.clone();
-        let decide =
+        let job =
             move |state: &mut Transactions, context: &mut WriteContext<Transactions>, reply: Reply<T>| {
                 state.when_complete(&id.clone(), context, move |state, context| {
-                    let error_code = |refusal| {
-                        if let TransactionRejection::Error(error) = refusal {
+                    let error_code = |rejection| {
+                        if let TransactionRejection::Error(error) = rejection {
                             error
                         } else {
                             ErrorCode::UnknownServerError
@@ -289,9 +290,9 @@ async fn call_coordinator<T: Send + 'static>(
             };
 
         let to = To::Leader(TRANSACTIONS_TOPIC.into(), 0);
-        match wire.call(to, may_be_late, |broker, _| broker.transactions.submit("", decide)).await {
+        match sim.call(to, may_be_late, |broker, _| broker.transactions.submit("", job)).await {
             Err(error) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => {
-                wire.sleep(100).await;
+                sim.sleep(100).await;
             }
             result => return result,
         }

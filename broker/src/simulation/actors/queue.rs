@@ -99,28 +99,28 @@ impl Queue {
     }
 }
 
-pub(super) fn start(wire: &Wire) {
+pub(super) fn start(sim: &Wire) {
     for slot in 0..MEMBERS {
-        let wire = wire.clone();
-        wire.clone().spawn(async move {
+        let sim = sim.clone();
+        sim.clone().spawn(async move {
             for incarnation in 0.. {
-                run_member(&wire, format!("worker-{slot}-{incarnation}").into()).await;
+                run_member(&sim, format!("worker-{slot}-{incarnation}").into()).await;
             }
         });
     }
 }
 
-async fn run_member(wire: &Wire, id: Str) {
+async fn run_member(sim: &Wire, id: Str) {
     let mut epoch = JOIN_EPOCH;
     let mut assigned = Partitions::new();
-    while !wire.fails(40) {
+    while !sim.fails(40) {
         let request = ShareHeartbeat {
             member_id: id.clone(),
             epoch,
             topics: Some([ATOMIC.into()].into()),
             ..ShareHeartbeat::default()
         };
-        match wire
+        match sim
             .run_on_coordinator(|shard, context| shard.share_heartbeat(&GROUP.into(), request, context))
             .await
         {
@@ -128,25 +128,25 @@ async fn run_member(wire: &Wire, id: Str) {
                 (epoch, assigned) = (response.epoch, response.assignment.unwrap_or(assigned));
                 initializations
                     .into_iter()
-                    .for_each(|initialization| wire.spawn(initialize_state(wire.clone(), initialization)));
+                    .for_each(|initialization| sim.spawn(initialize_state(sim.clone(), initialization)));
             }
             Ok(Err(_)) => epoch = JOIN_EPOCH,
             Err(_) => {}
         }
 
         for partition in &assigned {
-            consume(wire, &id, *partition).await;
+            consume(sim, &id, *partition).await;
         }
-        wire.sleep(if wire.0.is_faulty.get() { 400 } else { 100 }).await;
+        sim.sleep(if sim.0.is_faulty.get() { 400 } else { 100 }).await;
     }
 }
 
-async fn initialize_state(wire: Wire, initialization: ShareInitialization) {
+async fn initialize_state(sim: Wire, initialization: ShareInitialization) {
     let request =
         async |persister: &Persister<_>| Ok(persister.initialize(&GROUP.into(), &initialization).await);
-    let outcomes = call_persister(&wire, To::Leader(OFFSETS_TOPIC.into(), 0), request).await;
+    let outcomes = call_persister(&sim, To::Leader(OFFSETS_TOPIC.into(), 0), request).await;
     let succeeded = outcomes.is_ok_and(|all| all.values().all(Result::is_ok));
-    let _ = wire
+    let _ = sim
         .run_on_coordinator(move |shard, context| {
             shard.on_initialized(&GROUP.into(), &initialization, succeeded, context)
         })
@@ -154,17 +154,17 @@ async fn initialize_state(wire: Wire, initialization: ShareInitialization) {
 }
 
 /// Fetches records from a leader and acknowledges them.
-async fn consume(wire: &Wire, id: &Str, partition: TopicPartition) -> Option<()> {
-    let leader = pick_leader(wire, partition).await?;
-    let acquired = acquire(wire, id, partition, &mut leader.borrow_mut());
-    wire.sleep(if wire.fails(15) { 4_000 } else { wire.below(50) }).await;
+async fn consume(sim: &Wire, id: &Str, partition: TopicPartition) -> Option<()> {
+    let leader = pick_leader(sim, partition).await?;
+    let acquired = acquire(sim, id, partition, &mut leader.borrow_mut());
+    sim.sleep(if sim.fails(15) { 4_000 } else { sim.below(50) }).await;
 
     let kinds = [Acknowledgement::Release, Acknowledgement::Reject];
-    let value = if wire.fails(3) { kinds[usize::from(wire.fails(5))] } else { Acknowledgement::Accept };
+    let value = if sim.fails(3) { kinds[usize::from(sim.fails(5))] } else { Acknowledgement::Accept };
     let offsets = || acquired.iter().flat_map(|span| span.first..=span.last);
     let (epochs, update) = {
         let mut leader = leader.borrow_mut();
-        let now = wire.0.now.get();
+        let now = sim.0.now.get();
         leader.records.expire(&LIMITS, now);
         let start = leader.records.start();
         leader
@@ -173,11 +173,11 @@ async fn consume(wire: &Wire, id: &Str, partition: TopicPartition) -> Option<()>
             .ok()?;
 
         for offset in offsets().filter(|offset| *offset >= start) {
-            let is_own = leader.holders.remove(&offset).is_some_and(|(holder, _)| holder == *id);
-            wire.0
+            let owns_lock = leader.holders.remove(&offset).is_some_and(|(holder, _)| holder == *id);
+            sim.0
                 .queue
                 .borrow_mut()
-                .check(is_own, || format!("{id} acknowledges {offset}, which it does not hold"));
+                .check(owns_lock, || format!("{id} acknowledges {offset}, which it does not hold"));
         }
 
         let (version, stored) = leader.records.versions();
@@ -186,12 +186,12 @@ async fn consume(wire: &Wire, id: &Str, partition: TopicPartition) -> Option<()>
 
     let version = update.version;
     let start = update.start;
-    let written = call_persister(wire, broker_of(epochs.0), async |persister| {
+    let written = call_persister(sim, broker_of(epochs.0), async |persister| {
         persister.write(&key(partition), epochs, &update).await
     })
     .await;
 
-    let mut queue = wire.0.queue.borrow_mut();
+    let mut queue = sim.0.queue.borrow_mut();
     let state = queue.partitions.get_mut(&partition)?;
     match written {
         Ok(()) => {
@@ -206,9 +206,9 @@ async fn consume(wire: &Wire, id: &Str, partition: TopicPartition) -> Option<()>
     Some(())
 }
 
-fn acquire(wire: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
-    let now = wire.0.now.get();
-    let mut queue = wire.0.queue.borrow_mut();
+fn acquire(sim: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
+    let now = sim.0.now.get();
+    let mut queue = sim.0.queue.borrow_mut();
     leader.records.expire(&LIMITS, now);
     let Some(from) = leader.records.next_offset(&LIMITS) else { return Vec::new() };
 
@@ -218,8 +218,8 @@ fn acquire(wire: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader
         .collect();
     let request = AcquireRequest {
         member: id.clone(),
-        records: 1 + wire.below(8),
-        is_exact: wire.below(2) == 0,
+        records: 1 + sim.below(8),
+        is_exact: sim.below(2) == 0,
         range_size: 5,
     };
     let acquired = leader.records.acquire(&request, from, &batches, &LIMITS, now);
@@ -231,9 +231,9 @@ fn acquire(wire: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader
         queue.check(before.is_none_or(|(_, until)| until <= now), || format!("{offset} has two holders"));
         queue.check(count <= LIMITS.deliveries, || format!("{offset} is delivered {count} times"));
         // A stale leader cannot know which records were accepted through its successor.
-        let is_open =
+        let is_deliverable =
             queue.partitions[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
-        queue.check(is_open, || format!("{offset} comes back after it was accepted"));
+        queue.check(is_deliverable, || format!("{offset} comes back after it was accepted"));
         *queue.partitions.get_mut(&partition).unwrap().delivered.entry(offset).or_default() += 1;
     }
 
@@ -242,26 +242,26 @@ fn acquire(wire: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader
 
 /// Picks the leader for a member's request. Occasionally that is a stale leader, or a new one that must first
 /// load the state.
-async fn pick_leader(wire: &Wire, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
+async fn pick_leader(sim: &Wire, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
     let (epoch, known_start) = {
-        let mut queue = wire.0.queue.borrow_mut();
+        let mut queue = sim.0.queue.borrow_mut();
         let state = queue.partitions.entry(partition).or_default();
-        let found = state.leaders.iter().rev().nth(usize::from(state.leaders.len() > 1 && wire.fails(3)));
-        if found.is_some() && !wire.fails(20) {
-            return found.cloned();
+        let existing_leader =
+            state.leaders.iter().rev().nth(usize::from(state.leaders.len() > 1 && sim.fails(3)));
+        if existing_leader.is_some() && !sim.fails(20) {
+            return existing_leader.cloned();
         }
 
         state.epoch += 1;
         (state.epoch, state.stored_start)
     };
 
-    let stored = call_persister(wire, broker_of(epoch), async |persister| {
-        persister.read(&key(partition), epoch).await
-    })
-    .await
-    .ok()?;
+    let stored =
+        call_persister(sim, broker_of(epoch), async |persister| persister.read(&key(partition), epoch).await)
+            .await
+            .ok()?;
     let start = stored.start_offset.max(0);
-    let mut queue = wire.0.queue.borrow_mut();
+    let mut queue = sim.0.queue.borrow_mut();
     queue.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
 
     let records = SharePartition::new(start, &state_batches!(stored.state_batches));
@@ -276,14 +276,14 @@ async fn pick_leader(wire: &Wire, partition: TopicPartition) -> Option<Rc<RefCel
 
 /// Calls the share coordinator through the persister of broker `to`.
 async fn call_persister<T>(
-    wire: &Wire,
+    sim: &Wire,
     to: To,
     request: impl AsyncFnOnce(&Persister<Mailbox>) -> Result<T, ErrorCode>,
 ) -> Result<T, ErrorCode> {
     let find = |broker: &mut Broker, _| ready(Ok(Arc::clone(&broker.senders.persister)));
-    let persister = wire.call(to, false, find).await?;
+    let persister = sim.call(to, false, find).await?;
     // The broker may crash during the call.
-    match select(pin!(request(&persister)), pin!(wire.sleep(3 * RESPONSE_TIMEOUT_MS))).await {
+    match select(pin!(request(&persister)), pin!(sim.sleep(3 * RESPONSE_TIMEOUT_MS))).await {
         Either::Left((result, _)) => result,
         Either::Right(_) => Err(ErrorCode::NetworkException),
     }

@@ -15,21 +15,21 @@ use crate::simulation::topics::{TOPIC, partitions_of};
 
 const GROUP: &str = "stable";
 
-pub(super) fn start(wire: &Wire, brokers: i32) {
-    let wire = wire.clone();
-    wire.clone().spawn(async move {
-        for offset in (0..).take_while(|_| wire.0.is_faulty.get()) {
-            wire.sleep(200 + wire.below(600)).await;
+pub(super) fn start(sim: &Wire, brokers: i32) {
+    let sim = sim.clone();
+    sim.clone().spawn(async move {
+        for offset in (0..).take_while(|_| sim.0.is_faulty.get()) {
+            sim.sleep(200 + sim.below(600)).await;
             let committed =
-                wire.run_on_coordinator(move |shard, context| shard.commit(commit(offset), context)).await;
+                sim.run_on_coordinator(move |shard, context| shard.commit(commit(offset), context)).await;
             if single_result(committed.flatten()).is_err() {
                 continue;
             }
 
-            let responses = join_all((1..=brokers).map(|id| fetch(&wire, id))).await;
+            let responses = join_all((1..=brokers).map(|id| fetch(&sim, id))).await;
             if let Some(old) = responses.into_iter().flatten().find(|fetched| *fetched < Some(offset)) {
                 let violation = format!("the stable offset is {old:?} after {offset} was committed");
-                wire.0.stale_read.borrow_mut().get_or_insert(violation);
+                sim.0.stale_read.borrow_mut().get_or_insert(violation);
             }
         }
     });
@@ -50,8 +50,8 @@ fn commit(offset: i64) -> CommitOffsets {
     }
 }
 
-async fn fetch(wire: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
-    let confirms = wire.0.scenario != Scenario::NoLeadershipCheck;
+async fn fetch(sim: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
+    let checks_leadership = sim.0.scenario != Scenario::NoLeadershipCheck;
     let handle = move |broker: &mut Broker, _| {
         let log = broker.groups.coordinator.log_of(GROUP);
         let leadership_check = Arc::clone(&broker.senders.leadership_check);
@@ -64,12 +64,12 @@ async fn fetch(wire: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
 
         async move {
             let offset = read.await?;
-            if confirms {
+            if checks_leadership {
                 leadership_check.confirm(log).await?;
             }
             Ok(offset)
         }
     };
 
-    wire.call(To::Broker(broker), false, handle).await
+    sim.call(To::Broker(broker), false, handle).await
 }

@@ -40,13 +40,13 @@ impl Threads {
         self.slots[&slot].1.keys().cloned().collect()
     }
 
-    fn retain_owned(&mut self, slot: usize, kept: &Tasks) {
-        self.slots.get_mut(&slot).unwrap().1.retain(|task, _| kept.contains(task));
+    fn retain_owned(&mut self, slot: usize, assigned: &Tasks) {
+        self.slots.get_mut(&slot).unwrap().1.retain(|task, _| assigned.contains(task));
     }
 
     fn acquire(&mut self, slot: usize, assigned: &Tasks, snapshot: &GroupSnapshot) {
         for task in assigned.difference(&self.owned(slot)) {
-            let own = self.slots[&slot].0.clone();
+            let member_id = self.slots[&slot].0.clone();
             for (other_slot, (other, owned)) in
                 self.slots.iter().filter(|(other_slot, _)| **other_slot != slot)
             {
@@ -55,11 +55,14 @@ impl Threads {
                         && (other_slot / 2 == slot / 2
                             || (other_task.role, task.role) == (TaskRole::Active, TaskRole::Active))
                 };
-                for (_, theirs) in owned.iter().filter(|(other_task, _)| clashes(other_task)) {
-                    let (later, earlier) =
-                        if theirs.order <= snapshot.order { (snapshot, other) } else { (theirs, &own) };
+                for (_, other_snapshot) in owned.iter().filter(|(other_task, _)| clashes(other_task)) {
+                    let (later, earlier) = if other_snapshot.order <= snapshot.order {
+                        (snapshot, other)
+                    } else {
+                        (other_snapshot, &member_id)
+                    };
                     if later.members.contains(earlier) {
-                        self.violation = Some(format!("{own} takes {task:?}, which {other} has"));
+                        self.violation = Some(format!("{member_id} takes {task:?}, which {other} has"));
                     }
                 }
             }
@@ -83,36 +86,36 @@ impl Threads {
         let count = |role| {
             self.slots.values().flat_map(|(_, owned)| owned.keys()).filter(|task| task.role == role).count()
         };
-        let found =
+        let actual =
             [count(TaskRole::Active), count(TaskRole::Standby)].map(|total| i32::try_from(total).unwrap());
         let expected = [PARTITIONS + ATOMIC_PARTITIONS, PARTITIONS];
-        (self.slots.len() < SLOTS || found != expected)
-            .then(|| format!("{GROUP} runs {found:?} tasks, not {expected:?}"))
+        (self.slots.len() < SLOTS || actual != expected)
+            .then(|| format!("{GROUP} runs {actual:?} tasks, not {expected:?}"))
     }
 }
 
-pub(super) fn start(wire: &Wire) {
+pub(super) fn start(sim: &Wire) {
     for slot in 0..SLOTS {
-        let wire = wire.clone();
-        wire.clone().spawn(async move {
+        let sim = sim.clone();
+        sim.clone().spawn(async move {
             for incarnation in 0.. {
-                wire.sleep(wire.below(3_000)).await;
+                sim.sleep(sim.below(3_000)).await;
                 let id = Str::from(format!("thread-{slot}-{incarnation}"));
-                wire.0.threads.borrow_mut().slots.insert(slot, (id.clone(), BTreeMap::new()));
-                run_thread(&wire, slot, id).await;
-                wire.0.threads.borrow_mut().slots.remove(&slot);
+                sim.0.threads.borrow_mut().slots.insert(slot, (id.clone(), BTreeMap::new()));
+                run_thread(&sim, slot, id).await;
+                sim.0.threads.borrow_mut().slots.remove(&slot);
             }
         });
     }
 }
 
-async fn run_thread(wire: &Wire, slot: usize, id: Str) {
+async fn run_thread(sim: &Wire, slot: usize, id: Str) {
     let mut epoch = JOIN_EPOCH;
     let mut pending_assignment = None;
-    let threads = &wire.0.threads;
+    let threads = &sim.0.threads;
 
-    while !wire.fails(25) {
-        match heartbeat(wire, slot, &id, epoch).await {
+    while !sim.fails(25) {
+        match heartbeat(sim, slot, &id, epoch).await {
             Some(Ok((next, assignment, snapshot))) => {
                 epoch = next;
                 if let Some(tasks) = &assignment {
@@ -127,19 +130,19 @@ async fn run_thread(wire: &Wire, slot: usize, id: Str) {
             None => {}
         }
 
-        wire.sleep(if wire.fails(60) { 8_000 } else { 300 }).await;
-        if let Some(tasks) = pending_assignment.take_if(|_| !wire.fails(3)) {
+        sim.sleep(if sim.fails(60) { 8_000 } else { 300 }).await;
+        if let Some(tasks) = pending_assignment.take_if(|_| !sim.fails(3)) {
             threads.borrow_mut().retain_owned(slot, &tasks);
         }
     }
 
     threads.borrow_mut().retain_owned(slot, &Tasks::new());
-    if wire.below(3) > 0 {
+    if sim.below(3) > 0 {
         heartbeat(
-            wire,
+            sim,
             slot,
             &id,
-            if slot % 2 == 1 && wire.below(3) > 0 { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH },
+            if slot % 2 == 1 && sim.below(3) > 0 { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH },
         )
         .await;
     }
@@ -147,7 +150,7 @@ async fn run_thread(wire: &Wire, slot: usize, id: Str) {
 
 /// Returns the thread's epoch and tasks, or `None` if the coordinator did not respond.
 async fn heartbeat(
-    wire: &Wire,
+    sim: &Wire,
     slot: usize,
     id: &Str,
     epoch: i32,
@@ -158,13 +161,13 @@ async fn heartbeat(
         instance_id: (slot % 2 == 1).then(|| format!("instance-{slot}").into()),
         rebalance_timeout_ms: Some(5_000),
         topology: (epoch == JOIN_EPOCH).then(topology),
-        owned: Some(wire.0.threads.borrow().owned(slot)),
+        owned: Some(sim.0.threads.borrow().owned(slot)),
         process_id: Some(format!("process-{}", slot / 2).into()),
         ..StreamsHeartbeat::default()
     };
 
-    let now = wire.0.now.get();
-    let result = wire.run_on_coordinator(move |shard, context| {
+    let now = sim.0.now.get();
+    let result = sim.run_on_coordinator(move |shard, context| {
         let response = shard.streams_heartbeat(&GROUP.into(), request, context).map_err(drop)?.common;
         let group = shard.groups_of::<Streams>().next().unwrap();
         let highest = group.members().keys().map(|id| group.current(id).epoch).max().unwrap_or(0);

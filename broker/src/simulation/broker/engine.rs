@@ -192,8 +192,8 @@ impl Engine {
         let number = self.requests;
         let (rpc, state) = match fetcher.next_action(epoch, now) {
             FetchAction::Fetch(request) => (RpcRequest::Fetch(Box::new(request)), WaitState::Fetch(number)),
-            FetchAction::Bounds(both) => {
-                (RpcRequest::ListOffsets(Box::new(both)), WaitState::Response(number))
+            FetchAction::Bounds(offset_requests) => {
+                (RpcRequest::ListOffsets(Box::new(offset_requests)), WaitState::Response(number))
             }
             FetchAction::Work(work) if work.may_block(&self.partitions) => {
                 let due = now.plus(if disk_latency > 12 { disk_latency } else { 0 });

@@ -154,9 +154,9 @@ impl Broker {
     /// Moves a replica to `path`, which may be its current directory. Returns whether that canceled a move.
     pub(super) fn move_to(&mut self, name: &TopicPartition, path: &Path) -> Result<bool, MoveError> {
         let path = path.display().to_string();
-        let goes_elsewhere =
+        let has_other_target =
             |replica: &FutureReplica| replica.partition.name() == name && *replica.directory.path() != *path;
-        let cancels_move = self.partitions.future_replicas().iter().any(goes_elsewhere);
+        let cancels_move = self.partitions.future_replicas().iter().any(has_other_target);
         self.partitions.move_to(&self.image, name, &path, clock::now())?;
         Ok(cancels_move)
     }
@@ -271,12 +271,12 @@ impl Broker {
             self.fetch_violation = Some(missed);
         }
 
-        let reading = fetch.read();
-        if fetch.pending.is_complete(&reading) || until <= clock::monotonic_ms() {
-            return Some(fetch_reply(fetch.finish(&self.sessions, reading)));
+        let read_result = fetch.read();
+        if fetch.pending.is_complete(&read_result) || until <= clock::monotonic_ms() {
+            return Some(fetch_reply(fetch.finish(&self.sessions, read_result)));
         }
 
-        let (waiter, _) = fetch.pending.watch(&reading);
+        let (waiter, _) = fetch.pending.watch(&read_result);
         self.parked.push(ParkedFetch { caller, fetch, until, waiter });
         None
     }

@@ -55,8 +55,8 @@ impl Instance {
 /// Client instances, by connection.
 #[derive(Debug, Default)]
 pub struct ClientInstances {
-    /// Keyed by the address of the connection's `Lifetime`. The instance's weak pointer prevents reuse of the
-    /// address.
+    /// Keyed by the address of the connection's shared state. The instance's weak pointer prevents reuse of
+    /// the address.
     by_connection: BTreeMap<usize, Instance>,
     bytes: usize,
     last_sweep: Option<Millis>,

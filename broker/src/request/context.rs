@@ -34,7 +34,7 @@ pub struct RequestContext {
     pub client_host: Str,
     /// Throttles the connection.
     pub mute: Mute,
-    /// Ends when the client disconnects.
+    /// The state shared by the connection's requests. It also signals the client's disconnect.
     pub lifetime: Arc<Lifetime>,
 }
 

@@ -16,12 +16,13 @@ const REJOIN_MS: i64 = 30_000;
 #[derive(Debug)]
 struct LostMembership {
     group: Box<str>,
-    /// An idle client can take any time until its first commit.
+    /// The first rejected commit. The rejoin period starts here, because an idle client may commit much
+    /// later.
     first_rejection: Option<Millis>,
 }
 
-/// The lifetime of a connection. It ends when the client disconnects, but not when this node stops. The
-/// active controller treats its end as a hint that a broker may have failed.
+/// The state that request handlers keep per connection. It signals when the client disconnects, but not when
+/// this node stops. The active controller treats that signal as a hint that a broker may have failed.
 #[derive(Debug, Default)]
 pub struct Lifetime {
     ended: CancellationToken,
@@ -34,7 +35,7 @@ pub struct Lifetime {
 }
 
 impl Lifetime {
-    /// The lifetime of a connection from this port.
+    /// Creates the state of a connection from this client port.
     pub(crate) fn from_port(port: u16) -> Self {
         Self { port, ..Self::default() }
     }
@@ -51,7 +52,8 @@ impl Lifetime {
         self.software.get().map_or(("", ""), |(name, version)| (name, version))
     }
 
-    /// Records that a restored cluster does not know this client as a member of the group.
+    /// Records that this client lost its membership in the group because the cluster was restored from a
+    /// backup.
     pub(crate) fn record_lost_membership(&self, group: &str) {
         *self.lost_group.lock() = Some(LostMembership { group: group.into(), first_rejection: None });
     }

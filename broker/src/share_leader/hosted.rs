@@ -153,7 +153,7 @@ impl HostedSharePartition {
         deadline
     }
 
-    /// Whether the group has finished with every readable record, and all of that is stored.
+    /// Whether the group has finished processing every readable record, and that state is persisted.
     pub(super) fn is_drained(&self, limits: &DeliverySettings) -> bool {
         let inner = self.inner.lock();
         let Phase::Ready(records, _) = &inner.phase else { return false };

@@ -124,7 +124,7 @@ impl SharePartitionManager {
 
         let hosted = HostedSharePartition::load(Arc::clone(self), key.clone(), partition);
         all.insert(key, Arc::downgrade(&hosted));
-        // Unlock first, because dropping `found` can take the same lock.
+        // Unlock first, because dropping `existing` can take the same lock.
         drop(all);
         hosted
     }

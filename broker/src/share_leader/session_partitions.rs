@@ -1,7 +1,7 @@
 //! The partitions of one share session. A fetch reads only the *active* ones (decision 32).
 //!
-//! A partition is idle while the group has finished with all its records. Only a change of the log or of the
-//! leadership can end that, and a subscription reports both.
+//! A partition is idle once the group has processed all its records. Only a change of its log or its leader
+//! makes it active again, and the session subscribes to both.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

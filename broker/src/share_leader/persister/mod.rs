@@ -1,9 +1,10 @@
 //! Sends state requests to a key's share coordinator, local or remote, and retries if the coordinator moves.
 //!
 //! A retry does not wait for the attempt that it replaces, so that attempt may be handled later. Epochs make
-//! late reads and writes harmless while the group exists. But a deletion has no epoch, it erases the stored
-//! ones, and consecutive offset resets can share one. So initializations and deletions of a key run one at a
-//! time: the next starts when every attempt of the previous one has a response or has lost its connection.
+//! late reads and writes harmless while the group exists. But a deletion carries no epoch and erases the
+//! stored epochs, and consecutive offset resets can have the same epoch. So initializations and deletions of
+//! a key are serialized: the next starts only when every attempt of the previous one has a response or has
+//! lost its connection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -92,13 +92,13 @@ mod tests {
 
     #[test]
     fn a_former_member_that_never_joins_can_commit_again() {
-        let lifetime = Lifetime::default();
-        lifetime.record_lost_membership("g");
-        assert!(!lifetime.rejects_commit("other", Millis(0)));
+        let state = Lifetime::default();
+        state.record_lost_membership("g");
+        assert!(!state.rejects_commit("other", Millis(0)));
 
         let first = Millis(10 * REJOIN_MS);
         for (ms, expected) in [(0, true), (REJOIN_MS - 1, true), (REJOIN_MS, false)] {
-            assert_eq!(lifetime.rejects_commit("g", first.plus(ms)), expected, "after {ms} ms");
+            assert_eq!(state.rejects_commit("g", first.plus(ms)), expected, "after {ms} ms");
         }
     }
 }

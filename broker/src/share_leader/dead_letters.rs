@@ -41,13 +41,13 @@ impl HostedSharePartition {
     pub(super) async fn send_dead_letters(
         &self,
         span: Span<i16>,
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
     ) -> Result<(), ErrorCode> {
-        let Some(topic) = &limits.dlq_topic else { return Ok(()) };
+        let Some(topic) = &settings.dlq_topic else { return Ok(()) };
 
         let sent = match self.manager.dlq_topic_problem(topic) {
             None => self
-                .send_all(topic, span, limits)
+                .send_all(topic, span, settings)
                 .await
                 .map_err(|error| (error.is_retriable(), error.to_string())),
             Some(problem) => Err((false, problem)),
@@ -70,14 +70,14 @@ impl HostedSharePartition {
         &self,
         topic: &Str,
         span: Span<i16>,
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
     ) -> Result<(), ErrorCode> {
         let mut first = span.first;
         while first <= span.last {
             let mut copies = SourceRecords::new();
-            if limits.copies_records_to_dlq {
+            if settings.copies_records_to_dlq {
                 let read = || {
-                    self.read(first, limits, (READ_BYTES, true), move |read| {
+                    self.read(first, settings, (READ_BYTES, true), move |read| {
                         source_records(read, first, span.last)
                     })
                 };
@@ -92,7 +92,7 @@ impl HostedSharePartition {
                     timestamp: clock::now().0,
                     key,
                     value,
-                    headers: self.headers(offset, span.value, limits),
+                    headers: self.headers(offset, span.value, settings),
                 }
             };
             self.manager
@@ -103,8 +103,13 @@ impl HostedSharePartition {
         Ok(())
     }
 
-    fn headers(&self, offset: i64, deliveries: i16, limits: &DeliverySettings) -> Vec<(Str, Option<Bytes>)> {
-        let message = match deliveries >= limits.deliveries {
+    fn headers(
+        &self,
+        offset: i64,
+        deliveries: i16,
+        settings: &DeliverySettings,
+    ) -> Vec<(Str, Option<Bytes>)> {
+        let message = match deliveries >= settings.deliveries {
             true => "Offset delivery count exceeded the threshold.",
             false => "Offset rejected by client.",
         };
@@ -194,15 +199,16 @@ impl SharePartitionManager {
 
     async fn try_produce(&self, topic: &Str, source_partition: i32, batch: Bytes) -> Result<(), ErrorCode> {
         let image = self.image();
-        let Some(found) = image.topics.by_name(topic) else {
+        let Some(topic_image) = image.topics.by_name(topic) else {
             return self.create_dlq_topic(topic).await.and(Err(ErrorCode::UnknownTopicOrPartition));
         };
 
-        let partition =
-            source_partition.checked_rem(i32::try_from(found.partitions.len()).unwrap_or(1)).unwrap_or(0);
+        let partition = source_partition
+            .checked_rem(i32::try_from(topic_image.partitions.len()).unwrap_or(1))
+            .unwrap_or(0);
         let node = leader(&image, topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
         if node != self.config.node_id {
-            let item = DlqBatch { topic: topic.clone(), topic_id: found.id, partition, batch };
+            let item = DlqBatch { topic: topic.clone(), topic_id: topic_image.id, partition, batch };
             return self.dlq_sender.send(node, item).await.unwrap_or(Err(ErrorCode::NetworkException));
         }
 
@@ -244,7 +250,7 @@ impl SharePartitionManager {
 
 /// Reads the source records `first..=last`. Blocks on disk I/O.
 fn source_records(read: LogRead, first: i64, last: i64) -> io::Result<SourceRecords> {
-    let mut found = SourceRecords::new();
+    let mut by_offset = SourceRecords::new();
     let mut bytes = 0;
     for batch in batches(&read.records.read()?) {
         let batch = batch.map_err(io::Error::other)?;
@@ -259,11 +265,11 @@ fn source_records(read: LogRead, first: i64, last: i64) -> io::Result<SourceReco
             let record = record.map_err(io::Error::other)?;
             if (first..=last).contains(&record.offset) {
                 bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
-                found.insert(record.offset, (record.key, record.value));
+                by_offset.insert(record.offset, (record.key, record.value));
             }
         }
     }
-    Ok(found)
+    Ok(by_offset)
 }
 
 /// A batch of DLQ records to produce to another broker.

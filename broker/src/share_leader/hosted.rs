@@ -117,10 +117,10 @@ impl HostedSharePartition {
         &self,
         member: &Str,
         spans: &[Span<Acknowledgement>],
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
     ) -> Result<(), ErrorCode> {
         let result =
-            self.update_records(limits, |records, now| records.acknowledge(member, spans, limits, now));
+            self.update_records(settings, |records, now| records.acknowledge(member, spans, settings, now));
         result.unwrap_or(Err(ErrorCode::InvalidRecordState))
     }
 
@@ -136,32 +136,32 @@ impl HostedSharePartition {
 
     /// Registers `waiter` to be woken when records may be available. Returns the next lock expiry on the
     /// monotonic clock.
-    pub fn watch(&self, waiter: &Arc<Waiter>, limits: &DeliverySettings) -> Option<i64> {
+    pub fn watch(&self, waiter: &Arc<Waiter>, settings: &DeliverySettings) -> Option<i64> {
         let mut inner = self.inner.lock();
         inner.waiters.retain(|waiter| waiter.strong_count() > 0);
         inner.waiters.push(Arc::downgrade(waiter));
         let (is_full, deadline) = match &inner.phase {
-            Phase::Ready(records, _) => (records.next_offset(limits).is_none(), records.next_deadline()),
+            Phase::Ready(records, _) => (records.next_offset(settings).is_none(), records.next_deadline()),
             _ => (false, None),
         };
         drop(inner);
 
         if !is_full {
-            let isolation = isolation(limits);
+            let isolation = isolation(settings);
             self.partition.watch(Arc::downgrade(waiter), isolation, self.partition.wakeup_count(isolation));
         }
         deadline
     }
 
     /// Whether the group has finished processing every readable record, and that state is persisted.
-    pub(super) fn is_drained(&self, limits: &DeliverySettings) -> bool {
+    pub(super) fn is_drained(&self, settings: &DeliverySettings) -> bool {
         let inner = self.inner.lock();
         let Phase::Ready(records, _) = &inner.phase else { return false };
         let is_settled = records.next_deadline().is_none() && !inner.needs_flush();
-        let next = records.next_offset(limits).filter(|_| is_settled);
+        let next = records.next_offset(settings).filter(|_| is_settled);
         drop(inner);
 
-        next.is_some_and(|next| self.readable_end(limits).is_some_and(|end| next >= end)) && self.is_valid()
+        next.is_some_and(|next| self.readable_end(settings).is_some_and(|end| next >= end)) && self.is_valid()
     }
 
     pub(super) fn is_held_by(&self, member: &Str) -> bool {
@@ -169,14 +169,14 @@ impl HostedSharePartition {
     }
 
     /// Releases the records whose acquisition lock has expired. Returns the next expiry.
-    pub(super) fn expire(self: &Arc<Self>, limits: &DeliverySettings) -> Option<i64> {
-        let next = self.update_records(limits, |records, _| records.next_deadline());
+    pub(super) fn expire(self: &Arc<Self>, settings: &DeliverySettings) -> Option<i64> {
+        let next = self.update_records(settings, |records, _| records.next_deadline());
         self.flush_in_background();
         next?
     }
 
-    pub(super) fn release(self: &Arc<Self>, member: &Str, limits: &DeliverySettings) {
-        self.update_records(limits, |records, _| records.release(member, limits));
+    pub(super) fn release(self: &Arc<Self>, member: &Str, settings: &DeliverySettings) {
+        self.update_records(settings, |records, _| records.release(member, settings));
         self.flush_in_background();
     }
 
@@ -191,7 +191,7 @@ impl HostedSharePartition {
     /// Applies lock expiry and the log start offset, then runs `change`. `None` if the state is not loaded.
     pub(super) fn update_records<T>(
         &self,
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
         change: impl FnOnce(&mut SharePartition, i64) -> T,
     ) -> Option<T> {
         let now = clock::monotonic_ms();
@@ -199,12 +199,12 @@ impl HostedSharePartition {
         let mut inner = self.inner.lock();
         let Phase::Ready(records, _) = &mut inner.phase else { return None };
 
-        let before = records.next_offset(limits).unwrap_or(i64::MAX);
-        records.expire(limits, now);
+        let before = records.next_offset(settings).unwrap_or(i64::MAX);
+        records.expire(settings, now);
         records.follow_log_start(log_start);
         let result = change(records, now);
 
-        if records.next_offset(limits).is_some_and(|next| next < before) {
+        if records.next_offset(settings).is_some_and(|next| next < before) {
             inner.wake();
         }
         Some(result)
@@ -230,9 +230,9 @@ impl HostedSharePartition {
     async fn flush_once(&self) -> Result<(), ErrorCode> {
         self.store_changes().await?;
         for span in self.with_state(|records, _| records.pending_dlq_records())? {
-            let limits = self.manager.limits(&self.key.group);
-            self.send_dead_letters(span, &limits).await?;
-            self.update_records(&limits, |records, _| records.on_dlq_written(span));
+            let settings = self.manager.limits(&self.key.group);
+            self.send_dead_letters(span, &settings).await?;
+            self.update_records(&settings, |records, _| records.on_dlq_written(span));
         }
         Ok(())
     }
@@ -304,8 +304,8 @@ impl HostedSharePartition {
             OffsetReset::Latest => Ok(end),
             OffsetReset::ByDuration(ms) => {
                 let since = TimestampMs(clock::now().0.saturating_sub(ms).max(0));
-                let found = partition.find_timestamp(since);
-                Ok(found
+                let lookup = partition.find_timestamp(since);
+                Ok(lookup
                     .await
                     .map_err(|_| ErrorCode::KafkaStorageError)?
                     .map_or(end, |record| record.offset.0.min(end)))
@@ -371,6 +371,6 @@ impl Drop for HostedSharePartition {
     }
 }
 
-pub(super) fn isolation(limits: &DeliverySettings) -> Isolation {
-    if limits.reads_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
+pub(super) fn isolation(settings: &DeliverySettings) -> Isolation {
+    if settings.reads_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }

@@ -65,11 +65,11 @@ mod tests {
     fn a_lock_is_removed_with_its_last_user() {
         let locks = KeyLocks::default();
         let key = SharePartitionKey { group: "g".into(), topic_id: Uuid::ZERO, partition: 0 };
-        let held = locks.lock(&key).now_or_never().unwrap();
+        let guard = locks.lock(&key).now_or_never().unwrap();
         for _ in 0..2 {
             assert!(locks.lock(&key).now_or_never().is_none());
         }
-        drop(held);
+        drop(guard);
         assert!(locks.0.lock().is_empty());
     }
 }

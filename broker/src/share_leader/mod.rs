@@ -103,8 +103,8 @@ impl SharePartitionManager {
 
     /// The share partition, if a session has loaded it and it is still valid.
     pub fn find(&self, key: &SharePartitionKey) -> Option<Arc<HostedSharePartition>> {
-        let found = self.hosted.lock().get(key)?.upgrade();
-        found.filter(|hosted| hosted.is_valid())
+        let existing = self.hosted.lock().get(key)?.upgrade();
+        existing.filter(|hosted| hosted.is_valid())
     }
 
     /// Returns or loads the share partition, for a session that starts fetching from a local leader.
@@ -114,8 +114,8 @@ impl SharePartitionManager {
         partition: Arc<Partition>,
     ) -> Arc<HostedSharePartition> {
         let mut all = self.hosted.lock();
-        let found = all.get(&key).and_then(Weak::upgrade);
-        if let Some(hosted) = found.as_ref().filter(|hosted| hosted.is_valid()) {
+        let existing = all.get(&key).and_then(Weak::upgrade);
+        if let Some(hosted) = existing.as_ref().filter(|hosted| hosted.is_valid()) {
             drop(all);
             // An administrator may have reset the group while an abandoned session kept this state alive.
             hosted.verify();

@@ -48,30 +48,31 @@ impl HostedSharePartition {
     pub async fn fetch(
         self: &Arc<Self>,
         request: &AcquireRequest,
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
         (max_bytes, min_one): (usize, bool),
     ) -> Result<ShareFetchResult, ErrorCode> {
         let mut fetched = ShareFetchResult::default();
         let mut last = None;
-        if self.next_readable(limits).is_some() {
+        if self.next_readable(settings).is_some() {
             let _guard = self.read_lock.lock().await;
             // A round may find nothing but markers and aborted batches.
             while fetched.acquired.is_empty()
                 && let Some(from) =
-                    self.next_readable(limits).filter(|from| last.replace(*from) != Some(*from))
+                    self.next_readable(settings).filter(|from| last.replace(*from) != Some(*from))
             {
                 let count = self
-                    .update_records(limits, |records, _| records.offsets_to_read(from, request.records))
+                    .update_records(settings, |records, _| records.offsets_to_read(from, request.records))
                     .unwrap_or(0);
-                let read = self.read(from, limits, (max_bytes, min_one), move |read| scan(read, from, count));
+                let read =
+                    self.read(from, settings, (max_bytes, min_one), move |read| scan(read, from, count));
                 let scanned = match read.await {
                     // Tiered storage wakes the request when the records arrive.
                     Err(ErrorCode::ReplicaNotAvailable) => break,
                     scanned => scanned?,
                 };
 
-                let acquired = self.update_records(limits, |records, now| {
-                    records.acquire(request, from, &scanned.batches, limits, now)
+                let acquired = self.update_records(settings, |records, now| {
+                    records.acquire(request, from, &scanned.batches, settings, now)
                 });
                 fetched = scanned.trim_to(acquired.unwrap_or_default());
             }
@@ -82,23 +83,23 @@ impl HostedSharePartition {
     }
 
     /// The number of bytes that a fetch would find, up to about `max_bytes`.
-    pub async fn readable_bytes(&self, limits: &DeliverySettings, max_bytes: usize) -> usize {
-        let Some(from) = self.next_readable(limits) else { return 0 };
+    pub async fn readable_bytes(&self, settings: &DeliverySettings, max_bytes: usize) -> usize {
+        let Some(from) = self.next_readable(settings) else { return 0 };
         if self.partition.is_remote(Offset(from)) {
             return max_bytes;
         }
-        self.read(from, limits, (max_bytes, true), |read| Ok(read.records.len())).await.unwrap_or(max_bytes)
+        self.read(from, settings, (max_bytes, true), |read| Ok(read.records.len())).await.unwrap_or(max_bytes)
     }
 
     /// The first available offset, if it is readable.
-    fn next_readable(&self, limits: &DeliverySettings) -> Option<i64> {
-        let next = self.update_records(limits, |records, _| records.next_offset(limits))??;
-        (next < self.readable_end(limits)?).then_some(next)
+    fn next_readable(&self, settings: &DeliverySettings) -> Option<i64> {
+        let next = self.update_records(settings, |records, _| records.next_offset(settings))??;
+        (next < self.readable_end(settings)?).then_some(next)
     }
 
     /// The offset below which the group may read. `None` if the log is closed or offline.
-    pub(super) fn readable_end(&self, limits: &DeliverySettings) -> Option<i64> {
-        let end = if limits.reads_committed {
+    pub(super) fn readable_end(&self, settings: &DeliverySettings) -> Option<i64> {
+        let end = if settings.reads_committed {
             self.partition.reader().ok()?.last_stable_offset()
         } else {
             self.partition.high_watermark()
@@ -111,12 +112,12 @@ impl HostedSharePartition {
     pub(super) async fn read<T: Default + Send + 'static>(
         &self,
         from: i64,
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
         (max_bytes, min_one): (usize, bool),
         process: impl FnOnce(LogRead) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let partition = Arc::clone(&self.partition);
-        let isolation = isolation(limits);
+        let isolation = isolation(settings);
         let max_bytes =
             if partition.is_remote(Offset(from)) { max_bytes.min(REMOTE_BYTES) } else { max_bytes };
 

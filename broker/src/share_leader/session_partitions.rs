@@ -65,8 +65,8 @@ impl ShareSessionPartitions {
     }
 
     /// Activates the partitions that have changed, and registers `waiter` for further changes.
-    pub fn refresh(&mut self, limits: &DeliverySettings, acl_version: usize, waiter: Option<&Arc<Waiter>>) {
-        let reader = (isolation(limits), acl_version);
+    pub fn refresh(&mut self, settings: &DeliverySettings, acl_version: usize, waiter: Option<&Arc<Waiter>>) {
+        let reader = (isolation(settings), acl_version);
         if self.reader.replace(reader) != Some(reader) {
             self.activate_all();
         }
@@ -95,10 +95,10 @@ impl ShareSessionPartitions {
         let resolve = |(key, slot): (&TopicPartition, &mut Slot)| {
             let load_error =
                 slot.hosted.take_if(|hosted| !hosted.is_valid()).and_then(|hosted| hosted.load_error());
-            let found = load_error.map_or_else(|| find(*key, slot.hosted.clone()), Err);
+            let resolved = load_error.map_or_else(|| find(*key, slot.hosted.clone()), Err);
             // A member that temporarily cannot read keeps its acquired records.
-            slot.hosted = found.as_ref().ok().cloned().or(slot.hosted.take());
-            (*key, found)
+            slot.hosted = resolved.as_ref().ok().cloned().or(slot.hosted.take());
+            (*key, resolved)
         };
         self.active.iter_mut().filter(|(_, slot)| slot.is_fetched).map(resolve).collect()
     }
@@ -122,19 +122,21 @@ impl ShareSessionPartitions {
     }
 
     /// Skips the partition until it changes, if the group has finished with all its records.
-    pub fn try_idle(&mut self, key: TopicPartition, limits: &DeliverySettings) {
+    pub fn try_idle(&mut self, key: TopicPartition, settings: &DeliverySettings) {
         let slot =
             self.active.get(&key).filter(|slot| slot.is_fetched && slot.last_error == Some(ErrorCode::None));
         let Some(hosted) =
-            slot.and_then(|slot| slot.hosted.as_ref()).filter(|hosted| hosted.is_drained(limits))
+            slot.and_then(|slot| slot.hosted.as_ref()).filter(|hosted| hosted.is_drained(settings))
         else {
             return;
         };
 
         self.next_id += 1;
-        let subscription = hosted.partition.subscribe(&self.feed, self.next_id, isolation(limits));
+        let subscription = hosted.partition.subscribe(&self.feed, self.next_id, isolation(settings));
         // Checked again, because a change just before the subscription is not reported.
-        if self.reader.is_some_and(|(current, _)| current == isolation(limits)) && hosted.is_drained(limits) {
+        if self.reader.is_some_and(|(current, _)| current == isolation(settings))
+            && hosted.is_drained(settings)
+        {
             self.subscriptions.insert(self.next_id, (key, subscription));
             self.idle.extend(self.active.remove(&key).map(|slot| (key, (self.next_id, slot))));
         }
@@ -155,9 +157,9 @@ impl ShareSessionPartitions {
     }
 
     /// Inherits the partitions of the member's previous session, without fetching them.
-    pub(super) fn inherit(&mut self, held: Vec<(TopicPartition, Arc<HostedSharePartition>)>) {
+    pub(super) fn inherit(&mut self, previous: Vec<(TopicPartition, Arc<HostedSharePartition>)>) {
         let slot = |(key, hosted)| (key, Slot { hosted: Some(hosted), ..Slot::default() });
-        self.active.extend(held.into_iter().map(slot));
+        self.active.extend(previous.into_iter().map(slot));
     }
 
     fn activate(&mut self, key: TopicPartition) {

@@ -106,8 +106,8 @@ impl SharePartitionManager {
 
         if let Some(previous) = all.insert(key, Arc::clone(&session)) {
             previous.ended.cancel();
-            let held = previous.partitions.lock().take_all();
-            session.partitions.lock().inherit(held);
+            let inherited = previous.partitions.lock().take_all();
+            session.partitions.lock().inherit(inherited);
         }
 
         let manager = Arc::clone(self);
@@ -126,12 +126,12 @@ impl SharePartitionManager {
     /// produce a DLQ record.
     async fn expire_locks(&self, session: &ShareSession) {
         loop {
-            let limits = self.limits(&session.group);
+            let settings = self.limits(&session.group);
             let all = session.partitions.lock().with_locks();
             // A lock acquired now cannot expire sooner than this, even if the group's configs change.
             let latest =
-                clock::monotonic_ms() + i64::from(self.config.group.share.lock_ms.1.0.min(limits.lock_ms));
-            let next = all.into_iter().filter_map(|hosted| hosted.expire(&limits)).fold(latest, i64::min);
+                clock::monotonic_ms() + i64::from(self.config.group.share.lock_ms.1.0.min(settings.lock_ms));
+            let next = all.into_iter().filter_map(|hosted| hosted.expire(&settings)).fold(latest, i64::min);
             tokio::time::sleep(left_until(Millis(next)).max(MIN_EXPIRY_INTERVAL)).await;
         }
     }
@@ -153,10 +153,11 @@ impl SharePartitionManager {
         drop(all);
 
         session.ended.cancel();
-        let held = session.partitions.lock().take_all();
-        let limits = self.limits(&session.group);
-        held.iter()
+        let share_partitions = session.partitions.lock().take_all();
+        let settings = self.limits(&session.group);
+        share_partitions
+            .iter()
             .filter(|(_, hosted)| hosted.is_valid())
-            .for_each(|(_, hosted)| hosted.release(&session.member, &limits));
+            .for_each(|(_, hosted)| hosted.release(&session.member, &settings));
     }
 }

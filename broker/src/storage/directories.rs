@@ -187,22 +187,27 @@ impl Directories {
             return Err(error);
         }
 
-        let mut found = read_all(disk, &paths)?;
+        let mut meta_properties = read_all(disk, &paths)?;
         new_directories::check_metadata_location(config, disk, &paths)?;
-        if failed.is_empty() && found.iter().all(|(_, meta)| meta.is_none()) && config.format_if_empty {
+        if failed.is_empty()
+            && meta_properties.iter().all(|(_, meta)| meta.is_none())
+            && config.format_if_empty
+        {
             new_directories::check_no_records(disk, &paths)?;
             format::run(&auto_format_options(config)?, disk, now).map_err(Box::new)?;
-            found = read_all(disk, &paths)?;
+            meta_properties = read_all(disk, &paths)?;
         }
 
-        if found.iter().any(|(path, meta)| meta.is_none() && *path == config.metadata_log_dir) {
+        if meta_properties.iter().any(|(path, meta)| meta.is_none() && *path == config.metadata_log_dir) {
             new_directories::check_no_records(disk, std::slice::from_ref(&config.metadata_log_dir))?;
         }
         new_directories::check_metadata(config, disk, &paths)?;
-        let cluster_id = check_identities(config, &found)?;
+        let cluster_id = check_identities(config, &meta_properties)?;
 
-        let all =
-            found.into_iter().map(|(path, meta)| directory(path, meta)).collect::<Result<Vec<_>, _>>()?;
+        let all = meta_properties
+            .into_iter()
+            .map(|(path, meta)| directory(path, meta))
+            .collect::<Result<Vec<_>, _>>()?;
         check_unique_ids(&all)?;
         let metadata = all.iter().find(|directory| directory.path == config.metadata_log_dir);
         let metadata_id = metadata.map(|directory| directory.id).unwrap_or_default();
@@ -283,9 +288,9 @@ fn auto_format_options(config: &Config) -> Result<FormatOptions<'_>, StorageErro
 
 /// Checks that the metadata log directory is formatted, and that all formatted directories belong to this
 /// node and one cluster. Returns the cluster ID.
-fn check_identities(config: &Config, found: &[DirectoryMeta]) -> Result<String, StorageError> {
+fn check_identities(config: &Config, meta_properties: &[DirectoryMeta]) -> Result<String, StorageError> {
     let mut cluster = config.cluster_id.clone();
-    for (path, meta) in found {
+    for (path, meta) in meta_properties {
         let Some(meta) = meta else {
             if *path == config.metadata_log_dir {
                 return Err(not_formatted(config));

@@ -109,11 +109,11 @@ impl FileSystem {
             return false;
         }
 
-        let floor = match writer {
+        let min_headroom = match writer {
             Writer::Client => 0,
             Writer::Coordinator => -(self.reserve.load(Ordering::Relaxed) / 2),
         };
-        let fits = |headroom: i64| headroom.checked_sub(bytes).filter(|after| *after >= floor);
+        let fits = |headroom: i64| headroom.checked_sub(bytes).filter(|after| *after >= min_headroom);
         let is_allowed = self.headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok();
         if !is_allowed && writer == Writer::Client {
             self.has_rejected.store(true, Ordering::Relaxed);

@@ -203,13 +203,13 @@ impl<C: Connect + Clone> Persister<C> {
     }
 
     async fn send_once<R: StateRequest>(&self, row: Row<R>) -> Result<R::ResponseRow, ErrorCode> {
-        let text = row.key.to_string();
-        let found = coordinator(&self.images.borrow(), &text);
-        match found {
+        let coordinator_key = row.key.to_string();
+        let coordinator_id = coordinator(&self.images.borrow(), &coordinator_key);
+        match coordinator_id {
             Some(node) if node == self.config.node_id => {
                 execute_locally::<R>(&self.coordinator, row.key, row.data).await
             }
-            Some(node) => Box::pin(self.send_remote::<R>(node, &text, row)).await,
+            Some(node) => Box::pin(self.send_remote::<R>(node, &coordinator_key, row)).await,
             None => Box::pin(self.create_topic()).await.and(Err(ErrorCode::CoordinatorNotAvailable)),
         }
     }
@@ -217,13 +217,13 @@ impl<C: Connect + Clone> Persister<C> {
     async fn send_remote<R: StateRequest>(
         &self,
         node: i32,
-        text: &str,
+        coordinator_key: &str,
         row: Row<R>,
     ) -> Result<R::ResponseRow, ErrorCode> {
         tokio::select! {
             biased;
             result = R::sender(&self.senders).0.send(node, row) => result.unwrap_or(Err(ErrorCode::NetworkException)),
-            () = wait_for_image(&self.images, |image| coordinator(image, text) != Some(node)) => Err(ErrorCode::NotCoordinator),
+            () = wait_for_image(&self.images, |image| coordinator(image, coordinator_key) != Some(node)) => Err(ErrorCode::NotCoordinator),
         }
     }
 
@@ -273,9 +273,9 @@ impl<R: StateRequest> BatchedRequest for Row<R> {
     }
 
     fn results(rows: &[Self], response: &<R as Request>::Response) -> Vec<Self::Output> {
-        let found: HashMap<_, _> =
+        let response_rows: HashMap<_, _> =
             R::rows_of(response).into_iter().map(|(partition, code, row)| (partition, (code, row))).collect();
-        let result_for = |row: &Self| match found.get(&row.key()) {
+        let result_for = |row: &Self| match response_rows.get(&row.key()) {
             Some((0, row)) => Ok((*row).clone()),
             other => Err(response_error(other.map(|(code, _)| code))),
         };

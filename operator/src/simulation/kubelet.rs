@@ -36,7 +36,7 @@ pub struct Sandbox {
     stops_at: Option<Ms>,
     syncs_at: Ms,
     is_initialized: bool,
-    /// What the pod's status says about the process: whether it is ready.
+    /// The readiness last written to the pod's status.
     reported: Option<bool>,
 }
 

@@ -18,7 +18,7 @@ pub fn key(kind: &str, name: &str) -> Key {
     Key::new(kind, NAMESPACE, name)
 }
 
-/// What the user wants of the `KafkaCluster`.
+/// The parameters of the `KafkaCluster` manifest.
 #[derive(Clone, Debug, Default)]
 pub struct Spec {
     pub replicas: usize,

@@ -1,8 +1,8 @@
-//! Runs the shipped operator against models of Kubernetes and Kafka, in virtual time and from a seed.
+//! Runs the production operator against models of Kubernetes and Kafka, in virtual time and from a seed.
 //!
-//! A [`history`] lists edits and faults, [`play`] carries them out, and the [`harness`] advances the operator
-//! and the [`world`] in turn. [`invariants`] and [`convergence`] judge the result.
-//! The histories of [`combined`] mix tenants, restores and the other features.
+//! A [`history`] is a test scenario of edits and faults. [`play`] runs it, and the [`harness`] advances the
+//! operator and the [`world`] in turn. [`invariants`] and [`convergence`] check the result. The histories of
+//! [`combined`] mix tenants, restores and the other features.
 //!
 //! A seed replays exactly, apart from key material. For that, the operator uses only biased `select!`s, takes
 //! its random numbers from [`crate::ids`], and never acts in the order of a hash map.
@@ -55,7 +55,7 @@ thread_local! {
     pub(crate) static MEMORY_LIMIT: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
 }
 
-/// Plays a history. A failure has the violated invariant, the history and the end of the trace.
+/// Runs a history. The error contains the violated invariant, the history and the end of the trace.
 fn run(seed: u64, history: &History, bug: Option<Bug>) -> Result<(), String> {
     let (verdict, trace) = play(seed, history, bug);
     verdict.map_err(|violation| {
@@ -64,7 +64,7 @@ fn run(seed: u64, history: &History, bug: Option<Bug>) -> Result<(), String> {
     })
 }
 
-/// Plays a history, and returns the verdict and the trace.
+/// Runs a history, and returns the result and the trace.
 fn play(seed: u64, history: &History, bug: Option<Bug>) -> (Verdict, Vec<String>) {
     on_large_stack(|| {
         fault_injection::inject(bug);
@@ -100,7 +100,7 @@ fn on_large_stack<T: Send>(action: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| thread.spawn_scoped(scope, action).unwrap().join().unwrap())
 }
 
-/// Plays steps on a secured cluster of three nodes.
+/// Runs steps on a secured cluster of three nodes.
 fn assert_passes(steps: &[Step]) {
     let history = History { replicas: 3, is_secured: true, steps: steps.to_vec() };
     run(0, &history, None).unwrap_or_else(|failure| panic!("{failure}"));
@@ -192,7 +192,7 @@ fn a_deleted_user_is_revoked_if_a_restore_comes_first() {
 fn a_user_gets_its_finalizer_back_after_a_replace() {
     let wait = Step::Wait { seconds: 10 };
     let crash = Step::Crash { after_writes: 0, down_seconds: 10 };
-    // Only the finalizer tells an operator that was down of the deletion.
+    // An operator that was down sees the deletion only because of the finalizer.
     let deletions = [crash, Step::DeleteUser(0), Step::DeleteUser(2), Step::Wait { seconds: 200 }];
     for before in [wait, Step::ToggleHibernation] {
         let replaces = [before, wait, Step::ReplaceUser(0), Step::ReplaceUser(2), wait];

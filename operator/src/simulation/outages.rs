@@ -1,4 +1,4 @@
-//! Histories in which a partition with a single replica goes offline.
+//! Scenarios in which a partition with a single replica goes offline.
 
 use super::{
     api::{Actor, CLUSTERS, PODS},
@@ -24,7 +24,7 @@ impl Player {
     }
 }
 
-/// `run` gets the node that has the partition.
+/// Calls `run` with the ID of the node that hosts the partition.
 fn simulate(replicas: usize, run: impl FnOnce(&mut Player, usize) -> Verdict + Send) {
     script(0, &History { replicas, is_secured: false, steps: Vec::new() }, |player| {
         player.converge()?;

@@ -1,4 +1,4 @@
-//! Carries out the steps of a history.
+//! Runs the steps of a test scenario (`History`).
 
 use super::{
     api::{
@@ -74,7 +74,7 @@ impl Player {
         self.await_silence()
     }
 
-    /// Applies all wanted resources, as a GitOps tool does.
+    /// Applies all desired resources, as a GitOps tool does.
     pub fn apply(&self) {
         let mut world = self.harness.world.lock();
         let topics =
@@ -324,8 +324,8 @@ impl World {
 
         let volume = text(&claim["spec"]["volumeName"]).to_owned();
         self.kill(node);
-        // Otherwise a shutdown of all nodes could leave it as the last in-sync replica. The operator then
-        // rightly waits for the user to accept a loss of data.
+        // Remove the broker from all ISRs. Otherwise a shutdown of all nodes could leave it as the last
+        // in-sync replica, and the operator would wait for the user to accept data loss.
         let id = i32::try_from(node).unwrap();
         for kafka in self.clusters.values_mut() {
             kafka.drop_from_isrs(id);

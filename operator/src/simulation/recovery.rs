@@ -72,7 +72,7 @@ impl Player {
         Ok(())
     }
 
-    /// Deletes the `KafkaCluster` and its PVCs, to make room for a restore.
+    /// Deletes the `KafkaCluster` and its PVCs before a restore.
     pub fn discard_cluster(&mut self) -> Verdict {
         self.end_faults()?;
         self.remove(&key(CLUSTERS, CLUSTER));
@@ -98,7 +98,7 @@ impl Player {
         self.restore_with(exported, &RestoreOptions::default())
     }
 
-    /// Runs `kubectl ottla restore cluster`. The error is its refusal.
+    /// Runs `kubectl ottla restore cluster`. Returns its error message if it rejects the restore.
     pub fn restore_with(&mut self, exported: &Exported, options: &RestoreOptions) -> Verdict {
         let mut world = self.harness.world.lock();
         let present = [world.objects_of(&EXPORTED_KINDS), world.objects_of(&[CLUSTERS, CLAIMS])].concat();
@@ -174,7 +174,7 @@ impl World {
         secrets.into_iter().filter_map(read).collect()
     }
 
-    /// Lets invariant 1 accept that a restored Secret differs from that of an empty cluster.
+    /// Exempts a restored Secret from the check that keys and passwords never change.
     fn accept_restored(&mut self, key: &Key) {
         if key.kind == SECRETS {
             self.ledger.secrets.remove(&key.name);
@@ -219,7 +219,8 @@ mod tests {
         (world.ca_keys(), secret_text(&world, &key(SECRETS, "ada"), "password"))
     }
 
-    /// Runs `first_try` once the empty cluster is deleted, and then restores with `--replace-secrets`.
+    /// Lets GitOps recreate the lost cluster empty and deletes it again. Then runs `first_try`, and restores
+    /// with `--replace-secrets`.
     fn restore_after_an_empty_cluster(first_try: impl FnOnce(&mut Player, &Exported) -> Verdict + Send) {
         script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |player| {
             player.enable_backup()?;

@@ -1,4 +1,4 @@
-//! Histories of a cluster with a `gateway` listener, and a model of the Gateway's controller.
+//! Scenarios for a cluster with a `gateway` listener, and a model of the Gateway's controller.
 
 use super::{
     api::{Actor, CLUSTERS, Object, PODS, ROUTES, SETS, items, store::timestamp, text},
@@ -17,7 +17,7 @@ const LISTENER: &str = "EDGE";
 const GATEWAY: &str = "edge";
 const HOSTS: [&str; 4] = ["b0.example.org", "b1.example.org", "b2.example.org", "kafka.example.org"];
 
-/// The Gateway API of the world.
+/// The simulated Gateway API state.
 #[derive(Default)]
 pub struct Gateway {
     pub is_crd_missing: bool,
@@ -28,7 +28,7 @@ pub struct Gateway {
     foreign_domain: Option<&'static str>,
     /// A second Gateway, which DNS points to as soon as it exists.
     successor: Option<&'static str>,
-    /// A Gateway that does not exist, but gets the report of another parent of the route, as in Traefik.
+    /// A Gateway that does not exist, but is given the status of another parent of the route, as in Traefik.
     falsely_reported: Option<&'static str>,
     /// The host names that are forwarded by the Gateway that DNS points to.
     pub forwarded: BTreeSet<String>,
@@ -59,7 +59,7 @@ impl Gateway {
     }
 }
 
-/// Whether the route's status has these reports already, apart from their times.
+/// Whether the route already has these parent statuses, ignoring timestamps.
 fn has_reports(route: &Object, reports: &[Value]) -> bool {
     let present = items(&route["status"]["parents"]);
     let is_same = |(a, b): (&Value, &Value)| {

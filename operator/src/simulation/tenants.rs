@@ -1,4 +1,4 @@
-//! Histories of a cluster that two teams use from their own namespaces.
+//! Scenarios for a cluster that two teams share. Each team has its own namespace and its own KafkaTenant.
 
 use super::{
     api::{Actor, CLUSTERS, CONFIG_MAPS, Key, NAMESPACES, SECRETS, TENANTS, TOPICS, USERS, text},
@@ -119,7 +119,8 @@ impl Player {
         })
     }
 
-    /// Lets the invariants accept that the team's passwords go, and returns its certificate.
+    /// Allows the deletion of the team's passwords in the invariant checks, and returns the team's client
+    /// certificate.
     pub fn expect_revocation(&self, team: &str) -> Option<String> {
         let mut world = self.harness.world.lock();
         world.ledger.revoked_tenant_users.extend(APPS.map(|app| format!("{team}.{app}")));
@@ -332,7 +333,7 @@ fn lowered_limits_reach_the_controller_and_delete_nothing() {
     });
 }
 
-/// Takes one team's access away in a random way, under random faults, and gives it back.
+/// Revokes one team's access in a random way, under random faults, and then restores it.
 fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
     let team = TEAMS[rng.below(2)];
     let seconds = [2, 10, 40][rng.below(3)];
@@ -440,7 +441,8 @@ fn after_a_restore_users_keep_their_access_until_their_resources_return_or_the_g
         player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
         player.harness.run_for(1)?;
 
-        // The exported record names another KafkaCluster, and the teams have not applied their users yet.
+        // As after a restore: the ConfigMap that tracks tenant users has another KafkaCluster's UID, and the
+        // teams have not applied their users yet.
         let mut world = player.harness.world.lock();
         let uid = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["metadata"]["uid"].to_string();
         let record = key(CONFIG_MAPS, &ottla_api::names::tenant_user_record(CLUSTER));

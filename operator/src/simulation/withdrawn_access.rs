@@ -1,4 +1,5 @@
-//! Histories in which access that has ended must not come back.
+//! Revocation scenarios: revoked passwords, certificates and ACLs must stay revoked, also after a restore. An
+//! export is the manifests and Secrets saved by `kubectl ottla backup export`.
 
 use super::{
     api::{Actor, Key, SECRETS, TENANTS, TOPICS, USERS},
@@ -198,7 +199,7 @@ fn an_old_export_restores_neither_a_deleted_user_nor_a_removed_acl() {
 
         confirm(player, &deleted);
         await_access(player, "deleted", true)?;
-        // Once a resource has agreed with the backup, its changes apply again.
+        // Once a resource's spec has matched the restored state, later edits are applied again.
         put_writer(player, &narrowed, "tls", &["a"])?;
         put_writer(player, &narrowed, "tls", &["a", "c"])?;
         ensure(may_write(player, "CN=narrowed", "c"), "the new ACL is missing")

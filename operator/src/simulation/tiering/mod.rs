@@ -1,4 +1,4 @@
-//! Histories with tiered storage, and invariant 6: no broker starts without the location of the remote
+//! Scenarios with tiered storage, and invariant 6: no broker starts without the location of the remote
 //! segments, and the store's credentials never leave their Secret.
 
 use super::{
@@ -28,12 +28,13 @@ pub enum StoreStep {
     Enable,
     /// Turns off the topic's tiering and removes `spec.tieredStorage`.
     Disable,
-    /// Replaces the current mistake.
+    /// Introduces a misconfiguration, replacing any previous one.
     Make(Mistake),
     /// Changes the store without changing its location.
     EditRegion,
     RotateKey,
     ToggleOutage,
+    /// Another cluster takes ownership of the bucket prefix.
     ForeignClaim,
     /// Copies the objects to the other bucket, and confirms that.
     ConfirmMove,
@@ -42,7 +43,7 @@ pub enum StoreStep {
     Expect(&'static str, &'static str),
 }
 
-/// The user corrects it before the cluster has to converge.
+/// A misconfiguration that the user corrects before the cluster has to converge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
     NoStore,
@@ -226,7 +227,7 @@ fn generate(seed: u64) -> History {
         history.steps.push(step);
     }
 
-    // A re-created cluster that has not started yet rightly refuses to start without its store.
+    // A re-created cluster cannot start without its store, so tiering stays enabled in those scenarios.
     let re_creates = |step: &Step| {
         matches!(step, Step::Reapply | Step::ReapplyWithoutUser(_) | Step::RestoreWithoutTopic(_))
     };

@@ -1,4 +1,4 @@
-//! Scripted and random histories with tiered storage.
+//! Scripted and random scenarios ("histories") with tiered storage.
 
 use super::{
     Mistake::{InvalidStore, NoSecret, NoStore, NoTieredStorage, NoTopicConfig, OtherBucket, WrongKey},
@@ -28,7 +28,8 @@ fn assert_passes(steps: &[Step]) {
     run(0, &history(steps), None).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// Plays steps on a tiered cluster without correcting the last mistake. Returns whether node 0 has restarted.
+/// Runs steps on a tiered cluster without correcting the last misconfiguration. Returns whether node 0 has
+/// restarted.
 fn restarts(steps: &[Step]) -> bool {
     on_large_stack(|| {
         let mut player = Player::new(0, &history(&[]));

@@ -42,18 +42,19 @@ pub struct Sandbox {
 
 impl World {
     pub fn schedule(&mut self, pod: &Arc<Object>) {
-        let is_usable = |claim: Arc<Object>| !claim.is_terminating() && claim["status"]["phase"] == "Bound";
-        let has_claims =
+        let is_usable = |pvc: Arc<Object>| !pvc.is_terminating() && pvc["status"]["phase"] == "Bound";
+        let has_pvcs =
             claims_of(pod).all(|name| self.store.get(&pod.key.sibling(CLAIMS, name)).is_some_and(is_usable));
         let is_gated = !items(&pod["spec"]["schedulingGates"]).is_empty();
-        if pod["spec"]["nodeName"].is_string() || !has_claims || is_gated {
+        if pod["spec"]["nodeName"].is_string() || !has_pvcs || is_gated {
             return;
         }
 
-        let machine = text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % MACHINES;
+        let kube_node =
+            text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % MACHINES;
         let number = self.store.changes.len();
-        let patch = json!({"spec": {"nodeName": format!("machine-{machine}")}, "status": {
-            "hostIP": format!("192.0.2.{}", machine + 1), "startTime": timestamp(0),
+        let patch = json!({"spec": {"nodeName": format!("machine-{kube_node}")}, "status": {
+            "hostIP": format!("192.0.2.{}", kube_node + 1), "startTime": timestamp(0),
             "podIP": format!("10.{}.{}.{}", number >> 16, (number >> 8) & 255, number & 255),
             "conditions": [{"type": "PodScheduled", "status": "True"}],
         }});
@@ -170,24 +171,24 @@ impl World {
 
         let crash = |message| ("CrashLoopBackOff", message);
         let config = load_config(&pod, &map).map_err(crash)?;
-        let claim =
-            claims_of(&pod).next().map(|name| self.store.get(&pod.key.sibling(CLAIMS, name)).unwrap());
+        let pvc = claims_of(&pod).next().map(|name| self.store.get(&pod.key.sibling(CLAIMS, name)).unwrap());
         // An `emptyDir` is named after its pod's UID.
-        let volume = claim.as_ref().map_or(pod.uid(), |claim| text(&claim["spec"]["volumeName"]));
+        let volume = pvc.as_ref().map_or(pod.uid(), |pvc| text(&pvc["spec"]["volumeName"]));
         self.volumes.entry(volume.to_owned()).or_insert(Volume::Empty);
-        let wanted = config.cluster_id.clone().unwrap();
+        let cluster_id = config.cluster_id.clone().unwrap();
 
-        let formats = !sandbox.is_initialized && !items(&pod["spec"]["initContainers"]).is_empty();
+        let should_format = !sandbox.is_initialized && !items(&pod["spec"]["initContainers"]).is_empty();
         sandbox.is_initialized = true;
-        if formats && self.volumes[volume] == Volume::Empty {
+        if should_format && self.volumes[volume] == Volume::Empty {
             let variables = environment(&pod["spec"]["initContainers"][0], &pod, &map);
             let (_, flag) = variables.iter().find(|(name, _)| name == names::FIRST_CONTROLLERS).unwrap();
-            let directory = self.format(&wanted, config.node_id, flag);
-            self.volumes.insert(volume.to_owned(), Volume::Formatted { cluster: wanted.clone(), directory });
+            let directory = self.format(&cluster_id, config.node_id, flag);
+            self.volumes
+                .insert(volume.to_owned(), Volume::Formatted { cluster: cluster_id.clone(), directory });
         }
 
         let directory = match &self.volumes[volume] {
-            Volume::Formatted { cluster, directory } if *cluster == wanted => *directory,
+            Volume::Formatted { cluster, directory } if *cluster == cluster_id => *directory,
             Volume::Formatted { .. } => return Err(crash("the volume has another cluster ID".to_owned())),
             Volume::Empty => {
                 return Err(crash(format!("log directory {} is not formatted", names::log_directory(0))));
@@ -199,8 +200,8 @@ impl World {
         node.store_key = self.store_key(&pod);
         self.check_store_location(&node);
 
-        sandbox.node = Some((wanted.clone(), node.id));
-        let nodes = &mut self.clusters.get_mut(&wanted).unwrap().nodes;
+        sandbox.node = Some((cluster_id.clone(), node.id));
+        let nodes = &mut self.clusters.get_mut(&cluster_id).unwrap().nodes;
         assert!(nodes.insert(node.id, node).is_none(), "two processes have the same node ID");
         Ok(())
     }

@@ -57,8 +57,8 @@ thread_local! {
 
 /// Runs a history. The error contains the violated invariant, the history and the end of the trace.
 fn run(seed: u64, history: &History, bug: Option<Bug>) -> Result<(), String> {
-    let (verdict, trace) = play(seed, history, bug);
-    verdict.map_err(|violation| {
+    let (result, trace) = play(seed, history, bug);
+    result.map_err(|violation| {
         let tail = trace[trace.len().saturating_sub(TAIL)..].join("\n");
         format!("{SEEDS}_SEED={seed} violates invariant {violation}\n{history:?}\n{tail}")
     })
@@ -68,11 +68,11 @@ fn run(seed: u64, history: &History, bug: Option<Bug>) -> Result<(), String> {
 fn play(seed: u64, history: &History, bug: Option<Bug>) -> (Verdict, Vec<String>) {
     on_large_stack(|| {
         fault_injection::inject(bug);
-        let _told = seeds::SeedGuard("OTTLA_OPERATOR_SEED", seed);
+        let _seed_guard = seeds::SeedGuard("OTTLA_OPERATOR_SEED", seed);
         let _logs = seeds::env_number("OTTLA_OPERATOR_SEED").map(|_| print_log());
         let mut player = Player::new(seed, history);
-        let verdict = player.play(&history.steps);
-        (verdict, std::mem::take(&mut player.harness.world.lock().trace))
+        let result = player.play(&history.steps);
+        (result, std::mem::take(&mut player.harness.world.lock().trace))
     })
 }
 
@@ -149,7 +149,7 @@ fn a_cluster_that_is_deleted_and_applied_again_keeps_its_cas() {
 }
 
 #[test]
-fn the_certificates_of_a_deleted_user_are_revoked_under_a_typo_and_stay_so() {
+fn deleted_user_certificates_are_revoked_under_an_invalid_spec_and_stay_revoked() {
     let carol = 2;
     let wait = Step::Wait { seconds: 200 };
     let again = [Step::ToggleTypo, Step::ApplyUser(carol), Step::Reapply, wait, wait];
@@ -168,7 +168,7 @@ fn certificates_are_renewed_before_they_expire() {
 }
 
 #[test]
-fn a_scale_up_that_is_followed_by_a_typo_completes() {
+fn a_scale_up_followed_by_an_invalid_spec_completes() {
     let history = History { replicas: 1, is_secured: true, steps: vec![Step::Scale(3), Step::ToggleTypo] };
     run(0, &history, None).unwrap_or_else(|failure| panic!("{failure}"));
 }
@@ -273,9 +273,10 @@ fn an_edit_is_noticed_soon_after_all_watches_have_expired() {
         }
         player.apply();
 
-        let wanted = Some(player.wanted.spec.dynamic_setting());
-        let is_applied =
-            |world: &World| ensure(world.kafka().unwrap().setting(DYNAMIC) == wanted, "it is old");
+        let expected = Some(player.wanted.spec.dynamic_setting());
+        let is_applied = |world: &World| {
+            ensure(world.kafka().unwrap().setting(DYNAMIC) == expected, "the edit is not applied")
+        };
         player.harness.run_until(10, is_applied).unwrap();
     });
 }
@@ -296,7 +297,7 @@ fn a_cluster_over_the_memory_budget_is_reported() {
 }
 
 #[test]
-fn a_user_that_is_deleted_during_hibernation_says_what_it_waits_for() {
+fn user_deleted_during_hibernation_reports_why_it_is_blocked() {
     on_large_stack(|| {
         let mut player = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
         player.converge().unwrap();
@@ -325,7 +326,7 @@ fn a_user_that_is_deleted_during_hibernation_says_what_it_waits_for() {
 }
 
 #[test]
-fn a_cluster_that_is_re_created_with_fewer_brokers_moves_the_replicas_of_the_others() {
+fn a_cluster_recreated_with_fewer_brokers_drains_the_removed_brokers() {
     let hibernated = [Step::Scale(5), Step::Settle, Step::ToggleHibernation, Step::Wait { seconds: 60 }];
     for re_creation in [Step::Reapply, Step::RestoreWithoutTopic(0)] {
         assert_passes(&[&hibernated[..], &[Step::Scale(3), re_creation]].concat());
@@ -333,7 +334,7 @@ fn a_cluster_that_is_re_created_with_fewer_brokers_moves_the_replicas_of_the_oth
 }
 
 #[test]
-fn brokers_whose_removal_a_re_creation_interrupts_are_removed() {
+fn scale_down_completes_after_the_cluster_is_recreated() {
     for seconds in [1, 3, 10] {
         let deleted = [Step::ToggleHibernation, Step::Reapply];
         assert_passes(
@@ -357,7 +358,7 @@ fn the_replication_defaults_follow_a_scale_up_across_a_restore() {
 }
 
 #[test]
-fn a_recorded_change_is_applied_although_the_broker_that_checked_it_has_lost_its_service() {
+fn validated_config_change_is_applied_after_the_validating_broker_loses_its_service() {
     for after_writes in 2..6 {
         let crash = Step::Crash { after_writes, down_seconds: 10 };
         let wait = Step::Wait { seconds: 3 };

@@ -53,12 +53,12 @@ fn block_start(player: &mut Player, node: usize) -> Verdict {
 
 #[test]
 fn a_broker_that_does_not_come_back_degrades_the_cluster_until_it_does() {
-    for (replicas, words) in [(3, "single-0"), (1, "no broker is ready")] {
+    for (replicas, message_part) in [(3, "single-0"), (1, "no broker is ready")] {
         simulate(replicas, |player, node| {
             block_start(player, node)?;
             player.harness.run_for(30)?;
             player.expect_degraded_for(200, "AsExpected")?;
-            player.await_condition("Degraded", "PartitionsOffline", words)?;
+            player.await_condition("Degraded", "PartitionsOffline", message_part)?;
 
             player.take(Step::Crash { after_writes: 0, down_seconds: 2 })?;
             player.expect_degraded_for(60, "PartitionsOffline")?;

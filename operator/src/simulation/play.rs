@@ -39,7 +39,7 @@ pub struct Player {
 
 impl Player {
     pub fn new(seed: u64, history: &History) -> Self {
-        let wanted = Wanted {
+        let desired = Wanted {
             spec: Spec { replicas: history.replicas, is_secured: history.is_secured, ..Spec::default() },
             rejected: None,
             store: None,
@@ -48,7 +48,7 @@ impl Player {
         };
         let harness = Harness::new(seed);
         harness.create_namespace(NAMESPACE);
-        Self { harness, wanted }
+        Self { harness, wanted: desired }
     }
 
     pub fn play(&mut self, steps: &[Step]) -> Verdict {
@@ -122,7 +122,10 @@ impl Player {
     pub fn end_faults(&mut self) -> Verdict {
         self.harness.world.lock().faults.crash_after_writes = None;
         self.harness.run_until(120, |world| {
-            ensure(world.now > world.faults.hindered_until && !world.faults.is_operator_down, "a fault lasts")
+            ensure(
+                world.now > world.faults.hindered_until && !world.faults.is_operator_down,
+                "a fault is still active",
+            )
         })
     }
 
@@ -234,11 +237,12 @@ impl Wanted {
                 world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
             }
             Step::ApplyTopic(index) => {
-                let present = world.kafka().and_then(|kafka| kafka.image.topics.by_name(TOPIC_NAMES[index]));
+                let existing_topic =
+                    world.kafka().and_then(|kafka| kafka.image.topics.by_name(TOPIC_NAMES[index]));
                 *self
                     .topics
                     .entry(TOPIC_NAMES[index])
-                    .or_insert(present.map_or(0, |topic| topic.partitions.len())) += 1;
+                    .or_insert(existing_topic.map_or(0, |topic| topic.partitions.len())) += 1;
             }
             Step::DeleteTopic(index) if self.topics.remove(TOPIC_NAMES[index]).is_some() => {
                 world.ledger.deleted_topics.insert(TOPIC_NAMES[index].to_owned());
@@ -319,10 +323,10 @@ impl World {
             .store
             .get(&key(CLUSTERS, CLUSTER))
             .is_some_and(|cluster| cluster.condition("Ready")["reason"] == "Ready");
-        let claim = self.store.get(&key(CLAIMS, &format!("data-0-{CLUSTER}-main-{node}")));
-        let Some(claim) = claim.filter(|_| is_redundant && is_ready) else { return };
+        let pvc = self.store.get(&key(CLAIMS, &format!("data-0-{CLUSTER}-main-{node}")));
+        let Some(pvc) = pvc.filter(|_| is_redundant && is_ready) else { return };
 
-        let volume = text(&claim["spec"]["volumeName"]).to_owned();
+        let volume = text(&pvc["spec"]["volumeName"]).to_owned();
         self.kill(node);
         // Remove the broker from all ISRs. Otherwise a shutdown of all nodes could leave it as the last
         // in-sync replica, and the operator would wait for the user to accept data loss.
@@ -335,7 +339,7 @@ impl World {
         self.volumes.insert(volume.clone(), Volume::Empty);
         self.ledger.lost_volumes.insert(volume);
         if !is_wiped {
-            self.store.patch(&claim.key, Actor::Kubernetes, &json!({"status": {"phase": "Lost"}})).unwrap();
+            self.store.patch(&pvc.key, Actor::Kubernetes, &json!({"status": {"phase": "Lost"}})).unwrap();
         }
     }
 }

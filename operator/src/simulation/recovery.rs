@@ -80,16 +80,16 @@ impl Player {
 
         let mut world = self.harness.world.lock();
         world.ledger.has_lost_namespace = true;
-        for claim in world.store.list(CLAIMS, NAMESPACE) {
-            world.ledger.lost_volumes.insert(text(&claim["spec"]["volumeName"]).to_owned());
-            world.store.delete(&claim.key, Actor::User).unwrap();
+        for pvc in world.store.list(CLAIMS, NAMESPACE) {
+            world.ledger.lost_volumes.insert(text(&pvc["spec"]["volumeName"]).to_owned());
+            world.store.delete(&pvc.key, Actor::User).unwrap();
         }
         drop(world);
 
         self.harness.run_until(200, |world| {
             let mut objects = world.store.all().filter(|object| object.key.namespace == NAMESPACE);
-            let left = objects.find(|object| object.is_terminating() || object.key.kind == PODS);
-            left.map_or(Ok(()), |object| Err(format!("{} is still there", object.key)))
+            let remaining = objects.find(|object| object.is_terminating() || object.key.kind == PODS);
+            remaining.map_or(Ok(()), |object| Err(format!("{} is still there", object.key)))
         })
     }
 
@@ -101,8 +101,10 @@ impl Player {
     /// Runs `kubectl ottla restore cluster`. Returns its error message if it rejects the restore.
     pub fn restore_with(&mut self, exported: &Exported, options: &RestoreOptions) -> Verdict {
         let mut world = self.harness.world.lock();
-        let present = [world.objects_of(&EXPORTED_KINDS), world.objects_of(&[CLUSTERS, CLAIMS])].concat();
-        let plan = restore::plan(&exported.items, &present, options).map_err(|error| error.to_string())?;
+        let existing_objects =
+            [world.objects_of(&EXPORTED_KINDS), world.objects_of(&[CLUSTERS, CLAIMS])].concat();
+        let plan =
+            restore::plan(&exported.items, &existing_objects, options).map_err(|error| error.to_string())?;
 
         for step in plan.steps {
             let written = match step {
@@ -251,21 +253,24 @@ mod tests {
 
             let secrets = player.harness.world.lock().store.list(SECRETS, NAMESPACE);
             let cas = secrets.iter().filter_map(|object| CertificateAuthority::read(&object.secret()));
-            let kept: Vec<_> = cas.map(|ca| ca.current.key).collect();
-            ensure(replaced.0.values().all(|key| kept.contains(key)), "the key of a replaced CA is lost")
+            let stored_keys: Vec<_> = cas.map(|ca| ca.current.key).collect();
+            ensure(
+                replaced.0.values().all(|key| stored_keys.contains(key)),
+                "the key of a replaced CA is lost",
+            )
         });
     }
 
     #[test]
-    fn the_restore_command_refuses_the_cas_of_an_empty_cluster() {
+    fn restore_command_rejects_conflicting_ca_secrets() {
         restore_after_an_empty_cluster(|player, exported| {
-            let refusal = player.restore(exported).err().unwrap_or_default();
-            ensure(refusal.contains("--replace-secrets"), format!("the refusal is {refusal:?}"))
+            let error = player.restore(exported).err().unwrap_or_default();
+            ensure(error.contains("--replace-secrets"), format!("the refusal is {error:?}"))
         });
     }
 
     #[test]
-    fn an_export_that_is_created_over_other_cas_starts_no_node() {
+    fn no_node_starts_if_existing_cas_differ_from_the_export() {
         restore_after_an_empty_cluster(|player, exported| {
             player.create_all(&exported.items);
             player.harness.run_for(40)?;
@@ -279,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn hibernation_takes_a_last_point() {
+    fn hibernation_creates_a_final_restore_point() {
         script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |player| {
             player.wanted.spec.backup_interval = Some("30m");
             player.enable_backup()?;

@@ -60,20 +60,20 @@ impl Gateway {
 }
 
 /// Whether the route already has these parent statuses, ignoring timestamps.
-fn has_reports(route: &Object, reports: &[Value]) -> bool {
-    let present = items(&route["status"]["parents"]);
+fn has_reports(route: &Object, statuses: &[Value]) -> bool {
+    let current = items(&route["status"]["parents"]);
     let is_same = |(a, b): (&Value, &Value)| {
         ["status", "observedGeneration"]
             .into_iter()
             .all(|field| a["conditions"][0][field] == b["conditions"][0][field])
     };
-    present.len() == reports.len() && present.iter().zip(reports).all(is_same)
+    current.len() == statuses.len() && current.iter().zip(statuses).all(is_same)
 }
 
 impl World {
     pub fn run_gateway(&mut self) {
         let routes = self.store.list(ROUTES, NAMESPACE);
-        let in_dns = self.gateway.successor.unwrap_or(GATEWAY);
+        let dns_target = self.gateway.successor.unwrap_or(GATEWAY);
 
         let mut forwarded = BTreeSet::new();
         for route in routes.iter().filter(|route| !self.gateway.delayed.contains(&route.key.name)) {
@@ -82,15 +82,15 @@ impl World {
                 .map(text)
                 .filter(|host| self.gateway.serves(host))
                 .collect();
-            let reports = self.gateway.reports(route, !hosts.is_empty());
-            if reports.iter().any(|report| report["parentRef"]["name"] == in_dns) {
+            let statuses = self.gateway.reports(route, !hosts.is_empty());
+            if statuses.iter().any(|status| status["parentRef"]["name"] == dns_target) {
                 forwarded.extend(hosts.into_iter().map(str::to_owned));
             }
 
             // Like Traefik, the controller leaves a stale status on a route that has none of its Gateways.
-            if !reports.is_empty() && !has_reports(route, &reports) {
+            if !statuses.is_empty() && !has_reports(route, &statuses) {
                 self.store
-                    .patch(&route.key, Actor::Kubernetes, &json!({"status": {"parents": reports}}))
+                    .patch(&route.key, Actor::Kubernetes, &json!({"status": {"parents": statuses}}))
                     .unwrap();
             }
         }
@@ -121,12 +121,15 @@ fn simulate(set_up: impl FnOnce(&mut Gateway) + Send, run: impl FnOnce(&mut Play
 }
 
 impl Player {
-    pub fn await_condition(&mut self, type_: &str, reason: &str, words: &str) -> Verdict {
+    pub fn await_condition(&mut self, type_: &str, reason: &str, message_part: &str) -> Verdict {
         self.apply();
         self.harness.run_until(400, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
-            let found = cluster.condition(type_);
-            ensure(found["reason"] == reason && text(&found["message"]).contains(words), found.to_string())
+            let condition = cluster.condition(type_);
+            ensure(
+                condition["reason"] == reason && text(&condition["message"]).contains(message_part),
+                condition.to_string(),
+            )
         })
     }
 
@@ -147,8 +150,8 @@ impl Player {
 
     fn await_route_count(&mut self, count: usize) -> Verdict {
         self.harness.run_until(400, |world| {
-            let found = world.store.list(ROUTES, NAMESPACE).len();
-            ensure(found == count, format!("there are {found} routes"))
+            let actual = world.store.list(ROUTES, NAMESPACE).len();
+            ensure(actual == count, format!("there are {actual} routes"))
         })
     }
 
@@ -159,7 +162,7 @@ impl Player {
 }
 
 #[test]
-fn a_new_broker_starts_only_once_its_route_is_accepted_and_a_removed_one_keeps_it_to_the_end() {
+fn broker_starts_after_its_route_is_accepted_and_keeps_the_route_until_removed() {
     simulate(
         |_| {},
         |player| {
@@ -326,8 +329,8 @@ fn routes_stay_on_their_gateway_through_mistyped_parents_and_their_correction() 
             player.harness.world.lock().faults.crashed_after = None;
 
             player.wanted.spec.gateway_parents = vec!["edgy"];
-            let once = "demo-main-1-edge, demo-main-2-edge: waiting for Gateway shop/edgy";
-            player.await_condition("Degraded", "RoutePending", once)?;
+            let message = "demo-main-1-edge, demo-main-2-edge: waiting for Gateway shop/edgy";
+            player.await_condition("Degraded", "RoutePending", message)?;
             player.play(&[Step::EditStatic])?;
             player.expect_hosts(&HOSTS)?;
 
@@ -383,7 +386,7 @@ fn a_gateway_is_detached_only_once_the_remaining_ones_have_accepted_every_route(
 }
 
 #[test]
-fn a_parent_that_is_accepted_only_beside_the_old_one_does_not_replace_it() {
+fn falsely_accepted_parent_does_not_replace_the_working_parent() {
     simulate(
         |gateway| gateway.falsely_reported = Some("nxet"),
         |player| {

@@ -159,7 +159,7 @@ pub fn secret_text(world: &World, key: &Key, entry: &str) -> Option<String> {
 }
 
 #[test]
-fn a_removed_grant_revokes_access_and_keeps_data_and_a_new_one_restores_the_same_password() {
+fn deleting_a_tenant_revokes_access_and_keeps_data_and_recreating_it_restores_the_password() {
     simulate(0, |player| {
         let password = |player: &Player| {
             secret_text(&player.harness.world.lock(), &of_team(SECRETS, "red", "app"), "password").unwrap()
@@ -210,9 +210,9 @@ fn deleting_all_topics_of_one_namespace_needs_confirmation() {
         TOPIC_NAMES.iter().for_each(|name| player.remove(&key(TOPICS, name)));
         player.await_topics("red", 3)?;
         let world = player.harness.world.lock();
-        let held =
+        let is_blocked =
             |name| world.trace.iter().any(|line| line.contains("TopicDeletionHeld") && line.contains(name));
-        ensure(held("red.a") && held("orders"), "a deletion was not reported")
+        ensure(is_blocked("red.a") && is_blocked("orders"), "a deletion was not reported")
     });
 }
 
@@ -255,16 +255,18 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
 }
 
 #[test]
-fn resources_without_a_grant_change_nothing_even_when_they_are_deleted() {
+fn unauthorized_resources_change_nothing_even_when_they_are_deleted() {
     simulate(0, |player| {
         player.harness.create_namespace("green");
-        let foreign = [("green", "ada"), ("red", "ada"), ("red", "blue.app")]
+        let unauthorized_users = [("green", "ada"), ("red", "ada"), ("red", "blue.app")]
             .map(|(at, name)| Key::new(USERS, at, name));
         let topics = [("green", "orders"), ("red", "blue.a")].map(|(at, name)| Key::new(TOPICS, at, name));
-        foreign.iter().for_each(|key| player.put(key, "KafkaUser", user("scram-sha-512", &json!([]))));
+        unauthorized_users
+            .iter()
+            .for_each(|key| player.put(key, "KafkaUser", user("scram-sha-512", &json!([]))));
         topics.iter().for_each(|key| player.put(key, "KafkaTopic", json!({"partitions": 9})));
 
-        for key in foreign.iter().chain(&topics) {
+        for key in unauthorized_users.iter().chain(&topics) {
             player.await_reason_of(key, "NotPermitted")?;
             let patch =
                 json!({"metadata": {"finalizers": (key.kind == USERS).then_some(["ottla.dev/user"])}});
@@ -274,7 +276,7 @@ fn resources_without_a_grant_change_nothing_even_when_they_are_deleted() {
 
         player.await_topics("blue", 3)?;
         ensure(
-            foreign.iter().all(|key| player.harness.world.lock().store.get(key).is_none()),
+            unauthorized_users.iter().all(|key| player.harness.world.lock().store.get(key).is_none()),
             "a user is stuck",
         )?;
         player.await_ready("blue")?;
@@ -413,7 +415,7 @@ fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
 }
 
 #[test]
-fn a_certificate_is_revoked_although_a_user_with_the_same_name_follows_unseen() {
+fn certificate_is_revoked_if_its_user_is_recreated_while_the_operator_is_down() {
     simulate(0, |player| {
         let certificate = player.expect_revocation("red").unwrap();
         player.take(Step::Crash { after_writes: 0, down_seconds: 30 })?;
@@ -436,7 +438,7 @@ fn a_certificate_is_revoked_although_a_user_with_the_same_name_follows_unseen() 
 }
 
 #[test]
-fn after_a_restore_users_keep_their_access_until_their_resources_return_or_the_grant_goes() {
+fn restored_users_without_resources_keep_access_until_the_tenant_is_deleted() {
     simulate(0, |player| {
         player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
         player.harness.run_for(1)?;
@@ -445,9 +447,9 @@ fn after_a_restore_users_keep_their_access_until_their_resources_return_or_the_g
         // teams have not applied their users yet.
         let mut world = player.harness.world.lock();
         let uid = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["metadata"]["uid"].to_string();
-        let record = key(CONFIG_MAPS, &ottla_api::names::tenant_user_record(CLUSTER));
-        let users = text(&world.store.get(&record).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
-        world.store.patch(&record, Actor::User, &json!({"data": {"users": users}})).unwrap();
+        let config_map = key(CONFIG_MAPS, &ottla_api::names::tenant_user_record(CLUSTER));
+        let users = text(&world.store.get(&config_map).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
+        world.store.patch(&config_map, Actor::User, &json!({"data": {"users": users}})).unwrap();
         for user in TEAMS.into_iter().flat_map(|team| APPS.map(|name| of_team(USERS, team, name))) {
             world.store.patch(&user, Actor::User, &json!({"metadata": {"finalizers": null}})).unwrap();
             drop(world.store.delete(&user, Actor::User));

@@ -119,11 +119,11 @@ fn users_that_are_deleted_during_an_outage_lose_their_passwords_and_certificates
 }
 
 #[test]
-fn the_users_of_a_lost_team_namespace_are_listed_and_end_with_the_grant() {
+fn users_of_a_lost_tenant_namespace_are_listed_and_revoked_on_tenant_deletion() {
     simulate(0, |player| {
         let items = export(player)?;
         put_writer(player, &of_team(USERS, "red", "new"), "tls", &["red.a"])?;
-        let newer = certificate(player, "new");
+        let new_cert = certificate(player, "new");
 
         player.lose_namespace()?;
         player.delete_namespace("red")?;
@@ -132,7 +132,7 @@ fn the_users_of_a_lost_team_namespace_are_listed_and_end_with_the_grant() {
 
         player.expect_revocation("red");
         player.remove(&key(TENANTS, "red"));
-        player.await_revoked("red", Some(&newer))?;
+        player.await_revoked("red", Some(&new_cert))?;
         await_access(player, "red.new", false)
     });
 }
@@ -158,7 +158,7 @@ fn a_certificate_that_was_revoked_after_the_export_stays_revoked() {
 }
 
 #[test]
-fn an_old_export_restores_a_removed_tenant_only_when_the_owner_confirms() {
+fn old_export_restores_a_deleted_tenant_only_after_confirmation() {
     simulate(0, |player| {
         let items = export(player)?;
         let certificate = player.expect_revocation("red");
@@ -207,31 +207,31 @@ fn an_old_export_restores_neither_a_deleted_user_nor_a_removed_acl() {
 }
 
 #[test]
-fn a_duplicate_user_takes_over_neither_in_a_restore_nor_from_a_deleted_owner() {
+fn duplicate_user_stays_rejected_after_a_restore_and_after_the_original_is_deleted() {
     simulate(0, |player| {
-        let [owner, copy] = ["owner", "a-copy"].map(|name| key(USERS, name));
+        let [owner, duplicate] = ["owner", "a-copy"].map(|name| key(USERS, name));
         let mut spec = user(SCRAM, &json!([acl("literal", "b", "Write")]));
         spec["userName"] = json!("owner");
         put_writer(player, &owner, SCRAM, &["a"])?;
-        player.put(&copy, "KafkaUser", spec.clone());
-        player.await_reason_of(&copy, "Conflict")?;
+        player.put(&duplicate, "KafkaUser", spec.clone());
+        player.await_reason_of(&duplicate, "Conflict")?;
         let items = export(player)?;
 
         player.lose_namespace()?;
-        player.put(&copy, "KafkaUser", spec);
+        player.put(&duplicate, "KafkaUser", spec);
         restore(player, &items)?;
         player.await_reason_of(&owner, "Ready")?;
         ensure(!may_write(player, "owner", "b"), "the duplicate is in effect")?;
 
         delete(player, &owner)?;
         player.harness.run_for(90)?;
-        player.await_reason_of(&copy, "Conflict")?;
+        player.await_reason_of(&duplicate, "Conflict")?;
         await_access(player, "owner", false)
     });
 }
 
 #[test]
-fn a_grant_ends_with_its_manual_users_but_not_with_those_of_the_clusters_owner() {
+fn tenant_deletion_revokes_unmanaged_users_but_not_users_of_the_cluster_namespace() {
     simulate(0, |player| {
         put_writer(player, &key(USERS, "red.monitor"), SCRAM, &["a"])?;
         by_hand(player, write_acl("red.manual", ALLOW, "a"));
@@ -247,7 +247,7 @@ fn a_grant_ends_with_its_manual_users_but_not_with_those_of_the_clusters_owner()
 }
 
 #[test]
-fn delegation_tokens_end_with_the_grant() {
+fn tenant_deletion_expires_delegation_tokens() {
     simulate(0, |player| {
         let owners = std::iter::repeat_n("red.app", 150).chain(["CN=red.job", "red.former", "blue.app"]);
         for (index, owner) in owners.enumerate() {
@@ -282,7 +282,7 @@ fn deleting_an_acl_outside_the_prefix_is_reported() {
 }
 
 #[test]
-fn a_restored_reader_that_the_record_lacks_loses_a_topic_that_is_no_longer_shared() {
+fn reader_created_after_the_export_loses_its_acl_on_a_topic_that_is_no_longer_shared() {
     simulate(0, |player| {
         let items = export(player)?;
         let topic = of_team(TOPICS, "blue", "a");
@@ -305,39 +305,40 @@ fn a_restored_reader_that_the_record_lacks_loses_a_topic_that_is_no_longer_share
 }
 
 #[test]
-fn deleting_a_duplicate_from_an_empty_cluster_leaves_the_owners_certificate() {
+fn deleting_a_duplicate_after_recreate_and_restore_keeps_the_original_certificate() {
     simulate(0, |player| {
-        let [owner, copy] = ["owner", "a-copy"].map(|name| key(USERS, name));
+        let [owner, duplicate] = ["owner", "a-copy"].map(|name| key(USERS, name));
         let mut spec = user("tls", &json!([acl("literal", "b", "Write")]));
         spec["userName"] = json!("owner");
         put_writer(player, &owner, "tls", &["a"])?;
-        player.put(&copy, "KafkaUser", spec.clone());
-        player.await_reason_of(&copy, "Conflict")?;
+        player.put(&duplicate, "KafkaUser", spec.clone());
+        player.await_reason_of(&duplicate, "Conflict")?;
         player.enable_backup()?;
         let exported = player.export()?;
-        let issued = secret_text(&player.harness.world.lock(), &key(SECRETS, "owner"), "user.crt").unwrap();
+        let owner_cert =
+            secret_text(&player.harness.world.lock(), &key(SECRETS, "owner"), "user.crt").unwrap();
 
         player.lose_namespace()?;
-        player.put(&copy, "KafkaUser", spec);
+        player.put(&duplicate, "KafkaUser", spec);
         player.converge()?;
-        player.await_reason_of(&copy, "Ready")?;
+        player.await_reason_of(&duplicate, "Ready")?;
 
         player.discard_cluster()?;
         let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
         player.restore_with(&exported, &options)?;
         player.await_reason_of(&owner, "Ready")?;
-        player.await_reason_of(&copy, "Conflict")?;
+        player.await_reason_of(&duplicate, "Conflict")?;
 
-        delete(player, &copy)?;
+        delete(player, &duplicate)?;
         player.harness.run_for(150)?;
         let world = player.harness.world.lock();
-        ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&issued)), "it is revoked")
+        ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&owner_cert)), "it is revoked")
     });
 }
 
 #[test]
-fn a_certificate_that_only_the_export_records_is_revoked_after_an_empty_cluster() {
-    for is_waiting in [false, true] {
+fn deleted_user_certificate_stays_revoked_after_cluster_is_recreated_and_restored() {
+    for creates_export_first in [false, true] {
         simulate(0, |player| {
             player.enable_backup()?;
             let exported = player.export()?;
@@ -349,7 +350,7 @@ fn a_certificate_that_only_the_export_records_is_revoked_after_an_empty_cluster(
             player.grant("red", &json!({}));
             await_access(player, "red.app", true)?;
             player.discard_cluster()?;
-            if is_waiting {
+            if creates_export_first {
                 player.create_all(&exported.items);
                 player.harness.run_for(40)?;
             }
@@ -363,7 +364,7 @@ fn a_certificate_that_only_the_export_records_is_revoked_after_an_empty_cluster(
 }
 
 #[test]
-fn a_tenant_that_is_created_again_keeps_its_manual_users_only_if_the_operator_is_stopped() {
+fn recreated_tenant_keeps_unmanaged_users_only_if_the_operator_missed_the_deletion() {
     simulate(0, |player| {
         by_hand(player, write_acl("red.manual", ALLOW, "a"));
         stop_operator(player)?;
@@ -382,7 +383,7 @@ fn a_tenant_that_is_created_again_keeps_its_manual_users_only_if_the_operator_is
 }
 
 #[test]
-fn a_noted_deletion_applies_to_each_restore_of_the_old_data_but_not_to_a_later_user() {
+fn user_deletion_is_reapplied_on_each_restore_but_does_not_affect_a_recreated_user() {
     simulate(0, |player| {
         let job = of_team(USERS, "red", "job");
         let items = export(player)?;
@@ -396,7 +397,7 @@ fn a_noted_deletion_applies_to_each_restore_of_the_old_data_but_not_to_a_later_u
         await_access(player, "red.job", false)?;
         player.apply_team("red");
         player.await_ready("red")?;
-        let issued = certificate(player, "job");
+        let new_cert = certificate(player, "job");
         let items = export(player)?;
 
         player.lose_namespace()?;
@@ -406,6 +407,6 @@ fn a_noted_deletion_applies_to_each_restore_of_the_old_data_but_not_to_a_later_u
         player.harness.run_for(150)?;
 
         let world = player.harness.world.lock();
-        ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&issued)), "it is revoked")
+        ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&new_cert)), "it is revoked")
     });
 }

@@ -34,24 +34,24 @@ macro_rules! filtered {
 }
 
 impl Kafka {
-    fn find_acl(&self, wanted: &AccessControlEntryRecord) -> Option<Uuid> {
-        let mut acls = self.image.security.acls.values().filter(|acl| acl.principal == wanted.principal);
-        acls.find(|acl| AccessControlEntryRecord { id: wanted.id, ..(*acl).clone() } == *wanted)
+    fn find_acl(&self, target: &AccessControlEntryRecord) -> Option<Uuid> {
+        let mut acls = self.image.security.acls.values().filter(|acl| acl.principal == target.principal);
+        acls.find(|acl| AccessControlEntryRecord { id: target.id, ..(*acl).clone() } == *target)
             .map(|acl| acl.id)
     }
 
     pub(super) fn create_acls(&mut self, request: CreateAclsRequest) -> CreateAclsResponse {
         let results = vec![Default::default(); request.creations.len()];
-        for it in request.creations {
+        for creation in request.creations {
             let acl = AccessControlEntryRecord {
                 id: ids::random(),
-                resource_type: it.resource_type,
-                resource_name: it.resource_name,
-                pattern_type: it.resource_pattern_type,
-                principal: it.principal,
-                host: it.host,
-                operation: it.operation,
-                permission_type: it.permission_type,
+                resource_type: creation.resource_type,
+                resource_name: creation.resource_name,
+                pattern_type: creation.resource_pattern_type,
+                principal: creation.principal,
+                host: creation.host,
+                operation: creation.operation,
+                permission_type: creation.permission_type,
                 ..Default::default()
             };
             if self.find_acl(&acl).is_none() {
@@ -71,8 +71,8 @@ impl Kafka {
     }
 
     pub(super) fn describe_acls(&self, request: &DescribeAclsRequest) -> DescribeAclsResponse {
-        let found = self.find_acl(&filtered!(request));
-        message!(DescribeAclsResponse { resources: found.iter().map(|_| Default::default()).collect() })
+        let acl_id = self.find_acl(&filtered!(request));
+        message!(DescribeAclsResponse { resources: acl_id.iter().map(|_| Default::default()).collect() })
     }
 
     pub(super) fn alter_credentials(
@@ -80,7 +80,7 @@ impl Kafka {
         request: AlterUserScramCredentialsRequest,
     ) -> AlterUserScramCredentialsResponse {
         let mut results = Vec::new();
-        let mut done = |user, result| {
+        let mut add_result = |user, result| {
             results.push(message!(alter_user_scram_credentials_response::AlterUserScramCredentialsResult {
                 user,
                 error_code: code(result)
@@ -88,14 +88,15 @@ impl Kafka {
         };
 
         for change in request.deletions {
-            let found = self.image.security.scram.get(&(change.mechanism, change.name.clone())).map(drop);
-            if found.is_some() {
+            let credential =
+                self.image.security.scram.get(&(change.mechanism, change.name.clone())).map(drop);
+            if credential.is_some() {
                 self.append(message!(RemoveUserScramCredentialRecord {
                     name: change.name.clone(),
                     mechanism: change.mechanism
                 }));
             }
-            done(change.name, found.ok_or(ErrorCode::ResourceNotFound));
+            add_result(change.name, credential.ok_or(ErrorCode::ResourceNotFound));
         }
 
         for change in request.upsertions {
@@ -111,7 +112,7 @@ impl Kafka {
                 iterations: change.iterations,
                 ..Default::default()
             });
-            done(change.name, Ok(()));
+            add_result(change.name, Ok(()));
         }
 
         message!(AlterUserScramCredentialsResponse { results })
@@ -124,14 +125,14 @@ impl Kafka {
     ) -> DescribeDelegationTokenResponse {
         let requested: Vec<_> =
             request.owners.iter().flatten().map(|owner| format!("User:{}", owner.principal_name)).collect();
-        let found = self.image.security.tokens.values().filter(|token| {
+        let matching_tokens = self.image.security.tokens.values().filter(|token| {
             token
                 .renewers
                 .iter()
                 .chain([&token.owner])
                 .any(|principal| requested.contains(&principal.to_string()))
         });
-        let tokens = found.map(|token| {
+        let tokens = matching_tokens.map(|token| {
             message!(describe_delegation_token_response::DescribedDelegationToken {
                 principal_name: token.owner.trim_start_matches("User:").into(),
                 hmac: Bytes::from(token.token_id.to_string())
@@ -146,11 +147,11 @@ impl Kafka {
     ) -> ExpireDelegationTokenResponse {
         assert!(request.expiry_time_period_ms < 0);
         let id = std::str::from_utf8(&request.hmac).unwrap();
-        let found = self.image.security.tokens.get(id).map(drop).ok_or(ErrorCode::DelegationTokenNotFound);
-        if found.is_ok() {
+        let result = self.image.security.tokens.get(id).map(drop).ok_or(ErrorCode::DelegationTokenNotFound);
+        if result.is_ok() {
             self.append(message!(RemoveDelegationTokenRecord { token_id: id.into() }));
         }
-        message!(ExpireDelegationTokenResponse { error_code: code(found) })
+        message!(ExpireDelegationTokenResponse { error_code: code(result) })
     }
 
     pub(super) fn describe_credentials(
@@ -158,10 +159,10 @@ impl Kafka {
         request: DescribeUserScramCredentialsRequest,
     ) -> DescribeUserScramCredentialsResponse {
         let results = request.users.unwrap().into_iter().map(|user| {
-            let known = [1, 2]
+            let mechanisms = [1, 2]
                 .into_iter()
                 .filter(|mechanism| self.image.security.scram.contains_key(&(*mechanism, user.name.clone())));
-            let infos = known.map(|mechanism| {
+            let infos = mechanisms.map(|mechanism| {
                 message!(describe_user_scram_credentials_response::CredentialInfo { mechanism })
             });
             message!(describe_user_scram_credentials_response::DescribeUserScramCredentialsResult {

@@ -86,11 +86,11 @@ impl WantedStore {
     }
 
     pub fn apply(&self, world: &mut World) {
-        let accepted = format!("{KEY_START}{}", self.key);
-        let given = certificates::bytes(if self.has(Mistake::WrongKey) { "wrong" } else { &accepted });
-        world.clusters.values_mut().for_each(|kafka| kafka.object_store.key.clone_from(&accepted));
+        let valid_key = format!("{KEY_START}{}", self.key);
+        let secret_key = certificates::bytes(if self.has(Mistake::WrongKey) { "wrong" } else { &valid_key });
+        world.clusters.values_mut().for_each(|kafka| kafka.object_store.key.clone_from(&valid_key));
         let secret = json!({"apiVersion": "v1", "kind": "Secret",
-            "data": {"access-key-id": certificates::bytes("id"), "secret-access-key": given}});
+            "data": {"access-key-id": certificates::bytes("id"), "secret-access-key": secret_key}});
 
         let bucket = format!("bucket-{}", self.bucket + usize::from(self.has(Mistake::OtherBucket)));
         let endpoint = if self.has(Mistake::InvalidStore) { "http://store:99999" } else { "http://store" };
@@ -115,33 +115,33 @@ impl Player {
     pub fn take_store_step(&mut self, step: StoreStep) -> Verdict {
         if let StoreStep::Expect(type_, reason) = step {
             return self.harness.run_until(150, |world| {
-                let found = condition(world, type_);
-                ensure(found["reason"] == reason, format!("{type_} is {found}, not {reason}"))
+                let actual = condition(world, type_);
+                ensure(actual["reason"] == reason, format!("{type_} is {actual}, not {reason}"))
             });
         }
 
-        let wanted = self.wanted.store.get_or_insert_default();
+        let desired = self.wanted.store.get_or_insert_default();
         let mut world = self.harness.world.lock();
         let store = &mut world.clusters.values_mut().next().unwrap().object_store;
         match step {
             StoreStep::Enable => self.wanted.topics.extend([(TOPIC, 1)]),
-            StoreStep::Disable => wanted.is_disabled = true,
-            StoreStep::Make(mistake) => wanted.mistake = Some(mistake),
-            StoreStep::EditRegion => wanted.region += 1,
-            StoreStep::RotateKey => wanted.key += 1,
+            StoreStep::Disable => desired.is_disabled = true,
+            StoreStep::Make(mistake) => desired.mistake = Some(mistake),
+            StoreStep::EditRegion => desired.region += 1,
+            StoreStep::RotateKey => desired.key += 1,
             StoreStep::ToggleOutage => store.is_down ^= true,
             StoreStep::ForeignClaim => store.foreign_claim = Some(42),
             StoreStep::ConfirmMove => {
-                let [from, to] = [0, 1].map(|offset| format!("bucket-{}", wanted.bucket + offset));
+                let [from, to] = [0, 1].map(|offset| format!("bucket-{}", desired.bucket + offset));
                 store.uploaded_to = store.uploaded_to.as_ref().map(|location| location.replace(&from, &to));
-                (wanted.bucket, wanted.mistake) = (wanted.bucket + 1, None);
+                (desired.bucket, desired.mistake) = (desired.bucket + 1, None);
                 annotate_as_advised(&mut world, "Degraded", names::STORE_CHANGE);
             }
             StoreStep::TakeOver => annotate_as_advised(&mut world, "StoreFenced", names::STORE_TAKEOVER),
             StoreStep::Expect(..) => {}
         }
 
-        world.ledger.has_disabled_tiering = wanted.is_disabled;
+        world.ledger.has_disabled_tiering = desired.is_disabled;
         Ok(())
     }
 
@@ -168,11 +168,11 @@ fn annotate_as_advised(world: &mut World, type_: &str, annotation: &str) {
 
 impl World {
     pub fn check_store_location(&mut self, node: &Node) {
-        let needed = self.kafka().and_then(|kafka| kafka.object_store.uploaded_to.clone());
-        let found = node.store_location();
-        if needed.is_some() && needed != found {
+        let expected = self.kafka().and_then(|kafka| kafka.object_store.uploaded_to.clone());
+        let actual = node.store_location();
+        if expected.is_some() && expected != actual {
             self.violate(format!(
-                "6: node {} starts with {found:?}, but the segments are in {needed:?}",
+                "6: node {} starts with {actual:?}, but the segments are in {expected:?}",
                 node.id
             ));
         }
@@ -189,19 +189,19 @@ impl World {
 
 impl Wanted {
     pub fn check_store(&self, world: &World, kafka: &Kafka) -> Verdict {
-        let found = ["StoreReachable", "StoreFenced"]
+        let statuses = ["StoreReachable", "StoreFenced"]
             .map(|type_| text(&condition(world, type_)["status"]).to_owned());
-        let Some(wanted) = self.store.as_ref().filter(|store| !store.is_disabled) else {
+        let Some(desired) = self.store.as_ref().filter(|store| !store.is_disabled) else {
             let is_off = kafka.nodes.values().all(|node| node.store_location().is_none());
-            return ensure(is_off && found == ["", ""], "tiered storage is still on");
+            return ensure(is_off && statuses == ["", ""], "tiered storage is still on");
         };
 
-        ensure(found == ["True", "False"], format!("StoreReachable and StoreFenced are {found:?}"))?;
+        ensure(statuses == ["True", "False"], format!("StoreReachable and StoreFenced are {statuses:?}"))?;
         ensure(metadata::tiered_topics(&kafka.image).eq([TOPIC]), "the topic is not tiered")?;
         for node in kafka.nodes.values() {
             let is_current = kafka.store_report(node).state == StoreState::Ready
                 && node.store_location() == kafka.object_store.uploaded_to
-                && node.config.remote_storage.store["storage.s3.region"] == wanted.region.to_string();
+                && node.config.remote_storage.store["storage.s3.region"] == desired.region.to_string();
             ensure(is_current, format!("node {} does not use the current store", node.id))?;
         }
 

@@ -84,7 +84,7 @@ fn a_hibernated_cluster_resumes_at_the_confirmed_location() {
 }
 
 #[test]
-fn a_re_created_cluster_waits_for_the_location_on_its_pvcs() {
+fn recreated_cluster_waits_until_the_store_matches_the_location_recorded_on_its_pvcs() {
     assert_passes(&[
         Store(Make(NoTieredStorage)),
         Step::Reapply,

@@ -73,11 +73,12 @@ impl Collector for KafkaClusters {
         let conditions = statuses.iter().flat_map(|(labels, status)| conditions(labels, status.as_ref()));
         gauges(&mut encoder, "condition", "1 if this condition of the KafkaCluster is True", conditions)?;
 
-        let restarts = statuses.iter().map(|(of, status)| (of.clone(), pending_restarts(status.as_ref())));
+        let restarts =
+            statuses.iter().map(|(labels, status)| (labels.clone(), pending_restarts(status.as_ref())));
         gauges(&mut encoder, "rollout_nodes", "Nodes with a pending restart", restarts)?;
 
         let listeners =
-            statuses.iter().flat_map(|(of, status)| unauthenticated_listeners(of, status.as_ref()));
+            statuses.iter().flat_map(|(labels, status)| unauthenticated_listeners(labels, status.as_ref()));
         gauges(
             &mut encoder,
             "listener_open",
@@ -85,9 +86,9 @@ impl Collector for KafkaClusters {
             listeners,
         )?;
 
-        let drills = statuses.iter().filter_map(|(of, status)| {
+        let drills = statuses.iter().filter_map(|(labels, status)| {
             let at: jiff::Timestamp = status.as_ref()?.backup.as_ref()?.last_drill.as_ref()?.parse().ok()?;
-            Some((of.clone(), at.as_second()))
+            Some((labels.clone(), at.as_second()))
         });
         gauges(
             &mut encoder,
@@ -96,7 +97,7 @@ impl Collector for KafkaClusters {
             drills,
         )?;
 
-        let rollouts = statuses.iter().flat_map(|(of, status)| rollout(of, status.as_ref()));
+        let rollouts = statuses.iter().flat_map(|(labels, status)| rollout(labels, status.as_ref()));
         gauges(
             &mut encoder,
             "rollout",

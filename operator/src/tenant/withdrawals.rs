@@ -48,8 +48,8 @@ impl RestoredWithdrawals {
         let mut by_prefix = BTreeMap::<_, BTreeSet<_>>::new();
         // Skip tombstones written by this cluster. Without a restore, an existing grant is newer than its
         // tombstone.
-        for note in notes(image).filter(|tombstone| tombstone.cluster_id != &*image.cluster_id) {
-            by_prefix.entry(note.grant.prefix).or_default().insert(note.grant.namespace);
+        for tombstone in notes(image).filter(|tombstone| tombstone.cluster_id != &*image.cluster_id) {
+            by_prefix.entry(tombstone.grant.prefix).or_default().insert(tombstone.grant.namespace);
         }
         Self(by_prefix)
     }
@@ -114,7 +114,7 @@ pub fn obsolete_notes(
 ) -> Vec<ConfigResource> {
     notes(image)
         .filter(|tombstone| active_grants.contains(&tombstone.grant))
-        .map(|note| note.group.clone())
+        .map(|tombstone| tombstone.group.clone())
         .collect()
 }
 

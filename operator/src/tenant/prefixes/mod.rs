@@ -80,7 +80,8 @@ fn choose<'a>(
     // it.
     let recorded = recorded_owner(prefix, records);
     let exists = recorded.is_some()
-        || (candidates.len() > 1 && candidates.iter().any(|rival| is_used(&rival.spec.prefix, image)));
+        || (candidates.len() > 1
+            && candidates.iter().any(|candidate| is_used(&candidate.spec.prefix, image)));
     let index = ownership::choose(&claimants, recorded, exists)?;
     Ok(candidates.swap_remove(index))
 }

@@ -44,7 +44,7 @@ pub async fn deletion_context(
                     .any(|topic| topic.tenant_namespace() == Some(name) && topic.created < created)
             };
             permitted(namespaces.get_opt(name).await)?
-                .map(|found| active_uid(found.filter(|object| !is_outdated(object))))
+                .map(|live_namespace| active_uid(live_namespace.filter(|object| !is_outdated(object))))
         }
         None => None,
     };

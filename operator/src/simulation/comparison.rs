@@ -95,18 +95,18 @@ impl Recorder {
 }
 
 fn record(history: &History) -> Vec<Value> {
-    let mut player = Player::new(0, history);
+    let mut driver = Player::new(0, history);
     let mut recorder = Recorder::default();
     let steps = [None].into_iter().chain(history.steps.iter().map(Some));
     let record_step = |step: Option<&Step>| {
-        step.into_iter().for_each(|step| player.take(*step).unwrap());
+        step.into_iter().for_each(|step| driver.take(*step).unwrap());
         // A resource that was still terminating has to be applied again.
         for _ in 0..2 {
-            player.apply();
-            player.harness.run_for(200).unwrap();
+            driver.apply();
+            driver.harness.run_for(200).unwrap();
         }
         let name = step.map_or("Create".to_owned(), |step| format!("{step:?}"));
-        recorder.record(&name, &player.harness.world.lock())
+        recorder.record(&name, &driver.harness.world.lock())
     };
 
     steps.map(record_step).collect()

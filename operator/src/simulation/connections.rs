@@ -28,11 +28,11 @@ enum Source {
 #[test]
 fn a_certificate_error_causes_no_fallback_to_plaintext() {
     on_large_stack(|| {
-        let mut player = ready_cluster(false);
-        replace_certificate(&player, Some(self_signed()));
-        assert_eq!(plaintext_requests_in_a_minute(&mut player), 0);
-        replace_certificate(&player, None);
-        assert_ne!(plaintext_requests_in_a_minute(&mut player), 0, "a node without TLS is still reached");
+        let mut driver = ready_cluster(false);
+        replace_certificate(&driver, Some(self_signed()));
+        assert_eq!(plaintext_requests_in_a_minute(&mut driver), 0);
+        replace_certificate(&driver, None);
+        assert_ne!(plaintext_requests_in_a_minute(&mut driver), 0, "a node without TLS is still reached");
     });
 }
 
@@ -40,10 +40,10 @@ fn a_certificate_error_causes_no_fallback_to_plaintext() {
 fn a_secured_cluster_gets_no_plaintext_even_if_its_node_has_no_tls() {
     for source in [Source::Spec, Source::Status] {
         on_large_stack(|| {
-            let mut player = ready_cluster(true);
-            restart_operator(&mut player, source);
-            replace_certificate(&player, None);
-            assert_eq!(plaintext_requests_in_a_minute(&mut player), 0, "{source:?}");
+            let mut driver = ready_cluster(true);
+            restart_operator(&mut driver, source);
+            replace_certificate(&driver, None);
+            assert_eq!(plaintext_requests_in_a_minute(&mut driver), 0, "{source:?}");
         });
     }
 }
@@ -54,52 +54,52 @@ fn a_plaintext_broker_is_changed_only_if_it_reports_the_cluster_id() {
         |world: &World| world.kafka().unwrap().image.topics.by_name(TOPIC_NAMES[0]).unwrap().partitions.len();
     for source in [Source::Spec, Source::Status] {
         on_large_stack(|| {
-            let mut player = ready_cluster(false);
-            restart_operator(&mut player, source);
-            replace_certificate(&player, None);
-            with_kafka(&player, |kafka| kafka.described_id = Some("another-cluster"));
-            player.take(Step::ApplyTopic(0)).unwrap();
-            player.apply();
-            assert_ne!(plaintext_requests_in_a_minute(&mut player), 0, "{source:?}");
-            assert_eq!(partitions(&player.harness.world.lock()), 1, "{source:?}");
+            let mut driver = ready_cluster(false);
+            restart_operator(&mut driver, source);
+            replace_certificate(&driver, None);
+            with_kafka(&driver, |kafka| kafka.described_id = Some("another-cluster"));
+            driver.take(Step::ApplyTopic(0)).unwrap();
+            driver.apply();
+            assert_ne!(plaintext_requests_in_a_minute(&mut driver), 0, "{source:?}");
+            assert_eq!(partitions(&driver.harness.world.lock()), 1, "{source:?}");
 
-            with_kafka(&player, |kafka| kafka.described_id = None);
+            with_kafka(&driver, |kafka| kafka.described_id = None);
             let has_grown = |world: &World| ensure(partitions(world) == 2, "the topic has not grown");
-            assert_eq!(player.harness.run_until(RESYNC_SECONDS, has_grown), Ok(()), "{source:?}");
+            assert_eq!(driver.harness.run_until(RESYNC_SECONDS, has_grown), Ok(()), "{source:?}");
         });
     }
 }
 
 fn ready_cluster(is_secured: bool) -> Player {
-    let mut player = Player::new(0, &History { replicas: 1, is_secured, steps: Vec::new() });
-    player.converge().unwrap();
+    let mut driver = Player::new(0, &History { replicas: 1, is_secured, steps: Vec::new() });
+    driver.converge().unwrap();
     // A pending refresh of the node's Secret would undo `replace_certificate`.
-    player.harness.run_for(120).unwrap();
-    player
+    driver.harness.run_for(120).unwrap();
+    driver
 }
 
 /// Returns while the operator is still down.
-fn restart_operator(player: &mut Player, source: Source) {
-    player.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
-    player.harness.run_for(1).unwrap();
+fn restart_operator(driver: &mut Player, source: Source) {
+    driver.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
+    driver.harness.run_for(1).unwrap();
 
     match source {
         Source::Spec => {
             let patch = json!({"status": {"clusterId": null}});
-            player.harness.world.lock().store.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
+            driver.harness.world.lock().store.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
         }
         Source::Status => {
             let last_valid_spec = key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER));
-            player.harness.world.lock().store.delete(&last_valid_spec, Actor::User).unwrap();
-            player.take(Step::ToggleTypo).unwrap();
-            player.apply();
+            driver.harness.world.lock().store.delete(&last_valid_spec, Actor::User).unwrap();
+            driver.take(Step::ToggleTypo).unwrap();
+            driver.apply();
         }
     }
 }
 
 /// Also closes the node's connections. A node without a certificate speaks no TLS.
-fn replace_certificate(player: &Player, identity: Option<Identity>) {
-    with_kafka(player, |kafka| {
+fn replace_certificate(driver: &Player, identity: Option<Identity>) {
+    with_kafka(driver, |kafka| {
         let node = kafka.nodes.values_mut().next().unwrap();
         node.identity = identity.map(|identity| (identity, Timestamp::MAX));
         std::mem::take(&mut node.exited).cancel();
@@ -112,12 +112,12 @@ fn self_signed() -> Identity {
     Identity::read(certificate.as_bytes(), pair.serialize_pem().as_bytes(), certificate.as_bytes()).unwrap()
 }
 
-fn plaintext_requests_in_a_minute(player: &mut Player) -> usize {
-    with_kafka(player, |kafka| kafka.plaintext_requests = 0);
-    player.harness.run_for(60).unwrap();
-    with_kafka(player, |kafka| kafka.plaintext_requests)
+fn plaintext_requests_in_a_minute(driver: &mut Player) -> usize {
+    with_kafka(driver, |kafka| kafka.plaintext_requests = 0);
+    driver.harness.run_for(60).unwrap();
+    with_kafka(driver, |kafka| kafka.plaintext_requests)
 }
 
-fn with_kafka<T>(player: &Player, action: impl FnOnce(&mut Kafka) -> T) -> T {
-    action(player.harness.world.lock().clusters.values_mut().next().unwrap())
+fn with_kafka<T>(driver: &Player, action: impl FnOnce(&mut Kafka) -> T) -> T {
+    action(driver.harness.world.lock().clusters.values_mut().next().unwrap())
 }

@@ -18,10 +18,10 @@ const DELETE_ALL: [Step; 4] =
 /// have persistent storage.
 fn simulate(replicas: usize, controllers: usize, run: impl FnOnce(&mut Player) -> Verdict + Send) {
     let seed = ottla_testkit::seeds::env_number("OTTLA_OPERATOR_SEED").unwrap_or(0);
-    script(seed, &History { replicas, is_secured: true, steps: Vec::new() }, |player| {
-        (player.wanted.spec.is_ephemeral, player.wanted.spec.controllers) = (true, controllers);
-        player.converge()?;
-        run(player)
+    script(seed, &History { replicas, is_secured: true, steps: Vec::new() }, |driver| {
+        (driver.wanted.spec.is_ephemeral, driver.wanted.spec.controllers) = (true, controllers);
+        driver.converge()?;
+        run(driver)
     });
 }
 
@@ -57,83 +57,83 @@ impl Player {
 
 #[test]
 fn replaced_pods_are_rebuilt_from_their_replicas() {
-    simulate(3, 0, |player| {
-        player.harness.world.lock().wipe_empty_dir(&key(PODS, "demo-main-2-0"));
-        player.play(&[DeleteOfNode(PODS, 0), Settle, DeleteOfNode(SETS, 1), Settle, EditStatic])?;
-        player.expect_clusters(1, false)
+    simulate(3, 0, |driver| {
+        driver.harness.world.lock().wipe_empty_dir(&key(PODS, "demo-main-2-0"));
+        driver.play(&[DeleteOfNode(PODS, 0), Settle, DeleteOfNode(SETS, 1), Settle, EditStatic])?;
+        driver.expect_clusters(1, false)
     });
 }
 
 #[test]
 fn scaling_and_a_reverted_image_keep_the_data() {
-    simulate(3, 0, |player| {
-        player.take_all(&[ToggleMissingImage, Wait { seconds: 90 }, ToggleMissingImage, Settle])?;
-        player.take_all(&[Scale(5), Settle, Scale(3), DeleteOfNode(PODS, 4), Settle])?;
-        player.expect_clusters(1, false)
+    simulate(3, 0, |driver| {
+        driver.take_all(&[ToggleMissingImage, Wait { seconds: 90 }, ToggleMissingImage, Settle])?;
+        driver.take_all(&[Scale(5), Settle, Scale(3), DeleteOfNode(PODS, 4), Settle])?;
+        driver.expect_clusters(1, false)
     });
 }
 
 #[test]
 fn a_cluster_without_volumes_starts_empty_although_the_operator_crashes_after_each_write() {
-    simulate(3, 0, |player| {
-        player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
-        player.take_all(&DELETE_ALL)?;
-        player.converge()?;
-        player.harness.world.lock().faults.crashed_after = None;
-        player.harness.run_for(60)?;
-        player.expect_clusters(2, true)
+    simulate(3, 0, |driver| {
+        driver.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
+        driver.take_all(&DELETE_ALL)?;
+        driver.converge()?;
+        driver.harness.world.lock().faults.crashed_after = None;
+        driver.harness.run_for(60)?;
+        driver.expect_clusters(2, true)
     });
 }
 
 #[test]
 fn a_single_node_starts_empty_after_each_new_pod_and_not_after_a_crash() {
-    simulate(1, 0, |player| {
-        player.take_all(&[Step::KillProcess(0), Settle])?;
-        player.expect_clusters(1, false)?;
-        player.play(&[DeleteOfNode(PODS, 0), Settle, EditStatic, Settle, Step::DeleteTopic(0)])?;
-        player.expect_clusters(3, true)?;
-        let world = player.harness.world.lock();
+    simulate(1, 0, |driver| {
+        driver.take_all(&[Step::KillProcess(0), Settle])?;
+        driver.expect_clusters(1, false)?;
+        driver.play(&[DeleteOfNode(PODS, 0), Settle, EditStatic, Settle, Step::DeleteTopic(0)])?;
+        driver.expect_clusters(3, true)?;
+        let world = driver.harness.world.lock();
         ensure(world.kafka().unwrap().image.topics.by_name(TOPIC_NAMES[0]).is_none(), "the topic is kept")
     });
 }
 
 #[test]
 fn an_empty_majority_never_replaces_the_surviving_voter() {
-    simulate(3, 0, |player| {
-        let started = |player: &Player| player.harness.world.lock().kafka().unwrap().nodes[&2].started;
-        let before = started(player);
+    simulate(3, 0, |driver| {
+        let started = |driver: &Player| driver.harness.world.lock().kafka().unwrap().nodes[&2].started;
+        let before = started(driver);
 
-        player.take_all(&[
+        driver.take_all(&[
             DeleteOfNode(PODS, 0),
             DeleteOfNode(PODS, 1),
             EditStatic,
             Wait { seconds: 180 },
         ])?;
-        player.await_reason("QuorumLost", "kubectl delete pods -n shop -l ottla.dev/cluster=demo")?;
-        player.expect_clusters(1, false)?;
-        ensure(started(player) == before, "the survivor was restarted")?;
+        driver.await_reason("QuorumLost", "kubectl delete pods -n shop -l ottla.dev/cluster=demo")?;
+        driver.expect_clusters(1, false)?;
+        ensure(started(driver) == before, "the survivor was restarted")?;
 
-        player.take_all(&[DeleteOfNode(PODS, 2), Settle])?;
-        player.expect_clusters(2, true)
+        driver.take_all(&[DeleteOfNode(PODS, 2), Settle])?;
+        driver.expect_clusters(2, true)
     });
 }
 
 #[test]
 fn two_voters_are_restarted_only_after_a_third_has_joined() {
-    simulate(2, 0, |player| {
-        player.take_all(&[EditStatic])?;
-        player.await_reason("RolloutHeld", "fewer than 3 ephemeral controllers")?;
-        player.take_all(&[Scale(3), Settle])?;
-        player.expect_clusters(1, false)
+    simulate(2, 0, |driver| {
+        driver.take_all(&[EditStatic])?;
+        driver.await_reason("RolloutHeld", "fewer than 3 ephemeral controllers")?;
+        driver.take_all(&[Scale(3), Settle])?;
+        driver.expect_clusters(1, false)
     });
 }
 
 #[test]
 fn persistent_controllers_keep_the_metadata_and_lost_partitions_start_empty() {
-    simulate(3, 1, |player| {
-        player.take_all(&[EditStatic, Settle])?;
-        player.expect_clusters(1, false)?;
-        player.play(&DELETE_ALL)?;
-        player.expect_clusters(1, true)
+    simulate(3, 1, |driver| {
+        driver.take_all(&[EditStatic, Settle])?;
+        driver.expect_clusters(1, false)?;
+        driver.play(&DELETE_ALL)?;
+        driver.expect_clusters(1, true)
     });
 }

@@ -70,9 +70,9 @@ fn play(seed: u64, history: &History, bug: Option<Bug>) -> (Verdict, Vec<String>
         fault_injection::inject(bug);
         let _seed_guard = seeds::SeedGuard("OTTLA_OPERATOR_SEED", seed);
         let _logs = seeds::env_number("OTTLA_OPERATOR_SEED").map(|_| print_log());
-        let mut player = Player::new(seed, history);
-        let result = player.play(&history.steps);
-        (result, std::mem::take(&mut player.harness.world.lock().trace))
+        let mut driver = Player::new(seed, history);
+        let result = driver.play(&history.steps);
+        (result, std::mem::take(&mut driver.harness.world.lock().trace))
     })
 }
 
@@ -86,9 +86,9 @@ fn print_log() -> tracing::subscriber::DefaultGuard {
 /// Runs a script on a new cluster. A failure prints the end of the trace.
 fn script(seed: u64, history: &History, run: impl FnOnce(&mut Player) -> Verdict + Send) {
     on_large_stack(|| {
-        let mut player = Player::new(seed, history);
-        if let Err(failure) = run(&mut player) {
-            let trace = &player.harness.world.lock().trace;
+        let mut driver = Player::new(seed, history);
+        if let Err(failure) = run(&mut driver) {
+            let trace = &driver.harness.world.lock().trace;
             panic!("seed {seed}: {failure}\n{}", trace[trace.len().saturating_sub(TAIL)..].join("\n"));
         }
     });
@@ -119,9 +119,9 @@ fn a_partial_restore_deletes_no_topic() {
 #[test]
 fn a_topic_with_the_delete_policy_is_deleted_with_its_resource() {
     on_large_stack(|| {
-        let mut player = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
-        player.play(&[Step::DeleteTopic(0)]).unwrap();
-        let world = player.harness.world.lock();
+        let mut driver = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
+        driver.play(&[Step::DeleteTopic(0)]).unwrap();
+        let world = driver.harness.world.lock();
         let exists = TOPIC_NAMES.map(|name| world.kafka().unwrap().image.topics.by_name(name).is_some());
         assert_eq!(exists, [false, true, true]);
     });
@@ -218,10 +218,10 @@ fn a_cluster_that_does_not_parse_is_reconciled_with_its_last_valid_spec() {
 fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
     for code in [403, 500] {
         on_large_stack(|| {
-            let mut player = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
-            player.converge().unwrap();
+            let mut driver = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
+            driver.converge().unwrap();
 
-            let world = player.harness.world.clone();
+            let world = driver.harness.world.clone();
             let [dave, erin] = ["dave", "erin"].map(|name| key(USERS, name));
             let mut other = manifests::user("erin");
             other["spec"]["authentication"]["password"] =
@@ -230,16 +230,16 @@ fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
             world.lock().store.create(&dave, manifests::user("dave"), Actor::User).unwrap();
             world.lock().store.create(&erin, other, Actor::User).unwrap();
 
-            player.harness.run_for(30).unwrap();
+            driver.harness.run_for(30).unwrap();
             let last_write = world.lock().last_write.clone();
-            player.harness.run_for(60).unwrap();
+            driver.harness.run_for(60).unwrap();
             assert_eq!(world.lock().last_write, last_write, "{code}");
             let reason = |user| world.lock().store.get(user).unwrap().condition("Ready")["reason"].clone();
             assert_eq!([reason(&dave), reason(&erin)], ["ApplyRefused", "SecretNotFound"]);
 
             world.lock().faults.secret_writes_fail_with = None;
-            player.wanted.users.insert("dave");
-            player.converge().unwrap();
+            driver.wanted.users.insert("dave");
+            driver.converge().unwrap();
         });
     }
 }
@@ -265,50 +265,50 @@ fn a_static_edit_while_all_nodes_start_keeps_the_quorum() {
 #[test]
 fn an_edit_is_noticed_soon_after_all_watches_have_expired() {
     on_large_stack(|| {
-        let mut player = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
-        player.converge().unwrap();
+        let mut driver = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
+        driver.converge().unwrap();
 
         for step in [Step::DropWatches, Step::Wait { seconds: 1 }, Step::EditDynamic] {
-            player.take(step).unwrap();
+            driver.take(step).unwrap();
         }
-        player.apply();
+        driver.apply();
 
-        let expected = Some(player.wanted.spec.dynamic_setting());
+        let expected = Some(driver.wanted.spec.dynamic_setting());
         let is_applied = |world: &World| {
             ensure(world.kafka().unwrap().setting(DYNAMIC) == expected, "the edit is not applied")
         };
-        player.harness.run_until(10, is_applied).unwrap();
+        driver.harness.run_until(10, is_applied).unwrap();
     });
 }
 
 #[test]
 fn a_cluster_over_the_memory_budget_is_reported() {
     on_large_stack(|| {
-        let mut player = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
-        player.converge().unwrap();
+        let mut driver = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
+        driver.converge().unwrap();
 
         MEMORY_LIMIT.set(Some(3_000));
-        player.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
+        driver.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
         let is_reported = |world: &World| {
             ensure(world.trace.iter().any(|line| line.contains("TopicsNotLookedAfter")), "there is no event")
         };
-        player.harness.run_until(120, is_reported).unwrap();
+        driver.harness.run_until(120, is_reported).unwrap();
     });
 }
 
 #[test]
 fn user_deleted_during_hibernation_reports_why_it_is_blocked() {
     on_large_stack(|| {
-        let mut player = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
-        player.converge().unwrap();
+        let mut driver = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
+        driver.converge().unwrap();
 
         let wait = || Step::Wait { seconds: 60 };
         for step in [Step::ToggleHibernation, wait(), Step::DeleteUser(0), wait()] {
-            player.take(step).unwrap();
-            player.apply();
+            driver.take(step).unwrap();
+            driver.apply();
         }
-        let ready = |player: &Player| {
-            player
+        let ready = |driver: &Player| {
+            driver
                 .harness
                 .world
                 .lock()
@@ -316,12 +316,12 @@ fn user_deleted_during_hibernation_reports_why_it_is_blocked() {
                 .get(&key(USERS, "ada"))
                 .map(|user| user.condition("Ready").to_string())
         };
-        assert!(ready(&player).unwrap().contains("is hibernated, so the user's credentials"));
+        assert!(ready(&driver).unwrap().contains("is hibernated, so the user's credentials"));
 
-        player.take(Step::ToggleHibernation).unwrap();
-        player.converge().unwrap();
-        player.take(wait()).unwrap();
-        assert_eq!(ready(&player), None);
+        driver.take(Step::ToggleHibernation).unwrap();
+        driver.converge().unwrap();
+        driver.take(wait()).unwrap();
+        assert_eq!(ready(&driver), None);
     });
 }
 

@@ -26,45 +26,45 @@ impl Player {
 
 /// Calls `run` with the ID of the node that hosts the partition.
 fn simulate(replicas: usize, run: impl FnOnce(&mut Player, usize) -> Verdict + Send) {
-    script(0, &History { replicas, is_secured: false, steps: Vec::new() }, |player| {
-        player.converge()?;
+    script(0, &History { replicas, is_secured: false, steps: Vec::new() }, |driver| {
+        driver.converge()?;
         let node = {
-            let mut world = player.harness.world.lock();
+            let mut world = driver.harness.world.lock();
             let kafka = world.clusters.values_mut().next().unwrap();
             kafka.create_topic("single", 1, Some(1), &mut Rng::new(0)).unwrap();
             kafka.image.partition("single", 0).unwrap().leader
         };
 
-        player.harness.run_for(30)?;
-        run(player, usize::try_from(node).unwrap())
+        driver.harness.run_for(30)?;
+        run(driver, usize::try_from(node).unwrap())
     });
 }
 
 /// Kills the node, and leaves its pod in `ContainerCreating`.
-fn block_start(player: &mut Player, node: usize) -> Verdict {
+fn block_start(driver: &mut Player, node: usize) -> Verdict {
     let pod = key(PODS, &format!("{CLUSTER}-main-{node}-0"));
-    let mut volumes = player.harness.world.lock().store.get(&pod).unwrap()["spec"]["volumes"].clone();
+    let mut volumes = driver.harness.world.lock().store.get(&pod).unwrap()["spec"]["volumes"].clone();
     volumes.as_array_mut().unwrap().retain(|volume| volume["configMap"].is_null());
 
     let patch = json!({"spec": {"volumes": volumes}});
-    player.harness.world.lock().store.patch(&pod, Actor::Kubernetes, &patch).unwrap();
-    player.take(Step::KillProcess(node))
+    driver.harness.world.lock().store.patch(&pod, Actor::Kubernetes, &patch).unwrap();
+    driver.take(Step::KillProcess(node))
 }
 
 #[test]
 fn a_broker_that_does_not_come_back_degrades_the_cluster_until_it_does() {
     for (replicas, message_part) in [(3, "single-0"), (1, "no broker is ready")] {
-        simulate(replicas, |player, node| {
-            block_start(player, node)?;
-            player.harness.run_for(30)?;
-            player.expect_degraded_for(200, "AsExpected")?;
-            player.await_condition("Degraded", "PartitionsOffline", message_part)?;
+        simulate(replicas, |driver, node| {
+            block_start(driver, node)?;
+            driver.harness.run_for(30)?;
+            driver.expect_degraded_for(200, "AsExpected")?;
+            driver.await_condition("Degraded", "PartitionsOffline", message_part)?;
 
-            player.take(Step::Crash { after_writes: 0, down_seconds: 2 })?;
-            player.expect_degraded_for(60, "PartitionsOffline")?;
+            driver.take(Step::Crash { after_writes: 0, down_seconds: 2 })?;
+            driver.expect_degraded_for(60, "PartitionsOffline")?;
 
-            player.take(Step::DeleteOfNode(PODS, node))?;
-            player.await_condition("Degraded", "AsExpected", "")
+            driver.take(Step::DeleteOfNode(PODS, node))?;
+            driver.await_condition("Degraded", "AsExpected", "")
         });
     }
 }
@@ -72,17 +72,17 @@ fn a_broker_that_does_not_come_back_degrades_the_cluster_until_it_does() {
 #[test]
 fn a_rolling_restart_reports_no_offline_partitions() {
     for replicas in [1, 3] {
-        simulate(replicas, |player, _| {
-            player.take(Step::EditStatic)?;
-            player.apply();
+        simulate(replicas, |driver, _| {
+            driver.take(Step::EditStatic)?;
+            driver.apply();
 
             for _ in 0..400 {
-                player.harness.run_for(1)?;
-                let cluster = player.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+                driver.harness.run_for(1)?;
+                let cluster = driver.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
                 let degraded = cluster.condition("Degraded").to_string();
                 ensure(!degraded.contains("PartitionsOffline"), &degraded)?;
             }
-            player.converge()
+            driver.converge()
         });
     }
 }

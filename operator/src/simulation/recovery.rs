@@ -216,42 +216,42 @@ mod tests {
     use ottla_kubectl::restore::SecretPolicy;
 
     /// The CA keys and a password, on which clients depend.
-    fn credentials(player: &Player) -> (BTreeMap<String, String>, Option<String>) {
-        let world = player.harness.world.lock();
+    fn credentials(driver: &Player) -> (BTreeMap<String, String>, Option<String>) {
+        let world = driver.harness.world.lock();
         (world.ca_keys(), secret_text(&world, &key(SECRETS, "ada"), "password"))
     }
 
     /// Lets GitOps recreate the lost cluster empty and deletes it again. Then runs `first_try`, and restores
     /// with `--replace-secrets`.
     fn restore_after_an_empty_cluster(first_try: impl FnOnce(&mut Player, &Exported) -> Verdict + Send) {
-        script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |player| {
-            player.enable_backup()?;
-            let exported = player.export()?;
+        script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
+            driver.enable_backup()?;
+            let exported = driver.export()?;
             ensure(exported.warnings.is_empty(), exported.warnings.join("; "))?;
-            let original = credentials(player);
-            player.lose_namespace()?;
+            let original = credentials(driver);
+            driver.lose_namespace()?;
 
-            player.converge()?;
-            player.harness.run_until(400, |world| {
+            driver.converge()?;
+            driver.harness.run_until(400, |world| {
                 let warnings =
                     world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"]["warnings"].to_string();
                 ensure(warnings.contains("started empty"), format!("the warnings are {warnings}"))
             })?;
-            ensure(player.restore(&exported).is_err(), "the restore ignores a running cluster")?;
-            player.discard_cluster()?;
+            ensure(driver.restore(&exported).is_err(), "the restore ignores a running cluster")?;
+            driver.discard_cluster()?;
 
-            let replaced = credentials(player);
+            let replaced = credentials(driver);
             ensure(replaced != original, "the empty cluster has the old credentials")?;
-            first_try(player, &exported)?;
-            ensure(credentials(player) == replaced, "a Secret is replaced without the flag")?;
+            first_try(driver, &exported)?;
+            ensure(credentials(driver) == replaced, "a Secret is replaced without the flag")?;
 
             let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
-            player.restore_with(&exported, &options)?;
-            player.await_restored()?;
-            player.converge()?;
-            ensure(credentials(player) == original, "clients need new credentials")?;
+            driver.restore_with(&exported, &options)?;
+            driver.await_restored()?;
+            driver.converge()?;
+            ensure(credentials(driver) == original, "clients need new credentials")?;
 
-            let secrets = player.harness.world.lock().store.list(SECRETS, NAMESPACE);
+            let secrets = driver.harness.world.lock().store.list(SECRETS, NAMESPACE);
             let cas = secrets.iter().filter_map(|object| CertificateAuthority::read(&object.secret()));
             let stored_keys: Vec<_> = cas.map(|ca| ca.current.key).collect();
             ensure(
@@ -263,19 +263,19 @@ mod tests {
 
     #[test]
     fn restore_command_rejects_conflicting_ca_secrets() {
-        restore_after_an_empty_cluster(|player, exported| {
-            let error = player.restore(exported).err().unwrap_or_default();
+        restore_after_an_empty_cluster(|driver, exported| {
+            let error = driver.restore(exported).err().unwrap_or_default();
             ensure(error.contains("--replace-secrets"), format!("the refusal is {error:?}"))
         });
     }
 
     #[test]
     fn no_node_starts_if_existing_cas_differ_from_the_export() {
-        restore_after_an_empty_cluster(|player, exported| {
-            player.create_all(&exported.items);
-            player.harness.run_for(40)?;
+        restore_after_an_empty_cluster(|driver, exported| {
+            driver.create_all(&exported.items);
+            driver.harness.run_for(40)?;
 
-            let world = player.harness.world.lock();
+            let world = driver.harness.world.lock();
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let degraded = cluster.condition("Degraded");
             ensure(degraded["reason"] == "RestoreRefused", format!("Degraded is {degraded}"))?;
@@ -285,21 +285,21 @@ mod tests {
 
     #[test]
     fn hibernation_creates_a_final_restore_point() {
-        script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |player| {
-            player.wanted.spec.backup_interval = Some("30m");
-            player.enable_backup()?;
-            let exported = player.export()?;
-            player.take(Step::ApplyTopic(0))?;
-            player.converge()?;
+        script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
+            driver.wanted.spec.backup_interval = Some("30m");
+            driver.enable_backup()?;
+            let exported = driver.export()?;
+            driver.take(Step::ApplyTopic(0))?;
+            driver.converge()?;
 
-            player.take(Step::ToggleHibernation)?;
-            player.apply();
-            player.harness.run_until(200, |world| ensure(world.sandboxes.is_empty(), "a pod still runs"))?;
+            driver.take(Step::ToggleHibernation)?;
+            driver.apply();
+            driver.harness.run_until(200, |world| ensure(world.sandboxes.is_empty(), "a pod still runs"))?;
 
-            player.lose_namespace_now()?;
-            player.restore(&exported)?;
-            player.await_restored()?;
-            let world = player.harness.world.lock();
+            driver.lose_namespace_now()?;
+            driver.restore(&exported)?;
+            driver.await_restored()?;
+            let world = driver.harness.world.lock();
             ensure(world.kafka().unwrap().image.partition("orders", 1).is_some(), "the new partition is lost")
         });
     }

@@ -112,11 +112,11 @@ impl World {
 }
 
 fn simulate(set_up: impl FnOnce(&mut Gateway) + Send, run: impl FnOnce(&mut Player) -> Verdict + Send) {
-    script(0, &History { replicas: 3, is_secured: true, steps: Vec::new() }, |player| {
-        player.wanted.spec.gateway_domain = Some("example.org");
-        set_up(&mut player.harness.world.lock().gateway);
-        player.converge()?;
-        run(player)
+    script(0, &History { replicas: 3, is_secured: true, steps: Vec::new() }, |driver| {
+        driver.wanted.spec.gateway_domain = Some("example.org");
+        set_up(&mut driver.harness.world.lock().gateway);
+        driver.converge()?;
+        run(driver)
     });
 }
 
@@ -165,24 +165,24 @@ impl Player {
 fn broker_starts_after_its_route_is_accepted_and_keeps_the_route_until_removed() {
     simulate(
         |_| {},
-        |player| {
-            player.connect_clients()?;
-            player.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
-            player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
-            player.take(Step::Scale(4))?;
-            player.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
+        |driver| {
+            driver.connect_clients()?;
+            driver.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
+            driver.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
+            driver.take(Step::Scale(4))?;
+            driver.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
 
-            player.take(Step::Crash { after_writes: 0, down_seconds: 2 })?;
-            player.harness.run_for(120)?;
+            driver.take(Step::Crash { after_writes: 0, down_seconds: 2 })?;
+            driver.harness.run_for(120)?;
             ensure(
-                player.harness.world.lock().store.get(&key(SETS, "demo-main-3")).is_none(),
+                driver.harness.world.lock().store.get(&key(SETS, "demo-main-3")).is_none(),
                 "it has started",
             )?;
 
-            player.harness.world.lock().faults.crashed_after = None;
-            player.harness.world.lock().gateway.delayed.clear();
-            player.play(&[Step::EditStatic, Step::Settle, Step::Scale(3)])?;
-            player.expect_hosts(&HOSTS)
+            driver.harness.world.lock().faults.crashed_after = None;
+            driver.harness.world.lock().gateway.delayed.clear();
+            driver.play(&[Step::EditStatic, Step::Settle, Step::Scale(3)])?;
+            driver.expect_hosts(&HOSTS)
         },
     );
 }
@@ -191,15 +191,15 @@ fn broker_starts_after_its_route_is_accepted_and_keeps_the_route_until_removed()
 fn a_scale_up_that_waits_for_a_route_can_be_reverted() {
     simulate(
         |_| {},
-        |player| {
-            player.connect_clients()?;
-            player.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
-            player.take(Step::Scale(4))?;
-            player.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
+        |driver| {
+            driver.connect_clients()?;
+            driver.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
+            driver.take(Step::Scale(4))?;
+            driver.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
 
-            player.take(Step::Scale(3))?;
-            player.play(&[])?;
-            ensure(player.harness.world.lock().store.list(ROUTES, NAMESPACE).len() == 4, "the route stays")
+            driver.take(Step::Scale(3))?;
+            driver.play(&[])?;
+            ensure(driver.harness.world.lock().store.list(ROUTES, NAMESPACE).len() == 4, "the route stays")
         },
     );
 }
@@ -208,15 +208,15 @@ fn a_scale_up_that_waits_for_a_route_can_be_reverted() {
 fn a_missing_crd_and_rejected_routes_are_reported_and_block_nothing_else() {
     simulate(
         |gateway| (gateway.is_crd_missing, gateway.is_rejecting) = (true, true),
-        |player| {
-            player.await_condition("ListenersReady", "GatewayApiMissing", "Gateway API 1.5")?;
+        |driver| {
+            driver.await_condition("ListenersReady", "GatewayApiMissing", "Gateway API 1.5")?;
 
-            player.harness.world.lock().gateway.is_crd_missing = false;
-            player.await_condition("ListenersReady", "RouteRejected", "NotAllowedByListeners")?;
-            player.play(&[Step::Scale(4)])?;
+            driver.harness.world.lock().gateway.is_crd_missing = false;
+            driver.await_condition("ListenersReady", "RouteRejected", "NotAllowedByListeners")?;
+            driver.play(&[Step::Scale(4)])?;
 
-            player.harness.world.lock().gateway.is_rejecting = false;
-            player.connect_clients()
+            driver.harness.world.lock().gateway.is_rejecting = false;
+            driver.connect_clients()
         },
     );
 }
@@ -225,16 +225,16 @@ fn a_missing_crd_and_rejected_routes_are_reported_and_block_nothing_else() {
 fn brokers_keep_their_address_when_a_route_loses_its_status() {
     simulate(
         |_| {},
-        |player| {
-            player.connect_clients()?;
-            let mut world = player.harness.world.lock();
+        |driver| {
+            driver.connect_clients()?;
+            let mut world = driver.harness.world.lock();
             (world.gateway.has_clients, world.gateway.is_rejecting) = (false, true);
             drop(world);
 
-            player.await_condition("ListenersReady", "RouteRejected", "")?;
-            player.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 30 }])?;
+            driver.await_condition("ListenersReady", "RouteRejected", "")?;
+            driver.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 30 }])?;
 
-            let world = player.harness.world.lock();
+            let world = driver.harness.world.lock();
             let broker = world.kafka().unwrap().image.broker(1).unwrap();
             ensure(broker.endpoint(LISTENER).is_some(), "the address is gone")
         },
@@ -245,21 +245,21 @@ fn brokers_keep_their_address_when_a_route_loses_its_status() {
 fn new_host_names_replace_the_old_ones_without_a_gap_and_a_removed_listener_loses_its_routes() {
     simulate(
         |_| {},
-        |player| {
-            player.connect_clients()?;
-            player.wanted.spec.gateway_domain = Some("example.net");
-            player.play(&[Step::Crash { after_writes: 3, down_seconds: 2 }, Step::Wait { seconds: 300 }])?;
-            player.expect_hosts(&[
+        |driver| {
+            driver.connect_clients()?;
+            driver.wanted.spec.gateway_domain = Some("example.net");
+            driver.play(&[Step::Crash { after_writes: 3, down_seconds: 2 }, Step::Wait { seconds: 300 }])?;
+            driver.expect_hosts(&[
                 "b0.example.net",
                 "b1.example.net",
                 "b2.example.net",
                 "kafka.example.net",
             ])?;
 
-            player.harness.world.lock().gateway.has_clients = false;
-            player.wanted.spec.gateway_domain = None;
-            player.play(&[])?;
-            player.expect_hosts(&[])
+            driver.harness.world.lock().gateway.has_clients = false;
+            driver.wanted.spec.gateway_domain = None;
+            driver.play(&[])?;
+            driver.expect_hosts(&[])
         },
     );
 }
@@ -268,19 +268,19 @@ fn new_host_names_replace_the_old_ones_without_a_gap_and_a_removed_listener_lose
 fn all_host_names_stay_until_the_gateway_serves_the_new_ones() {
     simulate(
         |gateway| gateway.foreign_domain = Some("example.net"),
-        |player| {
-            player.connect_clients()?;
-            player.wanted.spec.gateway_domain = Some("example.net");
-            player.await_condition("ListenersReady", "RouteRejected", "")?;
-            player.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 60 }])?;
-            player.expect_hosts(&HOSTS)?;
-            player.expect_bootstrap("kafka.example.org:")?;
+        |driver| {
+            driver.connect_clients()?;
+            driver.wanted.spec.gateway_domain = Some("example.net");
+            driver.await_condition("ListenersReady", "RouteRejected", "")?;
+            driver.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 60 }])?;
+            driver.expect_hosts(&HOSTS)?;
+            driver.expect_bootstrap("kafka.example.org:")?;
 
-            player.harness.world.lock().gateway.foreign_domain = None;
-            player.connect_clients()?;
-            player.harness.run_for(200)?;
-            player.expect_bootstrap("kafka.example.net:")?;
-            player.expect_hosts(&["b0.example.net", "b1.example.net", "b2.example.net", "kafka.example.net"])
+            driver.harness.world.lock().gateway.foreign_domain = None;
+            driver.connect_clients()?;
+            driver.harness.run_for(200)?;
+            driver.expect_bootstrap("kafka.example.net:")?;
+            driver.expect_hosts(&["b0.example.net", "b1.example.net", "b2.example.net", "kafka.example.net"])
         },
     );
 }
@@ -289,11 +289,11 @@ fn all_host_names_stay_until_the_gateway_serves_the_new_ones() {
 fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
     simulate(
         |_| {},
-        |player| {
-            player.connect_clients()?;
-            player.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
-            player.take(Step::Scale(4))?;
-            player.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
+        |driver| {
+            driver.connect_clients()?;
+            driver.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
+            driver.take(Step::Scale(4))?;
+            driver.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
 
             let uids = |world: &World| -> BTreeSet<_> {
                 world
@@ -303,10 +303,10 @@ fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
                     .map(|pod| pod["metadata"]["uid"].to_string())
                     .collect()
             };
-            let before = uids(&player.harness.world.lock());
-            player.take(Step::EditStatic)?;
-            player.apply();
-            player
+            let before = uids(&driver.harness.world.lock());
+            driver.take(Step::EditStatic)?;
+            driver.apply();
+            driver
                 .harness
                 .run_until(600, |world| ensure(uids(world).is_disjoint(&before), "a pod has not restarted"))
         },
@@ -317,27 +317,27 @@ fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
 fn routes_stay_on_their_gateway_through_mistyped_parents_and_their_correction() {
     simulate(
         |_| {},
-        |player| {
-            player.connect_clients()?;
-            player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
-            player.wanted.spec.gateway_parents = vec!["egde"];
-            player.await_condition(
+        |driver| {
+            driver.connect_clients()?;
+            driver.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
+            driver.wanted.spec.gateway_parents = vec!["egde"];
+            driver.await_condition(
                 "ListenersReady",
                 "RoutePending",
                 "the previous parentRefs stay in effect",
             )?;
-            player.harness.world.lock().faults.crashed_after = None;
+            driver.harness.world.lock().faults.crashed_after = None;
 
-            player.wanted.spec.gateway_parents = vec!["edgy"];
+            driver.wanted.spec.gateway_parents = vec!["edgy"];
             let message = "demo-main-1-edge, demo-main-2-edge: waiting for Gateway shop/edgy";
-            player.await_condition("Degraded", "RoutePending", message)?;
-            player.play(&[Step::EditStatic])?;
-            player.expect_hosts(&HOSTS)?;
+            driver.await_condition("Degraded", "RoutePending", message)?;
+            driver.play(&[Step::EditStatic])?;
+            driver.expect_hosts(&HOSTS)?;
 
-            player.wanted.spec.gateway_parents = vec![GATEWAY];
-            player.await_condition("Degraded", "AsExpected", "")?;
-            player.await_route_count(4)?;
-            player.expect_hosts(&HOSTS)
+            driver.wanted.spec.gateway_parents = vec![GATEWAY];
+            driver.await_condition("Degraded", "AsExpected", "")?;
+            driver.await_route_count(4)?;
+            driver.expect_hosts(&HOSTS)
         },
     );
 }
@@ -346,18 +346,18 @@ fn routes_stay_on_their_gateway_through_mistyped_parents_and_their_correction() 
 fn old_host_names_stay_on_the_old_gateway_until_the_new_one_exists() {
     simulate(
         |_| {},
-        |player| {
-            player.connect_clients()?;
-            player.wanted.spec.gateway_parents = vec!["next"];
-            player.wanted.spec.gateway_domain = Some("example.net");
-            player.await_condition("ListenersReady", "RoutePending", "shop/next")?;
-            player.play(&[])?;
-            player.expect_hosts(&HOSTS)?;
-            player.expect_bootstrap("kafka.example.org:")?;
+        |driver| {
+            driver.connect_clients()?;
+            driver.wanted.spec.gateway_parents = vec!["next"];
+            driver.wanted.spec.gateway_domain = Some("example.net");
+            driver.await_condition("ListenersReady", "RoutePending", "shop/next")?;
+            driver.play(&[])?;
+            driver.expect_hosts(&HOSTS)?;
+            driver.expect_bootstrap("kafka.example.org:")?;
 
-            player.harness.world.lock().gateway.successor = Some("next");
-            player.await_route_count(4)?;
-            player.expect_hosts(&["b0.example.net", "b1.example.net", "b2.example.net", "kafka.example.net"])
+            driver.harness.world.lock().gateway.successor = Some("next");
+            driver.await_route_count(4)?;
+            driver.expect_hosts(&["b0.example.net", "b1.example.net", "b2.example.net", "kafka.example.net"])
         },
     );
 }
@@ -366,21 +366,21 @@ fn old_host_names_stay_on_the_old_gateway_until_the_new_one_exists() {
 fn a_gateway_is_detached_only_once_the_remaining_ones_have_accepted_every_route() {
     simulate(
         |_| {},
-        |player| {
-            player.connect_clients()?;
-            player.wanted.spec.gateway_parents = vec![GATEWAY, "next"];
-            player.await_condition("ListenersReady", "RoutePending", "shop/next")?;
-            player.wanted.spec.gateway_parents = vec!["next"];
-            player.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
+        |driver| {
+            driver.connect_clients()?;
+            driver.wanted.spec.gateway_parents = vec![GATEWAY, "next"];
+            driver.await_condition("ListenersReady", "RoutePending", "shop/next")?;
+            driver.wanted.spec.gateway_parents = vec!["next"];
+            driver.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
 
-            player.harness.world.lock().gateway.delayed.insert("demo-edge-bootstrap".to_owned());
-            player.harness.world.lock().gateway.successor = Some("next");
-            player.harness.run_for(60)?;
-            player.await_route_count(8)?;
+            driver.harness.world.lock().gateway.delayed.insert("demo-edge-bootstrap".to_owned());
+            driver.harness.world.lock().gateway.successor = Some("next");
+            driver.harness.run_for(60)?;
+            driver.await_route_count(8)?;
 
-            player.harness.world.lock().gateway.delayed.clear();
-            player.await_route_count(4)?;
-            player.expect_hosts(&HOSTS)
+            driver.harness.world.lock().gateway.delayed.clear();
+            driver.await_route_count(4)?;
+            driver.expect_hosts(&HOSTS)
         },
     );
 }
@@ -389,15 +389,15 @@ fn a_gateway_is_detached_only_once_the_remaining_ones_have_accepted_every_route(
 fn falsely_accepted_parent_does_not_replace_the_working_parent() {
     simulate(
         |gateway| gateway.falsely_reported = Some("nxet"),
-        |player| {
-            player.wanted.spec.gateway_parents = vec![GATEWAY, "nxet"];
-            player.apply();
-            player.connect_clients()?;
-            player.harness.run_for(30)?;
+        |driver| {
+            driver.wanted.spec.gateway_parents = vec![GATEWAY, "nxet"];
+            driver.apply();
+            driver.connect_clients()?;
+            driver.harness.run_for(30)?;
 
-            player.wanted.spec.gateway_parents = vec!["nxet"];
-            player.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
-            player.expect_hosts(&HOSTS)
+            driver.wanted.spec.gateway_parents = vec!["nxet"];
+            driver.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
+            driver.expect_hosts(&HOSTS)
         },
     );
 }
@@ -406,14 +406,14 @@ fn falsely_accepted_parent_does_not_replace_the_working_parent() {
 fn a_broker_that_is_removed_under_mistyped_parents_stays_reachable_to_the_end() {
     simulate(
         |_| {},
-        |player| {
-            player.play(&[Step::Scale(4)])?;
-            player.connect_clients()?;
-            player.wanted.spec.gateway_parents = vec!["egde"];
-            player.await_condition("ListenersReady", "RoutePending", "shop/egde")?;
+        |driver| {
+            driver.play(&[Step::Scale(4)])?;
+            driver.connect_clients()?;
+            driver.wanted.spec.gateway_parents = vec!["egde"];
+            driver.await_condition("ListenersReady", "RoutePending", "shop/egde")?;
 
-            player.play(&[Step::Scale(3)])?;
-            player.expect_hosts(&HOSTS)
+            driver.play(&[Step::Scale(3)])?;
+            driver.expect_hosts(&HOSTS)
         },
     );
 }
@@ -422,15 +422,15 @@ fn a_broker_that_is_removed_under_mistyped_parents_stays_reachable_to_the_end() 
 fn rejected_routes_degrade_the_cluster_after_a_grace_period_unless_it_hibernates() {
     simulate(
         |_| {},
-        |player| {
-            player.await_condition("ListenersReady", "AsExpected", "")?;
-            player.harness.world.lock().gateway.is_rejecting = true;
-            player.expect_degraded_for(20, "AsExpected")?;
-            player.await_condition("Degraded", "RouteRejected", "listener edge")?;
+        |driver| {
+            driver.await_condition("ListenersReady", "AsExpected", "")?;
+            driver.harness.world.lock().gateway.is_rejecting = true;
+            driver.expect_degraded_for(20, "AsExpected")?;
+            driver.await_condition("Degraded", "RouteRejected", "listener edge")?;
 
-            player.take(Step::ToggleHibernation)?;
-            player.await_condition("Ready", "Paused", "")?;
-            player.expect_degraded_for(60, "AsExpected")
+            driver.take(Step::ToggleHibernation)?;
+            driver.await_condition("Ready", "Paused", "")?;
+            driver.expect_degraded_for(60, "AsExpected")
         },
     );
 }

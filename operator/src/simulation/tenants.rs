@@ -22,14 +22,14 @@ pub const TEAM_TOPICS: [&str; 3] = ["a", "b", "c"];
 
 /// Runs a script once both teams have their topics and users.
 pub fn simulate(seed: u64, run: impl FnOnce(&mut Player) -> Verdict + Send) {
-    script(seed, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |player| {
-        player.converge()?;
+    script(seed, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
+        driver.converge()?;
         for team in TEAMS {
-            player.grant(team, &json!({}));
-            player.apply_team(team);
+            driver.grant(team, &json!({}));
+            driver.apply_team(team);
         }
-        TEAMS.iter().try_for_each(|team| player.await_ready(team))?;
-        run(player)
+        TEAMS.iter().try_for_each(|team| driver.await_ready(team))?;
+        run(driver)
     });
 }
 
@@ -160,56 +160,56 @@ pub fn secret_text(world: &World, key: &Key, entry: &str) -> Option<String> {
 
 #[test]
 fn deleting_a_tenant_revokes_access_and_keeps_data_and_recreating_it_restores_the_password() {
-    simulate(0, |player| {
-        let password = |player: &Player| {
-            secret_text(&player.harness.world.lock(), &of_team(SECRETS, "red", "app"), "password").unwrap()
+    simulate(0, |driver| {
+        let password = |driver: &Player| {
+            secret_text(&driver.harness.world.lock(), &of_team(SECRETS, "red", "app"), "password").unwrap()
         };
-        let before = password(player);
+        let before = password(driver);
 
-        let certificate = player.expect_revocation("red");
-        player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
-        player.remove(&key(TENANTS, "red"));
-        player.await_revoked("red", certificate.as_deref())?;
-        player.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
-        player.harness.world.lock().faults.crashed_after = None;
-        player.await_reason_of(&of_team(TOPICS, "red", "b"), "NotPermitted")?;
+        let certificate = driver.expect_revocation("red");
+        driver.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
+        driver.remove(&key(TENANTS, "red"));
+        driver.await_revoked("red", certificate.as_deref())?;
+        driver.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
+        driver.harness.world.lock().faults.crashed_after = None;
+        driver.await_reason_of(&of_team(TOPICS, "red", "b"), "NotPermitted")?;
 
-        player.remove(&of_team(TOPICS, "red", "a"));
-        player.await_topics("red", 3)?;
+        driver.remove(&of_team(TOPICS, "red", "a"));
+        driver.await_topics("red", 3)?;
 
-        player.grant("red", &json!({}));
-        player.await_topics("red", 3)?;
-        player.apply_team("red");
-        TEAMS.iter().try_for_each(|team| player.await_ready(team))?;
-        ensure(password(player) == before, "the password has changed")?;
-        player.await_silence()
+        driver.grant("red", &json!({}));
+        driver.await_topics("red", 3)?;
+        driver.apply_team("red");
+        TEAMS.iter().try_for_each(|team| driver.await_ready(team))?;
+        ensure(password(driver) == before, "the password has changed")?;
+        driver.await_silence()
     });
 }
 
 #[test]
 fn a_deleted_namespace_revokes_access_and_keeps_data_even_with_one_topic() {
-    simulate(0, |player| {
+    simulate(0, |driver| {
         for name in ["a", "b"] {
-            player.harness.world.lock().ledger.deleted_topics.insert(format!("red.{name}"));
-            player.remove(&of_team(TOPICS, "red", name));
+            driver.harness.world.lock().ledger.deleted_topics.insert(format!("red.{name}"));
+            driver.remove(&of_team(TOPICS, "red", name));
         }
-        player.await_topics("red", 1)?;
+        driver.await_topics("red", 1)?;
 
-        let certificate = player.expect_revocation("red");
-        player.delete_namespace("red")?;
-        player.await_revoked("red", certificate.as_deref())?;
-        player.await_topics("red", 1)?;
-        player.await_ready("blue")
+        let certificate = driver.expect_revocation("red");
+        driver.delete_namespace("red")?;
+        driver.await_revoked("red", certificate.as_deref())?;
+        driver.await_topics("red", 1)?;
+        driver.await_ready("blue")
     });
 }
 
 #[test]
 fn deleting_all_topics_of_one_namespace_needs_confirmation() {
-    simulate(0, |player| {
-        TEAM_TOPICS.iter().for_each(|name| player.remove(&of_team(TOPICS, "red", name)));
-        TOPIC_NAMES.iter().for_each(|name| player.remove(&key(TOPICS, name)));
-        player.await_topics("red", 3)?;
-        let world = player.harness.world.lock();
+    simulate(0, |driver| {
+        TEAM_TOPICS.iter().for_each(|name| driver.remove(&of_team(TOPICS, "red", name)));
+        TOPIC_NAMES.iter().for_each(|name| driver.remove(&key(TOPICS, name)));
+        driver.await_topics("red", 3)?;
+        let world = driver.harness.world.lock();
         let is_blocked =
             |name| world.trace.iter().any(|line| line.contains("TopicDeletionHeld") && line.contains(name));
         ensure(is_blocked("red.a") && is_blocked("orders"), "a deletion was not reported")
@@ -218,37 +218,37 @@ fn deleting_all_topics_of_one_namespace_needs_confirmation() {
 
 #[test]
 fn a_user_that_is_removed_without_its_finalizer_while_the_operator_is_down_is_revoked() {
-    simulate(0, |player| {
-        let certificate = player.expect_revocation("red");
-        player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
-        player.harness.run_for(1)?;
+    simulate(0, |driver| {
+        let certificate = driver.expect_revocation("red");
+        driver.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+        driver.harness.run_for(1)?;
 
         for user in APPS.map(|name| of_team(USERS, "red", name)) {
             let patch = json!({"metadata": {"finalizers": null}});
-            player.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
-            player.remove(&user);
+            driver.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
+            driver.remove(&user);
         }
 
-        player.await_revoked("red", certificate.as_deref())
+        driver.await_revoked("red", certificate.as_deref())
     });
 }
 
 #[test]
 fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoked() {
-    script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |player| {
-        player.converge()?;
-        player.remove(&Key::new("customresourcedefinitions", "", "kafkatenants.ottla.dev"));
+    script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
+        driver.converge()?;
+        driver.remove(&Key::new("customresourcedefinitions", "", "kafkatenants.ottla.dev"));
 
         let user = key(USERS, "ada");
         let patch = json!({"metadata": {"finalizers": null}});
-        let mut world = player.harness.world.lock();
+        let mut world = driver.harness.world.lock();
         ensure(has_access(world.kafka().unwrap(), "ada"), "the user has no access")?;
         world.ledger.deleted_users.insert("ada".to_owned());
         world.store.patch(&user, Actor::User, &patch).unwrap();
         drop(world);
 
-        player.remove(&user);
-        player
+        driver.remove(&user);
+        driver
             .harness
             .run_until(200, |world| ensure(!has_access(world.kafka().unwrap(), "ada"), "it keeps access"))
     });
@@ -256,50 +256,50 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
 
 #[test]
 fn unauthorized_resources_change_nothing_even_when_they_are_deleted() {
-    simulate(0, |player| {
-        player.harness.create_namespace("green");
+    simulate(0, |driver| {
+        driver.harness.create_namespace("green");
         let unauthorized_users = [("green", "ada"), ("red", "ada"), ("red", "blue.app")]
             .map(|(at, name)| Key::new(USERS, at, name));
         let topics = [("green", "orders"), ("red", "blue.a")].map(|(at, name)| Key::new(TOPICS, at, name));
         unauthorized_users
             .iter()
-            .for_each(|key| player.put(key, "KafkaUser", user("scram-sha-512", &json!([]))));
-        topics.iter().for_each(|key| player.put(key, "KafkaTopic", json!({"partitions": 9})));
+            .for_each(|key| driver.put(key, "KafkaUser", user("scram-sha-512", &json!([]))));
+        topics.iter().for_each(|key| driver.put(key, "KafkaTopic", json!({"partitions": 9})));
 
         for key in unauthorized_users.iter().chain(&topics) {
-            player.await_reason_of(key, "NotPermitted")?;
+            driver.await_reason_of(key, "NotPermitted")?;
             let patch =
                 json!({"metadata": {"finalizers": (key.kind == USERS).then_some(["ottla.dev/user"])}});
-            player.harness.world.lock().store.patch(key, Actor::User, &patch).unwrap();
-            player.remove(key);
+            driver.harness.world.lock().store.patch(key, Actor::User, &patch).unwrap();
+            driver.remove(key);
         }
 
-        player.await_topics("blue", 3)?;
+        driver.await_topics("blue", 3)?;
         ensure(
-            unauthorized_users.iter().all(|key| player.harness.world.lock().store.get(key).is_none()),
+            unauthorized_users.iter().all(|key| driver.harness.world.lock().store.get(key).is_none()),
             "a user is stuck",
         )?;
-        player.await_ready("blue")?;
-        player.converge()
+        driver.await_ready("blue")?;
+        driver.converge()
     });
 }
 
 #[test]
 fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
-    simulate(0, |player| {
+    simulate(0, |driver| {
         let reader = of_team(USERS, "red", "app");
         let topic = of_team(TOPICS, "blue", "a");
         let acls = json!([acl("prefix", "red.", "Write"), acl("literal", "blue.a", "Read")]);
-        player.put(&reader, "KafkaUser", user("scram-sha-512", &acls));
+        driver.put(&reader, "KafkaUser", user("scram-sha-512", &acls));
 
         for (readers, reason, count) in
             [(json!([]), "NotPermitted", 0), (json!(["red"]), "Ready", 1)].iter().cycle().take(3)
         {
-            player.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": readers}));
-            player.await_reason_of(&reader, reason)?;
-            player.take(Step::Crash { after_writes: 0, down_seconds: 1 })?;
-            player.harness.run_for(40)?;
-            let world = player.harness.world.lock();
+            driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": readers}));
+            driver.await_reason_of(&reader, reason)?;
+            driver.take(Step::Crash { after_writes: 0, down_seconds: 1 })?;
+            driver.harness.run_for(40)?;
+            let world = driver.harness.world.lock();
             ensure((acls_on(&world, "blue.a"), acls_on(&world, "red.")) == (*count, 2), "wrong ACLs")?;
         }
         Ok(())
@@ -308,38 +308,38 @@ fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
 
 #[test]
 fn lowered_limits_reach_the_controller_and_delete_nothing() {
-    simulate(0, |player| {
-        player.grant("red", &json!({"topics": 1, "partitions": 1, "users": 1}));
-        player.await_reason_of(&key(TENANTS, "red"), "LimitExceeded")?;
+    simulate(0, |driver| {
+        driver.grant("red", &json!({"topics": 1, "partitions": 1, "users": 1}));
+        driver.await_reason_of(&key(TENANTS, "red"), "LimitExceeded")?;
 
-        player.put(&of_team(TOPICS, "red", "d"), "KafkaTopic", json!({}));
-        player.put(&of_team(USERS, "red", "more"), "KafkaUser", user("scram-sha-512", &json!([])));
-        player.await_reason_of(&of_team(TOPICS, "red", "d"), "LimitExceeded")?;
-        player.await_reason_of(&of_team(USERS, "red", "more"), "LimitExceeded")?;
-        player.await_topics("red", 3)?;
+        driver.put(&of_team(TOPICS, "red", "d"), "KafkaTopic", json!({}));
+        driver.put(&of_team(USERS, "red", "more"), "KafkaUser", user("scram-sha-512", &json!([])));
+        driver.await_reason_of(&of_team(TOPICS, "red", "d"), "LimitExceeded")?;
+        driver.await_reason_of(&of_team(USERS, "red", "more"), "LimitExceeded")?;
+        driver.await_topics("red", 3)?;
 
-        let limits = |player: &Player| {
-            let configs = player.harness.world.lock().kafka().unwrap().image.configs.default_broker();
+        let limits = |driver: &Player| {
+            let configs = driver.harness.world.lock().kafka().unwrap().image.configs.default_broker();
             configs.get(ottla_config::PARTITION_LIMITS).map(ToString::to_string)
         };
-        ensure(limits(player).as_deref() == Some("red.:1"), "the limit is not set")?;
+        ensure(limits(driver).as_deref() == Some("red.:1"), "the limit is not set")?;
         let usage =
-            player.harness.world.lock().store.get(&key(TENANTS, "red")).unwrap()["status"]["usage"].clone();
+            driver.harness.world.lock().store.get(&key(TENANTS, "red")).unwrap()["status"]["usage"].clone();
         ensure(usage == json!({"topics": 3, "partitions": 3, "users": 2}), usage.to_string())?;
-        player.await_silence()?;
+        driver.await_silence()?;
 
-        player.grant("red", &json!({}));
-        player.await_reason_of(&of_team(TOPICS, "red", "d"), "Ready")?;
-        player.await_reason_of(&of_team(USERS, "red", "more"), "Ready")?;
-        ensure(limits(player).is_none(), "the limit stays")
+        driver.grant("red", &json!({}));
+        driver.await_reason_of(&of_team(TOPICS, "red", "d"), "Ready")?;
+        driver.await_reason_of(&of_team(USERS, "red", "more"), "Ready")?;
+        ensure(limits(driver).is_none(), "the limit stays")
     });
 }
 
 /// Revokes one team's access in a random way, under random faults, and then restores it.
-fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
+fn random_round(driver: &mut Player, rng: &mut Rng) -> Verdict {
     let team = TEAMS[rng.below(2)];
     let seconds = [2, 10, 40][rng.below(3)];
-    player.take(match rng.below(5) {
+    driver.take(match rng.below(5) {
         0 => Step::Crash { after_writes: rng.below(8), down_seconds: seconds },
         1 => Step::StaleCache { kind: [TENANTS, TOPICS, USERS][rng.below(3)], seconds },
         2 => Step::RejectWrites { seconds },
@@ -347,33 +347,33 @@ fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
         _ => Step::DropWatches,
     })?;
 
-    let certificate = player.expect_revocation(team);
+    let certificate = driver.expect_revocation(team);
     match rng.below(4) {
-        0 => player.delete_namespace(team)?,
-        1 => APPS.iter().for_each(|name| player.remove(&of_team(USERS, team, name))),
-        2 => player.put(
+        0 => driver.delete_namespace(team)?,
+        1 => APPS.iter().for_each(|name| driver.remove(&of_team(USERS, team, name))),
+        2 => driver.put(
             &key(TENANTS, team),
             "KafkaTenant",
             json!({"namespaces": [], "prefix": format!("{team}.")}),
         ),
         _ => {
-            player.remove(&key(TENANTS, team));
-            player.remove(&of_team(TOPICS, team, "a"));
+            driver.remove(&key(TENANTS, team));
+            driver.remove(&of_team(TOPICS, team, "a"));
         }
     }
 
-    player.await_revoked(team, certificate.as_deref())?;
-    player.harness.run_for(60)?;
-    player.harness.world.lock().faults.crash_after_writes = None;
-    player.harness.run_until(200, |world| {
+    driver.await_revoked(team, certificate.as_deref())?;
+    driver.harness.run_for(60)?;
+    driver.harness.world.lock().faults.crash_after_writes = None;
+    driver.harness.run_until(200, |world| {
         let users = world.store.list(USERS, team);
         ensure(users.iter().all(|user| !user.is_terminating()), "a user is stuck")
     })?;
 
-    player.grant(team, &json!({}));
-    player.apply_team(team);
-    TEAMS.iter().try_for_each(|team| player.await_ready(team))?;
-    player.harness.world.lock().ledger.revoked_tenant_users.clear();
+    driver.grant(team, &json!({}));
+    driver.apply_team(team);
+    TEAMS.iter().try_for_each(|team| driver.await_ready(team))?;
+    driver.harness.world.lock().ledger.revoked_tenant_users.clear();
     Ok(())
 }
 
@@ -381,71 +381,71 @@ fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
 fn random_revocations_under_faults_lose_no_topic_and_spare_the_other_team() {
     let count = seeds::env_number("OTTLA_OPERATOR_SEEDS").unwrap_or(super::HISTORIES) / 10;
     for seed in seeds::env_number("OTTLA_OPERATOR_SEED").map_or(0..count, |seed| seed..seed + 1) {
-        simulate(seed, |player| {
+        simulate(seed, |driver| {
             let rng = &mut Rng::new(seed);
-            (0..3).try_for_each(|_| random_round(player, rng))?;
-            player.await_silence()
+            (0..3).try_for_each(|_| random_round(driver, rng))?;
+            driver.await_silence()
         });
     }
 }
 
 #[test]
 fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
-    simulate(0, |player| {
+    simulate(0, |driver| {
         let reader = of_team(USERS, "red", "app");
         let topic = of_team(TOPICS, "blue", "a");
-        player.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
-        player.put(&reader, "KafkaUser", user("scram-sha-512", &json!([acl("literal", "blue.a", "Read")])));
-        player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 1, "the ACL is missing"))?;
-        player.await_reason_of(&reader, "Ready")?;
+        driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
+        driver.put(&reader, "KafkaUser", user("scram-sha-512", &json!([acl("literal", "blue.a", "Read")])));
+        driver.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 1, "the ACL is missing"))?;
+        driver.await_reason_of(&reader, "Ready")?;
 
         let unlabeled = json!({"metadata": {"labels": null, "ownerReferences": null}});
-        player
+        driver
             .harness
             .world
             .lock()
             .store
             .patch(&of_team(SECRETS, "red", "app"), Actor::User, &unlabeled)
             .unwrap();
-        player.await_reason_of(&reader, "NameTaken")?;
+        driver.await_reason_of(&reader, "NameTaken")?;
 
-        player.put(&topic, "KafkaTopic", json!({"partitions": 1}));
-        player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
+        driver.put(&topic, "KafkaTopic", json!({"partitions": 1}));
+        driver.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
     });
 }
 
 #[test]
 fn certificate_is_revoked_if_its_user_is_recreated_while_the_operator_is_down() {
-    simulate(0, |player| {
-        let certificate = player.expect_revocation("red").unwrap();
-        player.take(Step::Crash { after_writes: 0, down_seconds: 30 })?;
-        player.harness.run_for(1)?;
+    simulate(0, |driver| {
+        let certificate = driver.expect_revocation("red").unwrap();
+        driver.take(Step::Crash { after_writes: 0, down_seconds: 30 })?;
+        driver.harness.run_for(1)?;
 
         let user = of_team(USERS, "red", APPS[1]);
         let patch = json!({"metadata": {"finalizers": null}});
-        player.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
-        player.remove(&user);
-        player.apply_team("red");
+        driver.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
+        driver.remove(&user);
+        driver.apply_team("red");
 
-        player.harness.run_until(300, |world| {
+        driver.harness.run_until(300, |world| {
             ensure(
                 !world.kafka().unwrap().nodes.values().any(|node| node.accepts(&certificate)),
                 "it is accepted",
             )
         })?;
-        player.await_ready("red")
+        driver.await_ready("red")
     });
 }
 
 #[test]
 fn restored_users_without_resources_keep_access_until_the_tenant_is_deleted() {
-    simulate(0, |player| {
-        player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
-        player.harness.run_for(1)?;
+    simulate(0, |driver| {
+        driver.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+        driver.harness.run_for(1)?;
 
         // As after a restore: the ConfigMap that tracks tenant users has another KafkaCluster's UID, and the
         // teams have not applied their users yet.
-        let mut world = player.harness.world.lock();
+        let mut world = driver.harness.world.lock();
         let uid = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["metadata"]["uid"].to_string();
         let config_map = key(CONFIG_MAPS, &ottla_api::names::tenant_user_record(CLUSTER));
         let users = text(&world.store.get(&config_map).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
@@ -456,13 +456,13 @@ fn restored_users_without_resources_keep_access_until_the_tenant_is_deleted() {
         }
         drop(world);
 
-        player.harness.run_for(120)?;
-        ensure(has_access(player.harness.world.lock().kafka().unwrap(), "red.job"), "a user was revoked")?;
-        player.apply_team("blue");
-        player.await_ready("blue")?;
+        driver.harness.run_for(120)?;
+        ensure(has_access(driver.harness.world.lock().kafka().unwrap(), "red.job"), "a user was revoked")?;
+        driver.apply_team("blue");
+        driver.await_ready("blue")?;
 
-        let certificate = player.expect_revocation("red");
-        player.remove(&key(TENANTS, "red"));
-        player.await_revoked("red", certificate.as_deref())
+        let certificate = driver.expect_revocation("red");
+        driver.remove(&key(TENANTS, "red"));
+        driver.await_revoked("red", certificate.as_deref())
     });
 }

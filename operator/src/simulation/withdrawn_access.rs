@@ -22,68 +22,68 @@ const SCRAM: &str = "scram-sha-512";
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
-fn put_writer(player: &mut Player, resource: &Key, type_: &str, topics: &[&str]) -> Verdict {
+fn put_writer(driver: &mut Player, resource: &Key, type_: &str, topics: &[&str]) -> Verdict {
     let acls: Vec<_> = topics.iter().map(|topic| acl("literal", topic, "Write")).collect();
-    player.put(resource, "KafkaUser", user(type_, &json!(acls)));
-    player.await_reason_of(resource, "Ready")
+    driver.put(resource, "KafkaUser", user(type_, &json!(acls)));
+    driver.await_reason_of(resource, "Ready")
 }
 
-fn delete(player: &mut Player, resource: &Key) -> Verdict {
-    player.harness.world.lock().ledger.revoked_tenant_users.insert(resource.name.clone());
-    player.remove(resource);
-    player.harness.run_until(200, |world| ensure(world.store.get(resource).is_none(), "it is terminating"))
+fn delete(driver: &mut Player, resource: &Key) -> Verdict {
+    driver.harness.world.lock().ledger.revoked_tenant_users.insert(resource.name.clone());
+    driver.remove(resource);
+    driver.harness.run_until(200, |world| ensure(world.store.get(resource).is_none(), "it is terminating"))
 }
 
-fn export(player: &mut Player) -> Result<Vec<Value>, String> {
-    player.enable_backup()?;
-    Ok(player.export()?.items)
+fn export(driver: &mut Player) -> Result<Vec<Value>, String> {
+    driver.enable_backup()?;
+    Ok(driver.export()?.items)
 }
 
-fn restore(player: &mut Player, items: &[Value]) -> Verdict {
-    player.create_all(items);
-    player.await_restored()?;
-    player.await_ready("blue")
+fn restore(driver: &mut Player, items: &[Value]) -> Verdict {
+    driver.create_all(items);
+    driver.await_restored()?;
+    driver.await_ready("blue")
 }
 
-fn stop_operator(player: &mut Player) -> Verdict {
-    player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
-    player.harness.run_for(1)
+fn stop_operator(driver: &mut Player) -> Verdict {
+    driver.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+    driver.harness.run_for(1)
 }
 
-fn confirm(player: &Player, resource: &Key) {
+fn confirm(driver: &Player, resource: &Key) {
     let patch = json!({"metadata": {"annotations": {EXPORTED_AT: null}}});
-    player.harness.world.lock().store.patch(resource, Actor::User, &patch).unwrap();
+    driver.harness.world.lock().store.patch(resource, Actor::User, &patch).unwrap();
 }
 
-fn certificate(player: &Player, name: &str) -> String {
-    secret_text(&player.harness.world.lock(), &of_team(SECRETS, "red", name), "user.crt").unwrap()
+fn certificate(driver: &Player, name: &str) -> String {
+    secret_text(&driver.harness.world.lock(), &of_team(SECRETS, "red", name), "user.crt").unwrap()
 }
 
-fn await_rejected(player: &mut Player, certificate: &str) -> Verdict {
-    player.harness.run_until(300, |world| {
+fn await_rejected(driver: &mut Player, certificate: &str) -> Verdict {
+    driver.harness.run_until(300, |world| {
         ensure(!world.kafka().unwrap().nodes.values().any(|node| node.accepts(certificate)), "it is accepted")
     })
 }
 
-fn await_access(player: &mut Player, name: &str, expected: bool) -> Verdict {
-    player.harness.run_until(200, |world| {
+fn await_access(driver: &mut Player, name: &str, expected: bool) -> Verdict {
+    driver.harness.run_until(200, |world| {
         ensure(has_access(world.kafka().unwrap(), name) == expected, format!("wrong access of {name}"))
     })
 }
 
-fn await_unmanaged(player: &mut Player, expected: &Value) -> Verdict {
-    player.harness.run_until(200, |world| {
+fn await_unmanaged(driver: &mut Player, expected: &Value) -> Verdict {
+    driver.harness.run_until(200, |world| {
         let listed = world.store.get(&key(TENANTS, "red")).unwrap()["status"]["unmanagedUsers"].clone();
         ensure(listed == *expected, format!("the unmanaged users are {listed}"))
     })
 }
 
-fn may_write(player: &Player, name: &str, topic: &str) -> bool {
-    player.harness.world.lock().kafka().unwrap().allows(&format!("User:{name}"), Operation::Write, topic)
+fn may_write(driver: &Player, name: &str, topic: &str) -> bool {
+    driver.harness.world.lock().kafka().unwrap().allows(&format!("User:{name}"), Operation::Write, topic)
 }
 
-fn by_hand(player: &Player, record: impl Into<MetadataRecord>) {
-    player.harness.world.lock().clusters.values_mut().next().unwrap().append(record);
+fn by_hand(driver: &Player, record: impl Into<MetadataRecord>) {
+    driver.harness.world.lock().clusters.values_mut().next().unwrap().append(record);
 }
 
 fn write_acl(name: &str, permission_type: i8, topic: &str) -> AccessControlEntryRecord {
@@ -102,153 +102,153 @@ fn write_acl(name: &str, permission_type: i8, topic: &str) -> AccessControlEntry
 
 #[test]
 fn users_that_are_deleted_during_an_outage_lose_their_passwords_and_certificates() {
-    simulate(0, |player| {
-        let items = export(player)?;
-        put_writer(player, &of_team(USERS, "red", "new-app"), SCRAM, &["red.a"])?;
-        put_writer(player, &of_team(USERS, "red", "new-job"), "tls", &["red.a"])?;
-        let certificates = ["job", "new-job"].map(|name| certificate(player, name));
+    simulate(0, |driver| {
+        let items = export(driver)?;
+        put_writer(driver, &of_team(USERS, "red", "new-app"), SCRAM, &["red.a"])?;
+        put_writer(driver, &of_team(USERS, "red", "new-job"), "tls", &["red.a"])?;
+        let certificates = ["job", "new-job"].map(|name| certificate(driver, name));
 
-        player.lose_namespace()?;
+        driver.lose_namespace()?;
         let names = ["app", "job", "new-app", "new-job"];
-        names.iter().try_for_each(|name| delete(player, &of_team(USERS, "red", name)))?;
-        restore(player, &items)?;
+        names.iter().try_for_each(|name| delete(driver, &of_team(USERS, "red", name)))?;
+        restore(driver, &items)?;
 
-        names.iter().try_for_each(|name| await_access(player, &format!("red.{name}"), false))?;
-        certificates.iter().try_for_each(|certificate| await_rejected(player, certificate))
+        names.iter().try_for_each(|name| await_access(driver, &format!("red.{name}"), false))?;
+        certificates.iter().try_for_each(|certificate| await_rejected(driver, certificate))
     });
 }
 
 #[test]
 fn users_of_a_lost_tenant_namespace_are_listed_and_revoked_on_tenant_deletion() {
-    simulate(0, |player| {
-        let items = export(player)?;
-        put_writer(player, &of_team(USERS, "red", "new"), "tls", &["red.a"])?;
-        let new_cert = certificate(player, "new");
+    simulate(0, |driver| {
+        let items = export(driver)?;
+        put_writer(driver, &of_team(USERS, "red", "new"), "tls", &["red.a"])?;
+        let new_cert = certificate(driver, "new");
 
-        player.lose_namespace()?;
-        player.delete_namespace("red")?;
-        restore(player, &items)?;
-        await_unmanaged(player, &json!(["CN=red.job", "CN=red.new", "red.app"]))?;
+        driver.lose_namespace()?;
+        driver.delete_namespace("red")?;
+        restore(driver, &items)?;
+        await_unmanaged(driver, &json!(["CN=red.job", "CN=red.new", "red.app"]))?;
 
-        player.expect_revocation("red");
-        player.remove(&key(TENANTS, "red"));
-        player.await_revoked("red", Some(&new_cert))?;
-        await_access(player, "red.new", false)
+        driver.expect_revocation("red");
+        driver.remove(&key(TENANTS, "red"));
+        driver.await_revoked("red", Some(&new_cert))?;
+        await_access(driver, "red.new", false)
     });
 }
 
 #[test]
 fn a_certificate_that_was_revoked_after_the_export_stays_revoked() {
     for is_replaced in [false, true] {
-        simulate(0, |player| {
-            let items = export(player)?;
-            let leaked = certificate(player, "job");
-            delete(player, &of_team(USERS, "red", "job"))?;
+        simulate(0, |driver| {
+            let items = export(driver)?;
+            let leaked = certificate(driver, "job");
+            delete(driver, &of_team(USERS, "red", "job"))?;
             if is_replaced {
-                player.apply_team("red");
-                player.await_ready("red")?;
+                driver.apply_team("red");
+                driver.await_ready("red")?;
             }
 
-            player.lose_namespace()?;
-            restore(player, &items)?;
-            await_rejected(player, &leaked)?;
-            await_access(player, "red.job", is_replaced)
+            driver.lose_namespace()?;
+            restore(driver, &items)?;
+            await_rejected(driver, &leaked)?;
+            await_access(driver, "red.job", is_replaced)
         });
     }
 }
 
 #[test]
 fn old_export_restores_a_deleted_tenant_only_after_confirmation() {
-    simulate(0, |player| {
-        let items = export(player)?;
-        let certificate = player.expect_revocation("red");
-        player.remove(&key(TENANTS, "red"));
-        player.await_revoked("red", certificate.as_deref())?;
+    simulate(0, |driver| {
+        let items = export(driver)?;
+        let certificate = driver.expect_revocation("red");
+        driver.remove(&key(TENANTS, "red"));
+        driver.await_revoked("red", certificate.as_deref())?;
 
-        player.lose_namespace()?;
-        restore(player, &items)?;
-        player.await_reason_of(&key(TENANTS, "red"), "AccessWithdrawn")?;
-        player.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
-        player.await_revoked("red", certificate.as_deref())?;
+        driver.lose_namespace()?;
+        restore(driver, &items)?;
+        driver.await_reason_of(&key(TENANTS, "red"), "AccessWithdrawn")?;
+        driver.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
+        driver.await_revoked("red", certificate.as_deref())?;
 
-        confirm(player, &key(TENANTS, "red"));
-        player.await_ready("red")
+        confirm(driver, &key(TENANTS, "red"));
+        driver.await_ready("red")
     });
 }
 
 #[test]
 fn an_old_export_restores_neither_a_deleted_user_nor_a_removed_acl() {
-    simulate(0, |player| {
+    simulate(0, |driver| {
         let [deleted, narrowed] = ["deleted", "narrowed"].map(|name| key(USERS, name));
-        put_writer(player, &deleted, SCRAM, &["a"])?;
-        put_writer(player, &narrowed, "tls", &["a", "b"])?;
-        let items = export(player)?;
-        player.harness.run_for(2)?;
-        delete(player, &deleted)?;
-        put_writer(player, &narrowed, "tls", &["a"])?;
+        put_writer(driver, &deleted, SCRAM, &["a"])?;
+        put_writer(driver, &narrowed, "tls", &["a", "b"])?;
+        let items = export(driver)?;
+        driver.harness.run_for(2)?;
+        delete(driver, &deleted)?;
+        put_writer(driver, &narrowed, "tls", &["a"])?;
 
-        player.lose_namespace()?;
-        restore(player, &items)?;
-        player.await_reason_of(&deleted, "AccessWithdrawn")?;
-        player.await_reason_of(&narrowed, "AccessWithdrawn")?;
-        await_access(player, "deleted", false)?;
+        driver.lose_namespace()?;
+        restore(driver, &items)?;
+        driver.await_reason_of(&deleted, "AccessWithdrawn")?;
+        driver.await_reason_of(&narrowed, "AccessWithdrawn")?;
+        await_access(driver, "deleted", false)?;
         ensure(
-            may_write(player, "CN=narrowed", "a") && !may_write(player, "CN=narrowed", "b"),
+            may_write(driver, "CN=narrowed", "a") && !may_write(driver, "CN=narrowed", "b"),
             "wrong ACLs",
         )?;
 
-        confirm(player, &deleted);
-        await_access(player, "deleted", true)?;
+        confirm(driver, &deleted);
+        await_access(driver, "deleted", true)?;
         // Once a resource's spec has matched the restored state, later edits are applied again.
-        put_writer(player, &narrowed, "tls", &["a"])?;
-        put_writer(player, &narrowed, "tls", &["a", "c"])?;
-        ensure(may_write(player, "CN=narrowed", "c"), "the new ACL is missing")
+        put_writer(driver, &narrowed, "tls", &["a"])?;
+        put_writer(driver, &narrowed, "tls", &["a", "c"])?;
+        ensure(may_write(driver, "CN=narrowed", "c"), "the new ACL is missing")
     });
 }
 
 #[test]
 fn duplicate_user_stays_rejected_after_a_restore_and_after_the_original_is_deleted() {
-    simulate(0, |player| {
+    simulate(0, |driver| {
         let [owner, duplicate] = ["owner", "a-copy"].map(|name| key(USERS, name));
         let mut spec = user(SCRAM, &json!([acl("literal", "b", "Write")]));
         spec["userName"] = json!("owner");
-        put_writer(player, &owner, SCRAM, &["a"])?;
-        player.put(&duplicate, "KafkaUser", spec.clone());
-        player.await_reason_of(&duplicate, "Conflict")?;
-        let items = export(player)?;
+        put_writer(driver, &owner, SCRAM, &["a"])?;
+        driver.put(&duplicate, "KafkaUser", spec.clone());
+        driver.await_reason_of(&duplicate, "Conflict")?;
+        let items = export(driver)?;
 
-        player.lose_namespace()?;
-        player.put(&duplicate, "KafkaUser", spec);
-        restore(player, &items)?;
-        player.await_reason_of(&owner, "Ready")?;
-        ensure(!may_write(player, "owner", "b"), "the duplicate is in effect")?;
+        driver.lose_namespace()?;
+        driver.put(&duplicate, "KafkaUser", spec);
+        restore(driver, &items)?;
+        driver.await_reason_of(&owner, "Ready")?;
+        ensure(!may_write(driver, "owner", "b"), "the duplicate is in effect")?;
 
-        delete(player, &owner)?;
-        player.harness.run_for(90)?;
-        player.await_reason_of(&duplicate, "Conflict")?;
-        await_access(player, "owner", false)
+        delete(driver, &owner)?;
+        driver.harness.run_for(90)?;
+        driver.await_reason_of(&duplicate, "Conflict")?;
+        await_access(driver, "owner", false)
     });
 }
 
 #[test]
 fn tenant_deletion_revokes_unmanaged_users_but_not_users_of_the_cluster_namespace() {
-    simulate(0, |player| {
-        put_writer(player, &key(USERS, "red.monitor"), SCRAM, &["a"])?;
-        by_hand(player, write_acl("red.manual", ALLOW, "a"));
-        by_hand(player, write_acl("red.manual", DENY, "denied"));
-        await_unmanaged(player, &json!(["red.manual"]))?;
+    simulate(0, |driver| {
+        put_writer(driver, &key(USERS, "red.monitor"), SCRAM, &["a"])?;
+        by_hand(driver, write_acl("red.manual", ALLOW, "a"));
+        by_hand(driver, write_acl("red.manual", DENY, "denied"));
+        await_unmanaged(driver, &json!(["red.manual"]))?;
 
-        player.expect_revocation("red");
-        player.remove(&key(TENANTS, "red"));
-        await_access(player, "red.manual", false)?;
-        ensure(acls_on(&player.harness.world.lock(), "denied") == 1, "the deny ACL is gone")?;
-        ensure(may_write(player, "red.monitor", "a"), "the owner's user was revoked")
+        driver.expect_revocation("red");
+        driver.remove(&key(TENANTS, "red"));
+        await_access(driver, "red.manual", false)?;
+        ensure(acls_on(&driver.harness.world.lock(), "denied") == 1, "the deny ACL is gone")?;
+        ensure(may_write(driver, "red.monitor", "a"), "the owner's user was revoked")
     });
 }
 
 #[test]
 fn tenant_deletion_expires_delegation_tokens() {
-    simulate(0, |player| {
+    simulate(0, |driver| {
         let owners = std::iter::repeat_n("red.app", 150).chain(["CN=red.job", "red.former", "blue.app"]);
         for (index, owner) in owners.enumerate() {
             let token = DelegationTokenRecord {
@@ -257,13 +257,13 @@ fn tenant_deletion_expires_delegation_tokens() {
                 renewers: vec!["User:red.app".into()],
                 ..Default::default()
             };
-            by_hand(player, token);
+            by_hand(driver, token);
         }
-        await_unmanaged(player, &json!(["red.former"]))?;
+        await_unmanaged(driver, &json!(["red.former"]))?;
 
-        player.expect_revocation("red");
-        player.remove(&key(TENANTS, "red"));
-        player.harness.run_until(300, |world| {
+        driver.expect_revocation("red");
+        driver.remove(&key(TENANTS, "red"));
+        driver.harness.run_until(300, |world| {
             let tokens = &world.kafka().unwrap().image.security.tokens;
             ensure(tokens.values().map(|token| &*token.owner).eq(["User:blue.app"]), "wrong tokens")
         })
@@ -272,9 +272,9 @@ fn tenant_deletion_expires_delegation_tokens() {
 
 #[test]
 fn deleting_an_acl_outside_the_prefix_is_reported() {
-    simulate(0, |player| {
-        by_hand(player, write_acl("red.app", ALLOW, "outside"));
-        player.harness.run_until(200, |world| {
+    simulate(0, |driver| {
+        by_hand(driver, write_acl("red.app", ALLOW, "outside"));
+        driver.harness.run_until(200, |world| {
             ensure(acls_on(world, "outside") == 0, "the ACL stays")?;
             ensure(world.trace.iter().any(|line| line.contains("AclRemoved")), "there is no event")
         })
@@ -283,55 +283,55 @@ fn deleting_an_acl_outside_the_prefix_is_reported() {
 
 #[test]
 fn reader_created_after_the_export_loses_its_acl_on_a_topic_that_is_no_longer_shared() {
-    simulate(0, |player| {
-        let items = export(player)?;
+    simulate(0, |driver| {
+        let items = export(driver)?;
         let topic = of_team(TOPICS, "blue", "a");
         let reader = of_team(USERS, "red", "reader");
         let spec = user(SCRAM, &json!([acl("literal", "blue.a", "Read")]));
-        player.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
-        player.put(&reader, "KafkaUser", spec.clone());
-        player.await_reason_of(&reader, "Ready")?;
+        driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
+        driver.put(&reader, "KafkaUser", spec.clone());
+        driver.await_reason_of(&reader, "Ready")?;
 
-        player.lose_namespace()?;
-        player.delete_namespace("red")?;
-        player.put(&topic, "KafkaTopic", json!({"partitions": 1}));
-        restore(player, &items)?;
-        ensure(acls_on(&player.harness.world.lock(), "blue.a") == 1, "the backup lacks the ACL")?;
+        driver.lose_namespace()?;
+        driver.delete_namespace("red")?;
+        driver.put(&topic, "KafkaTopic", json!({"partitions": 1}));
+        restore(driver, &items)?;
+        ensure(acls_on(&driver.harness.world.lock(), "blue.a") == 1, "the backup lacks the ACL")?;
 
-        player.harness.create_namespace("red");
-        player.put(&reader, "KafkaUser", spec);
-        player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
+        driver.harness.create_namespace("red");
+        driver.put(&reader, "KafkaUser", spec);
+        driver.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
     });
 }
 
 #[test]
 fn deleting_a_duplicate_after_recreate_and_restore_keeps_the_original_certificate() {
-    simulate(0, |player| {
+    simulate(0, |driver| {
         let [owner, duplicate] = ["owner", "a-copy"].map(|name| key(USERS, name));
         let mut spec = user("tls", &json!([acl("literal", "b", "Write")]));
         spec["userName"] = json!("owner");
-        put_writer(player, &owner, "tls", &["a"])?;
-        player.put(&duplicate, "KafkaUser", spec.clone());
-        player.await_reason_of(&duplicate, "Conflict")?;
-        player.enable_backup()?;
-        let exported = player.export()?;
+        put_writer(driver, &owner, "tls", &["a"])?;
+        driver.put(&duplicate, "KafkaUser", spec.clone());
+        driver.await_reason_of(&duplicate, "Conflict")?;
+        driver.enable_backup()?;
+        let exported = driver.export()?;
         let owner_cert =
-            secret_text(&player.harness.world.lock(), &key(SECRETS, "owner"), "user.crt").unwrap();
+            secret_text(&driver.harness.world.lock(), &key(SECRETS, "owner"), "user.crt").unwrap();
 
-        player.lose_namespace()?;
-        player.put(&duplicate, "KafkaUser", spec);
-        player.converge()?;
-        player.await_reason_of(&duplicate, "Ready")?;
+        driver.lose_namespace()?;
+        driver.put(&duplicate, "KafkaUser", spec);
+        driver.converge()?;
+        driver.await_reason_of(&duplicate, "Ready")?;
 
-        player.discard_cluster()?;
+        driver.discard_cluster()?;
         let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
-        player.restore_with(&exported, &options)?;
-        player.await_reason_of(&owner, "Ready")?;
-        player.await_reason_of(&duplicate, "Conflict")?;
+        driver.restore_with(&exported, &options)?;
+        driver.await_reason_of(&owner, "Ready")?;
+        driver.await_reason_of(&duplicate, "Conflict")?;
 
-        delete(player, &duplicate)?;
-        player.harness.run_for(150)?;
-        let world = player.harness.world.lock();
+        delete(driver, &duplicate)?;
+        driver.harness.run_for(150)?;
+        let world = driver.harness.world.lock();
         ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&owner_cert)), "it is revoked")
     });
 }
@@ -339,74 +339,74 @@ fn deleting_a_duplicate_after_recreate_and_restore_keeps_the_original_certificat
 #[test]
 fn deleted_user_certificate_stays_revoked_after_cluster_is_recreated_and_restored() {
     for creates_export_first in [false, true] {
-        simulate(0, |player| {
-            player.enable_backup()?;
-            let exported = player.export()?;
-            let leaked = certificate(player, "job");
-            delete(player, &of_team(USERS, "red", "job"))?;
+        simulate(0, |driver| {
+            driver.enable_backup()?;
+            let exported = driver.export()?;
+            let leaked = certificate(driver, "job");
+            delete(driver, &of_team(USERS, "red", "job"))?;
 
-            player.lose_namespace()?;
-            player.converge()?;
-            player.grant("red", &json!({}));
-            await_access(player, "red.app", true)?;
-            player.discard_cluster()?;
+            driver.lose_namespace()?;
+            driver.converge()?;
+            driver.grant("red", &json!({}));
+            await_access(driver, "red.app", true)?;
+            driver.discard_cluster()?;
             if creates_export_first {
-                player.create_all(&exported.items);
-                player.harness.run_for(40)?;
+                driver.create_all(&exported.items);
+                driver.harness.run_for(40)?;
             }
 
             let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
-            player.restore_with(&exported, &options)?;
-            player.await_restored()?;
-            await_rejected(player, &leaked)
+            driver.restore_with(&exported, &options)?;
+            driver.await_restored()?;
+            await_rejected(driver, &leaked)
         });
     }
 }
 
 #[test]
 fn recreated_tenant_keeps_unmanaged_users_only_if_the_operator_missed_the_deletion() {
-    simulate(0, |player| {
-        by_hand(player, write_acl("red.manual", ALLOW, "a"));
-        stop_operator(player)?;
-        player.remove(&key(TENANTS, "red"));
-        player.harness.run_for(5)?;
-        player.grant("red", &json!({}));
-        await_unmanaged(player, &json!(["red.manual"]))?;
+    simulate(0, |driver| {
+        by_hand(driver, write_acl("red.manual", ALLOW, "a"));
+        stop_operator(driver)?;
+        driver.remove(&key(TENANTS, "red"));
+        driver.harness.run_for(5)?;
+        driver.grant("red", &json!({}));
+        await_unmanaged(driver, &json!(["red.manual"]))?;
 
-        let certificate = player.expect_revocation("red");
-        player.remove(&key(TENANTS, "red"));
-        player.await_revoked("red", certificate.as_deref())?;
-        player.grant("red", &json!({}));
-        player.await_ready("red")?;
-        await_access(player, "red.manual", false)
+        let certificate = driver.expect_revocation("red");
+        driver.remove(&key(TENANTS, "red"));
+        driver.await_revoked("red", certificate.as_deref())?;
+        driver.grant("red", &json!({}));
+        driver.await_ready("red")?;
+        await_access(driver, "red.manual", false)
     });
 }
 
 #[test]
 fn user_deletion_is_reapplied_on_each_restore_but_does_not_affect_a_recreated_user() {
-    simulate(0, |player| {
+    simulate(0, |driver| {
         let job = of_team(USERS, "red", "job");
-        let items = export(player)?;
-        player.lose_namespace()?;
-        delete(player, &job)?;
-        restore(player, &items)?;
-        await_access(player, "red.job", false)?;
+        let items = export(driver)?;
+        driver.lose_namespace()?;
+        delete(driver, &job)?;
+        restore(driver, &items)?;
+        await_access(driver, "red.job", false)?;
 
-        player.lose_namespace()?;
-        restore(player, &items)?;
-        await_access(player, "red.job", false)?;
-        player.apply_team("red");
-        player.await_ready("red")?;
-        let new_cert = certificate(player, "job");
-        let items = export(player)?;
+        driver.lose_namespace()?;
+        restore(driver, &items)?;
+        await_access(driver, "red.job", false)?;
+        driver.apply_team("red");
+        driver.await_ready("red")?;
+        let new_cert = certificate(driver, "job");
+        let items = export(driver)?;
 
-        player.lose_namespace()?;
-        stop_operator(player)?;
-        player.harness.world.lock().store.patch(&job, Actor::User, &json!({"status": null})).unwrap();
-        restore(player, &items)?;
-        player.harness.run_for(150)?;
+        driver.lose_namespace()?;
+        stop_operator(driver)?;
+        driver.harness.world.lock().store.patch(&job, Actor::User, &json!({"status": null})).unwrap();
+        restore(driver, &items)?;
+        driver.harness.run_for(150)?;
 
-        let world = player.harness.world.lock();
+        let world = driver.harness.world.lock();
         ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&new_cert)), "it is revoked")
     });
 }

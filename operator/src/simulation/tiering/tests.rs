@@ -32,15 +32,15 @@ fn assert_passes(steps: &[Step]) {
 /// restarted.
 fn restarts(steps: &[Step]) -> bool {
     on_large_stack(|| {
-        let mut player = Player::new(0, &history(&[]));
-        player.converge().unwrap();
+        let mut driver = Player::new(0, &history(&[]));
+        driver.converge().unwrap();
 
         let [before, after] = [&history(&[]).steps[..], steps].map(|steps| {
             for step in steps {
-                player.take(*step).unwrap();
-                player.apply();
+                driver.take(*step).unwrap();
+                driver.apply();
             }
-            player.harness.world.lock().kafka().unwrap().nodes[&0].started
+            driver.harness.world.lock().kafka().unwrap().nodes[&0].started
         });
         before != after
     })

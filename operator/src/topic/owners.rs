@@ -1,4 +1,5 @@
-//! Applies the rules of [`crate::ownership`] to topics. Pure.
+//! Decides which `KafkaTopic` owns a topic that several of them claim, using the rules of
+//! [`crate::ownership`]. Does no I/O.
 
 use super::{
     adoption,
@@ -10,7 +11,7 @@ use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords, Success
 use ottla_api::{DeletionPolicy, names::unqualify};
 use ottla_quorum::MetadataImage;
 
-/// Sets the owner of each topic, or refuses all of its resources.
+/// Sets the owner of each topic. If there is no clear owner, rejects all of the topic's resources.
 pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
     let records = OwnerRecords::read(OwnedKind::Topic, image);
     for (name, claim) in claims {
@@ -28,12 +29,12 @@ pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
     }
 }
 
-/// The records that Kafka must have before any of these resources acts.
+/// The owner records that must be saved in Kafka before any of these resources is applied.
 pub fn records(claims: &Claims<'_>, image: &MetadataImage) -> OwnerRecords {
     let exists = |name: &str| image.topics.by_name(name).is_some();
     let mut records = OwnerRecords::read(OwnedKind::Topic, image);
     for (name, claim) in claims.iter().filter(|(_, claim)| claim.has_manager(image)) {
-        // A tenant gets no records for topics beyond its limits.
+        // Do not record an owner for a new topic that exceeds its tenant's limits.
         let is_contested = !claim.others.is_empty() && (claim.rejection.is_none() || exists(name));
         records.confirm(name, &claim.owner.name, is_contested);
 
@@ -67,7 +68,8 @@ fn choose<'a>(
     let mut topics: Vec<_> = claim.all().collect();
     let mut recorded = records.owner(claim.owner.topic_name());
 
-    // The cluster's namespace comes before tenants, but a failed restore displaces nothing.
+    // Resources in the cluster's namespace take precedence over tenants' resources, unless their restore has
+    // failed.
     let has_failed = |topic: &Topic| present.is_some_and(|existing| restore::is_name_taken(topic, existing));
     if topics.iter().any(|topic| topic.tenant_namespace().is_none() && !has_failed(topic)) {
         topics.retain(|topic| topic.tenant_namespace().is_none());

@@ -1,5 +1,6 @@
-//! Decides which topics to delete from Kafka, as a pure function of the record, the resources and the state
-//! of the CRD.
+//! Decides which topics to delete from Kafka, as a pure function of the deletion record (the stored list of
+//! deletable topics), the `KafkaTopic`s and the state of the CRD. A "held" topic is one whose deletion awaits
+//! the user's confirmation.
 //!
 //! A topic is deleted only because its resource was deleted. Resources also disappear with their CRD, with
 //! their namespace, or all at once by mistake, and then the topics are retained. If all disappear at once,
@@ -34,7 +35,7 @@ pub struct DeletionContext {
     pub crd: Option<String>,
     /// UID of the tenant's namespace that has the resources, if it can be read.
     pub namespace: Option<String>,
-    /// That namespace is terminating or gone.
+    /// The tenant's namespace is terminating or gone.
     pub is_namespace_gone: bool,
     /// The cluster's namespace, the cluster or the CRD is terminating or gone.
     pub terminating: bool,
@@ -84,7 +85,7 @@ pub struct DeletionPlan {
 }
 
 impl DeletionPlan {
-    /// Keeps holding the topics that a resource names without being in effect, even if they are confirmed.
+    /// Blocks the deletion, even if confirmed, of topics that have a `KafkaTopic` that is not applied yet.
     pub fn spare(&mut self, is_named: impl Fn(&str) -> bool) {
         self.hold.extend(self.delete.keys().filter(|name| is_named(name)).cloned());
         self.delete.retain(|name, _| !is_named(name));
@@ -111,8 +112,8 @@ pub struct Confirmed {
 
 type Topics = BTreeMap<String, Uuid>;
 
-/// Decides which topics to delete. `live` has the topics with a resource in effect. The caller keeps `gone`
-/// between calls.
+/// Decides which topics to delete. `managed` has the topics that a `KafkaTopic` still manages. The caller
+/// keeps `missing_since` between calls.
 pub fn decide(
     record: &DeletionRecord,
     live: &BTreeSet<String>,
@@ -152,7 +153,8 @@ pub fn decide(
         settle(held.into_iter().chain(unobserved).collect(), fresh, context, gone, now)
     };
 
-    // The confirmation changes with every resource that disappears, so it is offered once they have stopped.
+    // The confirmation value changes with every deleted resource, so publish it only after the deletions
+    // stop.
     let is_recent = |name| gone.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE);
     if !is_all && (is_over_limit || context.is_forbidden) && decision.hold.iter().any(is_recent) {
         (decision.confirmation, decision.requeue) = (None, true);
@@ -163,7 +165,7 @@ pub fn decide(
     decision
 }
 
-/// Deletes the `fresh` topics once resources have stopped disappearing.
+/// Deletes the `pending` topics once resources have stopped disappearing.
 fn settle(
     held: Topics,
     fresh: Topics,
@@ -182,7 +184,7 @@ fn settle(
     DeletionPlan { requeue: !others.is_empty(), ..release(held, settled, context) }
 }
 
-/// Deletes the `fresh` topics, and also the `held` ones if exactly that set is confirmed.
+/// Deletes the `deletable` topics, and also the `held` ones if exactly that set is confirmed.
 fn release(held: Topics, mut fresh: Topics, context: &DeletionContext) -> DeletionPlan {
     let confirmation = (!held.is_empty()).then(|| confirmation(&held));
     if confirmation.is_some() && context.confirmed == confirmation {

@@ -1,4 +1,5 @@
-//! Reads and writes the ConfigMaps of a [`DeletionRecord`].
+//! Reads and writes the ConfigMaps that store a [`DeletionRecord`], the list of topics to delete with their
+//! `KafkaTopic`s.
 
 use super::record::{Data, DeletionRecord, PARTS};
 use crate::{context::Context, write::WriteError};
@@ -49,7 +50,8 @@ impl RecordMaps<'_> {
         Ok(())
     }
 
-    /// No node's ConfigMap has a name with a dot.
+    /// The name of the ConfigMap at `index`. The dot in a shard's name avoids collisions with the nodes'
+    /// ConfigMaps.
     fn name(&self, place: usize) -> String {
         let cluster = self.cluster.name_any();
         let first = match self.tenant_namespace {

@@ -81,7 +81,7 @@ impl<'a> Claimants<'a> {
     }
 }
 
-/// Groups resources by topic. The first one stands in as the owner until `owners::assign` has decided.
+/// Groups resources by topic. The first is the provisional owner until `owners::assign` runs.
 pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
     let mut claims = Claims::new();
     for topic in topics {

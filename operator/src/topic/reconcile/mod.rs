@@ -75,7 +75,7 @@ pub struct TopicInput {
     pub image: Option<Arc<MetadataImage>>,
     /// The cluster's tenants, unless they or the metadata are unknown.
     pub grants: Option<Grants>,
-    /// All resources that name it.
+    /// All `KafkaTopic`s that refer to the cluster.
     pub topics: Vec<Arc<Topic>>,
     /// Resources whose deletion the watch has reported since the previous reconciliation.
     pub deleted: FinalPolicies,
@@ -93,7 +93,7 @@ pub struct TopicReconciler<'a> {
     pub input: &'a TopicInput,
     /// The cluster.
     pub cluster: &'a KafkaCluster,
-    /// Its resources by topic.
+    /// The cluster's `KafkaTopic`s, grouped by the topic name that they claim.
     pub claims: &'a Claims<'a>,
     /// The admin client that applies changes.
     pub admin: Admin,
@@ -106,7 +106,7 @@ pub struct TopicReconciler<'a> {
 pub struct TopicState {
     /// UID of the cluster. The state is reset when it changes.
     cluster: Option<String>,
-    /// By the namespace of the resources, where `None` is the cluster's own.
+    /// The deletion state by namespace, where `None` is the cluster's namespace.
     pub deletions: BTreeMap<Option<String>, DeletionState>,
     /// Recent changes that must not be repeated yet.
     pub attempts: RecentAttempts,
@@ -115,7 +115,7 @@ pub struct TopicState {
 }
 
 impl TopicState {
-    /// Adds the deletions that the watch has shown, and drops those of topics that have a resource again.
+    /// Adds the deletions that the watch has reported, except for topics that have a resource again.
     fn record_deletions(&mut self, deleted: &FinalPolicies, claims: &Claims<'_>) {
         for (name, policy) in deleted {
             let (namespace, name) = unqualify(name);
@@ -206,15 +206,15 @@ fn share_requests(input: &TopicInput, claims: &Claims<'_>, image: &MetadataImage
     }
 }
 
-/// Whether a resource should report that its cluster is unavailable. A rejected resource keeps its reason,
-/// because exports use that to exclude it.
+/// Whether a resource should report that its cluster is unavailable. A rejected resource keeps its condition
+/// reason, because the manifest export uses the reason to skip it.
 fn is_waiting(topic: &Topic) -> bool {
     let is_rejected = topic.is_rejected() && topic.status_digest.is_for_generation(topic.generation);
     !is_rejected && !topic.is_applied()
 }
 
-/// The status of a resource without a grant. It loses its topic ID, so that a later grant starts with an
-/// adoption, which keeps the overrides that protect data.
+/// The status of a resource that no `KafkaTenant` permits. The topic ID is cleared, so that if the resource
+/// is permitted later, it adopts the topic again and keeps the overrides that protect data.
 fn rejection<'a>(topic: &'a Topic, input: &TopicInput) -> Option<StatusUpdate<'a>> {
     let namespace =
         topic.tenant_namespace().filter(|_| !tenancy::is_granted(topic, input.grants.as_ref()))?;
@@ -301,7 +301,8 @@ impl TopicReconciler<'_> {
         }
     }
 
-    /// Records the owners before any change, because a conflict over an existing topic is not decided by age.
+    /// Saves the owners in Kafka before any change, because once a topic exists, the oldest resource no
+    /// longer wins a conflict.
     async fn record_owners(&self, image: &MetadataImage) -> Result<(), KafkaError> {
         if let Some(grants) = &self.input.grants {
             grants.owners.save(&self.admin).await?;

@@ -1,4 +1,4 @@
-//! Adopting an existing topic, through whole reconciliations.
+//! Tests the adoption of an existing topic, using full reconciliations.
 
 use super::*;
 

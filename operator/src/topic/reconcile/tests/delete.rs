@@ -1,4 +1,5 @@
-//! When a missing resource deletes its topic, through whole reconciliations.
+//! Tests when deleting a `KafkaTopic` deletes its topic, using full reconciliations. The deletion record is
+//! the stored list of deletable topics. A "held" deletion awaits the user's confirmation.
 
 use super::*;
 use crate::topic::deletion::plan::CONFIRM;
@@ -66,7 +67,7 @@ impl Managed {
         self.fixture.reconcile(&self.address, &mut self.state, self.now).await;
     }
 
-    /// Returns how many topics Kafka has afterwards.
+    /// Reconciles until the state is stable. Returns the number of topics in Kafka.
     async fn settle(&mut self) -> usize {
         for _ in 0..3 {
             self.reconcile().await;
@@ -74,13 +75,13 @@ impl Managed {
         lock(&self.fixture.world).image.topics.len()
     }
 
-    /// The cluster gets a new UID, and the record stays as it was.
+    /// Simulates a restore: the cluster gets a new UID, and the deletion record is unchanged.
     fn restore(&mut self) {
         lock(&self.fixture.cluster).metadata.uid = Some("restored".into());
         self.state = TopicState::default();
     }
 
-    /// The record as earlier releases wrote it.
+    /// Simulates an upgrade: rewrites the deletion record in the format of earlier releases.
     fn upgrade(&mut self) {
         for map in lock(&self.fixture.maps).values_mut() {
             map["data"].as_object_mut().unwrap().remove("cluster");
@@ -92,7 +93,7 @@ impl Managed {
         lock(&self.fixture.cluster).spec.topic_deletion = Some(TopicDeletion { max_unconfirmed: Some(max) });
     }
 
-    /// Runs the command of the `count`th event.
+    /// Sets the confirmation annotation that the `count`th `TopicDeletionHeld` event suggests.
     async fn confirm(&self, count: usize) {
         let note = self.fixture.events("TopicDeletionHeld", count).await.pop().unwrap();
         let value = note.rsplit('=').next().unwrap().to_owned();

@@ -1,4 +1,4 @@
-//! Several resources for one topic, through whole reconciliations.
+//! Tests conflicts between several `KafkaTopic`s for one topic, using full reconciliations.
 
 use super::*;
 use ottla_api::names::OWNER;
@@ -23,7 +23,7 @@ fn owner() -> Value {
     claiming("ledger", -1)
 }
 
-/// Its name sorts first.
+/// A conflicting resource whose name sorts before the owner's.
 fn duplicate() -> Value {
     claiming("clicks", 1000)
 }

@@ -63,31 +63,37 @@ fn successor(topic: &Topic) -> Successor {
 fn choose<'a>(
     claim: &Claimants<'a>,
     records: &OwnerRecords,
-    present: Option<&ExistingTopic>,
+    existing_topic: Option<&ExistingTopic>,
 ) -> Result<&'a Topic, NoOwner> {
     let mut topics: Vec<_> = claim.all().collect();
     let mut recorded = records.owner(claim.owner.topic_name());
 
     // Resources in the cluster's namespace take precedence over tenants' resources, unless their restore has
     // failed.
-    let has_failed = |topic: &Topic| present.is_some_and(|existing| restore::is_name_taken(topic, existing));
+    let has_failed =
+        |topic: &Topic| existing_topic.is_some_and(|existing| restore::is_name_taken(topic, existing));
     if topics.iter().any(|topic| topic.tenant_namespace().is_none() && !has_failed(topic)) {
         topics.retain(|topic| topic.tenant_namespace().is_none());
         recorded = recorded.filter(|owner| unqualify(owner).0.is_none());
     }
 
-    let claimants: Vec<_> = topics.iter().map(|topic| claimant(topic, records, present)).collect();
-    let index = ownership::choose(&claimants, recorded, present.is_some())?;
+    let claimants: Vec<_> = topics.iter().map(|topic| claimant(topic, records, existing_topic)).collect();
+    let index = ownership::choose(&claimants, recorded, existing_topic.is_some())?;
     Ok(topics.swap_remove(index))
 }
 
-fn claimant<'a>(topic: &'a Topic, records: &OwnerRecords, present: Option<&ExistingTopic>) -> Claimant<'a> {
+fn claimant<'a>(
+    topic: &'a Topic,
+    records: &OwnerRecords,
+    existing_topic: Option<&ExistingTopic>,
+) -> Claimant<'a> {
     let is_creating =
         [CREATING, restore::RESTORING].iter().any(|reason| topic.status_digest.has_reason(reason));
     Claimant {
         resource: &topic.name,
         created: topic.created,
-        is_in_effect: is_creating || present.is_some_and(|existing| adoption::is_managed(topic, existing.id)),
+        is_in_effect: is_creating
+            || existing_topic.is_some_and(|existing| adoption::is_managed(topic, existing.id)),
         is_designated: topic.is_designated,
         is_successor: records.has_successor(topic.topic_name(), &successor(topic)),
     }

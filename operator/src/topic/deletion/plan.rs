@@ -86,12 +86,12 @@ pub struct DeletionPlan {
 
 impl DeletionPlan {
     /// Blocks the deletion, even if confirmed, of topics that have a `KafkaTopic` that is not applied yet.
-    pub fn spare(&mut self, is_named: impl Fn(&str) -> bool) {
-        self.hold.extend(self.delete.keys().filter(|name| is_named(name)).cloned());
-        self.delete.retain(|name, _| !is_named(name));
-        self.confirmed.retain(|name| !is_named(name));
+    pub fn spare(&mut self, has_resource: impl Fn(&str) -> bool) {
+        self.hold.extend(self.delete.keys().filter(|name| has_resource(name)).cloned());
+        self.delete.retain(|name, _| !has_resource(name));
+        self.confirmed.retain(|name| !has_resource(name));
 
-        if self.hold.iter().all(|name| is_named(name)) {
+        if self.hold.iter().all(|name| has_resource(name)) {
             self.confirmation = None;
         }
     }
@@ -116,16 +116,16 @@ type Topics = BTreeMap<String, Uuid>;
 /// keeps `missing_since` between calls.
 pub fn decide(
     record: &DeletionRecord,
-    live: &BTreeSet<String>,
+    managed: &BTreeSet<String>,
     context: &DeletionContext,
-    gone: &mut GoneSince,
+    missing_since: &mut GoneSince,
     now: Duration,
 ) -> DeletionPlan {
-    let missing = record.topics.iter().filter(|(name, _)| !live.contains(*name));
+    let missing = record.topics.iter().filter(|(name, _)| !managed.contains(*name));
     let missing: Topics = missing.map(|(name, id)| (name.clone(), *id)).collect();
-    gone.retain(|name, _| missing.contains_key(name));
+    missing_since.retain(|name, _| missing.contains_key(name));
     for name in missing.keys() {
-        gone.entry(name.clone()).or_insert(now);
+        missing_since.entry(name.clone()).or_insert(now);
     }
 
     if context.is_terminating() {
@@ -137,26 +137,26 @@ pub fn decide(
 
     let (confirmed, missing): (Topics, Topics) =
         missing.into_iter().partition(|(name, _)| context.already_confirmed.contains(name));
-    let is_all = missing.len() + confirmed.len() == record.topics.len();
-    let (held, fresh): (Topics, Topics) =
+    let are_all_missing = missing.len() + confirmed.len() == record.topics.len();
+    let (held, pending): (Topics, Topics) =
         missing.into_iter().partition(|(name, _)| record.held.contains(name));
     // Held topics count toward the limit, or the last few of a mass deletion would pass it.
-    let is_over_limit = context.max_unconfirmed.is_some_and(|max| held.len() + fresh.len() > max);
+    let is_over_limit = context.max_unconfirmed.is_some_and(|max| held.len() + pending.len() > max);
 
     // Hold them immediately. Some resources could return during the settle period, and the rest would then no
     // longer look like a mass deletion.
-    let mut decision = if (is_all && fresh.len() > 1) || is_over_limit || context.is_forbidden {
-        release(held.into_iter().chain(fresh).collect(), Topics::new(), context)
+    let mut decision = if (are_all_missing && pending.len() > 1) || is_over_limit || context.is_forbidden {
+        release(held.into_iter().chain(pending).collect(), Topics::new(), context)
     } else {
-        let (unobserved, fresh): (Topics, Topics) =
-            fresh.into_iter().partition(|(name, _)| context.unobserved.contains(name));
-        settle(held.into_iter().chain(unobserved).collect(), fresh, context, gone, now)
+        let (unobserved, pending): (Topics, Topics) =
+            pending.into_iter().partition(|(name, _)| context.unobserved.contains(name));
+        settle(held.into_iter().chain(unobserved).collect(), pending, context, missing_since, now)
     };
 
     // The confirmation value changes with every deleted resource, so publish it only after the deletions
     // stop.
-    let is_recent = |name| gone.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE);
-    if !is_all && (is_over_limit || context.is_forbidden) && decision.hold.iter().any(is_recent) {
+    let is_recent = |name| missing_since.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE);
+    if !are_all_missing && (is_over_limit || context.is_forbidden) && decision.hold.iter().any(is_recent) {
         (decision.confirmation, decision.requeue) = (None, true);
     }
 
@@ -168,32 +168,38 @@ pub fn decide(
 /// Deletes the `pending` topics once resources have stopped disappearing.
 fn settle(
     held: Topics,
-    fresh: Topics,
+    pending: Topics,
     context: &DeletionContext,
-    gone: &GoneSince,
+    missing_since: &GoneSince,
     now: Duration,
 ) -> DeletionPlan {
-    let since = || gone.iter().filter(|(name, _)| fresh.contains_key(*name)).map(|(_, since)| *since);
+    let since =
+        || missing_since.iter().filter(|(name, _)| pending.contains_key(*name)).map(|(_, since)| *since);
     let has_elapsed = |from: Option<Duration>, time| from.is_none_or(|from| now.saturating_sub(from) >= time);
     if !has_elapsed(since().max(), SETTLE) && !has_elapsed(since().min(), MAX_SETTLE_WAIT) {
         return DeletionPlan { hold: held.into_keys().collect(), requeue: true, ..DeletionPlan::default() };
     }
 
-    let is_settled = |name: &str| has_elapsed(gone.get(name).copied(), SETTLE);
-    let (settled, others): (Topics, Topics) = fresh.into_iter().partition(|(name, _)| is_settled(name));
+    let is_settled = |name: &str| has_elapsed(missing_since.get(name).copied(), SETTLE);
+    let (settled, others): (Topics, Topics) = pending.into_iter().partition(|(name, _)| is_settled(name));
     DeletionPlan { requeue: !others.is_empty(), ..release(held, settled, context) }
 }
 
 /// Deletes the `deletable` topics, and also the `held` ones if exactly that set is confirmed.
-fn release(held: Topics, mut fresh: Topics, context: &DeletionContext) -> DeletionPlan {
+fn release(held: Topics, mut deletable: Topics, context: &DeletionContext) -> DeletionPlan {
     let confirmation = (!held.is_empty()).then(|| confirmation(&held));
     if confirmation.is_some() && context.confirmed == confirmation {
         let confirmed = held.keys().cloned().collect();
-        fresh.extend(held);
-        return DeletionPlan { delete: fresh, confirmed, ..DeletionPlan::default() };
+        deletable.extend(held);
+        return DeletionPlan { delete: deletable, confirmed, ..DeletionPlan::default() };
     }
 
-    DeletionPlan { delete: fresh, hold: held.into_keys().collect(), confirmation, ..DeletionPlan::default() }
+    DeletionPlan {
+        delete: deletable,
+        hold: held.into_keys().collect(),
+        confirmation,
+        ..DeletionPlan::default()
+    }
 }
 
 /// The confirmation value for exactly these topics, so that a leftover annotation cannot confirm a later
@@ -287,8 +293,12 @@ mod tests {
         record.held = settled(&record, &live(&[]), &stable_context()).hold;
         assert_eq!(record.held, live(&["a", "b", "c"]));
 
-        let back = settled(&record, &live(&["a"]), &stable_context());
-        assert_eq!((back.delete.len(), back.hold), (0, live(&["b", "c"])), "one resource is recreated");
+        let after_recreation = settled(&record, &live(&["a"]), &stable_context());
+        assert_eq!(
+            (after_recreation.delete.len(), after_recreation.hold),
+            (0, live(&["b", "c"])),
+            "one resource is recreated"
+        );
 
         record.topics.insert("new".into(), Uuid::from_bytes([9; 16]));
         let with_new = settled(&record, &live(&["new"]), &stable_context());
@@ -385,8 +395,8 @@ mod tests {
         assert_eq!(settled(&record, &live(&["b"]), &at("first")).delete.len(), 1);
 
         for context in [at("second"), DeletionContext { is_namespace_gone: true, ..stable_context() }] {
-            let forgotten = DeletionPlan { forget: live(&["a"]), ..DeletionPlan::default() };
-            assert_eq!(settled(&record, &live(&["b"]), &context), forgotten);
+            let expected = DeletionPlan { forget: live(&["a"]), ..DeletionPlan::default() };
+            assert_eq!(settled(&record, &live(&["b"]), &context), expected);
         }
     }
 

@@ -163,12 +163,12 @@ mod tests {
     #[test]
     fn a_large_record_is_sharded_evenly_and_stays_sharded() {
         let mut record = record_with_topics(10_000);
-        let found = DeletionRecord::read(&maps(&record));
-        assert_eq!(found, DeletionRecord { is_sharded: true, ..record.clone() });
+        let parsed = DeletionRecord::read(&maps(&record));
+        assert_eq!(parsed, DeletionRecord { is_sharded: true, ..record.clone() });
         let longest = maps(&record)[1..].iter().map(|map| map.data.as_ref().unwrap()["topics"].len()).max();
         assert!(longest < Some(10_000 * 43 / PARTS * 3 / 2), "{longest:?}");
 
-        record = DeletionRecord { topics: BTreeMap::new(), ..found };
+        record = DeletionRecord { topics: BTreeMap::new(), ..parsed };
         assert_eq!(maps(&record).len(), PARTS + 1, "the parts are rewritten as empty");
         assert!(
             DeletionRecord::has_parts(&maps(&record)[0])

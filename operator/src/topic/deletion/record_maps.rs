@@ -52,24 +52,24 @@ impl RecordMaps<'_> {
 
     /// The name of the ConfigMap at `index`. The dot in a shard's name avoids collisions with the nodes'
     /// ConfigMaps.
-    fn name(&self, place: usize) -> String {
+    fn name(&self, index: usize) -> String {
         let cluster = self.cluster.name_any();
         let first = match self.tenant_namespace {
             Some(namespace) => names::tenant_topic_record(&cluster, namespace),
             None => names::topic_record(&cluster),
         };
-        place.checked_sub(1).map_or_else(|| first.clone(), |part| format!("{first}.{part}"))
+        index.checked_sub(1).map_or_else(|| first.clone(), |part| format!("{first}.{part}"))
     }
 
-    fn map(&self, place: usize, data: Data) -> ConfigMap {
+    fn map(&self, index: usize, data: Data) -> ConfigMap {
         let mut labels = names::labels(&self.cluster.name_any());
-        if place > 0 || self.tenant_namespace.is_some() {
+        if index > 0 || self.tenant_namespace.is_some() {
             // The cluster's reconciliation reads all objects with this label, and these can be large or many.
             labels.remove(names::CLUSTER);
         }
         ConfigMap {
             metadata: ObjectMeta {
-                name: Some(self.name(place)),
+                name: Some(self.name(index)),
                 namespace: self.cluster.namespace(),
                 labels: Some(labels),
                 owner_references: self.cluster.controller_owner_ref(&()).map(|o| vec![o]),

@@ -151,8 +151,8 @@ impl<'a> TopicSnapshot<'a, '_> {
             return (Vec::new(), Outcome::degraded(rejection.reason, &rejection.message, false));
         }
 
-        let present = ExistingTopic::of(name, self.image);
-        let TopicPlan { mut steps, rejected } = plan::plan(owner, present.as_ref());
+        let existing = ExistingTopic::of(name, self.image);
+        let TopicPlan { mut steps, rejected } = plan::plan(owner, existing.as_ref());
         let mut failure =
             rejected.map(|rejection| Outcome::degraded(rejection.reason, rejection.message, false));
         steps.retain(|step| match self.attempts.find_in_backoff(name, step, self.now) {
@@ -166,7 +166,7 @@ impl<'a> TopicSnapshot<'a, '_> {
         let outcome = failure
             .or_else(|| plan::replication_mismatch(owner, self.image))
             .or_else(|| tenancy::unknown_reader(owner, self.grants?))
-            .unwrap_or_else(|| ready(&adoption::adopted_config(owner, present.as_ref())));
+            .unwrap_or_else(|| ready(&adoption::adopted_config(owner, existing.as_ref())));
         (steps, outcome)
     }
 
@@ -208,7 +208,7 @@ impl<'a> TopicSnapshot<'a, '_> {
     ) -> Option<StatusUpdate<'a>> {
         let is_owner = self.is_owner(due);
         let partitions = |topic: &TopicImage| i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        let found = match self.image.topics.by_name(due.name) {
+        let observed_topic = match self.image.topics.by_name(due.name) {
             _ if !is_owner => ObservedTopic::Unknown,
             None => ObservedTopic::Missing,
             Some(topic) => ObservedTopic::Exists(topic.id, partitions(topic)),
@@ -218,7 +218,7 @@ impl<'a> TopicSnapshot<'a, '_> {
             false => Overrides::default(),
         };
 
-        StatusUpdate::new(due.topic, outcome, found, &adopted, at)
+        StatusUpdate::new(due.topic, outcome, observed_topic, &adopted, at)
     }
 
     /// Whether the topic matches its resource, apart from replicas that are still being moved.

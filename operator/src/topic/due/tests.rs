@@ -65,15 +65,15 @@ fn a_topic_in_sync_with_a_current_status_is_not_due() {
     let mut world = world();
     let attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
-    let wanted = topic("a", 0, &json!({"partitions": 1}));
-    let claims = claimants([&wanted].into_iter());
+    let resource = topic("a", 0, &json!({"partitions": 1}));
+    let claims = claimants([&resource].into_iter());
 
     let before = snapshot_of(&claims, &world, &attempts);
     let (due, _) = before.due(9, |_| false);
     assert!(due[0].steps.is_empty(), "only its status is missing");
     assert!(before.due(9, |name| name == "a").0.is_empty(), "its status writes are in backoff");
 
-    let topics = [with_current_status(&wanted, &before)];
+    let topics = [with_current_status(&resource, &before)];
     assert!(topics[0].is_applied());
     let claims = claimants(topics.iter());
     assert_eq!(snapshot_of(&claims, &world, &attempts).due(9, |_| false).1, 0);
@@ -91,8 +91,8 @@ fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
     let mut world = world();
     let mut attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
-    let wanted = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": "x"}}));
-    let claims = claimants([&wanted].into_iter());
+    let resource = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": "x"}}));
+    let claims = claimants([&resource].into_iter());
     let steps = snapshot_of(&claims, &world, &attempts).due(9, |_| false).0[0].steps.clone();
     let [TopicStep::AddPartitions(3), alter @ TopicStep::AlterConfig(_)] = &*steps else {
         panic!("{steps:?}")
@@ -104,7 +104,7 @@ fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
     let (due, _) = snapshot_of(&claims, &world, &attempts).due(9, |_| false);
     assert_eq!(due[0].steps, [TopicStep::AddPartitions(3)], "the other change is still applied");
 
-    let entry = DueTopic { name: "a", topic: &wanted, steps: vec![alter.clone()] };
+    let entry = DueTopic { name: "a", topic: &resource, steps: vec![alter.clone()] };
     let snapshot = snapshot_of(&claims, &world, &attempts);
     assert_eq!(reason(&snapshot, &entry, false), None, "adding partitions is pending");
     assert_eq!(reason(&snapshot, &entry, true), Some("InvalidConfig"));
@@ -119,8 +119,8 @@ fn a_change_without_effect_is_not_repeated() {
     let mut attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     world.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
-    let wanted = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
-    let claims = claimants([&wanted].into_iter());
+    let resource = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
+    let claims = claimants([&resource].into_iter());
 
     let (due, _) = snapshot_of(&claims, &world, &attempts).due(9, |_| false);
     assert_eq!(due[0].steps.len(), 1);
@@ -137,8 +137,8 @@ fn a_change_without_effect_is_not_repeated() {
 fn a_new_topic_reports_creating_until_it_appears_in_the_metadata() {
     let world = world();
     let attempts = RecentAttempts::default();
-    let wanted = topic("a", 0, &json!({}));
-    let claims = claimants([&wanted].into_iter());
+    let resource = topic("a", 0, &json!({}));
+    let claims = claimants([&resource].into_iter());
     let snapshot = snapshot_of(&claims, &world, &attempts);
 
     let (due, _) = snapshot.due(9, |_| false);
@@ -187,10 +187,10 @@ fn a_reader_that_names_no_tenant_is_reported_and_the_topic_is_still_applied() {
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &world.image);
 
     for (reader, expected) in [("red", "Ready"), ("rde", UNKNOWN_READER)] {
-        let wanted = topic("a", 0, &json!({"readers": [reader]}));
-        let claims = claimants([&wanted].into_iter());
+        let resource = topic("a", 0, &json!({"readers": [reader]}));
+        let claims = claimants([&resource].into_iter());
         let snapshot = TopicSnapshot { grants: Some(&grants), ..snapshot_of(&claims, &world, &attempts) };
         assert_eq!(reason(&snapshot, &snapshot.due(9, |_| false).0[0], true), Some(expected));
-        assert!(snapshot.is_applied("a", &wanted));
+        assert!(snapshot.is_applied("a", &resource));
     }
 }

@@ -86,8 +86,8 @@ pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
     let mut claims = Claims::new();
     for topic in topics {
         match claims.entry(topic.topic_name()) {
-            Entry::Vacant(free) => {
-                free.insert(Claimants { owner: topic, others: Vec::new(), rejection: None });
+            Entry::Vacant(entry) => {
+                entry.insert(Claimants { owner: topic, others: Vec::new(), rejection: None });
             }
             Entry::Occupied(taken) => taken.into_mut().others.push(topic),
         }
@@ -224,14 +224,14 @@ fn tiering_omitted() -> SpecRejection {
 /// The replication factors that the resources specify. The cluster reconciler applies them
 /// (`cluster::plan::reassignment`).
 pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> ReplicationFactors {
-    let size = |(name, claim): (&&str, &Claimants<'_>)| {
+    let factor = |(name, claim): (&&str, &Claimants<'_>)| {
         Some(((*name).into(), usize::try_from(claim.owner.replicas?).ok()?))
     };
 
     claims
         .iter()
         .filter(|(_, claim)| claim.rejection.is_none() && claim.has_manager(image))
-        .filter_map(size)
+        .filter_map(factor)
         .collect()
 }
 
@@ -273,8 +273,8 @@ fn rejected_plan(reason: &'static str, message: String) -> TopicPlan {
 pub fn rejected_field(step: &TopicStep, code: ottla_wire::ErrorCode, message: &str) -> String {
     use ottla_wire::ErrorCode as E;
     let config = |keys: Vec<&String>| {
-        let named = keys.into_iter().find(|key| message.contains(key.as_str()));
-        named.map_or_else(|| "spec.config".to_owned(), |key| format!("spec.config[{key}]"))
+        let mentioned_key = keys.into_iter().find(|key| message.contains(key.as_str()));
+        mentioned_key.map_or_else(|| "spec.config".to_owned(), |key| format!("spec.config[{key}]"))
     };
 
     match (step, code) {

@@ -24,20 +24,20 @@ fn a_missing_topic_is_created_as_specified() {
 
 #[test]
 fn a_topic_as_specified_is_left_alone() {
-    let wanted = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": 1000}}));
-    assert_eq!(plan(&wanted, Some(&existing(3, &[("retention.ms", "1000")]))), TopicPlan::default());
+    let resource = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": 1000}}));
+    assert_eq!(plan(&resource, Some(&existing(3, &[("retention.ms", "1000")]))), TopicPlan::default());
     // Fields that the spec omits are not enforced.
     assert_eq!(plan(&topic("a", 0, &json!({})), Some(&existing(7, &[]))), TopicPlan::default());
 }
 
 #[test]
 fn partitions_can_increase_but_not_decrease() {
-    let wanted = topic("a", 0, &json!({"partitions": 3}));
-    assert_eq!(plan(&wanted, Some(&existing(1, &[]))).steps, [TopicStep::AddPartitions(3)]);
+    let resource = topic("a", 0, &json!({"partitions": 3}));
+    assert_eq!(plan(&resource, Some(&existing(1, &[]))).steps, [TopicStep::AddPartitions(3)]);
 
-    let down = plan(&wanted, Some(&existing(6, &[])));
-    assert!(down.steps.is_empty());
-    let rejection = down.rejected.unwrap();
+    let decrease = plan(&resource, Some(&existing(6, &[])));
+    assert!(decrease.steps.is_empty());
+    let rejection = decrease.rejected.unwrap();
     assert_eq!(rejection.reason, "PartitionsCannotGoDown");
     assert!(
         rejection.message.starts_with("spec.partitions: 3 is less than the topic's current 6"),
@@ -48,28 +48,28 @@ fn partitions_can_increase_but_not_decrease() {
 
 #[test]
 fn configs_are_set_changed_and_reset_in_one_step() {
-    let wanted = topic("a", 0, &json!({"config": {"same": "1", "changed": "new", "added": true}}));
+    let resource = topic("a", 0, &json!({"config": {"same": "1", "changed": "new", "added": true}}));
     let current = existing(1, &[("same", "1"), ("changed", "old"), ("dropped", "x")]);
     let changes =
         vec![change("added", Some("true")), change("changed", Some("new")), change("dropped", None)];
-    assert_eq!(plan(&wanted, Some(&current)).steps, [TopicStep::AlterConfig(changes)]);
+    assert_eq!(plan(&resource, Some(&current)).steps, [TopicStep::AlterConfig(changes)]);
 }
 
 #[test]
 fn an_equivalent_config_value_is_not_changed() {
-    let wanted =
+    let resource =
         topic("a", 0, &json!({"config": {"cleanup.policy": "compact, delete", "preallocate": "TRUE"}}));
     let current = existing(1, &[("cleanup.policy", "compact,delete"), ("preallocate", "true")]);
-    assert_eq!(plan(&wanted, Some(&current)), TopicPlan::default());
+    assert_eq!(plan(&resource, Some(&current)), TopicPlan::default());
 
     let current = existing(1, &[("cleanup.policy", "delete,compact"), ("preallocate", "false")]);
-    assert_eq!(plan(&wanted, Some(&current)).steps.len(), 1);
+    assert_eq!(plan(&resource, Some(&current)).steps.len(), 1);
 }
 
 #[test]
 fn a_rejected_field_does_not_block_other_changes() {
-    let wanted = topic("a", 0, &json!({"partitions": 1, "replicas": 3, "config": {"retention.ms": 5}}));
-    let plan = plan(&wanted, Some(&existing(2, &[])));
+    let resource = topic("a", 0, &json!({"partitions": 1, "replicas": 3, "config": {"retention.ms": 5}}));
+    let plan = plan(&resource, Some(&existing(2, &[])));
     assert_eq!(plan.steps, [TopicStep::AlterConfig(vec![change("retention.ms", Some("5"))])]);
     assert_eq!(plan.rejected.unwrap().reason, "PartitionsCannotGoDown");
 }

@@ -358,7 +358,7 @@ pub async fn report_failure(
 ) -> Result<(), TopicReconcileError> {
     let outcome = match error {
         TopicReconcileError::Write(error) => {
-            error.user_message(failing_for).map(|why| Outcome::degraded("ApplyRefused", why, false))
+            error.user_message(failing_for).map(|message| Outcome::degraded("ApplyRefused", message, false))
         }
         TopicReconcileError::Kafka(_) | TopicReconcileError::MetadataUnavailable => {
             unreachable_outcome(input, error, failing_for)

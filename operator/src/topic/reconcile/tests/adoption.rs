@@ -43,8 +43,8 @@ impl Existing {
     }
 
     fn config(&self) -> Value {
-        let present = plan::ExistingTopic::of(NAME, &lock(&self.fixture.world).image).unwrap();
-        present.config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+        let existing = plan::ExistingTopic::of(NAME, &lock(&self.fixture.world).image).unwrap();
+        existing.config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
     }
 }
 
@@ -169,20 +169,20 @@ async fn a_topic_managed_by_an_earlier_release_is_not_adopted_again() {
 }
 
 #[tokio::test]
-async fn a_late_status_of_a_deleted_resource_does_not_skip_the_adoption_by_its_successor() {
+async fn recreated_resource_adopts_the_topic_despite_a_stale_status_of_its_predecessor() {
     for is_watched in [false, true] {
         let topic = Existing::new().await;
         topic.apply(original()).await;
-        let late = topic.status();
+        let stale_status = topic.status();
         let topics = &topic.fixture.topics;
-        assert!(late["topicId"].is_string() && late["adoptedConfig"].is_null());
+        assert!(stale_status["topicId"].is_string() && stale_status["adoptedConfig"].is_null());
 
         let mut successor = resource(NAME);
         successor["metadata"]["uid"] = json!("successor");
-        successor["status"] = if is_watched { late.clone() } else { Value::Null };
+        successor["status"] = if is_watched { stale_status.clone() } else { Value::Null };
         lock(topics).apply_event(None, Event::Apply(serde_json::from_value(successor).unwrap()));
         let status_digest =
-            crate::topic::status::digest::StatusDigest::of(&serde_json::from_value(late).unwrap());
+            crate::topic::status::digest::StatusDigest::of(&serde_json::from_value(stale_status).unwrap());
         lock(topics).set_status_digest(&topic.fixture.key, NAME, "uid-ledger", status_digest);
 
         topic.fixture.reconcile(&topic.address, &mut TopicState::default(), 0).await;

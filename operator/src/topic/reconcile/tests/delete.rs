@@ -154,7 +154,7 @@ async fn an_old_record_restored_without_its_owner_deletes_nothing() {
 }
 
 #[tokio::test]
-async fn a_deletion_after_a_complete_restore_counts() {
+async fn deletes_a_topic_after_a_complete_restore() {
     let mut cluster = Managed::new(3).await;
     cluster.restore();
     cluster.settle().await;
@@ -163,7 +163,7 @@ async fn a_deletion_after_a_complete_restore_counts() {
 }
 
 #[tokio::test]
-async fn a_deletion_counts_with_the_record_of_an_earlier_release() {
+async fn deletes_a_topic_recorded_by_an_earlier_release() {
     let mut cluster = Managed::new(3).await;
     cluster.upgrade();
     cluster.delete(2..3);
@@ -227,7 +227,7 @@ async fn one_confirmation_covers_a_deletion_that_takes_several_reconciliations()
 }
 
 #[tokio::test]
-async fn resources_that_come_back_start_over() {
+async fn recreating_resources_resets_their_pending_deletions() {
     let mut cluster = Managed::new(3).await;
     cluster.delete(0..3);
     cluster.settle().await;
@@ -257,7 +257,7 @@ async fn a_lagging_watch_does_not_hide_a_mass_deletion() {
 }
 
 #[tokio::test]
-async fn the_policy_in_the_delete_event_decides() {
+async fn uses_the_deletion_policy_from_the_delete_event() {
     let mut cluster = Managed::new(3).await;
     cluster.delete_with_retain(0);
     cluster.delete(1..2);
@@ -274,13 +274,13 @@ async fn an_unobserved_deletion_needs_confirmation() {
     assert_eq!(cluster.settle().await, 3);
     assert!(cluster.fixture.events("TopicDeletionHeld", 1).await[0].contains("did not see the deletion"));
     cluster.delete(1..2);
-    assert_eq!(cluster.settle().await, 2, "an observed one does not");
+    assert_eq!(cluster.settle().await, 2, "an observed deletion needs no confirmation");
     cluster.confirm(1).await;
     assert_eq!(cluster.settle().await, 1);
 }
 
 #[tokio::test]
-async fn an_earlier_deletion_does_not_count_for_a_re_created_resource() {
+async fn earlier_delete_event_does_not_apply_to_a_recreated_resource() {
     let mut cluster = Managed::new(3).await;
     cluster.delete(0..1);
     cluster.reconcile().await;
@@ -300,7 +300,7 @@ async fn retained_and_unobserved_deletions_do_not_hide_a_mass_deletion() {
 }
 
 #[tokio::test]
-async fn a_resource_that_never_takes_effect_does_not_lift_a_hold() {
+async fn rejected_resource_does_not_bypass_a_pending_confirmation() {
     let rejected =
         [("restore", json!({})), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
     for (field, value) in rejected {

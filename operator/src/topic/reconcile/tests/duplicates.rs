@@ -88,9 +88,9 @@ impl Contested {
     }
 
     fn retention(&self) -> String {
-        let present =
+        let existing =
             plan::ExistingTopic::of(TOPIC, &lock(&self.fixture.world).image).expect("the topic exists");
-        present.config.get("retention.ms").unwrap().to_string()
+        existing.config.get("retention.ms").unwrap().to_string()
     }
 }
 
@@ -108,7 +108,7 @@ async fn a_duplicate_that_is_re_created_long_before_the_owner_has_no_effect() {
 }
 
 #[tokio::test]
-async fn without_a_record_neither_resource_acts_until_one_is_deleted() {
+async fn without_a_recorded_owner_neither_resource_applies_until_one_is_deleted() {
     let mut cluster = Contested::unmanaged().await;
     cluster.apply(&[duplicate(), claiming("ledger", 5000)]).await;
     assert_eq!(cluster.reason("ledger"), "Conflict");
@@ -120,7 +120,7 @@ async fn without_a_record_neither_resource_acts_until_one_is_deleted() {
 }
 
 #[tokio::test]
-async fn a_duplicate_succeeds_a_deleted_owner_only_with_the_annotation() {
+async fn duplicate_replaces_a_deleted_owner_only_with_the_annotation() {
     let mut cluster = Contested::with_rejected_duplicate().await;
     cluster.delete(&[owner()]).await;
     assert_eq!(cluster.retention(), "-1");
@@ -136,7 +136,7 @@ async fn a_duplicate_succeeds_a_deleted_owner_only_with_the_annotation() {
 }
 
 #[tokio::test]
-async fn the_deletion_policy_of_a_duplicate_never_counts() {
+async fn ignores_the_deletion_policy_of_a_duplicate() {
     let mut cluster = Contested::with_rejected_duplicate().await;
     let mut retaining = owner();
     retaining["spec"]["deletionPolicy"] = json!("Retain");

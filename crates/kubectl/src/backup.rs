@@ -1,5 +1,9 @@
-//! `kubectl ottla backup` and `kubectl ottla restore`. The store is read by a Job from the drill's template,
-//! so this machine needs no access to it, and no broker needs memory for it.
+//! `kubectl ottla backup` and `kubectl ottla restore`.
+//!
+//! A restore drill is a scheduled test restore. Commands that read the object store run as a Job created from
+//! the drill's CronJob, so they need neither local access to the store nor broker memory.
+//!
+//! A retention hold suspends retention on a restored topic. A pack is a backup object that contains records.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -174,7 +178,8 @@ fn run_tool(
     Ok(())
 }
 
-/// The operator reports only Jobs with the template's labels as drills.
+/// Builds a Job from the drill CronJob. It gets the template's labels only if `is_drill`, because the
+/// operator reports the results of Jobs with those labels in the cluster status.
 fn job(
     kubectl: &Kubectl,
     cluster: &str,

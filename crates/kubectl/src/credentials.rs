@@ -39,7 +39,8 @@ pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String
     let Credentials { key, certificate, ca } =
         obtain(&|arguments| kubectl.run(arguments), cluster, kubectl.use_operator_key, RESPONSE_TIMEOUT)?;
 
-    // No certificate is for 127.0.0.1. The cluster CA still has to have signed the brokers' certificates.
+    // Host name verification is off, because no certificate covers 127.0.0.1. The brokers' certificates must
+    // still be signed by the cluster CA.
     let header = "security.protocol=SSL\nssl.endpoint.identification.algorithm=\n".to_owned();
     let values =
         [("keystore.key", key), ("keystore.certificate.chain", certificate), ("truststore.certificates", ca)];
@@ -47,7 +48,8 @@ pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String
     Ok(header + &lines.concat())
 }
 
-/// The operator's key is valid for months and cannot be revoked, so it is read only on request.
+/// Requests a short-lived certificate. The operator's own key is valid for months and cannot be revoked, so
+/// it is used only with `--use-operator-key`.
 fn obtain(
     run: Run<'_>,
     cluster: &Cluster,
@@ -80,7 +82,7 @@ fn request(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result
     let now = jiff::Timestamp::now();
     run(&["annotate", &reference, &format!("{ANNOTATION_PREFIX}{id}={now}\n{public_key}")])?;
     let response = await_response(run, cluster, &id, timeout);
-    // An annotation that stays behind is harmless: the certificate expires an hour after the time in it.
+    // A leftover annotation is harmless: the certificate expires an hour after the annotation's timestamp.
     let _ = run(&["annotate", &reference, &format!("{ANNOTATION_PREFIX}{id}-")]);
     response.map(|(certificate, ca)| Credentials { key, certificate, ca })
 }
@@ -137,7 +139,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the credentials and kubectl's last arguments. This operator's certificate is the request.
+    /// Returns the credentials and each kubectl command without its verb. The fake operator echoes the
+    /// request as the certificate.
     fn obtain_with_fake_kubectl(
         operator_responds: bool,
         use_operator_key: bool,

@@ -38,7 +38,7 @@ pub fn message(kubectl: &Kubectl, cluster: &Cluster) -> Option<String> {
     Some(latest.map_or_else(fallback, |event| event.message))
 }
 
-/// A large topic record is split across more ConfigMaps. The first one stores their number.
+/// A large topic ConfigMap is sharded. The main ConfigMap then stores the shard count in `parts`.
 fn has_held_topics(kubectl: &Kubectl, record: &str) -> Option<bool> {
     let first =
         kubectl.run(&["get", "configmap", record, "--output=jsonpath={.data.parts}{.data.held}"]).ok()?;

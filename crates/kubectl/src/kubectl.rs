@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// Where kubectl is to look, and how the plugin authenticates to brokers.
+/// The global options: kubectl's namespace and context, and how the plugin authenticates to brokers.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Kubectl {
     /// Namespace of the KafkaCluster

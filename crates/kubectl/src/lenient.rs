@@ -25,7 +25,7 @@ pub fn read<T: DeserializeOwned>(object: &Value, base: Value) -> serde_json::Res
     Ok(Partial { value: T::deserialize(&copy.root)?, skipped: copy.skipped })
 }
 
-/// A document that grows part by part, and stays valid.
+/// A copy of an object that is built field by field, and can be deserialized after each step.
 struct ValidCopy {
     root: Value,
     is_valid: fn(&Value) -> bool,

@@ -1,4 +1,4 @@
-//! Asks single Kafka nodes, old or adopted, through forwarded ports.
+//! Sends admin requests to individual Kafka nodes, migrated or not, through `kubectl port-forward`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -33,12 +33,12 @@ use tokio::runtime::{Builder, Runtime};
 use crate::kubectl::Kubectl;
 use crate::tunnel::{Tunnel, local_address};
 
-/// A resource type of DescribeConfigs, and the `ConfigSource`s of its own values.
+/// A DescribeConfigs resource type, and the `ConfigSource`s that count as explicitly set on it.
 pub const TOPIC: (i8, &[i8]) = (2, &[1]);
 pub const BROKER: (i8, &[i8]) = (4, &[2, 3, 4]);
-/// The sources of one broker's and of all brokers' dynamic values.
+/// The `ConfigSource`s of per-broker and cluster-wide dynamic configs.
 const DYNAMIC: &[i8] = &[2, 3];
-/// A voter that had the whole log this recently has caught up.
+/// A voter counts as caught up if its last caught-up timestamp is at most this old.
 const CAUGHT_UP_MS: i64 = 5000;
 const CLIENT_ID: &str = "kubectl-ottla";
 const NO_RESULT: &str = "the broker's response has no result";
@@ -303,7 +303,7 @@ impl ForwardedNodes {
         });
 
         if response.is_err() {
-            // A forward stays bound to a pod that is gone, and retries must not pile up processes.
+            // A port-forward stays bound to a deleted pod, and retries must not leak kubectl processes.
             connections.clear();
             self.tunnel.stop_processes();
         }

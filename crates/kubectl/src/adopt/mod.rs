@@ -1,4 +1,5 @@
-//! `kubectl ottla adopt`: the options, the plan and the prompts. `ottla_adoption` has the procedure.
+//! `kubectl ottla adopt`: migrates a running Strimzi or Bitnami cluster to Ottla in place. This module has
+//! the options and prompts, and `ottla_adoption` has the procedure.
 
 mod kafka;
 mod platform;

@@ -1,4 +1,4 @@
-//! An adoption's I/O through kubectl, with the user's permissions.
+//! The I/O of an adoption (in-place migration), through kubectl and with the user's permissions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

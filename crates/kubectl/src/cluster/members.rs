@@ -1,4 +1,5 @@
-//! Finds a cluster's tenants, and the resources with problems in its own and its tenants' namespaces.
+//! Finds a cluster's members (KafkaTenants, KafkaTopics and KafkaUsers) that have problems, in the cluster's
+//! namespace and in its tenants' namespaces.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ pub struct ClusterMembers {
     pub tenants: Vec<KafkaTenant>,
     /// Tenants, topics and users that do not match their specs.
     pub waiting: Vec<Member>,
-    /// Resources that may be meant for this cluster: theirs does not exist, or their namespace has no grant.
+    /// Resources that may be meant for this cluster: they name a cluster that does not exist, or no
+    /// KafkaTenant lists their namespace.
     pub strays: Vec<Member>,
     /// A warning for each kind of resource that could not be listed.
     pub unchecked: Vec<String>,
@@ -66,7 +68,7 @@ impl ClusterMembers {
         teams: &BTreeSet<String>,
         list: List<'_>,
     ) -> anyhow::Result<Vec<Value>> {
-        // One request serves hundreds of tenants, but needs a cluster-wide permission.
+        // A single list request covers all tenants, but needs cluster-wide RBAC permissions.
         if !teams.is_empty()
             && let Ok(all) = list(MEMBERS, None)
         {
@@ -118,7 +120,7 @@ mod tests {
             "status": {"conditions": [ready]}})
     }
 
-    /// `fails` returns kubectl's error for a request.
+    /// `injected_error` returns kubectl's error for a request, if it should fail.
     fn read(fails: fn(&str, Option<&str>) -> Option<&'static str>) -> ClusterMembers {
         let local = json!({"cluster": "demo"});
         let remote = json!({"cluster": "demo", "clusterNamespace": "kafka"});

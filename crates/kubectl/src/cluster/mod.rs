@@ -42,9 +42,9 @@ pub struct Cluster {
     pub metadata: Metadata,
     pub spec: KafkaClusterSpec,
     pub status: KafkaClusterStatus,
-    /// The JSON pointers of the parts that are missing from `spec` and `status`.
+    /// JSON pointers of the fields that could not be parsed, and were omitted from `spec` and `status`.
     pub unreadable: Vec<String>,
-    /// It was found by searching all namespaces, so it may not be the one that the user means.
+    /// Whether the cluster was found by searching all namespaces, so that it may not be the intended one.
     pub is_in_other_namespace: bool,
 }
 
@@ -228,7 +228,7 @@ impl Cluster {
         self.status.observed_generation.unwrap_or_default() == self.metadata.generation
     }
 
-    /// The rollout plan and status, if the rollout is `Held` until the user acts.
+    /// The rollout plan and status, if the rollout is blocked (`Held`) until the user acts.
     pub fn held_rollout(&self) -> Option<(&PlanStatus, &RolloutStatus)> {
         self.status
             .plan
@@ -236,7 +236,8 @@ impl Cluster {
             .zip(self.status.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Held))
     }
 
-    /// Whether an adoption can still be rolled back, so that the operator does not manage the cluster yet.
+    /// Whether an adoption (in-place migration) is still uncommitted, so that the operator does not manage
+    /// the cluster yet.
     pub fn is_migrating(&self) -> bool {
         self.spec.adoption.as_ref().is_some_and(|adoption| adoption.phase == AdoptionPhase::Migrating)
     }
@@ -246,7 +247,8 @@ impl Cluster {
         self.spec.adoption.as_ref().map_or(&[], |adoption| &adoption.nodes)
     }
 
-    /// Whether the inter-broker port uses TLS. True for every stage except `Absent`, including unknown ones.
+    /// Whether the inter-broker port uses TLS. `status.security.protections` has the rollout stage of each
+    /// security setting, and every stage except `Absent` counts, including unknown ones.
     pub fn has_inter_broker_tls(&self) -> bool {
         let stage = self.status.security.as_ref().and_then(|security| security.protections.get("nodes"));
         stage.is_some_and(|stage| *stage != Stage::Absent)

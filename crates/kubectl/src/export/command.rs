@@ -31,7 +31,7 @@ impl Export {
             self.file.display()
         );
 
-        // The objects must be at least as new as the time that they are marked with.
+        // Take the timestamp first: the exported objects must be at least as new as their export time.
         let now = Timestamp::now();
         let reference = cluster.reference();
         let resource = kubectl.get(&reference)?.context("the cluster has been deleted")?;
@@ -78,9 +78,9 @@ pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<(
     Ok(io::stdout().write_all(yaml.as_bytes())?)
 }
 
-/// The objects of the namespace that an export can have, apart from the cluster.
+/// Reads the namespace's candidate objects for an export, except the KafkaCluster.
 pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Value>> {
-    // Users come before Secrets, so that no exported user lacks its Secret.
+    // List users before Secrets, so that no exported user lacks its Secret.
     let mut objects: Vec<Value> =
         kubectl.list(&[&format!("{MEMBERS},kafkaobjectstores.ottla.dev,secrets")])?;
     objects.extend(tenants(kubectl)?);

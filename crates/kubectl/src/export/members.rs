@@ -1,4 +1,5 @@
-//! Decides which topics, users and tenants are exported, and marks those that own their names.
+//! Decides which of a cluster's members (KafkaTopics, KafkaUsers and KafkaTenants) are exported. Resources
+//! that are in effect get an owner annotation, so that they still win name conflicts after a restore.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use crate::object::{
     TENANT, TOPIC, USER, annotate, has, has_reason, is_terminating, kind, list, name, text, title,
 };
 
-/// A resource with one of these reasons has no effect now, but could get one in a new cluster.
+/// Condition reasons of rejected resources. Such a resource has no effect now, but could take effect in a
+/// restored cluster.
 const REJECTIONS: [&str; 3] = ["Conflict", "PrefixOverlaps", "TopicExists"];
 
 pub fn is_member(object: &Value, cluster: &Value) -> bool {
@@ -37,14 +39,16 @@ pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<Stri
     members
 }
 
-/// Moves what the restored operator needs to know from the status into annotations.
+/// Adds the owner and export time annotations. The operator needs them after a restore, because the status is
+/// not exported.
 pub fn marked(member: &Value, now: Timestamp) -> Value {
     let mut marked = member.clone();
     if is_in_effect(member) {
         annotate(&mut marked, OWNER, name(member));
     }
 
-    // A newer time would grant the access that is being withheld.
+    // Keep the old export time if access was revoked after that export. A newer time would grant the access
+    // again.
     if kind(member) != TOPIC && !has_reason(member, "AccessWithdrawn") {
         annotate(&mut marked, EXPORTED_AT, &format!("{now:.3}"));
     }
@@ -63,7 +67,7 @@ fn objection(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {
         return None;
     }
 
-    // The reason is missing while a topic is new or its cluster is hibernated.
+    // The `Conflict` reason is not yet set while a KafkaTopic is new or its cluster is hibernated.
     if owned_topics.contains(topic_name(member)) {
         return Some("another KafkaTopic owns its topic. Correct or delete it".to_owned());
     }

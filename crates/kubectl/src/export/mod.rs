@@ -18,10 +18,10 @@ use crate::object::{
     secret_text, set, text,
 };
 
-/// These describe the old objects, or confirm something for the old cluster alone.
+/// Annotations that describe the original objects, or approve an action for the original cluster only.
 const DROPPED_ANNOTATIONS: [&str; 4] =
     [SECRETS_EXPORTED, STORE_TAKEOVER, STORE_CHANGE, "kubectl.kubernetes.io/last-applied-configuration"];
-/// With these reasons, the brokers may write to another store than the spec names.
+/// Condition reasons that mean the brokers may be writing to a different object store than the spec names.
 const SPEC_REJECTIONS: [&str; 5] =
     ["InvalidSpec", "StoreChangeRefused", "StoreUnusable", "ReferenceNotFound", "RestoreRefused"];
 
@@ -29,9 +29,10 @@ const SPEC_REJECTIONS: [&str; 5] =
 pub struct ClusterExport {
     /// In the order for `kubectl create`. Secrets come first, or the operator would generate new ones.
     pub items: Vec<Value>,
-    /// What the file lacks.
+    /// Warnings, such as about objects that were left out.
     pub warnings: Vec<String>,
-    /// For the cluster's annotation, by which the operator reports whether the export is outdated.
+    /// A digest of the exported object versions. It is stored in a cluster annotation, so that the operator
+    /// can detect an outdated export.
     pub digest: String,
 }
 
@@ -41,7 +42,7 @@ pub enum ExportError {
     /// The cluster with this name has no `spec.backup`.
     #[error("KafkaCluster {0} has no backup; set spec.backup")]
     NoBackup(String),
-    /// Its backup is still empty.
+    /// The cluster's backup has no restore point yet.
     #[error("KafkaCluster {0} has no restore point; set spec.backup, and wait for BackupCurrent")]
     NoPoint(String),
     /// The spec may name another store than the brokers write to.
@@ -49,7 +50,7 @@ pub enum ExportError {
     SpecNotInEffect,
 }
 
-/// Exports `cluster`. `objects` are those of its namespace, read after `now`.
+/// Builds the export of `cluster`. `objects` are the objects in its namespace, read after `now`.
 ///
 /// # Errors
 /// The file would restore nothing.
@@ -93,7 +94,8 @@ fn resources(cluster: &Value, objects: &[Value], now: Timestamp, warnings: &mut 
         objects.iter().filter(|object| kind(object) == STORE && used.contains(&name(object))).cloned();
     let record = tenant_user_record(cluster, objects).cloned();
 
-    // The operator revokes the recorded users of a tenant that is missing when the cluster starts.
+    // Tenants must precede the cluster. If a tenant is missing when the cluster starts, the operator revokes
+    // the users that the ConfigMap lists for it.
     let members =
         members::select(cluster, objects, warnings).into_iter().map(|member| members::marked(member, now));
     let (tenants, members): (Vec<Value>, Vec<Value>) = members.partition(|member| kind(member) == TENANT);
@@ -106,7 +108,7 @@ fn tenant_user_record<'a>(cluster: &Value, objects: &'a [Value]) -> Option<&'a V
     objects.iter().find(|object| kind(object) == CONFIG_MAP && name(object) == record)
 }
 
-/// The cluster that restores the backup of `old`.
+/// A copy of the KafkaCluster `old` that restores from `old`'s backup.
 fn restoring(old: &Value, objects: &[Value]) -> Value {
     let mut cluster = old.clone();
     let restore =
@@ -118,7 +120,7 @@ fn restoring(old: &Value, objects: &[Value]) -> Value {
     remove(&mut cluster, "/spec", "mode");
     // The restored cluster uploads its own remote segments.
     remove(&mut cluster, "/spec/tieredStorage", "keyPrefix");
-    // It has neither the PVCs nor the Services that an adopted cluster has inherited.
+    // The restored cluster lacks the PVCs and Services that were inherited from Strimzi or Bitnami.
     if remove(&mut cluster, "/spec", "adoption").is_some() {
         let listeners = cluster.pointer_mut("/spec/listeners").and_then(Value::as_array_mut);
         for listener in listeners.into_iter().flatten() {
@@ -165,7 +167,8 @@ fn secrets<'a>(
     secrets
 }
 
-/// Every field that refers to a Secret has that word in its name, and is a name or has one.
+/// The Secrets that a spec references. Every such field has "secret" in its key, and is either a string or an
+/// object with a `name`.
 fn secret_names(value: &Value, is_reference: bool) -> Vec<&str> {
     let refers = |key: &str| key.to_lowercase().contains("secret") || (is_reference && key == "name");
     match value {
@@ -178,13 +181,13 @@ fn secret_names(value: &Value, is_reference: bool) -> Vec<&str> {
     }
 }
 
-/// Whether this is a Secret of the operator that clients depend on.
+/// Whether this is an operator-generated Secret that clients depend on.
 pub(crate) fn is_generated(cluster: &str, object: &Value) -> bool {
     kind(object) == SECRET
         && (is_ca_or_truststore(cluster, name(object)) || label(object, "ottla.dev/user-of") == Some(cluster))
 }
 
-/// Without the namespace, and without what refers to the old objects.
+/// Strips the status, the namespace, server-side metadata and other fields tied to the original cluster.
 pub(crate) fn portable(object: &Value) -> Value {
     let mut object = object.clone();
     remove(&mut object, "", "status");

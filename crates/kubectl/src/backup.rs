@@ -184,14 +184,14 @@ fn job(
     kubectl: &Kubectl,
     cluster: &str,
     is_drill: bool,
-    edit: impl FnOnce(&mut Vec<Value>),
+    edit_args: impl FnOnce(&mut Vec<Value>),
 ) -> anyhow::Result<Value> {
     let name = format!("{cluster}-drill");
     let missing = || format!("CronJob {name} does not exist; set spec.backup, or run `kubectl ottla why`");
     let cron_job = kubectl.get(&format!("cronjob/{name}"))?.with_context(missing)?;
     let mut spec = cron_job.pointer("/spec/jobTemplate/spec").with_context(missing)?.clone();
 
-    edit(
+    edit_args(
         spec.pointer_mut("/template/spec/containers/0/args")
             .and_then(Value::as_array_mut)
             .with_context(missing)?,
@@ -201,10 +201,10 @@ fn job(
         .insert("ttlSecondsAfterFinished".to_owned(), json!(JOB_TTL_SECONDS));
 
     // A Job without labels would inherit those of its pod.
-    let other = json!({"app.kubernetes.io/managed-by": "kubectl-ottla"});
+    let plugin_labels = json!({"app.kubernetes.io/managed-by": "kubectl-ottla"});
     let metadata = json!({
         "generateName": format!("{name}-"),
-        "labels": cron_job.pointer("/spec/jobTemplate/metadata/labels").filter(|_| is_drill).unwrap_or(&other),
+        "labels": cron_job.pointer("/spec/jobTemplate/metadata/labels").filter(|_| is_drill).unwrap_or(&plugin_labels),
         "ownerReferences": [{"apiVersion": "batch/v1", "kind": "CronJob", "name": name, "uid": cron_job.pointer("/metadata/uid")}],
     });
     Ok(json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec}))
@@ -214,12 +214,12 @@ fn job(
 fn follow(kubectl: &Kubectl, name: &str) -> anyhow::Result<()> {
     let job = format!("job/{name}");
     let selector = format!("--selector=job-name={name}");
-    let began = Instant::now();
+    let started_at = Instant::now();
     eprintln!("starting {job}");
 
     let phases = || kubectl.run(&["get", "pods", &selector, "--output=jsonpath={.items[*].status.phase}"]);
     while phases()?.split_whitespace().all(|phase| phase == "Pending") {
-        if began.elapsed() >= START_TIMEOUT {
+        if started_at.elapsed() >= START_TIMEOUT {
             kubectl.run(&["delete", &job])?;
             bail!("{job} did not start and was deleted; `kubectl get events` has the reason");
         }

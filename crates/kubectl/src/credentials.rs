@@ -70,12 +70,12 @@ fn obtain(
 }
 
 fn request(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result<Credentials> {
-    let failed = |_| anyhow!("failed to generate a key for the plugin's client certificate");
-    let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(failed)?;
-    let key = pem("PRIVATE KEY", pair.to_pkcs8v1().map_err(failed)?.as_ref());
-    let public_key = pem("PUBLIC KEY", pair.public_key().as_der().map_err(failed)?.as_ref());
+    let keygen_error = |_| anyhow!("failed to generate a key for the plugin's client certificate");
+    let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(keygen_error)?;
+    let key = pem("PRIVATE KEY", pair.to_pkcs8v1().map_err(keygen_error)?.as_ref());
+    let public_key = pem("PUBLIC KEY", pair.public_key().as_der().map_err(keygen_error)?.as_ref());
     let mut random = [0; 8];
-    aws_lc_rs::rand::fill(&mut random).map_err(failed)?;
+    aws_lc_rs::rand::fill(&mut random).map_err(keygen_error)?;
     let id = format!("{:016x}", u64::from_be_bytes(random));
 
     let reference = cluster.reference();
@@ -193,7 +193,7 @@ mod tests {
     fn the_operators_key_is_read_only_on_request() {
         let (credentials, commands) = obtain_with_fake_kubectl(false, true);
         assert_eq!(credentials.unwrap().key, "stored");
-        assert_eq!(commands.len(), 1, "the operator is not asked: {commands:?}");
+        assert_eq!(commands.len(), 1, "no certificate is requested: {commands:?}");
 
         let (credentials, commands) = obtain_with_fake_kubectl(false, false);
         assert!(credentials.is_err_and(|error| error.to_string().contains("--use-operator-key")));

@@ -47,10 +47,10 @@ struct GroupPartitionOffsets {
 
 pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let tunnel = Tunnel::open(kubectl, cluster)?;
-    let listed: Vec<GroupListing> = tunnel.run_tool("groups", &["--list"])?;
+    let listings: Vec<GroupListing> = tunnel.run_tool("groups", &["--list"])?;
 
     let mut all = Vec::new();
-    for kind in BTreeSet::from_iter(listed.iter().map(type_of)) {
+    for kind in BTreeSet::from_iter(listings.iter().map(type_of)) {
         all.extend(rows(&tunnel, kind)?);
     }
 
@@ -65,9 +65,10 @@ fn rows(tunnel: &Tunnel, kind: &str) -> anyhow::Result<Vec<[String; 5]>> {
     let progress: Vec<GroupPartitionOffsets> = tunnel.run_tool(&tool, &["--describe", "--all-groups"])?;
 
     let rows = groups.into_iter().map(|description| {
-        let own = || progress.iter().filter(|other| other.group == description.group);
-        let lag = own().filter_map(|partition| partition.lag).fold(0, i64::saturating_add);
-        let topics = Vec::from_iter(BTreeSet::from_iter(own().map(|partition| &*partition.topic))).join(",");
+        let group_offsets = || progress.iter().filter(|other| other.group == description.group);
+        let lag = group_offsets().filter_map(|partition| partition.lag).fold(0, i64::saturating_add);
+        let topics =
+            Vec::from_iter(BTreeSet::from_iter(group_offsets().map(|partition| &*partition.topic))).join(",");
         let name = if OTHER_TYPES.contains(&kind) {
             format!("{} ({kind})", description.group)
         } else {
@@ -96,8 +97,8 @@ impl ResetOffsets {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let group = format!("--group={}", self.group);
-        let listed: Vec<GroupListing> = tunnel.run_tool("groups", &["--list"])?;
-        let kind = listed.iter().find(|listing| listing.group == self.group).map_or("consumer", type_of);
+        let listings: Vec<GroupListing> = tunnel.run_tool("groups", &["--list"])?;
+        let kind = listings.iter().find(|listing| listing.group == self.group).map_or("consumer", type_of);
         let tool = &format!("{kind}-groups");
 
         let topic = if kind == "streams" { "input-topic" } else { "topic" };
@@ -125,9 +126,9 @@ impl ResetOffsets {
 
 fn preview(planned: &[GroupPartitionOffsets], current: &[GroupPartitionOffsets]) -> String {
     let rows = planned.iter().map(|reset| {
-        let same =
+        let committed =
             current.iter().find(|other| (&other.topic, other.partition) == (&reset.topic, reset.partition));
-        let from = same.and_then(|offsets| offsets.current_offset);
+        let from = committed.and_then(|offsets| offsets.current_offset);
         let to = reset.new_offset.unwrap_or_default();
         let effect = match from.map(|from| to.saturating_sub(from)) {
             Some(skipped @ 1..) => format!("skips {skipped}"),

@@ -39,12 +39,12 @@ pub fn message(kubectl: &Kubectl, cluster: &Cluster) -> Option<String> {
 }
 
 /// A large topic ConfigMap is sharded. The main ConfigMap then stores the shard count in `parts`.
-fn has_held_topics(kubectl: &Kubectl, record: &str) -> Option<bool> {
+fn has_held_topics(kubectl: &Kubectl, config_map: &str) -> Option<bool> {
     let first =
-        kubectl.run(&["get", "configmap", record, "--output=jsonpath={.data.parts}{.data.held}"]).ok()?;
+        kubectl.run(&["get", "configmap", config_map, "--output=jsonpath={.data.parts}{.data.held}"]).ok()?;
     let Ok(parts) = first.parse::<u8>() else { return Some(!first.is_empty()) };
 
-    let names = Vec::from_iter((0..parts).map(|part| format!("{record}.{part}")));
+    let names = Vec::from_iter((0..parts).map(|part| format!("{config_map}.{part}")));
     let mut arguments = vec!["get", "configmap", "--ignore-not-found", "--output=jsonpath={..data.held}"];
     arguments.extend(names.iter().map(String::as_str));
     Some(!kubectl.run(&arguments).ok()?.trim().is_empty())

@@ -111,8 +111,8 @@ impl Tail {
     /// The start options for each consumer. A timestamp resolves to a different offset in each partition, so
     /// that case needs one consumer per partition.
     fn start_options(&self, tunnel: &Tunnel, topic: &str) -> anyhow::Result<Vec<Vec<String>>> {
-        let described: Vec<Topic> = tunnel.run_tool("topics", &["--describe", topic])?;
-        let described = described
+        let description: Vec<Topic> = tunnel.run_tool("topics", &["--describe", topic])?;
+        let description = description
             .into_iter()
             .find(|candidate| candidate.topic == self.topic)
             .context("the topic does not exist; `kubectl ottla topics` lists the topics")?;
@@ -125,16 +125,18 @@ impl Tail {
 
         let exact_topic = format!("--topic={}", regex::escape(&self.topic));
         // Fetch the end offsets first, so that records written between the two requests are not skipped.
-        let ends: Vec<Offset> = tunnel.run_tool("get-offsets", &[&exact_topic])?;
+        let end_offsets: Vec<Offset> = tunnel.run_tool("get-offsets", &[&exact_topic])?;
         let at_time: Vec<Offset> = tunnel.run_tool("get-offsets", &[&exact_topic, &time])?;
 
         let start = |partition| {
-            let first =
-                at_time.iter().chain(&ends).find(|entry| entry.partition == partition && entry.offset >= 0);
+            let first = at_time
+                .iter()
+                .chain(&end_offsets)
+                .find(|entry| entry.partition == partition && entry.offset >= 0);
             let offset = first.map_or("latest".to_owned(), |entry| entry.offset.to_string());
             vec![format!("--partition={partition}"), format!("--offset={offset}")]
         };
-        Ok(described.partitions.iter().map(|entry| start(entry.partition)).collect())
+        Ok(description.partitions.iter().map(|entry| start(entry.partition)).collect())
     }
 }
 

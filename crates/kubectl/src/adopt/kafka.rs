@@ -109,7 +109,7 @@ impl ForwardedNodes {
     pub fn configs(
         &self,
         node: &NodeEndpoint,
-        (resource_type, own): (i8, &[i8]),
+        (resource_type, explicit_sources): (i8, &[i8]),
         names: &[String],
     ) -> Result<BTreeMap<String, EffectiveConfig>> {
         let resource = |name: &String| DescribeConfigsResource {
@@ -119,7 +119,7 @@ impl ForwardedNodes {
             ..Default::default()
         };
 
-        let mut found = BTreeMap::new();
+        let mut configs = BTreeMap::new();
         for names in names.chunks(500) {
             let request = DescribeConfigsRequest {
                 resources: names.iter().map(resource).collect(),
@@ -138,18 +138,18 @@ impl ForwardedNodes {
                         })
                         .collect()
                 };
-                found.insert(
+                configs.insert(
                     result.resource_name.to_string(),
                     EffectiveConfig {
                         all: values(None),
-                        own: values(Some(own)),
+                        own: values(Some(explicit_sources)),
                         dynamic: values(Some(DYNAMIC)),
                     },
                 );
             }
         }
 
-        Ok(found)
+        Ok(configs)
     }
 
     pub fn delete_broker_config(&self, node: &NodeEndpoint, id: i32, key: &str) -> Result<()> {
@@ -185,7 +185,7 @@ impl ForwardedNodes {
             check(node, response.error_code, response.error_message.as_ref())?;
         }
 
-        let all = response.resources.iter().flat_map(|resource| {
+        let bindings = response.resources.iter().flat_map(|resource| {
             resource.acls.iter().map(move |acl| AclBinding {
                 principal: acl.principal.to_string(),
                 host: acl.host.to_string(),
@@ -196,7 +196,7 @@ impl ForwardedNodes {
                 permission_type: acl.permission_type,
             })
         });
-        Ok(all.collect())
+        Ok(bindings.collect())
     }
 
     pub fn delete_acl(&self, node: &NodeEndpoint, acl: &AclBinding) -> Result<()> {
@@ -237,13 +237,13 @@ impl ForwardedNodes {
         let response = self.send(node, &DescribeUserScramCredentialsRequest::default())?;
         check(node, response.error_code, response.error_message.as_ref())?;
         let name = |code| if code == 1 { Mechanism::ScramSha256 } else { Mechanism::ScramSha512 }.name();
-        let all = response.results.iter().flat_map(|result| {
+        let credentials = response.results.iter().flat_map(|result| {
             result
                 .credential_infos
                 .iter()
                 .map(|info| (result.user.to_string(), name(info.mechanism).to_owned()))
         });
-        Ok(all.collect())
+        Ok(credentials.collect())
     }
 
     pub fn accepts_login(&self, node: &NodeEndpoint) -> Result<bool> {
@@ -339,8 +339,8 @@ fn security(credentials: &NodeCredentials) -> Result<ConnectionSecurity> {
     Ok(match credentials {
         NodeCredentials::Anonymous => ConnectionSecurity::default(),
         NodeCredentials::Sasl { mechanism, username, password } => {
-            let known = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512];
-            let mechanism = known
+            let supported = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512];
+            let mechanism = supported
                 .into_iter()
                 .find(|candidate| candidate.name() == mechanism)
                 .context("only PLAIN and SCRAM are supported")?;

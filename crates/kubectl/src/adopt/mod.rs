@@ -79,8 +79,8 @@ impl Adopt {
                     0 => print_line(
                         "all nodes are adopted; check your applications, and then use --commit or --rollback",
                     ),
-                    left => print_line(format!(
-                        "{left} node(s) are left; run the command again, or use --rollback"
+                    remaining => print_line(format!(
+                        "{remaining} node(s) are left; run the command again, or use --rollback"
                     )),
                 }
             }

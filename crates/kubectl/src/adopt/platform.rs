@@ -43,8 +43,8 @@ fn empty_without_crd<T: Default>(result: anyhow::Result<T>) -> Result<T> {
 fn is_allowed(kubectl: &Kubectl, verb: &str, kind: &str) -> Result<bool> {
     let is_cluster_wide = kind == "*" || kind.ends_with(".admissionregistration.k8s.io");
     let scope = format!("--all-namespaces={is_cluster_wide}");
-    let answer = kubectl.command(&["auth", "can-i", verb, kind, &scope]).output();
-    Ok(answer.map_err(|error| failed(error.into()))?.status.success())
+    let output = kubectl.command(&["auth", "can-i", verb, kind, &scope]).output();
+    Ok(output.map_err(|error| failed(error.into()))?.status.success())
 }
 
 impl Platform for KubectlPlatform {
@@ -106,8 +106,8 @@ impl Platform for KubectlPlatform {
     }
 
     fn broker_config(&self, broker: &NodeEndpoint, id: i32) -> Result<EffectiveConfig> {
-        let mut found = self.nodes.configs(broker, kafka::BROKER, &[id.to_string()]).map_err(failed)?;
-        found
+        let mut configs = self.nodes.configs(broker, kafka::BROKER, &[id.to_string()]).map_err(failed)?;
+        configs
             .remove(&id.to_string())
             .ok_or_else(|| AdoptionError::Request(format!("broker {id} did not describe its configuration")))
     }

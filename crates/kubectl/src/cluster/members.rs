@@ -35,19 +35,20 @@ impl ClusterMembers {
     }
 
     fn read_with(cluster: &Cluster, list: List<'_>) -> anyhow::Result<Self> {
-        let own = cluster.metadata.namespace.as_str();
+        let cluster_namespace = cluster.metadata.namespace.as_str();
         let mut members = Self::default();
 
-        let mut objects = members.list_tenants(own, list);
+        let mut objects = members.list_tenants(cluster_namespace, list);
         members.tenants = objects.iter().map(read_tenant).collect::<Result<_, _>>()?;
         members.tenants.retain(|tenant| tenant.spec.cluster == cluster.metadata.name);
 
-        let granted = members.tenants.iter().flat_map(|tenant| &tenant.spec.namespaces);
-        let teams: BTreeSet<String> = granted.filter(|namespace| *namespace != own).cloned().collect();
-        objects.extend(members.list_topics_and_users(own, &teams, list)?);
+        let namespaces = members.tenants.iter().flat_map(|tenant| &tenant.spec.namespaces);
+        let tenant_namespaces: BTreeSet<String> =
+            namespaces.filter(|namespace| *namespace != cluster_namespace).cloned().collect();
+        objects.extend(members.list_topics_and_users(cluster_namespace, &tenant_namespaces, list)?);
 
         for object in objects {
-            members.add(Member::try_from(object)?, cluster, &teams);
+            members.add(Member::try_from(object)?, cluster, &tenant_namespaces);
         }
         Ok(members)
     }
@@ -64,23 +65,23 @@ impl ClusterMembers {
 
     fn list_topics_and_users(
         &mut self,
-        own: &str,
-        teams: &BTreeSet<String>,
+        cluster_namespace: &str,
+        tenant_namespaces: &BTreeSet<String>,
         list: List<'_>,
     ) -> anyhow::Result<Vec<Value>> {
         // A single list request covers all tenants, but needs cluster-wide RBAC permissions.
-        if !teams.is_empty()
+        if !tenant_namespaces.is_empty()
             && let Ok(all) = list(MEMBERS, None)
         {
             return Ok(all);
         }
 
-        let mut all = list(MEMBERS, Some(own))?;
+        let mut all = list(MEMBERS, Some(cluster_namespace))?;
         let mut errors = Vec::new();
-        for team in teams {
-            match list(MEMBERS, Some(team.as_str())) {
+        for namespace in tenant_namespaces {
+            match list(MEMBERS, Some(namespace.as_str())) {
                 Ok(objects) => all.extend(objects),
-                Err(error) => errors.push(format!("{team}: {error:#}")),
+                Err(error) => errors.push(format!("{namespace}: {error:#}")),
             }
         }
 
@@ -91,17 +92,18 @@ impl ClusterMembers {
         Ok(all)
     }
 
-    fn add(&mut self, member: Member, cluster: &Cluster, teams: &BTreeSet<String>) {
+    fn add(&mut self, member: Member, cluster: &Cluster, tenant_namespaces: &BTreeSet<String>) {
         if !member.needs_attention() {
             return;
         }
 
         let namespace = &member.metadata.namespace;
-        let is_granted = *namespace == cluster.metadata.namespace || teams.contains(namespace);
+        let is_namespace_allowed =
+            *namespace == cluster.metadata.namespace || tenant_namespaces.contains(namespace);
         let has_no_cluster = member.conditions.iter().any(|condition| condition.reason == "ClusterNotFound");
-        if is_granted && member.refers_to(cluster) {
+        if is_namespace_allowed && member.refers_to(cluster) {
             self.waiting.push(member);
-        } else if member.refers_to(cluster) || (is_granted && has_no_cluster) {
+        } else if member.refers_to(cluster) || (is_namespace_allowed && has_no_cluster) {
             self.strays.push(member);
         }
     }
@@ -121,12 +123,12 @@ mod tests {
     }
 
     /// `injected_error` returns kubectl's error for a request, if it should fail.
-    fn read(fails: fn(&str, Option<&str>) -> Option<&'static str>) -> ClusterMembers {
+    fn read(injected_error: fn(&str, Option<&str>) -> Option<&'static str>) -> ClusterMembers {
         let local = json!({"cluster": "demo"});
         let remote = json!({"cluster": "demo", "clusterNamespace": "kafka"});
-        let grant = json!({"cluster": "demo", "prefix": "shop.", "namespaces": ["red", "blue"]});
+        let tenant_spec = json!({"cluster": "demo", "prefix": "shop.", "namespaces": ["red", "blue"]});
         let objects = [
-            unready("KafkaTenant", "kafka", "shop", &grant, "LimitExceeded"),
+            unready("KafkaTenant", "kafka", "shop", &tenant_spec, "LimitExceeded"),
             unready("KafkaTopic", "kafka", "own", &local, "InvalidConfig"),
             unready("KafkaTopic", "red", "orders", &remote, "NotPermitted"),
             unready("KafkaUser", "blue", "app", &remote, "NotPermitted"),
@@ -137,7 +139,7 @@ mod tests {
 
         let cluster = Cluster::try_from(json!({"metadata": {"name": "demo", "namespace": "kafka"}})).unwrap();
         let members = ClusterMembers::read_with(&cluster, &|kinds, namespace| {
-            if let Some(error) = fails(kinds, namespace) {
+            if let Some(error) = injected_error(kinds, namespace) {
                 anyhow::bail!("{error}");
             }
             let of_kind =
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forbidden_namespace_is_reported_and_hides_no_other() {
+    fn forbidden_namespace_is_reported_and_others_are_still_listed() {
         let members = read(|_, namespace| matches!(namespace, None | Some("blue")).then_some("forbidden"));
 
         assert_eq!(names(&members.waiting), ["shop", "own", "orders"]);

@@ -77,13 +77,13 @@ impl TryFrom<Value> for Cluster {
 
     fn try_from(object: Value) -> serde_json::Result<Self> {
         let base = json!({"metadata": {}, "spec": {"nodePools": [], "listeners": []}});
-        let read = lenient::read::<KafkaCluster>(&object, base)?;
+        let parsed = lenient::read::<KafkaCluster>(&object, base)?;
 
         Ok(Self {
             metadata: Metadata::of(&object)?,
-            spec: read.value.spec,
-            status: read.value.status.unwrap_or_default(),
-            unreadable: read.skipped,
+            spec: parsed.value.spec,
+            status: parsed.value.status.unwrap_or_default(),
+            unreadable: parsed.skipped,
             is_in_other_namespace: false,
         })
     }
@@ -175,22 +175,22 @@ impl Cluster {
     /// namespace, searches all namespaces. Switches `kubectl` to the cluster's namespace.
     pub fn find(kubectl: &mut Kubectl, name: Option<&str>) -> anyhow::Result<Self> {
         let matches_name = |cluster: &Self| name.is_none_or(|name| cluster.metadata.name == name);
-        let mut found: Vec<_> = Self::all(kubectl)?.into_iter().filter(matches_name).collect();
-        if found.is_empty() && kubectl.namespace.is_none() {
+        let mut clusters: Vec<_> = Self::all(kubectl)?.into_iter().filter(matches_name).collect();
+        if clusters.is_empty() && kubectl.namespace.is_none() {
             let everywhere = kubectl.list(&[CLUSTERS, "--all-namespaces"]).unwrap_or_default();
-            found = everywhere.into_iter().filter(matches_name).collect();
-            found.iter_mut().for_each(|cluster| cluster.is_in_other_namespace = true);
+            clusters = everywhere.into_iter().filter(matches_name).collect();
+            clusters.iter_mut().for_each(|cluster| cluster.is_in_other_namespace = true);
         }
 
-        let choices = found
+        let choices = clusters
             .iter()
             .map(|cluster| format!("-n {} -k {}", cluster.metadata.namespace, cluster.metadata.name));
         ensure!(
-            found.len() < 2,
+            clusters.len() < 2,
             "found several KafkaClusters; add one of:\n  {}",
             Vec::from_iter(choices).join("\n  ")
         );
-        let Some(cluster) = found.pop() else {
+        let Some(cluster) = clusters.pop() else {
             bail!("no matching KafkaCluster found; list them with `kubectl get {CLUSTERS} -A`");
         };
 

@@ -15,7 +15,7 @@ fn an_older_operator_may_omit_fields() {
 }
 
 #[test]
-fn an_unknown_value_hides_only_its_own_part() {
+fn unknown_enum_value_skips_only_the_affected_field() {
     let spec = json!({"future": 1, "rollout": {"approval": "future", "paused": true}});
     let status = json!({
         "listeners": [{"name": "new", "type": "future"}, {"name": "plain", "type": "internal"}],
@@ -39,7 +39,7 @@ fn an_unknown_value_hides_only_its_own_part() {
 }
 
 #[test]
-fn an_unreadable_adoption_is_not_mistaken_for_none() {
+fn unreadable_field_is_not_treated_as_unset() {
     let new = cluster(&json!({"adoption": {"phase": "future"}}), &Value::Null);
 
     for pointer in ["/spec", "/spec/adoption", "/spec/adoption/nodes"] {

@@ -91,7 +91,7 @@ pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Valu
         Err(error) if !has_tenants && error.to_string().contains("(Forbidden)") => {
             eprintln!("WARN failed to check for users of deleted tenants: {error}");
         }
-        record => objects.extend(record?),
+        config_map => objects.extend(config_map?),
     }
     Ok(objects)
 }

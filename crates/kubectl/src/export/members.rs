@@ -42,17 +42,17 @@ pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<Stri
 /// Adds the owner and export time annotations. The operator needs them after a restore, because the status is
 /// not exported.
 pub fn marked(member: &Value, now: Timestamp) -> Value {
-    let mut marked = member.clone();
+    let mut annotated = member.clone();
     if is_in_effect(member) {
-        annotate(&mut marked, OWNER, name(member));
+        annotate(&mut annotated, OWNER, name(member));
     }
 
     // Keep the old export time if access was revoked after that export. A newer time would grant the access
     // again.
     if kind(member) != TOPIC && !has_reason(member, "AccessWithdrawn") {
-        annotate(&mut marked, EXPORTED_AT, &format!("{now:.3}"));
+        annotate(&mut annotated, EXPORTED_AT, &format!("{now:.3}"));
     }
-    marked
+    annotated
 }
 
 fn objection(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {
@@ -75,11 +75,11 @@ fn objection(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {
 }
 
 fn is_in_effect(member: &Value) -> bool {
-    let has_made = |what: &str| !list(member, &format!("/status/made/{what}")).is_empty();
+    let has_created = |field: &str| !list(member, &format!("/status/made/{field}")).is_empty();
     match kind(member) {
         TOPIC => has(member, "/status/topicId"),
         TENANT => has(member, "/status/usage"),
-        _ => has(member, "/status/secret") || ["acls", "passwords", "quotas"].into_iter().any(has_made),
+        _ => has(member, "/status/secret") || ["acls", "passwords", "quotas"].into_iter().any(has_created),
     }
 }
 

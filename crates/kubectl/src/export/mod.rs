@@ -77,8 +77,8 @@ fn check_restorable(cluster: &Value) -> Result<(), ExportError> {
     let is_observed =
         cluster.pointer("/status/observedGeneration") == cluster.pointer("/metadata/generation");
     let is_rejected = SPEC_REJECTIONS.iter().any(|reason| has_reason(cluster, reason));
-    let is_waiting = status_warnings(cluster).any(|warning| warning.starts_with("spec.backup"));
-    if !is_observed || is_rejected || is_waiting {
+    let is_change_pending = status_warnings(cluster).any(|warning| warning.starts_with("spec.backup"));
+    if !is_observed || is_rejected || is_change_pending {
         return Err(ExportError::SpecNotInEffect);
     }
     Ok(())
@@ -89,10 +89,11 @@ fn status_warnings(cluster: &Value) -> impl Iterator<Item = &str> {
 }
 
 fn resources(cluster: &Value, objects: &[Value], now: Timestamp, warnings: &mut Vec<String>) -> Vec<Value> {
-    let used = ["/spec/backup/store", "/spec/tieredStorage/store"].map(|pointer| text(cluster, pointer));
+    let store_names =
+        ["/spec/backup/store", "/spec/tieredStorage/store"].map(|pointer| text(cluster, pointer));
     let stores =
-        objects.iter().filter(|object| kind(object) == STORE && used.contains(&name(object))).cloned();
-    let record = tenant_user_record(cluster, objects).cloned();
+        objects.iter().filter(|object| kind(object) == STORE && store_names.contains(&name(object))).cloned();
+    let tenant_users = tenant_user_record(cluster, objects).cloned();
 
     // Tenants must precede the cluster. If a tenant is missing when the cluster starts, the operator revokes
     // the users that the ConfigMap lists for it.
@@ -100,12 +101,12 @@ fn resources(cluster: &Value, objects: &[Value], now: Timestamp, warnings: &mut 
         members::select(cluster, objects, warnings).into_iter().map(|member| members::marked(member, now));
     let (tenants, members): (Vec<Value>, Vec<Value>) = members.partition(|member| kind(member) == TENANT);
 
-    stores.chain(tenants).chain(record).chain([restoring(cluster, objects)]).chain(members).collect()
+    stores.chain(tenants).chain(tenant_users).chain([restoring(cluster, objects)]).chain(members).collect()
 }
 
 fn tenant_user_record<'a>(cluster: &Value, objects: &'a [Value]) -> Option<&'a Value> {
-    let record = names::tenant_user_record(name(cluster));
-    objects.iter().find(|object| kind(object) == CONFIG_MAP && name(object) == record)
+    let config_map_name = names::tenant_user_record(name(cluster));
+    objects.iter().find(|object| kind(object) == CONFIG_MAP && name(object) == config_map_name)
 }
 
 /// A copy of the KafkaCluster `old` that restores from `old`'s backup.
@@ -133,8 +134,8 @@ fn restoring(old: &Value, objects: &[Value]) -> Value {
 /// The value of [`RESTORE_CAS`] for the CA Secrets among `objects`.
 pub(crate) fn ca_fingerprints(cluster: &str, objects: &[Value]) -> String {
     let entry = |secret: String| {
-        let found = objects.iter().find(|object| kind(object) == SECRET && name(object) == secret)?;
-        Some(format!("{secret}={}", fingerprint(signing_ca(found)?.as_bytes())))
+        let ca_secret = objects.iter().find(|object| kind(object) == SECRET && name(object) == secret)?;
+        Some(format!("{secret}={}", fingerprint(signing_ca(ca_secret)?.as_bytes())))
     };
     Vec::from_iter(ca_secrets(cluster).into_iter().filter_map(entry)).join(",")
 }
@@ -160,8 +161,8 @@ fn secrets<'a>(
     let secrets: Vec<_> =
         all.filter(|secret| is_generated(cluster, secret) || referenced.contains(name(secret))).collect();
 
-    let found: BTreeSet<&str> = secrets.iter().copied().map(name).collect();
-    for missing in referenced.difference(&found) {
+    let existing_names: BTreeSet<&str> = secrets.iter().copied().map(name).collect();
+    for missing in referenced.difference(&existing_names) {
         warnings.push(format!("Secret {missing} does not exist, so the file lacks it"));
     }
     secrets
@@ -209,10 +210,10 @@ fn versions_digest(cluster: &Value, objects: &[Value]) -> String {
     let tenants = Vec::from_iter(
         objects.iter().filter(|object| kind(object) == TENANT && members::is_member(object, cluster)),
     );
-    let record = tenant_user_record(cluster, objects).filter(|_| !tenants.is_empty());
+    let tenant_users = tenant_user_record(cluster, objects).filter(|_| !tenants.is_empty());
 
     let mut versions = ExportedVersions::default();
-    for object in objects.iter().filter(|object| is_generated(name(cluster), object)).chain(record) {
+    for object in objects.iter().filter(|object| is_generated(name(cluster), object)).chain(tenant_users) {
         versions.add(name(object), text(object, "/metadata/resourceVersion"));
     }
     for tenant in tenants {

@@ -41,7 +41,7 @@ fn an_adopted_cluster_is_restored_without_its_old_addresses() {
 }
 
 #[test]
-fn tenants_are_restored_before_their_cluster_and_members_of_other_clusters_are_left_out() {
+fn exports_tenants_before_the_cluster_and_skips_resources_of_other_clusters() {
     let others = [
         object("KafkaTopic", "own", &json!({"cluster": "demo", "clusterNamespace": "shop"})),
         object("KafkaTopic", "remote", &json!({"cluster": "demo", "clusterNamespace": "kafka"})),
@@ -83,7 +83,7 @@ fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
 }
 
 #[test]
-fn owners_are_marked_and_rejected_resources_are_left_out_with_a_warning() {
+fn annotates_active_resources_and_skips_rejected_resources_with_a_warning() {
     let objects = [
         member(TENANT, "ads", json!({}), reason("PrefixOverlaps")),
         member(TENANT, "shop", json!({}), json!({"usage": {}})),
@@ -110,17 +110,17 @@ fn a_hibernated_cluster_is_restored_running() {
 }
 
 #[test]
-fn another_export_does_not_grant_withheld_access() {
-    let mut withheld = member(USER, "old", json!({}), reason("AccessWithdrawn"));
-    annotate(&mut withheld, EXPORTED_AT, "earlier");
-    let items = select(hibernated(), &[withheld, member(USER, "app", json!({}), Value::Null)]).unwrap();
+fn re_export_keeps_the_export_time_of_a_revoked_user() {
+    let mut revoked_user = member(USER, "old", json!({}), reason("AccessWithdrawn"));
+    annotate(&mut revoked_user, EXPORTED_AT, "earlier");
+    let items = select(hibernated(), &[revoked_user, member(USER, "app", json!({}), Value::Null)]).unwrap();
 
     let times = items.iter().filter_map(|item| annotation(item, EXPORTED_AT));
     assert_eq!(Vec::from_iter(times), ["earlier", "1970-01-01T00:00:00.000Z"]);
 }
 
 #[test]
-fn the_digest_covers_tenants_and_their_users_and_is_as_before_without_them() {
+fn digest_includes_tenant_state_only_if_there_are_tenants() {
     let digest = |objects: &[Value]| exported(hibernated(), objects).unwrap().digest;
     let objects = [
         json!({"kind": SECRET, "metadata": {"name": "demo-admin-ca", "resourceVersion": "7"}}),

@@ -1,7 +1,9 @@
-//! What backups and restores keep in the metadata log, as configs of a resource type of Ottla's own.
-//! The resource with the empty name is the cluster. Any other is a restored topic, or its *notes*.
-//! Earlier releases hold a topic's retention while its own resource has any key. So the keys that they would
-//! never remove are in the notes, which they ignore.
+//! Backup and restore state in the metadata log, stored as configs of an Ottla-specific resource type.
+//!
+//! The resource with the empty name is the cluster. A restored topic has a resource under its name, and an
+//! auxiliary resource called its *notes*. A *retention hold* suspends retention for its restored records.
+//! Earlier releases keep the hold while the topic's resource has any key, so keys that they would never
+//! remove are stored in the notes, which they ignore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,30 +20,30 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the cluster's resource.
 pub const CLUSTER: &str = "";
-/// Of the cluster: the plan that it is restored from. Of a topic: the plan that replicas still download.
+/// Cluster key: the plan that the cluster is restored from. Topic key: the plan that replicas are
+/// downloading.
 pub const PLAN: &str = "plan";
-/// Of the cluster: the time of the restored point. It is set once all topics exist.
+/// Cluster key: the time of the restore point that was used. It is set once all topics exist.
 pub const POINT: &str = "point";
-/// Of a topic: when its retention resumes.
+/// Topic key: when the retention hold expires.
 pub const HOLD_UNTIL: &str = "hold.until";
-/// In a topic's notes, during its download and its hold: the first leader epoch after the restore.
+/// Notes key, during the download and the retention hold: the first leader epoch after the restore.
 pub const HOLD_EPOCH: &str = "hold.epoch";
-/// Of the cluster: access that was revoked after the restored point, one entry per line.
+/// Cluster key: access that was revoked after the restore point, one entry per line.
 pub const REVOKED: &str = "revoked";
-/// Of the cluster, followed by a broker's ID: its broker epoch, and what it is configured to restore.
+/// Cluster key `requested.<broker ID>`: the broker's epoch, and what it is configured to restore.
 pub const REQUESTED: &str = "requested.";
-/// Of the cluster, followed by a plan: that plan is still in the store.
+/// Cluster key `stored.<plan ID>`: the plan is still in the store.
 pub const STORED_PLAN: &str = "stored.";
-/// Of a topic, followed by a partition's number: the offsets that come from the plan.
+/// Topic key `offsets.<partition>`: the offset range that comes from the backup.
 pub const OFFSETS: &str = "offsets.";
-/// Of the cluster, followed by a plan: its missing or corrupt records may be left out.
+/// Cluster key `allow.damaged.<plan ID>`: the restore may skip missing or corrupt records.
 const ALLOW_DAMAGED: &str = "allow.damaged.";
-/// In a topic's notes, followed by a partition's number, a dot and an offset: the end of the records that its
-/// restore has left out from there on.
+/// Notes key `lost.<partition>.<start offset>`: the end offset of a range that the restore skipped.
 pub const LOST: &str = "lost.";
-/// Of the cluster, followed by a location's checksum and a writer's nonce: the first point that it may write.
+/// Cluster key `writer.<location checksum>.<nonce>`: the first restore point that this writer may create.
 pub(crate) const WRITER: &str = "writer.";
-/// Followed by a topic's ID: the resource with its notes. No topic's name has a slash.
+/// The resource name `notes/<topic ID>`. It cannot collide, because topic names have no slash.
 const NOTES: &str = "notes/";
 
 /// Sets or removes one value.
@@ -52,7 +54,7 @@ pub struct StateEntry {
     value: Option<String>,
 }
 
-/// Names a restore plan.
+/// Identifies a restore plan.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PlanId {
     /// The cluster whose backup is restored.
@@ -61,7 +63,7 @@ pub struct PlanId {
     pub nonce: u64,
 }
 
-/// Records that a restore cannot get, because their pack is missing or corrupt.
+/// Records that cannot be restored, because their backup object is missing or corrupt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostRange {
     /// The restored topic.
@@ -73,7 +75,8 @@ pub struct LostRange {
 }
 
 impl LostRange {
-    /// The entry that adds it to the metadata, unless it is there. It extends an adjacent range.
+    /// Returns the entry that records this range, or `None` if it is already recorded. Extends an adjacent
+    /// range.
     pub fn entry(&self, image: &MetadataImage, topic_id: Uuid) -> Option<StateEntry> {
         let mut start = self.offsets.start;
         for known in lost_in(image, &self.topic, topic_id).into_iter().filter(|range| range.reaches(self)) {
@@ -140,7 +143,7 @@ impl StateEntry {
 }
 
 impl PlanId {
-    /// The cluster's key that lets this restore of a topic leave out damaged records.
+    /// The cluster key that lets this topic restore skip damaged records.
     pub fn consent_key(&self) -> String {
         format!("{ALLOW_DAMAGED}{self}")
     }
@@ -231,7 +234,8 @@ pub fn is_downloading(image: &MetadataImage, topic: &str) -> bool {
     values(image, topic).is_some_and(|entries| entries.contains_key(PLAN))
 }
 
-/// The leader epoch below which a topic's records are held. Earlier releases stored none, and held all.
+/// The retention hold covers records below this leader epoch. Earlier releases stored no epoch, so their
+/// holds cover all records.
 pub fn held_below_epoch(image: &MetadataImage, topic: &str) -> Option<LeaderEpoch> {
     let is_held = values(image, topic)?.contains_key(HOLD_UNTIL) || is_downloading(image, topic);
     let epoch = image.topics.by_name(topic).and_then(|topic| get(image, &notes(topic.id), HOLD_EPOCH));
@@ -244,7 +248,7 @@ pub fn holds(image: &MetadataImage) -> BTreeMap<String, TimestampMs> {
     all.map(|(topic, until)| (topic.to_string(), TimestampMs(until))).collect()
 }
 
-/// The start and the end of what a new replica downloads from a backup, and not from its leader.
+/// The offset range that a new replica downloads from the backup instead of its leader.
 pub fn restored_offsets(image: &MetadataImage, topic: &str, index: i32) -> Option<(Offset, Offset)> {
     let (start, end) = values(image, topic)?.get(&*format!("{OFFSETS}{index}"))?.split_once('-')?;
     Some((Offset(start.parse().ok()?), Offset(end.parse().ok()?)))
@@ -270,7 +274,8 @@ pub fn restored_point(image: &MetadataImage) -> Option<TimestampMs> {
     get(image, CLUSTER, POINT).map(TimestampMs)
 }
 
-/// The broker that takes points and finishes restores. Conditional writes keep two of them from conflicting.
+/// The broker that creates restore points and finishes restores. If two brokers assume this role at once,
+/// conditional writes prevent conflicts.
 pub fn coordinator(image: &MetadataImage) -> Option<i32> {
     active_brokers(image).first().copied()
 }

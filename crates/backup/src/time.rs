@@ -1,4 +1,4 @@
-//! Times as users read and type them.
+//! Formats and parses user-facing timestamps.
 
 use jiff::Timestamp;
 use ottla_log::TimestampMs;
@@ -8,7 +8,7 @@ use crate::error::BackupError;
 /// Clocks that differ by more than this cannot both be right.
 pub(crate) const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
-/// RFC 3339 in UTC. It keeps the milliseconds, so that the text selects the same point again.
+/// RFC 3339 in UTC. It keeps the milliseconds, so that the text selects the same restore point again.
 pub fn format(time: TimestampMs) -> String {
     Timestamp::from_millisecond(time.0)
         .map_or_else(|_| time.to_string(), |timestamp| format!("{timestamp:.3}"))
@@ -17,7 +17,7 @@ pub fn format(time: TimestampMs) -> String {
 /// Parses RFC 3339.
 ///
 /// # Errors
-/// The text is no time, or lacks the UTC offset. Guessing the zone could restore the wrong hour.
+/// The text is not a timestamp, or lacks the UTC offset. Guessing the zone could restore the wrong hour.
 pub fn parse(text: &str) -> Result<TimestampMs, BackupError> {
     text.trim().parse().map(|timestamp: Timestamp| TimestampMs(timestamp.as_millisecond())).map_err(|_| {
         BackupError::Refused(format!(

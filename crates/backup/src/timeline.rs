@@ -1,8 +1,8 @@
-//! Where the times of a backup's points are not continuous.
+//! Tracks discontinuities in the times of a backup's restore points.
 //!
-//! A coordinator cannot tell a long outage from a clock that has jumped ahead. So it records both as a
-//! *jump*, which does not count toward the retention. A clock that is set back is a jump, too. Times rise
-//! only between such jumps.
+//! A coordinator cannot distinguish a long outage from a clock that has jumped ahead. It records both as a
+//! *jump*, which does not count toward retention. A clock that is set back is also a jump, so times are
+//! monotonic only between jumps.
 
 use std::ops::Range;
 
@@ -26,16 +26,16 @@ pub struct TimeStep {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StepKind {
-    /// Between consecutive points. It is in the store before the next point or catalog.
+    /// A jump between consecutive points. It is stored before the next point or catalog (index snapshot).
     Jump,
-    /// Between consecutive complete points. It only informs users, and a crash can lose it.
+    /// A long interval between consecutive complete points. It is informational, and a crash can lose it.
     Gap,
 }
 
-/// A moment in the chain: the last point up to `time` among `sequences`, or else the point before them.
+/// Selects the last point up to `time` among `sequences`, or else the point before that range.
 #[derive(Debug, Clone)]
 pub(crate) struct ChainPosition {
-    /// The clock was not set back between them, unless `time` is [`ANY_TIME`].
+    /// The clock was not set back within this range, unless `time` is [`ANY_TIME`].
     pub(crate) sequences: Range<u64>,
     pub(crate) time: TimestampMs,
 }
@@ -45,7 +45,7 @@ impl TimeStep {
         self.to.time.0.saturating_sub(self.from.0)
     }
 
-    /// A shorter step ahead costs no history worth keeping.
+    /// A small forward step is not a jump, because it shortens the retention only negligibly.
     pub(crate) fn is_jump(self, interval_ms: i64, retention_ms: i64) -> bool {
         !(0..=longest_pause_ms(interval_ms).max(retention_ms / 1000)).contains(&self.duration_ms())
     }
@@ -60,12 +60,12 @@ impl StepKind {
     }
 }
 
-/// The longest time between two points that is not reported.
+/// The maximum time between two points that is not reported as a gap.
 pub(crate) fn longest_pause_ms(interval_ms: i64) -> i64 {
     interval_ms.saturating_mul(3).max(2000)
 }
 
-/// The time for the point after one of `previous`.
+/// The time for the next point, given the time of the `previous` one.
 pub(crate) fn next_time(previous: TimestampMs, now: TimestampMs) -> TimestampMs {
     if now.0.abs_diff(previous.0) > CLOCK_TOLERANCE_MS {
         now
@@ -117,7 +117,7 @@ impl Repository {
         Ok(jumps)
     }
 
-    /// A backup without incidents has none, whatever its age.
+    /// Lists all jumps or gaps. The list is short, because only incidents add to it.
     pub(crate) async fn steps(&self, kind: StepKind) -> Result<Vec<TimeStep>, BackupError> {
         let mut steps = Vec::<TimeStep>::new();
         loop {

@@ -1,4 +1,5 @@
-//! Reads from the backup for consumers, while the download runs.
+//! Serves consumer fetches from the backup while the download runs. A *pack* is a backup object with record
+//! batches, and an *extent* is one partition's part of a pack.
 
 use std::ops::Range;
 
@@ -14,7 +15,7 @@ use crate::repository::Repository;
 
 /// A read returns about this much, and at least one batch.
 const SLICE_BYTES: u64 = 1 << 20;
-/// The most damaged extents that one read passes. Each costs a request.
+/// The maximum number of damaged extents that one read skips. Each costs a request.
 const MAX_LOST_EXTENTS: usize = 1000;
 pub(super) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
@@ -69,8 +70,9 @@ impl PartitionPlan {
         Ok(self.slice(extent, 0, &repository.read_extent(extent).await?, offset))
     }
 
-    /// What a restore that allows damage serves after [`Self::read`] has found some, and the lost offsets.
-    /// It reads on to the next intact records: librdkafka fails after about ten responses without any.
+    /// Continues after [`Self::read`] has found corruption, in a restore that allows data loss. Returns the
+    /// batches to serve and the lost offsets. It reads up to the next intact records, because librdkafka
+    /// fails after about ten responses without records.
     ///
     /// # Errors
     /// The plan is corrupt.
@@ -91,7 +93,7 @@ impl PartitionPlan {
                     content.extend_from_slice(&self.replacement(lost.end, Offset::MAX)?);
                     lost.end = self.lost_with(lost.end).end;
                 }
-                // The next read meets the gap or the failure again.
+                // The next read will handle the gap or the failure.
                 _ => break,
             }
         }

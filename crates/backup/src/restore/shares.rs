@@ -41,7 +41,7 @@ pub fn replay_share_state(topic_id: Uuid, content: Bytes) -> Result<(), BackupEr
 }
 
 impl ShareReplay {
-    /// Replays the topic's share state as of the catalog's point.
+    /// Replays the topic's share state up to the restore point that `catalog` describes.
     pub(super) async fn load(
         repository: &Repository,
         catalog: &Catalog,
@@ -60,7 +60,8 @@ impl ShareReplay {
         Ok(replay)
     }
 
-    /// The start offsets in the restored topic. In a partial point, they can be beyond its records.
+    /// The start offsets in the restored topic, capped at its end, which they can exceed in a partial restore
+    /// point.
     pub(super) fn offsets(
         &self,
         new_id: Uuid,

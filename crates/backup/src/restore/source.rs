@@ -1,4 +1,4 @@
-//! Finds the backup and the point to restore.
+//! Selects the backup and the restore point to restore from.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +19,9 @@ const DESCENDANTS: &str = "descendants/";
 pub struct ClusterRestore {
     /// The default is the only cluster in the location.
     pub source: Option<String>,
-    /// The point.
+    /// The restore point.
     pub point: PointChoice,
-    /// Whether to go on although a cluster that was restored from the source has a backup of its own.
+    /// Whether to proceed even if a cluster that was restored from the source has a backup of its own.
     pub allows_outdated: bool,
 }
 
@@ -34,9 +34,9 @@ pub struct TopicRestore {
     pub topic: String,
     /// The topic to create.
     pub new_name: String,
-    /// Without a time, the last point that has the topic.
+    /// The restore point. Without a time, it is the last one that contains the topic.
     pub point: PointChoice,
-    /// Whether empty groups get their offsets back.
+    /// Whether to restore the offsets of groups without members.
     pub group_offsets: bool,
 }
 
@@ -84,7 +84,8 @@ impl Repository {
         }
     }
 
-    /// A restore that stays in a configuration file must not undo what happened since its first use.
+    /// Rejects a backup that a restored cluster has superseded. Restore settings left in a config file would
+    /// otherwise discard everything written since the first restore.
     async fn check_no_descendant(&self) -> Result<(), BackupError> {
         for id in self.location.clusters().await? {
             let other = self.location.repository(&id);

@@ -1,4 +1,5 @@
-//! Checks that a plan can be restored, without a cluster and without writing to the store.
+//! Checks that a restore plan can be executed, without a cluster and without writing to the store. A *pack*
+//! is a backup object with record batches, and an *extent* is one partition's part of a pack.
 
 use std::ops::Range;
 use std::path::Path;
@@ -23,9 +24,10 @@ use crate::state::LostRange;
 
 /// How much to verify.
 pub struct VerifyOptions<'a> {
-    /// Of each partition, only the newest part is read, so that all together have about this size.
+    /// The approximate total to read. If the backup is larger, only the newest part of each partition is
+    /// read.
     pub max_bytes: u64,
-    /// Gets the bytes that are read so far, and the bytes to read.
+    /// Called with the bytes read so far and the total bytes to read.
     pub progress: &'a (dyn Fn(u64, u64) + Sync),
 }
 
@@ -123,7 +125,7 @@ impl<'a> Losses<'a> {
 
 struct Scan<'a> {
     losses: Losses<'a>,
-    /// Sums up each partition.
+    /// A summary of each partition's batches so far.
     scanned: Vec<Extent>,
     read: u64,
     total: u64,
@@ -171,7 +173,7 @@ impl DownloadTarget for Scan<'_> {
     }
 }
 
-/// Restores one partition into a new directory, with the steps of a broker.
+/// Restores one partition into a new directory, in the same way as a broker.
 ///
 /// # Errors
 /// The store or the disk failed, or the backup is damaged.

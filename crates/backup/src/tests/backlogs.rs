@@ -1,8 +1,8 @@
-//! The backlog of some partitions does not stop the points of the others.
+//! An upload backlog in some partitions does not block restore points for the others.
 
 use super::*;
 
-/// `t-0` is empty. Each other partition has so many records, and takes a second to read eight of them.
+/// `t-0` is empty. Each other partition has `records` records, and reading eight of them takes a second.
 fn with_slow_partitions(count: i32, records: usize, restored_end: Offset) -> Backup {
     let mut backup = Backup::new(count + 1, settings());
     for index in 1..=count {
@@ -14,7 +14,8 @@ fn with_slow_partitions(count: i32, records: usize, restored_end: Offset) -> Bac
     backup
 }
 
-/// Each partial point must come in time and have all of `t-0`. A complete one must follow.
+/// Each partial restore point must be created within `limit_ms` and contain all of `t-0`. A complete one must
+/// follow.
 fn assert_catches_up(mut backup: Backup, partial_points: usize, limit_ms: i64) {
     for round in 1..=partial_points {
         (0..20).for_each(|_| backup.log().append("x"));

@@ -1,4 +1,4 @@
-//! A wrong clock destroys no history, and times are right again once it is corrected.
+//! A wrong clock expires no restore points, and their times are correct again once the clock is fixed.
 
 use super::*;
 use crate::time;

@@ -41,7 +41,7 @@ pub struct ClusterState {
     pub committing: Vec<i64>,
     pub hook: Option<Hook>,
     pub memory_bytes: Option<u64>,
-    /// Uploads are out of time after so many reads.
+    /// Uploads reach their time limit after this many reads.
     pub reads_left: Option<usize>,
     logs: BTreeMap<i32, FakeLog>,
     nonces: u64,
@@ -62,7 +62,7 @@ pub struct FakeLog {
     pub is_compacted: bool,
     pub fails_reads: bool,
     pub read_ms: i64,
-    /// The records below it come from another backup.
+    /// The records below this offset come from another backup.
     pub restored_end: Offset,
     end: Offset,
     epochs: EpochHistory,
@@ -206,7 +206,7 @@ impl BackupCluster for FakeCluster {
     fn nonce(&self) -> u64 {
         let mut state = self.state.lock();
         state.nonces += 1;
-        // An upload counts up from its nonce.
+        // Leave a gap, because an upload increments its nonce for each object.
         state.nonces << 16
     }
 
@@ -258,7 +258,7 @@ impl LeaderLogs for FakeCluster {
         Box::pin(ready(Ok((Bytes::from(batches.concat()), log.cleanings))))
     }
 
-    /// The limit can lapse, so a backup must not depend on it.
+    /// Does nothing: the limit on the log cleaner can expire, so a backup must not depend on it.
     fn limit_cleaner(&self, _: PartitionKey, _: Offset, _: Option<Offset>) {}
 
     fn is_out_of_time(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Each complete point is a state that the cluster has had.
+//! Each complete restore point is a consistent past state of the cluster.
 
 use ottla_common::fault_injection::{Invariant, with_disabled};
 use ottla_quorum::image::NO_LEADER;

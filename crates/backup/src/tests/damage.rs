@@ -1,4 +1,6 @@
-//! Missing and corrupt objects are named, and never used.
+//! Missing and corrupt objects are reported by key, and never used. A *pack* is a backup object with record
+//! batches, and an *extent* is one partition's part of a pack. A *catalog* is a snapshot of the backup's
+//! index at one restore point.
 
 use parking_lot::Mutex;
 
@@ -6,7 +8,7 @@ use super::*;
 use crate::restore::{VerifyOptions, verify};
 use crate::time;
 
-/// Positions in a point or a catalog.
+/// Byte positions in an encoded restore point or catalog.
 const VERSION: usize = 8;
 const BODY: usize = 12;
 

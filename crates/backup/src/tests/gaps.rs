@@ -1,4 +1,4 @@
-//! A restore says when it uses an older or a partial point.
+//! A restore warns when it uses an older or a partial restore point.
 
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::NO_LEADER;
@@ -41,7 +41,7 @@ fn an_undelete_names_the_partial_point_that_it_skips_or_uses() {
     }
     assert_eq!(undelete(&backup, at(complete)), (complete, String::new()));
 
-    // Without a time, a second restore would find the first one's copy.
+    // Without a time, a second restore would select the topic that the first restore created.
     let advice = format!("restore again with the time {}", time::format(partial.time));
     assert!(undelete(&backup, NEWEST).1.contains(&advice));
     assert_eq!(undelete(&backup, PointChoice { allows_partial: true, ..at(partial) }).0, partial);

@@ -1,6 +1,8 @@
-//! A store that computes the objects of a large backup when they are asked for, with a simulated latency.
+//! A store that generates the objects of a large backup on demand, with a simulated latency. A *pack* is a
+//! backup object with record batches, and an *extent* is one partition's part of a pack. A *catalog* is a
+//! snapshot of the backup's index at one restore point.
 //!
-//! Point `n` adds the record at offset `n - 1` to each partition of `t`, in a pack of its own.
+//! Restore point `n` adds the record at offset `n - 1` to each partition of `t`, in a pack of its own.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -45,7 +47,7 @@ pub struct Cost {
 }
 
 impl GeneratedStore {
-    /// Each point needs `live_packs` of the `packs`.
+    /// The store has `packs` packs, and each restore point references `live_packs` of them.
     pub fn open(packs: u64, live_packs: u64, points_per_catalog: u64) -> (Arc<Self>, Repository) {
         let store = Arc::new(Self {
             points: packs / u64::from(PARTITIONS),
@@ -62,7 +64,8 @@ impl GeneratedStore {
         (store, location.repository("source"))
     }
 
-    /// Runs a task. Whenever it waits, the latency passes and all its requests are answered.
+    /// Runs a task. Whenever it blocks, simulated time advances by the latency and all pending requests
+    /// complete.
     pub fn measure(&self, task: impl Future<Output = ()>) -> Cost {
         let mut cost = Cost::default();
         let mut task = pin!(task);

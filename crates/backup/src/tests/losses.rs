@@ -1,4 +1,8 @@
-//! A missing pack costs only its own records, and none while the source cluster has them.
+//! A missing pack loses only the records in it, and is repaired while the source cluster still has them.
+//!
+//! A *pack* is a backup object with record batches, and an *extent* is one partition's part of a pack. A
+//! *catalog* is a snapshot of the backup's index at one restore point. The *audit* is a background scan for
+//! missing objects.
 
 use std::ops::Range;
 
@@ -13,7 +17,7 @@ use crate::protocol::ProblemKind;
 use crate::restore::{DownloadTarget, VerifyOptions, download, verify};
 use crate::state::{self, LostRange, lost_ranges};
 
-/// A replica whose restore allows damage.
+/// A download target that skips missing or corrupt records.
 struct ConsentingLog {
     log: Log,
     lost: Vec<String>,
@@ -43,7 +47,7 @@ fn remove_pack(backup: &Backup, extent: usize) {
     backup.store.remove(&backup.repository.pack_key(backup.newest().packs().nth(extent).unwrap()));
 }
 
-/// Returns the number of its steps.
+/// Runs a full audit pass, and returns its number of steps.
 fn audit_pass(backup: &mut Backup) -> usize {
     let mut steps = 0;
     loop {

@@ -1,4 +1,5 @@
-//! The bytes of released messages. Never change them: nodes, tools and operators of two releases meet.
+//! Golden encodings of released messages. Never change them: nodes, tools and operators of different releases
+//! must interoperate.
 
 use ottla_log::LeaderEpoch;
 use ottla_wire::RawTaggedField;

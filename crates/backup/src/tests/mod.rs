@@ -36,7 +36,7 @@ const INTERVAL_MS: i64 = 5000;
 const TERMS: RestoreTerms =
     RestoreTerms { now: TimestampMs(1_900_000_000_000), hold_ms: 1000, allows_damaged: false };
 
-/// Eight points are kept, and every second one has a catalog.
+/// Retains eight restore points, with a catalog (index snapshot) at every second one.
 fn settings() -> BackupSettings {
     BackupSettings::new(INTERVAL_MS, 8 * INTERVAL_MS)
 }
@@ -73,7 +73,7 @@ impl Backup {
         self.state().log(0)
     }
 
-    /// Lets one interval pass, takes a point, and collects garbage if that is due.
+    /// Advances the clock by one interval, creates a restore point, and collects garbage if that is due.
     fn try_point(&mut self) -> Result<PointTaken, BackupError> {
         self.state().now.0 += INTERVAL_MS;
         let mut taken = block_on(self.coordinator.take_point(&self.cluster))?;
@@ -81,7 +81,7 @@ impl Backup {
         Ok(taken)
     }
 
-    /// Takes a point that must be complete.
+    /// Creates a restore point and asserts that it is complete.
     #[track_caller]
     fn point(&mut self) -> PointId {
         let taken = self.try_point().unwrap();
@@ -100,7 +100,7 @@ impl Backup {
         }
     }
 
-    /// Replaces the coordinator by one that knows only the store.
+    /// Restarts the coordinator, which discards its in-memory state.
     fn restart(&mut self) {
         self.coordinator = BackupCoordinator::new(self.repository.clone(), settings());
     }

@@ -1,4 +1,6 @@
-//! What a backup costs in objects, requests and bytes.
+//! A backup's cost in objects, requests and bytes. A *pack* is a backup object with record batches, and an
+//! *extent* is one partition's part of a pack. A *catalog* is a snapshot of the backup's index at one restore
+//! point.
 
 use std::collections::BTreeSet;
 

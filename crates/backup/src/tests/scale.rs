@@ -1,4 +1,7 @@
 //! Requests, time and memory do not grow with the backup's age. `--nocapture` prints the measurements.
+//!
+//! A *pack* is a backup object with record batches. A *catalog* is a snapshot of the backup's index at one
+//! restore point.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +15,7 @@ const SIZES: [u64; 2] = [100_000, 1_000_000];
 const LIVE_PACKS: u64 = 10_000;
 const HOURLY: u64 = 720;
 
-/// The steps of a broker until it answers a fetch of the oldest record.
+/// Runs a broker's restore steps up to serving a fetch of the oldest record.
 async fn restore_until_first_fetch(repository: &Repository, choice: PointChoice) {
     let catalog = repository.choose(choice).await.unwrap().catalog;
     let mut plan = repository.plan_cluster(&catalog, TERMS).await.unwrap();
@@ -26,7 +29,7 @@ async fn restore_until_first_fetch(repository: &Repository, choice: PointChoice)
     assert!(committed(partition.offsets.start, &slice.batches, &slice.aborted).is_some());
 }
 
-/// Keeps the catalog that is so many hours after the first.
+/// A garbage collection that keeps everything from `hours` after the first catalog.
 fn collection(store: &GeneratedStore, repository: &Repository, hours: u64) -> Collection {
     let time = point_id(FIRST_CATALOG + hours * HOURLY).time;
     let scope = CollectionScope {

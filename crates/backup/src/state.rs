@@ -79,11 +79,12 @@ impl LostRange {
     /// range.
     pub fn entry(&self, image: &MetadataImage, topic_id: Uuid) -> Option<StateEntry> {
         let mut start = self.offsets.start;
-        for known in lost_in(image, &self.topic, topic_id).into_iter().filter(|range| range.reaches(self)) {
-            if known.offsets.end >= self.offsets.end {
+        for existing in lost_in(image, &self.topic, topic_id).into_iter().filter(|range| range.reaches(self))
+        {
+            if existing.offsets.end >= self.offsets.end {
                 return None;
             }
-            start = known.offsets.start;
+            start = existing.offsets.start;
         }
         Some(StateEntry::set(
             &notes(topic_id),
@@ -95,10 +96,10 @@ impl LostRange {
     /// Sorts ranges, and joins those that touch.
     pub fn merged(mut ranges: Vec<Self>) -> Vec<Self> {
         ranges.sort_by_cached_key(|range| (range.topic.clone(), range.partition, range.offsets.start));
-        ranges.dedup_by(|next, kept| {
-            let joins = kept.reaches(next);
+        ranges.dedup_by(|next, previous| {
+            let joins = previous.reaches(next);
             if joins {
-                kept.offsets.end = kept.offsets.end.max(next.offsets.end);
+                previous.offsets.end = previous.offsets.end.max(next.offsets.end);
             }
             joins
         });

@@ -53,12 +53,13 @@ impl PartitionPlan {
             return Ok(self.slice(&self.added, 0, &Bytes::copy_from_slice(&self.added_batches), offset));
         };
 
-        let known = if offset == extent.offsets.start {
+        let known_position = if offset == extent.offsets.start {
             Some(0)
         } else {
             hint.filter(|hint| hint.offset == offset).map(|hint| hint.position)
         };
-        if let Some(position) = known.filter(|_| !extent.is_compacted && extent.bytes > SLICE_BYTES) {
+        if let Some(position) = known_position.filter(|_| !extent.is_compacted && extent.bytes > SLICE_BYTES)
+        {
             let start = extent.position.saturating_add(position);
             let range = start..start.saturating_add(SLICE_BYTES).min(extent.range().end);
             let content = repository.read_range(extent.pack, range).await?;

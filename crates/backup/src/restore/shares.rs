@@ -53,8 +53,8 @@ impl ShareReplay {
 
         let plans = (0..topic.partitions).map(|index| PartitionPlan::of(catalog, topic.key(index)));
         let plans: Vec<_> = plans.collect::<Result<_, _>>()?;
-        let wanted: Vec<_> = plans.iter().map(|plan| (plan, plan.offsets.clone())).collect();
-        for result in download(repository, &wanted, &mut replay).await? {
+        let ranges: Vec<_> = plans.iter().map(|plan| (plan, plan.offsets.clone())).collect();
+        for result in download(repository, &ranges, &mut replay).await? {
             result?;
         }
         Ok(replay)
@@ -67,8 +67,8 @@ impl ShareReplay {
         new_id: Uuid,
         plans: &BTreeMap<PartitionKey, PartitionPlan>,
     ) -> Vec<GroupOffset> {
-        let chosen = self.starts.iter().filter(|(_, start)| **start >= 0);
-        let offsets = chosen.filter_map(|((group, index), start)| {
+        let initialized_starts = self.starts.iter().filter(|(_, start)| **start >= 0);
+        let offsets = initialized_starts.filter_map(|((group, index), start)| {
             let partition = PartitionKey::new(new_id, *index);
             let offset = plans.get(&partition)?.offsets.end.0.min(*start);
             Some(GroupOffset {
@@ -136,10 +136,10 @@ impl DownloadTarget for ShareReplay {
         &mut self,
         index: usize,
         offsets: Range<Offset>,
-        damage: BackupError,
+        corruption: BackupError,
     ) -> BoxFuture<'_, Result<(), BackupError>> {
         if !self.allows_damaged {
-            return Box::pin(ready(Err(without_consent(damage))));
+            return Box::pin(ready(Err(without_consent(corruption))));
         }
 
         let partition = i32::try_from(index).unwrap_or(i32::MAX);

@@ -97,8 +97,8 @@ impl Repository {
             }
         }
 
-        let elsewhere = self.names(DESCENDANTS).await?;
-        let Some(id) = elsewhere.iter().find(|name| !name.is_empty() && !name.starts_with('.')) else {
+        let descendants = self.names(DESCENDANTS).await?;
+        let Some(id) = descendants.iter().find(|name| !name.is_empty() && !name.starts_with('.')) else {
             return Ok(());
         };
         let location: String = self.read(&self.key(&format!("{DESCENDANTS}{id}"))).await?;

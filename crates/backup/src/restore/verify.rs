@@ -45,22 +45,23 @@ pub async fn verify(
     let losses = Losses::of_missing_packs(repository, plan).await?;
 
     let total = plan.bytes().max(1);
-    let mut wanted = Vec::new();
+    let mut ranges = Vec::new();
     let mut scanned = Vec::new();
     for partition in plan.partitions.values() {
         let count = partition.extents.len();
-        let share = (count as u128 * u128::from(options.max_bytes.min(total))).div_ceil(total.into());
+        let extents_to_read =
+            (count as u128 * u128::from(options.max_bytes.min(total))).div_ceil(total.into());
         let first = partition
             .extents
-            .get(count - usize::try_from(share).unwrap_or(count))
+            .get(count - usize::try_from(extents_to_read).unwrap_or(count))
             .unwrap_or(&partition.added);
-        wanted.push((partition, first.offsets.start..partition.offsets.end));
+        ranges.push((partition, first.offsets.start..partition.offsets.end));
         scanned.push(Extent::at(first.offsets.start));
     }
     let total =
-        wanted.iter().fold(0_u64, |sum, (partition, range)| sum.saturating_add(partition.bytes_in(range)));
+        ranges.iter().fold(0_u64, |sum, (partition, range)| sum.saturating_add(partition.bytes_in(range)));
     let mut scan = Scan { scanned, losses, read: 0, total, progress: options.progress };
-    let results = download(repository, &wanted, &mut scan).await?;
+    let results = download(repository, &ranges, &mut scan).await?;
     scan.losses.into_result()?;
 
     let mut failures =
@@ -163,8 +164,8 @@ impl DownloadTarget for Scan<'_> {
     }
 
     fn finish(&mut self, index: usize) -> Result<(), BackupError> {
-        let open = self.scanned.get(index).and_then(|extent| extent.open.first());
-        open.map_or(Ok(()), |transaction| {
+        let open_transaction = self.scanned.get(index).and_then(|extent| extent.open.first());
+        open_transaction.map_or(Ok(()), |transaction| {
             Err(BackupError::Damaged(format!(
                 "the transaction at offset {} has no marker",
                 transaction.first
@@ -183,11 +184,11 @@ pub async fn restore_log(
     (disk, directory): (Arc<dyn Disk>, &Path),
     now: TimestampMs,
 ) -> Result<Log, BackupError> {
-    let opening = LogOpenOptions {
+    let open_options = LogOpenOptions {
         restored: Some((plan.offsets.start, plan.offsets.end)),
         ..LogOpenOptions::default()
     };
-    let mut log = Log::open(directory.to_owned(), LogConfig::default(), disk, opening, now)
+    let mut log = Log::open(directory.to_owned(), LogConfig::default(), disk, open_options, now)
         .map_err(BackupError::unavailable)?;
 
     if let Some(mut prefix) = log.begin_restore(now).map_err(BackupError::unavailable)? {

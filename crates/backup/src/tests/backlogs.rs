@@ -19,11 +19,11 @@ fn with_slow_partitions(count: i32, records: usize, restored_end: Offset) -> Bac
 fn assert_catches_up(mut backup: Backup, partial_points: usize, limit_ms: i64) {
     for round in 1..=partial_points {
         (0..20).for_each(|_| backup.log().append("x"));
-        let taken = backup.try_point().unwrap();
+        let point = backup.try_point().unwrap();
 
         assert!(backup.state().upload_ms <= limit_ms);
-        assert!(taken.has_backlog);
-        assert!(taken.problem.unwrap().contains("is behind"));
+        assert!(point.has_backlog);
+        assert!(point.problem.unwrap().contains("is behind"));
         let restored = backup.restored(PointChoice { allows_partial: true, ..NEWEST });
         assert_eq!(restored.matches('x').count(), 20 * round);
     }
@@ -42,6 +42,6 @@ fn points_continue_during_a_restore_from_another_backup() {
 }
 
 #[test]
-fn many_short_tails_on_a_slow_disk_give_a_complete_point() {
+fn many_small_uploads_on_a_slow_disk_yield_a_complete_point() {
     with_slow_partitions(20, 1, Offset::ZERO).point();
 }

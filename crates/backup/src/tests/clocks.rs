@@ -36,7 +36,7 @@ fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
 }
 
 #[test]
-fn the_next_coordinator_records_a_jump_that_a_crash_has_lost() {
+fn the_next_coordinator_records_a_clock_jump_that_was_not_stored() {
     let mut backup = Backup::new(1, settings());
     let [first, _, _] = ["a", "b", "c"].map(|value| backup.point_with(value));
     backup.state().now.0 += MONTH_MS;
@@ -50,7 +50,7 @@ fn the_next_coordinator_records_a_jump_that_a_crash_has_lost() {
 }
 
 #[test]
-fn a_time_that_occurs_twice_is_not_guessed() {
+fn an_ambiguous_restore_time_is_rejected() {
     let mut backup = Backup::new(1, BackupSettings { retention_ms: MONTH_MS, ..settings() });
     let first = backup.point_with("a");
     backup.idle(20);

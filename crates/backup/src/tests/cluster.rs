@@ -169,8 +169,8 @@ impl ClusterState {
                 }]))
             }
             BackupRequest::Release(_) => ReleaseRequest::respond(&Ok(vec![0_i32])),
-            BackupRequest::Epochs(EpochsRequest(wanted)) => {
-                let histories = wanted.iter().map(|(key, _)| Some(self.logs[&key.index].epochs.clone()));
+            BackupRequest::Epochs(EpochsRequest(partitions)) => {
+                let histories = partitions.iter().map(|(key, _)| Some(self.logs[&key.index].epochs.clone()));
                 EpochsRequest::respond(&Ok(histories.collect::<Vec<_>>()))
             }
             BackupRequest::Probe(_) => {

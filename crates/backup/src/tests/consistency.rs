@@ -21,7 +21,7 @@ fn an_open_transaction_ends_as_its_coordinator_has_decided() {
 }
 
 #[test]
-fn a_cleaning_between_the_sample_and_the_upload_loses_no_key() {
+fn compaction_between_offset_sampling_and_upload_loses_no_key() {
     let first_complete_point = || {
         let mut backup = Backup::new(1, settings());
         backup.log().is_compacted = true;
@@ -123,7 +123,7 @@ fn a_clone_with_outdated_metadata_is_fenced() {
 }
 
 #[test]
-fn a_store_that_ignores_conditional_writes_gets_no_point() {
+fn a_store_that_ignores_conditional_writes_is_rejected() {
     let mut backup = Backup::new(1, settings());
     *backup.store.ignores_conditions.lock() = true;
     for _ in 0..2 {

@@ -17,7 +17,7 @@ fn first_pack(backup: &Backup) -> String {
 }
 
 #[test]
-fn a_missing_or_corrupt_point_is_not_taken_for_the_end() {
+fn a_missing_or_corrupt_point_is_not_mistaken_for_the_end_of_the_backup() {
     for is_missing in [true, false] {
         let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
         let [_, intact, damaged, _] = ["a", "b", "c", "d"].map(|value| backup.point_with(value));

@@ -25,7 +25,7 @@ fn undelete(backup: &Backup, point: PointChoice) -> (PointId, String) {
 }
 
 #[test]
-fn an_undelete_names_the_partial_point_that_it_skips_or_uses() {
+fn a_topic_restore_warns_about_a_partial_point_that_it_skips_or_uses() {
     let mut backup = Backup::new(2, settings());
     let complete = backup.point_with("a");
     backup.state().elect(1, NO_LEADER);
@@ -48,7 +48,7 @@ fn an_undelete_names_the_partial_point_that_it_skips_or_uses() {
 }
 
 #[test]
-fn an_outage_before_a_deletion_or_a_chosen_time_is_named() {
+fn a_topic_restore_warns_about_a_backup_outage_before_the_deletion_or_the_target_time() {
     let mut backup = Backup::new(1, settings());
     let last = backup.point_with("a");
     backup.state().now.0 += 55_000;

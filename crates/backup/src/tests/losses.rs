@@ -79,8 +79,8 @@ fn transactions_around_a_lost_pack_keep_their_outcome() {
     remove_pack(&backup, 1);
 
     assert_fails(backup.plan(NEWEST), &["t-0 (offsets 3 to 6)", "ottla.restore.allow.damaged"]);
-    let terms = RestoreTerms { allows_damaged: true, ..TERMS };
-    let plan = block_on(backup.repository.plan_cluster(&backup.newest(), terms)).unwrap();
+    let options = RestoreTerms { allows_damaged: true, ..TERMS };
+    let plan = block_on(backup.repository.plan_cluster(&backup.newest(), options)).unwrap();
     assert_eq!(plan.lost, [lost(3, 7)]);
 
     let disk = Arc::new(FaultyDisk::in_memory());
@@ -135,7 +135,7 @@ fn a_replaced_abort_marker_stays_before_the_producers_next_transaction() {
 }
 
 #[test]
-fn one_read_passes_a_run_of_lost_packs() {
+fn one_read_skips_consecutive_lost_packs() {
     let mut backup = Backup::new(1, settings());
     for _ in 0..22 {
         backup.point_with("x");
@@ -227,7 +227,7 @@ fn a_missing_pack_of_a_compacted_log_is_replaced_by_a_new_copy() {
 }
 
 #[test]
-fn a_missing_point_is_bridged_by_a_new_catalog() {
+fn a_new_catalog_makes_a_missing_point_unnecessary() {
     let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
     let [_, missing, _] = ["a", "b", "c"].map(|value| backup.point_with(value));
     backup.store.remove(&backup.repository.point_key(missing.sequence));
@@ -250,9 +250,9 @@ fn a_new_coordinator_continues_after_a_damaged_point() {
         }
 
         let new = BackupCoordinator::new(backup.repository.clone(), settings());
-        let mut former = std::mem::replace(&mut backup.coordinator, new);
+        let mut old_coordinator = std::mem::replace(&mut backup.coordinator, new);
         backup.point_with("e");
-        assert_fails(block_on(former.take_point(&backup.cluster)), &["has changed the backup"]);
+        assert_fails(block_on(old_coordinator.take_point(&backup.cluster)), &["has changed the backup"]);
 
         assert_eq!(backup.restored(NEWEST), "0:a 1:b 2:c 3:d 4:e");
         assert_eq!(backup.restored(at(points[1])), "0:a 1:b");
@@ -289,7 +289,7 @@ fn a_run_of_corrupt_points_does_not_let_a_clone_take_over() {
 }
 
 #[test]
-fn a_repaired_catalog_does_not_expire_the_packs_of_a_salvaged_state() {
+fn gc_from_a_repaired_catalog_keeps_the_packs_of_a_recovered_state() {
     let mut backup = Backup::new(1, settings());
     let [_, missing] = ["a", "b"].map(|value| backup.point_with(value));
     backup.log().start = Offset(1);
@@ -320,7 +320,7 @@ fn record_loss(backup: &mut Backup, range: &LostRange) {
 }
 
 #[test]
-fn the_losses_of_a_deleted_topic_are_forgotten() {
+fn the_lost_ranges_of_a_deleted_topic_are_removed() {
     let mut backup = Backup::new(1, settings());
     record_loss(&mut backup, &lost(0, 1));
     let cluster = backup.state();
@@ -336,7 +336,7 @@ fn the_losses_of_a_deleted_topic_are_forgotten() {
 }
 
 #[test]
-fn a_corrupt_extent_that_a_restore_has_left_out_leaves_the_backup() {
+fn a_corrupt_extent_skipped_by_a_restore_is_removed_from_the_backup() {
     let mut backup = Backup::new(1, settings());
     backup.point_with("a");
     backup.store.flip(&backup.repository.pack_key(backup.newest().packs().next().unwrap()), 65);
@@ -375,7 +375,7 @@ fn neither_a_failed_read_nor_the_log_start_makes_a_repair_upload_the_whole_parti
 }
 
 #[test]
-fn the_replacement_of_a_half_tiered_extent_ends_with_the_chunk() {
+fn the_filler_for_a_lost_extent_ends_at_the_requested_offset() {
     let mut backup = Backup::new(1, settings());
     (0..4).for_each(|_| backup.log().append("x"));
     backup.point();
@@ -386,8 +386,8 @@ fn the_replacement_of_a_half_tiered_extent_ends_with_the_chunk() {
     let path = Path::new("/logs/t-0").to_owned();
     let log = Log::open(path, LogConfig::default(), disk, LogOpenOptions::default(), TERMS.now).unwrap();
     let mut target = ConsentingLog { log, lost: Vec::new() };
-    let wanted = [(&plan.partitions[&key(0)], Offset(0)..Offset(2))];
-    assert_eq!(block_on(download(&backup.repository, &wanted, &mut target)), Ok(vec![Ok(())]));
+    let ranges = [(&plan.partitions[&key(0)], Offset(0)..Offset(2))];
+    assert_eq!(block_on(download(&backup.repository, &ranges, &mut target)), Ok(vec![Ok(())]));
 
     assert_eq!(target.log.end_offset(), Offset(2));
     assert_eq!(target.lost, ["0..2"]);

@@ -56,7 +56,7 @@ fn assert_response<C: BackupCall>(result: Result<C::Response, BackupError>, hex:
 }
 
 #[test]
-fn the_frame_and_the_errors_keep_their_bytes() {
+fn frame_and_error_encodings_are_stable() {
     assert_eq!(
         &StatusRequest.into_kafka().unknown_tagged_fields[0].data[..],
         b"OTBK\x9a\x71\x34\x69\x01\x09"
@@ -68,7 +68,7 @@ fn the_frame_and_the_errors_keep_their_bytes() {
 }
 
 #[test]
-fn the_sampling_messages_keep_their_bytes() {
+fn offset_sampling_encodings_are_stable() {
     let epoch = LeaderEpoch(2);
     assert_request(SampleScope::All, "00 00");
     assert_request(SampleScope::Offsets, "00 01");
@@ -79,8 +79,8 @@ fn the_sampling_messages_keep_their_bytes() {
     assert_response::<SampleScope>(Ok(vec![sample]), "00 01 ID 02 04 06 08 01 05");
 
     assert_request(HoldRequest { nonce: 7, duration_ms: 250 }, "01 07 f4 03");
-    let held = HeldCoordinator { index: 1, epoch, committing: vec![("t".into(), 3, 4)] };
-    assert_response::<HoldRequest>(Ok(vec![held]), "00 01 02 04 01 01 74 06 08");
+    let coordinator = HeldCoordinator { index: 1, epoch, committing: vec![("t".into(), 3, 4)] };
+    assert_response::<HoldRequest>(Ok(vec![coordinator]), "00 01 02 04 01 01 74 06 08");
 
     assert_request(ReleaseRequest { nonce: 7 }, "02 07");
     assert_response::<ReleaseRequest>(Ok(vec![3]), "00 01 06");
@@ -90,7 +90,7 @@ fn the_sampling_messages_keep_their_bytes() {
 }
 
 #[test]
-fn the_upload_messages_keep_their_bytes() {
+fn upload_encodings_are_stable() {
     let range = || LogRange { from: extent(), is_log_start: true, end: Offset(3) };
     for (work, hex) in [
         (UploadWork::Tail(range()), "00 EXTENT 01 06"),
@@ -112,7 +112,7 @@ fn the_upload_messages_keep_their_bytes() {
 }
 
 #[test]
-fn the_metadata_changes_keep_their_bytes() {
+fn metadata_change_encodings_are_stable() {
     let plan = || PlanId { source: "a".into(), nonce: 7 };
     let topic = RestoredTopic {
         name: "t".into(),
@@ -142,7 +142,7 @@ fn the_metadata_changes_keep_their_bytes() {
 }
 
 #[test]
-fn the_restore_messages_keep_their_bytes() {
+fn restore_encodings_are_stable() {
     assert_request(DownloadedRequest { metadata_offset: 3 }, "05 06");
     assert_response::<DownloadedRequest>(Ok(vec![key(1)]), "00 01 ID 02");
 
@@ -177,7 +177,7 @@ fn the_restore_messages_keep_their_bytes() {
 }
 
 #[test]
-fn the_status_keeps_its_bytes() {
+fn status_encoding_is_stable() {
     let status = BackupStatus {
         is_coordinator: true,
         oldest_point: Some(TimestampMs(1)),
@@ -199,7 +199,7 @@ fn the_status_keeps_its_bytes() {
 }
 
 #[test]
-fn probes_and_points_on_demand_keep_their_bytes() {
+fn probe_and_restore_point_request_encodings_are_stable() {
     assert_request(ProbeRequest, "0a");
     assert_response::<ProbeRequest>(
         Ok(BrokerProbe { now: TimestampMs(1), memory_bytes: Some(3) }),
@@ -210,7 +210,7 @@ fn probes_and_points_on_demand_keep_their_bytes() {
 }
 
 #[test]
-fn details_travel_in_a_field_of_their_own() {
+fn details_are_sent_in_a_separate_tagged_field() {
     use ProblemKind::{CollectionFailing, LowMemory, MissingPacks, NoCompletePoint, StalePoint, WrongClock};
 
     let lost = vec![LostRange { topic: "t".into(), partition: 1, offsets: Offset(2)..Offset(3) }];
@@ -233,7 +233,7 @@ fn details_travel_in_a_field_of_their_own() {
 }
 
 #[test]
-fn the_requests_around_a_restored_topic_keep_their_bytes() {
+fn restored_topic_request_encodings_are_stable() {
     let change = RetentionHoldChange { topic: Some("t".into()), until: Some(TimestampMs(4)) };
     assert_request(change, "0d 01 01 74 01 08");
     assert_response::<RetentionHoldChange>(Ok(vec!["t".into()]), "00 01 01 74");
@@ -246,7 +246,7 @@ fn the_requests_around_a_restored_topic_keep_their_bytes() {
 }
 
 #[test]
-fn the_naming_of_a_backup_keeps_its_bytes() {
+fn name_request_encoding_is_stable() {
     assert_request(NameRequest("a".to_owned()), "10 01 61");
     let earlier = EarlierBackup { cluster_id: "b".to_owned(), is_named: true };
     assert_response::<NameRequest>(Ok(vec![earlier]), "00 01 01 62 01");

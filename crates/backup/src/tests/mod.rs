@@ -76,17 +76,17 @@ impl Backup {
     /// Advances the clock by one interval, creates a restore point, and collects garbage if that is due.
     fn try_point(&mut self) -> Result<PointTaken, BackupError> {
         self.state().now.0 += INTERVAL_MS;
-        let mut taken = block_on(self.coordinator.take_point(&self.cluster))?;
-        taken.collection.take().map_or(Ok(()), |collection| block_on(collect(collection)))?;
-        Ok(taken)
+        let mut point = block_on(self.coordinator.take_point(&self.cluster))?;
+        point.collection.take().map_or(Ok(()), |collection| block_on(collect(collection)))?;
+        Ok(point)
     }
 
     /// Creates a restore point and asserts that it is complete.
     #[track_caller]
     fn point(&mut self) -> PointId {
-        let taken = self.try_point().unwrap();
-        assert_eq!(taken.problem, None);
-        taken.id
+        let published = self.try_point().unwrap();
+        assert_eq!(published.problem, None);
+        published.id
     }
 
     fn point_with(&mut self, value: &str) -> PointId {

@@ -9,8 +9,8 @@ fn an_empty_cluster_finds_the_backups_with_its_name_or_without_one() {
     let start = |id: &str, name: &str, parent: Option<&str>| {
         let repository = unnamed.repository.location.repository(id);
         block_on(repository.register(parent.map(str::to_owned))).unwrap();
-        let found = block_on(repository.record_name(name)).unwrap();
-        Vec::from_iter(found.iter().map(|backup| format!("{} {}", backup.cluster_id, backup.is_named)))
+        let backups = block_on(repository.record_name(name)).unwrap();
+        Vec::from_iter(backups.iter().map(|backup| format!("{} {}", backup.cluster_id, backup.is_named)))
     };
 
     assert_eq!(start("first", "shop.demo", None), ["source false"]);
@@ -21,7 +21,7 @@ fn an_empty_cluster_finds_the_backups_with_its_name_or_without_one() {
 }
 
 #[test]
-fn a_name_must_be_part_of_a_file_name() {
+fn a_backup_name_must_be_valid_in_a_file_name() {
     let backup = Backup::new(1, settings());
     for name in ["", "shop/demo", "a".repeat(161).as_str()] {
         assert_fails(block_on(backup.repository.record_name(name)), &["name must have"]);

@@ -9,7 +9,7 @@ use crate::PackId;
 use crate::protocol::ProblemKind;
 
 #[test]
-fn garbage_collection_leaves_no_orphan_and_spares_a_stored_plan() {
+fn gc_deletes_orphans_and_keeps_the_packs_of_a_stored_plan() {
     let mut backup = Backup::new(1, settings());
     let repository = backup.repository.clone();
     backup.point_with("planned");
@@ -116,7 +116,7 @@ fn a_sequential_reader_downloads_a_large_extent_about_once() {
 }
 
 #[test]
-fn a_compacted_record_leaves_the_store() {
+fn a_record_removed_by_compaction_is_eventually_deleted_from_the_store() {
     let mut backup = Backup::new(1, settings());
     backup.log().is_compacted = true;
     backup.point_with("k=secret");
@@ -140,7 +140,7 @@ fn a_compacted_record_leaves_the_store() {
 }
 
 #[test]
-fn a_restore_that_ends_during_a_collection_is_no_damage() {
+fn gc_tolerates_a_restore_plan_that_is_deleted_concurrently() {
     let mut backup = Backup::new(1, settings());
     *backup.store.stale_listing.lock() = Some(backup.repository.plan_key(7));
     let expired = backup.point_with("a");
@@ -158,7 +158,7 @@ fn each_new_coordinator_notices_denied_deletes_before_anything_expires() {
 }
 
 #[test]
-fn concurrent_puts_follow_the_backlog_within_the_budget() {
+fn concurrent_puts_scale_with_the_backlog_up_to_the_memory_limit() {
     for (records, budget, puts) in [(1, 16_000, 1), (400, 16_000, 16), (400, 8000, 16), (400, 2000, 4)] {
         let mut backup = Backup::new(1, BackupSettings { pack_bytes: 1000, ..settings() });
         *backup.store.upload_budget_bytes.lock() = Some(budget);

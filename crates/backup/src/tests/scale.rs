@@ -99,7 +99,7 @@ fn a_catalog_is_found_without_listing_the_others() {
 }
 
 #[test]
-fn memory_follows_the_live_data_as_the_warning_assumes() {
+fn peak_memory_stays_within_the_estimate_of_the_low_memory_warning() {
     for live_packs in [LIVE_PACKS, 10 * LIVE_PACKS] {
         let (store, repository) = GeneratedStore::open(1_000_000, live_packs, HOURLY);
         let index_bytes = store.catalog(store.points).index_bytes();

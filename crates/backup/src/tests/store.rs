@@ -46,9 +46,9 @@ impl TestStore {
 
     fn begin_put(&self) {
         let mut running = self.running_puts.lock();
-        let mut most = self.most_concurrent_puts.lock();
+        let mut peak = self.most_concurrent_puts.lock();
         *running += 1;
-        *most = (*most).max(*running);
+        *peak = (*peak).max(*running);
     }
 }
 

@@ -38,8 +38,11 @@ pub async fn handle(
     validate_and_write(broker, context, request, context.api_version >= TOPIC_IDS, write).await
 }
 
-/// After UNKNOWN_MEMBER_ID, aiokafka commits its positions once more without a generation. That would
-/// overwrite the restored offsets. Only the connection tells it apart from a tool that resets them.
+/// Commits the offsets on the coordinator.
+///
+/// After a restore from backup, former members get UNKNOWN_MEMBER_ID. aiokafka then commits its positions
+/// once more without a generation, which would overwrite the restored offsets. An offset reset tool sends the
+/// same request, so such commits are rejected per connection.
 async fn write_offsets(
     broker: &Broker,
     context: &RequestContext,

@@ -26,7 +26,7 @@ pub(crate) enum ParsedFrame {
 }
 
 impl Call {
-    /// Decodes the header of a frame. `served` lists the APIs of its listener.
+    /// Decodes the header of a frame that arrived on a listener with `supported_apis`.
     ///
     /// # Errors
     /// The request is rejected by closing the connection, without a response.

@@ -1,8 +1,8 @@
 //! Chooses the downloads from tiered storage that a fetch starts.
 //!
-//! A response carries the records of only a few remote partitions. So a pass over the partitions only
-//! collects finished downloads and adds up the others. New ones start after it, as far as the fetch's share
-//! of the memory allows.
+//! A response carries the records of only a few remote partitions. So reading the partitions only collects
+//! finished downloads and sums the sizes of running ones. New downloads start afterward, within the fetch's
+//! memory budget.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -14,12 +14,12 @@ use crate::broker::Broker;
 use crate::fetch_session::{FetchTarget, has_records};
 use crate::partition::{Partition, RemoteFetch};
 
-/// The remote partitions of one pass.
+/// The download state of the remote partitions in one read of a fetch.
 #[derive(Debug, Default)]
 pub(super) struct RemoteDownloads {
-    /// The bytes of their downloads that are running, finished or in this response.
+    /// The total size of the downloads that are running, finished or in this response.
     claimed: usize,
-    /// Those without a download, each with its position among the targets.
+    /// The remote reads that have no download yet, each with its index in the fetch's targets.
     missing: Vec<(usize, RemoteFetch)>,
 }
 
@@ -34,8 +34,8 @@ impl RemoteDownloads {
         size
     }
 
-    /// Without a session, a client that never reorders its partitions would advance only the first few. The
-    /// download that the response waits for stays first.
+    /// Shuffles the downloads to start. Otherwise a sessionless client that never reorders its partitions
+    /// would advance only the first few. The download that the response waits for stays first.
     fn shuffle(&mut self, seed: i32) {
         if let Some(others) = self.missing.get_mut(usize::from(self.claimed == 0)..) {
             let hasher = BuildHasherDefault::<DefaultHasher>::default();

@@ -14,10 +14,10 @@ use crate::broker::Broker;
 use crate::partition::{AppendMode, Partition, ProduceError, WriteKind};
 use crate::request::FatalRequestError;
 
-/// From this [cost](Batches::decompression_cost) on, decompression would hold up a worker's other clients.
+/// From this weighted size of compressed data on, decompression would delay an async worker's other clients.
 const EXPENSIVE: usize = 256 * 1024;
 
-/// When a request stops waiting for a log.
+/// The conditions under which a request stops waiting for a log.
 #[derive(Clone, Copy)]
 pub(super) struct WaitLimit<'a> {
     broker: &'a Broker,
@@ -38,7 +38,7 @@ impl<'a> WaitLimit<'a> {
             || (partition.is_paused() && (starves_other_disks || resources.stopping.is_cancelled()))
     }
 
-    /// Rejects a batch that has stopped waiting.
+    /// Rejects a batch whose wait limit was reached.
     pub(super) fn reject(self, accepted: &AcceptedBatch) -> ProduceError {
         let error = if self.has_timed_out() { ProduceError::TimedOut } else { ProduceError::Stalled };
         accepted.partition.reject(&accepted.records, error, clock::now())
@@ -49,8 +49,8 @@ impl<'a> WaitLimit<'a> {
     }
 }
 
-/// Appends the batches of a request of `size` bytes: first the quick ones, one log directory at a time, and
-/// then all that must wait, at once. Also returns the time that the quick ones took.
+/// Appends the batches of a request of `size` bytes. Nonblocking appends run first, one log directory at a
+/// time. Appends that would block then run concurrently. Also returns the time spent in nonblocking appends.
 pub(super) async fn append(
     broker: &Broker,
     mut batches: ProduceBatches,

@@ -103,7 +103,8 @@ impl ProduceBatches {
         };
 
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        // No client retries with acks=0. Kafka appends whatever the timeout, so a tiny one must not fail.
+        // With acks=0, the client would not retry. Kafka appends regardless of the timeout, so a very short
+        // timeout must not fail the append either.
         let can_time_out = acks != Some(RequiredAcks::None) && timeout > STALL_TICK;
         Self {
             acks,
@@ -123,7 +124,7 @@ impl ProduceBatches {
         self.topics.iter().flat_map(|topic| &topic.batches).filter_map(PartitionBatch::untried)
     }
 
-    /// A log directory with untried batches. Paused directories come last.
+    /// A log directory with untried batches. Directories whose disk is unresponsive come last.
     pub(super) fn next_directory(&self) -> Option<Arc<LogDirectory>> {
         let next =
             self.untried().find(|batch| !batch.partition.is_paused()).or_else(|| self.untried().next());
@@ -247,7 +248,8 @@ impl AcceptedBatch {
         )
     }
 
-    /// Returns the partition, too, if the batch must wait for replication or a handover.
+    /// The append result. Includes the partition if the response must wait for replication or for a pending
+    /// leader change.
     fn outcome(self) -> Result<(LogAppendInfo, Option<Arc<Partition>>), ProduceFailure> {
         let Self { partition, acks, progress: AppendProgress::Done(appended), .. } = self else {
             return Err(ErrorCode::UnknownServerError.into());

@@ -43,14 +43,14 @@ pub async fn handle(
     if context.api_version >= BATCHED_FROM {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            let found = find(broker, context, request.key_type, &key).await;
-            coordinators.push(coordinator(key, found));
+            let result = find(broker, context, request.key_type, &key).await;
+            coordinators.push(coordinator(key, result));
         }
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
 
-    let found = find(broker, context, request.key_type, &request.key).await;
-    let single = coordinator(request.key, found);
+    let result = find(broker, context, request.key_type, &request.key).await;
+    let single = coordinator(request.key, result);
     // Old versions have a message for success, too.
     let message =
         single.error_message.filter(|_| single.error_code != 0).unwrap_or(Str::from_static(NO_ERROR));
@@ -120,8 +120,8 @@ fn node(image: &MetadataImage, context: &RequestContext, id: i32) -> Result<Node
     Ok(Node { id, host: endpoint.host.clone(), port: i32::from(endpoint.port) })
 }
 
-fn coordinator(key: Str, found: Result<Node, ErrorCode>) -> Coordinator {
-    match found {
+fn coordinator(key: Str, result: Result<Node, ErrorCode>) -> Coordinator {
+    match result {
         Ok(Node { id, host, port }) => Coordinator { key, node_id: id, host, port, ..Default::default() },
         Err(error) => Coordinator {
             key,

@@ -60,7 +60,7 @@ async fn listener_error(
     context: &RequestContext,
     resource: &AlterConfigsResource,
 ) -> Option<AlterConfigsResourceResponse> {
-    let after = || {
+    let new_configs = || {
         let mut configs = Arc::unwrap_or_clone(node.controller.image().configs.broker(node.node_id));
         for change in &resource.configs {
             match (change.config_operation, &change.value) {
@@ -73,7 +73,10 @@ async fn listener_error(
     };
 
     let id = (resource.resource_type, &*resource.resource_name);
-    Some(incremental_alter_result(resource, Some(&check_listener_configs(node, context, id, after).await?)))
+    Some(incremental_alter_result(
+        resource,
+        Some(&check_listener_configs(node, context, id, new_configs).await?),
+    ))
 }
 
 fn cordon_error(
@@ -153,7 +156,7 @@ async fn alter_loggers(
     request: &IncrementalAlterConfigsRequest,
 ) -> Vec<Option<AlterConfigsResourceResponse>> {
     let resources = &request.resources;
-    let twice = duplicate_resources(
+    let duplicates = duplicate_resources(
         resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
     );
 
@@ -161,7 +164,7 @@ async fn alter_loggers(
     for resource in resources {
         results.push(if resource.resource_type == resource_type::BROKER_LOGGER {
             let rejection = resource_error(node, context, resource).await;
-            let is_duplicate = twice.contains(&(resource.resource_type, &resource.resource_name));
+            let is_duplicate = duplicates.contains(&(resource.resource_type, &resource.resource_name));
             let alter = || alter_levels(node, resource, is_duplicate, request.validate_only).err();
             Some(rejection.unwrap_or_else(|| incremental_alter_result(resource, alter().as_ref())))
         } else {

@@ -66,7 +66,7 @@ pub async fn handle(
         _ => Isolation::LogEnd,
     };
     let allow_follower = request.replica_id == DEBUGGING_CONSUMER;
-    let repeated = duplicate_partitions(&request);
+    let duplicates = duplicate_partitions(&request);
     let is_valid_isolation = matches!(request.isolation_level, 0 | 1);
     let deadline = remote_deadline(broker, &request);
 
@@ -75,8 +75,8 @@ pub async fn handle(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for chunk in topic.partitions.chunks(CONCURRENT_LOOKUPS) {
             let rows = chunk.iter().map(|requested| async {
-                let found = if !is_valid_isolation
-                    || repeated.contains(&(topic.name.clone(), requested.partition_index))
+                let result = if !is_valid_isolation
+                    || duplicates.contains(&(topic.name.clone(), requested.partition_index))
                 {
                     Err(ErrorCode::InvalidRequest)
                 } else {
@@ -88,7 +88,7 @@ pub async fn handle(
                 let for_version = |(timestamp, offset, epoch)| {
                     (timestamp, offset, if context.api_version >= 4 { epoch } else { -1 })
                 };
-                row(requested.partition_index, found.map(for_version))
+                row(requested.partition_index, result.map(for_version))
             });
             partitions.extend(join_all(rows).await);
         }
@@ -263,9 +263,9 @@ fn epoch(epoch: Option<LeaderEpoch>) -> i32 {
     epoch.map_or(-1, |epoch| epoch.0)
 }
 
-fn row(partition_index: i32, found: Result<TimestampAndOffset, ErrorCode>) -> ListOffsetsPartitionResponse {
-    let error_code = found.err().unwrap_or_default().code();
-    let (timestamp, offset, leader_epoch) = found.unwrap_or(NOT_FOUND);
+fn row(partition_index: i32, result: Result<TimestampAndOffset, ErrorCode>) -> ListOffsetsPartitionResponse {
+    let error_code = result.err().unwrap_or_default().code();
+    let (timestamp, offset, leader_epoch) = result.unwrap_or(NOT_FOUND);
     ListOffsetsPartitionResponse {
         partition_index,
         error_code,

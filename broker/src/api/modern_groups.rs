@@ -108,11 +108,11 @@ pub(super) async fn describe_all<K: GatedGroupType, D>(
     describe: impl Fn(&Group<K>) -> (D, Vec<Str>),
 ) -> Vec<(Str, Result<(D, i32), GroupApiError>)> {
     duplicates::limit(&mut ids, |group| Some(group.clone()));
-    let found: Vec<_> = ids.iter().map(|id| find::<K>(broker, context, id)).collect();
-    let found = join_all(found).await;
+    let lookups: Vec<_> = ids.iter().map(|id| find::<K>(broker, context, id)).collect();
+    let groups = join_all(lookups).await;
 
-    let described = |(id, found): (Str, Result<Group<K>, GroupApiError>)| {
-        let described = found.map(|group| describe(&group)).and_then(|(description, topics)| {
+    let to_result = |(id, group): (Str, Result<Group<K>, GroupApiError>)| {
+        let result = group.map(|group| describe(&group)).and_then(|(description, topics)| {
             let message = Str::from_static(
                 "The group subscribes to a topic that the client is not authorized to describe.",
             );
@@ -123,10 +123,10 @@ pub(super) async fn describe_all<K: GatedGroupType, D>(
                 if with_operations { of_group(broker, context, &id) } else { OPERATIONS_OMITTED },
             ))
         });
-        (id, described)
+        (id, result)
     };
 
-    let mut all: Vec<_> = ids.into_iter().zip(found).map(described).collect();
+    let mut all: Vec<_> = ids.into_iter().zip(groups).map(to_result).collect();
     all.sort_by_key(|(_, result)| {
         !matches!(result, Err(GroupApiError(ErrorCode::GroupAuthorizationFailed, _)))
     });

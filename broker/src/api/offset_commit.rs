@@ -102,9 +102,9 @@ fn validate_partitions(
     let mut entries = Vec::new();
     let mut accepted = Vec::new();
     for (index, topic) in request.topics.iter().enumerate() {
-        let found = find(topic);
+        let lookup = find(topic);
         for partition in &topic.partitions {
-            let outcome = match &found {
+            let outcome = match &lookup {
                 Err(error) => Some(*error),
                 Ok((name, topic_id)) if image.partition(name, partition.partition_index).is_some() => {
                     accepted.push(CommitPartition {
@@ -133,9 +133,10 @@ fn find_topic(
     topic: &OffsetCommitRequestTopic,
     by_id: bool,
 ) -> Result<(Str, Uuid), ErrorCode> {
-    let found = if by_id { image.topics.by_id(&topic.topic_id) } else { image.topics.by_name(&topic.name) };
-    let name = match found {
-        Some(found) => &found.name,
+    let topic_image =
+        if by_id { image.topics.by_id(&topic.topic_id) } else { image.topics.by_name(&topic.name) };
+    let name = match topic_image {
+        Some(topic_image) => &topic_image.name,
         None if by_id => return Err(ErrorCode::UnknownTopicId),
         None => &topic.name,
     };
@@ -143,8 +144,8 @@ fn find_topic(
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
 
-    let found = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    Ok((found.name.clone(), found.id))
+    let topic_image = topic_image.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    Ok((topic_image.name.clone(), topic_image.id))
 }
 
 fn commit(

@@ -72,15 +72,15 @@ async fn fetch_topics(
     require_stable: bool,
 ) -> Result<Vec<OffsetFetchResponseTopics>, ErrorCode> {
     let image = broker.image();
-    let found: Vec<_> = topics.iter().map(|topic| find_topic(broker, context, &image, topic)).collect();
-    let requested = found.iter().flatten().cloned().collect();
+    let lookups: Vec<_> = topics.iter().map(|topic| find_topic(broker, context, &image, topic)).collect();
+    let requested = lookups.iter().flatten().cloned().collect();
     let mut fetched =
         fetch_from_coordinator(broker, context, request, Some(requested), require_stable).await?.into_iter();
 
     let mut responses = Vec::with_capacity(topics.len());
     let mut failed = Vec::new();
-    for (topic, found) in topics.iter().zip(found) {
-        match found {
+    for (topic, lookup) in topics.iter().zip(lookups) {
+        match lookup {
             Ok(_) => responses
                 .extend(fetched.next().map(|fetched| topic_response(context, topic.topic_id, fetched))),
             Err(error) => failed.push(topic_error(topic, error)),
@@ -147,9 +147,10 @@ fn find_topic(
     topic: &OffsetFetchRequestTopics,
 ) -> Result<FetchOffsetsTopic, ErrorCode> {
     let by_id = context.api_version >= TOPIC_IDS;
-    let found = if by_id { image.topics.by_id(&topic.topic_id) } else { image.topics.by_name(&topic.name) };
-    let name = match found {
-        Some(found) => &found.name,
+    let topic_image =
+        if by_id { image.topics.by_id(&topic.topic_id) } else { image.topics.by_name(&topic.name) };
+    let name = match topic_image {
+        Some(topic_image) => &topic_image.name,
         None if by_id => return Err(ErrorCode::UnknownTopicId),
         None => &topic.name,
     };
@@ -157,7 +158,7 @@ fn find_topic(
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
 
-    let topic_id = found.map_or(Uuid::ZERO, |found| found.id);
+    let topic_id = topic_image.map_or(Uuid::ZERO, |topic_image| topic_image.id);
     Ok(FetchOffsetsTopic { name: name.clone(), topic_id, partitions: topic.partition_indexes.clone() })
 }
 

@@ -39,12 +39,12 @@ pub(crate) fn build_response(
     for topic in request.topics {
         let allowed = allows(&topic.topic);
         let look_up = |requested: &OffsetForLeaderPartition| {
-            let found = if allowed {
+            let result = if allowed {
                 find(&topic.topic, requested.partition).and_then(|partition| look_up(&partition, requested))
             } else {
                 Err(ErrorCode::TopicAuthorizationFailed)
             };
-            row(requested.partition, found)
+            row(requested.partition, result)
         };
         let partitions = topic.partitions.iter().map(look_up).collect();
         topics.push(OffsetForLeaderTopicResult { topic: topic.topic, partitions, ..Default::default() });
@@ -65,11 +65,11 @@ fn look_up(partition: &Partition, requested: &OffsetForLeaderPartition) -> Resul
     Ok(end.map_or(UNDEFINED, |(epoch, offset)| (epoch.0, offset.0)))
 }
 
-fn row(partition: i32, found: Result<(i32, i64), ErrorCode>) -> EpochEndOffset {
-    let (leader_epoch, end_offset) = found.unwrap_or(UNDEFINED);
+fn row(partition: i32, result: Result<(i32, i64), ErrorCode>) -> EpochEndOffset {
+    let (leader_epoch, end_offset) = result.unwrap_or(UNDEFINED);
     EpochEndOffset {
         partition,
-        error_code: found.err().unwrap_or_default().code(),
+        error_code: result.err().unwrap_or_default().code(),
         leader_epoch,
         end_offset,
         ..Default::default()

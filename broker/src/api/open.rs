@@ -31,7 +31,7 @@ impl Call {
     /// # Errors
     /// The request is rejected by closing the connection, without a response.
     pub(crate) fn open(
-        served: &[ApiKey],
+        supported_apis: &[ApiKey],
         node: &Arc<NodeContext>,
         peer: &mut ConnectionContext,
         frame: Frame,
@@ -48,7 +48,7 @@ impl Call {
         let api = ApiKey::try_from(key).map_err(|_| FatalRequestError::UnknownApi(key))?;
         let timing = RequestTiming { api, version, arrived: frame.arrived, bytes: length };
 
-        if !served.contains(&api) {
+        if !supported_apis.contains(&api) {
             return Err(FatalRequestError::UnknownApi(key));
         }
         if !api.versions().contains(&version) {

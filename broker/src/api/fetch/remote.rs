@@ -25,11 +25,11 @@ pub(super) struct RemoteDownloads {
 
 impl RemoteDownloads {
     /// Counts a partition. Returns the size of its download, if it has one.
-    pub(super) fn add(&mut self, row: usize, partition: &Partition, fetch: RemoteFetch) -> Option<usize> {
+    pub(super) fn add(&mut self, index: usize, partition: &Partition, fetch: RemoteFetch) -> Option<usize> {
         let size = partition.remote_tier(fetch.offsets.start).and_then(|tier| tier.download_size(&fetch));
         match size {
             Some(size) => self.claimed += size,
-            None => self.missing.push((row, fetch)),
+            None => self.missing.push((index, fetch)),
         }
         size
     }
@@ -39,7 +39,7 @@ impl RemoteDownloads {
     fn shuffle(&mut self, seed: i32) {
         if let Some(others) = self.missing.get_mut(usize::from(self.claimed == 0)..) {
             let hasher = BuildHasherDefault::<DefaultHasher>::default();
-            others.sort_by_cached_key(|(row, _)| hasher.hash_one((seed, *row)));
+            others.sort_by_cached_key(|(index, _)| hasher.hash_one((seed, *index)));
         }
     }
 }
@@ -48,27 +48,28 @@ impl RemoteDownloads {
 pub(super) fn start_downloads(
     broker: &Broker,
     context: &RequestContext,
-    reading: &mut FetchResult,
+    result: &mut FetchResult,
     targets: &[FetchTarget],
     limits: &FetchLimits,
 ) {
     if !limits.is_incremental {
-        reading.downloads.shuffle(context.correlation_id);
+        result.downloads.shuffle(context.correlation_id);
     }
 
-    let RemoteDownloads { mut claimed, missing } = std::mem::take(&mut reading.downloads);
-    for (row, fetch) in missing {
-        let waits_for_records = reading.responses.get(row).is_some_and(|(_, data)| {
+    let RemoteDownloads { claimed: mut reserved_bytes, missing: unstarted } =
+        std::mem::take(&mut result.downloads);
+    for (index, fetch) in unstarted {
+        let waits_for_records = result.responses.get(index).is_some_and(|(_, data)| {
             data.error_code == 0 && data.diverging_epoch.end_offset < 0 && data.preferred_read_replica < 0
         });
-        let Some(partition) = targets.get(row).and_then(|target| target.partition.as_ref().ok()) else {
+        let Some(partition) = targets.get(index).and_then(|target| target.partition.as_ref().ok()) else {
             continue;
         };
         let tier = partition.remote_tier(fetch.offsets.start);
         let Some(tier) = tier.filter(|_| waits_for_records) else { continue };
 
-        match tier.start_download(fetch.clone(), claimed) {
-            Some(size) => claimed += size,
+        match tier.start_download(fetch.clone(), reserved_bytes) {
+            Some(size) => reserved_bytes += size,
             None => return,
         }
         if let Some(tiering) = &broker.tiering {
@@ -78,8 +79,8 @@ pub(super) fn start_downloads(
 }
 
 /// Keeps the remote records of a response that is not sent, for the client's next fetch.
-pub(super) fn keep_unsent(reading: &FetchResult, targets: &[FetchTarget], limits: &FetchLimits) {
-    let rows = targets.iter().zip(&reading.responses).filter(|(_, (_, data))| has_records(data));
+pub(super) fn keep_unsent(result: &FetchResult, targets: &[FetchTarget], limits: &FetchLimits) {
+    let rows = targets.iter().zip(&result.responses).filter(|(_, (_, data))| has_records(data));
     for (target, _) in rows {
         let Ok(partition) = &target.partition else { continue };
         let offset = partition.remote_fetch_start(Offset(target.params.offset), limits.isolation);

@@ -80,24 +80,24 @@ pub(super) fn record_progress(
     replica: FetchingReplica,
     at: Millis,
 ) -> Vec<(PartitionKey, Arc<Partition>)> {
-    let mut repeated = Vec::new();
+    let mut refetched_partitions = Vec::new();
     for FetchTarget { params, partition } in targets {
         let Ok(partition) = partition else { continue };
         if record_partition_progress(partition, params, replica, at) {
-            repeated.push((params.key.clone(), Arc::clone(partition)));
+            refetched_partitions.push((params.key.clone(), Arc::clone(partition)));
         }
     }
-    repeated
+    refetched_partitions
 }
 
 /// Records which partitions' records were resent. The leader stops waiting for a follower that never appends
 /// them.
 pub(super) fn record_resent(
-    repeated: &[(PartitionKey, Arc<Partition>)],
+    refetched_partitions: &[(PartitionKey, Arc<Partition>)],
     result: &FetchResult,
     replica: FetchingReplica,
 ) {
-    for (key, partition) in repeated {
+    for (key, partition) in refetched_partitions {
         if result.responses.iter().any(|(sent, data)| sent == key && has_records(data)) {
             partition.record_follower_resend(replica.id);
         }

@@ -276,11 +276,11 @@ fn deduplicate(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     for topic in topics.iter_mut().rev() {
         let name = topic.name.clone();
         let id = topic.topic_id;
-        let mut kept = std::mem::take(&mut topic.partition_data);
-        kept.reverse();
-        kept.retain(|data| seen.insert((name.clone(), id, data.index)));
-        kept.reverse();
-        topic.partition_data = kept;
+        let mut partitions = std::mem::take(&mut topic.partition_data);
+        partitions.reverse();
+        partitions.retain(|data| seen.insert((name.clone(), id, data.index)));
+        partitions.reverse();
+        topic.partition_data = partitions;
     }
 
     topics.retain(|topic| !topic.partition_data.is_empty());

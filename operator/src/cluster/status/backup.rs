@@ -1,4 +1,5 @@
-//! `status.backup` and `status.restore`, with their conditions and events.
+//! Builds `status.backup` and `status.restore`, with their conditions and events. A restore point is a time
+//! to which the cluster can be restored, and a drill is a scheduled test restore.
 
 mod earlier_backups;
 
@@ -66,7 +67,7 @@ pub async fn report(
         status.warnings.extend(earlier_backups::warning(findings, &backup.location, context).await);
 
         if cluster.mode == Mode::Paused {
-            // The reports of stopping brokers must not replace the result of the last point.
+            // Reports from stopping brokers must not overwrite the result of the final restore point.
             let progress =
                 context.clusters.reading(&cluster.key(), |reading| reading.last_point.clone()).flatten();
             let point = progress.map(|receiver| receiver.borrow().clone());
@@ -84,7 +85,8 @@ pub async fn report(
         } else if let Some(health) = health {
             health.set_points(backup);
             verdicts.push((ConditionType::BackupCurrent, health.problem));
-            // After a rollback of the brokers, an earlier problem must not stay forever.
+            // Update an existing condition even if downgraded brokers no longer report it, so that it can
+            // clear.
             let type_ = ConditionType::BackupHealthy;
             if health.reports_maintenance || conditions::find(type_, findings.conditions()).is_some() {
                 verdicts.push((type_, health.maintenance_problem));

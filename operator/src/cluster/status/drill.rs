@@ -1,4 +1,5 @@
-//! The condition `DrillSucceeded`, and `status.backup.lastDrill`.
+//! Reports restore drills, the scheduled test restores of the backup, in the `DrillSucceeded` condition and
+//! in `status.backup.lastDrill`.
 
 use super::Findings;
 use crate::{
@@ -45,7 +46,7 @@ fn evaluate_drills(
     now: Timestamp,
 ) -> Option<DrillVerdict> {
     let recorded = backup.last_drill.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
-    // A time from a wrong clock would hide all later results.
+    // A future timestamp, caused by clock skew, would hide all later results.
     let is_misdated = recorded.is_some_and(|time| clock::is_in_future(time, now));
     let last = drills.last.filter(|drill| is_misdated || Some(drill.at) >= recorded);
     let has_new_result = last.as_ref().is_some_and(|drill| Some(drill.at) != recorded);

@@ -4,7 +4,7 @@ use super::Findings;
 use crate::cluster::{observe::pod, plan::ephemeral};
 use ottla_api::{conditions::Outcome, names};
 
-/// An ephemeral quorum gets its ID only when its first pod starts.
+/// The cluster ID for the status. With ephemeral controllers, it is assigned only when the first pod starts.
 pub fn cluster_id(findings: &Findings<'_>) -> Option<String> {
     if findings.cluster.has_ephemeral_quorum() && !findings.observed.pods.iter().any(pod::may_hold_data) {
         return findings.resource.status.as_ref()?.cluster_id.clone();
@@ -12,13 +12,13 @@ pub fn cluster_id(findings: &Findings<'_>) -> Option<String> {
     Some(findings.cluster.cluster_id.to_string())
 }
 
-/// The voters that are left cannot form a majority, and a pod that still serves keeps the cluster from
-/// starting empty.
+/// Reports a permanently lost quorum: the remaining voters cannot form a majority, and a pod that is still
+/// running keeps the operator from bootstrapping a new, empty cluster.
 pub fn quorum_lost(findings: &Findings<'_>) -> Option<Outcome> {
     let advice = advice(findings)?;
 
     let pods = &findings.observed.pods;
-    // Not while the initial voters start one after the other, or while all pods are being deleted.
+    // The quorum is not lost while the initial voters are still starting, or all pods are being deleted.
     let has_survivor = pods.iter().any(|it| pod::is_running(it) && !pod::is_terminating(it));
     let is_lost = !findings.voters.is_empty() && !ephemeral::has_majority(pods, &findings.voters);
 
@@ -29,7 +29,8 @@ pub fn quorum_lost(findings: &Findings<'_>) -> Option<Outcome> {
         .then(|| Outcome::degraded("QuorumLost", message, false))
 }
 
-/// The quorum can also be lost after a new pod has started, and before it votes. That looks like an election.
+/// A hint for a quorum loss that cannot be distinguished from an election: one that happens after a new pod
+/// has started, but before it becomes a voter.
 pub fn hint(findings: &Findings<'_>) -> Option<String> {
     let advice = advice(findings).filter(|_| findings.observed.pods.iter().any(pod::is_running))?;
     Some(format!("if this lasts, too many controllers may have lost their ephemeral volumes. {advice}"))

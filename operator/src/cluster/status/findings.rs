@@ -65,7 +65,7 @@ impl Rejection {
 }
 
 impl<'a> Findings<'a> {
-    /// Collects the findings, except for the metadata health check.
+    /// Collects the inputs, except for the metadata health check.
     pub fn new(
         resource: &'a KafkaCluster,
         cluster: &'a ValidatedCluster,

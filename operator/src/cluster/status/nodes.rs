@@ -34,7 +34,7 @@ pub fn pod_not_ready(findings: &Findings<'_>) -> Option<Outcome> {
     Some(first)
 }
 
-/// All nodes except the new brokers that wait for their route.
+/// All nodes except the new brokers whose TLSRoute is not accepted yet.
 fn started<'a>(findings: &'a Findings<'_>) -> impl Iterator<Item = &'a Node> {
     findings.cluster.nodes.iter().filter(|node| !findings.done.addresses.routes.held.contains_key(&node.id))
 }

@@ -1,5 +1,5 @@
-//! The condition `TopicsReplicated`. A cluster of several brokers gets it with its first topic that has a
-//! single replica. Also the warning about a low `min.insync.replicas`.
+//! Builds the `TopicsReplicated` condition, which appears once a multi-broker cluster has a topic with a
+//! single replica, and the warning about a low `min.insync.replicas`.
 
 use super::Findings;
 use crate::{clock, cluster::plan::size_defaults};
@@ -7,13 +7,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::conditions::{self, ConditionType};
 use ottla_quorum::MetadataImage;
 
-/// Topics that the message names.
+/// The maximum number of topics listed in the message.
 const NAMED: usize = 10;
 const LOW_MIN_ISR: &str = "spec.config: the cluster-wide min.insync.replicas is 1 although the cluster has \
     three or more brokers, so one broker failure can lose acknowledged records; give every topic three \
     replicas and set min.insync.replicas: 2, or set it to 1 if that is intended";
 
-/// `None` if there has never been such a topic. It emits no event, because one replica may be intended.
+/// `None` if no topic has ever had a single replica. Emits no event, because one replica may be intended.
 pub fn condition(findings: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
     let type_ = ConditionType::TopicsReplicated;
     let before = findings.conditions();
@@ -34,8 +34,8 @@ pub fn condition(findings: &Findings<'_>, image: &MetadataImage) -> Option<Condi
     ))
 }
 
-/// The entry of `status.warnings` for a cluster that has outgrown its `min.insync.replicas`. The operator
-/// cannot tell that from a value set by hand, so it only warns.
+/// The warning for a cluster whose `min.insync.replicas` is still 1 after a scale-up. The user may have set
+/// that value deliberately, so the operator does not change it.
 pub fn min_isr_warning(findings: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
     let before = findings
         .resource

@@ -1,4 +1,5 @@
-//! Warns of a cluster that started empty beside a backup of its name, as when GitOps outruns a restore.
+//! Warns if a cluster started empty although its object store has a backup of an earlier cluster with the
+//! same name. This happens when a GitOps tool recreates the `KafkaCluster` before the user has restored it.
 
 use super::Findings;
 use crate::context::{Context, report::event};
@@ -6,11 +7,11 @@ use kube::{Resource, runtime::events::EventType};
 use ottla_api::export::STARTED_EMPTY;
 use ottla_backup::protocol::EarlierBackup;
 
-/// An older cluster is taken to be intended.
+/// The warning stops at this cluster age, on the assumption that the empty start was intended.
 const WARNING_DAYS: i64 = 7;
 const MAX_LISTED: usize = 5;
 
-/// The entry for `status.warnings`. `location` is that of the cluster's own backup.
+/// The entry for `status.warnings`. `location` is where this cluster writes its backup.
 pub async fn warning(findings: &Findings<'_>, location: &str, context: &Context) -> Option<String> {
     if !is_new(findings) {
         return None;
@@ -35,7 +36,7 @@ pub async fn warning(findings: &Findings<'_>, location: &str, context: &Context)
     Some(warning)
 }
 
-/// A `KafkaCluster` on retained or adopted PVCs is as old as they are.
+/// Whether the cluster is young enough for the warning. Its age is that of its oldest PVC or of the resource.
 fn is_new(findings: &Findings<'_>) -> bool {
     let objects =
         findings.observed.claims.iter().map(|pvc| &pvc.metadata).chain([&findings.resource.metadata]);

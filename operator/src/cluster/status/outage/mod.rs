@@ -67,7 +67,8 @@ pub async fn report(
         context.clusters.update(&findings.cluster.key(), |state| state.outages.track(&keys, Instant::now()));
     let previous = findings.conditions();
 
-    // A restart of the operator must not withdraw a report.
+    // An outage that is already in the status stays reported, even though an operator restart resets the
+    // timers.
     let mut lasting = BTreeMap::new();
     for ((key, message), left) in outages.iter().zip(&left) {
         if left.is_zero() || reported(previous, key.reason).is_some() {
@@ -135,7 +136,8 @@ fn offline_partitions(findings: &Findings<'_>, image: &MetadataImage) -> Current
         .collect()
 }
 
-/// With no controller to ask, either every broker is down, or the last report stands.
+/// The outage to report if no metadata is available. All partitions are offline if every broker is down.
+/// Otherwise the previously reported outage is kept.
 fn without_metadata(findings: &Findings<'_>) -> Option<(OutageKey, String)> {
     let down = down_brokers(findings);
     let brokers: Vec<_> = findings.cluster.brokers().map(|node| node.id.0).collect();
@@ -158,7 +160,8 @@ fn candidates(partition: &PartitionImage) -> Vec<i32> {
     if complete.is_empty() { partition.replicas.clone() } else { complete }
 }
 
-/// The nodes that are not ready, each with its grace period. A node in a rolling restart needs none.
+/// The nodes that are not ready, each with its grace period. It is `None` for a node in a rolling restart,
+/// which is never an outage.
 fn down_brokers(findings: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
     let grace = |id: i32| match findings.cluster.nodes.iter().find(|node| node.id.0 == id) {
         Some(node) if nodes::is_stuck(node, findings.observed) => Some(STUCK_POD_GRACE),
@@ -177,7 +180,8 @@ fn offline_key(brokers: &[i32], down: &BTreeMap<i32, Option<Duration>>) -> Optio
     Some(key)
 }
 
-/// Clients of an adopted cluster use its inherited Services. The operator normally re-creates one at once.
+/// Reports a missing pre-migration Service, which clients of an adopted cluster still use. The operator
+/// normally recreates it immediately.
 fn missing_service(findings: &Findings<'_>) -> Option<(OutageKey, String)> {
     let inherited = &findings.observed.inherited;
     let mut recorded = inherited.record.as_ref()?.data.as_ref()?.keys();
@@ -187,7 +191,7 @@ fn missing_service(findings: &Findings<'_>) -> Option<(OutageKey, String)> {
     Some((OutageKey { reason: "ServiceMissing", grace: SHORT_GRACE, broker: None }, message))
 }
 
-/// `None` if this reason of `ListenersReady` is no outage of a listener.
+/// The grace period for this `ListenersReady` reason, or `None` if it is not an outage.
 fn listener_grace(findings: &Findings<'_>, reason: &str) -> Option<Duration> {
     // A Gateway may report a Service as unresolved while its broker restarts.
     let is_restart = findings.done.addresses.routes.problems.values().all(|problem| problem.is_accepted)

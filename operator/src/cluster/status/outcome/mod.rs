@@ -1,5 +1,5 @@
-//! Reduces the findings to a single outcome for the cluster. If several apply, [`ORDER`] decides which is
-//! reported.
+//! Reduces the results of a reconciliation to a single outcome for the cluster. If several apply, [`ORDER`]
+//! decides which is reported.
 
 use super::{
     Findings, ephemeral,

@@ -8,7 +8,7 @@ use crate::{
 use ottla_api::{KafkaCluster, KafkaClusterStatus};
 use serde_json::json;
 
-/// The inputs of `Findings`.
+/// The data that `StatusInputs` borrows.
 struct Fixture {
     resource: KafkaCluster,
     cluster: ValidatedCluster,

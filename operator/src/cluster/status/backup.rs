@@ -35,78 +35,79 @@ type Verdict = (ConditionType, Option<(&'static str, String)>);
 
 /// Fills in `status`, and returns the conditions that are known now. The others keep their last value.
 pub async fn report(
-    findings: &Findings<'_>,
+    inputs: &Findings<'_>,
     status: &mut KafkaClusterStatus,
     context: &Context,
 ) -> Vec<Condition> {
-    let cluster = findings.cluster;
-    let previous = findings.resource.status.as_ref();
+    let cluster = inputs.cluster;
+    let previous = inputs.resource.status.as_ref();
     if cluster.backup.stores().next().is_none() {
         return Vec::new();
     }
 
-    let health = context.clusters.reading(&cluster.key(), |reading| reading.backup.clone()).flatten();
+    let health = context.clusters.reading(&cluster.key(), |stats| stats.backup.clone()).flatten();
     let restore = health.as_ref().map(|health| health.restore.clone()).or_else(|| previous?.restore.clone());
     let restore = restore.unwrap_or_default();
     let is_requested = cluster.backup.restore.is_some();
-    let mut verdicts = Vec::from_iter(restored(&restore, is_requested, health.as_ref()));
+    let mut results = Vec::from_iter(restored(&restore, is_requested, health.as_ref()));
 
     for (type_, reason, message) in
         restore_events(previous.and_then(|status| status.restore.as_ref()), &restore)
     {
-        event(context, &findings.resource.object_ref(&()), type_, reason, message).await;
+        event(context, &inputs.resource.object_ref(&()), type_, reason, message).await;
     }
     status.restore = (is_requested || restore.affects_topics()).then_some(restore);
 
-    let scheduled = act::backup::schedule_drill(cluster, findings.observed, context).await;
+    let schedule_result = act::backup::schedule_drill(cluster, inputs.observed, context).await;
     if let Some(applied) = &cluster.backup.backup {
         let location = applied.store.backup_location(cluster.cluster_id);
-        let known =
+        let previous_backup =
             previous.and_then(|status| status.backup.clone()).filter(|backup| backup.location == location);
-        let backup = status.backup.insert(ClusterBackupStatus { location, ..known.unwrap_or_default() });
-        status.warnings.extend(earlier_backups::warning(findings, &backup.location, context).await);
+        let backup =
+            status.backup.insert(ClusterBackupStatus { location, ..previous_backup.unwrap_or_default() });
+        status.warnings.extend(earlier_backups::warning(inputs, &backup.location, context).await);
 
         if cluster.mode == Mode::Paused {
             // Reports from stopping brokers must not overwrite the result of the final restore point.
             let progress =
-                context.clusters.reading(&cluster.key(), |reading| reading.last_point.clone()).flatten();
+                context.clusters.reading(&cluster.key(), |stats| stats.last_point.clone()).flatten();
             let point = progress.map(|receiver| receiver.borrow().clone());
-            verdicts.extend(point.and_then(|point| report_last_point(point, backup, &mut status.warnings)));
-        } else if backup.newest_point.is_none() && !is_rolled_out(findings, &applied.store) {
+            results.extend(point.and_then(|point| report_last_point(point, backup, &mut status.warnings)));
+        } else if backup.newest_point.is_none() && !is_rolled_out(inputs, &applied.store) {
             // The brokers' reports may be about the previous store.
             let pending = Some(("BackupPending", "not all brokers run with this store yet".to_owned()));
-            context.clusters.update_reading(&cluster.key(), |reading| {
-                reading.backup.iter_mut().for_each(|health| {
+            context.clusters.update_reading(&cluster.key(), |stats| {
+                stats.backup.iter_mut().for_each(|health| {
                     health.window = None;
                     health.problem = pending.clone();
                 });
             });
-            verdicts.push((ConditionType::BackupCurrent, pending));
+            results.push((ConditionType::BackupCurrent, pending));
         } else if let Some(health) = health {
             health.set_points(backup);
-            verdicts.push((ConditionType::BackupCurrent, health.problem));
+            results.push((ConditionType::BackupCurrent, health.problem));
             // Update an existing condition even if downgraded brokers no longer report it, so that it can
             // clear.
             let type_ = ConditionType::BackupHealthy;
-            if health.reports_maintenance || conditions::find(type_, findings.conditions()).is_some() {
-                verdicts.push((type_, health.maintenance_problem));
+            if health.reports_maintenance || conditions::find(type_, inputs.conditions()).is_some() {
+                results.push((type_, health.maintenance_problem));
             }
         }
 
-        if let Ok(state) = observe::backup::export_state(findings.resource, &backup.location, context).await {
+        if let Ok(state) = observe::backup::export_state(inputs.resource, &backup.location, context).await {
             state.clone_into(&mut backup.secrets);
         }
 
-        let drilled = match scheduled {
-            Ok(()) => drill::result(findings, backup, context).await,
+        let drill_result = match schedule_result {
+            Ok(()) => drill::result(inputs, backup, context).await,
             Err(error) => error.rejection_message().map(|message| Err((drill::NOT_SCHEDULED, message))),
         };
-        verdicts.extend(drilled.map(|result| (ConditionType::DrillSucceeded, result.err())));
+        results.extend(drill_result.map(|result| (ConditionType::DrillSucceeded, result.err())));
     }
 
     let mut all = Vec::new();
-    for (type_, problem) in verdicts {
-        all.push(reporting::report_condition(findings.resource, type_, problem, context).await);
+    for (type_, problem) in results {
+        all.push(reporting::report_condition(inputs.resource, type_, problem, context).await);
     }
     all
 }
@@ -136,19 +137,19 @@ fn report_last_point(
     }
 }
 
-fn is_rolled_out(findings: &Findings<'_>, store: &AppliedStore) -> bool {
-    let observed = findings.observed;
-    let wanted = store.properties_for(StorePurpose::Backup, store.base_prefix());
+fn is_rolled_out(inputs: &Findings<'_>, store: &AppliedStore) -> bool {
+    let observed = inputs.observed;
+    let store_properties = store.properties_for(StorePurpose::Backup, store.base_prefix());
     let has_store = |node: &Node| {
         let file = named(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::CONFIG_FILE)?;
         let set = named(&observed.stateful_sets, &node.name)?;
         let pod = named(&observed.pods, &names::pod(&node.name))?;
         let is_current = pod.annotations().get(names::TEMPLATE) == set.annotations().get(names::TEMPLATE);
-        let mut lines = wanted.iter().map(|(key, value)| properties::line(key, value));
-        Some(is_current && pod::is_ready(pod) && lines.all(|line| file.lines().any(|it| it == line)))
+        let mut lines = store_properties.iter().map(|(key, value)| properties::line(key, value));
+        Some(is_current && pod::is_ready(pod) && lines.all(|line| file.lines().any(|actual| actual == line)))
     };
 
-    findings.cluster.brokers().all(|node| has_store(node) == Some(true))
+    inputs.cluster.brokers().all(|node| has_store(node) == Some(true))
 }
 
 fn restored(restore: &RestoreStatus, is_requested: bool, health: Option<&BackupHealth>) -> Option<Verdict> {
@@ -184,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restore_and_each_further_loss_are_announced_once() {
+    fn emits_one_event_per_restore_and_per_data_loss() {
         let reasons = |old: &RestoreStatus, new: &RestoreStatus| {
             Vec::from_iter(restore_events(Some(old), new).into_iter().map(|event| event.1))
         };

@@ -25,16 +25,15 @@ pub type DrillVerdict = Result<(), (&'static str, String)>;
 
 /// Updates `backup`. `None` keeps the condition as it is.
 pub async fn result(
-    findings: &Findings<'_>,
+    inputs: &Findings<'_>,
     backup: &mut ClusterBackupStatus,
     context: &Context,
 ) -> Option<DrillVerdict> {
     let now = clock::now();
-    let selector = build::drill::selector(findings.cluster);
-    let drills =
-        observe::drill::read(findings.resource, &selector, context.writer.client(), now).await.ok()?;
+    let selector = build::drill::selector(inputs.cluster);
+    let drills = observe::drill::read(inputs.resource, &selector, context.writer.client(), now).await.ok()?;
 
-    let old = conditions::find(ConditionType::DrillSucceeded, findings.conditions());
+    let old = conditions::find(ConditionType::DrillSucceeded, inputs.conditions());
     evaluate_drills(drills, old.map(|condition| condition.reason.as_str()), backup, now)
 }
 
@@ -88,8 +87,8 @@ mod tests {
         let mut reason: Option<&'static str> = None;
 
         observations.map(|drills| {
-            if let Some(verdict) = evaluate_drills(drills, reason, &mut backup, now) {
-                reason = Some(verdict.err().map_or("AsExpected", |problem| problem.0));
+            if let Some(condition) = evaluate_drills(drills, reason, &mut backup, now) {
+                reason = Some(condition.err().map_or("AsExpected", |problem| problem.0));
             }
             reason.unwrap()
         })
@@ -97,9 +96,9 @@ mod tests {
 
     #[test]
     fn a_drill_that_did_not_start_is_reported_until_another_has_ended() {
-        let refused = ObservedDrills { start_failure: Some("exceeded quota".to_owned()), ..ended(10, None) };
+        let rejected = ObservedDrills { start_failure: Some("exceeded quota".to_owned()), ..ended(10, None) };
         assert_eq!(
-            reasons([ended(10, None), refused, ended(10, None), ended(20, None)]),
+            reasons([ended(10, None), rejected, ended(10, None), ended(20, None)]),
             ["AsExpected", NOT_STARTED, NOT_STARTED, "AsExpected"]
         );
     }

@@ -5,22 +5,23 @@ use crate::cluster::{observe::pod, plan::ephemeral};
 use ottla_api::{conditions::Outcome, names};
 
 /// The cluster ID for the status. With ephemeral controllers, it is assigned only when the first pod starts.
-pub fn cluster_id(findings: &Findings<'_>) -> Option<String> {
-    if findings.cluster.has_ephemeral_quorum() && !findings.observed.pods.iter().any(pod::may_hold_data) {
-        return findings.resource.status.as_ref()?.cluster_id.clone();
+pub fn cluster_id(inputs: &Findings<'_>) -> Option<String> {
+    if inputs.cluster.has_ephemeral_quorum() && !inputs.observed.pods.iter().any(pod::may_hold_data) {
+        return inputs.resource.status.as_ref()?.cluster_id.clone();
     }
-    Some(findings.cluster.cluster_id.to_string())
+    Some(inputs.cluster.cluster_id.to_string())
 }
 
 /// Reports a permanently lost quorum: the remaining voters cannot form a majority, and a pod that is still
 /// running keeps the operator from bootstrapping a new, empty cluster.
-pub fn quorum_lost(findings: &Findings<'_>) -> Option<Outcome> {
-    let advice = advice(findings)?;
+pub fn quorum_lost(inputs: &Findings<'_>) -> Option<Outcome> {
+    let advice = advice(inputs)?;
 
-    let pods = &findings.observed.pods;
+    let pods = &inputs.observed.pods;
     // The quorum is not lost while the initial voters are still starting, or all pods are being deleted.
-    let has_survivor = pods.iter().any(|it| pod::is_running(it) && !pod::is_terminating(it));
-    let is_lost = !findings.voters.is_empty() && !ephemeral::has_majority(pods, &findings.voters);
+    let has_survivor =
+        pods.iter().any(|candidate| pod::is_running(candidate) && !pod::is_terminating(candidate));
+    let is_lost = !inputs.voters.is_empty() && !ephemeral::has_majority(pods, &inputs.voters);
 
     let message = format!(
         "too many controllers have lost their ephemeral volumes, so the quorum cannot recover. {advice}"
@@ -31,14 +32,14 @@ pub fn quorum_lost(findings: &Findings<'_>) -> Option<Outcome> {
 
 /// A hint for a quorum loss that cannot be distinguished from an election: one that happens after a new pod
 /// has started, but before it becomes a voter.
-pub fn hint(findings: &Findings<'_>) -> Option<String> {
-    let advice = advice(findings).filter(|_| findings.observed.pods.iter().any(pod::is_running))?;
+pub fn hint(inputs: &Findings<'_>) -> Option<String> {
+    let advice = advice(inputs).filter(|_| inputs.observed.pods.iter().any(pod::is_running))?;
     Some(format!("if this lasts, too many controllers may have lost their ephemeral volumes. {advice}"))
 }
 
-fn advice(findings: &Findings<'_>) -> Option<String> {
-    let cluster = findings.cluster;
-    (cluster.has_ephemeral_quorum() && findings.done.voters.is_none()).then(|| {
+fn advice(inputs: &Findings<'_>) -> Option<String> {
+    let cluster = inputs.cluster;
+    (cluster.has_ephemeral_quorum() && inputs.done.voters.is_none()).then(|| {
         format!(
             "To delete the remaining data and start empty, run: kubectl delete pods -n {} -l {}={}",
             cluster.namespace,

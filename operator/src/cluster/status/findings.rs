@@ -70,14 +70,24 @@ impl<'a> Findings<'a> {
         resource: &'a KafkaCluster,
         cluster: &'a ValidatedCluster,
         observed: &'a Observed,
-        done: &'a ActionOutcome,
+        actions: &'a ActionOutcome,
     ) -> Self {
-        let reported: BTreeSet<i32> = done.voters.iter().flatten().copied().collect();
-        let known = || resource.status.as_ref().map(|status| status.voters.clone()).unwrap_or_default();
-        let voters = if reported.is_empty() { known() } else { reported.into_iter().collect() };
+        let reported: BTreeSet<i32> = actions.voters.iter().flatten().copied().collect();
+        let previous_voters =
+            || resource.status.as_ref().map(|status| status.voters.clone()).unwrap_or_default();
+        let voters = if reported.is_empty() { previous_voters() } else { reported.into_iter().collect() };
 
-        let nodes = nodes(cluster, observed, done);
-        Self { resource, cluster, observed, done, nodes, voters, health_problem: None, rejection: None }
+        let nodes = nodes(cluster, observed, actions);
+        Self {
+            resource,
+            cluster,
+            observed,
+            done: actions,
+            nodes,
+            voters,
+            health_problem: None,
+            rejection: None,
+        }
     }
 
     /// If too few voters are ready, returns the ready count and the required majority. The quorum may still
@@ -96,16 +106,17 @@ impl<'a> Findings<'a> {
 
     /// Builds the status, except for the conditions and the pending `metadata.version`.
     pub fn status(&self) -> KafkaClusterStatus {
-        let Self { cluster, observed, done, .. } = self;
+        let Self { cluster, observed, done: actions, .. } = self;
         let mut warnings = cluster.warnings.clone();
         warnings.extend(rack_warning(cluster, &observed.pods));
         warnings.extend(quorum_warning(&self.voters, &observed.pods));
-        warnings.extend(done.security.warnings.iter().cloned());
+        warnings.extend(actions.security.warnings.iter().cloned());
 
-        let listener = |spec| listener(cluster, spec, observed, &done.addresses);
+        let listener = |spec| listener(cluster, spec, observed, &actions.addresses);
         let size = cluster.replication_defaults;
-        let is_deferred =
-            cluster.mode == Mode::Paused || done.restart.awaits_scaling || done.restart.remaining.is_some();
+        let is_deferred = cluster.mode == Mode::Paused
+            || actions.restart.awaits_scaling
+            || actions.restart.remaining.is_some();
 
         KafkaClusterStatus {
             replication_defaults: Some(ReplicationDefaults { pending: size.pending && is_deferred, ..size }),
@@ -121,13 +132,13 @@ impl<'a> Findings<'a> {
                 .collect(),
             nodes: self.nodes.clone(),
             voters: self.voters.clone(),
-            reassignment: done.moves.record.clone(),
-            balance: done.moves.balance.clone(),
-            plan: done.restart.remaining.clone(),
-            rollout: done.restart.rollout.clone(),
+            reassignment: actions.moves.record.clone(),
+            balance: actions.moves.balance.clone(),
+            plan: actions.restart.remaining.clone(),
+            rollout: actions.restart.rollout.clone(),
             finalization: None,
-            live: done.dynamic_config.record.clone(),
-            security: Some(done.security.status.clone()),
+            live: actions.dynamic_config.record.clone(),
+            security: Some(actions.security.status.clone()),
             last_valid_spec_digests: Vec::new(),
             tiered_storage: None,
             applied_store: None,
@@ -140,7 +151,7 @@ impl<'a> Findings<'a> {
     }
 }
 
-fn nodes(cluster: &ValidatedCluster, observed: &Observed, done: &ActionOutcome) -> Vec<NodeStatus> {
+fn nodes(cluster: &ValidatedCluster, observed: &Observed, actions: &ActionOutcome) -> Vec<NodeStatus> {
     let status = |id: NodeId, name: &str, pool: &str, pending: Option<&String>| {
         let pod = observed.pods.iter().find(|p| p.name_any() == names::pod(name));
         NodeStatus {
@@ -154,8 +165,8 @@ fn nodes(cluster: &ValidatedCluster, observed: &Observed, done: &ActionOutcome) 
     };
 
     let desired =
-        cluster.nodes.iter().map(|n| status(n.id, &n.name, &n.pool, done.restart.pending.get(&n.id)));
-    let blocked = done.leaving.iter().filter_map(|n| Some((n, done.scale_down.pending.get(&n.id)?)));
+        cluster.nodes.iter().map(|n| status(n.id, &n.name, &n.pool, actions.restart.pending.get(&n.id)));
+    let blocked = actions.leaving.iter().filter_map(|n| Some((n, actions.scale_down.pending.get(&n.id)?)));
     let leaving = blocked.map(|(n, reason)| status(n.id, &n.name, &n.pool, Some(reason)));
 
     let mut all: Vec<_> = desired.chain(leaving).collect();
@@ -164,16 +175,16 @@ fn nodes(cluster: &ValidatedCluster, observed: &Observed, done: &ActionOutcome) 
 }
 
 fn quorum_warning(voters: &[i32], pods: &[Pod]) -> Option<String> {
-    let votes = |pod: &&Pod| names::pool_and_id(*pod).is_some_and(|(_, id)| voters.contains(&id.0));
+    let is_voter = |pod: &&Pod| names::pool_and_id(*pod).is_some_and(|(_, id)| voters.contains(&id.0));
     let mut counts = BTreeMap::<_, usize>::new();
-    for host in pods.iter().filter(votes).filter_map(|pod| pod.spec.as_ref()?.node_name.as_ref()) {
+    for host in pods.iter().filter(is_voter).filter_map(|pod| pod.spec.as_ref()?.node_name.as_ref()) {
         *counts.entry(host).or_default() += 1;
     }
 
-    let all = voters.len();
-    let (host, count) = counts.into_iter().find(|(_, count)| all > 1 && *count > all / 2)?;
+    let voter_count = voters.len();
+    let (host, count) = counts.into_iter().find(|(_, count)| voter_count > 1 && *count > voter_count / 2)?;
     Some(format!(
-        "spec.nodePools: {count} of {all} voters run on Kubernetes node {host}, so its failure stops the controller quorum; spread the controllers over more Kubernetes nodes"
+        "spec.nodePools: {count} of {voter_count} voters run on Kubernetes node {host}, so its failure stops the controller quorum; spread the controllers over more Kubernetes nodes"
     ))
 }
 

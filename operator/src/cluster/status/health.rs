@@ -25,11 +25,11 @@ pub enum HealthProblem {
 }
 
 /// Checks the metadata of an otherwise ready cluster, and tracks how long a problem has lasted.
-pub fn check(findings: &Findings<'_>, context: &Context) -> Option<HealthProblem> {
-    let key = findings.cluster.key();
-    let is_ready = outcome(findings).state == State::Ready;
+pub fn check(inputs: &Findings<'_>, context: &Context) -> Option<HealthProblem> {
+    let key = inputs.cluster.key();
+    let is_ready = outcome(inputs).state == State::Ready;
     let worst =
-        is_ready.then(|| worst_problem(findings.cluster, context.metadata.image(&key).as_deref())).flatten();
+        is_ready.then(|| worst_problem(inputs.cluster, context.metadata.image(&key).as_deref())).flatten();
     let Some(worst) = worst else {
         context.clusters.update(&key, |state| state.troubles.clear(ConditionType::Ready));
         return None;
@@ -40,7 +40,7 @@ pub fn check(findings: &Findings<'_>, context: &Context) -> Option<HealthProblem
     });
     Some(match is_persistent {
         true => HealthProblem::Persistent(worst),
-        false => HealthProblem::Transient { last_reported: reported_problem(findings.conditions()) },
+        false => HealthProblem::Transient { last_reported: reported_problem(inputs.conditions()) },
     })
 }
 

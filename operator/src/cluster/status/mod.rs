@@ -52,100 +52,100 @@ const TOPIC_TRIGGER_DELAY: Duration = Duration::from_millis(500);
 /// # Errors
 /// When the status cannot be written.
 pub async fn publish(
-    mut findings: Findings<'_>,
+    mut inputs: Findings<'_>,
     volumes: volumes::VolumesOutcome,
     context: &Context,
 ) -> Result<Duration, WriteError> {
-    publish_events(&findings, context).await;
+    publish_events(&inputs, context).await;
 
-    findings.health_problem = health::check(&findings, context);
-    let outcome = outcome(&findings);
-    let mut status = findings.status();
+    inputs.health_problem = health::check(&inputs, context);
+    let outcome = outcome(&inputs);
+    let mut status = inputs.status();
     let reported =
-        findings.rejection.as_ref().map_or_else(|| outcome.clone(), |rejection| rejection.outcome(&outcome));
-    let is_settled = reported.state == State::Ready && findings.done.restart.remaining.is_none();
-    let until_finalization = finalize_features(&findings, &mut status, is_settled, context).await;
+        inputs.rejection.as_ref().map_or_else(|| outcome.clone(), |rejection| rejection.outcome(&outcome));
+    let is_settled = reported.state == State::Ready && inputs.done.restart.remaining.is_none();
+    let until_finalization = finalize_features(&inputs, &mut status, is_settled, context).await;
 
-    let unreachable = listener_problem(&status, &findings);
-    let config_problem = findings.done.not_in_effect();
+    let unreachable = listener_problem(&status, &inputs);
+    let config_problem = inputs.done.not_in_effect();
     let mut extra_conditions = vec![
         reporting::report_condition(
-            findings.resource,
+            inputs.resource,
             ConditionType::ListenersReady,
             unreachable.clone(),
             context,
         )
         .await,
         reporting::report_condition(
-            findings.resource,
+            inputs.resource,
             ConditionType::ConfigurationApplied,
             config_problem,
             context,
         )
         .await,
     ];
-    if let Some(rejection) = &findings.rejection {
+    if let Some(rejection) = &inputs.rejection {
         extra_conditions
             .iter_mut()
             .for_each(|condition| condition.observed_generation = rejection.last_valid);
     }
 
     extra_conditions.push(volumes.condition);
-    extra_conditions.extend(transactions::condition(&findings, context).await);
-    extra_conditions.extend(tiering::conditions(&findings, context).await);
-    status.tiered_storage = tiering::status(&findings, context);
-    extra_conditions.extend(Box::pin(backup::report(&findings, &mut status, context)).await);
+    extra_conditions.extend(transactions::condition(&inputs, context).await);
+    extra_conditions.extend(tiering::conditions(&inputs, context).await);
+    status.tiered_storage = tiering::status(&inputs, context);
+    extra_conditions.extend(Box::pin(backup::report(&inputs, &mut status, context)).await);
 
-    let image = context.metadata.image(&findings.cluster.key());
-    status.warnings.extend(replication::min_isr_warning(&findings, image.as_deref()));
-    status.warnings.extend(tiering::missing_store_warning(&findings, image.as_deref()));
-    status.warnings.extend(tiering::broker_warning(&findings, context));
+    let image = context.metadata.image(&inputs.cluster.key());
+    status.warnings.extend(replication::min_isr_warning(&inputs, image.as_deref()));
+    status.warnings.extend(tiering::missing_store_warning(&inputs, image.as_deref()));
+    status.warnings.extend(tiering::broker_warning(&inputs, context));
 
-    let outages = outage::find(&findings, image.as_deref(), unreachable);
-    let (degraded, grace_left) = outage::report(&findings, &outages, &reported, context).await;
+    let outages = outage::find(&inputs, image.as_deref(), unreachable);
+    let (degraded, grace_left) = outage::report(&inputs, &outages, &reported, context).await;
     extra_conditions.extend(degraded);
-    extra_conditions.extend(image.and_then(|image| replication::condition(&findings, &image)));
+    extra_conditions.extend(image.and_then(|image| replication::condition(&inputs, &image)));
 
-    reporting::write(findings.resource, status, &reported, extra_conditions, context).await?;
+    reporting::write(inputs.resource, status, &reported, extra_conditions, context).await?;
     if outcome.state != State::Progressing {
-        context.triggers.schedule(findings.cluster.key(), TOPIC_TRIGGER_DELAY);
+        context.triggers.schedule(inputs.cluster.key(), TOPIC_TRIGGER_DELAY);
     }
 
-    let until_window = match &findings.done.restart.blocker {
+    let until_window = match &inputs.done.restart.blocker {
         Some(RolloutBlocker::OutsideWindow { wait, .. }) => Some(*wait),
         _ => None,
     };
-    let due = volumes
+    let delays = volumes
         .requeue_after
         .into_iter()
         .chain(until_window)
         .chain(until_finalization)
-        .chain(findings.done.security.requeue_after);
-    Ok(due.chain(grace_left).fold(requeue_delay(&findings, &outcome, resync(context)), Duration::min))
+        .chain(inputs.done.security.requeue_after);
+    Ok(delays.chain(grace_left).fold(requeue_delay(&inputs, &outcome, resync(context)), Duration::min))
 }
 
 /// Publishes events for the changes that were made.
-async fn publish_events(findings: &Findings<'_>, context: &Context) {
-    let object = findings.resource.object_ref(&());
-    let done = findings.done;
+async fn publish_events(inputs: &Findings<'_>, context: &Context) {
+    let object = inputs.resource.object_ref(&());
+    let actions = inputs.done;
     let ca_replaced =
-        done.ca_notices.iter().map(|message| (EventType::Warning, "AdminAuthorityReplaced", message));
+        actions.ca_notices.iter().map(|message| (EventType::Warning, "AdminAuthorityReplaced", message));
     let addresses =
-        done.address_updates.changes.iter().map(|message| (EventType::Normal, "AddressChanged", message));
-    let configured = done
+        actions.address_updates.changes.iter().map(|message| (EventType::Normal, "AddressChanged", message));
+    let config_changes = actions
         .dynamic_config
         .changes
         .iter()
         .map(|message| (EventType::Normal, "ConfigurationChanged", message));
 
-    let before = protections::previous_stages(findings.resource);
-    let staged = done
+    let before = protections::previous_stages(inputs.resource);
+    let stage_changes = actions
         .security
         .status
         .protections
         .iter()
         .filter(|(name, now)| before.get(*name).is_some_and(|previous| previous != *now));
-    let staged: Vec<_> = staged
+    let stage_changes: Vec<_> = stage_changes
         .map(|(name, stage)| {
             format!(
                 "security setting {name} is now in state {stage:?} (Trial only records violations, Enforced \
@@ -153,9 +153,9 @@ async fn publish_events(findings: &Findings<'_>, context: &Context) {
             )
         })
         .collect();
-    let staged = staged.iter().map(|message| (EventType::Normal, "ProtectionChanged", message));
+    let stage_changes = stage_changes.iter().map(|message| (EventType::Normal, "ProtectionChanged", message));
 
-    for (type_, reason, text) in ca_replaced.chain(addresses).chain(configured).chain(staged) {
+    for (type_, reason, text) in ca_replaced.chain(addresses).chain(config_changes).chain(stage_changes) {
         report::event(context, &object, type_, reason, text.clone()).await;
     }
 }
@@ -166,32 +166,32 @@ fn resync(context: &Context) -> Duration {
 }
 
 /// The delay until the next reconciliation, unless a watch triggers one earlier.
-fn requeue_delay(findings: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration {
-    let done = findings.done;
+fn requeue_delay(inputs: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration {
+    let actions = inputs.done;
     match outcome.state {
-        _ if matches!(findings.health_problem, Some(HealthProblem::Transient { .. })) => {
-            ROLLOUT_POLL_INTERVAL
-        }
+        _ if matches!(inputs.health_problem, Some(HealthProblem::Transient { .. })) => ROLLOUT_POLL_INTERVAL,
         State::Stopped => resync,
-        _ if done.moves.is_in_progress || done.restart.is_requested || done.restart.is_settling => {
+        _ if actions.moves.is_in_progress || actions.restart.is_requested || actions.restart.is_settling => {
             ROLLOUT_POLL_INTERVAL
         }
-        _ if !done.address_updates.changes.is_empty()
-            || !done.address_updates.uncertified.is_empty()
-            || findings.observed.pods.iter().any(pod::is_terminating) =>
+        _ if !actions.address_updates.changes.is_empty()
+            || !actions.address_updates.uncertified.is_empty()
+            || inputs.observed.pods.iter().any(pod::is_terminating) =>
         {
             ROLLOUT_POLL_INTERVAL
         }
         // The controllers have not noticed yet that they lost the majority.
-        _ if done.voters.is_some() && findings.minority().is_some() => ROLLOUT_POLL_INTERVAL,
+        _ if actions.voters.is_some() && inputs.minority().is_some() => ROLLOUT_POLL_INTERVAL,
         // The voters could not be queried, so a quorum change may still be pending.
-        _ if done.voters.is_none() && findings.cluster.nodes.len() > 1 => reporting::IN_PROGRESS_REQUEUE,
+        _ if actions.voters.is_none() && inputs.cluster.nodes.len() > 1 => reporting::IN_PROGRESS_REQUEUE,
         // No watch reports a new permission or CRD.
-        _ if matches!(done.addresses.routes.reason(), Some("RouteForbidden" | "GatewayApiMissing")) => {
+        _ if matches!(actions.addresses.routes.reason(), Some("RouteForbidden" | "GatewayApiMissing")) => {
             reporting::IN_PROGRESS_REQUEUE
         }
-        State::Ready if done.dynamic_config.is_polled => CONFIG_POLL_INTERVAL,
-        State::Ready if done.address_updates.unreachable.is_empty() && done.not_in_effect().is_none() => {
+        State::Ready if actions.dynamic_config.is_polled => CONFIG_POLL_INTERVAL,
+        State::Ready
+            if actions.address_updates.unreachable.is_empty() && actions.not_in_effect().is_none() =>
+        {
             resync
         }
         _ => reporting::IN_PROGRESS_REQUEUE,
@@ -201,15 +201,15 @@ fn requeue_delay(findings: &Findings<'_>, outcome: &Outcome, resync: Duration) -
 /// Finalizes the feature levels when that is due, which rules out a rollback to an older release. Otherwise
 /// returns the remaining wait.
 async fn finalize_features(
-    findings: &Findings<'_>,
+    inputs: &Findings<'_>,
     status: &mut KafkaClusterStatus,
     is_settled: bool,
     context: &Context,
 ) -> Option<Duration> {
-    let before = findings.resource.status.as_ref().and_then(|status| status.finalization.as_ref());
-    let result = finalization::reconcile(findings.cluster, before, is_settled, context).await;
+    let before = inputs.resource.status.as_ref().and_then(|status| status.finalization.as_ref());
+    let result = finalization::reconcile(inputs.cluster, before, is_settled, context).await;
     for (reason, message) in result.events {
-        let object = findings.resource.object_ref(&());
+        let object = inputs.resource.object_ref(&());
         report::event(context, &object, EventType::Normal, reason, message).await;
     }
 
@@ -218,27 +218,24 @@ async fn finalize_features(
 }
 
 /// The reason and message if clients cannot reach every broker on every listener.
-fn listener_problem(status: &KafkaClusterStatus, findings: &Findings<'_>) -> Option<(&'static str, String)> {
+fn listener_problem(status: &KafkaClusterStatus, inputs: &Findings<'_>) -> Option<(&'static str, String)> {
     let pending = status.listeners.iter().filter(|listener| !listener.pending.is_empty());
     let pending: Vec<_> = pending
         .map(|listener| format!("listener {}: {}", listener.name, listener.pending.join(", ")))
         .collect();
     if !pending.is_empty() {
-        return Some((
-            findings.done.addresses.routes.reason().unwrap_or("AddressPending"),
-            pending.join("; "),
-        ));
+        return Some((inputs.done.addresses.routes.reason().unwrap_or("AddressPending"), pending.join("; ")));
     }
 
     let failures = |(id, error): (&NodeId, &String)| {
         format!("failed to update the advertised listeners of node {id}: {error}; will retry")
     };
-    let failures: Vec<_> = findings.done.address_updates.unreachable.iter().map(failures).collect();
+    let failures: Vec<_> = inputs.done.address_updates.unreachable.iter().map(failures).collect();
     if !failures.is_empty() {
         return Some(("BrokerUnreached", failures.join("; ")));
     }
 
-    if let Some(id) = findings.done.address_updates.expiring.first() {
+    if let Some(id) = inputs.done.address_updates.expiring.first() {
         let message = format!(
             "node {id} presents a certificate that expires within two weeks, and has not loaded the \
              renewed one from its Secret; check the node's log for the error"
@@ -247,7 +244,7 @@ fn listener_problem(status: &KafkaClusterStatus, findings: &Findings<'_>) -> Opt
     }
 
     let uncertified = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
-    let uncertified: Vec<_> = findings.done.address_updates.uncertified.iter().map(uncertified).collect();
+    let uncertified: Vec<_> = inputs.done.address_updates.uncertified.iter().map(uncertified).collect();
     (!uncertified.is_empty()).then(|| ("CertificatePending", uncertified.join("; ")))
 }
 

@@ -14,10 +14,10 @@ const LOW_MIN_ISR: &str = "spec.config: the cluster-wide min.insync.replicas is 
     replicas and set min.insync.replicas: 2, or set it to 1 if that is intended";
 
 /// `None` if no topic has ever had a single replica. Emits no event, because one replica may be intended.
-pub fn condition(findings: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
+pub fn condition(inputs: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
     let type_ = ConditionType::TopicsReplicated;
-    let before = findings.conditions();
-    let problem = message(image).filter(|_| findings.cluster.brokers().count() > 1);
+    let before = inputs.conditions();
+    let problem = message(image).filter(|_| inputs.cluster.brokers().count() > 1);
     if problem.is_none() {
         conditions::find(type_, before)?;
     }
@@ -29,22 +29,22 @@ pub fn condition(findings: &Findings<'_>, image: &MetadataImage) -> Option<Condi
         is_replicated,
         cause,
         before,
-        findings.resource.metadata.generation,
+        inputs.resource.metadata.generation,
         clock::now(),
     ))
 }
 
 /// The warning for a cluster whose `min.insync.replicas` is still 1 after a scale-up. The user may have set
 /// that value deliberately, so the operator does not change it.
-pub fn min_isr_warning(findings: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
-    let before = findings
+pub fn min_isr_warning(inputs: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
+    let before = inputs
         .resource
         .status
         .iter()
         .flat_map(|status| &status.warnings)
         .any(|warning| warning == LOW_MIN_ISR);
-    let is_low = image.map_or(before, |image| size_defaults::has_low_min_isr(findings.cluster, image));
-    (is_low && !findings.done.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
+    let is_low = image.map_or(before, |image| size_defaults::has_low_min_isr(inputs.cluster, image));
+    (is_low && !inputs.done.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
 }
 
 fn message(image: &MetadataImage) -> Option<String> {
@@ -57,7 +57,7 @@ fn message(image: &MetadataImage) -> Option<String> {
 
     let more = if names.len() > NAMED { " and others" } else { "" };
     names.truncate(NAMED);
-    let names = Some(names.join(", ")).filter(|it| !it.is_empty())?;
+    let names = Some(names.join(", ")).filter(|text| !text.is_empty())?;
     Some(format!(
         "topics with one replica are unavailable while their broker is down, and are lost with its volume: {names}{more}; raise spec.replicas of their KafkaTopics"
     ))

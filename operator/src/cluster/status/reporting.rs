@@ -355,7 +355,7 @@ pub async fn write(
 /// The conditions of a failing backup, which an interrupted reconciliation must not hide.
 fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Context) -> Vec<Condition> {
     let Some(health) =
-        context.clusters.reading(&ClusterKey::of(cluster), |reading| reading.backup.clone()).flatten()
+        context.clusters.reading(&ClusterKey::of(cluster), |stats| stats.backup.clone()).flatten()
     else {
         return Vec::new();
     };

@@ -24,8 +24,8 @@ pub fn status_and_outcome(
     done: &ActionOutcome,
 ) -> (KafkaClusterStatus, Outcome) {
     let resource = crate::fixtures::cluster(|_| {});
-    let findings = Findings::new(&resource, cluster, observed, done);
-    (findings.status(), outcome(&findings))
+    let inputs = Findings::new(&resource, cluster, observed, done);
+    (inputs.status(), outcome(&inputs))
 }
 
 fn ports() -> Addresses {

@@ -12,13 +12,13 @@ fn rejection(change: impl FnOnce(&mut serde_json::Value)) -> String {
 
 #[test]
 fn a_new_cluster_gets_the_lowest_ids() {
-    let found = validated(&cluster(|_| {}), &Observed::default()).unwrap();
+    let resolved = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     assert_eq!(
-        found.nodes.iter().map(|n| (n.id.0, n.name.as_str())).collect::<Vec<_>>(),
+        resolved.nodes.iter().map(|n| (n.id.0, n.name.as_str())).collect::<Vec<_>>(),
         [(0, "demo-main-0")]
     );
-    assert_ne!(found.cluster_id, found.nodes[0].volumes[0].directory.id.into());
-    assert_eq!(found.image, "ottla-broker:1");
+    assert_ne!(resolved.cluster_id, resolved.nodes[0].volumes[0].directory.id.into());
+    assert_eq!(resolved.image, "ottla-broker:1");
 }
 
 #[test]
@@ -122,20 +122,21 @@ fn an_existing_pvc_keeps_its_size() {
         ..Observed::default()
     };
 
-    let found = validated(&cluster(|_| {}), &observed).unwrap();
-    assert_eq!(found.nodes[0].volumes[0].size.0, "9Gi");
+    let resolved = validated(&cluster(|_| {}), &observed).unwrap();
+    assert_eq!(resolved.nodes[0].volumes[0].size.0, "9Gi");
 
-    let grown = validated(
+    let expanded = validated(
         &cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("10Gi")),
         &observed,
     )
     .unwrap();
-    assert_eq!(grown.nodes[0].volumes[0].size.0, "9Gi", "until it is expanded");
+    assert_eq!(expanded.nodes[0].volumes[0].size.0, "9Gi", "until it is expanded");
 }
 
 #[test]
 fn a_directory_is_formatted_once_its_format_container_succeeds() {
-    let own = validated(&cluster(|_| {}), &Observed::default()).unwrap().nodes[0].volumes[0].directory.id;
+    let directory_id =
+        validated(&cluster(|_| {}), &Observed::default()).unwrap().nodes[0].volumes[0].directory.id;
     let pod = |exit: i32, formats: String| {
         let annotations = json!({names::FORMATS: formats});
         serde_json::from_value(json!({
@@ -150,9 +151,9 @@ fn a_directory_is_formatted_once_its_format_container_succeeds() {
 
     let other = Uuid::from_bytes([99; 16]);
     for (exit, formats, formatted) in [
-        (0, own.to_string(), true),
-        (0, format!("{other},{own}"), true),
-        (1, own.to_string(), false),
+        (0, directory_id.to_string(), true),
+        (0, format!("{other},{directory_id}"), true),
+        (1, directory_id.to_string(), false),
         (0, other.to_string(), false),
         (0, String::new(), false),
     ] {
@@ -193,13 +194,13 @@ fn errors_name_the_invalid_field() {
         ),
     ];
 
-    for (found, expected) in cases {
-        assert!(found.starts_with(expected), "{found}");
+    for (message, expected) in cases {
+        assert!(message.starts_with(expected), "{message}");
     }
 }
 
 #[test]
-fn the_request_digest_covers_only_settings_that_affect_the_pod() {
+fn the_spec_digest_covers_only_settings_that_affect_the_pod() {
     let request = |change: &dyn Fn(&mut serde_json::Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].request.clone()
     };
@@ -219,8 +220,8 @@ fn the_request_digest_covers_only_settings_that_affect_the_pod() {
 }
 
 /// The ID and pool of each node.
-fn pools(found: &ValidatedCluster) -> Vec<(i32, &str)> {
-    found.nodes.iter().map(|n| (n.id.0, n.pool.as_str())).collect()
+fn pools(resolved: &ValidatedCluster) -> Vec<(i32, &str)> {
+    resolved.nodes.iter().map(|n| (n.id.0, n.pool.as_str())).collect()
 }
 
 fn two_pools(first: i32, second: i32) -> ottla_api::KafkaCluster {
@@ -260,15 +261,15 @@ fn a_node_that_lost_its_pvc_keeps_its_id_while_its_stateful_set_exists() {
     observed.stateful_sets = initial.nodes.into_iter().map(|n| n.stateful_set).collect();
     observed.claims.retain(|c| c.name_any() != "data-0-demo-main-1");
 
-    let found = validated(&two_pools(3, 2), &observed).unwrap();
-    assert_eq!(pools(&found), [(0, "main"), (1, "main"), (2, "main"), (3, "other"), (4, "other")]);
-    assert!(!found.nodes[1].first_voter, "with a new volume, it must be added to the quorum again");
-    assert!(found.nodes[0].first_voter && found.nodes[2].first_voter);
+    let resolved = validated(&two_pools(3, 2), &observed).unwrap();
+    assert_eq!(pools(&resolved), [(0, "main"), (1, "main"), (2, "main"), (3, "other"), (4, "other")]);
+    assert!(!resolved.nodes[1].first_voter, "with a new volume, it must be added to the quorum again");
+    assert!(resolved.nodes[0].first_voter && resolved.nodes[2].first_voter);
 }
 
 #[test]
 fn the_initial_voters_are_final_once_a_pod_has_run() {
-    let voters = |found: &ValidatedCluster| found.first_voters.split(',').count();
+    let voters = |resolved: &ValidatedCluster| resolved.first_voters.split(',').count();
     let sized = |n: i32| cluster(move |s| s["nodePools"][0]["replicas"] = json!(n));
     let mut observed = Observed { claims: claims(&sized(3)), ..Observed::default() };
     assert_eq!(voters(&validated(&sized(5), &observed).unwrap()), 5, "no pod has run yet");
@@ -311,8 +312,8 @@ fn the_initial_voters_survive_a_role_change_or_removal_of_their_pool() {
 fn approval_and_restart_annotations_stay_in_effect_during_the_rollout() {
     let mut cluster = cluster(|_| {});
     let requests = |cluster: &KafkaCluster| {
-        let found = validated(cluster, &Observed::default()).unwrap();
-        (found.approved.into_iter().collect::<Vec<_>>(), found.restart)
+        let resolved = validated(cluster, &Observed::default()).unwrap();
+        (resolved.approved.into_iter().collect::<Vec<_>>(), resolved.restart)
     };
     assert_eq!(requests(&cluster), (vec![], None));
 

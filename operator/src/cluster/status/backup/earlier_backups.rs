@@ -12,45 +12,47 @@ const WARNING_DAYS: i64 = 7;
 const MAX_LISTED: usize = 5;
 
 /// The entry for `status.warnings`. `location` is where this cluster writes its backup.
-pub async fn warning(findings: &Findings<'_>, location: &str, context: &Context) -> Option<String> {
-    if !is_new(findings) {
+pub async fn warning(inputs: &Findings<'_>, location: &str, context: &Context) -> Option<String> {
+    if !is_new(inputs) {
         return None;
     }
 
     let previous =
-        findings.resource.status.as_ref()?.warnings.iter().find(|warning| warning.starts_with(STARTED_EMPTY));
-    let reading = context
+        inputs.resource.status.as_ref()?.warnings.iter().find(|warning| warning.starts_with(STARTED_EMPTY));
+    let cached_scan = context
         .clusters
-        .reading(&findings.cluster.key(), |reading| reading.earlier_backups.clone())
+        .reading(&inputs.cluster.key(), |cached_scan| cached_scan.earlier_backups.clone())
         .flatten();
-    let Some(reading) = reading.filter(|reading| reading.location == location) else {
+    let Some(cached_scan) = cached_scan.filter(|cached_scan| cached_scan.location == location) else {
         return previous.cloned();
     };
 
-    let warning = message(&reading.backups)?;
-    let is_certain = reading.backups.iter().any(|backup| backup.is_named);
+    let warning = message(&cached_scan.backups)?;
+    let is_certain = cached_scan.backups.iter().any(|backup| backup.is_named);
     if is_certain && previous != Some(&warning) {
-        let object = findings.resource.object_ref(&());
+        let object = inputs.resource.object_ref(&());
         event(context, &object, EventType::Warning, "EarlierBackupFound", warning.clone()).await;
     }
     Some(warning)
 }
 
 /// Whether the cluster is young enough for the warning. Its age is that of its oldest PVC or of the resource.
-fn is_new(findings: &Findings<'_>) -> bool {
-    let objects =
-        findings.observed.claims.iter().map(|pvc| &pvc.metadata).chain([&findings.resource.metadata]);
+fn is_new(inputs: &Findings<'_>) -> bool {
+    let objects = inputs.observed.claims.iter().map(|pvc| &pvc.metadata).chain([&inputs.resource.metadata]);
     let created = objects.filter_map(|metadata| Some(metadata.creation_timestamp.as_ref()?.0)).min();
-    findings.resource.spec.adoption.is_none()
-        && created.is_some_and(|at| findings.observed.at.duration_since(at).as_hours() < 24 * WARNING_DAYS)
+    inputs.resource.spec.adoption.is_none()
+        && created.is_some_and(|at| inputs.observed.at.duration_since(at).as_hours() < 24 * WARNING_DAYS)
 }
 
 fn message(backups: &[EarlierBackup]) -> Option<String> {
-    let is_named = backups.iter().map(|backup| backup.is_named).max()?;
-    let relevant = backups.iter().filter(|backup| backup.is_named == is_named);
+    let name_matches = backups.iter().map(|backup| backup.is_named).max()?;
+    let relevant = backups.iter().filter(|backup| backup.is_named == name_matches);
     let ids: Vec<_> = relevant.take(MAX_LISTED).map(|backup| backup.cluster_id.as_str()).collect();
-    let owner =
-        if is_named { "an earlier cluster with the same name" } else { "a cluster whose name is unknown" };
+    let owner = if name_matches {
+        "an earlier cluster with the same name"
+    } else {
+        "a cluster whose name is unknown"
+    };
 
     Some(format!(
         "{STARTED_EMPTY}, but its store has the backup of {owner} (cluster ID {}). If you meant to restore \
@@ -66,7 +68,8 @@ mod tests {
 
     #[test]
     fn backups_without_a_name_are_listed_only_if_none_has_this_name() {
-        let backup = |id: &str, is_named| EarlierBackup { cluster_id: id.to_owned(), is_named };
+        let backup =
+            |id: &str, name_matches| EarlierBackup { cluster_id: id.to_owned(), is_named: name_matches };
 
         assert_eq!(message(&[]), None);
         assert!(message(&[backup("a", false)]).unwrap().contains("unknown (cluster ID a)"));

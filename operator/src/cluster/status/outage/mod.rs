@@ -34,74 +34,77 @@ type CurrentOutages = BTreeMap<OutageKey, String>;
 
 /// The outages at this moment. `listeners` has the reason and message of a false `ListenersReady`.
 pub fn find(
-    findings: &Findings<'_>,
+    inputs: &Findings<'_>,
     image: Option<&MetadataImage>,
     listeners: Option<(&'static str, String)>,
 ) -> CurrentOutages {
-    if findings.cluster.mode == Mode::Paused {
+    if inputs.cluster.mode == Mode::Paused {
         return CurrentOutages::new();
     }
 
     let mut outages = match image {
-        Some(image) => offline_partitions(findings, image),
-        None => without_metadata(findings).into_iter().collect(),
+        Some(image) => offline_partitions(inputs, image),
+        None => without_metadata(inputs).into_iter().collect(),
     };
     if let Some((reason, message)) = listeners
-        && let Some(grace) = listener_grace(findings, reason)
+        && let Some(grace) = listener_grace(inputs, reason)
     {
         outages.insert(OutageKey { reason, grace, broker: None }, message);
     }
-    outages.extend(missing_service(findings));
+    outages.extend(missing_service(inputs));
     outages
 }
 
 /// Returns `Degraded` if an outage has outlasted its grace period, and the time until the next one does.
 pub async fn report(
-    findings: &Findings<'_>,
+    inputs: &Findings<'_>,
     outages: &CurrentOutages,
     outcome: &Outcome,
     context: &Context,
 ) -> (Option<Condition>, Option<Duration>) {
     let keys = Vec::from_iter(outages.keys().copied());
-    let left =
-        context.clusters.update(&findings.cluster.key(), |state| state.outages.track(&keys, Instant::now()));
-    let previous = findings.conditions();
+    let grace_left =
+        context.clusters.update(&inputs.cluster.key(), |state| state.outages.track(&keys, Instant::now()));
+    let previous = inputs.conditions();
 
     // An outage that is already in the status stays reported, even though an operator restart resets the
     // timers.
-    let mut lasting = BTreeMap::new();
-    for ((key, message), left) in outages.iter().zip(&left) {
-        if left.is_zero() || reported(previous, key.reason).is_some() {
-            lasting.entry(key.reason).or_insert(message.as_str());
+    let mut persistent_outages = BTreeMap::new();
+    for ((key, message), grace_left) in outages.iter().zip(&grace_left) {
+        if grace_left.is_zero() || reported(previous, key.reason).is_some() {
+            persistent_outages.entry(key.reason).or_insert(message.as_str());
         }
     }
 
-    let degraded = combine(outcome, lasting);
+    let degraded = combine(outcome, persistent_outages);
     if let Some((reason, message)) = &degraded
         && *reason != outcome.reason
         && reported(previous, reason).is_none()
     {
-        event(context, &findings.resource.object_ref(&()), EventType::Warning, reason, message.clone()).await;
+        event(context, &inputs.resource.object_ref(&()), EventType::Warning, reason, message.clone()).await;
     }
 
-    let generation = findings.resource.metadata.generation;
+    let generation = inputs.resource.metadata.generation;
     let condition = degraded.map(|problem| {
         conditions::build(ConditionType::Degraded, true, Some(problem), previous, generation, clock::now())
     });
-    (condition, left.into_iter().filter(|remaining| !remaining.is_zero()).min())
+    (condition, grace_left.into_iter().filter(|remaining| !remaining.is_zero()).min())
 }
 
 /// The reason and the message of `Degraded`. The outcome's own problem comes first, as it is often the cause.
-fn combine(outcome: &Outcome, mut lasting: BTreeMap<&'static str, &str>) -> Option<(&'static str, String)> {
+fn combine(
+    outcome: &Outcome,
+    mut persistent_outages: BTreeMap<&'static str, &str>,
+) -> Option<(&'static str, String)> {
     let (reason, first) = if matches!(outcome.state, State::Degraded | State::ReadyDegraded) {
-        lasting.remove(outcome.reason);
+        persistent_outages.remove(outcome.reason);
         (outcome.reason, outcome.message.as_str())
     } else {
-        lasting.pop_first()?
+        persistent_outages.pop_first()?
     };
 
     let mut messages = vec![first.to_owned()];
-    messages.extend(lasting.iter().map(|(reason, message)| format!("{reason}: {message}")));
+    messages.extend(persistent_outages.iter().map(|(reason, message)| format!("{reason}: {message}")));
     Some((reason, messages.join(conditions::ALSO)))
 }
 
@@ -114,8 +117,8 @@ fn reported<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
         .map(|(_, message)| message)
 }
 
-fn offline_partitions(findings: &Findings<'_>, image: &MetadataImage) -> CurrentOutages {
-    let down = down_brokers(findings);
+fn offline_partitions(inputs: &Findings<'_>, image: &MetadataImage) -> CurrentOutages {
+    let down = down_brokers(inputs);
     let mut count = 0_usize;
     let mut examples = BTreeMap::new();
     for topic in image.topics.iter() {
@@ -138,19 +141,19 @@ fn offline_partitions(findings: &Findings<'_>, image: &MetadataImage) -> Current
 
 /// The outage to report if no metadata is available. All partitions are offline if every broker is down.
 /// Otherwise the previously reported outage is kept.
-fn without_metadata(findings: &Findings<'_>) -> Option<(OutageKey, String)> {
-    let down = down_brokers(findings);
-    let brokers: Vec<_> = findings.cluster.brokers().map(|node| node.id.0).collect();
-    let has_served =
-        findings.observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED));
-    if has_served && brokers.iter().all(|id| down.contains_key(id)) {
+fn without_metadata(inputs: &Findings<'_>) -> Option<(OutageKey, String)> {
+    let down = down_brokers(inputs);
+    let brokers: Vec<_> = inputs.cluster.brokers().map(|node| node.id.0).collect();
+    let was_ready =
+        inputs.observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED));
+    if was_ready && brokers.iter().all(|id| down.contains_key(id)) {
         return Some((
             offline_key(&brokers, &down)?,
             "all partitions are offline, because no broker is ready".to_owned(),
         ));
     }
 
-    let message = reported(findings.conditions(), OFFLINE)?;
+    let message = reported(inputs.conditions(), OFFLINE)?;
     Some((OutageKey { reason: OFFLINE, grace: SHORT_GRACE, broker: None }, message.to_owned()))
 }
 
@@ -162,13 +165,13 @@ fn candidates(partition: &PartitionImage) -> Vec<i32> {
 
 /// The nodes that are not ready, each with its grace period. It is `None` for a node in a rolling restart,
 /// which is never an outage.
-fn down_brokers(findings: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
-    let grace = |id: i32| match findings.cluster.nodes.iter().find(|node| node.id.0 == id) {
-        Some(node) if nodes::is_stuck(node, findings.observed) => Some(STUCK_POD_GRACE),
-        Some(node) if findings.done.restart.restarting.contains(&node.id) => None,
+fn down_brokers(inputs: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
+    let grace = |id: i32| match inputs.cluster.nodes.iter().find(|node| node.id.0 == id) {
+        Some(node) if nodes::is_stuck(node, inputs.observed) => Some(STUCK_POD_GRACE),
+        Some(node) if inputs.done.restart.restarting.contains(&node.id) => None,
         _ => Some(LONG_GRACE),
     };
-    findings.nodes.iter().filter(|node| !node.ready).map(|node| (node.id, grace(node.id))).collect()
+    inputs.nodes.iter().filter(|node| !node.ready).map(|node| (node.id, grace(node.id))).collect()
 }
 
 /// Any of `brokers` can end the outage, so the longest grace period applies. `None` in a rolling restart.
@@ -182,8 +185,8 @@ fn offline_key(brokers: &[i32], down: &BTreeMap<i32, Option<Duration>>) -> Optio
 
 /// Reports a missing pre-migration Service, which clients of an adopted cluster still use. The operator
 /// normally recreates it immediately.
-fn missing_service(findings: &Findings<'_>) -> Option<(OutageKey, String)> {
-    let inherited = &findings.observed.inherited;
+fn missing_service(inputs: &Findings<'_>) -> Option<(OutageKey, String)> {
+    let inherited = &inputs.observed.inherited;
     let mut recorded = inherited.record.as_ref()?.data.as_ref()?.keys();
     let name = recorded.find(|name| inherited.services.iter().all(|service| service.name_any() != **name))?;
 
@@ -192,10 +195,10 @@ fn missing_service(findings: &Findings<'_>) -> Option<(OutageKey, String)> {
 }
 
 /// The grace period for this `ListenersReady` reason, or `None` if it is not an outage.
-fn listener_grace(findings: &Findings<'_>, reason: &str) -> Option<Duration> {
+fn listener_grace(inputs: &Findings<'_>, reason: &str) -> Option<Duration> {
     // A Gateway may report a Service as unresolved while its broker restarts.
-    let is_restart = findings.done.addresses.routes.problems.values().all(|problem| problem.is_accepted)
-        && findings.nodes.iter().any(|node| !node.ready);
+    let is_restart = inputs.done.addresses.routes.problems.values().all(|problem| problem.is_accepted)
+        && inputs.nodes.iter().any(|node| !node.ready);
 
     match reason {
         "RoutePending" | "RouteRejected" if is_restart => None,

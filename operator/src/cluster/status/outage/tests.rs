@@ -29,8 +29,8 @@ impl Situation {
 
     /// The grace period of each outage, in seconds.
     fn graces(&self, image: Option<&MetadataImage>, listeners: Option<&'static str>) -> Vec<u64> {
-        let findings = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
-        let outages = find(&findings, image, listeners.map(|reason| (reason, String::new())));
+        let inputs = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
+        let outages = find(&inputs, image, listeners.map(|reason| (reason, String::new())));
         outages.keys().map(|outage| outage.grace.as_secs()).collect()
     }
 }
@@ -60,52 +60,58 @@ fn unschedulable() -> Value {
 #[test]
 fn the_grace_period_of_an_offline_partition_depends_on_its_brokers_pod() {
     for (pod, seconds) in [(tests::ready(), 30), (unschedulable(), 60), (json!({}), 300)] {
-        let situation = Situation::with_pod(pod);
-        assert_eq!(situation.graces(Some(&image(-1)), None), [seconds]);
-        assert!(situation.graces(Some(&image(0)), None).is_empty());
+        let fixture = Situation::with_pod(pod);
+        assert_eq!(fixture.graces(Some(&image(-1)), None), [seconds]);
+        assert!(fixture.graces(Some(&image(0)), None).is_empty());
     }
 }
 
 #[test]
 fn a_rolling_restart_is_no_outage_unless_its_pod_is_stuck() {
     for (pod, outages) in [(json!({}), 0), (unschedulable(), 1)] {
-        let mut situation = Situation::with_pod(pod);
-        situation.done.restart.restarting.insert(NodeId(0));
-        assert_eq!(situation.graces(Some(&image(-1)), None).len(), outages);
+        let mut fixture = Situation::with_pod(pod);
+        fixture.done.restart.restarting.insert(NodeId(0));
+        assert_eq!(fixture.graces(Some(&image(-1)), None).len(), outages);
     }
 }
 
 #[test]
 fn a_cluster_without_a_ready_broker_is_offline_unless_it_is_new_or_hibernated() {
-    let mut situation = Situation::with_pod(unschedulable());
-    assert!(situation.graces(None, None).is_empty());
+    let mut fixture = Situation::with_pod(unschedulable());
+    assert!(fixture.graces(None, None).is_empty());
 
-    situation.observed.stateful_sets[0].annotations_mut().insert(names::SERVED.to_owned(), "a".to_owned());
-    assert_eq!(situation.graces(None, None), [60]);
+    fixture.observed.stateful_sets[0].annotations_mut().insert(names::SERVED.to_owned(), "a".to_owned());
+    assert_eq!(fixture.graces(None, None), [60]);
 
-    situation.cluster.mode = Mode::Paused;
-    assert!(situation.graces(None, Some("AddressPending")).is_empty());
+    fixture.cluster.mode = Mode::Paused;
+    assert!(fixture.graces(None, Some("AddressPending")).is_empty());
 }
 
 #[test]
 fn only_listener_problems_that_affect_clients_are_outages() {
-    let ready = Situation::with_pod(tests::ready());
-    assert_eq!(ready.graces(None, Some("AddressPending")), [300]);
-    assert_eq!(ready.graces(None, Some("RouteRejected")), [30]);
-    assert!(ready.graces(None, Some("CertificateEnding")).is_empty());
+    let fixture = Situation::with_pod(tests::ready());
+    assert_eq!(fixture.graces(None, Some("AddressPending")), [300]);
+    assert_eq!(fixture.graces(None, Some("RouteRejected")), [30]);
+    assert!(fixture.graces(None, Some("CertificateEnding")).is_empty());
 }
 
 #[test]
 fn another_problem_keeps_its_reason_and_does_not_hide_an_outage() {
-    let lasting = BTreeMap::from([(OFFLINE, "no leader"), ("RouteRejected", "no match")]);
+    let outages = BTreeMap::from([(OFFLINE, "no leader"), ("RouteRejected", "no match")]);
     for (outcome, expected) in [
         (Outcome::ready("fine"), OFFLINE),
         (Outcome::degraded(OFFLINE, "no leader", true), OFFLINE),
         (Outcome::degraded("InvalidSpec", "a typo", true), "InvalidSpec"),
     ] {
-        let why = combine(&outcome, lasting.clone());
-        let written =
-            [conditions::build(ConditionType::Degraded, true, why, &[], None, jiff::Timestamp::UNIX_EPOCH)];
+        let problem = combine(&outcome, outages.clone());
+        let written = [conditions::build(
+            ConditionType::Degraded,
+            true,
+            problem,
+            &[],
+            None,
+            jiff::Timestamp::UNIX_EPOCH,
+        )];
 
         assert_eq!(written[0].reason, expected);
         assert_eq!(written[0].message.matches("no leader").count(), 1);
@@ -117,12 +123,12 @@ fn another_problem_keeps_its_reason_and_does_not_hide_an_outage() {
 
 #[test]
 fn a_missing_inherited_service_is_an_outage() {
-    let mut situation = Situation::with_pod(tests::ready());
-    let record = json!({"metadata": {}, "data": {"old": "{}"}});
-    situation.observed.inherited.record = Some(serde_json::from_value(record).unwrap());
-    assert_eq!(situation.graces(None, None), [30]);
+    let mut fixture = Situation::with_pod(tests::ready());
+    let config_map = json!({"metadata": {}, "data": {"old": "{}"}});
+    fixture.observed.inherited.record = Some(serde_json::from_value(config_map).unwrap());
+    assert_eq!(fixture.graces(None, None), [30]);
 
     let service = json!({"metadata": {"name": "old"}});
-    situation.observed.inherited.services.push(serde_json::from_value(service).unwrap());
-    assert!(situation.graces(None, None).is_empty());
+    fixture.observed.inherited.services.push(serde_json::from_value(service).unwrap());
+    assert!(fixture.graces(None, None).is_empty());
 }

@@ -47,9 +47,9 @@ const ORDER: [Finding; 16] = [
 ];
 
 /// The outcome of a reconciliation. If no other outcome applies, the cluster is ready.
-pub fn outcome(findings: &Findings<'_>) -> Outcome {
-    let outcome = ORDER.iter().find_map(|finding| finding(findings)).unwrap_or_else(|| ready(findings));
-    let hint = former_controllers(findings).or_else(|| ephemeral::hint(findings));
+pub fn outcome(inputs: &Findings<'_>) -> Outcome {
+    let outcome = ORDER.iter().find_map(|check| check(inputs)).unwrap_or_else(|| ready(inputs));
+    let hint = former_controllers(inputs).or_else(|| ephemeral::hint(inputs));
     match hint.filter(|_| outcome.state == State::Progressing) {
         Some(hint) => Outcome { message: format!("{}; {hint}", outcome.message), ..outcome },
         None => outcome,
@@ -61,13 +61,13 @@ fn progressing(reason: &'static str, message: String) -> Outcome {
     Outcome { reason, message, state: State::ReadyProgressing }
 }
 
-fn paused(findings: &Findings<'_>) -> Option<Outcome> {
-    if findings.cluster.mode != Mode::Paused {
+fn paused(inputs: &Findings<'_>) -> Option<Outcome> {
+    if inputs.cluster.mode != Mode::Paused {
         return None;
     }
 
-    let pods: Vec<_> = findings.observed.pods.iter().map(ResourceExt::name_any).collect();
-    if pods.is_empty() && findings.observed.stateful_sets.iter().all(|set| pause::replicas(set) == 0) {
+    let pods: Vec<_> = inputs.observed.pods.iter().map(ResourceExt::name_any).collect();
+    if pods.is_empty() && inputs.observed.stateful_sets.iter().all(|set| pause::replicas(set) == 0) {
         let message =
             "hibernated by spec.mode: all nodes are stopped; volumes, IDs and addresses are kept".to_owned();
         return Some(Outcome { reason: "Paused", message, state: State::Stopped });
@@ -81,22 +81,22 @@ fn paused(findings: &Findings<'_>) -> Option<Outcome> {
 
 /// Too many controllers have failed, and the quorum no longer responds. The first node's problem is reported
 /// as the cause. A cluster that is merely starting does not count.
-fn quorum_lost(findings: &Findings<'_>) -> Option<Outcome> {
-    let (serving, majority) = findings.minority().filter(|_| findings.done.voters.is_none())?;
-    let cause = volume_not_bound(findings).or_else(|| pod_not_ready(findings))?;
+fn quorum_lost(inputs: &Findings<'_>) -> Option<Outcome> {
+    let (serving, majority) = inputs.minority().filter(|_| inputs.done.voters.is_none())?;
+    let cause = volume_not_bound(inputs).or_else(|| pod_not_ready(inputs))?;
     let is_failure = cause.state == State::Degraded || cause.reason == UNSCHEDULABLE;
 
     let message = format!(
         "{serving} of {} controllers are ready, but {majority} are needed to elect leaders and change \
          topics: {}",
-        findings.voters.len(),
+        inputs.voters.len(),
         cause.message
     );
     is_failure.then(|| Outcome::degraded("QuorumLost", message, false))
 }
 
-fn route_pending(findings: &Findings<'_>) -> Option<Outcome> {
-    let (id, problem) = findings.done.addresses.routes.held.iter().next()?;
+fn route_pending(inputs: &Findings<'_>) -> Option<Outcome> {
+    let (id, problem) = inputs.done.addresses.routes.held.iter().next()?;
     let message = format!("broker {id} starts once its route is accepted: {}", problem.message());
     Some(match problem.reason {
         "RoutePending" => progressing(problem.reason, message),
@@ -104,8 +104,8 @@ fn route_pending(findings: &Findings<'_>) -> Option<Outcome> {
     })
 }
 
-fn foreign_pvc(findings: &Findings<'_>) -> Option<Outcome> {
-    let claim = findings.observed.foreign_claims.first()?;
+fn foreign_pvc(inputs: &Findings<'_>) -> Option<Outcome> {
+    let claim = inputs.observed.foreign_claims.first()?;
     let label = names::CLUSTER;
     let message = format!(
         "PVC {claim} has this cluster's label {label}, but its name matches none of the cluster's nodes, \
@@ -114,10 +114,11 @@ fn foreign_pvc(findings: &Findings<'_>) -> Option<Outcome> {
     Some(Outcome::degraded("ClaimConflict", message, true))
 }
 
-fn scale_down_blocked(findings: &Findings<'_>) -> Option<Outcome> {
-    let done = findings.done;
-    let (id, reason) = done.scale_down.pending.iter().find(|(id, _)| done.scale_down.blocked.contains(id))?;
-    let pool = done.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
+fn scale_down_blocked(inputs: &Findings<'_>) -> Option<Outcome> {
+    let actions = inputs.done;
+    let (id, reason) =
+        actions.scale_down.pending.iter().find(|(id, _)| actions.scale_down.blocked.contains(id))?;
+    let pool = actions.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
 
     let message = format!(
         "spec.nodePools[{pool}].replicas: node {id} {reason}; lower the topic's replication factor, or \
@@ -126,8 +127,8 @@ fn scale_down_blocked(findings: &Findings<'_>) -> Option<Outcome> {
     Some(Outcome::degraded("ScaleDownBlocked", message, true))
 }
 
-fn quorum_changing(findings: &Findings<'_>) -> Option<Outcome> {
-    let message = match findings.done.quorum.as_ref()? {
+fn quorum_changing(inputs: &Findings<'_>) -> Option<Outcome> {
+    let message = match inputs.done.quorum.as_ref()? {
         quorum::QuorumPlan::Settled => return None,
         quorum::QuorumPlan::Blocked(reason) => format!("waiting to change the controller quorum: {reason}"),
         quorum::QuorumPlan::Step(quorum::VoterChange::Add { id, .. }) => {
@@ -140,48 +141,47 @@ fn quorum_changing(findings: &Findings<'_>) -> Option<Outcome> {
     Some(progressing("QuorumChanging", message))
 }
 
-fn scaling_down(findings: &Findings<'_>) -> Option<Outcome> {
-    let (id, reason) = findings.done.scale_down.pending.iter().next()?;
+fn scaling_down(inputs: &Findings<'_>) -> Option<Outcome> {
+    let (id, reason) = inputs.done.scale_down.pending.iter().next()?;
     Some(progressing("ScalingDown", format!("node {id} {reason}")))
 }
 
-fn restarting(findings: &Findings<'_>) -> Option<Outcome> {
-    let restart = &findings.done.restart;
+fn restarting(inputs: &Findings<'_>) -> Option<Outcome> {
+    let restart = &inputs.done.restart;
     let starting = restart.restarting.iter().filter(|id| !restart.pending.contains_key(id));
     let starting = starting.map(|id| format!("node {id} is starting with the new spec"));
-    let message = || starting.chain(pending(findings)).collect::<Vec<_>>().join("; ");
+    let message = || starting.chain(pending(inputs)).collect::<Vec<_>>().join("; ");
 
     let is_in_progress = restart.is_requested || !restart.restarting.is_empty();
     is_in_progress.then(|| progressing("Restarting", message()))
 }
 
-fn rebalancing(findings: &Findings<'_>) -> Option<Outcome> {
-    let moves = findings.done.moves.describe(findings.cluster.reassignment.rebalance);
+fn rebalancing(inputs: &Findings<'_>) -> Option<Outcome> {
+    let moves = inputs.done.moves.describe(inputs.cluster.reassignment.rebalance);
     moves.map(|message| progressing("Rebalancing", message))
 }
 
 /// Between the last replica move and the restart that follows, the spec is not in effect yet.
-fn defaults_pending(findings: &Findings<'_>) -> Option<Outcome> {
-    let restart = &findings.done.restart;
+fn defaults_pending(inputs: &Findings<'_>) -> Option<Outcome> {
+    let restart = &inputs.done.restart;
     let message =
         "a rolling restart will follow, to apply the replication defaults for the new number of brokers";
-    let is_next = findings.cluster.replication_defaults.pending
-        && restart.awaits_scaling
-        && restart.remaining.is_some();
+    let is_next =
+        inputs.cluster.replication_defaults.pending && restart.awaits_scaling && restart.remaining.is_some();
     is_next.then(|| progressing("Restarting", message.to_owned()))
 }
 
 /// The reason why each pending node has not restarted yet.
-fn pending(findings: &Findings<'_>) -> impl Iterator<Item = String> {
+fn pending(inputs: &Findings<'_>) -> impl Iterator<Item = String> {
     let pending = |(id, reason): (&NodeId, &String)| format!("node {id} {reason}");
-    findings.done.restart.pending.iter().map(pending)
+    inputs.done.restart.pending.iter().map(pending)
 }
 
 /// A new cluster is not ready until its dynamic config has been applied once, so that no topic is created
 /// with the wrong defaults. After a later spec change, it is progressing until the config is applied.
-fn configuration_pending(findings: &Findings<'_>) -> Option<Outcome> {
-    let (reason, message) = findings.done.not_in_effect()?;
-    let before = findings.conditions();
+fn configuration_pending(inputs: &Findings<'_>) -> Option<Outcome> {
+    let (reason, message) = inputs.done.not_in_effect()?;
+    let before = inputs.conditions();
     let was_applied = conditions::is_true(ConditionType::ConfigurationApplied, before);
 
     match reason {
@@ -189,7 +189,7 @@ fn configuration_pending(findings: &Findings<'_>) -> Option<Outcome> {
             Some(Outcome::progressing(reason, message))
         }
         PENDING | UNREACHABLE
-            if conditions::applied_generation(before) != findings.resource.metadata.generation =>
+            if conditions::applied_generation(before) != inputs.resource.metadata.generation =>
         {
             Some(progressing(reason, message))
         }
@@ -198,15 +198,15 @@ fn configuration_pending(findings: &Findings<'_>) -> Option<Outcome> {
     }
 }
 
-fn unhealthy(findings: &Findings<'_>) -> Option<Outcome> {
-    match findings.health_problem.as_ref()? {
+fn unhealthy(inputs: &Findings<'_>) -> Option<Outcome> {
+    match inputs.health_problem.as_ref()? {
         HealthProblem::Persistent(outcome) => Some(outcome.clone()),
         HealthProblem::Transient { last_reported } => last_reported.clone(),
     }
 }
 
-fn store_not_applied(findings: &Findings<'_>) -> Option<Outcome> {
-    let problem = findings.cluster.store_problem.as_ref()?;
+fn store_not_applied(inputs: &Findings<'_>) -> Option<Outcome> {
+    let problem = inputs.cluster.store_problem.as_ref()?;
     Some(Outcome::degraded(
         problem.reason(),
         format!("brokers keep their previous store settings: {problem}"),
@@ -214,12 +214,12 @@ fn store_not_applied(findings: &Findings<'_>) -> Option<Outcome> {
     ))
 }
 
-fn ready(findings: &Findings<'_>) -> Outcome {
-    let restart = &findings.done.restart;
+fn ready(inputs: &Findings<'_>) -> Outcome {
+    let restart = &inputs.done.restart;
     let is_blocked = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
     let (rest, is_held) = match &restart.blocker {
-        Some(held) => (vec![format!("the spec change is not applied yet: {held}")], true),
-        None => (pending(findings).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
+        Some(blocker) => (vec![format!("the spec change is not applied yet: {blocker}")], true),
+        None => (pending(inputs).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
     };
 
     let message = [vec!["all nodes are ready".to_owned()], rest].concat().join("; ");
@@ -228,19 +228,18 @@ fn ready(findings: &Findings<'_>) -> Outcome {
 
 /// A cluster that is recreated from retained PVCs with different nodes may wait forever for its old
 /// controllers. This hint names them while no voter is known.
-fn former_controllers(findings: &Findings<'_>) -> Option<String> {
-    let cluster = findings.cluster;
+fn former_controllers(inputs: &Findings<'_>) -> Option<String> {
+    let cluster = inputs.cluster;
     let is_initial_voter = |claim: &&PersistentVolumeClaim| {
         claim.annotations().get(names::FIRST_VOTER).is_some_and(|value| value == "true")
     };
-    let claimed = findings.observed.claims.iter().filter(is_initial_voter).map(ResourceExt::name_any);
-    let nodes = claimed.filter_map(|claim| names::parse_pvc_name(&cluster.name, &claim));
+    let pvc_names = inputs.observed.claims.iter().filter(is_initial_voter).map(ResourceExt::name_any);
+    let nodes = pvc_names.filter_map(|claim| names::parse_pvc_name(&cluster.name, &claim));
     let initial: BTreeSet<_> = nodes.map(|(_, pool, id)| names::node(&cluster.name, &pool, id)).collect();
 
     let is_missing = |node: &&String| cluster.controllers().all(|controller| controller.name != **node);
     let missing: Vec<_> = initial.iter().filter(is_missing).map(String::as_str).collect();
-    let blocks_quorum =
-        findings.voters.is_empty() && !missing.is_empty() && missing.len() * 2 >= initial.len();
+    let blocks_quorum = inputs.voters.is_empty() && !missing.is_empty() && missing.len() * 2 >= initial.len();
     blocks_quorum.then(|| {
         format!(
             "retained PVCs belong to controllers {}, which are missing from spec.nodePools; if the cluster \

@@ -28,8 +28,8 @@ impl Fixture {
     }
 
     fn outcome(&self) -> Outcome {
-        let findings = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
-        outcome(&Findings { health_problem: self.health_problem.clone(), ..findings })
+        let inputs = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
+        outcome(&Findings { health_problem: self.health_problem.clone(), ..inputs })
     }
 
     fn set_phase(&mut self, phase: &str) {
@@ -42,7 +42,7 @@ impl Fixture {
 }
 
 #[test]
-fn reports_the_finding_with_the_highest_priority() {
+fn reports_the_outcome_with_the_highest_priority() {
     let mut fixture = Fixture::ready();
     let node = NodeId(0);
     fixture.cluster.mode = Mode::Paused;

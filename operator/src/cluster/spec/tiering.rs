@@ -42,7 +42,7 @@ pub enum StoreProblem {
     },
     /// The location would change.
     #[error(
-        "spec.tieredStorage: cannot change the location from {from} to {to}, because {obstacle}. The change \
+        "spec.tieredStorage: cannot change the location from {from} to {to}, because {blocker}. The change \
          applies once no remote segments are left. To keep them, undo it, or copy all objects first (see \
          docs/operations/tiered-storage.md). Records that are not at the new location become unreadable if \
          you confirm it with the annotation {key}={id}",
@@ -54,7 +54,7 @@ pub enum StoreProblem {
         /// The requested location.
         to: String,
         /// Why the recorded location may be needed.
-        obstacle: String,
+        blocker: String,
         /// Identifies this change, so that a leftover annotation confirms no other.
         id: String,
     },
@@ -147,14 +147,14 @@ fn accepted_store(
     }
 
     let from = recorded.first().filter(|_| !recorded.contains(&to)).cloned();
-    let Some((from, obstacle)) = from.zip(inputs.obstacle.clone()) else { return Ok(requested) };
+    let Some((from, blocker)) = from.zip(inputs.obstacle.clone()) else { return Ok(requested) };
 
     let id = digest(&json!([from, to]));
     match resource.annotations().get(names::STORE_CHANGE) == Some(&id)
         || Bug::StoreChangeUnchecked.is_injected()
     {
         true => Ok(requested),
-        false => Err(StoreProblem::ChangeRefused { from, to, obstacle, id }),
+        false => Err(StoreProblem::ChangeRefused { from, to, blocker, id }),
     }
 }
 

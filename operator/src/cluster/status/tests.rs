@@ -21,10 +21,10 @@ use std::collections::BTreeSet;
 pub fn status_and_outcome(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    done: &ActionOutcome,
+    actions: &ActionOutcome,
 ) -> (KafkaClusterStatus, Outcome) {
     let resource = crate::fixtures::cluster(|_| {});
-    let inputs = Findings::new(&resource, cluster, observed, done);
+    let inputs = Findings::new(&resource, cluster, observed, actions);
     (inputs.status(), outcome(&inputs))
 }
 
@@ -152,8 +152,8 @@ fn reports_a_missing_default_storage_class() {
     let mut observed = observed(&cluster, "Pending", None, true);
     observed.storage_classes = Some(StorageClasses::default());
 
-    let done = done(&cluster, &observed);
-    assert_eq!(status_and_outcome(&cluster, &observed, &done).1.reason, "NoDefaultStorageClass");
+    let actions = done(&cluster, &observed);
+    assert_eq!(status_and_outcome(&cluster, &observed, &actions).1.reason, "NoDefaultStorageClass");
 }
 
 #[test]
@@ -267,10 +267,10 @@ fn reports_a_lost_quorum_with_its_cause() {
     let failing = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "no room"}]});
     let outcome_for = |pod: Option<&Value>, voters: &[i32], reported: Option<Vec<i32>>| {
         let observed = observed(&cluster, "Bound", pod.cloned(), true);
-        let done = ActionOutcome { voters: reported, ..done(&cluster, &observed) };
+        let actions = ActionOutcome { voters: reported, ..done(&cluster, &observed) };
         let mut resource = crate::fixtures::cluster(|_| {});
         resource.status = Some(KafkaClusterStatus { voters: voters.to_vec(), ..Default::default() });
-        outcome(&Findings::new(&resource, &cluster, &observed, &done))
+        outcome(&Findings::new(&resource, &cluster, &observed, &actions))
     };
 
     let lost = outcome_for(Some(&failing), &[0, 1, 2], None);
@@ -299,14 +299,14 @@ fn a_pod_with_an_old_template_serves_until_it_restarts() {
 fn status_after(change: impl FnOnce(&mut ActionOutcome)) -> (KafkaClusterStatus, Outcome) {
     let cluster = validated(&cluster(|s| s["rack"] = json!({})), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
-    let mut done = done(&cluster, &observed);
-    change(&mut done);
-    status_and_outcome(&cluster, &observed, &done)
+    let mut actions = done(&cluster, &observed);
+    change(&mut actions);
+    status_and_outcome(&cluster, &observed, &actions)
 }
 
-fn add_leaving_node(done: &mut ActionOutcome, reason: &str) {
+fn add_leaving_node(actions: &mut ActionOutcome, reason: &str) {
     let id = NodeId(3);
-    done.leaving = vec![scale_down::LeavingNode {
+    actions.leaving = vec![scale_down::LeavingNode {
         id,
         pool: "main".into(),
         name: "demo-main-3".into(),
@@ -315,18 +315,18 @@ fn add_leaving_node(done: &mut ActionOutcome, reason: &str) {
         has_pod: true,
         is_running: true,
     }];
-    done.scale_down.pending.insert(id, reason.to_owned());
+    actions.scale_down.pending.insert(id, reason.to_owned());
 }
 
 #[test]
 fn a_blocked_scale_down_names_the_field_and_keeps_the_broker() {
-    let (status, outcome) = status_after(|done| {
+    let (status, outcome) = status_after(|actions| {
         add_leaving_node(
-            done,
+            actions,
             "cannot be removed: topic orders has replication factor 4, but only 3 eligible brokers would \
              remain",
         );
-        done.scale_down.blocked.insert(NodeId(3));
+        actions.scale_down.blocked.insert(NodeId(3));
     });
 
     assert_eq!((outcome.reason, outcome.state), ("ScaleDownBlocked", State::ReadyDegraded));
@@ -342,13 +342,13 @@ fn a_blocked_scale_down_names_the_field_and_keeps_the_broker() {
 
 #[test]
 fn scale_down_and_voter_changes_are_reported_as_progressing() {
-    let (_, outcome) = status_after(|done| add_leaving_node(done, "leaves"));
+    let (_, outcome) = status_after(|actions| add_leaving_node(actions, "leaves"));
     assert_eq!((outcome.reason, outcome.state), ("ScalingDown", State::ReadyProgressing));
 
-    let (status, outcome) = status_after(|done| {
-        done.quorum =
+    let (status, outcome) = status_after(|actions| {
+        actions.quorum =
             Some(quorum::QuorumPlan::Blocked("controller 1 has not caught up with the metadata yet".into()));
-        done.voters = Some(vec![2, 0]);
+        actions.voters = Some(vec![2, 0]);
     });
     assert_eq!((outcome.reason, outcome.state), ("QuorumChanging", State::ReadyProgressing));
     assert!(outcome.message.contains("controller 1"));
@@ -381,10 +381,10 @@ fn names_a_pending_pvc() {
 fn reports_a_node_whose_restart_is_blocked() {
     let blocker =
         "is not being restarted: partition audit-0 would drop below min.insync.replicas without this node";
-    let (_, outcome) = status_after(|done| {
-        done.restart.pending = [(NodeId(0), blocker.to_owned())].into();
+    let (_, outcome) = status_after(|actions| {
+        actions.restart.pending = [(NodeId(0), blocker.to_owned())].into();
         let reason = Some(blocker.to_owned());
-        done.restart.rollout = Some(RolloutStatus { state: RolloutState::Held, node: Some(0), reason });
+        actions.restart.rollout = Some(RolloutStatus { state: RolloutState::Held, node: Some(0), reason });
     });
 
     assert_eq!((outcome.reason, outcome.state), ("RolloutHeld", State::Ready));
@@ -393,15 +393,15 @@ fn reports_a_node_whose_restart_is_blocked() {
 
 #[test]
 fn rebalancing_is_reported_with_lower_priority_than_scale_down() {
-    let fill = |done: &mut ActionOutcome| done.moves.record.filling = vec![3, 4];
+    let fill = |actions: &mut ActionOutcome| actions.moves.record.filling = vec![3, 4];
     let (status, outcome) = status_after(fill);
     assert_eq!((outcome.reason, outcome.state), ("Rebalancing", State::ReadyProgressing));
     assert_eq!(outcome.message, "rebalancing partitions onto new brokers (3, 4)");
     assert_eq!(status.reassignment.filling, [3, 4]);
 
-    let (_, outcome) = status_after(|done| {
-        fill(done);
-        add_leaving_node(done, "leaves");
+    let (_, outcome) = status_after(|actions| {
+        fill(actions);
+        add_leaving_node(actions, "leaves");
     });
     assert_eq!(outcome.reason, "ScalingDown");
 }
@@ -456,17 +456,17 @@ fn a_pending_listener_address_does_not_block_readiness() {
     let balanced = |s: &mut Value| s["listeners"][1]["type"] = json!("loadbalancer");
     let cluster = validated(&cluster(balanced), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
-    let mut done = done(&cluster, &observed);
+    let mut actions = done(&cluster, &observed);
 
-    let (mut status, outcome) = status_and_outcome(&cluster, &observed, &done);
+    let (mut status, outcome) = status_and_outcome(&cluster, &observed, &actions);
     assert_eq!(outcome.state, State::Ready);
     assert_eq!((&status.listeners[1].bootstrap_servers, status.listeners[1].pending.len()), (&None, 2));
 
     let resource = crate::fixtures::cluster(|_| {});
-    let problem = |status: &KafkaClusterStatus, done: &ActionOutcome| {
-        listener_problem(status, &Findings::new(&resource, &cluster, &observed, done))
+    let problem = |status: &KafkaClusterStatus, actions: &ActionOutcome| {
+        listener_problem(status, &Findings::new(&resource, &cluster, &observed, actions))
     };
-    let (reason, message) = problem(&status, &done).unwrap();
+    let (reason, message) = problem(&status, &actions).unwrap();
     assert_eq!(reason, "AddressPending");
     assert!(
         message.starts_with("listener external: Service demo-external-bootstrap: waiting for a load"),
@@ -474,9 +474,9 @@ fn a_pending_listener_address_does_not_block_readiness() {
     );
 
     status.listeners[1].pending.clear();
-    assert_eq!(problem(&status, &done), None);
-    done.address_updates.unreachable.insert(NodeId(0), "no route".to_owned());
-    let (reason, message) = problem(&status, &done).unwrap();
+    assert_eq!(problem(&status, &actions), None);
+    actions.address_updates.unreachable.insert(NodeId(0), "no route".to_owned());
+    let (reason, message) = problem(&status, &actions).unwrap();
     assert_eq!(
         (reason, &*message),
         ("BrokerUnreached", "failed to update the advertised listeners of node 0: no route; will retry")

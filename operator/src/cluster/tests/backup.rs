@@ -166,8 +166,8 @@ fn a_refused_change_of_a_shared_store_does_not_move_the_backup() {
             spec["tieredStorage"] = json!({"store": tiered});
         });
         let mut cluster = fixtures::validated(&resource, &Observed::default()).unwrap();
-        let (from, to, obstacle, id) = Default::default();
-        cluster.store_problem = Some(StoreProblem::ChangeRefused { from, to, obstacle, id });
+        let (from, to, blocker, id) = Default::default();
+        cluster.store_problem = Some(StoreProblem::ChangeRefused { from, to, blocker, id });
         let backup = requested(resource.spec.backup.as_ref(), |spec| &spec.store);
         let choice = BackupChoice {
             backup,

@@ -1,9 +1,9 @@
 //! A seeded simulation of markers in transaction version 1, in virtual time.
 //!
-//! It runs the shipped [`MarkerSender`], its request queues and [`MarkerFence`]. The network delays requests
-//! past timeouts and resets, leaders move, and the coordinator's metadata lags. A partition is modeled by
-//! each producer's open transaction. `OTTLA_MARKER_SEED=n` replays one seed, and `OTTLA_MARKER_SEEDS=n` runs
-//! many.
+//! It runs the production [`MarkerSender`], its request queues and [`MarkerFence`]. The network delays
+//! requests past timeouts and connection resets, leaders move, and the coordinator's metadata lags. A
+//! partition is modeled by each producer's open transaction. `OTTLA_MARKER_SEED=n` replays one seed, and
+//! `OTTLA_MARKER_SEEDS=n` runs many.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPIC_ID: Uuid = Uuid::from_bytes([7; 16]);
 const VERSION: i16 = 1;
 
-/// The part of the token that leaders ignore. The simulation must notice each.
+/// An injected bug: the part of the fencing token that leaders ignore. The simulation must detect each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ignored {
     Nothing,

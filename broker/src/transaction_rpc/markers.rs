@@ -64,7 +64,8 @@ impl<C: Connect> fmt::Debug for MarkerSender<C> {
 struct Delivery {
     marker: Marker,
     partitions: Vec<(Str, i32)>,
-    /// By partition. Empty if the marker has its own epoch, which already fences a late copy.
+    /// The fencing token of each partition. Empty if the marker bumps the producer epoch, which already
+    /// fences a delayed duplicate.
     tokens: HashMap<(Str, i32), MarkerToken>,
 }
 

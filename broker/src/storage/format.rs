@@ -335,8 +335,8 @@ fn initial_voters(config: &Config, list: &str, fallback_id: Uuid) -> Result<Init
         set = set.with(voter);
     }
 
-    let own = set.get(config.node_id).map(|voter| voter.directory_id);
-    match own {
+    let listed_directory_id = set.get(config.node_id).map(|voter| voter.directory_id);
+    match listed_directory_id {
         Some(directory_id) if config.roles.controller => Ok(InitialVoters { set: Some(set), directory_id }),
         Some(_) => Err(format!(
             "node {} is listed, but its process.roles does not include controller",

@@ -87,12 +87,16 @@ fn formatting_writes_the_same_files_as_kafka() {
     assert_ne!(a.directory_id, b.directory_id);
 
     for dir in ["a", "b"] {
-        let found =
+        let checkpoint =
             bootstrap::read(&StdDisk, &root.path().join(dir)).unwrap().expect("a bootstrap.checkpoint");
-        assert_eq!(found.metadata_version().map(|version| version.level()), Some(33));
-        assert_eq!((found.level("transaction.version"), found.level("group.version")), (2, 1));
+        assert_eq!(checkpoint.metadata_version().map(|version| version.level()), Some(33));
+        assert_eq!((checkpoint.level("transaction.version"), checkpoint.level("group.version")), (2, 1));
         assert_eq!(
-            (found.level("share.version"), found.level("streams.version"), found.records.len()),
+            (
+                checkpoint.level("share.version"),
+                checkpoint.level("streams.version"),
+                checkpoint.records.len()
+            ),
             (2, 1, 5)
         );
     }
@@ -173,16 +177,16 @@ fn all_nodes_given_the_initial_controllers_write_the_same_snapshot() {
         command(&initial, &StdDisk, NOW).unwrap();
 
         snapshots.push(std::fs::read(root.path().join("a").join(FIRST_SNAPSHOT)).unwrap());
-        let own = meta(&root.path().join("a")).directory_id.expect("an id");
+        let directory_id = meta(&root.path().join("a")).directory_id.expect("an id");
         assert_eq!(
             THREE_VOTERS.contains(&format!("{id}@")),
-            THREE_VOTERS.contains(&own),
-            "node {id} has {own}"
+            THREE_VOTERS.contains(&directory_id),
+            "node {id} has {directory_id}"
         );
-        let found =
+        let checkpoint =
             bootstrap::read(&StdDisk, &root.path().join("a")).unwrap().expect("a bootstrap.checkpoint");
-        assert_eq!((found.records.len(), found.level("eligible.leader.replicas.version")), (6, 1));
-        assert_eq!(found.level("transaction.version"), 2);
+        assert_eq!((checkpoint.records.len(), checkpoint.level("eligible.leader.replicas.version")), (6, 1));
+        assert_eq!(checkpoint.level("transaction.version"), 2);
     }
     assert!(snapshots.windows(2).all(|pair| pair[0] == pair[1]), "identical, given the same timestamp");
 
@@ -214,13 +218,13 @@ fn feature_levels_are_chosen_and_checked() {
     let config = node_config(root.path(), &[]);
     let with = |release: Option<&str>, features: &[(&str, i16)], controllers: InitialQuorum| {
         let features = features.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect();
-        let plan = FormatOptions {
+        let options = FormatOptions {
             release: release.map(str::to_owned),
             features,
             controllers,
             ..default_options(&config)
         };
-        run(&plan, &StdDisk, NOW).map(|_| ()).map_err(|error| error.to_string())
+        run(&options, &StdDisk, NOW).map(|_| ()).map_err(|error| error.to_string())
     };
     let standalone = || InitialQuorum::Standalone;
 
@@ -252,9 +256,10 @@ fn feature_levels_are_chosen_and_checked() {
     assert!(!root.path().join("a").exists());
 
     with(Some("4.2-IV0"), &[("kraft.version", 1), ("transaction.version", 0)], standalone()).unwrap();
-    let found = bootstrap::read(&StdDisk, &root.path().join("a")).unwrap().expect("a bootstrap.checkpoint");
-    assert_eq!(found.metadata_version().map(|version| version.level()), Some(28));
-    assert_eq!(found.level("transaction.version"), 0);
+    let checkpoint =
+        bootstrap::read(&StdDisk, &root.path().join("a")).unwrap().expect("a bootstrap.checkpoint");
+    assert_eq!(checkpoint.metadata_version().map(|version| version.level()), Some(28));
+    assert_eq!(checkpoint.level("transaction.version"), 0);
 }
 
 #[test]

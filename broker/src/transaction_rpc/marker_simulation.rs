@@ -131,9 +131,9 @@ impl Peer for FaultyLink {
         let world = Arc::clone(&self.1.0);
         let (delay, wait) = {
             let mut world = world.lock();
-            let longest = [5, 5, 5, 5, 300, 60_000][world.rng.below(6)];
+            let max_delay_ms = [5, 5, 5, 5, 300, 60_000][world.rng.below(6)];
             let wait = if world.rng.one_in(4) { world.millis_below(200) } else { REQUEST_TIMEOUT };
-            (world.millis_below(longest), wait)
+            (world.millis_below(max_delay_ms), wait)
         };
 
         // A task of its own, because the request still arrives after a reset or a timeout.

@@ -96,8 +96,9 @@ impl<C: Connect> MarkerSender<C> {
         let mut last_warning = Instant::now();
         loop {
             let image = Arc::clone(&self.images.borrow());
-            let (led, mut pending) = route(&image, partitions);
-            let deliveries = led.into_iter().map(|(node, led)| self.deliver(&image, node, marker, led));
+            let (by_leader, mut pending) = route(&image, partitions);
+            let deliveries =
+                by_leader.into_iter().map(|(node, targets)| self.deliver(&image, node, marker, targets));
             pending.extend(try_join_all(deliveries).await?.into_iter().flatten());
             let Some(((topic, partition), error)) =
                 pending.first().filter(|_| is_enforced(Invariant::RetryMarkers))
@@ -269,10 +270,10 @@ mod tests {
 
     #[test]
     fn retries_every_failure_except_fencing() {
-        let lacking =
+        let retry_count =
             |code| partitions_to_retry(vec![("t".into(), 0)], vec![code]).map(|pending| pending.len());
         for done in [ErrorCode::None, ErrorCode::UnsupportedForMessageFormat, ErrorCode::UnsupportedVersion] {
-            assert_eq!(lacking(done), Ok(0), "{done}");
+            assert_eq!(retry_count(done), Ok(0), "{done}");
         }
 
         for retriable in [
@@ -281,11 +282,11 @@ mod tests {
             ErrorCode::KafkaStorageError,
             ErrorCode::ClusterAuthorizationFailed,
         ] {
-            assert_eq!(lacking(retriable), Ok(1), "{retriable}");
+            assert_eq!(retry_count(retriable), Ok(1), "{retriable}");
         }
 
         for outdated in [ErrorCode::InvalidProducerEpoch, ErrorCode::TransactionCoordinatorFenced] {
-            assert_eq!(lacking(outdated), Err(Fenced), "{outdated}");
+            assert_eq!(retry_count(outdated), Err(Fenced), "{outdated}");
         }
     }
 }

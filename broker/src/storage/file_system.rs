@@ -132,8 +132,8 @@ impl FileSystem {
         self.low.load(Ordering::Relaxed)
     }
 
-    /// Whether the file system is over 75% full. Retention then stops waiting for records to be backed up.
-    /// Blocks on disk I/O.
+    /// Whether the file system is over 75% full. Restored records that are exempt from retention may then be
+    /// deleted anyway. Blocks on disk I/O.
     pub fn is_mostly_full(&self) -> bool {
         self.space().is_ok_and(DiskSpace::is_mostly_full)
     }

@@ -30,13 +30,13 @@ pub enum ConditionType {
     TopicsReplicated,
     /// The brokers can use the object store.
     StoreReachable,
-    /// The store's prefix is not this cluster's, so uploads and deletions are stopped.
+    /// This cluster does not own the bucket prefix, so uploads and deletions are stopped.
     StoreFenced,
     /// The backup has a recent restore point.
     BackupCurrent,
     /// Expired objects are deleted, the clocks agree, and the brokers have enough memory for the backup.
     BackupHealthy,
-    /// The last restore drill started, and found no damage.
+    /// The last restore drill (a scheduled test restore) started, and found no missing or corrupt data.
     DrillSucceeded,
     /// The restored topics are served, and their download is not failing.
     Restored,

@@ -1,4 +1,5 @@
-//! What `kubectl ottla` and the operator must agree on about an export.
+//! Definitions shared by `kubectl ottla` and the operator for exports: the manifests and Secrets that
+//! `kubectl ottla backup export` saves for disaster recovery.
 
 use crate::names;
 use std::collections::BTreeSet;
@@ -7,9 +8,10 @@ use std::collections::BTreeSet;
 pub const RESTORE_CAS: &str = "ottla.dev/restore-cas";
 /// Label of the copy of a Secret that a restore has replaced: the name of the cluster.
 pub const REPLACED_FOR: &str = "ottla.dev/replaced-for";
-/// The start of the entry in `status.warnings` about earlier backups of a new cluster's name.
+/// Prefix of the warning that a new, empty cluster has the same name as an existing backup.
 pub const STARTED_EMPTY: &str = "this cluster started empty";
-/// A CA Secret continues an exported CA if one of these keys has it: it is the same, or was rotated since.
+/// The keys of a CA Secret in which to look for an exported CA: the current certificate, and those before a
+/// rotation.
 pub const CA_LINEAGE_KEYS: [&str; 2] = [names::CA_FILE, "old.crt"];
 
 /// The Secrets with a cluster's two CAs.
@@ -28,12 +30,12 @@ pub fn certificate_bodies(pem: &str) -> impl Iterator<Item = String> {
     blocks.filter_map(|block| Some(block.split_once("-----END")?.0.split_whitespace().collect::<String>()))
 }
 
-/// The versions of the objects whose change outdates an export.
+/// The versions of the exported objects. If any of them changes, the export is out of date.
 #[derive(Debug, Default)]
 pub struct ExportedVersions(BTreeSet<String>);
 
 impl ExportedVersions {
-    /// Adds a Secret, or the record of the tenants' users.
+    /// Adds a Secret, or the ConfigMap that tracks the tenants' users.
     pub fn add(&mut self, name: &str, resource_version: &str) {
         self.0.insert(format!("{name} {resource_version}\n"));
     }

@@ -16,8 +16,8 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// Kafka's `cluster.id`, which nodes compare as text. That of an adopted cluster need not be a UUID: the
-/// Bitnami chart generates 22 random characters, and decoding them would change the last one.
+/// Kafka's `cluster.id`, which nodes compare as text. A migrated cluster's ID need not be a UUID: the Bitnami
+/// chart generates 22 random characters, and decoding them would change the last one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ClusterId([u8; Self::MAX_LENGTH]);
 

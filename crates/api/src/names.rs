@@ -41,8 +41,8 @@ pub const GROWN_FROM: &str = "ottla.dev/grown-from-bytes";
 /// Annotation of a PVC, set by users: ID of the directory that may be rebuilt empty even though other
 /// replicas of its data are missing.
 pub const REBUILD: &str = "ottla.dev/rebuild";
-/// Annotation of a `KafkaTopic`, `KafkaUser` or `KafkaTenant`: its own name, as [`qualify`] returns it. The
-/// resource then wins a conflict that has no other owner.
+/// Annotation of a `KafkaTopic`, `KafkaUser` or `KafkaTenant`: its own name, as [`qualify`] returns it. It
+/// makes this resource the owner if several conflict and none is the owner yet.
 pub const OWNER: &str = "ottla.dev/owner";
 /// Annotation of a PVC: whether the node is one of the initial voters and still has its original directory.
 pub const FIRST_VOTER: &str = "ottla.dev/first-voter";
@@ -76,7 +76,8 @@ pub const TRIED: &str = "ottla.dev/tried";
 pub const APPROVE: &str = "ottla.dev/approve";
 /// Annotation of a `KafkaCluster`: ID of a change of the object store's location that the user confirms.
 pub const STORE_CHANGE: &str = "ottla.dev/store-change";
-/// Annotation of a `KafkaCluster`: number of the claim on the store's prefix that brokers may replace.
+/// Annotation of a `KafkaCluster`: number of another cluster's ownership record for the bucket prefix, which
+/// the brokers may replace.
 pub const STORE_TAKEOVER: &str = "ottla.dev/store-takeover";
 /// Annotation of a PVC: location of the cluster's remote segments.
 pub const STORE_LOCATION: &str = "ottla.dev/store-location";
@@ -84,11 +85,11 @@ pub const STORE_LOCATION: &str = "ottla.dev/store-location";
 pub const RESTORE_TARGET: &str = "ottla.dev/restore-target";
 /// Annotation of a `KafkaCluster`: digest of the Secrets' versions that the kubectl plugin has exported.
 pub const SECRETS_EXPORTED: &str = "ottla.dev/secrets-exported";
-/// Annotation of an adopted PVC: the name that the operator would have given it.
+/// Annotation of a PVC adopted from Strimzi or Bitnami: the name that the operator would have given it.
 pub const ADOPTED_AS: &str = "ottla.dev/adopted-as";
 /// Annotation of a Service or Secret of an old cluster: the `KafkaCluster` that may maintain it.
 pub const ADOPTED_BY: &str = "ottla.dev/adopted-by";
-/// Label of a drill's Job and pod: the name of the cluster.
+/// Label of the Job and pod of a restore drill (a scheduled test restore): the name of the cluster.
 pub const DRILL_OF: &str = "ottla.dev/drill-of";
 /// Label of a drill's Job and pod: digest of the location that it reads.
 pub const BACKUP_LOCATION: &str = "ottla.dev/backup-location";
@@ -277,17 +278,17 @@ pub fn topic_record(cluster: &str) -> String {
     format!("{cluster}-topics")
 }
 
-/// The record of the topics of a tenant's namespace.
+/// The ConfigMap that tracks the topics of a tenant's namespace.
 pub fn tenant_topic_record(cluster: &str, namespace: &str) -> String {
     format!("{}.ns.{namespace}", topic_record(cluster))
 }
 
-/// The record of the tenants' users that have access.
+/// The ConfigMap that tracks the tenant users that have access.
 pub fn tenant_user_record(cluster: &str) -> String {
     format!("{cluster}.tenant-users")
 }
 
-/// The ConfigMap with the last spec that passed all checks. No node's name has a dot.
+/// The ConfigMap with the last spec that passed all checks. The dot avoids collisions with node names.
 pub fn last_valid_spec(cluster: &str) -> String {
     format!("{cluster}.last-valid-spec")
 }

@@ -454,7 +454,7 @@ fn merged(base: &BTreeMap<String, String>, own: BTreeMap<String, String>) -> BTr
     base.clone().into_iter().chain(own).collect()
 }
 
-/// Returns the entries of `base` that `own` does not override, followed by `own`.
+/// Returns the entries of `base` that are not overridden, followed by `overrides`.
 fn merge_by_name<T: Clone>(base: &[T], own: Vec<T>, name: impl Fn(&T) -> &String) -> Vec<T> {
     let kept = base.iter().filter(|b| own.iter().all(|o| name(o) != name(b))).cloned();
     kept.collect::<Vec<_>>().into_iter().chain(own).collect()

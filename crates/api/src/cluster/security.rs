@@ -1,4 +1,7 @@
 //! `spec.authorization`, `spec.security` and `status.security`.
+//!
+//! In the API's names, a protection is a security setting, `trial` and `open` mean permissive mode, `closed`
+//! means enforced, and `former` refers to a previous CA.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;

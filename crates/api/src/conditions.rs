@@ -187,9 +187,9 @@ pub fn build(
 
 /// Copies the conditions of `previous` whose types are missing from `conditions`.
 pub fn carry_over(conditions: &mut Vec<Condition>, previous: &[Condition]) {
-    let is_missing = |c: &&Condition| conditions.iter().all(|now| now.type_ != c.type_);
-    let kept: Vec<_> = previous.iter().filter(is_missing).cloned().collect();
-    conditions.extend(kept);
+    let is_missing = |c: &&Condition| conditions.iter().all(|current| current.type_ != c.type_);
+    let missing: Vec<_> = previous.iter().filter(is_missing).cloned().collect();
+    conditions.extend(missing);
 }
 
 /// Precedes each further `Reason: message` in the message of `Degraded`.

@@ -419,28 +419,28 @@ impl PodSettings {
     /// Merges a pool's settings over `base`, the cluster's settings.
     #[must_use]
     pub fn merged_over(&self, base: &Self) -> Self {
-        let own = self.clone();
+        let pool = self.clone();
         Self {
             metadata: Metadata {
-                labels: merged(&base.metadata.labels, own.metadata.labels),
-                annotations: merged(&base.metadata.annotations, own.metadata.annotations),
+                labels: merged(&base.metadata.labels, pool.metadata.labels),
+                annotations: merged(&base.metadata.annotations, pool.metadata.annotations),
             },
-            node_selector: merged(&base.node_selector, own.node_selector),
-            tolerations: own.tolerations.or_else(|| base.tolerations.clone()),
-            affinity: own.affinity.or_else(|| base.affinity.clone()),
-            topology_spread_constraints: own
+            node_selector: merged(&base.node_selector, pool.node_selector),
+            tolerations: pool.tolerations.or_else(|| base.tolerations.clone()),
+            affinity: pool.affinity.or_else(|| base.affinity.clone()),
+            topology_spread_constraints: pool
                 .topology_spread_constraints
                 .or_else(|| base.topology_spread_constraints.clone()),
-            priority_class_name: own.priority_class_name.or_else(|| base.priority_class_name.clone()),
-            image_pull_secrets: own.image_pull_secrets.or_else(|| base.image_pull_secrets.clone()),
-            service_account_name: own.service_account_name.or_else(|| base.service_account_name.clone()),
-            termination_grace_period_seconds: own
+            priority_class_name: pool.priority_class_name.or_else(|| base.priority_class_name.clone()),
+            image_pull_secrets: pool.image_pull_secrets.or_else(|| base.image_pull_secrets.clone()),
+            service_account_name: pool.service_account_name.or_else(|| base.service_account_name.clone()),
+            termination_grace_period_seconds: pool
                 .termination_grace_period_seconds
                 .or(base.termination_grace_period_seconds),
-            env: merge_by_name(&base.env, own.env, |v| &v.name),
-            volumes: merge_by_name(&base.volumes, own.volumes, |v| &v.name),
-            liveness_probe: own.liveness_probe.or(base.liveness_probe),
-            readiness_probe: own.readiness_probe.or(base.readiness_probe),
+            env: merge_by_name(&base.env, pool.env, |v| &v.name),
+            volumes: merge_by_name(&base.volumes, pool.volumes, |v| &v.name),
+            liveness_probe: pool.liveness_probe.or(base.liveness_probe),
+            readiness_probe: pool.readiness_probe.or(base.readiness_probe),
         }
     }
 
@@ -450,14 +450,14 @@ impl PodSettings {
     }
 }
 
-fn merged(base: &BTreeMap<String, String>, own: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    base.clone().into_iter().chain(own).collect()
+fn merged(base: &BTreeMap<String, String>, overrides: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    base.clone().into_iter().chain(overrides).collect()
 }
 
 /// Returns the entries of `base` that are not overridden, followed by `overrides`.
-fn merge_by_name<T: Clone>(base: &[T], own: Vec<T>, name: impl Fn(&T) -> &String) -> Vec<T> {
-    let kept = base.iter().filter(|b| own.iter().all(|o| name(o) != name(b))).cloned();
-    kept.collect::<Vec<_>>().into_iter().chain(own).collect()
+fn merge_by_name<T: Clone>(base: &[T], overrides: Vec<T>, name: impl Fn(&T) -> &String) -> Vec<T> {
+    let inherited = base.iter().filter(|b| overrides.iter().all(|o| name(o) != name(b))).cloned();
+    inherited.collect::<Vec<_>>().into_iter().chain(overrides).collect()
 }
 
 #[cfg(test)]

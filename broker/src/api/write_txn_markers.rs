@@ -32,7 +32,8 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(25);
 /// The error of each partition, by producer id, topic and index. The response has each of them once.
 type Outcomes = BTreeMap<i64, BTreeMap<Str, BTreeMap<i32, ErrorCode>>>;
 
-/// A partition's token, if the coordinator attached one.
+/// A partition's fencing token, with which the leader rejects a stale marker, if the coordinator attached
+/// one.
 type DecodedToken = Result<Option<MarkerToken>, MalformedTokens>;
 
 /// The broker components that markers are written through.

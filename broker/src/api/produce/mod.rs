@@ -56,7 +56,8 @@ pub(super) fn start(
         pending.throttle_time_ms = throttle(&broker, &call.context, call.size());
         if pending.acks == Some(RequiredAcks::None) {
             if pending.is_waiting() {
-                // Back pressure keeps the client's backlog out of a log that may be truncated.
+                // Another broker may lead by now. Wait, so that the client's queued requests are not appended
+                // to a log that may be truncated.
                 pending.release();
                 call.release();
                 Box::pin(broker.resources.stopping.run_until_cancelled(pending.wait())).await;

@@ -39,7 +39,7 @@ pub(super) struct TopicProduceStatus {
 
 pub(super) struct PartitionProduceStatus {
     pub(super) index: i32,
-    /// The partition, if the batch must wait for replication or a handover.
+    /// The partition, if the batch must wait for replication or for a pending leader change.
     pub(super) awaited: Option<Arc<Partition>>,
     pub(super) outcome: Result<LogAppendInfo, ProduceFailure>,
 }

@@ -32,7 +32,7 @@ async fn serve(
     context: &RequestContext,
     mut request: Request,
 ) -> Result<Response, ErrorCode> {
-    let acks = sent!(request);
+    let acks = take_acknowledgements!(request);
     let epoch = request.share_session_epoch;
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
     if epoch == OPENING_EPOCH {
@@ -40,15 +40,15 @@ async fn serve(
     }
 
     let session = broker.sharing.sessions.resume(group, member, epoch)?;
-    let limits = broker.sharing.limits(group);
-    let stored =
-        acknowledge(TopicResolver::new(broker, context), &session, acks, (&limits, request.is_renew_ack));
+    let settings = broker.sharing.limits(group);
+    let ack_results =
+        acknowledge(TopicResolver::new(broker, context), &session, acks, (&settings, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
         broker.sharing.close(&session);
     }
 
-    let acquisition_lock_timeout_ms = if context.api_version >= RENEWALS_FROM { limits.lock_ms } else { 0 };
-    Ok(Response { acquisition_lock_timeout_ms, ..response(broker, context, stored.await) })
+    let acquisition_lock_timeout_ms = if context.api_version >= RENEWALS_FROM { settings.lock_ms } else { 0 };
+    Ok(Response { acquisition_lock_timeout_ms, ..response(broker, context, ack_results.await) })
 }
 
 fn response(

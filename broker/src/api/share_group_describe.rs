@@ -47,20 +47,20 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
         }
     };
 
-    let all =
+    let results =
         describe_all(broker, context, (request.group_ids, request.include_authorized_operations), describe)
             .await;
-    Response { groups: all.into_iter().map(row).collect(), ..Default::default() }
+    Response { groups: results.into_iter().map(row).collect(), ..Default::default() }
 }
 
 /// Deleted topics are left out.
 fn member(id: &Str, member: &share::ShareMember, group: &ShareGroup, image: &MetadataImage) -> Member {
-    let named = |(topic_id, partitions)| {
+    let with_topic_name = |(topic_id, partitions)| {
         let topic_name = image.topics.by_id(&topic_id)?.name.clone();
         Some(TopicPartitions { topic_id, topic_name, partitions, ..Default::default() })
     };
     let current = group.current(id);
-    let topic_partitions = by_topic(current.owned()).into_iter().filter_map(named).collect();
+    let topic_partitions = by_topic(current.owned()).into_iter().filter_map(with_topic_name).collect();
 
     Member {
         member_id: id.clone(),

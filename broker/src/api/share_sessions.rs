@@ -27,21 +27,21 @@ pub(super) type AcknowledgedRanges = BTreeMap<TopicPartition, Vec<Span<Vec<i8>>>
 
 /// Moves the acknowledgements out of a request. A macro, because the two requests have different generated
 /// types.
-macro_rules! sent {
+macro_rules! take_acknowledgements {
     ($request:expr) => {{
-        let mut sent = $crate::api::share_sessions::AcknowledgedRanges::new();
+        let mut acks = $crate::api::share_sessions::AcknowledgedRanges::new();
         for topic in &mut $request.topics {
             for row in &mut topic.partitions {
                 let ranges = row.acknowledgement_batches.drain(..);
                 let span = |first, last, value| ottla_coordinators::share_state::Span { first, last, value };
                 let spans = ranges.map(|ack| span(ack.first_offset, ack.last_offset, ack.acknowledge_types));
-                sent.entry((topic.topic_id, row.partition_index)).or_default().extend(spans);
+                acks.entry((topic.topic_id, row.partition_index)).or_default().extend(spans);
             }
         }
-        sent
+        acks
     }};
 }
-pub(super) use sent;
+pub(super) use take_acknowledgements;
 
 /// Authorizes the request, and returns its validated group ID and member ID.
 pub(super) fn identify<'a>(
@@ -102,7 +102,7 @@ pub(super) fn acknowledge(
     mut topics: TopicResolver<'_>,
     session: &ShareSession,
     acks: AcknowledgedRanges,
-    (limits, renews): (&DeliverySettings, bool),
+    (settings, renews): (&DeliverySettings, bool),
 ) -> impl Future<Output = Vec<(TopicPartition, ErrorCode)>> + use<> {
     let mut apply = |partition: TopicPartition,
                      ranges: Vec<Span<Vec<i8>>>|
@@ -117,8 +117,8 @@ pub(super) fn acknowledge(
 
         let key =
             SharePartitionKey { group: session.group.clone(), topic_id: partition.0, partition: partition.1 };
-        let hosted = topics.broker.sharing.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        hosted.acknowledge(&session.member, &spans, limits).map(|()| Some(hosted))
+        let share_partition = topics.broker.sharing.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        share_partition.acknowledge(&session.member, &spans, settings).map(|()| Some(share_partition))
     };
 
     let applied: Vec<_> =
@@ -126,7 +126,7 @@ pub(super) fn acknowledge(
 
     join_all(applied.into_iter().map(|(partition, applied)| async move {
         let stored = match applied {
-            Ok(Some(hosted)) => hosted.store().await,
+            Ok(Some(share_partition)) => share_partition.store().await,
             other => other.map(drop),
         };
         (partition, stored.err().unwrap_or(ErrorCode::None))

@@ -31,7 +31,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
     match process_heartbeat(broker, context, &request).await {
         Ok(mut result) => {
             let backoff_ms =
-                result.limits.as_ref().map_or(0, |limits| 2 * i64::from(limits.heartbeat_interval_ms));
+                result.limits.as_ref().map_or(0, |settings| 2 * i64::from(settings.heartbeat_interval_ms));
             let missing = Some(std::mem::take(&mut result.missing)).filter(|topics| !topics.is_empty());
             let creation_error =
                 missing.and_then(|topics| streams_topics::create(broker, context, topics, backoff_ms));
@@ -56,14 +56,14 @@ async fn process_heartbeat(
         heartbeat.topology.as_ref().map(|topology| topology.subtopologies()).unwrap_or_default();
     streams_topics::check(broker, context, subtopologies)?;
     validate(request)?;
-    if let Some(sized) = subtopologies
+    if let Some(changelog) = subtopologies
         .iter()
         .flat_map(|subtopology| &subtopology.state_changelog_topics)
         .find(|topic| topic.partitions != 0)
     {
         let message = format!(
             "The partition count of changelog topic {} must be 0, because the broker determines it.",
-            sized.name
+            changelog.name
         );
         return Err(GroupError(ErrorCode::StreamsInvalidTopology, message).into());
     }
@@ -100,7 +100,7 @@ fn validate(request: &Request) -> Result<(), GroupApiError> {
             "RebalanceTimeoutMs is required when joining a group.",
         ),
         (
-            joins && tasks.iter().any(|list| list.as_ref().is_none_or(|it| !it.is_empty())),
+            joins && tasks.iter().any(|list| list.as_ref().is_none_or(|ids| !ids.is_empty())),
             "The task lists must be empty when joining a group.",
         ),
         (
@@ -206,16 +206,16 @@ fn response(result: StreamsHeartbeatResult, creation_error: Option<&str>, versio
     });
     let is_supported =
         |status: &StreamsStatus| version >= TAGS_FROM || !matches!(status, StreamsStatus::MissingTags(_));
-    let limits = result.limits.map(|limits| limits.specific);
+    let settings = result.limits.map(|group| group.specific);
 
     Response {
         member_id: result.common.member_id,
         member_epoch: result.common.epoch,
         heartbeat_interval_ms: result.common.interval_ms,
-        task_offset_interval_ms: limits.as_ref().map_or(0, |limits| limits.task_offset_interval_ms),
-        acceptable_recovery_lag: limits
+        task_offset_interval_ms: settings.as_ref().map_or(0, |settings| settings.task_offset_interval_ms),
+        acceptable_recovery_lag: settings
             .filter(|_| version >= TAGS_FROM)
-            .map_or(-1, |limits| limits.acceptable_recovery_lag),
+            .map_or(-1, |settings| settings.acceptable_recovery_lag),
         status: Some(
             result
                 .statuses

@@ -42,16 +42,18 @@ pub(super) async fn run_with_producer_id<T: Send + 'static>(
     + 'static,
 ) -> Result<T, ErrorCode> {
     let result = async {
-        let mut fresh = None;
+        let mut new_producer_id = None;
         loop {
             match submit(broker, id, move |transactions, id, context| {
-                Ok(operation(transactions, id, fresh, context))
+                Ok(operation(transactions, id, new_producer_id, context))
             })
             .await?
             {
                 Ok(result) => return Ok(result),
                 Err(TransactionRejection::Error(error)) => return Err(error),
-                Err(TransactionRejection::NeedsProducerId) => fresh = Some(fresh_producer_id(broker).await?),
+                Err(TransactionRejection::NeedsProducerId) => {
+                    new_producer_id = Some(fresh_producer_id(broker).await?)
+                }
             }
         }
     };

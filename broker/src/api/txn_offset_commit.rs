@@ -40,7 +40,7 @@ pub async fn handle(
     context: &RequestContext,
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    let plain = OffsetCommitRequest {
+    let commit_request = OffsetCommitRequest {
         group_id: request.group_id.clone(),
         generation_id_or_member_epoch: request.generation_id_or_member_epoch,
         member_id: request.member_id.clone(),
@@ -60,9 +60,9 @@ pub async fn handle(
                     CommitOffsets { supports_member_epochs: uses_topic_ids, ..commit },
                 )
             };
-            offset_commit::validate_and_write(broker, context, plain, uses_topic_ids, write).await
+            offset_commit::validate_and_write(broker, context, commit_request, uses_topic_ids, write).await
         }
-        Err(error) => offset_commit::error_response(&plain, error),
+        Err(error) => offset_commit::error_response(&commit_request, error),
     };
 
     let topics = response.topics.into_iter().map(|topic| response_topic(context, topic)).collect();
@@ -103,20 +103,25 @@ async fn verify(
     let partition = broker.partitions.find(OFFSETS_TOPIC, index).ok_or(ErrorCode::NotCoordinator)?;
     let id = request.producer_id;
     let epoch = request.producer_epoch;
-    let adds = context.api_version >= ADDS_FROM;
+    let adds_partition = context.api_version >= ADDS_FROM;
 
     let guard = partition.run_when_unlocked(
         || partition.has_other_leader(),
-        move |partition| partition.begin_verification(id, epoch, NO_SEQUENCE, adds, clock::now()),
+        move |partition| partition.begin_verification(id, epoch, NO_SEQUENCE, adds_partition, clock::now()),
     );
     let guard = guard.await.ok_or(ErrorCode::NotCoordinator)?;
     let guard = guard.map_err(|error| verification_error(error.code()))?;
-    if guard.is_none() || !broker.verifier.needs_coordinator(!adds) {
+    if guard.is_none() || !broker.verifier.needs_coordinator(!adds_partition) {
         return Ok(guard);
     }
 
     let partitions = vec![(Str::from_static(OFFSETS_TOPIC), index)];
-    match broker.verifier.verify(&request.transactional_id, id, epoch, !adds, partitions).await.first() {
+    match broker
+        .verifier
+        .verify(&request.transactional_id, id, epoch, !adds_partition, partitions)
+        .await
+        .first()
+    {
         Some(ErrorCode::None) => Ok(guard),
         Some(ErrorCode::NotCoordinator) | None => Err(ErrorCode::CoordinatorLoadInProgress),
         Some(error) => Err(verification_error(*error)),

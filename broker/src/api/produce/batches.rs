@@ -199,8 +199,8 @@ impl PartitionBatch {
     }
 
     fn finish(self, broker: &Broker, topic: &Str) -> PartitionProduceStatus {
-        let (outcome, awaited) = match self.accepted.and_then(AcceptedBatch::outcome) {
-            Ok((appended, awaited)) => (Ok(appended), awaited),
+        let (outcome, waiting_on) = match self.accepted.and_then(AcceptedBatch::outcome) {
+            Ok((appended, waiting_on)) => (Ok(appended), waiting_on),
             Err(failure) => {
                 debug!(%topic, partition = self.index, error = %failure.code, "rejected produce request");
                 (Err(failure), None)
@@ -208,7 +208,7 @@ impl PartitionBatch {
         };
 
         broker.metrics.topics.record_produce(topic, outcome.as_ref().map_err(|failure| failure.code));
-        PartitionProduceStatus { index: self.index, awaited, outcome }
+        PartitionProduceStatus { index: self.index, awaited: waiting_on, outcome }
     }
 }
 

@@ -56,23 +56,24 @@ pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mu
         return;
     }
 
-    let adds = version >= ADDS_FROM;
-    if !broker.verifier.needs_coordinator(!adds) {
+    let adds_partitions = version >= ADDS_FROM;
+    if !broker.verifier.needs_coordinator(!adds_partitions) {
         return;
     }
 
     let limit = WaitLimit::of(broker, batches);
     let mut partitions = Vec::new();
-    let mut guarded = Vec::new();
+    let mut batches_to_verify = Vec::new();
     for batch in batches.iter_mut() {
-        if let Some(partition) = start_verification(batch, adds, limit).await {
+        if let Some(partition) = start_verification(batch, adds_partitions, limit).await {
             partitions.push(partition);
-            guarded.push(batch);
+            batches_to_verify.push(batch);
         }
     }
 
-    let codes = broker.verifier.verify(id, producer_id, epoch, !adds, partitions).await;
-    for (batch, code) in guarded.into_iter().zip(codes).filter(|(_, code)| *code != ErrorCode::None) {
+    let codes = broker.verifier.verify(id, producer_id, epoch, !adds_partitions, partitions).await;
+    for (batch, code) in batches_to_verify.into_iter().zip(codes).filter(|(_, code)| *code != ErrorCode::None)
+    {
         reject_batch(batch, to_produce_failure(code, version));
     }
 }
@@ -90,7 +91,7 @@ fn producer(header: &BatchHeader) -> (i64, i16) {
 /// Starts verification if the batch needs it, and then returns the partition to send to the coordinator.
 async fn start_verification(
     batch: &mut PartitionBatch,
-    adds: bool,
+    adds_partitions: bool,
     limit: WaitLimit<'_>,
 ) -> Option<(Str, i32)> {
     let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = header(batch)?;
@@ -99,7 +100,13 @@ async fn start_verification(
     let started = accepted.partition.run_when_unlocked(
         || limit.is_reached(&accepted.partition),
         move |partition| {
-            partition.begin_verification(producer_id, producer_epoch, base_sequence, adds, clock::now())
+            partition.begin_verification(
+                producer_id,
+                producer_epoch,
+                base_sequence,
+                adds_partitions,
+                clock::now(),
+            )
         },
     );
     match started.await.unwrap_or_else(|| Err(limit.reject(accepted))) {

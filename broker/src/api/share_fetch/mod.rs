@@ -47,11 +47,11 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
         Err(error) => {
             if error == ErrorCode::ShareSessionLimitReached {
                 // The client retries at once, so the response waits until a retry can succeed.
-                let room = broker
+                let capacity = broker
                     .resources
                     .stopping
                     .run_until_cancelled(broker.sharing.sessions.wait_for_capacity());
-                drop(tokio::time::timeout(wait, room).await);
+                drop(tokio::time::timeout(wait, capacity).await);
             }
             Response { error_code: error.code(), ..Default::default() }
         }
@@ -63,27 +63,27 @@ async fn serve(
     context: &RequestContext,
     mut request: Request,
 ) -> Result<Response, ErrorCode> {
-    let mut acks = sent!(request);
+    let mut acks = take_acknowledgements!(request);
     let epoch = request.share_session_epoch;
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
     let session = open_or_resume_session(broker, context, (group, member), &request, &acks)?;
     let requested = Vec::from_iter(acks.keys().copied());
-    let limits = broker.sharing.limits(group);
+    let settings = broker.sharing.limits(group);
 
     if acks.values().all(Vec::is_empty) {
         acks.clear();
     }
-    let stored =
-        acknowledge(TopicResolver::new(broker, context), &session, acks, (&limits, request.is_renew_ack));
+    let ack_results =
+        acknowledge(TopicResolver::new(broker, context), &session, acks, (&settings, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
         broker.sharing.close(&session);
     } else {
         update_session(broker, &session, &requested, &request)?;
     }
 
-    let poll = SharePoll::new(broker, context, &session, &limits, &request);
+    let poll = SharePoll::new(broker, context, &session, &settings, &request);
     let fetched = async { if request.is_renew_ack { PartitionResults::new() } else { poll.run().await } };
-    let (outcomes, mut rows) = tokio::join!(stored, fetched);
+    let (outcomes, mut rows) = tokio::join!(ack_results, fetched);
     for (partition, outcome) in outcomes {
         rows.entry(partition).or_default().acknowledge_error = outcome;
     }
@@ -91,7 +91,7 @@ async fn serve(
     let throttle_time_ms = throttle(broker, context, &rows);
     Ok(Response {
         throttle_time_ms,
-        acquisition_lock_timeout_ms: limits.lock_ms,
+        acquisition_lock_timeout_ms: settings.lock_ms,
         ..response(broker, context, rows)
     })
 }

@@ -38,7 +38,7 @@ impl<'a> SharePoll<'a> {
         broker: &'a Broker,
         context: &'a RequestContext,
         session: &'a Arc<ShareSession>,
-        limits: &'a DeliverySettings,
+        settings: &'a DeliverySettings,
         request: &Request,
     ) -> Self {
         let size = |number: i32| usize::try_from(number).unwrap_or(0);
@@ -60,7 +60,7 @@ impl<'a> SharePoll<'a> {
             broker,
             context,
             session,
-            limits,
+            limits: settings,
             acquire_request,
             min_bytes,
             max_bytes,

@@ -79,6 +79,7 @@ struct PendingAdminRequest {
 pub(super) enum AdminOutcome {
     Nothing,
     Voters(bool),
+    /// The controller's response to a node's request for permission to shut down.
     Permit(i32, Option<Box<(PermitDecision, MetadataImage)>>),
 }
 

@@ -78,7 +78,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
         response
     }
 
-    /// Delivers the result of a command. Unlike a request, it also arrives during a handover.
+    /// Delivers the result of a command. Unlike a request, it is also delivered during a leadership transfer.
     pub(super) fn report(&mut self, key: &str, result: Job<M>) {
         let index = self.coordinator.partition_for(key);
         if let Some((_, runtime)) = self.tasks.iter_mut().find(|(task, _)| Some(task.index) == index) {

@@ -1,4 +1,4 @@
-//! Faults that need the right moment: a coordinator that misses a change of leader, and a quorum that stalls.
+//! Precisely timed faults: a coordinator that misses a leader change, and a stalled controller quorum.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::checker::{Violation, ensure};
 use super::client::AdminOutcome;
 use super::world::{World, below};
 
-/// Longer than a broker's session, and shorter than the time after which the active controller resigns.
+/// Longer than the broker session timeout, but too short for the active controller to resign.
 const STALL_MS: i64 = 2_400;
 
 impl World {
@@ -32,7 +32,8 @@ impl World {
         let back_at = self.now + 200 + below(&mut self.rng, 500);
         self.nodes[node_index].paused_until = self.nodes[node_index].paused_until.max(back_at + 400);
 
-        // It finds both changes when it resumes, and applies only the newest image.
+        // Delay the broker's metadata update, so that it skips the intermediate leader and applies only the
+        // newest image.
         self.nodes[node_index].set_clock(self.now);
         if let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) {
             broker.apply_at = Some(clock::monotonic_ms() + back_at - self.now + 600);
@@ -74,7 +75,7 @@ impl World {
         self.reassign()
     }
 
-    /// No broker that runs without a pause is fenced, once it has served.
+    /// Checks that no broker-only node is fenced after it was unfenced. These nodes are never paused.
     pub(super) fn check_not_fenced(&mut self) -> Result<(), Violation> {
         let brokers = self.checker.latest_image.cluster.brokers.iter();
         let unfenced: BTreeSet<i32> = brokers

@@ -127,6 +127,7 @@ struct Settings {
 ottla_testkit::counters! {
     /// Event counts, used to check the coverage of a run.
     struct Counters {
+        // The number of seeds run.
         schedules,
         events,
         elections,

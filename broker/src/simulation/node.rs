@@ -306,7 +306,7 @@ impl Node {
             ("group.streams.num.standby.replicas", "1"),
             ("leader.imbalance.check.interval.seconds", "10"),
             ("log.flush.interval.messages", if durable { "1" } else { "1000000" }),
-            // Small enough for these short logs to get resume points.
+            // Small enough that even these short logs get checkpoints from which crash recovery can resume.
             ("ottla.log.flush.bytes", if durable { "16" } else { "4096" }),
         ];
         Config::from_overrides(&overrides).expect("a valid configuration")

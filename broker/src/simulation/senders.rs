@@ -1,5 +1,5 @@
-//! The shipped senders of a broker's requests to other brokers, over connections that end in a [`Mailbox`].
-//! `actors::links` takes the requests from there.
+//! Connects a broker's production inter-broker senders to a [`Mailbox`] instead of sockets. `actors::links`
+//! delivers the requests from the mailbox.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl Senders {
     }
 }
 
-/// What a broker has sent and the network has not taken yet.
+/// A broker's queue of outgoing requests.
 #[derive(Clone, Default)]
 pub(super) struct Mailbox(Arc<Mutex<Vec<Outgoing>>>);
 

@@ -1,7 +1,9 @@
-//! Slow and stalled disks (decision 34).
+//! Slow and stalled disks (design decision 34). A stall triggers a handover: the controller moves the
+//! leadership of the affected partitions to other replicas.
 //!
-//! One thread cannot block, so a fault postpones the work that would wait for the disk, and shows the stall
-//! detector a pending write. Clients' appends still complete, as they do in the page cache.
+//! The single-threaded simulation cannot block. A fault instead postpones the work that would wait for the
+//! disk, and registers a pending write with the stall detector. Client appends still complete, as they would
+//! in the page cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,13 +29,13 @@ pub(super) struct SlowDisks {
     fault: Option<Fault>,
     /// The partitions that the broker leads in a stalled directory.
     stalled_leaders: BTreeSet<TopicPartition>,
-    /// Those whose ISRs it has left since.
+    /// The partitions from `stalled_leaders` whose ISR the broker has since left.
     handed_over: BTreeSet<TopicPartition>,
     /// The latest epoch of another leader while the partition's directory was stalled.
     successors: BTreeMap<(Uuid, TopicPartition), i32>,
     handovers: BTreeMap<Uuid, Handover>,
     barrier: Option<MetadataBarrier>,
-    /// The controller appears to hand over without a confirmation, as release c7c59da does.
+    /// Strips the handover confirmation from heartbeat responses, to emulate an older controller (c7c59da).
     drops_confirmations: bool,
 }
 
@@ -51,12 +53,12 @@ enum FaultKind {
     Slow(i64),
     /// Flushes and the fetchers' work wait until the fault ends.
     Stalled,
-    /// So do maintenance and metadata updates.
+    /// Like `Stalled`, but background tasks and metadata updates also wait.
     Frozen,
 }
 
 impl SlowDisks {
-    /// When work that waits for a disk ends, if it would normally end at `due`.
+    /// The completion time of disk work that would finish at `due` without a fault.
     pub(super) fn delay(&self, due: Millis) -> Millis {
         match &self.fault {
             None => due,
@@ -75,7 +77,7 @@ impl SlowDisks {
         }
     }
 
-    /// The earliest time for maintenance and metadata updates.
+    /// The earliest time at which background tasks and metadata updates can run.
     pub(super) fn thaws_at(&self) -> Millis {
         self.fault
             .as_ref()
@@ -91,7 +93,7 @@ impl SlowDisks {
         self.fault.is_none() && self.handovers.values().all(|handover| *handover == Handover::Settled)
     }
 
-    /// A leader that was replaced during a stall acknowledges nothing with acks=1.
+    /// Checks that a leader that was replaced during a stall does not acknowledge writes with acks=1.
     pub(super) fn check_append(
         &self,
         partition: &Partition,
@@ -105,7 +107,8 @@ impl SlowDisks {
         ensure(!is_wrong, || format!("{} acknowledges a batch after its handover", partition.name()))
     }
 
-    /// `committed` replaces the offset that a real broker asks for if it gets no confirmation.
+    /// Records the metadata offset at which the controller confirmed a handover. Without a confirmation, a
+    /// real broker queries the committed offset, which is passed here as `committed`.
     pub(super) fn heartbeat_answered(
         &mut self,
         sent: &DesiredBrokerState,
@@ -179,7 +182,7 @@ impl World {
         self.run_node(node_index)
     }
 
-    /// Takes the place of the node's disk watchdog.
+    /// Simulates the node's disk watchdog.
     pub(super) fn watch_disks(&mut self, node_index: usize) -> Result<(), Violation> {
         self.record_handovers(node_index);
 
@@ -231,7 +234,8 @@ impl World {
     }
 }
 
-/// The write is pending until the result is dropped. A future can own both the directory and its guard.
+/// Registers a write that stays pending until the result is dropped. A future is used because it can own both
+/// the directory and the guard that borrows from it.
 fn begin_write(directory: Arc<LogDirectory>) -> LocalBoxFuture<'static, ()> {
     let mut write = Box::pin(async move {
         let _pending = directory.stalls().begin_write();

@@ -90,7 +90,7 @@ pub(super) fn required_topics(settings: &Settings) -> Vec<TopicSpec> {
     topics
 }
 
-/// The partitions of `t` or `atomic`, as topic ID and index.
+/// The partitions of the main topic or the transactional topic, as topic ID and index.
 pub(super) fn partitions_of(topic: &str) -> impl Iterator<Item = (Uuid, i32)> + use<> {
     let (id, count) = if topic == TOPIC { (TOPIC_ID, PARTITIONS) } else { (ATOMIC_ID, ATOMIC_PARTITIONS) };
     (0..count).map(move |partition| (Uuid::from_bytes([id; 16]), partition))

@@ -147,9 +147,11 @@ impl World {
     }
 
     fn create(&mut self, topic: TopicSpec) -> Result<(), Violation> {
-        let serving =
+        let active_brokers =
             self.checker.latest_image.cluster.brokers.values().filter(|broker| broker.is_active()).count();
-        let Some(node_index) = self.active_controller().filter(|_| serving >= 3) else { return Ok(()) };
+        let Some(node_index) = self.active_controller().filter(|_| active_brokers >= 3) else {
+            return Ok(());
+        };
         let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
 
         let size = (topic.partitions, topic.replicas);
@@ -273,8 +275,8 @@ impl World {
     fn delete_records(&mut self) -> Result<(), Violation> {
         let index = i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap();
         let leader = self.checker.latest_image.partition(TOPIC, index).map_or(-1, |state| state.leader);
-        let is_there = |node: &Node| node.id == leader && node.paused_until <= self.now;
-        let Some(node_index) = self.nodes.iter().position(is_there) else { return Ok(()) };
+        let is_running_leader = |node: &Node| node.id == leader && node.paused_until <= self.now;
+        let Some(node_index) = self.nodes.iter().position(is_running_leader) else { return Ok(()) };
 
         let node = &self.nodes[node_index];
         node.set_clock(self.now);
@@ -516,7 +518,7 @@ impl World {
         response: Option<&(PermitDecision, MetadataImage)>,
     ) -> Result<(), Violation> {
         self.client.roll = Roll::Idle;
-        let verdict = response.map(|(verdict, _)| verdict);
+        let verdict = response.map(|(decision, _)| decision);
         self.trace.record(self.now, &[9, node.into()], || format!("may {node} stop: {verdict:?}"));
         let Some((PermitDecision::Granted { cost, .. }, image)) = response else { return Ok(()) };
 
@@ -549,14 +551,14 @@ impl World {
                 self.client.roll = Roll::Restarting(id);
             }
             Roll::Restarting(id) => {
-                let serves = by_id(id)
+                let is_ready = by_id(id)
                     .and_then(|node| node.up.as_ref())
                     .is_some_and(super::node::NodeProcess::is_serving);
                 let topics = self.checker.latest_image.topics.iter();
                 let mut partitions = topics.flat_map(|topic| topic.partitions.values());
                 let is_in_sync =
                     partitions.all(|state| !state.replicas.contains(&id) || state.isr.contains(&id));
-                if serves && is_in_sync {
+                if is_ready && is_in_sync {
                     self.checker.counters.planned_stops += 1;
                     self.checker.planned_stop = None;
                     self.client.roll = Roll::Idle;

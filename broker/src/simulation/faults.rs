@@ -76,12 +76,12 @@ impl World {
         let candidates = if self.nodes.len() > 4 && self.rng.one_in(2) { 3 } else { self.nodes.len() };
         let any = self.rng.below(candidates);
 
-        let truth = &self.checker.latest_image;
+        let image = &self.checker.latest_image;
         let chosen = match self.settings.extra_topic {
-            ExtraTopic::Growing => truth
+            ExtraTopic::Growing => image
                 .partition(GROWING, 0)
                 .filter(|state| state.is_reassigning() && state.isr.len() + state.elr.len() > 1),
-            ExtraTopic::Compacted => truth.partition(KEYED, 0).filter(|state| state.isr.len() == 1),
+            ExtraTopic::Compacted => image.partition(KEYED, 0).filter(|state| state.isr.len() == 1),
             ExtraTopic::Nothing | ExtraTopic::Transactions => None,
         };
 
@@ -247,10 +247,10 @@ impl World {
         };
 
         let status = leader.status();
-        let votes = |node: &super::node::Node| {
+        let is_voter = |node: &super::node::Node| {
             status.voters.iter().any(|voter| (voter.id, voter.directory_id) == (node.id, node.directory()))
         };
-        let all_vote = self.nodes.iter().all(|node| node.id > self.settings.voters || votes(node));
+        let all_vote = self.nodes.iter().all(|node| node.id > self.settings.voters || is_voter(node));
         all_vote && status.high_watermark == status.log_end_offset
     }
 
@@ -258,12 +258,12 @@ impl World {
     fn replace_disks_if_safe(&mut self, node_index: usize, replaced: &[usize]) {
         let node = &self.nodes[node_index];
         let id = node.id;
-        let is_kept = |(topic, index): &PartitionId| {
+        let survives = |(topic, index): &PartitionId| {
             let disks = node.disks_with(&format!("{topic}-{index}"));
             !disks.is_empty() && !disks.iter().any(|disk| replaced.contains(disk))
         };
         let affected: BTreeSet<_> =
-            self.checker.histories.keys().filter(|id| !is_kept(id)).cloned().collect();
+            self.checker.histories.keys().filter(|id| !survives(id)).cloned().collect();
         if replaced.is_empty() || self.checker.would_exempt(id, |partition| affected.contains(partition)) {
             return;
         }
@@ -332,18 +332,19 @@ impl World {
             if moves > 0 {
                 return Some(format!("{moves} replicas still move on node {}", node.id));
             }
-            let known = node.up.as_ref().map_or(-1, |up| up.controller.quorum().committed_image().offset());
-            if known + 1 != end {
-                return Some(format!("node {} has metadata up to {known} of {end}", node.id));
+            let metadata_offset =
+                node.up.as_ref().map_or(-1, |up| up.controller.quorum().committed_image().offset());
+            if metadata_offset + 1 != end {
+                return Some(format!("node {} has metadata up to {metadata_offset} of {end}", node.id));
             }
         }
 
         let voters = active.controller.quorum().status().voters;
-        let votes = |node: &&super::node::Node| {
+        let is_voter = |node: &&super::node::Node| {
             voters.iter().any(|voter| (voter.id, voter.directory_id) == (node.id, node.directory()))
         };
         let all = self.nodes.iter().filter(|node| node.id <= self.settings.voters);
-        if let Some(node) = all.clone().find(|node| !votes(node)) {
+        if let Some(node) = all.clone().find(|node| !is_voter(node)) {
             return Some(format!("node {} is no voter", node.id));
         }
 

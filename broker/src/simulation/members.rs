@@ -462,8 +462,8 @@ impl super::checker::Checker {
             format!("generation {} of {group} is led by {known} and {}", joined.generation, joined.leader)
         })?;
 
-        let leads = joined.leader == joined.member_id;
-        ensure(leads != joined.members.is_empty(), || {
+        let is_leader = joined.leader == joined.member_id;
+        ensure(is_leader != joined.members.is_empty(), || {
             format!(
                 "{} of {group} is told of {} members, {} leads",
                 joined.member_id,
@@ -479,20 +479,20 @@ impl super::checker::Checker {
         group: &Str,
         generation: i32,
         member: &Str,
-        found: &Bytes,
+        assignment: &Bytes,
     ) -> Result<(), Violation> {
         if self.is_exempt(OFFSETS_TOPIC) {
             return Ok(());
         }
 
-        let text = String::from_utf8_lossy(found);
+        let text = String::from_utf8_lossy(assignment);
         let assignor = text.split('/').next().unwrap_or_default();
         let known = self.generations.assigned.entry((group.clone(), generation)).or_insert_with(|| {
             self.counters.generations += 1;
             Str::from(assignor)
         });
 
-        let is_expected = *found == encode_assignment(known, generation, member);
+        let is_expected = *assignment == encode_assignment(known, generation, member);
         ensure(is_expected, || {
             format!("{member} of {group} gets {text:?} in {generation}, which {known} has assigned")
         })

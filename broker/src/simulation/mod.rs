@@ -201,8 +201,8 @@ impl Counters {
 }
 
 fn run(seed: u64, scenario: Scenario) -> Result<Counters, String> {
-    let printed = env_number(SEED).is_some();
-    let run = || World::new(seed, scenario, printed)?.run().map(|(counters, _)| counters);
+    let prints_trace = env_number(SEED).is_some();
+    let run = || World::new(seed, scenario, prints_trace)?.run().map(|(counters, _)| counters);
     match scenario {
         Scenario::IgnoreAddingReplicas => with_disabled(Invariant::CountAdding, run),
         Scenario::StaleCleanerCheckpoint => breaking_log(LogRule::ResetCleanerOffset, run),
@@ -222,7 +222,7 @@ fn a_cluster_loses_no_data_and_converges() {
     println!("seeds from {first} on");
 
     let is_baseline = env_number("OTTLA_SIMULATION_TRANSACTIONS").is_none();
-    let began = Instant::now();
+    let start = Instant::now();
     let mut total = Counters::default();
     let is_covered = |total: &Counters| seeds.len() < 50 || !is_baseline || total.all_happened();
 
@@ -239,19 +239,19 @@ fn a_cluster_loses_no_data_and_converges() {
             Err(violation) => panic!("{SEED}={seed}: {violation}"),
         }
         if total.schedules % 500 == 0 {
-            println!("{:?} {total:?}", began.elapsed());
+            println!("{:?} {total:?}", start.elapsed());
         }
     }
 
-    println!("{:?} {total:?}", began.elapsed());
-    assert!(is_covered(&total), "something never happens: {total:?}");
+    println!("{:?} {total:?}", start.elapsed());
+    assert!(is_covered(&total), "an event type was never exercised: {total:?}");
 }
 
-/// Runs `schedules` seeds, unless the environment sets another number, and panics at the first violation.
-fn run_seeds(scenario: Scenario, schedules: u64) -> Counters {
+/// Runs `seed_count` seeds, unless the environment sets another number, and panics at the first violation.
+fn run_seeds(scenario: Scenario, seed_count: u64) -> Counters {
     let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
     let mut total = Counters::default();
-    for seed in from_environment("OTTLA_SIMULATION", first, schedules) {
+    for seed in from_environment("OTTLA_SIMULATION", first, seed_count) {
         let _seed_guard = SeedGuard(SEED, seed);
         total.add(&run(seed, scenario).unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));
     }
@@ -264,7 +264,7 @@ fn run_seeds(scenario: Scenario, schedules: u64) -> Counters {
 fn slow_and_stalled_disks_lose_nothing_and_their_replicas_rejoin() {
     let total = run_seeds(Scenario::SlowDisks, SCHEDULES / 3);
     let events = [total.fetches_during_slow_work, total.stall_handovers, total.stall_rejoins];
-    assert!(total.schedules < 100 || !events.contains(&0), "something never happens: {total:?}");
+    assert!(total.schedules < 100 || !events.contains(&0), "an event type was never exercised: {total:?}");
 }
 
 #[test]
@@ -431,10 +431,10 @@ fn assert_detected_within_200_seeds(invariant: Invariant, scenario: Scenario, sy
             .map(|violation| (seed, violation))
     };
 
-    let found = (first..first + 200).find_map(violation);
-    println!("{invariant:?}: {found:?}");
+    let detection = (first..first + 200).find_map(violation);
+    println!("{invariant:?}: {detection:?}");
 
-    let Some((_, violation)) = found else { panic!("no seed notices that {invariant:?} is broken") };
+    let Some((_, violation)) = detection else { panic!("no seed detects that {invariant:?} is broken") };
     assert!(symptoms.iter().any(|symptom| violation.contains(symptom)), "{violation}");
 }
 

@@ -241,8 +241,8 @@ impl Node {
     fn previous_epoch(&self) -> Result<i64, LogError> {
         let mut epochs = Vec::new();
         for disk in &self.disks {
-            let mark = if disk.is_broken() { None } else { CleanShutdown::read(&disk.disk, &disk.path)? };
-            epochs.push(mark.map_or(-1, |mark| mark.broker_epoch));
+            let marker = if disk.is_broken() { None } else { CleanShutdown::read(&disk.disk, &disk.path)? };
+            epochs.push(marker.map_or(-1, |marker| marker.broker_epoch));
         }
 
         epochs.dedup();

@@ -119,9 +119,9 @@ impl SlowDisks {
             response.unknown_tagged_fields.clear();
         }
 
-        if let Some(answer) = sent.stall_report.answered(&response) {
-            let offset = answer.confirmed_offset.unwrap_or(committed);
-            self.barrier = Some(MetadataBarrier { report: answer.report, offset });
+        if let Some(acknowledgment) = sent.stall_report.answered(&response) {
+            let offset = acknowledgment.confirmed_offset.unwrap_or(committed);
+            self.barrier = Some(MetadataBarrier { report: acknowledgment.report, offset });
         }
     }
 
@@ -146,10 +146,10 @@ impl SlowDisks {
         let sectors_written = if is_slow { now.0.unsigned_abs() } else { 1 };
         partitions.watch_disk(&fault.directory, || Some(sectors_written));
 
-        let is_misjudged =
+        let is_misclassified =
             (is_over && fault.directory.is_paused()) || (is_slow && fault.directory.is_stalled());
         self.fault.take_if(|_| is_over);
-        ensure(!is_misjudged, || "a recovered disk is paused, or a slow one is stalled".to_owned())
+        ensure(!is_misclassified, || "a recovered disk is paused, or a slow one is stalled".to_owned())
     }
 }
 
@@ -170,15 +170,15 @@ impl World {
             _ => FaultKind::Frozen,
         };
         let now = clock::monotonic();
-        let lasts = 300 + below(&mut self.rng, 14_000);
-        self.trace.record(self.now, &[40, node.id.into(), lasts], || {
-            format!("{} is {kind:?} for {lasts} ms", directory.path().display())
+        let duration_ms = 300 + below(&mut self.rng, 14_000);
+        self.trace.record(self.now, &[40, node.id.into(), duration_ms], || {
+            format!("{} is {kind:?} for {duration_ms} ms", directory.path().display())
         });
 
         broker.engine.disks.drops_confirmations = self.rng.below(3) == 0;
         let pending_write = Some(begin_write(Arc::clone(&directory)));
         broker.engine.disks.fault =
-            Some(Fault { kind, directory, until: now.plus(lasts), next_tick: now, pending_write });
+            Some(Fault { kind, directory, until: now.plus(duration_ms), next_tick: now, pending_write });
         self.run_node(node_index)
     }
 
@@ -207,7 +207,7 @@ impl World {
 
     fn record_handovers(&mut self, node_index: usize) {
         let id = self.nodes[node_index].id;
-        let truth = &self.checker.latest_image;
+        let image = &self.checker.latest_image;
         let counters = &mut self.checker.counters;
         let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) else {
             return;
@@ -217,17 +217,17 @@ impl World {
 
         for partition in broker.partitions.all() {
             let name = partition.name();
-            let Some(state) = truth.partition(&name.topic, name.partition) else { continue };
+            let Some(state) = image.partition(&name.topic, name.partition) else { continue };
             if state.leader != id && partition.directory().is_stalled() {
                 disks.successors.insert((partition.directory().id(), name.clone()), state.leader_epoch);
             }
 
-            let has_led = disks.stalled_leaders.remove(name);
+            let was_leader = disks.stalled_leaders.remove(name);
             if state.leader == id && partition.directory().is_stalled() {
                 disks.stalled_leaders.insert(name.clone());
             } else if state.isr.contains(&id) {
                 counters.stall_rejoins += u64::from(disks.handed_over.remove(name));
-            } else if has_led && state.replicas.contains(&id) && truth.active_broker(id).is_some() {
+            } else if was_leader && state.replicas.contains(&id) && image.active_broker(id).is_some() {
                 counters.stall_handovers += u64::from(disks.handed_over.insert(name.clone()));
             }
         }

@@ -62,7 +62,7 @@ pub(super) fn below(rng: &mut Rng, bound: usize) -> i64 {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, scenario: Scenario, printed: bool) -> Result<Self, Violation> {
+    pub(super) fn new(seed: u64, scenario: Scenario, prints_trace: bool) -> Result<Self, Violation> {
         let mut rng = Rng::new(seed);
         let starts_fault_free = rng.one_in(4) && scenario == Scenario::Baseline;
         let stalls = scenario == Scenario::StalledQuorum;
@@ -110,7 +110,7 @@ impl World {
             conditions: if starts_fault_free || stalls { NetworkConditions::RELIABLE } else { LOSSY_NETWORK },
             checker: Checker::new(&settings),
             client: Client::default(),
-            trace: Trace::new(printed),
+            trace: Trace::new(prints_trace),
             faulty: true,
             starts_fault_free,
             next_fault: if starts_fault_free { 75_000 } else { 6_000 },
@@ -195,13 +195,13 @@ impl World {
             let node = &mut self.nodes[node_index];
             node.set_clock(self.now);
             // The cleaner may clean another log while this one's disk is broken.
-            let keyed = node.up.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(KEYED, 0));
-            let keyed = keyed.filter(|partition| node.is_healthy(&partition.directory()));
+            let compacted = node.up.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(KEYED, 0));
+            let compacted = compacted.filter(|partition| node.is_healthy(&partition.directory()));
             let Some(up) = &mut node.up else { return self.start(node_index) };
             if let Some(broker) = &mut up.broker {
                 if broker.clean() {
                     self.checker.counters.cleanings += 1;
-                    keyed.map_or(Ok(()), |cleaned| check_cleaned(node.id, &cleaned))?;
+                    compacted.map_or(Ok(()), |cleaned| check_cleaned(node.id, &cleaned))?;
                 }
                 let moved = broker.engine.run_background_tasks(2 + below(&mut self.rng, 30));
                 self.check_moved(node_index, moved)?;
@@ -400,8 +400,9 @@ impl World {
         replies: &mut Vec<OutgoingResponse>,
     ) -> Result<(), Violation> {
         let is_late = self.rng.one_in(4) || self.settings.scenario == Scenario::IgnoreLeaderEpoch;
-        let late = if self.faulty && is_late { 3_000 } else { 15 };
-        let delays = (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, late));
+        let max_delay_ms = if self.faulty && is_late { 3_000 } else { 15 };
+        let delays =
+            (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, max_delay_ms));
 
         let node = &mut self.nodes[node_index];
         let id = node.id;
@@ -567,11 +568,11 @@ impl World {
                 }
                 return;
             }
-            RpcRequest::ListOffsets(both) => {
+            RpcRequest::ListOffsets(requests) => {
                 let Some(broker) = &up.broker else {
                     return self.send_response(node_index, caller, RpcResponse::Disconnected);
                 };
-                let bounds = both.map(|request| test_support::list_offsets(&broker.partitions, &request));
+                let bounds = requests.map(|request| test_support::list_offsets(&broker.partitions, &request));
                 return self.send_response(node_index, caller, RpcResponse::ListOffsets(Box::new(bounds)));
             }
         };
@@ -602,7 +603,7 @@ impl World {
                 up.heartbeat_in_flight = false;
                 up.heartbeat_at = mono.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
             }
-            CallKind::Heartbeat(wanted) => {
+            CallKind::Heartbeat(desired) => {
                 let result = match reply {
                     Some(RpcResponse::Heartbeat(response)) => Ok(*response),
                     _ => Err(disconnected()),
@@ -611,7 +612,7 @@ impl World {
                     && let Ok(response) = &result
                 {
                     broker.engine.disks.heartbeat_answered(
-                        &wanted,
+                        &desired,
                         response.clone(),
                         self.checker.latest_image.offset(),
                     );
@@ -620,7 +621,7 @@ impl World {
                 let has_active_peers = up.member.has_active_peers(&up.controller.handle().image());
                 up.member.on_heartbeat_response(
                     result,
-                    HeartbeatAttempt { desired: &wanted, sent_at: mono, has_active_peers },
+                    HeartbeatAttempt { desired: &desired, sent_at: mono, has_active_peers },
                     mono,
                 );
                 up.heartbeat_in_flight = false;

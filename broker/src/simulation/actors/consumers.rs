@@ -113,12 +113,12 @@ struct Consumer<'a> {
 }
 
 impl<'a> Consumer<'a> {
-    fn new(wire: &'a Wire, slot: usize, id: Str) -> Self {
+    fn new(sim: &'a Wire, slot: usize, id: Str) -> Self {
         let instance_id = (slot % 2 == 1).then(|| format!("instance-{slot}").into());
         let (topics, uses_regex, needs_full_heartbeat, pending_assignment, delayed_commit) =
             Default::default();
         Self {
-            wire,
+            wire: sim,
             slot,
             id,
             instance_id,

@@ -225,15 +225,15 @@ impl World {
 
     /// Like `consumers_unconverged`, for the share group and the streams group.
     pub(super) fn share_and_streams_unconverged(&self) -> Option<String> {
-        let wire = self.client.actors.wire.as_ref().filter(|sim| {
+        let actors = self.client.actors.wire.as_ref().filter(|sim| {
             sim.0.scenario == Scenario::ShareAndStreams && !self.checker.is_exempt(OFFSETS_TOPIC)
         })?;
-        let reason = wire
+        let reason = actors
             .0
             .threads
             .borrow()
             .unconverged()
-            .or_else(|| wire.0.queue.borrow().unconverged(&self.checker));
+            .or_else(|| actors.0.queue.borrow().unconverged(&self.checker));
         reason
             .or_else(|| self.differs_from_replay::<Streams>())
             .or_else(|| self.differs_from_replay::<Share>())

@@ -58,7 +58,7 @@ pub type Overrides = Box<[(Box<str>, Box<str>)]>;
 /// `spec.config`, or why it cannot be rendered.
 pub type Config = Result<Overrides, Box<ConfigValueError>>;
 
-/// A longer value cannot be encoded, which would fail the request for all topics in it.
+/// Rejects values that are too long to encode. One such value would fail the whole batched request.
 fn check_lengths(config: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ConfigValueError> {
     match config.iter().find(|(_, value)| value.len() > MAX_VALUE_BYTES) {
         Some((key, _)) => Err(ConfigValueError {

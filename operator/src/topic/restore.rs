@@ -14,14 +14,16 @@ use ottla_backup::{
 pub const RESTORING: &str = "Restoring";
 const FAILED: &str = "RestoreFailed";
 
-/// Whether another topic has the name. Adopting it would report a restore that did not happen.
+/// Whether the existing topic did not come from this resource's restore. Adopting it would report a restore
+/// that did not happen.
 pub fn is_name_taken(topic: &Topic, present: &ExistingTopic) -> bool {
     topic.restore.is_some()
         && !(present.is_restored && is_announced(topic))
         && !adoption::is_managed(topic, present.id)
 }
 
-/// A restore starts only after the status shows it, to distinguish its topic from an earlier restore.
+/// Whether the status reports a restore. The restore starts only after that, so that its topic can be
+/// distinguished from the result of an earlier restore.
 fn is_announced(topic: &Topic) -> bool {
     let status = &topic.status_digest;
     status.is_for_generation(topic.generation)

@@ -1,7 +1,8 @@
-//! Admits the `KafkaTopic`s of other namespaces. Pure.
+//! Admission checks for `KafkaTopic`s outside the cluster's namespace. Each needs a grant: a `KafkaTenant`
+//! that lists its namespace and whose prefix matches the topic name. Does no I/O.
 //!
-//! A resource without a grant for its topic name is rejected, and claims no topic. One that breaks another
-//! rule of its tenant keeps its claim, so that its topic is neither changed nor deleted.
+//! A resource without a grant is rejected and cannot own a topic. A resource that breaks another rule of its
+//! tenant remains the owner, so its topic is neither changed nor deleted.
 
 use super::{
     owners,
@@ -24,10 +25,12 @@ use std::{collections::BTreeMap, sync::Arc};
 /// Condition reason of a topic whose `spec.readers` names no tenant.
 pub const UNKNOWN_READER: &str = "UnknownReader";
 
-/// The topics of all tenants share requests, and the controller rejects one that is too large as a whole.
+/// Limits one topic's config size. All tenants' topics are batched together, and the controller rejects an
+/// oversized request entirely.
 const MAX_CONFIG_BYTES: usize = 16 << 10;
 
-/// Whether the resource may manage its topic. No resource of another namespace may while `grants` is unknown.
+/// Whether the resource may manage its topic. While `grants` is unknown, only resources in the cluster's
+/// namespace may.
 pub fn is_granted(topic: &Topic, grants: Option<&Grants>) -> bool {
     topic.tenant_namespace().is_none() || grants.is_some_and(|grants| tenant_of(topic, grants).is_some())
 }
@@ -36,8 +39,8 @@ fn tenant_of<'a>(topic: &Topic, grants: &'a Grants) -> Option<&'a KafkaTenant> {
     grants.find(topic.tenant_namespace()?, topic.topic_name())
 }
 
-/// Groups the granted resources by topic. Owners and limits are checked only with an `image`, without which
-/// no topic is changed either.
+/// Groups the permitted resources by topic name. Ownership and limits are not checked if `image` is `None`,
+/// but no topic is changed then.
 pub fn claims<'a>(
     topics: &'a [Arc<Topic>],
     grants: Option<&Grants>,
@@ -84,8 +87,8 @@ pub fn claims<'a>(
     claims
 }
 
-/// `num.partitions`. If it is set elsewhere than in `spec.config`, the Kafka controller still keeps the
-/// limit.
+/// The value of `num.partitions` in `spec.config`. If it is set some other way, the Kafka controller still
+/// enforces the partition limit.
 pub fn default_partitions(cluster: &KafkaCluster) -> i64 {
     let config = cluster.spec.config.rendered().unwrap_or_default();
     config.get("num.partitions").and_then(|value| value.trim().parse().ok()).unwrap_or(1)
@@ -114,7 +117,7 @@ pub fn readers(
     readers
 }
 
-/// The condition of a topic with a reader that is not a tenant in effect.
+/// The condition of a topic whose `spec.readers` has an entry that is not an active tenant.
 pub fn unknown_reader(topic: &Topic, grants: &Grants) -> Option<Outcome> {
     let reader = topic
         .readers
@@ -127,7 +130,7 @@ pub fn unknown_reader(topic: &Topic, grants: &Grants) -> Option<Outcome> {
     Some(Outcome::degraded(UNKNOWN_READER, message, true))
 }
 
-/// Whether the spec is certain to be rejected, so that it must take no room from the tenant's other topics.
+/// Whether the spec is certain to be rejected. It then must not count toward the tenant's limits.
 fn is_impossible(topic: &Topic, image: &MetadataImage) -> bool {
     let is_new = topic.restore.is_none() && image.topics.by_name(topic.topic_name()).is_none();
     let replicas = topic.replicas.and_then(|replicas| usize::try_from(replicas).ok()).unwrap_or_default();
@@ -187,12 +190,13 @@ fn forbidden_property(key: &str, value: &str, policy: &TopicConfigPolicy) -> Opt
     })
 }
 
-/// `local.retention.*` is then the same as `retention.*`. Other negative values mean unlimited.
+/// Whether the value is -2, which makes `local.retention.*` inherit `retention.*`. Other negative values mean
+/// unlimited.
 fn inherits(key: &str, value: i64) -> bool {
     value == -2 && key.starts_with("local.retention.")
 }
 
-/// What applying the resource would add to its tenant's usage.
+/// The usage that applying the resource would add to its tenant.
 fn growth(topic: &Topic, image: &MetadataImage, default_partitions: i64) -> TenantUsage {
     let wanted = topic.partitions.map(i64::from);
     let (topics, partitions) = match image.topics.by_name(topic.topic_name()) {
@@ -204,7 +208,7 @@ fn growth(topic: &Topic, image: &MetadataImage, default_partitions: i64) -> Tena
     TenantUsage { topics, partitions: partitions.max(0), users: 0 }
 }
 
-/// Adds `more` to `usage` if it fits.
+/// Adds `additional` to `usage`, unless that exceeds the tenant's limits.
 fn reserve(more: TenantUsage, usage: &mut TenantUsage, tenant: &KafkaTenant) -> Result<(), String> {
     let limits = tenant.limits();
     let all = [
@@ -212,7 +216,8 @@ fn reserve(more: TenantUsage, usage: &mut TenantUsage, tenant: &KafkaTenant) -> 
         ("partitions", more.partitions, usage.partitions, limits.partitions),
     ];
     for (what, more, used, limit) in all {
-        // The usage is left out, or every new topic would rewrite the status of all that wait.
+        // The message omits the current usage. Otherwise every new topic would rewrite the status of all
+        // blocked topics.
         if let Some(limit) = limit.filter(|limit| more > 0 && used.saturating_add(more) > *limit) {
             return Err(format!(
                 "KafkaTenant {} is limited to {limit} {what}, and has no room for {more} more; delete unused \

@@ -1,4 +1,4 @@
-//! Which topics a tenant may create, change and restore.
+//! Tests which topics a tenant may create, change and restore.
 
 use super::*;
 use crate::fixtures::{self, Dice, parsed_topic, secured_cluster, tenant, tenant_resource};
@@ -24,7 +24,7 @@ fn image(topics: &[(&str, i32)]) -> MetadataImage {
     image
 }
 
-/// The reason for each claimed topic, or "" if it is applied.
+/// The rejection reason of each topic, or "" if it is admitted.
 fn reasons(spec: &Value, topics: &[Arc<Topic>], existing: &[(&str, i32)]) -> Vec<&'static str> {
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, spec)], &image(existing));
     let claims = claims(topics, Some(&grants), Some(&image(existing)), 1);

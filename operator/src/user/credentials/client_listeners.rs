@@ -41,7 +41,8 @@ pub struct ClientListeners {
 }
 
 impl ClientListener {
-    /// The mechanism for a user's clients: that of its type if possible, and otherwise the strongest.
+    /// The SASL mechanism for a user's clients: the one that matches the user's type if the listener offers
+    /// it, otherwise the strongest.
     pub fn mechanism(&self, type_: AuthenticationType) -> SaslMechanism {
         let is_256 = type_ == AuthenticationType::ScramSha256;
         let own = if is_256 { SaslMechanism::ScramSha256 } else { SaslMechanism::ScramSha512 };

@@ -21,7 +21,7 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// Reads them consistently. A stale copy from the API server's cache would bring back an old password.
+    /// Reads both Secrets, bypassing the API server's cache. A stale copy would bring back an old password.
     ///
     /// # Errors
     /// Fails if a request to the API server fails.
@@ -63,8 +63,8 @@ pub fn source(user: &KafkaUser) -> Option<(&str, &str)> {
     Some((&source.name, &source.key))
 }
 
-/// Returns the password, or `None` if one must be generated. `is_foreign` means that the user has a password
-/// in Kafka that this resource did not create.
+/// Returns the password, or `None` if one must be generated. `has_unmanaged_password` means that the user has
+/// a password in Kafka that this resource did not create.
 ///
 /// # Errors
 /// Returns the outcome to report if there is no usable password and none may be generated.

@@ -16,10 +16,10 @@ const FAILED: &str = "RestoreFailed";
 
 /// Whether the existing topic did not come from this resource's restore. Adopting it would report a restore
 /// that did not happen.
-pub fn is_name_taken(topic: &Topic, present: &ExistingTopic) -> bool {
+pub fn is_name_taken(topic: &Topic, existing: &ExistingTopic) -> bool {
     topic.restore.is_some()
-        && !(present.is_restored && is_announced(topic))
-        && !adoption::is_managed(topic, present.id)
+        && !(existing.is_restored && is_announced(topic))
+        && !adoption::is_managed(topic, existing.id)
 }
 
 /// Whether the status reports a restore. The restore starts only after that, so that its topic can be
@@ -120,11 +120,11 @@ mod tests {
         let mut topic = fixtures::topic("orders", 0, &json!({"restore": {}, "config": {"retention.ms": 1}}));
         assert!(matches!(plan(&topic, None).steps[..], [TopicStep::Restore(_)]));
 
-        let taken = plan(&topic, Some(&ExistingTopic::default()));
-        assert_eq!((taken.steps, taken.rejected.unwrap().reason), (vec![], "TopicExists"));
+        let conflict_plan = plan(&topic, Some(&ExistingTopic::default()));
+        assert_eq!((conflict_plan.steps, conflict_plan.rejected.unwrap().reason), (vec![], "TopicExists"));
 
-        let present = ExistingTopic { is_restored: true, ..ExistingTopic::default() };
-        assert!(is_name_taken(&topic, &present), "it comes from an earlier restore");
+        let existing = ExistingTopic { is_restored: true, ..ExistingTopic::default() };
+        assert!(is_name_taken(&topic, &existing), "it comes from an earlier restore");
 
         let conditions =
             Outcome::progressing(RESTORING, "").conditions(&[], None, jiff::Timestamp::UNIX_EPOCH);
@@ -135,12 +135,12 @@ mod tests {
         });
         assert!(is_name_taken(&topic, &ExistingTopic::default()), "a client has created it");
 
-        let restored = plan(&topic, Some(&present));
+        let restored = plan(&topic, Some(&existing));
         assert!(matches!((&restored.steps[..], restored.rejected), ([TopicStep::AlterConfig(_)], None)));
     }
 
     #[test]
-    fn losses_and_a_fallback_to_an_older_point_are_events() {
+    fn publishes_events_for_lost_records_and_an_older_restore_point() {
         let point = time::parse("2026-12-01T09:30:00Z").unwrap();
         let lost = LostRange { topic: "orders".to_owned(), partition: 0, offsets: Default::default() };
         let details = RestoreDetails { warnings: vec!["an older point".to_owned()], lost: vec![lost] };

@@ -36,12 +36,12 @@ pub async fn run_reconcile(
     context: Arc<Context>,
 ) -> TopicReconcileResult {
     let key = input.key.clone();
-    let seen = input.topics.len();
+    let topic_count = input.topics.len();
     // An estimate from the statuses, until the topics are compared with the metadata.
     let pending = input.topics.iter().filter(|topic| !topic.is_applied()).count();
     let mut progress = TopicProgress { pending, ..TopicProgress::default() };
     if context.writer.is_leading().is_err() {
-        return TopicReconcileResult { key, state: None, seen, progress, requeue_after: None };
+        return TopicReconcileResult { key, state: None, seen: topic_count, progress, requeue_after: None };
     }
 
     let start = Instant::now();
@@ -64,7 +64,7 @@ pub async fn run_reconcile(
     };
 
     context.metrics.reconciled("KafkaTopic", label, start.elapsed());
-    TopicReconcileResult { key, state: Some(state), seen, progress, requeue_after }
+    TopicReconcileResult { key, state: Some(state), seen: topic_count, progress, requeue_after }
 }
 
 /// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.

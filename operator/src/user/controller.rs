@@ -61,11 +61,11 @@ pub async fn run(
         })
         .collect();
 
-    let waiting = (users.clone(), clusters.clone());
+    let stores = (users.clone(), clusters.clone());
     let synced = async move {
         // These fail only if a watch has ended, which means that the operator is shutting down.
-        let _ = future::join_all(waiting.0.iter().map(Store::wait_until_ready)).await;
-        let _ = future::join_all(waiting.1.iter().map(Store::wait_until_ready)).await;
+        let _ = future::join_all(stores.0.iter().map(Store::wait_until_ready)).await;
+        let _ = future::join_all(stores.1.iter().map(Store::wait_until_ready)).await;
     };
 
     let metadata = context.metadata.changes(None).boxed();

@@ -55,21 +55,21 @@ pub fn claims<'a>(
 
     let Some(grants) = grants else { return claims };
     let resolved = claims.values_mut().filter(|claim| claim.rejection.is_none());
-    let mut owned: Vec<_> =
+    let mut tenant_topics: Vec<_> =
         resolved.filter_map(|claim| Some((tenant_of(claim.owner, grants)?, claim))).collect();
-    owned.sort_by_key(|(_, claim)| claim.owner.created);
+    tenant_topics.sort_by_key(|(_, claim)| claim.owner.created);
 
     let mut usages = BTreeMap::new();
-    for (tenant, claim) in owned {
+    for (tenant, claim) in tenant_topics {
         let topic = claim.owner;
         let prefix = &tenant.spec.prefix;
-        let suspended =
+        let suspension =
             grants.suspension.clone().map(|message| SpecRejection { reason: NOT_ENFORCED, message });
-        let forbidden = || {
+        let check_policy = || {
             let message = forbidden_restore(topic, tenant).or_else(|| forbidden_config(topic, tenant))?;
             Some(SpecRejection { reason: NOT_PERMITTED, message })
         };
-        let exceeding = || {
+        let check_limits = || {
             let image = image?;
             let usage = usages.entry(prefix).or_insert_with(|| grants::topic_usage(image, prefix));
             let mut reserved = *usage;
@@ -81,7 +81,7 @@ pub fn claims<'a>(
             Some(SpecRejection { reason: LIMIT_EXCEEDED, message })
         };
 
-        claim.rejection = suspended.or_else(forbidden).or_else(exceeding).map(Box::new);
+        claim.rejection = suspension.or_else(check_policy).or_else(check_limits).map(Box::new);
     }
 
     claims
@@ -198,37 +198,38 @@ fn inherits(key: &str, value: i64) -> bool {
 
 /// The usage that applying the resource would add to its tenant.
 fn growth(topic: &Topic, image: &MetadataImage, default_partitions: i64) -> TenantUsage {
-    let wanted = topic.partitions.map(i64::from);
+    let desired = topic.partitions.map(i64::from);
     let (topics, partitions) = match image.topics.by_name(topic.topic_name()) {
-        None => (1, wanted.unwrap_or(default_partitions)),
+        None => (1, desired.unwrap_or(default_partitions)),
         Some(existing) => {
-            (0, wanted.unwrap_or(0) - i64::try_from(existing.partitions.len()).unwrap_or_default())
+            (0, desired.unwrap_or(0) - i64::try_from(existing.partitions.len()).unwrap_or_default())
         }
     };
     TenantUsage { topics, partitions: partitions.max(0), users: 0 }
 }
 
 /// Adds `additional` to `usage`, unless that exceeds the tenant's limits.
-fn reserve(more: TenantUsage, usage: &mut TenantUsage, tenant: &KafkaTenant) -> Result<(), String> {
+fn reserve(additional: TenantUsage, usage: &mut TenantUsage, tenant: &KafkaTenant) -> Result<(), String> {
     let limits = tenant.limits();
     let all = [
-        ("topics", more.topics, usage.topics, limits.topics),
-        ("partitions", more.partitions, usage.partitions, limits.partitions),
+        ("topics", additional.topics, usage.topics, limits.topics),
+        ("partitions", additional.partitions, usage.partitions, limits.partitions),
     ];
-    for (what, more, used, limit) in all {
+    for (limit_name, additional, used, limit) in all {
         // The message omits the current usage. Otherwise every new topic would rewrite the status of all
         // blocked topics.
-        if let Some(limit) = limit.filter(|limit| more > 0 && used.saturating_add(more) > *limit) {
+        if let Some(limit) = limit.filter(|limit| additional > 0 && used.saturating_add(additional) > *limit)
+        {
             return Err(format!(
-                "KafkaTenant {} is limited to {limit} {what}, and has no room for {more} more; delete unused \
-                 topics, or ask the cluster's owner to raise spec.limits.{what}",
+                "KafkaTenant {} is limited to {limit} {limit_name}, and has no room for {additional} more; delete unused \
+                 topics, or ask the cluster's owner to raise spec.limits.{limit_name}",
                 tenant.name_any()
             ));
         }
     }
 
-    usage.topics += more.topics;
-    usage.partitions = usage.partitions.saturating_add(more.partitions);
+    usage.topics += additional.topics;
+    usage.partitions = usage.partitions.saturating_add(additional.partitions);
     Ok(())
 }
 

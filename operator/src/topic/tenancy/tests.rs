@@ -68,20 +68,20 @@ fn only_allowed_properties_within_their_maximum_are_applied() {
 fn properties_that_can_harm_other_tenants_must_be_listed() {
     let reason =
         |spec, config| reasons(spec, &[topic("red", "red.a", 0, &json!({"config": config}))], &[])[0];
-    let open = json!({});
-    let listed = json!({"topicConfig": {"allowed": ["preallocate", "cleanup.policy"]}});
+    let no_policy = json!({});
+    let allow_list = json!({"topicConfig": {"allowed": ["preallocate", "cleanup.policy"]}});
 
-    assert_eq!(reason(&open, json!({"preallocate": false, "segment.bytes": 1 << 20})), "");
-    assert_eq!(reason(&open, json!({"preallocate": " TRUE"})), NOT_PERMITTED);
-    assert_eq!(reason(&open, json!({"internal.segment.bytes": 100})), NOT_PERMITTED);
-    assert_eq!(reason(&listed, json!({"preallocate": true})), "");
-    assert_eq!(reason(&listed, json!({"cleanup.policy": "delete,".repeat(3_000)})), NOT_PERMITTED);
+    assert_eq!(reason(&no_policy, json!({"preallocate": false, "segment.bytes": 1 << 20})), "");
+    assert_eq!(reason(&no_policy, json!({"preallocate": " TRUE"})), NOT_PERMITTED);
+    assert_eq!(reason(&no_policy, json!({"internal.segment.bytes": 100})), NOT_PERMITTED);
+    assert_eq!(reason(&allow_list, json!({"preallocate": true})), "");
+    assert_eq!(reason(&allow_list, json!({"cleanup.policy": "delete,".repeat(3_000)})), NOT_PERMITTED);
 }
 
 #[test]
 fn the_clusters_own_namespace_wins_a_conflict_and_decides_on_readers() {
-    let own = Arc::new(fixtures::topic("red.a", 0, &json!({"readers": ["blue"]})));
-    let topics = [topic("red", "red.a", 9, &json!({"readers": ["green"]})), own];
+    let local_topic = Arc::new(fixtures::topic("red.a", 0, &json!({"readers": ["blue"]})));
+    let topics = [topic("red", "red.a", 9, &json!({"readers": ["green"]})), local_topic];
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &image(&[]));
     let claims = claims(&topics, Some(&grants), Some(&image(&[])), 1);
     let granted = [("red.a".to_owned(), ["blue".to_owned()].into())].into();
@@ -95,19 +95,18 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
 
     let mut applied = 0;
     for seed in 0..2_000 {
-        let dice = &mut Dice::new(seed);
-        let name =
-            |dice: &mut Dice| format!("{}{}", PREFIXES[dice.below(6)], ["", "x", "b.x"][dice.below(3)]);
-        let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[dice.below(6)]}));
+        let rng = &mut Dice::new(seed);
+        let name = |rng: &mut Dice| format!("{}{}", PREFIXES[rng.below(6)], ["", "x", "b.x"][rng.below(3)]);
+        let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[rng.below(6)]}));
         let tenants: Vec<_> = [("red", 2), ("blue", 1)].map(grant).into();
 
         let resource = |index| {
-            let mut spec = json!({"topicName": name(dice), "readers": ["green"]});
-            if dice.one_in(2) {
-                spec["restore"] = json!({"topic": dice.one_in(2).then(|| name(dice)), "groupOffsets": dice.one_in(4),
-                    "clusterId": dice.one_in(4).then_some("4L6g3nShT-eMCtK--X86sw")});
+            let mut spec = json!({"topicName": name(rng), "readers": ["green"]});
+            if rng.one_in(2) {
+                spec["restore"] = json!({"topic": rng.one_in(2).then(|| name(rng)), "groupOffsets": rng.one_in(4),
+                    "clusterId": rng.one_in(4).then_some("4L6g3nShT-eMCtK--X86sw")});
             }
-            topic(NAMESPACES[dice.below(3)], &format!("t{index}"), 0, &spec)
+            topic(NAMESPACES[rng.below(3)], &format!("t{index}"), 0, &spec)
         };
         let topics: Vec<_> = (0..8).map(resource).collect();
 
@@ -135,21 +134,24 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
 }
 
 #[test]
-fn a_topic_with_too_many_replicas_takes_no_room_from_others() {
+fn topic_with_too_many_replicas_does_not_count_toward_the_limit() {
     let topics = [topic("red", "red.a", 2, &json!({"replicas": 11})), topic("red", "red.b", 1, &json!({}))];
     assert_eq!(reasons(&json!({"limits": {"topics": 1}}), &topics, &[]), ["", ""]);
 }
 
 #[test]
 fn a_failed_restore_and_an_unresolved_conflict_set_neither_replicas_nor_readers() {
-    let own = |name, restore: Value| {
+    let local_topic = |name, restore: Value| {
         let spec = json!({"topicName": "a", "replicas": 1, "readers": ["red"], "restore": restore});
         Arc::new(fixtures::topic(name, 0, &spec))
     };
     let image = image(&[("a", 1)]);
     let grants = Grants::new(&secured_cluster(), Vec::new(), &image);
 
-    for topics in [vec![own("a", json!({}))], vec![own("a", Value::Null), own("b", Value::Null)]] {
+    for topics in [
+        vec![local_topic("a", json!({}))],
+        vec![local_topic("a", Value::Null), local_topic("b", Value::Null)],
+    ] {
         let claims = claims(&topics, None, Some(&image), 1);
         let frozen = [("a".to_owned(), ["red".to_owned()].into())].into();
         assert_eq!(readers(&topics, &claims, &grants, &image), Readers { frozen, ..Readers::default() });
@@ -158,7 +160,7 @@ fn a_failed_restore_and_an_unresolved_conflict_set_neither_replicas_nor_readers(
 }
 
 #[test]
-fn an_undecided_prefix_freezes_the_readers_that_its_claimants_list() {
+fn readers_are_frozen_while_the_prefix_owner_is_ambiguous() {
     let image = image(&[("red.a", 1)]);
     let tenants = ["red", "ads"].map(|name| tenant(name, 0, &json!({"prefix": "red."})));
     let grants = Grants::new(&secured_cluster(), tenants.into(), &image);

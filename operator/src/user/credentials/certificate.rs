@@ -57,25 +57,25 @@ impl UserCertificate {
     /// Returns the reason why a new certificate must be issued.
     pub fn read(
         secret: Option<&Secret>,
-        wanted: &DesiredCertificate,
+        desired: &DesiredCertificate,
         ca: &CertificateAuthority,
         now: Timestamp,
     ) -> Result<Self, IssueReason> {
         let part = |key| secret.and_then(|secret| text(secret, key)).map(str::to_owned);
-        let signed = part(CERTIFICATE).zip(part(KEY));
-        let existing = signed.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
-        if let Some(due) = wanted.issue_reason(existing, ca, now) {
-            return Err(due);
+        let leaf = part(CERTIFICATE).zip(part(KEY));
+        let existing = leaf.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
+        if let Some(reason) = desired.issue_reason(existing, ca, now) {
+            return Err(reason);
         }
 
         let store = secret.and_then(|secret| secret.data.as_ref()?.get(STORE)).map(|bytes| bytes.0.clone());
-        let ((certificate, key), store, store_password) = signed
+        let ((certificate, key), store, store_password) = leaf
             .zip(store)
             .zip(part(STORE_PASSWORD))
             .map(|((a, b), c)| (a, b, c))
             .ok_or(IssueReason::Missing)?;
-        let signed = CertificateWithKey { certificate, key };
-        Ok(Self { signed, store, store_password, ca_bundle: ca.trusted() })
+        let leaf = CertificateWithKey { certificate, key };
+        Ok(Self { signed: leaf, store, store_password, ca_bundle: ca.trusted() })
     }
 
     /// Issues a certificate with a new private key.
@@ -83,15 +83,15 @@ impl UserCertificate {
     /// # Errors
     /// Fails if key generation, signing or building the key store fails.
     pub fn issue(
-        wanted: &DesiredCertificate,
+        desired: &DesiredCertificate,
         ca: &CertificateAuthority,
         now: Timestamp,
         store_password: String,
     ) -> Result<Self, IssueError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-        let signed = wanted.issue(ca, now, &key)?;
-        let store = key_store(&signed, &wanted.subject, &store_password)?;
-        Ok(Self { signed, store, store_password, ca_bundle: ca.trusted() })
+        let leaf = desired.issue(ca, now, &key)?;
+        let store = key_store(&leaf, &desired.subject, &store_password)?;
+        Ok(Self { signed: leaf, store, store_password, ca_bundle: ca.trusted() })
     }
 
     /// The expiry time.
@@ -131,10 +131,10 @@ mod tests {
             0,
             &json!({"authentication": {"type": "tls", "validityDays": 90, "renewalDays": 20}}),
         );
-        let wanted = desired_certificate("ada", ada.spec.authentication.as_ref().unwrap());
+        let desired = desired_certificate("ada", ada.spec.authentication.as_ref().unwrap());
         let ca = new_ca();
 
-        let first = UserCertificate::issue(&wanted, &ca, at(0), "p".to_owned()).unwrap();
+        let first = UserCertificate::issue(&desired, &ca, at(0), "p".to_owned()).unwrap();
         assert_eq!(first.not_after(), Some(at(90)));
         let mut stored = secret::secret(
             &ada,
@@ -142,13 +142,13 @@ mod tests {
         );
 
         let read = |secret: &Secret, day, issuer: &CertificateAuthority| {
-            UserCertificate::read(Some(secret), &wanted, issuer, at(day))
+            UserCertificate::read(Some(secret), &desired, issuer, at(day))
         };
         let reused = read(&stored, 69, &ca).ok().unwrap();
         assert!(reused.signed == first.signed && reused.store == first.store);
         assert_eq!(read(&stored, 70, &ca).err(), Some(IssueReason::Expiring));
         assert!(matches!(read(&stored, 1, &self::new_ca()).err(), Some(IssueReason::Invalid(_))));
-        assert_eq!(UserCertificate::read(None, &wanted, &ca, at(1)).err(), Some(IssueReason::Missing));
+        assert_eq!(UserCertificate::read(None, &desired, &ca, at(1)).err(), Some(IssueReason::Missing));
 
         stored.data.as_mut().unwrap().remove(STORE);
         assert_eq!(read(&stored, 1, &ca).err(), Some(IssueReason::Missing));

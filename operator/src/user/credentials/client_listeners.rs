@@ -45,8 +45,12 @@ impl ClientListener {
     /// it, otherwise the strongest.
     pub fn mechanism(&self, type_: AuthenticationType) -> SaslMechanism {
         let is_256 = type_ == AuthenticationType::ScramSha256;
-        let own = if is_256 { SaslMechanism::ScramSha256 } else { SaslMechanism::ScramSha512 };
-        self.mechanisms.iter().copied().min_by_key(|mechanism| (*mechanism != own, *mechanism)).unwrap_or(own)
+        let preferred = if is_256 { SaslMechanism::ScramSha256 } else { SaslMechanism::ScramSha512 };
+        self.mechanisms
+            .iter()
+            .copied()
+            .min_by_key(|mechanism| (*mechanism != preferred, *mechanism))
+            .unwrap_or(preferred)
     }
 }
 
@@ -108,8 +112,8 @@ fn credentials(cluster: &KafkaCluster) -> Vec<AuthenticationType> {
 
 fn is_changing(cluster: &KafkaCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| {
-        let is_unseen = status.observed_generation != cluster.metadata.generation;
-        status.security.as_ref().is_some_and(|security| is_unseen || !security.pending_nodes.is_empty())
+        let is_status_stale = status.observed_generation != cluster.metadata.generation;
+        status.security.as_ref().is_some_and(|security| is_status_stale || !security.pending_nodes.is_empty())
     })
 }
 
@@ -175,10 +179,11 @@ mod tests {
         ];
         let client_listeners = ClientListeners { listeners, ..ClientListeners::default() };
 
-        let found = |type_| client_listeners.for_user_type(type_).map(|listener| &*listener.bootstrap);
-        assert_eq!(found(ScramSha512), Some("inside"));
-        assert_eq!((found(Tls), found(TlsExternal)), (Some("certified"), Some("certified")));
-        assert_eq!(found(AuthenticationType::ScramSha256), None);
+        let bootstrap_for =
+            |type_| client_listeners.for_user_type(type_).map(|listener| &*listener.bootstrap);
+        assert_eq!(bootstrap_for(ScramSha512), Some("inside"));
+        assert_eq!((bootstrap_for(Tls), bootstrap_for(TlsExternal)), (Some("certified"), Some("certified")));
+        assert_eq!(bootstrap_for(AuthenticationType::ScramSha256), None);
     }
 
     #[test]

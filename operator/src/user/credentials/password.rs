@@ -71,7 +71,7 @@ pub fn source(user: &KafkaUser) -> Option<(&str, &str)> {
 pub fn find<'a>(
     user: &KafkaUser,
     secrets: &'a Secrets,
-    is_foreign: bool,
+    has_unmanaged_password: bool,
 ) -> Result<Option<&'a str>, Outcome> {
     let reject = |reason, message| Err(Outcome::degraded(reason, message, false));
     if let Some((name, key)) = source(user) {
@@ -80,8 +80,8 @@ pub fn find<'a>(
             return reject("SecretNotFound", format!("{field}: Secret {name} does not exist"));
         };
         if is_reserved(secret, key, &user.spec.cluster) {
-            let why = "belongs to the operator. Put the password into a Secret of your own";
-            return reject("InvalidPassword", format!("{field}: Secret {name} {why}"));
+            let problem = "belongs to the operator. Put the password into a Secret of your own";
+            return reject("InvalidPassword", format!("{field}: Secret {name} {problem}"));
         }
         if !secret.data.iter().any(|data| data.contains_key(key)) {
             return reject("SecretNotFound", format!("{field}: Secret {name} has no key {key}"));
@@ -90,9 +90,9 @@ pub fn find<'a>(
         return match text(secret, key).filter(|password| is_usable(password)) {
             Some(password) => Ok(Some(password)),
             None => {
-                let why = "must be a single line of text; check for a trailing newline, which `echo` \
+                let problem = "must be a single line of text; check for a trailing newline, which `echo` \
                     without `-n` adds";
-                reject("InvalidPassword", format!("{field}: key {key} of Secret {name} {why}"))
+                reject("InvalidPassword", format!("{field}: key {key} of Secret {name} {problem}"))
             }
         };
     }
@@ -103,7 +103,7 @@ pub fn find<'a>(
         return Ok(Some(password));
     }
 
-    if is_foreign {
+    if has_unmanaged_password {
         let name = user.username();
         let message = format!(
             "user {name} already has a password that this KafkaUser did not create: provide it in \
@@ -171,17 +171,17 @@ mod tests {
         Some(secret)
     }
 
-    fn reason(user: &KafkaUser, secrets: &Secrets, is_foreign: bool) -> &'static str {
-        find(user, secrets, is_foreign).unwrap_err().reason
+    fn reason(user: &KafkaUser, secrets: &Secrets, has_unmanaged_password: bool) -> &'static str {
+        find(user, secrets, has_unmanaged_password).unwrap_err().reason
     }
 
     #[test]
     fn a_provided_password_takes_precedence_and_is_validated() {
-        let own = || secret_with("password", "old");
-        let secrets = Secrets { own: own(), provided: secret_with("word", "chosen") };
+        let user_secret = || secret_with("password", "old");
+        let secrets = Secrets { own: user_secret(), provided: secret_with("word", "chosen") };
         assert_eq!(find(&user_with_provided_password(), &secrets, true), Ok(Some("chosen")));
         assert_eq!(
-            reason(&user_with_provided_password(), &Secrets { own: own(), provided: None }, false),
+            reason(&user_with_provided_password(), &Secrets { own: user_secret(), provided: None }, false),
             "SecretNotFound"
         );
 
@@ -190,7 +190,7 @@ mod tests {
             ("word", "chosen\n", "InvalidPassword"),
             ("word", "", "InvalidPassword"),
         ] {
-            let secrets = Secrets { own: own(), provided: secret_with(key, value) };
+            let secrets = Secrets { own: user_secret(), provided: secret_with(key, value) };
             let outcome = find(&user_with_provided_password(), &secrets, false).unwrap_err();
             assert_eq!(outcome.reason, expected);
             assert!(!outcome.message.contains("chosen\n"), "no password in a message");
@@ -230,9 +230,9 @@ mod tests {
 
     #[test]
     fn does_not_overwrite_an_unmanaged_secret() {
-        let mut foreign = secret_with("password", "theirs");
-        foreign.as_mut().unwrap().metadata.labels = None;
-        let secrets = Secrets { own: foreign, provided: None };
+        let mut unmanaged = secret_with("password", "theirs");
+        unmanaged.as_mut().unwrap().metadata.labels = None;
+        let secrets = Secrets { own: unmanaged, provided: None };
 
         assert_eq!(
             check_secret_ownership(&user_with_provided_password(), &secrets).unwrap_err().reason,

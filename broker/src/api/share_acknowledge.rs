@@ -12,7 +12,8 @@ use ottla_wire::messages::{ShareAcknowledgeRequest as Request, ShareAcknowledgeR
 use super::RequestContext;
 use super::leader_hint::{HintedNode, LeaderHints};
 use super::share_sessions::{
-    TopicResolver, acknowledge, default_error_message, identify, leader_hint_for, rows_by_topic, sent,
+    TopicResolver, acknowledge, default_error_message, identify, leader_hint_for, rows_by_topic,
+    take_acknowledgements,
 };
 use crate::broker::Broker;
 use crate::share_leader::{CLOSING_EPOCH, OPENING_EPOCH};

@@ -19,7 +19,7 @@ use super::RequestContext;
 use super::leader_hint::{HintedNode, LeaderHints};
 use super::share_sessions::{
     AcknowledgedRanges, TopicResolver, acknowledge, default_error_message, identify, leader_hint_for,
-    rows_by_topic, sent,
+    rows_by_topic, take_acknowledgements,
 };
 use crate::broker::Broker;
 use crate::quota::QuotaKind;

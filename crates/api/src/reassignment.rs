@@ -35,7 +35,7 @@ impl Default for Reassignment {
 }
 
 impl Reassignment {
-    /// As when it is absent.
+    /// Whether every field has its default value.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -86,7 +86,7 @@ fn is_zero(offset: &i64) -> bool {
 }
 
 impl ReassignmentStatus {
-    /// Nothing is under way.
+    /// Whether no reassignment is pending or in progress.
     pub fn is_empty(&self) -> bool {
         *self == Self { metadata_offset: self.metadata_offset, ..Self::default() }
     }

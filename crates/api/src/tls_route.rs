@@ -27,7 +27,7 @@ pub struct TlsRouteSpec {
     pub rules: Vec<serde_json::Value>,
 }
 
-/// What the Gateways' controllers report.
+/// The route's status, written by the Gateway controllers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TlsRouteStatus {
@@ -48,14 +48,14 @@ pub struct RouteProblem {
     pub reason: &'static str,
     /// The route's name, unless the problem is common to all routes.
     pub route: Option<String>,
-    /// The cause, in the Gateway's own words if it has any.
+    /// The cause, including the Gateway's message if there is one.
     pub cause: String,
     /// Whether all Gateways have accepted the route, and only its Service is not resolved.
     pub is_accepted: bool,
 }
 
 impl RouteProblem {
-    /// The cause, after the route's name.
+    /// The cause, prefixed with the route's name.
     pub fn message(&self) -> String {
         match &self.route {
             Some(route) => format!("TLSRoute {route}: {}", self.cause),

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Annotation of an exported `KafkaUser` or `KafkaTenant`: the time of the export. Such a resource does not
-/// bring back access that was withdrawn before the restored point.
+/// restore access that was revoked before the restore point.
 pub const EXPORTED_AT: &str = "ottla.dev/exported-at";
 
 /// The only valid resource name for ACLs of type `cluster`.

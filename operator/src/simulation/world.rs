@@ -30,7 +30,7 @@ pub struct Faults {
     pub secret_writes_fail_with: Option<u16>,
     /// Until then, packets between the operator and the Kafka nodes are dropped.
     pub partitioned_until: Ms,
-    /// The end of the last fault that hindered the operator.
+    /// The end of the last fault that affected the operator.
     pub hindered_until: Ms,
     /// When a fault or hibernation last took a node down.
     pub node_lost_at: Option<Ms>,
@@ -144,7 +144,7 @@ impl World {
     }
 }
 
-/// The world, shared between the history and the operator's connections. All run on one thread.
+/// The world, shared between the test and the operator's connections. All run on one thread.
 #[derive(Clone)]
 pub struct Shared(Arc<Mutex<World>>);
 

@@ -47,7 +47,7 @@ pub enum NextStep {
 }
 
 impl Reason {
-    /// Looks up a reason of this kind of resource. That of a newer operator may be unknown.
+    /// Looks up a reason of this kind of resource. Reasons from a newer operator may be unknown.
     pub fn find(kind: &str, name: &str) -> Option<&'static Self> {
         let (_, reasons) = BY_KIND.into_iter().find(|(candidate, _)| *candidate == kind)?;
         reasons.iter().find(|reason| reason.name == name)

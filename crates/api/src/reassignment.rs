@@ -80,7 +80,7 @@ pub struct ReassignmentStatus {
     pub metadata_offset: i64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(offset: &i64) -> bool {
     *offset == 0
 }

@@ -106,7 +106,7 @@ pub struct Window {
 
 /// A day of the week.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[allow(missing_docs, reason = "the words are the documentation")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Day {
     Monday,
     Tuesday,

@@ -108,14 +108,14 @@ impl TlsRoute {
         let is_current = |condition: &&Condition| {
             condition.observed_generation.is_none_or(|observed| Some(observed) == self.metadata.generation)
         };
-        let found = reports
+        let current_condition = reports
             .flat_map(|report| &report.conditions)
             .filter(is_current)
             .find(|condition| condition.type_ == type_);
 
         let (kind, namespace, name, _) = identity(parent);
         let parent = format!("{kind} {}/{name}", namespace.unwrap_or_default());
-        match found.map(|condition| (condition.status.as_str(), condition)) {
+        match current_condition.map(|condition| (condition.status.as_str(), condition)) {
             Some(("True", _)) => None,
             Some(("False", condition)) if condition.reason != "Pending" => Some((
                 "RouteRejected",

@@ -199,7 +199,7 @@ fn any() -> String {
 /// Allowed or denied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs, reason = "the words are the documentation")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Permission {
     #[default]
     Allow,
@@ -238,7 +238,7 @@ impl AclResource {
 /// Resource type of an ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[allow(missing_docs, reason = "the words are the documentation")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum ResourceType {
     Topic,
     Group,
@@ -259,7 +259,7 @@ pub enum PatternType {
 
 /// A Kafka ACL operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[allow(missing_docs, reason = "the words are the documentation")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Operation {
     All,
     Read,

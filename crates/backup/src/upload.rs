@@ -1,4 +1,7 @@
-//! A leader's part: copies ranges of its logs into packs. It keeps no state between requests.
+//! Uploads ranges of a leader's logs for one restore point. It keeps no state between requests.
+//!
+//! A *pack* is a backup object with record batches, and an *extent* is one partition's part of a pack. A
+//! *tail* is an incremental upload, and a *base* is a full upload of a compacted log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,14 +20,15 @@ use crate::error::BackupError;
 use crate::extent::{Extent, PackId, total_bytes};
 use crate::repository::Repository;
 
-/// A distant store is slow for each connection. Packs shrink by up to half to fit this many into the budget.
+/// A distant store has low throughput per connection. Packs shrink by up to half, so that this many
+/// concurrent PUTs fit into the upload memory limit.
 const WANTED_PUTS: u64 = 16;
 const MAX_PUTS: u64 = 32;
-/// About so many full packs of new records are uploaded for one point.
+/// The approximate limit on new records per restore point, in full packs.
 const TAIL_PACKS: u64 = 32;
 /// How long a backlog is read for one point. At 5 MB/s per connection, [`TAIL_PACKS`] fit into this time.
 const BACKLOG_TURN_MS: i64 = 10_000;
-/// The same for records that a restore has not downloaded yet. Their PUTs take about as long again.
+/// The time limit for records that a restore has not downloaded yet. Their PUTs take about as long again.
 const RESTORE_TURN_MS: i64 = 3000;
 
 /// The logs that a broker leads.
@@ -39,10 +43,10 @@ pub trait LeaderLogs: Sync {
         offsets: Range<Offset>,
     ) -> BoxFuture<'_, Result<(Bytes, u64), BackupError>>;
 
-    /// Keeps the cleaner below `limit`, unless the upload stays at the same `position` for long.
+    /// Keeps the log cleaner below `limit`. The limit expires if the upload stalls at the same `position`.
     fn limit_cleaner(&self, key: PartitionKey, limit: Offset, position: Option<Offset>);
 
-    /// Whether the upload should end with what it has, before its request times out.
+    /// Whether the upload should return a partial result now, before its request times out.
     fn is_out_of_time(&self) -> bool;
 
     /// The time since the request arrived.
@@ -55,7 +59,7 @@ pub trait LeaderLogs: Sync {
 /// What one broker uploads for one point.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct UploadRequest {
-    /// Brokers can disagree about it during a rolling restart.
+    /// The coordinator's bucket and prefix. A broker's config can differ during a rolling restart.
     pub(crate) location: String,
     pub(crate) first_pack: PackId,
     pub(crate) pack_bytes: u64,
@@ -72,7 +76,8 @@ pub(crate) struct UploadTask {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum UploadWork {
-    /// New or lost records. They must be as they were written: the cleaner may rely on later records.
+    /// New or lost records. They must be uncompacted, because compaction may depend on records after the
+    /// point.
     Tail(LogRange),
     /// A part of a compacted log, with the log's count of cleanings when the first part was read.
     Base(LogRange, Option<u64>),
@@ -92,10 +97,10 @@ pub(crate) struct LogRange {
 /// The result of one task.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct TaskOutcome {
-    /// They can end early, after an error or at the request's size limit.
+    /// The uploaded extents. They can end early, after an error or at the request's size limit.
     pub(crate) extents: Vec<Extent>,
     pub(crate) cleanings: Option<u64>,
-    /// The cleaner got there first.
+    /// The log cleaner compacted the range before it was read, so a full upload is needed.
     pub(crate) needs_base: bool,
     pub(crate) error: Option<BackupError>,
 }
@@ -154,7 +159,7 @@ pub async fn upload(
 }
 
 fn limit_cleaners(logs: &dyn LeaderLogs, tasks: &[UploadTask]) {
-    // A base comes later, and replaces the limit of the tail.
+    // A partition's base task follows its tail task, and overrides that task's limit.
     let limits: BTreeMap<_, _> = tasks
         .iter()
         .filter_map(|task| match &task.work {
@@ -168,7 +173,7 @@ fn limit_cleaners(logs: &dyn LeaderLogs, tasks: &[UploadTask]) {
     }
 }
 
-/// The tasks that share a time limit. Each kind has its own, so that none starves another.
+/// A class of tasks that share a time limit. Each class has its own, so that none starves another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum UploadTurn {
     Tails,
@@ -188,7 +193,7 @@ struct PackWriter<'a> {
     failure: Option<BackupError>,
     written: u64,
     limit: u64,
-    /// When each turn that has begun ends, in [`LeaderLogs::elapsed_ms`].
+    /// The deadline of each class that has started, in [`LeaderLogs::elapsed_ms`].
     deadlines: BTreeMap<UploadTurn, i64>,
 }
 
@@ -212,7 +217,7 @@ impl PackWriter<'_> {
         self.written < self.limit && self.failure.is_none() && !self.logs.is_out_of_time()
     }
 
-    /// Starts the task's turn, unless an earlier task has.
+    /// Returns the task's class, and sets the class's deadline if this is its first task.
     fn join_turn(&mut self, task: &UploadTask, range: &LogRange) -> UploadTurn {
         let turn = match task.work {
             _ if self.logs.is_restoring(task.key, range.from.offsets.end) => UploadTurn::Restores,
@@ -236,7 +241,8 @@ impl PackWriter<'_> {
         range: &LogRange,
         outcome: &mut TaskOutcome,
     ) -> Result<(), BackupError> {
-        // Other tasks always get one read. Otherwise many short tails on a slow disk would never all finish.
+        // Tails and bases always get one read. Otherwise many short tails on a slow disk would never all
+        // finish.
         let turn = self.join_turn(task, range);
         if turn == UploadTurn::Restores && self.is_over(turn) {
             return Ok(());
@@ -260,7 +266,7 @@ impl PackWriter<'_> {
         Ok(())
     }
 
-    /// Adds batches until the range or the turn ends, or the pack is full.
+    /// Adds batches until the range ends, the deadline passes, or the pack is full.
     async fn fill(
         &mut self,
         task: &UploadTask,

@@ -18,8 +18,8 @@ use crate::config::{CloudConfig, Secret, invalid, unusable};
 use crate::error::denied;
 use crate::{StoreConfigError, StoreError};
 
-/// Sends Delete Blob requests. The library only has batches, and drops the error codes that tell a missing
-/// blob from a missing container.
+/// Sends Delete Blob requests. `object_store` has only batch deletes, and drops the error codes that
+/// distinguish a missing blob from a missing container.
 pub(super) struct BlobDeleter {
     container_url: String,
     account: String,

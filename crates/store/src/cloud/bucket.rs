@@ -21,7 +21,7 @@ use crate::limits::{CONCURRENT_READS, CONCURRENT_WRITES, Limit, PART_BYTES, Time
 use crate::page::PageBuilder;
 use crate::{ObjectMetadata, ObjectPage, StoreConfig, StoreConfigError, StoreError, StoreErrorKind, key};
 
-/// The most that is allocated for a response before its data arrives.
+/// The maximum preallocation for a response body.
 const MAX_RESERVED_BYTES: usize = 16 << 20;
 
 pub(super) struct Bucket {
@@ -40,7 +40,7 @@ pub(super) struct Bucket {
 
 enum Deletion {
     Bulk,
-    /// Only the response to a single delete tells a missing object from a missing GCS bucket.
+    /// On GCS, only the response to a single delete distinguishes a missing object from a missing bucket.
     Single,
     Azure(Box<azure::BlobDeleter>),
 }
@@ -109,7 +109,7 @@ impl Bucket {
     }
 
     /// Reads one byte. The response to a HEAD request has no error code, so a missing bucket or a proxy's 404
-    /// would pass for a missing object.
+    /// would be mistaken for a missing object.
     pub(super) async fn stat(&self, key: &str) -> Result<Option<ObjectMetadata>, StoreError> {
         let path = key::parse(key)?;
         let first_byte = Extent::Range(0..1);
@@ -201,7 +201,8 @@ impl Bucket {
             .await
     }
 
-    /// A server that ignores the start key, such as Azurite, or that does not sort only costs more requests.
+    /// Also works, with more requests, if the server ignores the start key (as Azurite does) or does not
+    /// sort.
     async fn fill_page(
         &self,
         directory: &str,

@@ -1,4 +1,4 @@
-//! Maps responses and library errors to a [`StoreError`].
+//! Maps HTTP responses and `object_store` errors to a [`StoreError`].
 
 use std::error::Error;
 
@@ -60,7 +60,7 @@ pub(super) fn library(error: object_store::Error) -> StoreError {
 
 fn kind(status: StatusCode, code: &str) -> StoreErrorKind {
     match (status.as_u16(), code) {
-        // A bare 404 can come from a proxy, and must not pass for a deleted object.
+        // A bare 404 can come from a proxy, and must not be mistaken for a deleted object.
         (_, "NoSuchKey" | "BlobNotFound") => StoreErrorKind::NotFound,
         (_, "NoSuchBucket" | "ContainerNotFound" | "ContainerBeingDeleted") => StoreErrorKind::BucketNotFound,
         (412, "") | (_, "PreconditionFailed" | "ConditionNotMet" | "BlobAlreadyExists") => {

@@ -1,4 +1,4 @@
-//! The library's clients for one bucket. They share their connections and credentials.
+//! The `object_store` clients for one bucket. They share their connections and credentials.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Supplies credentials to the library. Files are read for every attempt, so a rotation applies at once.
+//! Supplies credentials to `object_store`. Files are read for every attempt, so a rotation applies at once.
 
 use std::fmt;
 use std::fs::File;
@@ -36,7 +36,8 @@ pub(super) fn delegate<C: 'static>(inner: &Provider<C>) -> Provider<C> {
     )
 }
 
-/// Stands in for an identity that the platform did not inject. The broker must still serve local records.
+/// A provider that always fails, for a workload identity that the platform did not inject. It lets the broker
+/// start and serve local records.
 pub(super) fn missing<C: Send + Sync + 'static>(cause: &StoreConfigError) -> Provider<C> {
     provider(denied(cause.without_prefix()), |error| std::future::ready(Err(StoreError::clone(&error))))
 }

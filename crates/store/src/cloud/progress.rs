@@ -1,4 +1,4 @@
-//! Timeouts that tell a slow download from a stalled one. A retry on a slow link only adds to its load.
+//! Timeouts that distinguish a slow download from a stalled one. A retry on a slow link only adds load.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use crate::StoreError;
 use crate::limits::timed_out;
 
-/// Less is not progress, so that a trickle cannot hold a request for days.
+/// The minimum that counts as progress, so that a trickle of bytes cannot keep a request alive for days.
 pub(super) const STEP_BYTES: usize = 64 << 10;
 
 /// The time from which a timeout counts.
@@ -34,7 +34,7 @@ impl Stopwatch {
     }
 }
 
-/// For how long one request has made no progress.
+/// Tracks how long one request has made no progress.
 pub(super) struct RequestProgress<'a> {
     pub(super) attempt: Stopwatch,
     pub(super) operation: Stopwatch,
@@ -56,7 +56,7 @@ impl<'a> RequestProgress<'a> {
     }
 }
 
-/// Fails once `stalled` reaches the limit.
+/// Runs `work`, and fails once the time without progress reaches `limit`.
 pub(super) async fn unless_stalled<T>(
     limit: Duration,
     stalled: impl Fn() -> Duration,

@@ -19,7 +19,7 @@ use crate::{StoreError, StoreErrorKind, StoreFuture};
 pub(super) struct RequestQueue {
     limit: Limit,
     timeouts: Timeouts,
-    /// Since any request has made progress.
+    /// The time since any request last made progress.
     stalled: Stopwatch,
 }
 
@@ -80,7 +80,7 @@ impl RequestQueue {
         })?
     }
 
-    /// The wait behind requests that make progress does not count.
+    /// Waits for a permit. Time queued behind requests that make progress does not count toward the timeout.
     async fn admit(&self, operation: &Stopwatch) -> Result<OwnedSemaphorePermit, StoreError> {
         let stalled = || operation.elapsed().min(self.stalled.elapsed());
         let permit = unless_stalled(self.timeouts.operation, stalled, self.limit.acquire(1)).await?;

@@ -1,8 +1,8 @@
 //! Validates the certificates of stores and token services.
 //!
-//! The rules of the public web apply, with one exception: a server certificate with `CA:TRUE` is validated
-//! against the CA file by Kafka's rules (`docs/decisions/0028`). Those are laxer, so they overrule no other
-//! rejection.
+//! Web PKI rules apply, with one exception: a server certificate with `CA:TRUE` is validated against the CA
+//! file by Kafka's rules (`docs/decisions/0028`). Kafka's rules are laxer, so they are not tried after any
+//! other rejection.
 
 use std::error::Error;
 use std::path::Path;
@@ -59,7 +59,7 @@ fn load_ca_file(path: &Path, roots: &mut RootCertStore) -> Result<Truststore, Bo
         roots.add(certificate.clone())?;
     }
 
-    // A file that only the web's verifier can parse is still usable.
+    // A file that only the Web PKI verifier can parse is still usable.
     Ok(Truststore::new(certificates).unwrap_or_default())
 }
 

@@ -1,7 +1,8 @@
 //! Limits the bytes of large writes that are sent at the same time.
 //!
-//! On a slow link, a whole upload budget of requests would share the bandwidth until all of them time out.
-//! So the window starts small. Fast requests grow it up to the budget, and slow ones shrink it.
+//! On a slow link, requests for the entire upload buffer (`budget`) would share the bandwidth until all of
+//! them time out. So the window starts small. Fast requests grow it up to the budget, and slow ones shrink
+//! it.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::error::unavailable;
 use crate::limits::{Timeouts, within};
 use crate::{StoreError, StoreFuture};
 
-/// Smaller writes, such as claims and manifests, do not wait behind a backlog.
+/// Smaller writes, such as manifests, bypass the window, so that they do not wait behind a backlog.
 const MIN_REQUEST_BYTES: usize = 256 << 10;
 /// A larger write counts as this much, which fits into any window.
 const MAX_REQUEST_BYTES: usize = 8 << 20;
@@ -27,7 +28,7 @@ pub(super) struct SendWindow {
     timeouts: Timeouts,
 }
 
-/// Returns its bytes when dropped, so that a request that is canceled after a long time counts as slow.
+/// Releases its bytes to the window on drop, so that a request canceled after a long time counts as slow.
 struct Transfer<'a> {
     window: &'a SendWindow,
     bytes: usize,
@@ -79,7 +80,7 @@ impl SendWindow {
     }
 }
 
-/// Even a saturated link then sends the larger window in three quarters of the timeout.
+/// The window increase, chosen so that even a saturated link sends the new window in 3/4 of the timeout.
 fn growth(bytes: usize, elapsed: Duration, timeout: Duration) -> usize {
     if elapsed < timeout / 8 {
         3 * bytes

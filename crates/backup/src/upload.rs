@@ -116,8 +116,10 @@ pub async fn upload(
 ) -> Result<Vec<TaskOutcome>, BackupError> {
     let UploadRequest { location, first_pack, pack_bytes, tasks } = request;
     if location != repository.location.name {
-        let own = &repository.location.name;
-        return Err(BackupError::Refused(format!("it backs up to {own}, but the coordinator to {location}")));
+        let local_location = &repository.location.name;
+        return Err(BackupError::Refused(format!(
+            "it backs up to {local_location}, but the coordinator to {location}"
+        )));
     }
     limit_cleaners(logs, &tasks);
 
@@ -219,20 +221,20 @@ impl PackWriter<'_> {
 
     /// Returns the task's class, and sets the class's deadline if this is its first task.
     fn join_turn(&mut self, task: &UploadTask, range: &LogRange) -> UploadTurn {
-        let turn = match task.work {
+        let class = match task.work {
             _ if self.logs.is_restoring(task.key, range.from.offsets.end) => UploadTurn::Restores,
             UploadWork::Base(..) => UploadTurn::Bases,
             _ => UploadTurn::Tails,
         };
 
-        let duration_ms = if turn == UploadTurn::Restores { RESTORE_TURN_MS } else { BACKLOG_TURN_MS };
+        let duration_ms = if class == UploadTurn::Restores { RESTORE_TURN_MS } else { BACKLOG_TURN_MS };
         let deadline = self.logs.elapsed_ms().saturating_add(duration_ms);
-        self.deadlines.entry(turn).or_insert(deadline);
-        turn
+        self.deadlines.entry(class).or_insert(deadline);
+        class
     }
 
-    fn is_over(&self, turn: UploadTurn) -> bool {
-        self.deadlines.get(&turn).is_some_and(|deadline| self.logs.elapsed_ms() >= *deadline)
+    fn is_over(&self, class: UploadTurn) -> bool {
+        self.deadlines.get(&class).is_some_and(|deadline| self.logs.elapsed_ms() >= *deadline)
     }
 
     async fn copy(
@@ -243,8 +245,8 @@ impl PackWriter<'_> {
     ) -> Result<(), BackupError> {
         // Tails and bases always get one read. Otherwise many short tails on a slow disk would never all
         // finish.
-        let turn = self.join_turn(task, range);
-        if turn == UploadTurn::Restores && self.is_over(turn) {
+        let class = self.join_turn(task, range);
+        if class == UploadTurn::Restores && self.is_over(class) {
             return Ok(());
         }
 
@@ -252,14 +254,14 @@ impl PackWriter<'_> {
         while extent.offsets.end < range.end && self.has_room() {
             self.make_room(1).await;
             let position = self.buffer.len();
-            let filled = self.fill(task, range, turn, &mut extent, outcome).await;
+            let filled = self.fill(task, range, class, &mut extent, outcome).await;
             if filled.is_err() || outcome.needs_base {
                 self.buffer.truncate(position);
                 return filled;
             }
             let next = extent.successor();
             outcome.extents.push(self.place(std::mem::replace(&mut extent, next), position));
-            if self.is_over(turn) {
+            if self.is_over(class) {
                 break;
             }
         }
@@ -271,7 +273,7 @@ impl PackWriter<'_> {
         &mut self,
         task: &UploadTask,
         range: &LogRange,
-        turn: UploadTurn,
+        class: UploadTurn,
         extent: &mut Extent,
         outcome: &mut TaskOutcome,
     ) -> Result<(), BackupError> {
@@ -290,7 +292,7 @@ impl PackWriter<'_> {
             if outcome.needs_base
                 || extent.offsets.end >= range.end
                 || self.buffer.len() as u64 >= self.pack_bytes
-                || self.is_over(turn)
+                || self.is_over(class)
                 || self.logs.is_out_of_time()
             {
                 return Ok(());

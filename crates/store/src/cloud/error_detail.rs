@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quote_is_short_and_hides_tokens_but_not_roles() {
+    fn a_server_message_is_truncated_and_redacts_tokens_but_not_role_arns() {
         assert_eq!(quote(&"é ".repeat(9999)).unwrap().chars().count(), MAX_CHARACTERS);
         assert_eq!(quote(&format!("bad {}", "eyJ0".repeat(10))).unwrap(), "bad [hidden]");
 

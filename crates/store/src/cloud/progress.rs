@@ -59,14 +59,14 @@ impl<'a> RequestProgress<'a> {
 /// Runs `work`, and fails once the time without progress reaches `limit`.
 pub(super) async fn unless_stalled<T>(
     limit: Duration,
-    stalled: impl Fn() -> Duration,
+    stalled_for: impl Fn() -> Duration,
     work: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
     let mut work = pin!(work);
     loop {
-        match timeout(limit.saturating_sub(stalled()), work.as_mut()).await {
+        match timeout(limit.saturating_sub(stalled_for()), work.as_mut()).await {
             Ok(outcome) => return outcome,
-            Err(_) if stalled() >= limit => return Err(timed_out(limit)),
+            Err(_) if stalled_for() >= limit => return Err(timed_out(limit)),
             Err(_) => {}
         }
     }

@@ -59,12 +59,12 @@ impl RequestQueue {
         // Held during the pauses too, so that a throttling store gets fewer requests.
         let _permit = self.admit(&progress.operation).await?;
 
-        let mut last = None;
+        let mut last_error = None;
         let attempts = async {
             let mut retries = 0;
             loop {
                 match self.attempt(&progress.attempt, Box::pin(request())).await {
-                    Err(error) if retries < max_retries(&error) => last = Some(error),
+                    Err(error) if retries < max_retries(&error) => last_error = Some(error),
                     outcome => return Ok(outcome),
                 }
                 let pause = self.timeouts.backoff * (1 << retries);
@@ -74,24 +74,24 @@ impl RequestQueue {
         };
         let outcome =
             unless_stalled(self.timeouts.operation, || progress.operation.elapsed(), attempts).await;
-        outcome.map_err(|timeout| match last {
-            Some(last) => failure(last.kind, format!("{timeout} (last error: {last})")),
+        outcome.map_err(|timeout| match last_error {
+            Some(last_error) => failure(last_error.kind, format!("{timeout} (last error: {last_error})")),
             None => timeout,
         })?
     }
 
     /// Waits for a permit. Time queued behind requests that make progress does not count toward the timeout.
     async fn admit(&self, operation: &Stopwatch) -> Result<OwnedSemaphorePermit, StoreError> {
-        let stalled = || operation.elapsed().min(self.stalled.elapsed());
-        let permit = unless_stalled(self.timeouts.operation, stalled, self.limit.acquire(1)).await?;
+        let stalled_for = || operation.elapsed().min(self.stalled.elapsed());
+        let permit = unless_stalled(self.timeouts.operation, stalled_for, self.limit.acquire(1)).await?;
 
-        operation.discount(operation.elapsed().saturating_sub(stalled()));
+        operation.discount(operation.elapsed().saturating_sub(stalled_for()));
         Ok(permit)
     }
 
     async fn attempt<T>(
         &self,
-        stalled: &Stopwatch,
+        stopwatch: &Stopwatch,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         // The library panics on some malformed responses, such as a bulk delete result for an unknown key.
@@ -99,8 +99,8 @@ impl RequestQueue {
         let request =
             request.map(|result| result.unwrap_or_else(|_| Err(unavailable("the response is malformed"))));
 
-        stalled.restart();
-        unless_stalled(self.timeouts.attempt, || stalled.elapsed(), request).await
+        stopwatch.restart();
+        unless_stalled(self.timeouts.attempt, || stopwatch.elapsed(), request).await
     }
 }
 

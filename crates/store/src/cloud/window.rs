@@ -163,13 +163,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_third_round_of_backup_packs_fills_the_budget() {
+    async fn the_third_round_of_16_mib_writes_fills_the_budget() {
         let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
         let link = Arc::new(usize::MAX);
-        let transmit_pack = || async { transmit(&link).await.and(transmit(&link).await) };
+        let transmit_object = || async { transmit(&link).await.and(transmit(&link).await) };
 
         let started = Instant::now();
-        join_all((0..4 + 12 + 24).map(|_| window.send(2 * MAX_REQUEST_BYTES, Box::pin(transmit_pack()))))
+        join_all((0..4 + 12 + 24).map(|_| window.send(2 * MAX_REQUEST_BYTES, Box::pin(transmit_object()))))
             .await;
         assert!(started.elapsed() < Duration::from_secs(11));
     }

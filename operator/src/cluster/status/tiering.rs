@@ -1,4 +1,5 @@
-//! `status.tieredStorage`, and the conditions `StoreReachable` and `StoreFenced`.
+//! Builds `status.tieredStorage`, and the conditions `StoreReachable` and `StoreFenced`. The latter is true
+//! if this cluster does not own its prefix in the bucket.
 
 use super::{Findings, reporting};
 use crate::{
@@ -77,7 +78,8 @@ pub fn missing_store_warning(findings: &Findings<'_>, image: Option<&MetadataIma
     })
 }
 
-/// A problem that a broker reports although the store works, such as a follower that frees no disk.
+/// A problem that a broker reports although the store works, such as a follower that does not free local disk
+/// space.
 pub fn broker_warning(findings: &Findings<'_>, context: &Context) -> Option<String> {
     Some(format!("spec.tieredStorage: {}", health(findings, context)?.warning?))
 }

@@ -1,4 +1,5 @@
-//! From `spec.backup` and `spec.restore` to the properties, which the broker's own parsers then read.
+//! Tests that `spec.backup` and `spec.restore` render to properties that the broker parses as intended. A
+//! drill is the Job that verifies the backup with a test restore.
 
 use crate::cluster::{
     build::{self, address::Addresses},
@@ -237,7 +238,7 @@ fn consent_and_the_hold_reach_the_brokers_only_if_they_are_set() {
     assert!(restore.allows_damaged);
     assert_eq!(restore.hold_retention_ms, 7_200_000);
 
-    // A broker of an earlier release refuses unknown restore properties.
+    // Brokers of an earlier release reject unknown restore properties.
     assert!(initial().backup.properties().iter().all(|(key, _)| !key.contains("damaged")));
 
     let twice = |spec: &mut Value| {

@@ -1,4 +1,4 @@
-//! From a `KafkaObjectStore` to the pods and properties, which the broker's own parsers then read.
+//! Tests that a `KafkaObjectStore` renders to pods and properties that the broker parses as intended.
 
 use crate::cluster::{
     build::{self, address::Addresses},

@@ -172,10 +172,12 @@ pub enum RebuildBlocker {
     Transient(String),
 }
 
-/// Checks that the other nodes have all of this node's data.
+/// Checks that the other nodes have all of this node's data, unless the user has approved the rebuild.
 ///
 /// # Errors
-/// Data would be lost, or the cluster's state is unknown.
+///
+/// The node is the only controller of a multi-node cluster. Without approval, it also fails if data would be
+/// lost or the cluster's state is unknown.
 pub fn check_rebuild(volume: &LostVolume, peers: &PeerState) -> Result<(), RebuildBlocker> {
     let id = volume.node.0;
     let transient = |why: &str| RebuildBlocker::Transient(why.to_owned());

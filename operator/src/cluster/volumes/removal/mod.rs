@@ -28,7 +28,7 @@ use std::{
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// One part in this many of a target file system stays free, which is more than the broker's own reserve.
+/// A tenth of each target file system stays free, which is more than the broker's own reserve.
 const MARGIN: u64 = 10;
 
 /// The volume removal actions for one node in one reconciliation.

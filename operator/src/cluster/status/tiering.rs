@@ -17,21 +17,21 @@ use ottla_api::{
 use ottla_quorum::MetadataImage;
 
 /// `None` without tiered storage.
-pub fn status(findings: &Findings<'_>, context: &Context) -> Option<TieredStorageStatus> {
-    let location = findings.cluster.store.as_ref()?.location(findings.cluster.cluster_id);
-    let previous = || findings.resource.status.as_ref()?.tiered_storage.as_ref()?.usage;
+pub fn status(inputs: &Findings<'_>, context: &Context) -> Option<TieredStorageStatus> {
+    let location = inputs.cluster.store.as_ref()?.location(inputs.cluster.cluster_id);
+    let previous = || inputs.resource.status.as_ref()?.tiered_storage.as_ref()?.usage;
     Some(TieredStorageStatus {
         location,
-        usage: health(findings, context).and_then(|health| health.usage).or_else(previous),
+        usage: health(inputs, context).and_then(|health| health.usage).or_else(previous),
     })
 }
 
 /// The conditions that brokers have reported on. The others keep their last value.
-pub async fn conditions(findings: &Findings<'_>, context: &Context) -> Vec<Condition> {
-    let Some(health) = health(findings, context) else { return Vec::new() };
+pub async fn conditions(inputs: &Findings<'_>, context: &Context) -> Vec<Condition> {
+    let Some(health) = health(inputs, context) else { return Vec::new() };
     let mut all = vec![
         reporting::report_condition(
-            findings.resource,
+            inputs.resource,
             ConditionType::StoreReachable,
             health.unreachable,
             context,
@@ -41,24 +41,18 @@ pub async fn conditions(findings: &Findings<'_>, context: &Context) -> Vec<Condi
 
     let fenced = health.fenced.map(|message| ("PrefixNotOwned", message));
     if let Some((reason, message)) = &fenced {
-        report::event(
-            context,
-            &findings.resource.object_ref(&()),
-            EventType::Warning,
-            reason,
-            message.clone(),
-        )
-        .await;
+        report::event(context, &inputs.resource.object_ref(&()), EventType::Warning, reason, message.clone())
+            .await;
     }
 
     if health.is_owner_known {
         let type_ = ConditionType::StoreFenced;
-        let generation = findings.resource.metadata.generation;
+        let generation = inputs.resource.metadata.generation;
         all.push(conditions::build(
             type_,
             fenced.is_some(),
             fenced,
-            findings.conditions(),
+            inputs.conditions(),
             generation,
             clock::now(),
         ));
@@ -68,8 +62,8 @@ pub async fn conditions(findings: &Findings<'_>, context: &Context) -> Vec<Condi
 }
 
 /// A topic can still become tiered during the rolling restart that removes the store.
-pub fn missing_store_warning(findings: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
-    let cluster = findings.cluster;
+pub fn missing_store_warning(inputs: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
+    let cluster = inputs.cluster;
     let topic = metadata::tiered_topics(image.filter(|_| cluster.store.is_none())?).next()?;
     cluster.brokers().all(|node| !configuration::all_properties(cluster, node).contains_key(ENABLE)).then(|| {
         format!(
@@ -80,11 +74,11 @@ pub fn missing_store_warning(findings: &Findings<'_>, image: Option<&MetadataIma
 
 /// A problem that a broker reports although the store works, such as a follower that does not free local disk
 /// space.
-pub fn broker_warning(findings: &Findings<'_>, context: &Context) -> Option<String> {
-    Some(format!("spec.tieredStorage: {}", health(findings, context)?.warning?))
+pub fn broker_warning(inputs: &Findings<'_>, context: &Context) -> Option<String> {
+    Some(format!("spec.tieredStorage: {}", health(inputs, context)?.warning?))
 }
 
-fn health(findings: &Findings<'_>, context: &Context) -> Option<StoreHealth> {
-    findings.cluster.store.as_ref()?;
-    context.clusters.reading(&findings.cluster.key(), |reading| reading.store_health.clone())?
+fn health(inputs: &Findings<'_>, context: &Context) -> Option<StoreHealth> {
+    inputs.cluster.store.as_ref()?;
+    context.clusters.reading(&inputs.cluster.key(), |stats| stats.store_health.clone())?
 }

@@ -9,15 +9,15 @@ use ottla_client::admin::LateTransaction;
 use std::collections::BTreeSet;
 
 /// Returns `None` to leave the status unchanged, if there is no data yet or no transaction has ever hung.
-pub async fn condition(findings: &Findings<'_>, context: &Context) -> Option<Condition> {
+pub async fn condition(inputs: &Findings<'_>, context: &Context) -> Option<Condition> {
     let type_ = ConditionType::TransactionsEnding;
-    let hanging = context.clusters.reading(&findings.cluster.key(), |reading| reading.hanging.clone())??;
+    let hanging = context.clusters.reading(&inputs.cluster.key(), |stats| stats.hanging.clone())??;
     if hanging.is_empty() {
-        conditions::find(type_, findings.conditions())?;
+        conditions::find(type_, inputs.conditions())?;
     }
 
     let problem = message(&hanging).map(|message| ("TransactionHangs", message));
-    Some(reporting::report_condition(findings.resource, type_, problem, context).await)
+    Some(reporting::report_condition(inputs.resource, type_, problem, context).await)
 }
 
 fn message(hanging: &BTreeSet<LateTransaction>) -> Option<String> {

@@ -41,7 +41,7 @@ fn requested<T: Clone>(spec: Option<&T>, name: fn(&T) -> &String) -> Requested<T
 
 fn resolved(
     change: impl FnOnce(&mut Value),
-    state: impl FnOnce(&mut BackupChoice),
+    change_inputs: impl FnOnce(&mut BackupChoice),
 ) -> Result<ValidatedCluster, Invalid> {
     let resource = fixtures::cluster(|spec| {
         spec["nodePools"][0]["replicas"] = json!(3);
@@ -51,7 +51,7 @@ fn resolved(
         change(spec);
     });
 
-    let mut choice = BackupChoice {
+    let mut inputs = BackupChoice {
         backup: requested(resource.spec.backup.as_ref(), |spec| &spec.store),
         restore: requested(resource.spec.restore.as_ref(), |spec| &spec.store),
         applied: AppliedBackup::default(),
@@ -59,11 +59,11 @@ fn resolved(
         reads_own: false,
         reads_other: false,
     };
-    state(&mut choice);
+    change_inputs(&mut inputs);
 
-    backup::check(&resource, &choice.applied, &Observed::default())?;
+    backup::check(&resource, &inputs.applied, &Observed::default())?;
     let mut cluster = fixtures::validated(&resource, &Observed::default())?;
-    backup::resolve(&mut cluster, &resource, choice).map(|()| cluster)
+    backup::resolve(&mut cluster, &resource, inputs).map(|()| cluster)
 }
 
 fn initial() -> ValidatedCluster {
@@ -72,11 +72,11 @@ fn initial() -> ValidatedCluster {
 
 /// Whether a change of the initial spec restarts the brokers, and its warnings.
 fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bool) -> (bool, String) {
-    let state = |choice: &mut BackupChoice| {
-        choice.applied = initial().backup;
-        choice.is_restored = is_restored;
-        choice.reads_own = is_downloading;
-        choice.reads_other = is_downloading;
+    let state = |inputs: &mut BackupChoice| {
+        inputs.applied = initial().backup;
+        inputs.is_restored = is_restored;
+        inputs.reads_own = is_downloading;
+        inputs.reads_other = is_downloading;
     };
     let changed = resolved(change, state).unwrap();
 
@@ -117,8 +117,8 @@ fn brokers_and_the_drill_read_the_same_stores() {
         Sources { environment: environment.collect(), host_name: "localhost".into(), ..Sources::default() };
     let drill = Config::load(&sources).unwrap().config;
     assert_eq!((&drill.backup.store, &drill.restore.store), (&backup.store, &restore.store));
-    for (at, store) in [backup.store, restore.store].iter().enumerate() {
-        let directory = text(&container["volumeMounts"][at]["mountPath"]);
+    for (index, store) in [backup.store, restore.store].iter().enumerate() {
+        let directory = text(&container["volumeMounts"][index]["mountPath"]);
         assert_eq!(store.0["storage.aws.access.key.id.file"], format!("{directory}/access-key-id"));
     }
 }
@@ -149,10 +149,10 @@ fn brokers_keep_a_store_that_they_download_from() {
 }
 
 #[test]
-fn the_backup_store_can_be_corrected_during_the_download_from_another() {
-    let downloading = |choice: &mut BackupChoice| {
-        choice.applied = initial().backup;
-        choice.reads_other = true;
+fn the_backup_store_can_change_while_restoring_from_another_store() {
+    let downloading = |inputs: &mut BackupChoice| {
+        inputs.applied = initial().backup;
+        inputs.reads_other = true;
     };
     let corrected = resolved(|spec| spec["backup"]["store"] = json!("other"), downloading).unwrap();
     assert_ne!(build::drill::selector(&corrected), build::drill::selector(&initial()));
@@ -160,7 +160,7 @@ fn the_backup_store_can_be_corrected_during_the_download_from_another() {
 }
 
 #[test]
-fn a_refused_change_of_a_shared_store_does_not_move_the_backup() {
+fn a_rejected_change_of_a_shared_store_does_not_move_the_backup() {
     for (tiered, bucket) in [("moved", "s3://new"), ("unrelated", "s3://moved")] {
         let resource = fixtures::cluster(|spec| {
             spec["backup"] = json!({"store": "moved"});
@@ -170,7 +170,7 @@ fn a_refused_change_of_a_shared_store_does_not_move_the_backup() {
         let (from, to, blocker, id) = Default::default();
         cluster.store_problem = Some(StoreProblem::ChangeRefused { from, to, blocker, id });
         let backup = requested(resource.spec.backup.as_ref(), |spec| &spec.store);
-        let choice = BackupChoice {
+        let inputs = BackupChoice {
             backup,
             restore: Ok(None),
             applied: initial().backup,
@@ -179,7 +179,7 @@ fn a_refused_change_of_a_shared_store_does_not_move_the_backup() {
             reads_other: false,
         };
 
-        backup::resolve(&mut cluster, &resource, choice).unwrap();
+        backup::resolve(&mut cluster, &resource, inputs).unwrap();
         assert_eq!(cluster.backup.backup.unwrap().store.bucket(), bucket);
     }
 }
@@ -203,7 +203,7 @@ fn a_restore_accepts_only_its_own_formatted_pvcs() {
     };
 
     assert_eq!(check(&resolved(|spec| spec["restore"] = json!({"store": "old"}), |_| {}).unwrap()), Ok(()));
-    assert_eq!(check(&initial()), Err("RestoreRefused"), "they have another point");
+    assert_eq!(check(&initial()), Err("RestoreRefused"), "the PVCs belong to a different restore");
     assert_eq!(
         check(&resolved(|spec| spec["restore"] = Value::Null, |_| {}).unwrap()),
         Err("RestoreRefused")
@@ -211,7 +211,7 @@ fn a_restore_accepts_only_its_own_formatted_pvcs() {
 }
 
 #[test]
-fn values_that_would_stop_a_broker_or_redirect_the_backup_are_refused() {
+fn rejects_values_that_would_stop_a_broker_or_redirect_the_backup() {
     for (field, key, value) in [
         ("restore", "time", json!("2026-12-01 09:30")),
         ("restore", "time", json!("")),
@@ -228,7 +228,7 @@ fn values_that_would_stop_a_broker_or_redirect_the_backup_are_refused() {
 }
 
 #[test]
-fn consent_and_the_hold_reach_the_brokers_only_if_they_are_set() {
+fn renders_allow_damaged_and_retention_hold_only_if_set() {
     let with_both = |spec: &mut Value| {
         spec["restore"]["allowDamaged"] = json!(true);
         spec["restore"]["retentionHold"] = json!("2h");
@@ -249,7 +249,7 @@ fn consent_and_the_hold_reach_the_brokers_only_if_they_are_set() {
 }
 
 #[test]
-fn consent_can_follow_during_the_download_but_a_running_hold_needs_the_plugin() {
+fn allow_damaged_can_change_during_the_download_but_retention_hold_cannot() {
     let allow_damaged = |spec: &mut Value| spec["restore"]["allowDamaged"] = json!(true);
     assert!(effect(allow_damaged, true, true).0);
     assert!(!effect(allow_damaged, true, false).0);

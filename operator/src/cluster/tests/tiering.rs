@@ -38,9 +38,9 @@ fn choice(requested: Option<AppliedStore>, applied: Option<AppliedStore>) -> Sto
     }
 }
 
-fn resolve(resource: &KafkaCluster, choice: StoreChoice) -> Result<ValidatedCluster, Invalid> {
+fn resolve(resource: &KafkaCluster, inputs: StoreChoice) -> Result<ValidatedCluster, Invalid> {
     let mut cluster = fixtures::validated(resource, &Observed::default())?;
-    tiering::resolve(&mut cluster, resource, choice).map(|()| cluster)
+    tiering::resolve(&mut cluster, resource, inputs).map(|()| cluster)
 }
 
 fn tiered(store: AppliedStore, change: impl FnOnce(&mut Value)) -> Result<ValidatedCluster, Invalid> {
@@ -90,7 +90,7 @@ fn brokers_accept_every_cloud_with_every_kind_of_credentials() {
 }
 
 #[test]
-fn an_adopted_prefix_is_used_exactly() {
+fn an_explicit_key_prefix_is_used_unchanged() {
     for prefix in ["", "aiven-", "a/b/"] {
         let cluster = tiered(AppliedStore { key_prefix: Some(prefix.into()), ..s3("b") }, |_| {}).unwrap();
         assert_eq!(StoreConfig::parse(&config(&cluster, 0).store).unwrap().prefix, prefix);
@@ -132,7 +132,7 @@ fn encryption_and_the_proxy_reach_the_brokers() {
 }
 
 #[test]
-fn store_settings_that_brokers_would_refuse_are_rejected() {
+fn rejects_store_settings_that_are_invalid_for_brokers() {
     let encryption = json!({"algorithm": "AES256", "kmsKeyId": "a"});
     for (mut spec, expected) in [
         (json!({"s3": {"bucket": "b", "region": "r", "encryption": encryption}}), "kmsKeyId"),
@@ -145,7 +145,7 @@ fn store_settings_that_brokers_would_refuse_are_rejected() {
 }
 
 #[test]
-fn the_spec_can_set_the_upload_budget_and_the_token_service() {
+fn the_spec_can_set_the_upload_buffer_and_the_token_service() {
     for bytes in [8_usize << 20, 2 << 30] {
         let spec = json!({"s3": {"bucket": "b", "region": "r"}, "credentials": {"workloadIdentity": {}}});
         let cluster = tiered(store(spec), |spec| {
@@ -161,7 +161,7 @@ fn the_spec_can_set_the_upload_budget_and_the_token_service() {
 }
 
 #[test]
-fn a_dedicated_controller_gets_the_flag_but_no_store() {
+fn a_dedicated_controller_enables_tiering_but_gets_no_store() {
     let [first, second] = ["first", "second"].map(|bucket| {
         let add_controller = |spec: &mut Value| {
             let mut pool = spec["nodePools"][0].clone();
@@ -179,14 +179,14 @@ fn a_dedicated_controller_gets_the_flag_but_no_store() {
 }
 
 #[test]
-fn the_internal_topics_fit_the_number_of_brokers_unless_the_spec_decides() {
-    let own = json!({tiering::REPLICAS: 2});
-    for (brokers, own, expected) in
-        [(1, json!({}), (1, 1)), (2, json!({}), (2, 1)), (5, json!({}), (3, 2)), (5, own, (2, 1))]
+fn internal_topic_replication_follows_the_broker_count_unless_overridden() {
+    let user_config = json!({tiering::REPLICAS: 2});
+    for (brokers, user_config, expected) in
+        [(1, json!({}), (1, 1)), (2, json!({}), (2, 1)), (5, json!({}), (3, 2)), (5, user_config, (2, 1))]
     {
         let cluster = tiered(s3("b"), |spec| {
             spec["nodePools"][0]["replicas"] = json!(brokers);
-            spec["config"] = own;
+            spec["config"] = user_config;
         });
         let config = config(&cluster.unwrap(), 0);
         assert_eq!((config.metadata_replication_factor, config.metadata_min_isr), expected);
@@ -226,10 +226,10 @@ fn a_confirmation_allows_only_the_change_that_it_names() {
     let mut resource = fixtures::cluster(|_| {});
     let old = Some(s3("old"));
 
-    let refused = resolve(&resource, choice(Some(s3("new")), old.clone())).unwrap();
-    let Some(StoreProblem::ChangeRefused { id, .. }) = refused.store_problem else { panic!("not refused") };
-    assert_eq!(refused.store, old);
-    assert!(refused.warnings.iter().any(|warning| warning.ends_with(&id)));
+    let rejected = resolve(&resource, choice(Some(s3("new")), old.clone())).unwrap();
+    let Some(StoreProblem::ChangeRefused { id, .. }) = rejected.store_problem else { panic!("not refused") };
+    assert_eq!(rejected.store, old);
+    assert!(rejected.warnings.iter().any(|warning| warning.ends_with(&id)));
 
     resource.annotations_mut().insert(names::STORE_CHANGE.into(), id);
     let applied = |requested| resolve(&resource, choice(requested, old.clone())).unwrap().store;

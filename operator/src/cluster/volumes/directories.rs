@@ -44,7 +44,7 @@ fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<VolumeNot
 
     let to_problem = |(node, volumes): (NodeId, Vec<&PresentVolume<'_>>)| {
         let online = image.active_broker(node.0)?.log_dirs.len();
-        let lacking = volumes.len().checked_sub(online).filter(|offline| *offline > 0 && online > 0)?;
+        let offline_count = volumes.len().checked_sub(online).filter(|offline| *offline > 0 && online > 0)?;
         // A node exits if its first volume fails.
         let first = volumes.first()?.pool.storage.volumes.first()?.id;
         let claims: Vec<_> =
@@ -52,7 +52,7 @@ fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<VolumeNot
         let pod = volumes.first()?.pod.map(ResourceExt::name_any)?;
 
         let message = format!(
-            "node {node} cannot read or write {lacking} of its volumes (among PVCs {}), so the replicas \
+            "node {node} cannot read or write {offline_count} of its volumes (among PVCs {}), so the replicas \
              there are offline; its log has the error. After repairing the volume, run: kubectl delete pod \
              {pod}",
             claims.join(", ")

@@ -49,7 +49,7 @@ pub enum AutoGrowAction {
 
 /// Polls the disk usage of all brokers and expands volumes with `autoGrow`, until `stop` is canceled.
 pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: CancellationToken) {
-    let mut next: HashMap<String, Instant> = HashMap::new();
+    let mut next_poll_times: HashMap<String, Instant> = HashMap::new();
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
@@ -62,11 +62,11 @@ pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: Can
         let guarded: Vec<_> = clusters.iter().flat_map(Store::state).collect();
         let all = guarded.iter().filter_map(|c| c.0.as_ref().ok()).flat_map(brokers);
         let mut due = Vec::new();
-        let mut known = HashMap::new();
+        let mut new_poll_times = HashMap::new();
         for node in all {
             let key = format!("{}/{}", node.0.namespace().unwrap_or_default(), node.2.name);
-            match next.get(&key).filter(|at| **at > now) {
-                Some(at) => drop(known.insert(key, *at)),
+            match next_poll_times.get(&key).filter(|at| **at > now) {
+                Some(at) => drop(new_poll_times.insert(key, *at)),
                 None => due.push((key, node)),
             }
         }
@@ -74,8 +74,9 @@ pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: Can
         let polls = due.into_iter().map(async |(key, (cluster, pool, node))| {
             (key, poll_broker(&context, cluster, pool, node).await)
         });
-        known.extend(join_all(polls).await.into_iter().map(|(key, wait)| (key, Instant::now() + wait)));
-        next = known;
+        new_poll_times
+            .extend(join_all(polls).await.into_iter().map(|(key, wait)| (key, Instant::now() + wait)));
+        next_poll_times = new_poll_times;
     }
 }
 
@@ -109,9 +110,7 @@ async fn poll_broker(
     let key = ClusterKey::of(cluster);
     let reserve = reserve(cluster, pool, node);
     let mut next_poll = MAX_INTERVAL;
-    context
-        .clusters
-        .update_reading(&key, |reading| reading.disks.insert(node.id, disks(&directories, reserve)));
+    context.clusters.update_reading(&key, |stats| stats.disks.insert(node.id, disks(&directories, reserve)));
 
     for directory in &directories {
         let volume = pool.storage.volumes.iter().find(|v| names::volume_of(&directory.path) == Some(v.id));
@@ -155,9 +154,9 @@ fn disks(directories: &[LogDirectory], reserve: Option<u64>) -> Vec<Disk> {
 /// The bytes that a broker reserves on each file system, if the spec sets them.
 fn reserve(cluster: &KafkaCluster, pool: &NodePool, node: &NodeStatus) -> Option<u64> {
     const KEY: &str = "ottla.disk.reserve.bytes";
-    let own =
+    let node_value =
         configuration::overrides(cluster, pool, NodeId(node.id)).ok()?.remove(KEY).map(|entry| entry.value);
-    own.or_else(|| cluster.spec.config.rendered().ok()?.remove(KEY))?.parse().ok()
+    node_value.or_else(|| cluster.spec.config.rendered().ok()?.remove(KEY))?.parse().ok()
 }
 
 /// Whether the broker rejects produce requests because the free space is below its reserve. This mirrors the
@@ -175,8 +174,8 @@ fn poll_interval(directory: &LogDirectory) -> Duration {
 
 fn is_above_threshold(grow: &AutoGrow, directory: &LogDirectory) -> bool {
     let used = u128::from(directory.total.saturating_sub(directory.usable));
-    let at = u128::try_from(grow.at).unwrap_or(100);
-    directory.total > 0 && used * 100 >= u128::from(directory.total) * at
+    let threshold_percent = u128::try_from(grow.at).unwrap_or(100);
+    directory.total > 0 && used * 100 >= u128::from(directory.total) * threshold_percent
 }
 
 async fn expand(
@@ -328,8 +327,8 @@ mod tests {
         let node = |id: i32| {
             serde_json::from_value(json!({"id": id, "name": "x", "pool": "main", "ready": true})).unwrap()
         };
-        let of = |id| reserve(&spec, &spec.spec.node_pools[0], &node(id));
-        assert_eq!((of(0), of(1)), (Some(7), Some(9)));
+        let reserve_of = |id| reserve(&spec, &spec.spec.node_pools[0], &node(id));
+        assert_eq!((reserve_of(0), reserve_of(1)), (Some(7), Some(9)));
 
         let states = ClusterStates::default();
         let shop = |name: &str| ClusterKey { namespace: "shop".into(), name: name.into() };

@@ -70,8 +70,8 @@ async fn protect_all(writer: &Writer, namespace: Option<&str>) -> bool {
 
     let mut is_done = true;
     loop {
-        let found = match claims.list_metadata(&page).await {
-            Ok(found) => found,
+        let pvcs = match claims.list_metadata(&page).await {
+            Ok(pvcs) => pvcs,
             Err(error) => {
                 tracing::warn!(
                     %error,
@@ -81,11 +81,11 @@ async fn protect_all(writer: &Writer, namespace: Option<&str>) -> bool {
             }
         };
 
-        for claim in found.items.iter().filter(|claim| protection_patch(claim.annotations()).is_some()) {
+        for claim in pvcs.items.iter().filter(|claim| protection_patch(claim.annotations()).is_some()) {
             is_done &= protect(writer, claim).await.is_some();
         }
 
-        match found.metadata.continue_.filter(|token| !token.is_empty()) {
+        match pvcs.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) => page = page.continue_token(&token),
             None => return is_done,
         }
@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn the_user_can_override_an_opt_out_annotation() {
         let resource = fixtures::cluster(|s| {
-            let own = json!({"argocd.argoproj.io/sync-options": "Prune=confirm"});
-            s["nodePools"][0]["storage"]["metadata"] = json!({"annotations": own});
+            let annotations = json!({"argocd.argoproj.io/sync-options": "Prune=confirm"});
+            s["nodePools"][0]["storage"]["metadata"] = json!({"annotations": annotations});
         });
         let claim = fixtures::claims(&resource).remove(0);
         assert_eq!(claim.annotations()["argocd.argoproj.io/sync-options"], "Prune=confirm");
@@ -184,9 +184,9 @@ mod tests {
     async fn patches_the_pvcs_of_an_older_release_once_even_without_their_cluster() {
         let old = legacy_pvc();
         let new = fixtures::claims(&fixtures::cluster(|_| {})).remove(0);
-        let mut by_hand = new.clone();
-        by_hand.labels_mut().insert(names::INSTANCE.to_owned(), "somebody".to_owned());
-        let items = json!([old, by_hand]);
+        let mut user_labeled = new.clone();
+        user_labeled.labels_mut().insert(names::INSTANCE.to_owned(), "somebody".to_owned());
+        let items = json!([old, user_labeled]);
         let (writer, requests) = writer(Leadership::always(), move |method, _| match method {
             "GET" => {
                 let kind = "PartialObjectMetadataList";
@@ -198,9 +198,9 @@ mod tests {
         assert!(protect_all(&writer, None).await);
 
         let claim = "/api/v1/namespaces/shop/persistentvolumeclaims/data-0-demo-main-0";
-        let found = steps(&requests);
-        assert_eq!(found.len(), 2, "one list request and one patch: {found:?}");
-        assert!(found[1].starts_with(&format!("PATCH {claim}?")), "{found:?}");
+        let request_lines = steps(&requests);
+        assert_eq!(request_lines.len(), 2, "one list request and one patch: {request_lines:?}");
+        assert!(request_lines[1].starts_with(&format!("PATCH {claim}?")), "{request_lines:?}");
         let change = &requests.lock().unwrap()[1].2["metadata"];
         assert_eq!(change["labels"], json!({"app.kubernetes.io/instance": null}));
         assert_eq!(change["annotations"]["helm.sh/resource-policy"], "keep");

@@ -77,8 +77,8 @@ pub fn due_expansions(volumes: &[PresentVolume<'_>]) -> Vec<PvcExpansion> {
         let desired = &volume.desired?.size;
         let is_bound = volume.claim.status.as_ref()?.phase.as_deref() == Some("Bound");
         let size = quantity::bytes(current)?;
-        let wanted = desired_bytes(volume)?;
-        let needs_resize = wanted > size || (wanted < size && can_lower_request(volume));
+        let desired_size = desired_bytes(volume)?;
+        let needs_resize = desired_size > size || (desired_size < size && can_lower_request(volume));
         let is_live = volume.claim.metadata.deletion_timestamp.is_none();
         let expansion =
             PvcExpansion { claim: volume.claim_name(), from: current.0.clone(), to: desired.clone() };
@@ -136,7 +136,7 @@ fn pvc_problem(volume: &PresentVolume<'_>) -> Option<VolumeNotice> {
 
     size.or_else(|| {
         let desired_class = desired?.class.as_ref()?;
-        let has = volume
+        let actual_class = volume
             .claim
             .spec
             .as_ref()?
@@ -147,7 +147,7 @@ fn pvc_problem(volume: &PresentVolume<'_>) -> Option<VolumeNotice> {
         let advice = "a PVC cannot change its StorageClass: add a volume or a node pool with the new class";
         Some(VolumeNotice::warning(
             "ClassKept",
-            format!("{field}: PVC {name} has StorageClass {has}, not {desired_class}; {advice}"),
+            format!("{field}: PVC {name} has StorageClass {actual_class}, not {desired_class}; {advice}"),
         ))
     })
 }

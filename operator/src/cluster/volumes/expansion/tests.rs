@@ -55,8 +55,8 @@ fn reports_the_resize_status_of_a_pvc() {
     ] {
         let cluster = sized("5Gi");
         let observed = with_status(&sized("5Gi"), &status);
-        let found = present(&cluster, &observed).iter().find_map(pvc_problem);
-        assert_eq!(found.map(|n| n.reason), reason, "{status}");
+        let problem = present(&cluster, &observed).iter().find_map(pvc_problem);
+        assert_eq!(problem.map(|n| n.reason), reason, "{status}");
     }
 }
 
@@ -64,7 +64,7 @@ fn reports_the_resize_status_of_a_pvc() {
 fn a_rejected_size_can_be_lowered_again() {
     let rejected = json!({"phase": "Bound", "capacity": {"storage": "5Gi"}, "allocatedResourceStatuses": {"storage": "ControllerResizeInfeasible"}});
     let observed = with_status(&sized("9Ti"), &rejected);
-    let found = |size: &str| {
+    let result_for = |size: &str| {
         let cluster = sized(size);
         let volumes = present(&cluster, &observed);
         (
@@ -73,9 +73,9 @@ fn a_rejected_size_can_be_lowered_again() {
         )
     };
 
-    assert_eq!(found("9Ti"), (None, Some("ExpansionRefused")));
-    assert_eq!(found("6Gi"), (Some("6Gi".to_owned()), Some("ExpansionRefused")), "lowered");
-    assert_eq!(found("5Gi"), (None, None), "the original size");
+    assert_eq!(result_for("9Ti"), (None, Some("ExpansionRefused")));
+    assert_eq!(result_for("6Gi"), (Some("6Gi".to_owned()), Some("ExpansionRefused")), "lowered");
+    assert_eq!(result_for("5Gi"), (None, None), "the original size");
 }
 
 #[test]

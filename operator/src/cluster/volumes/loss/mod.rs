@@ -83,19 +83,19 @@ pub(super) async fn reconcile(
     context: &Context,
 ) -> Vec<VolumeNotice> {
     let mut problems = deleted_pvc_problems(&present(cluster, observed));
-    let all = find_lost(&present(cluster, observed));
-    if all.is_empty() {
+    let lost_volumes = find_lost(&present(cluster, observed));
+    if lost_volumes.is_empty() {
         return problems;
     }
 
     let peers = fetch_peer_state(cluster, context).await;
     let mut may_rebuild = true;
-    for volume in all {
+    for volume in lost_volumes {
         let check = check_rebuild(&volume, &peers);
         if let (Ok(()), true) = (&check, may_rebuild) {
             may_rebuild = false;
-            let done = rebuild(cluster, &volume, &peers, observed, context).await;
-            problems.extend(done.err());
+            let result = rebuild(cluster, &volume, &peers, observed, context).await;
+            problems.extend(result.err());
         } else {
             let next = || RebuildBlocker::Transient("another node is being rebuilt first".to_owned());
             problems.push(blocked_problem(&volume, &check.err().unwrap_or_else(next)));
@@ -283,7 +283,7 @@ async fn rebuild(
 ) -> Result<(), VolumeNotice> {
     let namespace = cluster.namespace().unwrap_or_default();
     let writer = &context.writer;
-    let done = match volume.loss {
+    let write_result = match volume.loss {
         LossKind::Empty => {
             let claim = writer
                 .patch::<PersistentVolumeClaim>(
@@ -305,7 +305,7 @@ async fn rebuild(
 
     let api_failure =
         |error| RebuildBlocker::Transient(format!("a request to the API server failed: {error}"));
-    done.map_err(|error| blocked_problem(volume, &api_failure(error)))?;
+    write_result.map_err(|error| blocked_problem(volume, &api_failure(error)))?;
     if volume.loss == LossKind::Lost {
         let gone = observed.claims.iter_mut().find(|c| c.name_any() == volume.claim);
         gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(clock::now())));

@@ -54,8 +54,8 @@ fn peer_state(isr: &[i32], up: &[i32]) -> PeerState {
 #[test]
 fn an_empty_volume_is_lost_only_if_it_was_formatted() {
     let (cluster, observed) = with_crashed_node(EMPTY, false);
-    let [found] = find_lost(&present(&cluster, &observed)).try_into().unwrap();
-    assert_eq!((found.node.0, found.loss, found.is_approved), (2, LossKind::Empty, false));
+    let [lost_volume] = find_lost(&present(&cluster, &observed)).try_into().unwrap();
+    assert_eq!((lost_volume.node.0, lost_volume.loss, lost_volume.is_approved), (2, LossKind::Empty, false));
 
     for (message, ready) in [("address in use", false), (EMPTY, true)] {
         let (cluster, observed) = with_crashed_node(message, ready);
@@ -166,7 +166,7 @@ fn reports_a_pvc_that_was_deleted_under_a_running_node() {
 
 #[test]
 fn a_deleted_pvc_is_rebuilt_only_if_its_volume_is_lost_and_its_pod_blocks_the_removal() {
-    let found = |phase: &str, is_ready, kube_node: Option<&str>| {
+    let count_problems = |phase: &str, is_ready, kube_node: Option<&str>| {
         let (cluster, mut observed) = with_crashed_node("", is_ready);
         observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
         observed.claims[2].status.get_or_insert_default().phase = Some(phase.to_owned());
@@ -175,7 +175,10 @@ fn a_deleted_pvc_is_rebuilt_only_if_its_volume_is_lost_and_its_pod_blocks_the_re
         (find_lost(&volumes).len(), deleted_pvc_problems(&volumes).len())
     };
 
-    assert_eq!(found("Lost", false, Some("a")), (1, 0));
-    assert_eq!([found("Bound", false, Some("a")), found("Lost", true, Some("a"))], [(0, 1); 2]);
-    assert_eq!(found("Lost", false, None).0, 0);
+    assert_eq!(count_problems("Lost", false, Some("a")), (1, 0));
+    assert_eq!(
+        [count_problems("Bound", false, Some("a")), count_problems("Lost", true, Some("a"))],
+        [(0, 1); 2]
+    );
+    assert_eq!(count_problems("Lost", false, None).0, 0);
 }

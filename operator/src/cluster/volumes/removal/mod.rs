@@ -129,21 +129,21 @@ async fn reconcile_node(
         return plan.notices;
     }
 
-    for (id, mark) in plan.states {
+    for (id, state) in plan.states {
         let Some((claim, uid, policy)) = claims.get(&id) else { continue };
-        let done = match (mark, policy, uid) {
+        let result = match (state, policy, uid) {
             (Removal::Gone, DeletionPolicy::Delete, Some(uid)) => {
                 context.writer.delete::<PersistentVolumeClaim>(&key.namespace, claim, uid.clone()).await
             }
             _ => {
-                let mark = json!({"metadata": {"annotations": {names::LEAVING: mark.as_str()}}});
-                let amended =
-                    context.writer.patch::<PersistentVolumeClaim>(&key.namespace, claim, &mark).await;
-                amended.map(|claim| super::replace(observed, claim))
+                let state = json!({"metadata": {"annotations": {names::LEAVING: state.as_str()}}});
+                let patched =
+                    context.writer.patch::<PersistentVolumeClaim>(&key.namespace, claim, &state).await;
+                patched.map(|claim| super::replace(observed, claim))
             }
         };
 
-        if let Err(error) = done {
+        if let Err(error) = result {
             plan.notices.push(VolumeNotice::info(
                 "VolumeLeaving",
                 format!(
@@ -151,7 +151,7 @@ async fn reconcile_node(
                      retry"
                 ),
             ));
-        } else if mark == Removal::Gone {
+        } else if state == Removal::Gone {
             observed.claims.retain(|c| c.name_any() != *claim || *policy == DeletionPolicy::Retain);
             let outcome =
                 if *policy == DeletionPolicy::Retain { "retained its PVC" } else { "deleted its PVC" };
@@ -310,15 +310,19 @@ fn assign_targets(
 ) -> (Vec<LogDirMove>, u64) {
     let key = |r: &LogDirReplica| (r.topic.clone(), r.partition);
     let moving: BTreeSet<_> = all.iter().flat_map(|d| &d.replicas).filter(|r| r.is_future).map(key).collect();
-    let mut room: Vec<(u64, &str)> =
+    let mut free_bytes: Vec<(u64, &str)> =
         targets.iter().map(|d| (d.usable.saturating_sub(d.total / MARGIN), d.path.as_str())).collect();
 
     let mut moves = Vec::new();
     let mut unplaced_bytes = 0;
     for replica in from.replicas.iter().filter(|r| !moving.contains(&key(r))) {
-        match room.iter_mut().max_by_key(|(room, _)| *room).filter(|(room, _)| *room > replica.size) {
-            Some((room, path)) => {
-                *room -= replica.size;
+        match free_bytes
+            .iter_mut()
+            .max_by_key(|(free_bytes, _)| *free_bytes)
+            .filter(|(free_bytes, _)| *free_bytes > replica.size)
+        {
+            Some((free_bytes, path)) => {
+                *free_bytes -= replica.size;
                 let (topic, partition) = key(replica);
                 moves.push(LogDirMove { topic, partition, to: (*path).to_owned() });
             }

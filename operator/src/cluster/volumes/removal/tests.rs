@@ -32,10 +32,15 @@ fn cordoned(directory: LogDirectory) -> LogDirectory {
 }
 
 /// The plan for a node that has volumes 0, 1 and 2, of which the spec lists `desired`.
-fn planned(desired: &[i32], mark: Option<&str>, directories: &[LogDirectory]) -> VolumeRemovalPlan {
+fn planned(desired: &[i32], removal_state: Option<&str>, directories: &[LogDirectory]) -> VolumeRemovalPlan {
     let mut observed = observed_running(&volumes(&[0, 1, 2]));
-    if let Some(mark) = mark {
-        observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), mark.into());
+    if let Some(removal_state) = removal_state {
+        observed.claims[1]
+            .metadata
+            .annotations
+            .as_mut()
+            .unwrap()
+            .insert(names::LEAVING.into(), removal_state.into());
     }
     plan(&present(&volumes(desired), &observed), Some(directories))
 }
@@ -60,16 +65,16 @@ fn cordons_a_removed_volume_and_moves_its_replicas_to_the_emptiest_one() {
         directory(2, &[(3, 5, true)]),
     ];
 
-    let found = planned(&[0, 2], None, &all);
-    assert_eq!(found.cordon, Some(vec![names::log_directory(1)]));
-    assert_eq!(found.states, BTreeMap::from([(1, Removal::Emptying)]));
+    let result = planned(&[0, 2], None, &all);
+    assert_eq!(result.cordon, Some(vec![names::log_directory(1)]));
+    assert_eq!(result.states, BTreeMap::from([(1, Removal::Emptying)]));
     let to = |partition, volume| LogDirMove {
         topic: "orders".into(),
         partition,
         to: names::log_directory(volume),
     };
-    assert_eq!(found.moves, [to(1, 2), to(2, 2)], "partition 3 is already moving");
-    assert_eq!(found.notices[0].reason, "VolumeLeaving");
+    assert_eq!(result.moves, [to(1, 2), to(2, 2)], "partition 3 is already moving");
+    assert_eq!(result.notices[0].reason, "VolumeLeaving");
 }
 
 #[test]
@@ -80,9 +85,9 @@ fn reports_replicas_that_fit_on_no_other_volume() {
         cordoned(directory(2, &[])),
     ];
 
-    let found = planned(&[0, 2], Some("emptying"), &all);
-    assert_eq!((found.cordon, found.moves.len()), (None, 0), "a user has cordoned volume 2");
-    assert!(found.notices[0].message.contains("no space for 512 MiB"), "{:?}", found.notices);
+    let result = planned(&[0, 2], Some("emptying"), &all);
+    assert_eq!((result.cordon, result.moves.len()), (None, 0), "a user has cordoned volume 2");
+    assert!(result.notices[0].message.contains("no space for 512 MiB"), "{:?}", result.notices);
 }
 
 #[test]
@@ -91,21 +96,21 @@ fn marks_a_volume_as_empty_only_once_it_is_cordoned() {
     assert_eq!(planned(&[0, 2], Some("emptying"), &before_cordon).states, BTreeMap::new());
 
     let after_cordon = [directory(0, &[]), cordoned(directory(1, &[])), directory(2, &[])];
-    let found = planned(&[0, 2], Some("emptying"), &after_cordon);
-    assert_eq!((found.cordon, found.states), (None, BTreeMap::from([(1, Removal::Empty)])));
+    let result = planned(&[0, 2], Some("emptying"), &after_cordon);
+    assert_eq!((result.cordon, result.states), (None, BTreeMap::from([(1, Removal::Empty)])));
 }
 
 #[test]
 fn a_removed_volume_stays_mounted_until_it_is_empty() {
     let mut observed = observed_running(&volumes(&[0, 1, 2]));
     let ids = |observed: &Observed, desired: &[i32]| -> Vec<i32> {
-        let found = validated(&volumes(desired), observed).unwrap();
-        found.nodes[0].volumes.iter().map(|v| v.id).collect()
+        let resolved = validated(&volumes(desired), observed).unwrap();
+        resolved.nodes[0].volumes.iter().map(|v| v.id).collect()
     };
     assert_eq!(ids(&observed, &[0, 2]), [0, 1, 2]);
 
-    let mut mark = |mark: &str| {
-        observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), mark.into());
+    let mut mark = |state: &str| {
+        observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), state.into());
         (ids(&observed, &[0, 2]), ids(&observed, &[0, 1, 2]))
     };
     assert_eq!(mark("emptying").0, [0, 1, 2]);
@@ -121,22 +126,22 @@ fn the_removal_completes_once_the_node_runs_without_the_volume() {
     assert_eq!(mounted.states, BTreeMap::new());
 
     observed.pods = observed_running(&volumes(&[0, 2])).pods;
-    let found = plan(&present(&volumes(&[0, 2]), &observed), Some(&[directory(0, &[]), directory(2, &[])]));
-    assert_eq!(found.states, BTreeMap::from([(1, Removal::Gone)]));
-    assert_eq!(found.cordon, Some(Vec::new()), "the broker's configuration no longer lists it");
+    let result = plan(&present(&volumes(&[0, 2]), &observed), Some(&[directory(0, &[]), directory(2, &[])]));
+    assert_eq!(result.states, BTreeMap::from([(1, Removal::Gone)]));
+    assert_eq!(result.cordon, Some(Vec::new()), "the broker's configuration no longer lists it");
 }
 
 #[test]
 fn reverting_the_spec_uncordons_the_volume() {
     let all = [directory(0, &[]), cordoned(directory(1, &[(1, 5, false)])), directory(2, &[])];
-    let found = planned(&[0, 1, 2], Some("emptying"), &all);
-    assert_eq!((found.cordon, found.moves), (Some(Vec::new()), Vec::new()));
-    assert_eq!(found.states, BTreeMap::from([(1, Removal::No)]));
+    let result = planned(&[0, 1, 2], Some("emptying"), &all);
+    assert_eq!((result.cordon, result.moves), (Some(Vec::new()), Vec::new()));
+    assert_eq!(result.states, BTreeMap::from([(1, Removal::No)]));
 }
 
 #[test]
 fn changes_nothing_while_the_broker_does_not_respond() {
     let observed = observed_running(&volumes(&[0, 1]));
-    let found = plan(&present(&volumes(&[0]), &observed), None);
-    assert_eq!((found.states.len(), found.moves.len(), found.notices.len()), (0, 0, 1));
+    let result = plan(&present(&volumes(&[0]), &observed), None);
+    assert_eq!((result.states.len(), result.moves.len(), result.notices.len()), (0, 0, 1));
 }

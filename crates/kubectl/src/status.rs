@@ -120,6 +120,7 @@ fn print_tiered_storage(cluster: &Cluster) {
     }
 }
 
+/// Prints the range of restore points, and the time of the last drill (test restore).
 fn print_backup(cluster: &Cluster) {
     let Some(backup) = &cluster.status.backup else { return };
     let [oldest, newest, drill] = [&backup.oldest_point, &backup.newest_point, &backup.last_drill]
@@ -160,6 +161,7 @@ fn print_restore(status: &RestoreStatus) {
         print_truncated(status.lost.clone(), "backup status");
     }
 
+    // A retention hold suspends retention on a restored topic.
     if let Some(held @ 1..) = status.held_topics {
         print_line(format!("Topics with a retention hold: {held}"));
         let holds = status.retention_holds.iter().map(|hold| format!("{} until {}", hold.topic, hold.until));

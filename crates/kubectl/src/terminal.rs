@@ -43,7 +43,7 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
     Vec::from_iter(rows.iter().map(line)).join("\n")
 }
 
-/// Consent to a change.
+/// The `--yes` option, and the confirmation prompt that it skips.
 #[derive(Debug, clap::Args)]
 pub struct Confirmation {
     /// Skip the confirmation prompt

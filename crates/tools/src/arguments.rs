@@ -65,7 +65,8 @@ pub fn parse_args(command: Command, args: &[OsString]) -> Result<(ArgMatches, Ou
     Ok((matches, if is_json { Output::Json } else { Output::Text }))
 }
 
-/// Kafka's older parser ignores arguments that belong to no option, as in `--cluster kafka-cluster`.
+/// Kafka's older parser (jopt-simple) ignores arguments that belong to no option, as in `--cluster
+/// kafka-cluster`.
 fn allow_stray_args(command: Command) -> Command {
     let newer = ["kafka-groups", "kafka-producer-perf-test", "kafka-verifiable-"];
     let is_newer =
@@ -119,7 +120,7 @@ fn removed_option_hint(args: &[OsString], known: &[String]) -> Option<String> {
     Some(format!("{name} was removed: use {replacement}"))
 }
 
-/// The way to a cluster's brokers.
+/// Options for connecting to brokers.
 #[derive(Debug, Args)]
 pub struct BrokerConnectionArgs {
     /// Brokers to connect to, separated by commas
@@ -144,7 +145,7 @@ impl BrokerConnectionArgs {
     }
 }
 
-/// The way to a cluster's brokers, or to its controllers.
+/// Options for connecting to brokers or controllers.
 #[derive(Debug, Args)]
 pub struct NodeConnectionArgs {
     /// Brokers to connect to, separated by commas

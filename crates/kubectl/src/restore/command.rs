@@ -84,7 +84,7 @@ fn read_namespace(kubectl: &Kubectl, export: &ExportFile) -> anyhow::Result<Vec<
     let mut present = read_objects(kubectl, name(&export.cluster))?;
     present.extend(kubectl.list::<Value>(&["kafkaclusters.ottla.dev,persistentvolumeclaims"])?);
 
-    // Users add the ConfigMaps that their pods need.
+    // Users may have added ConfigMaps that their pods need to the export.
     for map in export.resources.iter().filter(|resource| kind(resource) == CONFIG_MAP) {
         present.extend(kubectl.get(&format!("configmap/{}", name(map)))?);
     }
@@ -138,7 +138,7 @@ fn patch(kubectl: &Kubectl, object: &Value, dry_run: &str) -> anyhow::Result<()>
     kubectl.run_with_input(&arguments, &operations).map(drop)
 }
 
-/// kubectl goes on after a failure, so a step must not share a call with one that it depends on.
+/// kubectl continues after an error, so a step must not be batched with a step that it depends on.
 fn share_a_call(first: &RestoreStep, second: &RestoreStep) -> bool {
     discriminant(first) == discriminant(second) && kind(object_of(first)) == kind(object_of(second))
 }

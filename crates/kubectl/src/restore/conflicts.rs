@@ -1,7 +1,9 @@
-//! Exported resources whose topic, prefix or user an existing resource of another name claims.
+//! Finds exported resources that manage the same Kafka topic, tenant prefix or user as an existing resource
+//! with a different name.
 //!
-//! That one is either a leftover duplicate or the result of a later rename. Only the backup can tell, so the
-//! export must not name the owner.
+//! The existing resource is either a leftover duplicate or the result of a later rename. Only the backup
+//! shows which, so the exported resource must not carry the owner annotation, which would make it win the
+//! conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +12,11 @@ use serde_json::Value;
 
 use crate::object::{TENANT, TOPIC, USER, kind, name, remove, text, title};
 
-/// For each kind, the field with the name that it claims in Kafka.
+/// For each kind, the field that has its name in Kafka.
 const CLAIM_FIELDS: [(&str, &str); 3] =
     [(TOPIC, "/spec/topicName"), (TENANT, "/spec/prefix"), (USER, "/spec/userName")];
 
-/// Removes the owner annotation from the `exported` resources that have such a rival, and returns warnings.
+/// Removes the owner annotation from each conflicting resource in `exported`, and returns warnings.
 pub(super) fn unmark_contested(exported: &mut [Value], present: &[Value]) -> Vec<String> {
     let exported_titles: BTreeSet<_> = exported.iter().map(title).collect();
     let others = present.iter().filter(|object| !exported_titles.contains(&title(object)));
@@ -33,7 +35,7 @@ pub(super) fn unmark_contested(exported: &mut [Value], present: &[Value]) -> Vec
     warnings
 }
 
-/// Whether two versions of a resource agree in the cluster and in the field with the name in Kafka.
+/// Whether two versions of a resource specify the same cluster and the same name in Kafka.
 pub(super) fn have_same_claim(left: &Value, right: &Value) -> bool {
     let agree = |field: &str| text(left, field) == text(right, field);
     agree("/spec/cluster") && CLAIM_FIELDS.into_iter().all(|(_, field)| agree(field))

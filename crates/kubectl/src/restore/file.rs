@@ -1,4 +1,5 @@
-//! Reads an export, also one that was edited, converted to YAML, or saved on Windows.
+//! Reads a file from `kubectl ottla backup export`, even if it was edited, converted to YAML, or saved on
+//! Windows.
 
 use std::collections::BTreeSet;
 
@@ -91,7 +92,7 @@ fn only_cluster(items: &[Value]) -> Result<&Value, String> {
     Err(format!("{problem}; pass a file from `kubectl ottla backup export`"))
 }
 
-/// Gives the data the form in which the API server returns it, so that it can be compared.
+/// Normalizes a Secret's data to the form that the API server returns, so that it can be compared.
 fn normalize_data(secret: &mut Value) -> Result<(), String> {
     let title = title(secret);
     if let Some(Value::Object(plain)) = remove(secret, "", "stringData") {

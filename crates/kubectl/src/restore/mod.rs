@@ -1,7 +1,7 @@
 //! Plans `kubectl ottla restore cluster`. Only `command` does I/O.
 //!
-//! All checks come before the first step, and no step deletes anything. The `KafkaCluster` comes last, so an
-//! interrupted restore can be run again, and the operator never sees a part of the export.
+//! All checks run before the first write, and nothing is deleted. The `KafkaCluster` is written last, so an
+//! interrupted restore can be rerun, and the operator never acts on a partially applied export.
 
 pub(crate) mod command;
 mod conflicts;
@@ -24,24 +24,24 @@ use crate::object::{
     text, title,
 };
 
-/// Of the Secrets in a refusal.
+/// The maximum number of conflicting Secrets that an error lists.
 const MAX_LISTED: usize = 20;
-/// An export of an earlier release has no time, so it counts as older than the backup.
+/// Exports from earlier releases have no timestamp, and are treated as older than the backup.
 const UNKNOWN_EXPORT_TIME: &str = "1970-01-01T00:00:00Z";
 
-/// The user's choices.
+/// The command line options of a restore.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreOptions {
-    /// For Secrets with other CAs or credentials than the export.
+    /// How to handle existing Secrets that conflict with the export.
     pub secrets: SecretPolicy,
     /// Overrides `spec.restore.time`.
     pub time: Option<String>,
 }
 
-/// What to do about an existing Secret with another CA or credential than the export.
+/// How to handle an existing Secret whose CA or credential differs from the export.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SecretPolicy {
-    /// Refuse the restore.
+    /// Fail the restore.
     #[default]
     Refuse,
     /// Save a copy, and write the exported data.
@@ -55,9 +55,9 @@ pub enum SecretPolicy {
 pub struct RestorePlan {
     /// The name of the `KafkaCluster`.
     pub cluster: String,
-    /// In order. None may run after one has failed.
+    /// The writes, in order. Execution must stop at the first failure.
     pub steps: Vec<RestoreStep>,
-    /// What is replaced, and where the result differs from the export.
+    /// Warnings about replaced objects, and about differences between the result and the export.
     pub warnings: Vec<String>,
 }
 
@@ -70,16 +70,16 @@ pub enum RestoreStep {
     Replace(Value),
 }
 
-/// Why nothing is restored.
+/// An error that prevents the restore.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// The file is damaged, or is no export.
+    /// The file is corrupt, or is not an export.
     #[error("the export is not usable: {0}")]
     InvalidFile(String),
     /// The requested time cannot be parsed.
     #[error("invalid restore time: {0}")]
     InvalidTime(String),
-    /// Objects in the namespace are in the way. Each line has a problem or a fix.
+    /// Existing objects in the namespace block the restore. Each line describes a problem or a fix.
     #[error("the restore is refused, and nothing was changed:\n  {}", .0.join("\n  "))]
     Refused(Vec<String>),
 }
@@ -107,10 +107,10 @@ impl RestorePlan {
     }
 }
 
-/// What the namespace has under the cluster's name.
+/// Whether the cluster's name is already in use in the namespace.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TargetState {
-    /// Nothing, or a `KafkaCluster` that waits to start this restore.
+    /// No cluster exists, or only a `KafkaCluster` that is waiting to start this restore.
     Free,
     /// This restore has started.
     Restoring,
@@ -118,10 +118,11 @@ enum TargetState {
     Occupied,
 }
 
-/// Plans the restore of the exported `items` into a namespace that has the objects `present`.
+/// Plans the restore of the exported `items` into a namespace that contains `live_objects`.
 ///
 /// # Errors
-/// The export is invalid, or the restore would meet other data or other CAs.
+///
+/// The export is invalid, or conflicts with existing data or CAs.
 pub fn plan(
     items: &[Value],
     present: &[Value],
@@ -145,7 +146,7 @@ pub fn plan(
         warnings: [missing_cas(&file), contested].concat(),
     };
     if state == TargetState::Restoring {
-        // It may have been deleted on purpose since.
+        // A missing resource may have been deleted on purpose since the restore started.
         let missing = file.resources.iter().filter(|resource| present.like(resource).is_none());
         plan.warnings.extend(
             missing.map(|resource| format!("{} does not exist, and is not created", title(resource))),
@@ -164,7 +165,8 @@ pub fn plan(
     let (existing, missing): (Vec<&Value>, Vec<&Value>) =
         file.resources.iter().partition(|resource| present.like(resource).is_some());
 
-    // Users are marked before their Secrets change. A second run could not tell that they have.
+    // Annotate KafkaUsers before changing their Secrets. After an interruption, a rerun could not detect that
+    // the Secrets were changed.
     for resource in existing {
         if is_tenant_record(resource, &plan.cluster)
             && let Some(record) = present.like(resource)
@@ -180,7 +182,8 @@ pub fn plan(
     }
     plan.steps.extend(missing.into_iter().cloned().map(RestoreStep::Create));
 
-    // A cluster that already waits for its CAs starts as soon as it has them.
+    // The CA Secrets come after the other objects, because a cluster that is waiting for them starts as soon
+    // as they exist.
     let cas = Vec::from_iter(cas.into_iter().map(|ca| secrets.restore(ca, options.secrets, &mut plan)));
     let mut cluster = file.cluster.clone();
     annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(&plan.cluster, &cas));
@@ -188,7 +191,7 @@ pub fn plan(
     Ok(plan)
 }
 
-/// Applies the options, and adds what an export of an earlier release lacks.
+/// Applies the options, and fills in the export times that earlier releases did not write.
 fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, RestoreError> {
     let mut file = ExportFile::new(items)?;
     remove(&mut file.cluster, "/spec", "mode");
@@ -202,7 +205,8 @@ fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, Rest
     }
 
     for resource in &mut file.resources {
-        // A user can be newer than a point in the past, which then rightly lacks its access.
+        // In a point-in-time restore, a user may be newer than the restore point. Its access is then missing
+        // from the backup without having been revoked.
         let needs_time = kind(resource) == TENANT || (kind(resource) == USER && !has_time);
         if needs_time && annotation(resource, EXPORTED_AT).is_none() {
             annotate(resource, EXPORTED_AT, UNKNOWN_EXPORT_TIME);
@@ -231,7 +235,7 @@ fn target_state(cluster: &Value, present: &PresentObjects<'_>) -> TargetState {
     }
 }
 
-/// All at once, so that the user needs only one more attempt.
+/// Collects everything that blocks the restore, so that the user can fix it all before retrying.
 fn obstacles(
     file: &ExportFile,
     present: &PresentObjects<'_>,
@@ -310,7 +314,7 @@ fn restore_resource(
         plan.warnings.push(format!("{} differs from the export, and is kept", title(existing)));
     }
 
-    // The export does not make it the owner of another name.
+    // The exported owner annotation is valid only for the same cluster and the same name in Kafka.
     if !conflicts::have_same_claim(existing, exported) {
         return;
     }
@@ -322,7 +326,8 @@ fn restore_resource(
         }
     }
 
-    // Unmarked, the user would set the exported password even if the backup has a newer one.
+    // Without the export time annotation, the operator would apply the exported password even if the backup
+    // has a newer password.
     let gets_password = kind(exported) == USER && restored_passwords.contains(name(exported));
     let earliest =
         [existing, exported].into_iter().filter_map(|object| annotation(object, EXPORTED_AT)).min();

@@ -1,7 +1,7 @@
 //! Compares the exported Secrets with those that are already in the namespace.
 //!
-//! A Secret that differs may be newer than the export, or come from an empty cluster of the same name. Only
-//! the user knows which, so a difference that matters to clients needs a [`SecretPolicy`].
+//! A Secret that differs may be newer than the export, or may have been generated when the cluster was
+//! recreated empty. Only the user knows which, so a difference that affects clients needs a [`SecretPolicy`].
 
 use ottla_api::export::{CA_LINEAGE_KEYS, REPLACED_FOR, ca_secrets, certificate_bodies};
 use ottla_api::names;
@@ -19,7 +19,7 @@ const PROVIDED_CAS: [&str; 2] =
 pub(super) struct SecretComparison<'a> {
     cluster: &'a Value,
     present: &'a PresentObjects<'a>,
-    /// If so, the exported certificates of users stay valid beside renewed ones.
+    /// With the same clients CA, exported user certificates stay valid even if they have been renewed since.
     has_same_clients_ca: bool,
 }
 
@@ -62,7 +62,7 @@ impl<'a> SecretComparison<'a> {
         secret_text(exported, "password").is_some() && (is_replaced || self.present.like(exported).is_none())
     }
 
-    /// Adds the steps for one Secret, and returns it as it is after them.
+    /// Plans the writes for one Secret, and returns the resulting Secret.
     pub(super) fn restore(&self, exported: &Value, policy: SecretPolicy, plan: &mut RestorePlan) -> Value {
         let Some(present) = self.present.like(exported) else {
             plan.steps.push(RestoreStep::Create(exported.clone()));
@@ -124,7 +124,8 @@ fn overwrite(secret: &mut Value, exported: &Value) {
     }
 }
 
-/// A certificate that either version of the clients CA has revoked stays revoked.
+/// Merges the revocation list of `other` into `secret`, so that a certificate revoked in either stays
+/// revoked.
 fn add_revocations(secret: &mut Value, other: &Value) {
     let read =
         |secret: &Value| RevocationList::parse(&secret_text(secret, REVOCATION_FILE).unwrap_or_default()).0;

@@ -31,7 +31,7 @@ fn secrets_of(value: &str) -> Vec<Value> {
     ]
 }
 
-/// As the first release with backups wrote it, without annotations.
+/// An export in the oldest format, which has no annotations.
 fn export() -> Vec<Value> {
     let spec = json!({"mode": "hibernated", "restore": {"store": "main", "clusterId": "id"}});
     let mut items = secrets_of("old");

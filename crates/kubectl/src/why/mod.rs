@@ -1,4 +1,5 @@
-//! `kubectl ottla why`. The operator reports each problem, and [`ottla_api::reasons`] has its fix.
+//! `kubectl ottla why`: lists the problems that the operator reports on a cluster and its members (tenants,
+//! topics and users), with the advice from [`ottla_api::reasons`].
 
 use ottla_api::conditions::{self, ConditionType};
 use ottla_api::export::STARTED_EMPTY;
@@ -50,8 +51,8 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The lines to print. A warning that the cluster started empty comes first, because it explains the other
-/// problems.
+/// The lines to print. The warning that the cluster was created empty although a backup exists comes first,
+/// because it explains the other problems.
 fn report(
     kubectl: &Kubectl,
     cluster: &Cluster,
@@ -92,7 +93,7 @@ pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembe
     found
 }
 
-/// Facts that need attention, although every resource may match its spec.
+/// Warnings that can apply even if every resource matches its spec.
 pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
     let mut warnings = cluster.status.warnings.clone();
     if let Some(restore) = cluster.status.restore.as_ref().filter(|restore| !restore.revoked.is_empty()) {
@@ -145,7 +146,8 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
 
     if let Some(cause) = failed_restore_finding(cluster, &found) {
         found.retain(|finding| finding.reason != cause.reason);
-        // `NotSeen` stays first, because the spec may be corrected already.
+        // The finding that the spec is not reconciled yet (`NotSeen`) stays first, because the new spec may
+        // fix the failure.
         found.insert(usize::from(!cluster.is_observed()), cause);
     }
 
@@ -195,7 +197,8 @@ fn failed_restore_finding(cluster: &Cluster, found: &[Finding]) -> Option<Findin
     })
 }
 
-/// Approval starts a plan that awaits approval or a window. It does not end a pause or unblock a single node.
+/// Reports a blocked rollout. Suggests `approve` only if the plan is waiting for approval or a maintenance
+/// window, because approval neither resumes a paused rollout nor unblocks a single node.
 fn rollout_finding(cluster: &Cluster) -> Option<Finding> {
     let (plan, rollout) = cluster.held_rollout()?;
     let command = match rollout.node {

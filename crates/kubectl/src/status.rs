@@ -136,8 +136,8 @@ fn print_backup(cluster: &Cluster) {
 
 /// The findings at the top are truncated, so each section lists its own problems.
 fn print_problems(cluster: &Cluster, types: &[ConditionType]) {
-    let present = types.iter().filter_map(|type_| conditions::find(*type_, &cluster.status.conditions));
-    let reasons: Vec<_> = present
+    let matching = types.iter().filter_map(|type_| conditions::find(*type_, &cluster.status.conditions));
+    let reasons: Vec<_> = matching
         .filter(|condition| conditions::is_abnormal(condition))
         .map(|condition| condition.reason.as_str())
         .collect();
@@ -162,8 +162,8 @@ fn print_restore(status: &RestoreStatus) {
     }
 
     // A retention hold suspends retention on a restored topic.
-    if let Some(held @ 1..) = status.held_topics {
-        print_line(format!("Topics with a retention hold: {held}"));
+    if let Some(count @ 1..) = status.held_topics {
+        print_line(format!("Topics with a retention hold: {count}"));
         let holds = status.retention_holds.iter().map(|hold| format!("{} until {}", hold.topic, hold.until));
         print_truncated(holds.collect(), "backup status");
     }

@@ -46,12 +46,12 @@ pub fn parse_args(command: Command, args: &[OsString]) -> Result<(ArgMatches, Ou
         .version(concat!("(Ottla ", env!("CARGO_PKG_VERSION"), ") as in Kafka 4.4.0"))
         .arg_required_else_help(true);
 
-    let mut known = Vec::new();
-    collect_long_names(&command, &mut known);
-    let args: Vec<_> = args.iter().map(|word| with_two_dashes(word, &known)).collect();
+    let mut long_options = Vec::new();
+    collect_long_names(&command, &mut long_options);
+    let args: Vec<_> = args.iter().map(|word| with_two_dashes(word, &long_options)).collect();
 
     let matches = command.try_get_matches_from_mut([OsString::new()].into_iter().chain(args.iter().cloned()));
-    let matches = matches.map_err(|error| match removed_option_hint(&args, &known) {
+    let matches = matches.map_err(|error| match removed_option_hint(&args, &long_options) {
         Some(advice) => command.error(ErrorKind::UnknownArgument, advice),
         None => error,
     })?;
@@ -68,10 +68,10 @@ pub fn parse_args(command: Command, args: &[OsString]) -> Result<(ArgMatches, Ou
 /// Kafka's older parser (jopt-simple) ignores arguments that belong to no option, as in `--cluster
 /// kafka-cluster`.
 fn allow_stray_args(command: Command) -> Command {
-    let newer = ["kafka-groups", "kafka-producer-perf-test", "kafka-verifiable-"];
-    let is_newer =
-        command.has_subcommands() || newer.iter().any(|prefix| command.get_name().starts_with(prefix));
-    if is_newer || command.get_positionals().next().is_some() {
+    let strict_tools = ["kafka-groups", "kafka-producer-perf-test", "kafka-verifiable-"];
+    let is_strict =
+        command.has_subcommands() || strict_tools.iter().any(|prefix| command.get_name().starts_with(prefix));
+    if is_strict || command.get_positionals().next().is_some() {
         return command;
     }
 
@@ -101,10 +101,10 @@ fn collect_long_names(command: &Command, names: &mut Vec<String>) {
 }
 
 /// Kafka accepts `-topic` for `--topic`.
-fn with_two_dashes(arg: &OsString, known: &[String]) -> OsString {
+fn with_two_dashes(arg: &OsString, long_options: &[String]) -> OsString {
     let longer = arg.to_str().map(|arg| format!("-{arg}"));
     longer
-        .filter(|longer| known.iter().any(|option| option == name_of(longer)))
+        .filter(|longer| long_options.iter().any(|option| option == name_of(longer)))
         .map_or_else(|| arg.clone(), Into::into)
 }
 
@@ -112,11 +112,11 @@ fn name_of(word: &str) -> &str {
     word.split_once('=').map_or(word, |(name, _)| name)
 }
 
-fn removed_option_hint(args: &[OsString], known: &[String]) -> Option<String> {
+fn removed_option_hint(args: &[OsString], long_options: &[String]) -> Option<String> {
     let is_used = |name: &str| args.iter().filter_map(|word| word.to_str()).any(|word| name_of(word) == name);
     let (name, replacement) = REMOVED_OPTIONS
         .iter()
-        .find(|(name, _)| is_used(name) && !known.iter().any(|option| option == name))?;
+        .find(|(name, _)| is_used(name) && !long_options.iter().any(|option| option == name))?;
     Some(format!("{name} was removed: use {replacement}"))
 }
 

@@ -45,9 +45,9 @@ impl RestoreCluster {
             "{file_name} restores KafkaCluster {cluster}; leave out --kafka, or pass another export"
         );
 
-        let present = read_namespace(kubectl, &export)
+        let existing_objects = read_namespace(kubectl, &export)
             .context("failed to read the namespace; check your permissions, and that Ottla is installed")?;
-        let plan = plan(&items, &present, &self.options())?;
+        let plan = plan(&items, &existing_objects, &self.options())?;
         write(kubectl, &plan.steps, "--dry-run=server")
             .context("Kubernetes rejects the restore, and nothing was changed")?;
 
@@ -81,14 +81,14 @@ impl RestoreCluster {
 }
 
 fn read_namespace(kubectl: &Kubectl, export: &ExportFile) -> anyhow::Result<Vec<Value>> {
-    let mut present = read_objects(kubectl, name(&export.cluster))?;
-    present.extend(kubectl.list::<Value>(&["kafkaclusters.ottla.dev,persistentvolumeclaims"])?);
+    let mut objects = read_objects(kubectl, name(&export.cluster))?;
+    objects.extend(kubectl.list::<Value>(&["kafkaclusters.ottla.dev,persistentvolumeclaims"])?);
 
     // Users may have added ConfigMaps that their pods need to the export.
     for map in export.resources.iter().filter(|resource| kind(resource) == CONFIG_MAP) {
-        present.extend(kubectl.get(&format!("configmap/{}", name(map)))?);
+        objects.extend(kubectl.get(&format!("configmap/{}", name(map)))?);
     }
-    Ok(present)
+    Ok(objects)
 }
 
 fn write(kubectl: &Kubectl, steps: &[RestoreStep], dry_run: &str) -> anyhow::Result<()> {

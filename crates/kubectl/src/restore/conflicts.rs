@@ -17,19 +17,21 @@ const CLAIM_FIELDS: [(&str, &str); 3] =
     [(TOPIC, "/spec/topicName"), (TENANT, "/spec/prefix"), (USER, "/spec/userName")];
 
 /// Removes the owner annotation from each conflicting resource in `exported`, and returns warnings.
-pub(super) fn unmark_contested(exported: &mut [Value], present: &[Value]) -> Vec<String> {
-    let exported_titles: BTreeSet<_> = exported.iter().map(title).collect();
-    let others = present.iter().filter(|object| !exported_titles.contains(&title(object)));
-    let rivals: BTreeMap<_, _> = others.filter_map(|object| Some((claim(object)?, object))).collect();
+pub(super) fn unmark_contested(exported: &mut [Value], existing: &[Value]) -> Vec<String> {
+    let exported_names: BTreeSet<_> = exported.iter().map(title).collect();
+    let others = existing.iter().filter(|object| !exported_names.contains(&title(object)));
+    let by_identity: BTreeMap<_, _> = others.filter_map(|object| Some((claim(object)?, object))).collect();
 
     let mut warnings = Vec::new();
     for resource in exported {
-        let Some(rival) = claim(resource).and_then(|claimed| rivals.get(&claimed)) else { continue };
+        let Some(conflicting) = claim(resource).and_then(|identity| by_identity.get(&identity)) else {
+            continue;
+        };
         remove(resource, "/metadata/annotations", OWNER);
         warnings.push(format!(
             "the exported {} and the existing {} claim the same name in Kafka. Delete the outdated one",
             title(resource),
-            title(rival)
+            title(conflicting)
         ));
     }
     warnings
@@ -45,8 +47,8 @@ pub(super) fn have_same_claim(left: &Value, right: &Value) -> bool {
 fn claim(resource: &Value) -> Option<[String; 3]> {
     let (_, field) = CLAIM_FIELDS.into_iter().find(|(field_kind, _)| *field_kind == kind(resource))?;
 
-    let claimed = Some(text(resource, field)).filter(|value| !value.is_empty()).unwrap_or(name(resource));
-    Some([kind(resource), text(resource, "/spec/cluster"), claimed].map(str::to_owned))
+    let kafka_name = Some(text(resource, field)).filter(|value| !value.is_empty()).unwrap_or(name(resource));
+    Some([kind(resource), text(resource, "/spec/cluster"), kafka_name].map(str::to_owned))
 }
 
 #[cfg(test)]
@@ -56,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_depends_on_the_cluster_and_the_name_in_kafka() {
+    fn identity_depends_on_the_cluster_and_the_name_in_kafka() {
         for (kind, name_field) in [(TOPIC, "topicName"), (TENANT, "prefix"), (USER, "userName")] {
             for (field, is_same) in [(name_field, false), ("cluster", false), ("other", true)] {
                 let [left, right] = ["a", "b"].map(|value| json!({"kind": kind, "spec": {field: value}}));

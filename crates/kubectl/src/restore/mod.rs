@@ -100,9 +100,9 @@ impl<'a> PresentObjects<'a> {
 }
 
 impl RestorePlan {
-    fn update(&mut self, present: &Value, wanted: Value) {
-        if wanted != *present {
-            self.steps.push(RestoreStep::Replace(wanted));
+    fn update(&mut self, existing: &Value, desired: Value) {
+        if desired != *existing {
+            self.steps.push(RestoreStep::Replace(desired));
         }
     }
 }
@@ -125,29 +125,29 @@ enum TargetState {
 /// The export is invalid, or conflicts with existing data or CAs.
 pub fn plan(
     items: &[Value],
-    present: &[Value],
+    live_objects: &[Value],
     options: &RestoreOptions,
 ) -> Result<RestorePlan, RestoreError> {
     let mut file = prepare(items, options)?;
-    let contested = conflicts::unmark_contested(&mut file.resources, present);
+    let conflict_warnings = conflicts::unmark_contested(&mut file.resources, live_objects);
 
-    let present = PresentObjects(present.iter().map(|object| (title(object), object)).collect());
-    let secrets = SecretComparison::new(&file, &present);
-    let state = target_state(&file.cluster, &present);
+    let live_objects = PresentObjects(live_objects.iter().map(|object| (title(object), object)).collect());
+    let secrets = SecretComparison::new(&file, &live_objects);
+    let state = target_state(&file.cluster, &live_objects);
 
-    let obstacles = obstacles(&file, &present, state, options.secrets);
-    if !obstacles.is_empty() {
-        return Err(RestoreError::Refused(obstacles));
+    let blockers = obstacles(&file, &live_objects, state, options.secrets);
+    if !blockers.is_empty() {
+        return Err(RestoreError::Refused(blockers));
     }
 
     let mut plan = RestorePlan {
         cluster: name(&file.cluster).to_owned(),
         steps: Vec::new(),
-        warnings: [missing_cas(&file), contested].concat(),
+        warnings: [missing_cas(&file), conflict_warnings].concat(),
     };
     if state == TargetState::Restoring {
         // A missing resource may have been deleted on purpose since the restore started.
-        let missing = file.resources.iter().filter(|resource| present.like(resource).is_none());
+        let missing = file.resources.iter().filter(|resource| live_objects.like(resource).is_none());
         plan.warnings.extend(
             missing.map(|resource| format!("{} does not exist, and is not created", title(resource))),
         );
@@ -163,18 +163,18 @@ pub fn plan(
         .map(name)
         .collect();
     let (existing, missing): (Vec<&Value>, Vec<&Value>) =
-        file.resources.iter().partition(|resource| present.like(resource).is_some());
+        file.resources.iter().partition(|resource| live_objects.like(resource).is_some());
 
     // Annotate KafkaUsers before changing their Secrets. After an interruption, a rerun could not detect that
     // the Secrets were changed.
     for resource in existing {
         if is_tenant_record(resource, &plan.cluster)
-            && let Some(record) = present.like(resource)
+            && let Some(config_map) = live_objects.like(resource)
         {
-            let source = text(&file.cluster, "/spec/restore/clusterId");
-            plan.update(record, tenant_record::merged(record, resource, source));
+            let source_cluster_id = text(&file.cluster, "/spec/restore/clusterId");
+            plan.update(config_map, tenant_record::merged(config_map, resource, source_cluster_id));
         } else {
-            restore_resource(resource, &present, &restored_passwords, &mut plan);
+            restore_resource(resource, &live_objects, &restored_passwords, &mut plan);
         }
     }
     for secret in others {
@@ -187,7 +187,7 @@ pub fn plan(
     let cas = Vec::from_iter(cas.into_iter().map(|ca| secrets.restore(ca, options.secrets, &mut plan)));
     let mut cluster = file.cluster.clone();
     annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(&plan.cluster, &cas));
-    restore_resource(&cluster, &present, &restored_passwords, &mut plan);
+    restore_resource(&cluster, &live_objects, &restored_passwords, &mut plan);
     Ok(plan)
 }
 
@@ -219,9 +219,9 @@ fn is_tenant_record(object: &Value, cluster: &str) -> bool {
     kind(object) == CONFIG_MAP && name(object) == names::tenant_user_record(cluster)
 }
 
-fn target_state(cluster: &Value, present: &PresentObjects<'_>) -> TargetState {
-    let has_pvcs = present.has_pvcs(name(cluster));
-    let Some(existing) = present.like(cluster) else {
+fn target_state(cluster: &Value, live_objects: &PresentObjects<'_>) -> TargetState {
+    let has_pvcs = live_objects.has_pvcs(name(cluster));
+    let Some(existing) = live_objects.like(cluster) else {
         return if has_pvcs { TargetState::Occupied } else { TargetState::Free };
     };
 
@@ -238,18 +238,18 @@ fn target_state(cluster: &Value, present: &PresentObjects<'_>) -> TargetState {
 /// Collects everything that blocks the restore, so that the user can fix it all before retrying.
 fn obstacles(
     file: &ExportFile,
-    present: &PresentObjects<'_>,
+    live_objects: &PresentObjects<'_>,
     state: TargetState,
     policy: SecretPolicy,
 ) -> Vec<String> {
-    let secrets = SecretComparison::new(file, present);
+    let secrets = SecretComparison::new(file, live_objects);
     let conflicts = Vec::from_iter(file.secrets.iter().filter_map(|secret| secrets.conflict(secret)));
     let needs_other_secrets = !conflicts.is_empty() && policy != SecretPolicy::Keep;
 
-    let mut obstacles = Vec::new();
+    let mut blockers = Vec::new();
     if state == TargetState::Occupied || (state == TargetState::Restoring && needs_other_secrets) {
         let cluster = name(&file.cluster);
-        obstacles.push(format!(
+        blockers.push(format!(
             "KafkaCluster {cluster} or its PVCs already exist. To keep their records, restore into another \
              namespace. To discard them, suspend your GitOps tool, and delete the KafkaCluster and the PVCs \
              with the label {}={cluster}. To correct only the time of a failed restore, edit its \
@@ -260,15 +260,15 @@ fn obstacles(
 
     let objects = file.secrets.iter().chain(&file.resources).chain([&file.cluster]);
     if let Some(object) =
-        objects.filter_map(|object| present.like(object)).find(|object| is_terminating(object))
+        objects.filter_map(|object| live_objects.like(object)).find(|object| is_terminating(object))
     {
-        obstacles.push(format!("{} is being deleted. Wait until it is gone", title(object)));
+        blockers.push(format!("{} is being deleted. Wait until it is gone", title(object)));
     }
 
     if !conflicts.is_empty() && policy == SecretPolicy::Refuse {
-        obstacles.extend(describe_conflicts(conflicts));
+        blockers.extend(describe_conflicts(conflicts));
     }
-    obstacles
+    blockers
 }
 
 fn describe_conflicts(mut lines: Vec<String>) -> Vec<String> {
@@ -298,11 +298,11 @@ fn missing_cas(file: &ExportFile) -> Vec<String> {
 /// Secrets that get their password from the export.
 fn restore_resource(
     exported: &Value,
-    present: &PresentObjects<'_>,
+    live_objects: &PresentObjects<'_>,
     restored_passwords: &BTreeSet<&str>,
     plan: &mut RestorePlan,
 ) {
-    let Some(existing) = present.like(exported) else {
+    let Some(existing) = live_objects.like(exported) else {
         plan.steps.push(RestoreStep::Create(exported.clone()));
         return;
     };
@@ -319,10 +319,10 @@ fn restore_resource(
         return;
     }
 
-    let mut wanted = existing.clone();
+    let mut desired = existing.clone();
     for key in [OWNER, RESTORE_CAS] {
         if let Some(value) = annotation(exported, key) {
-            annotate(&mut wanted, key, value);
+            annotate(&mut desired, key, value);
         }
     }
 
@@ -332,9 +332,9 @@ fn restore_resource(
     let earliest =
         [existing, exported].into_iter().filter_map(|object| annotation(object, EXPORTED_AT)).min();
     if gets_password && let Some(time) = earliest {
-        annotate(&mut wanted, EXPORTED_AT, time);
+        annotate(&mut desired, EXPORTED_AT, time);
     }
-    plan.update(existing, wanted);
+    plan.update(existing, desired);
 }
 
 fn comparable_spec(resource: &Value) -> Option<Value> {

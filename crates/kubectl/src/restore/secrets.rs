@@ -24,13 +24,13 @@ pub(super) struct SecretComparison<'a> {
 }
 
 impl<'a> SecretComparison<'a> {
-    pub(super) fn new(file: &'a ExportFile, present: &'a PresentObjects<'a>) -> Self {
+    pub(super) fn new(file: &'a ExportFile, live_objects: &'a PresentObjects<'a>) -> Self {
         let clients_ca = names::clients_ca_secret(name(&file.cluster));
         let exported = file.secrets.iter().find(|secret| name(secret) == clients_ca);
         let has_same_clients_ca = exported.is_some_and(|exported| {
-            present.like(exported).is_some_and(|existing| continues_ca(existing, exported))
+            live_objects.like(exported).is_some_and(|existing| continues_ca(existing, exported))
         });
-        Self { cluster: &file.cluster, present, has_same_clients_ca }
+        Self { cluster: &file.cluster, present: live_objects, has_same_clients_ca }
     }
 
     pub(super) fn is_ca(&self, secret: &Value) -> bool {
@@ -39,11 +39,11 @@ impl<'a> SecretComparison<'a> {
 
     /// Describes the difference that would lock out the clients of the exported cluster.
     pub(super) fn conflict(&self, exported: &Value) -> Option<String> {
-        let present = self.present.like(exported)?;
-        let differs = |key: &str| secret_text(exported, key) != secret_text(present, key);
+        let existing = self.present.like(exported)?;
+        let differs = |key: &str| secret_text(exported, key) != secret_text(existing, key);
 
-        let what = if self.is_ca(exported) {
-            (!continues_ca(present, exported)).then_some("CA")
+        let difference = if self.is_ca(exported) {
+            (!continues_ca(existing, exported)).then_some("CA")
         } else if PROVIDED_CAS.iter().any(|pointer| text(self.cluster, pointer) == name(exported)) {
             (differs(names::CERTIFICATE_FILE) || differs(names::CA_FILE)).then_some("CA")
         } else if !is_generated(name(self.cluster), exported) {
@@ -53,7 +53,7 @@ impl<'a> SecretComparison<'a> {
         } else {
             (differs("user.crt") && !self.has_same_clients_ca).then_some("certificate")
         };
-        what.map(|what| format!("{} has another {what} than the export", title(exported)))
+        difference.map(|difference| format!("{} has another {difference} than the export", title(exported)))
     }
 
     /// Whether the restore puts the exported password into a Secret that does not have it.
@@ -64,28 +64,30 @@ impl<'a> SecretComparison<'a> {
 
     /// Plans the writes for one Secret, and returns the resulting Secret.
     pub(super) fn restore(&self, exported: &Value, policy: SecretPolicy, plan: &mut RestorePlan) -> Value {
-        let Some(present) = self.present.like(exported) else {
+        let Some(existing) = self.present.like(exported) else {
             plan.steps.push(RestoreStep::Create(exported.clone()));
             return exported.clone();
         };
 
-        let mut wanted = present.clone();
+        let mut desired = existing.clone();
         match self.conflict(exported) {
             Some(_) if policy == SecretPolicy::Replace => {
-                self.save_copy(present, plan);
-                overwrite(&mut wanted, exported);
+                self.save_copy(existing, plan);
+                overwrite(&mut desired, exported);
             }
             Some(conflict) => plan.warnings.push(format!("{conflict}, and is kept. Clients need its values")),
-            None if !is_generated(&plan.cluster, exported) && present.get("data") != exported.get("data") => {
+            None if !is_generated(&plan.cluster, exported)
+                && existing.get("data") != exported.get("data") =>
+            {
                 plan.warnings.push(format!("{} differs from the export, and is kept", title(exported)));
             }
             None => {}
         }
 
-        add_revocations(&mut wanted, present);
-        add_revocations(&mut wanted, exported);
-        plan.update(present, wanted.clone());
-        wanted
+        add_revocations(&mut desired, existing);
+        add_revocations(&mut desired, exported);
+        plan.update(existing, desired.clone());
+        desired
     }
 
     /// The copy has no owner and none of the cluster's labels, so nothing uses or deletes it.
@@ -109,9 +111,10 @@ impl<'a> SecretComparison<'a> {
     }
 }
 
-fn continues_ca(present: &Value, exported: &Value) -> bool {
-    let lineage: String = CA_LINEAGE_KEYS.into_iter().filter_map(|key| secret_text(present, key)).collect();
-    signing_ca(exported).is_some_and(|ca| certificate_bodies(&lineage).any(|body| body == ca))
+fn continues_ca(existing: &Value, exported: &Value) -> bool {
+    let ca_history: String =
+        CA_LINEAGE_KEYS.into_iter().filter_map(|key| secret_text(existing, key)).collect();
+    signing_ca(exported).is_some_and(|ca| certificate_bodies(&ca_history).any(|body| body == ca))
 }
 
 fn overwrite(secret: &mut Value, exported: &Value) {

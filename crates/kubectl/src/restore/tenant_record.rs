@@ -6,14 +6,14 @@ use serde_json::{Map, Value};
 use crate::object::{set, text};
 
 /// Returns `existing`, updated for a restore of the cluster `source_cluster_id`.
-pub(super) fn merged(present: &Value, exported: &Value, source: &str) -> Value {
-    let mut record = present.clone();
+pub(super) fn merged(existing: &Value, exported: &Value, source_cluster_id: &str) -> Value {
+    let mut config_map = existing.clone();
     // If the ConfigMap belongs to the cluster being restored, it is newer than the export.
-    if entries(present, "/data/grants").get("clusterId").and_then(Value::as_str) == Some(source) {
-        return record;
+    if entries(existing, "/data/grants").get("clusterId").and_then(Value::as_str) == Some(source_cluster_id) {
+        return config_map;
     }
 
-    let mut users = entries(present, "/data/users");
+    let mut users = entries(existing, "/data/users");
     for (name, exported_user) in entries(exported, "/data/users") {
         let expires = expiry(&exported_user);
         let user = users.entry(name).or_insert(exported_user);
@@ -23,18 +23,18 @@ pub(super) fn merged(present: &Value, exported: &Value, source: &str) -> Value {
             set(user, &["expires"], expires.into());
         }
     }
-    set(&mut record, &["data", "users"], Value::Object(users).to_string().into());
+    set(&mut config_map, &["data", "users"], Value::Object(users).to_string().into());
 
     // `grants` describes the other cluster's tenants, which never applied to the restored data.
     if let Some(grants) = exported.pointer("/data/grants") {
-        set(&mut record, &["data", "grants"], grants.clone());
+        set(&mut config_map, &["data", "grants"], grants.clone());
     }
-    record
+    config_map
 }
 
 /// Invalid JSON is treated as empty, as in the operator.
-fn entries(record: &Value, pointer: &str) -> Map<String, Value> {
-    serde_json::from_str(text(record, pointer)).unwrap_or_default()
+fn entries(config_map: &Value, pointer: &str) -> Map<String, Value> {
+    serde_json::from_str(text(config_map, pointer)).unwrap_or_default()
 }
 
 fn expiry(user: &Value) -> Option<i64> {

@@ -45,24 +45,24 @@ fn pvc() -> Value {
     json!({"kind": "PersistentVolumeClaim", "metadata": metadata})
 }
 
-fn planned(items: &[Value], present: &[Value], secrets: SecretPolicy) -> Result<RestorePlan, String> {
-    plan(items, present, &RestoreOptions { secrets, time: None }).map_err(|error| error.to_string())
+fn planned(items: &[Value], live_objects: &[Value], secrets: SecretPolicy) -> Result<RestorePlan, String> {
+    plan(items, live_objects, &RestoreOptions { secrets, time: None }).map_err(|error| error.to_string())
 }
 
-fn after(steps: &[RestoreStep], mut present: Vec<Value>) -> Vec<Value> {
+fn after(steps: &[RestoreStep], mut live_objects: Vec<Value>) -> Vec<Value> {
     for step in steps {
         let (RestoreStep::Create(object) | RestoreStep::Replace(object)) = step;
-        match (step, present.iter().position(|existing| title(existing) == title(object))) {
-            (RestoreStep::Create(_), None) => present.push(object.clone()),
-            (RestoreStep::Replace(_), Some(index)) => present[index] = object.clone(),
+        match (step, live_objects.iter().position(|existing| title(existing) == title(object))) {
+            (RestoreStep::Create(_), None) => live_objects.push(object.clone()),
+            (RestoreStep::Replace(_), Some(index)) => live_objects[index] = object.clone(),
             _ => panic!("the API server would reject {step:?}"),
         }
     }
-    present
+    live_objects
 }
 
-fn restored(items: &[Value], present: Vec<Value>, policy: SecretPolicy) -> Vec<Value> {
-    after(&planned(items, &present, policy).unwrap().steps, present)
+fn restored(items: &[Value], live_objects: Vec<Value>, policy: SecretPolicy) -> Vec<Value> {
+    after(&planned(items, &live_objects, policy).unwrap().steps, live_objects)
 }
 
 fn find<'a>(objects: &'a [Value], prefix: &str) -> &'a Value {
@@ -70,7 +70,7 @@ fn find<'a>(objects: &'a [Value], prefix: &str) -> &'a Value {
 }
 
 #[test]
-fn an_export_of_an_earlier_release_gets_the_same_guards() {
+fn adds_the_safety_annotations_to_an_export_from_an_earlier_release() {
     let objects = restored(&export(), Vec::new(), Refuse);
     let cluster = objects.last().unwrap();
 
@@ -81,7 +81,7 @@ fn an_export_of_an_earlier_release_gets_the_same_guards() {
 }
 
 #[test]
-fn the_secrets_of_an_empty_cluster_are_refused() {
+fn conflicting_secrets_fail_the_restore_by_default() {
     let message = planned(&export(), &secrets_of("empty"), Refuse).unwrap_err();
 
     for part in
@@ -92,7 +92,7 @@ fn the_secrets_of_an_empty_cluster_are_refused() {
 }
 
 #[test]
-fn replaced_secrets_are_kept_and_the_credentials_of_the_store_stay() {
+fn replace_backs_up_secrets_and_keeps_object_store_credentials() {
     let empty = secrets_of("empty");
     let objects = restored(&export(), empty.clone(), Replace);
 
@@ -116,29 +116,29 @@ fn a_restore_can_be_interrupted_after_any_step() {
 }
 
 #[test]
-fn either_flag_unblocks_a_cluster_that_waits_for_its_cas() {
-    let mut present = secrets_of("empty");
-    present.extend(restored(&export(), Vec::new(), Refuse).pop());
+fn replace_and_keep_both_unblock_a_cluster_waiting_for_its_cas() {
+    let mut live_objects = secrets_of("empty");
+    live_objects.extend(restored(&export(), Vec::new(), Refuse).pop());
 
     for (policy, expected) in [(Replace, "old"), (Keep, "empty")] {
-        let objects = restored(&export(), present.clone(), policy);
+        let objects = restored(&export(), live_objects.clone(), policy);
         assert_eq!(objects[..4], secrets_of(expected)[..4]);
         assert_eq!(annotation(&objects[5], RESTORE_CAS).unwrap(), ca_fingerprints("demo", &objects));
     }
 }
 
 #[test]
-fn no_flag_restores_over_another_cluster_or_its_pvcs() {
+fn never_restores_over_another_cluster_or_its_pvcs() {
     for object in [pvc(), json!({"kind": CLUSTER, "metadata": {"name": "demo"}})] {
-        let present = [object];
+        let live_objects = [object];
         for policy in [Refuse, Replace, Keep] {
-            assert!(planned(&export(), &present, policy).unwrap_err().contains("already exist"));
+            assert!(planned(&export(), &live_objects, policy).unwrap_err().contains("already exist"));
         }
     }
 }
 
 #[test]
-fn a_later_run_brings_back_no_user_and_replaces_no_secret() {
+fn rerun_after_the_restore_started_recreates_no_user_and_replaces_no_secret() {
     let mut objects = restored(&export(), Vec::new(), Refuse);
     objects.retain(|object| kind(object) != USER && name(object) != CA);
     objects.push(pvc());
@@ -159,20 +159,20 @@ fn a_ca_that_was_rotated_since_the_export_is_kept() {
 }
 
 #[test]
-fn the_revocations_of_both_versions_of_a_ca_stay() {
+fn merges_the_existing_and_exported_revocation_lists() {
     let mut items = export();
     set_secret_text(&mut items[1], REVOCATION_FILE, "subject 1 2 CN=ada");
 
     for (value, policy) in [("old", Refuse), ("empty", Replace), ("empty", Keep)] {
-        let mut present = secrets_of(value);
-        set_secret_text(&mut present[1], REVOCATION_FILE, "subject 1 2 CN=bob");
-        let list = secret_text(&restored(&items, present, policy)[1], REVOCATION_FILE).unwrap();
+        let mut live_objects = secrets_of(value);
+        set_secret_text(&mut live_objects[1], REVOCATION_FILE, "subject 1 2 CN=bob");
+        let list = secret_text(&restored(&items, live_objects, policy)[1], REVOCATION_FILE).unwrap();
         assert!(list.contains("CN=ada") && list.contains("CN=bob"), "{list}");
     }
 }
 
 #[test]
-fn an_existing_topic_keeps_its_spec_and_owns_only_its_exported_name() {
+fn existing_topic_keeps_its_spec_and_gets_the_owner_annotation_only_for_the_same_topic_name() {
     let topic = |spec: &Value| json!({"kind": TOPIC, "metadata": {"name": "ledger"}, "spec": spec});
     let mut items = export();
     items.push(topic(&json!({"partitions": 1})));
@@ -186,7 +186,7 @@ fn an_existing_topic_keeps_its_spec_and_owns_only_its_exported_name() {
 }
 
 #[test]
-fn an_export_does_not_take_a_name_back_from_a_renamed_resource() {
+fn drops_the_owner_annotation_on_conflict_with_a_renamed_resource() {
     for (kind, field) in [(TOPIC, "topicName"), (TENANT, "prefix"), (USER, "userName")] {
         let mut items = export();
         items.push(json!({"kind": kind, "metadata": {"name": "pay"}, "spec": {"cluster": "demo"}}));
@@ -194,33 +194,33 @@ fn an_export_does_not_take_a_name_back_from_a_renamed_resource() {
 
         for (cluster, owner) in [("demo", None), ("other", Some("pay"))] {
             let spec = json!({"cluster": cluster, field: "pay"});
-            let present = vec![json!({"kind": kind, "metadata": {"name": "renamed"}, "spec": spec})];
-            let plan = planned(&items, &present, Refuse).unwrap();
+            let live_objects = vec![json!({"kind": kind, "metadata": {"name": "renamed"}, "spec": spec})];
+            let plan = planned(&items, &live_objects, Refuse).unwrap();
             assert_eq!(plan.warnings.iter().any(|warning| warning.contains("renamed")), owner.is_none());
 
             // A second run finds both resources.
-            let objects = restored(&items, after(&plan.steps, present), Refuse);
+            let objects = restored(&items, after(&plan.steps, live_objects), Refuse);
             assert_eq!(annotation(find(&objects, "pay"), OWNER), owner);
         }
     }
 }
 
 #[test]
-fn an_existing_user_is_marked_before_it_gets_the_exported_password() {
+fn existing_user_gets_the_export_time_before_the_exported_password() {
     let user = json!({"kind": USER, "metadata": {"name": "app"}, "spec": {"cluster": "demo"}});
     let mut items = export();
     items.push(user.clone());
 
-    for (mut present, policy, expected) in [
+    for (mut live_objects, policy, expected) in [
         (secrets_of("empty"), Replace, Some(UNKNOWN_EXPORT_TIME)),
         (Vec::new(), Refuse, Some(UNKNOWN_EXPORT_TIME)),
         (secrets_of("empty"), Keep, None),
         (secrets_of("old"), Replace, None),
     ] {
-        present.insert(0, user.clone());
-        let steps = planned(&items, &present, policy).unwrap().steps;
+        live_objects.insert(0, user.clone());
+        let steps = planned(&items, &live_objects, policy).unwrap().steps;
         for count in 0..=steps.len() {
-            let objects = restored(&items, after(&steps[..count], present.clone()), policy);
+            let objects = restored(&items, after(&steps[..count], live_objects.clone()), policy);
             assert_eq!(annotation(&objects[0], EXPORTED_AT), expected);
         }
     }
@@ -237,23 +237,23 @@ fn a_config_map_with_other_data_is_kept_with_a_warning() {
 }
 
 #[test]
-fn only_another_clusters_record_of_tenant_users_is_merged() {
-    let record = |cluster_id: &str, users: &Value| {
+fn tenant_users_config_map_is_merged_only_if_it_is_from_another_cluster() {
+    let config_map = |cluster_id: &str, users: &Value| {
         let data =
             json!({"users": users.to_string(), "grants": json!({"clusterId": cluster_id}).to_string()});
         json!({"kind": CONFIG_MAP, "metadata": {"name": "demo.tenant-users"}, "data": data})
     };
     let mut items = export();
-    items.push(record("id", &json!({"both": {"expires": 9, "uid": "old"}, "old": {}})));
+    items.push(config_map("id", &json!({"both": {"expires": 9, "uid": "old"}, "old": {}})));
     let users = json!({"both": {"expires": 5, "uid": "new"}, "new": {}});
 
-    let objects = restored(&items, vec![record("empty", &users)], Refuse);
+    let objects = restored(&items, vec![config_map("empty", &users)], Refuse);
     let all = json!({"both": {"expires": 9, "uid": "new"}, "new": {}, "old": {}});
-    assert_eq!(objects[0], record("id", &all));
+    assert_eq!(objects[0], config_map("id", &all));
     assert!(planned(&items, &objects, Refuse).unwrap().steps.is_empty());
 
-    let own = record("id", &users);
-    assert_eq!(restored(&items, vec![own.clone()], Refuse)[0], own);
+    let same_cluster_map = config_map("id", &users);
+    assert_eq!(restored(&items, vec![same_cluster_map.clone()], Refuse)[0], same_cluster_map);
 }
 
 fn saved(items: &[Value]) -> String {
@@ -266,7 +266,7 @@ fn steps_of(bytes: Vec<u8>) -> Result<Vec<RestoreStep>, String> {
 }
 
 #[test]
-fn files_as_people_save_them_give_the_same_restore() {
+fn encoding_and_format_do_not_affect_the_restore() {
     let windows = format!("\u{feff}{}", saved(&export()).replace('\n', "\r\n"));
     let documents = Vec::from_iter(export().iter().map(|object| serde_yaml::to_string(object).unwrap()));
     let mut edited = export();
@@ -290,7 +290,7 @@ fn files_as_people_save_them_give_the_same_restore() {
 }
 
 #[test]
-fn other_files_are_refused_with_the_cause() {
+fn rejects_invalid_files_with_the_cause() {
     let valid = saved(&export());
     for (content, cause) in [
         (String::new(), "0 KafkaClusters"),
@@ -307,7 +307,7 @@ fn other_files_are_refused_with_the_cause() {
 }
 
 #[test]
-fn a_stream_of_json_objects_is_read_unless_one_is_cut_off() {
+fn reads_a_json_stream_unless_it_is_truncated() {
     let pretty = Vec::from_iter(export().iter().map(|object| format!("{object:#}"))).join("\n");
     let compact = Vec::from_iter(export().iter().map(Value::to_string)).join("\r\n");
 

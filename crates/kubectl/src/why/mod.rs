@@ -46,8 +46,8 @@ impl Finding {
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let members = ClusterMembers::read(kubectl, cluster)?;
-    let found = all_findings(kubectl, cluster, &members);
-    report(kubectl, cluster, &members, found).into_iter().for_each(print_line);
+    let problems = all_findings(kubectl, cluster, &members);
+    report(kubectl, cluster, &members, problems).into_iter().for_each(print_line);
     Ok(())
 }
 
@@ -57,20 +57,20 @@ fn report(
     kubectl: &Kubectl,
     cluster: &Cluster,
     members: &ClusterMembers,
-    mut found: Vec<Finding>,
+    mut problems: Vec<Finding>,
 ) -> Vec<String> {
     let (causes, others): (Vec<_>, Vec<_>) =
         warnings(cluster, members).into_iter().partition(|warning| warning.starts_with(STARTED_EMPTY));
 
     let mut lines = Vec::from_iter(causes.iter().map(|warning| format!("Warning: {warning}")));
-    if found.is_empty() && causes.is_empty() {
+    if problems.is_empty() && causes.is_empty() {
         let caveat = if others.is_empty() { "" } else { ", apart from the warnings below" };
         lines.push(format!("No problems found in KafkaCluster {}{caveat}.", cluster.metadata.name));
     }
 
     // A topic with a misspelled `spec.cluster` would otherwise be reported for no cluster.
-    found.extend(member_findings(cluster, &members.strays));
-    for finding in found {
+    problems.extend(member_findings(cluster, &members.strays));
+    for finding in problems {
         let kubectl =
             kubectl.with_namespace(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
         let options = Vec::from_iter(kubectl.options()).join(" ");
@@ -85,12 +85,13 @@ fn report(
 
 /// [`findings`], followed by pending manual tasks.
 pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembers) -> Vec<Finding> {
-    let held = held_topics::message(kubectl, cluster);
+    let pending_deletions = held_topics::message(kubectl, cluster);
 
-    let mut found = findings(cluster, &members.waiting);
-    found.extend(held.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
-    found.extend(export_finding(cluster));
-    found
+    let mut problems = findings(cluster, &members.waiting);
+    problems
+        .extend(pending_deletions.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
+    problems.extend(export_finding(cluster));
+    problems
 }
 
 /// Warnings that can apply even if every resource matches its spec.
@@ -118,11 +119,11 @@ pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
 }
 
 /// The cluster's problems, followed by those of its tenants, topics and users.
-pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
-    let mut found = Vec::new();
+pub fn findings(cluster: &Cluster, unreconciled: &[Member]) -> Vec<Finding> {
+    let mut problems = Vec::new();
     if !cluster.is_observed() {
         let command = "get pods --all-namespaces --selector=app.kubernetes.io/name=ottla-operator".to_owned();
-        found.push(Finding::new(
+        problems.push(Finding::new(
             CLUSTER,
             "NotSeen",
             "the operator has not reconciled the current spec yet",
@@ -138,28 +139,28 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
     {
         for (reason, message) in conditions::problems(condition) {
             let finding = problem_finding(cluster, reason, message);
-            if !found.contains(&finding) {
-                found.push(finding);
+            if !problems.contains(&finding) {
+                problems.push(finding);
             }
         }
     }
 
-    if let Some(cause) = failed_restore_finding(cluster, &found) {
-        found.retain(|finding| finding.reason != cause.reason);
+    if let Some(cause) = failed_restore_finding(cluster, &problems) {
+        problems.retain(|finding| finding.reason != cause.reason);
         // The finding that the spec is not reconciled yet (`NotSeen`) stays first, because the new spec may
         // fix the failure.
-        found.insert(usize::from(!cluster.is_observed()), cause);
+        problems.insert(usize::from(!cluster.is_observed()), cause);
     }
 
-    found.extend(rollout_finding(cluster));
-    found.extend(node_findings(cluster, &found));
+    problems.extend(rollout_finding(cluster));
+    problems.extend(node_findings(cluster, &problems));
     let security_blockers =
         cluster.status.security.as_ref().map(|security| security.waiting.join("; ")).unwrap_or_default();
-    found.extend(
+    problems.extend(
         (!security_blockers.is_empty()).then(|| Finding::new(CLUSTER, "Closing", &security_blockers, None)),
     );
-    found.extend(member_findings(cluster, waiting));
-    found
+    problems.extend(member_findings(cluster, unreconciled));
+    problems
 }
 
 fn problem_finding(cluster: &Cluster, reason: &str, message: &str) -> Finding {
@@ -182,8 +183,9 @@ fn problem_finding(cluster: &Cluster, reason: &str, message: &str) -> Finding {
 
 /// Extracts a restore failure. It only appears at the end of the message of a resulting problem, such as
 /// `QuorumLost` or `PodFailing`.
-fn failed_restore_finding(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
-    let (_, rest) = found.iter().find_map(|finding| finding.message.rsplit_once(RESTORE_FAILURE_PREFIX))?;
+fn failed_restore_finding(cluster: &Cluster, problems: &[Finding]) -> Option<Finding> {
+    let (_, rest) =
+        problems.iter().find_map(|finding| finding.message.rsplit_once(RESTORE_FAILURE_PREFIX))?;
     let cause = rest.lines().next()?;
 
     let remedy = "The brokers exit until the cause in the message is fixed, such as a wrong `spec.restore`, \

@@ -143,7 +143,7 @@ fn a_backup_needs_a_current_export() {
 }
 
 #[test]
-fn no_export_is_advised_before_the_first_point() {
+fn no_export_is_advised_before_the_first_restore_point() {
     let status = json!({"backup": {"location": "a", "secrets": "NotExported"}});
     assert_eq!(export_finding(&cluster(&json!({}), &status)), None);
 }
@@ -160,7 +160,7 @@ fn warnings_cover_tiering_restored_access_and_unmanaged_users() {
 }
 
 #[test]
-fn a_wrong_restore_time_comes_before_its_consequences() {
+fn restore_failure_is_listed_before_the_problems_it_causes() {
     let cause = "cannot restore the backup: 2001-01-01T00:00:00Z is outside the backup of cluster a";
     let conditions = [
         condition("Ready", "False", "QuorumLost", &format!("pod demo-a-0-0: CrashLoopBackOff: {cause}")),
@@ -193,7 +193,7 @@ fn restore_advice_covers_causes_outside_the_spec() {
 #[test]
 fn started_empty_warning_comes_first_and_other_warnings_last() {
     let demo = cluster(&json!({}), &json!({"warnings": ["other", STARTED_EMPTY]}));
-    let lines = |found| report(&Kubectl::default(), &demo, &ClusterMembers::default(), found);
+    let lines = |problems| report(&Kubectl::default(), &demo, &ClusterMembers::default(), problems);
     let first = format!("Warning: {STARTED_EMPTY}");
 
     assert_eq!(

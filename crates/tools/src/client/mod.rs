@@ -130,7 +130,7 @@ impl Client {
 
     /// Returns a connection for exclusive use, from the pool if possible.
     pub async fn connect(&self, address: &str) -> Result<Connection> {
-        let index = self.idle.borrow().iter().position(|(known, _)| known == address);
+        let index = self.idle.borrow().iter().position(|(idle_address, _)| idle_address == address);
         if let Some(index) = index {
             return Ok(self.idle.borrow_mut().swap_remove(index).1);
         }
@@ -155,14 +155,14 @@ impl Client {
 
     /// Repeats `attempt` until it succeeds, fails with a non-retriable error, or times out.
     pub async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-        let end = Instant::now() + self.api_timeout;
+        let deadline = Instant::now() + self.api_timeout;
         let mut last_error = None;
-        while let Ok(outcome) = timeout_at(end, attempt()).await {
+        while let Ok(outcome) = timeout_at(deadline, attempt()).await {
             match outcome {
                 Err(error) if error.is_retriable() => self.warn(last_error.insert(error)),
                 outcome => return outcome,
             }
-            if timeout_at(end, sleep(self.backoff)).await.is_err() {
+            if timeout_at(deadline, sleep(self.backoff)).await.is_err() {
                 break;
             }
         }
@@ -215,8 +215,8 @@ impl Client {
 
     /// Returns a node's address from the cached metadata.
     pub fn address_of(&self, id: i32) -> Result<String> {
-        let absent = || ServerError::of(ottla_wire::ErrorCode::LeaderNotAvailable).into();
-        self.nodes.borrow().get(&id).map(Node::address).ok_or_else(absent)
+        let unavailable = || ServerError::of(ottla_wire::ErrorCode::LeaderNotAvailable).into();
+        self.nodes.borrow().get(&id).map(Node::address).ok_or_else(unavailable)
     }
 
     async fn refresh_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
@@ -242,12 +242,13 @@ impl Client {
     /// Sends a request once, initially to the first bootstrap address. Failures rotate through the other
     /// bootstrap addresses, and then the nodes from the metadata.
     async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response> {
-        let known: Vec<_> = self.nodes.borrow().values().map(Node::address).collect();
-        let address = self.bootstrap.iter().chain(&known).cycle().nth(self.address_index.get());
+        let node_addresses: Vec<_> = self.nodes.borrow().values().map(Node::address).collect();
+        let address = self.bootstrap.iter().chain(&node_addresses).cycle().nth(self.address_index.get());
 
         let response = self.call(address.map_or("", String::as_str), request, Duration::ZERO).await;
         if response.as_ref().is_err_and(ClientError::is_retriable) {
-            self.address_index.set((self.address_index.get() + 1) % (self.bootstrap.len() + known.len()));
+            self.address_index
+                .set((self.address_index.get() + 1) % (self.bootstrap.len() + node_addresses.len()));
         }
         response
     }

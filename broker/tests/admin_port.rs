@@ -308,7 +308,7 @@ async fn http_get(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Res
     }
 }
 
-/// Waits until the node presents `wanted` to new connections.
+/// Waits until the node presents `expected_cert` to new connections.
 async fn until_served(node: &TestNode, client: &Identity, wanted: &CertAndKey) {
     let wanted = rustls::pki_types::CertificateDer::from_pem_slice(wanted.certificate.as_bytes()).unwrap();
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;

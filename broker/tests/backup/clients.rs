@@ -1,4 +1,5 @@
-//! Clients that survive a restore.
+//! Clients that keep running while their cluster or topic is restored to a restore point (a consistent state
+//! in the backup).
 
 use ottla_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};

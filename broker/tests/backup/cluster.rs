@@ -1,4 +1,4 @@
-//! What a restored cluster has.
+//! The contents of a cluster that was restored from a backup.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

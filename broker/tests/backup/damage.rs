@@ -1,4 +1,5 @@
-//! Damage costs only what is damaged, and shows in the status.
+//! Backups with missing or corrupt packs (the objects that contain record batches). A restore loses only the
+//! affected records, and the backup status reports the loss.
 
 use ottla_backup::protocol::{BackupCall as _, BackupStatus, DamagedTopicRestore, ProblemKind};
 use ottla_backup::state;
@@ -11,7 +12,7 @@ fn cluster_id(node: &TestNode) -> String {
     node.node.broker().image().cluster_id.to_string()
 }
 
-/// A cluster with three records in a pack each, and the pack of the second.
+/// Starts a cluster and backs up three records in separate packs. Also returns the path of the second pack.
 async fn source_with_three_packs(store: &Store) -> (TestNode, Client, PathBuf) {
     let (node, mut client) = store.source(&[HOURLY_POINTS], &[]).await;
     for value in ["first", "second", "third"] {
@@ -83,7 +84,7 @@ async fn with_consent_a_topic_is_restored_without_a_missing_pack() {
     assert_lacks_only_the_second(&mut client, "copy").await;
     assert_eq!(lost(&mut client).await, ["copy-0 (offsets 1 to 1)"]);
 
-    // After a rollback, any other key would disable the topic's retention for good.
+    // After a downgrade, any other internal config key would permanently disable the topic's retention.
     let image = node.node.broker().image();
     let keys: Vec<_> = state::values(&image, "copy").unwrap().keys().map(ToString::to_string).collect();
     assert_eq!(keys, [state::HOLD_UNTIL]);

@@ -1,4 +1,5 @@
-//! A restored replica serves clients while a corrupt pack keeps its download from finishing.
+//! A restored replica serves clients even if its download from the backup is blocked by a corrupt pack (a
+//! backup object that contains record batches).
 
 use ottla_wire::messages::ListOffsetsRequest;
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -63,7 +64,7 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
     node.stop().await;
 }
 
-/// Overwrites the pack with this value. Returns its path and its content.
+/// Overwrites the pack that contains `value` with zeros. Returns its path and its original content.
 fn corrupt(store: &Store, source: &str, value: &str) -> (PathBuf, Vec<u8>) {
     let (pack, _) = store.find(source, value);
     let intact = std::fs::read(&pack).unwrap();

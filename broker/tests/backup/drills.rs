@@ -1,4 +1,5 @@
-//! A drill starts a broker from the backup, and reads from it.
+//! Restore drills (`backup verify`), which test a backup by starting a temporary broker from it and reading
+//! records. A pack is a backup object that contains record batches.
 
 use tokio::process::Command;
 

@@ -1,4 +1,5 @@
-//! Points between the regular ones.
+//! Unscheduled restore points (consistent states in the backup): on demand, before a shutdown, and before a
+//! topic deletion.
 
 use ottla_backup::protocol::{BackupCall as _, PointRequest};
 

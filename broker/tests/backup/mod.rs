@@ -1,4 +1,7 @@
-//! Continuous backup and restore over the wire, with the directory store.
+//! End-to-end tests of continuous backup and restore, with a local directory as the object store.
+//!
+//! A restore point is a consistent state that a cluster can be restored to. A pack is a backup object that
+//! contains record batches.
 
 mod clients;
 mod cluster;
@@ -28,7 +31,7 @@ use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, now_ms, start_node_on
 use crate::configs::topic::{FAST_RETENTION_CHECKS, Pairs, files_in, until};
 
 const ONE_COORDINATOR: (&str, &str) = ("transaction.state.log.num.partitions", "1");
-/// After the first point, there are only those on demand.
+/// A backup interval so long that only the first restore point is automatic. Tests request the others.
 const HOURLY_POINTS: (&str, &str) = ("ottla.backup.interval.ms", "3600000");
 const AUTHORIZER: [(&str, &str); 2] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
@@ -95,7 +98,7 @@ impl Store {
         (node, client)
     }
 
-    /// The pack that has this value, and the value's position in it.
+    /// Finds the pack that contains a record value, and the value's byte position in it.
     fn find(&self, cluster_id: &str, value: &str) -> (PathBuf, usize) {
         let packs = files_in(&self.0.path().join(format!("backups/{cluster_id}/packs")), "");
         let search = |path: PathBuf| {
@@ -128,7 +131,7 @@ async fn destroy(node: TestNode) -> String {
     id
 }
 
-/// The records of `t-0` in a new cluster with these properties.
+/// Starts a new cluster with these restore properties, and returns the records of `t-0`.
 async fn restored(settings: &[(&str, &str)]) -> String {
     let (node, mut client) = start(settings).await;
     let records = consume(&mut client, "t", 0).await;
@@ -157,7 +160,7 @@ fn file_name(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
-/// Repeats `probe` until its result is as wanted.
+/// Repeats `probe` until its result satisfies `is_expected`.
 async fn poll<T: Debug>(mut probe: impl AsyncFnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
     let began = Instant::now();
     loop {

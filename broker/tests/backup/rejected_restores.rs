@@ -1,4 +1,7 @@
-//! A restore that could lose or expose data is refused, with the cause.
+//! A restore that could lose or expose data is rejected with an error that states the cause.
+//!
+//! A pack is a backup object that contains record batches. A descendant is a cluster that was restored from
+//! the backup. A restore point is partial if some partitions were unavailable when it was created.
 
 use ottla_backup::BackupLocation;
 use ottla_backup::protocol::TopicRestore;
@@ -58,7 +61,7 @@ async fn a_wrong_time_or_name_is_refused_and_can_be_corrected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_pack_is_named() {
     let store = Store::new();
-    // With frequent points, the broker would soon repair the backup.
+    // With a short backup interval, the broker would soon repair the backup.
     let (node, mut client) = store.source(&[HOURLY_POINTS], &["missing"]).await;
     take_point(&mut client).await;
     let (pack, _) = store.find(&node.node.broker().image().cluster_id, "missing");
@@ -129,7 +132,7 @@ async fn a_partial_point_needs_consent() {
     pair.broker.stop().await;
     poll(async || status(&mut client).await, |status| status.problem.is_some()).await;
 
-    // The status shows only complete points.
+    // Read the store directly, because the status shows only complete restore points.
     let properties = [("storage.backend.class", "directory"), ("storage.root", store.root())];
     let properties = properties.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let repository = BackupLocation::open("", &properties).unwrap().0.find(None).await.unwrap();

@@ -1,4 +1,5 @@
-//! The requests of these tests. They use partition 0, the group `g` and the transactional ID `tx`.
+//! Request helpers for the backup tests. They use partition 0, the group `g` and the transactional ID `tx`. A
+//! restore point is a consistent state that a cluster can be restored to.
 
 use ottla_backup::protocol::{
     BackupCall as _, BackupStatus, PointRequest, StatusRequest, TopicRestore, TopicRestored,
@@ -30,14 +31,14 @@ pub async fn point_after(client: &mut Client, time: TimestampMs) -> TimestampMs 
     poll(async || status(client).await, |status| status.newest_point > Some(time)).await.newest_point.unwrap()
 }
 
-/// Waits for a complete point that has everything up to now.
+/// Waits for a complete restore point that includes all writes so far.
 pub async fn next_point(client: &mut Client) -> TimestampMs {
-    // A point's time is the end of its sampling, which may have begun already.
+    // A restore point is timestamped after its offsets are sampled, so the next one may miss recent writes.
     let running = point_after(client, TimestampMs(now_ms())).await;
     point_after(client, running).await
 }
 
-/// Asks for points until one is complete.
+/// Requests on-demand restore points until one is complete.
 pub async fn take_point(client: &mut Client) -> TimestampMs {
     let ask = async || PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await);
     poll(ask, Result::is_ok).await.unwrap()
@@ -47,7 +48,7 @@ pub async fn until_downloaded(client: &mut Client) {
     poll(async || status(client).await, |status| status.downloading.is_empty()).await;
 }
 
-/// Restores `t` under this name, without group offsets.
+/// Builds a request to restore `t` as `new_name`, without group offsets.
 pub fn copy_to(new_name: &str, time: Option<TimestampMs>) -> TopicRestore {
     let point = PointChoice { time, allows_partial: false };
     TopicRestore { source: None, topic: "t".into(), new_name: new_name.into(), point, group_offsets: false }
@@ -63,7 +64,7 @@ pub async fn append(client: &mut Client, topic: &str, values: &[&str]) {
     }
 }
 
-/// Repeats a `read_committed` fetch until it has records or a lasting error.
+/// Repeats a `read_committed` fetch until it returns records or a non-transient error.
 pub async fn fetch_committed(client: &mut Client, topic: &str, offset: i64) -> PartitionData {
     let request = FetchRequest { isolation_level: 1, max_wait_ms: 100, ..fetch_request(topic, 0, offset) };
     let is_final = |partition: &PartitionData| {
@@ -73,7 +74,7 @@ pub async fn fetch_committed(client: &mut Client, topic: &str, offset: i64) -> P
     poll(async || client.call(&request, 12).await.responses.remove(0).partitions.remove(0), is_final).await
 }
 
-/// What a `read_committed` consumer gets up to the high watermark, as `offset:value`.
+/// Consumes with `read_committed` up to the high watermark, and formats the records as `offset:value`.
 pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> String {
     let end = client.list_offset(topic, 0, LATEST).await;
     let mut found = Vec::new();

@@ -1,4 +1,5 @@
-//! The records of a tiered topic are restored into tiered storage.
+//! The records of a tiered topic are restored into tiered storage. Tests block that copy by corrupting a pack
+//! (a backup object that contains record batches).
 
 use ottla_broker::node::Node;
 use ottla_wire::messages::AlterPartitionReassignmentsRequest;
@@ -21,7 +22,8 @@ fn local_start(node: &Node, topic: &str) -> i64 {
     node.broker().partitions.find(topic, 0).map_or(-1, |partition| partition.local_start_offset().0)
 }
 
-/// Backs up a tiered topic of four offsets. Returns the cluster's ID, and what a consumer gets.
+/// Backs up a tiered topic of four offsets and destroys the cluster. Returns its ID and its committed
+/// records.
 async fn lost_cluster(store: &Store, tier: &Store) -> (String, String) {
     let (node, mut client) = start(&store.backup(&tier.tiering())).await;
     client.create_topic("t", 1, &TIERED).await;

@@ -1,4 +1,5 @@
-//! Which points exist, and how long restored records stay.
+//! The creation, expiry and selection of restore points (consistent states in the backup), and retention
+//! holds, which temporarily exempt restored records from retention.
 
 use ottla_backup::BackupError;
 use ottla_backup::protocol::{BackupCall as _, RetentionHoldChange, TopicRestore};
@@ -19,7 +20,7 @@ async fn points_follow_the_interval() {
         let point = next_point(&mut fast).await;
         point_after(&mut fast, point).await.0 - point.0
     };
-    // Half of the default.
+    // Half of the default backup interval.
     poll(distance, |ms| *ms < 2500).await;
     assert_eq!(status(&mut slow).await.newest_point, Some(only));
 

@@ -54,8 +54,8 @@ async fn alter_configs_unsets_omitted_properties() {
     assert_eq!(replace_configs(&mut client, "nowhere", &[]).await, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(overrides(&mut client, "t").await.len(), 2);
 
-    let wanted = [("segment.ms", Some("7")), ("max.message.bytes", Some("9000"))];
-    assert_eq!(replace_configs(&mut client, "t", &wanted).await, ErrorCode::None);
+    let new_configs = [("segment.ms", Some("7")), ("max.message.bytes", Some("9000"))];
+    assert_eq!(replace_configs(&mut client, "t", &new_configs).await, ErrorCode::None);
     let expected =
         [("max.message.bytes", "9000"), ("segment.ms", "7")].map(|(k, v)| (k.to_owned(), v.to_owned()));
     assert_eq!(overrides(&mut client, "t").await, expected);
@@ -79,9 +79,9 @@ async fn config_resources_are_listed_by_type() {
     ] {
         let request = ListConfigResourcesRequest { resource_types: types, ..Default::default() };
         let response = client.call(&request, 1).await;
-        let found: Vec<_> =
+        let resources: Vec<_> =
             response.config_resources.iter().map(|row| (row.resource_type, &*row.resource_name)).collect();
-        assert_eq!((response.error_code, found), (0, expected));
+        assert_eq!((response.error_code, resources), (0, expected));
     }
 
     let request = ListConfigResourcesRequest { resource_types: vec![3], ..Default::default() };

@@ -309,14 +309,15 @@ async fn http_get(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Res
 }
 
 /// Waits until the node presents `expected_cert` to new connections.
-async fn until_served(node: &TestNode, client: &Identity, wanted: &CertAndKey) {
-    let wanted = rustls::pki_types::CertificateDer::from_pem_slice(wanted.certificate.as_bytes()).unwrap();
+async fn until_served(node: &TestNode, client: &Identity, expected_cert: &CertAndKey) {
+    let expected_cert =
+        rustls::pki_types::CertificateDer::from_pem_slice(expected_cert.certificate.as_bytes()).unwrap();
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     loop {
         let stream = TcpStream::connect(address(node)).await.unwrap();
         let connector = TlsConnector::from(Arc::new(client.client().unwrap()));
         if let Ok(stream) = connector.connect(ServerName::try_from("node").unwrap(), stream).await
-            && stream.get_ref().1.peer_certificates().unwrap()[0] == wanted
+            && stream.get_ref().1.peer_certificates().unwrap()[0] == expected_cert
         {
             return;
         }
@@ -486,12 +487,14 @@ async fn advertised_addresses_change_without_a_restart() {
     let settings = mounted.settings();
     let pair = Pair::start_with(&[], &as_overrides(&settings)).await;
     let admin = client(pair.broker.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node");
-    let own = pair.broker.address("PLAINTEXT").unwrap();
-    assert_eq!(admin.addresses().await.unwrap(), plaintext_addresses("127.0.0.1", own.port()));
+    let bound_address = pair.broker.address("PLAINTEXT").unwrap();
+    assert_eq!(admin.addresses().await.unwrap(), plaintext_addresses("127.0.0.1", bound_address.port()));
     let before = admin.state().await.unwrap().broker;
     let mut clients = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
 
-    for (host, port) in [("kafka-2.example.org", 443), ("2001:db8::7", 31_000), ("127.0.0.1", own.port())] {
+    for (host, port) in
+        [("kafka-2.example.org", 443), ("2001:db8::7", 31_000), ("127.0.0.1", bound_address.port())]
+    {
         let began = std::time::Instant::now();
         admin.set_addresses(&plaintext_addresses(host, port)).await.unwrap();
         let new = Some((host.to_owned(), i32::from(port)));
@@ -520,7 +523,7 @@ async fn advertised_addresses_change_without_a_restart() {
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(admin.addresses().await.unwrap(), plaintext_addresses("127.0.0.1", own.port()));
+    assert_eq!(admin.addresses().await.unwrap(), plaintext_addresses("127.0.0.1", bound_address.port()));
     pair.stop().await;
 }
 
@@ -528,8 +531,8 @@ async fn advertised_addresses_change_without_a_restart() {
 async fn rejects_invalid_requests() {
     let ca = TestCa::new("ours");
     let node = start(&MountedSecret::new(&ca.node("node"), &ca.pem())).await;
-    let own = identity(&ca.operator(), &ca.pem());
-    let mut stream = connect(address(&node), own.client().unwrap(), "node").await;
+    let operator_identity = identity(&ca.operator(), &ca.pem());
+    let mut stream = connect(address(&node), operator_identity.client().unwrap(), "node").await;
 
     assert!(http_get(&mut stream, "/v1/nothing").await.unwrap().starts_with("HTTP/1.1 404"));
     assert!(http_get(&mut stream, PERMIT).await.unwrap().starts_with("HTTP/1.1 405"));
@@ -551,7 +554,7 @@ async fn rejects_invalid_requests() {
         let length = body.len();
         let request =
             format!("{method_and_path} HTTP/1.1\r\nHost: node\r\nContent-Length: {length}\r\n\r\n{body}");
-        let mut stream = connect(address(&node), own.client().unwrap(), "node").await;
+        let mut stream = connect(address(&node), operator_identity.client().unwrap(), "node").await;
         stream.write_all(request.as_bytes()).await.unwrap();
 
         let mut status_line = [0; 12];

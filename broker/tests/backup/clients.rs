@@ -25,15 +25,15 @@ async fn an_open_transaction_is_aborted_and_its_producer_is_fenced() {
     client.create_topic("other", 1, &[]).await;
     let producer = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
     produce_transactional(&mut client, producer, "t", "committed").await.unwrap();
-    let survivor = end_transaction(&mut client, producer, true).await.unwrap();
-    produce_transactional(&mut client, survivor, "t", "open").await.unwrap();
+    let old_producer = end_transaction(&mut client, producer, true).await.unwrap();
+    produce_transactional(&mut client, old_producer, "t", "open").await.unwrap();
     destroy(node).await;
 
     let (node, mut client) = start(&store.restore(&[])).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:committed");
-    assert_fenced(&mut client, survivor).await;
+    assert_fenced(&mut client, old_producer).await;
     let restarted = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
-    assert_fenced(&mut client, survivor).await;
+    assert_fenced(&mut client, old_producer).await;
     produce_transactional(&mut client, restarted, "t", "new").await.unwrap();
     end_transaction(&mut client, restarted, true).await.unwrap();
     until_downloaded(&mut client).await;
@@ -86,10 +86,10 @@ async fn idempotent_producers_continue_after_a_topic_restore() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &[]).await;
     let ids = producers(&mut client).await;
-    let point = next_point(&mut client).await;
+    let restore_point = next_point(&mut client).await;
     delete_topic(&mut client, "t").await;
     next_point(&mut client).await;
-    restore_topic(&mut client, copy_to("t", Some(point))).await.unwrap();
+    restore_topic(&mut client, copy_to("t", Some(restore_point))).await.unwrap();
     assert_producers_continue(node, &store.backup(&[]), ids).await;
 }
 
@@ -105,10 +105,10 @@ async fn end_of_epoch(client: &mut Client, leader_epoch: i32) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_beyond_the_point_detects_the_truncation() {
+async fn a_consumer_beyond_the_restore_point_detects_the_truncation() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &["a", "b"]).await;
-    let point = time::format(next_point(&mut client).await);
+    let restore_point = time::format(next_point(&mut client).await);
     let first = leader_epoch(&node);
     append(&mut client, "t", &["lost"]).await;
     let node = node.restart(&[]).await;
@@ -116,7 +116,7 @@ async fn a_consumer_beyond_the_point_detects_the_truncation() {
     assert!(later > first, "the consumer knows an epoch that the backup lacks");
     node.stop().await;
 
-    let (node, mut client) = start(&store.restore(&[("ottla.restore.time", &point)])).await;
+    let (node, mut client) = start(&store.restore(&[("ottla.restore.time", &restore_point)])).await;
     append(&mut client, "t", &["x", "y"]).await;
     assert_eq!([end_of_epoch(&mut client, first).await, end_of_epoch(&mut client, later).await], [2, 2]);
     until_downloaded(&mut client).await;
@@ -125,7 +125,7 @@ async fn a_consumer_beyond_the_point_detects_the_truncation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_restore_of_a_point_repeats_no_producer_id_and_no_leader_epoch() {
+async fn restoring_twice_reuses_no_producer_id_or_leader_epoch() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &["a"]).await;
     let mut previous = (new_producer_id(&mut client).await, leader_epoch(&node));
@@ -133,11 +133,11 @@ async fn a_second_restore_of_a_point_repeats_no_producer_id_and_no_leader_epoch(
 
     let mut second = 0;
     for _ in 0..2 {
-        until("leader epochs count seconds", || now_ms() / 1000 > second).await;
+        until("the clock, which seeds leader epochs, advances", || now_ms() / 1000 > second).await;
         let (node, mut client) = start(&store.restore(&[])).await;
-        let own = (new_producer_id(&mut client).await, leader_epoch(&node));
-        assert!(own.0 > previous.0 && own.1 > previous.1, "{own:?} after {previous:?}");
-        (previous, second) = (own, now_ms() / 1000);
+        let current = (new_producer_id(&mut client).await, leader_epoch(&node));
+        assert!(current.0 > previous.0 && current.1 > previous.1, "{current:?} after {previous:?}");
+        (previous, second) = (current, now_ms() / 1000);
         node.stop().await;
     }
 }

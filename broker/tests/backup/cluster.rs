@@ -138,7 +138,7 @@ async fn revoke(client: &mut Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn access_that_was_revoked_after_the_point_is_listed() {
+async fn the_status_lists_access_revoked_after_the_restore_point() {
     const READ: i8 = 3;
     const TOPIC: i8 = 2;
     let store = Store::new();
@@ -155,11 +155,11 @@ async fn access_that_was_revoked_after_the_point_is_listed() {
     };
     let upsertions = vec![user("ada"), user("bob")];
     client.call(&AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, 0).await;
-    let point = time::format(next_point(&mut client).await);
+    let restore_point = time::format(next_point(&mut client).await);
     revoke(&mut client).await;
     destroy(node).await;
 
-    let settings = store.restore(&[AUTHORIZER[0], AUTHORIZER[1], ("ottla.restore.time", &point)]);
+    let settings = store.restore(&[AUTHORIZER[0], AUTHORIZER[1], ("ottla.restore.time", &restore_point)]);
     let (node, mut client) = start(&settings).await;
     assert_eq!(
         status(&mut client).await.revoked,

@@ -33,7 +33,7 @@ async fn lost(client: &mut Client) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_consent_a_cluster_is_restored_without_a_missing_pack() {
+async fn allow_damaged_restores_a_cluster_despite_a_missing_pack() {
     let store = Store::new();
     let (node, _, pack) = source_with_three_packs(&store).await;
     node.stop().await;
@@ -53,16 +53,17 @@ async fn with_consent_a_cluster_is_restored_without_a_missing_pack() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consent_can_follow_when_the_download_has_found_the_damage() {
+async fn allow_damaged_can_be_set_after_the_download_finds_corruption() {
     let store = Store::new();
     let (node, _, pack) = source_with_three_packs(&store).await;
     node.stop().await;
     std::fs::write(pack, "truncated").unwrap();
 
     let (node, mut client) = start(&store.restore(&[])).await;
-    let stopped = poll(async || status(&mut client).await, |status| status.download_problem.is_some()).await;
-    assert_fails(stopped.download_problem.map_or(Ok(()), Err), CONSENT.0);
-    assert!(stopped.details.lost.is_empty());
+    let failed_status =
+        poll(async || status(&mut client).await, |status| status.download_problem.is_some()).await;
+    assert_fails(failed_status.download_problem.map_or(Ok(()), Err), CONSENT.0);
+    assert!(failed_status.details.lost.is_empty());
 
     let (node, mut client) = start_in(node.stop().await, &store.restore(&[CONSENT])).await;
     assert_lacks_only_the_second(&mut client, "t").await;
@@ -71,7 +72,7 @@ async fn consent_can_follow_when_the_download_has_found_the_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_consent_a_topic_is_restored_without_a_missing_pack() {
+async fn allow_damaged_restores_a_topic_despite_a_missing_pack() {
     let store = Store::new();
     let (node, mut client, pack) = source_with_three_packs(&store).await;
     delete_topic(&mut client, "t").await;
@@ -92,7 +93,7 @@ async fn with_consent_a_topic_is_restored_without_a_missing_pack() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_source_uploads_a_missing_pack_again() {
+async fn the_backed_up_cluster_uploads_a_missing_pack_again() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &["missing"]).await;
     next_point(&mut client).await;
@@ -105,19 +106,20 @@ async fn the_source_uploads_a_missing_pack_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failing_collection_shows_in_the_status_until_it_works_again() {
+async fn the_status_reports_failing_garbage_collection_until_it_recovers() {
     let store = Store::new();
     let (node, mut client) = store.source(&[("ottla.backup.retention.ms", "1000")], &["a"]).await;
-    let plan = store.0.path().join(format!("backups/{}/restores/0000000000000007", cluster_id(&node)));
-    std::fs::create_dir_all(plan.parent().unwrap()).unwrap();
-    std::fs::write(&plan, "corrupt").unwrap();
+    let restore_plan_path =
+        store.0.path().join(format!("backups/{}/restores/0000000000000007", cluster_id(&node)));
+    std::fs::create_dir_all(restore_plan_path.parent().unwrap()).unwrap();
+    std::fs::write(&restore_plan_path, "corrupt").unwrap();
 
     let problem =
         |status: BackupStatus| status.details.problems.get(&ProblemKind::CollectionFailing).cloned();
     let message = poll(async || problem(status(&mut client).await), Option::is_some).await.unwrap();
-    assert!(message.contains(file_name(&plan)), "{message}");
+    assert!(message.contains(file_name(&restore_plan_path)), "{message}");
 
-    std::fs::remove_file(&plan).unwrap();
+    std::fs::remove_file(&restore_plan_path).unwrap();
     poll(async || problem(status(&mut client).await), Option::is_none).await;
     node.stop().await;
 }

@@ -9,13 +9,16 @@ use crate::configs::topic::record;
 
 /// Offset 0 is in the corrupt pack. Offset 1 is the first record after `time`.
 async fn assert_serves_intact_records(client: &mut Client, pack: &Path, time: TimestampMs) {
-    let found = poll(async || status(client).await, |status| status.download_problem.is_some()).await;
-    assert!(found.downloading.iter().any(|topic| topic == "t") && found.remaining_bytes > 0, "{found:?}");
-    assert_fails(found.download_problem.map_or(Ok(()), Err), file_name(pack));
+    let backup_status = poll(async || status(client).await, |status| status.download_problem.is_some()).await;
+    assert!(
+        backup_status.downloading.iter().any(|topic| topic == "t") && backup_status.remaining_bytes > 0,
+        "{backup_status:?}"
+    );
+    assert_fails(backup_status.download_problem.map_or(Ok(()), Err), file_name(pack));
 
     let damaged = fetch_committed(client, "t", 0).await;
     assert_eq!(damaged.error_code, ErrorCode::CorruptMessage.code());
-    assert!(damaged.records.is_none_or(|it| it.is_empty()));
+    assert!(damaged.records.is_none_or(|records| records.is_empty()));
 
     assert_eq!(consume(client, "t", 1).await, "1:intact 4:committed 8:new");
     assert_eq!(consume(client, "t", 4).await, "4:committed 8:new");
@@ -39,8 +42,8 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
     }
     produce_transactional(&mut client, producer, "t", "open").await.unwrap();
 
-    let source = destroy(node).await;
-    let (pack, position) = store.find(&source, "damaged");
+    let cluster_id = destroy(node).await;
+    let (pack, position) = store.find(&cluster_id, "damaged");
     let flip = || {
         let mut content = std::fs::read(&pack).unwrap();
         content[position] ^= 1;
@@ -54,10 +57,11 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
     let (node, mut client) = start_in(node.stop().await, &store.restore(&[])).await;
     assert_serves_intact_records(&mut client, &pack, time).await;
 
-    let plan = files_in(&store.0.path().join(format!("backups/{source}/restores")), "").remove(0);
+    let restore_plan_path =
+        files_in(&store.0.path().join(format!("backups/{cluster_id}/restores")), "").remove(0);
     flip();
     until_downloaded(&mut client).await;
-    until("the plan is deleted", || !plan.exists()).await;
+    until("the restore plan is deleted", || !restore_plan_path.exists()).await;
     let (node, mut client) = start_in(node.stop().await, &[]).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:damaged 1:intact 4:committed 8:new");
     assert_eq!(client.list_offset("t", 0, time.0).await, 1);
@@ -65,8 +69,8 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
 }
 
 /// Overwrites the pack that contains `value` with zeros. Returns its path and its original content.
-fn corrupt(store: &Store, source: &str, value: &str) -> (PathBuf, Vec<u8>) {
-    let (pack, _) = store.find(source, value);
+fn corrupt(store: &Store, cluster_id: &str, value: &str) -> (PathBuf, Vec<u8>) {
+    let (pack, _) = store.find(cluster_id, value);
     let intact = std::fs::read(&pack).unwrap();
     std::fs::write(&pack, vec![0; intact.len()]).unwrap();
     (pack, intact)
@@ -78,14 +82,14 @@ async fn a_restart_does_not_download_a_pack_again() {
     let (node, mut client) = store.source(&[], &["early"]).await;
     next_point(&mut client).await;
     append(&mut client, "t", &["later"]).await;
-    let source = destroy(node).await;
-    let (pack, intact) = corrupt(&store, &source, "later");
+    let cluster_id = destroy(node).await;
+    let (pack, intact) = corrupt(&store, &cluster_id, "later");
 
     let (node, mut client) = start(&store.restore(&[])).await;
     poll(async || status(&mut client).await, |status| status.download_problem.is_some()).await;
     let dir = node.stop().await;
     std::fs::write(pack, intact).unwrap();
-    corrupt(&store, &source, "early");
+    corrupt(&store, &cluster_id, "early");
 
     let (node, mut client) = start_in(dir, &store.restore(&[])).await;
     until_downloaded(&mut client).await;

@@ -42,7 +42,7 @@ async fn a_drill_reads_records_and_groups_from_a_broker_and_cleans_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drill_names_a_corrupt_or_missing_pack() {
+async fn a_drill_reports_a_corrupt_or_missing_pack() {
     let store = Store::new();
     let (node, mut client) = store.source(&[HOURLY_POINTS], &["damaged"]).await;
     take_point(&mut client).await;
@@ -59,7 +59,7 @@ async fn a_drill_names_a_corrupt_or_missing_pack() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drills_broker_serves_from_the_store_and_writes_nothing_to_it() {
+async fn the_temporary_broker_reads_from_the_store_without_writing_to_it() {
     let store = Store::new();
     let id = destroy(store.source(&[], &["a"]).await.0).await;
     let settings = store.restore(&[("ottla.restore.drill", "true")]);

@@ -7,7 +7,7 @@ use super::*;
 use crate::common::pair::Pair;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_graceful_stop_takes_a_last_point() {
+async fn a_graceful_shutdown_creates_a_final_restore_point() {
     let store = Store::new();
     let (node, mut client) = store.source(&[HOURLY_POINTS], &["a"]).await;
     let on_demand = time::format(take_point(&mut client).await);
@@ -19,7 +19,7 @@ async fn a_graceful_stop_takes_a_last_point() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deletion_through_any_broker_takes_a_last_point() {
+async fn a_topic_deletion_through_any_broker_creates_a_final_restore_point() {
     let store = Store::new();
     let settings = store.backup(&[HOURLY_POINTS]);
     let pair = Pair::start_with(&settings, &settings).await;

@@ -54,25 +54,25 @@ impl Store {
 
     /// The properties of a cluster that backs up to this store.
     fn backup<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> Pairs<'a> {
-        let own = [
+        let defaults = [
             ("ottla.backup.enable", "true"),
             ("ottla.backup.interval.ms", "100"),
             ("ottla.backup.store.storage.backend.class", "directory"),
             ("ottla.backup.store.storage.root", self.root()),
             ONE_COORDINATOR,
         ];
-        [&own[..], overrides].concat()
+        [&defaults[..], overrides].concat()
     }
 
     /// The properties of a cluster that restores from this store, and writes no backup.
     fn restore<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> Pairs<'a> {
-        let own = [
+        let defaults = [
             ("ottla.restore.brokers", "1"),
             ("ottla.restore.store.storage.backend.class", "directory"),
             ("ottla.restore.store.storage.root", self.root()),
             ONE_COORDINATOR,
         ];
-        [&own[..], overrides].concat()
+        [&defaults[..], overrides].concat()
     }
 
     /// The properties of a cluster that has its tiered storage in this store.
@@ -161,15 +161,15 @@ fn file_name(path: &Path) -> &str {
 }
 
 /// Repeats `probe` until its result satisfies `is_expected`.
-async fn poll<T: Debug>(mut probe: impl AsyncFnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
+async fn poll<T: Debug>(mut probe: impl AsyncFnMut() -> T, is_expected: impl Fn(&T) -> bool) -> T {
     let began = Instant::now();
     loop {
-        let found = probe().await;
-        if is_wanted(&found) {
-            return found;
+        let result = probe().await;
+        if is_expected(&result) {
+            return result;
         }
 
-        assert!(began.elapsed() < TEST_TIMEOUT, "still {found:?}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "still {result:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

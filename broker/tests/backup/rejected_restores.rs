@@ -33,13 +33,13 @@ async fn existing_data_is_never_overwritten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_time_or_name_is_refused_and_can_be_corrected() {
+async fn a_wrong_time_or_name_is_rejected_and_can_be_corrected() {
     let store = Store::new();
     let dir = tempdir().unwrap();
     assert_start_fails(&dir, &store.restore(&[]), "there is no backup").await;
     let (node, mut client) = store.source(&[], &["a"]).await;
-    let point = next_point(&mut client).await;
-    for wrong in [point.0 - HOUR, point.0 + HOUR].map(TimestampMs) {
+    let restore_point = next_point(&mut client).await;
+    for wrong in [restore_point.0 - HOUR, restore_point.0 + HOUR].map(TimestampMs) {
         let text = time::format(wrong);
         let cause = format!("{text} is outside the backup");
         assert_fails(restore_topic(&mut client, copy_to("copy", Some(wrong))).await, &cause);
@@ -59,7 +59,7 @@ async fn a_wrong_time_or_name_is_refused_and_can_be_corrected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_pack_is_named() {
+async fn the_error_identifies_a_missing_pack() {
     let store = Store::new();
     // With a short backup interval, the broker would soon repair the backup.
     let (node, mut client) = store.source(&[HOURLY_POINTS], &["missing"]).await;
@@ -103,7 +103,7 @@ async fn a_topic_restore_needs_cluster_action() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_with_a_descendant_needs_consent() {
+async fn a_backup_with_a_descendant_requires_allow_outdated() {
     let store = Store::new();
     let dir = tempdir().unwrap();
     let parent = destroy(store.source(&[], &["a"]).await.0).await;
@@ -111,17 +111,20 @@ async fn a_backup_with_a_descendant_needs_consent() {
     append(&mut client, "t", &["b"]).await;
     let child = destroy(node).await;
 
-    let [of_parent, of_child] = [&parent, &child].map(|id| ("ottla.restore.cluster.id", id.as_str()));
+    let [from_parent, from_child] = [&parent, &child].map(|id| ("ottla.restore.cluster.id", id.as_str()));
     assert_start_fails(&dir, &store.restore(&[]), "several clusters").await;
-    assert_start_fails(&dir, &store.restore(&[of_parent]), &format!("cluster {child} was restored from"))
+    assert_start_fails(&dir, &store.restore(&[from_parent]), &format!("cluster {child} was restored from"))
         .await;
-    assert_eq!(restored(&store.restore(&[of_parent, ("ottla.restore.allow.outdated", "true")])).await, "0:a");
+    assert_eq!(
+        restored(&store.restore(&[from_parent, ("ottla.restore.allow.outdated", "true")])).await,
+        "0:a"
+    );
     std::fs::remove_dir_all(store.0.path().join("backups").join(&parent)).unwrap();
-    assert_eq!(restored(&store.restore(&[of_child])).await, "0:a 1:b");
+    assert_eq!(restored(&store.restore(&[from_child])).await, "0:a 1:b");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partial_point_needs_consent() {
+async fn a_partial_restore_point_requires_allow_partial() {
     let store = Store::new();
     let pair = Pair::start_with(&store.backup(&[]), &store.backup(&[])).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
@@ -146,7 +149,7 @@ async fn a_partial_point_needs_consent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mistakes_that_would_go_unnoticed_stop_the_start() {
+async fn invalid_backup_and_restore_properties_prevent_startup() {
     let store = Store::new();
     let dir = tempdir().unwrap();
     assert_start_fails(&dir, &store.restore(&[("ottla.restore.time", "")]), "is not a time").await;
@@ -158,14 +161,14 @@ async fn mistakes_that_would_go_unnoticed_stop_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_descendant_in_another_store_needs_consent_too() {
+async fn a_descendant_in_another_store_also_requires_allow_outdated() {
     let [store, other] = [Store::new(), Store::new()];
     let parent = destroy(store.source(&[], &["a"]).await.0).await;
     let settings = store.restore(&other.backup(&[]));
     let (node, _) = start(&settings).await;
     let child = node.node.broker().image().cluster_id.to_string();
     let marker = store.0.path().join(format!("backups/{parent}/descendants/{child}"));
-    until("the old backup knows of the new one", || marker.exists()).await;
+    until("the old backup records its descendant", || marker.exists()).await;
     node.stop().await;
 
     assert_start_fails(&tempdir().unwrap(), &settings, &format!("cluster {child} was restored from")).await;

@@ -34,14 +34,14 @@ pub async fn point_after(client: &mut Client, time: TimestampMs) -> TimestampMs 
 /// Waits for a complete restore point that includes all writes so far.
 pub async fn next_point(client: &mut Client) -> TimestampMs {
     // A restore point is timestamped after its offsets are sampled, so the next one may miss recent writes.
-    let running = point_after(client, TimestampMs(now_ms())).await;
-    point_after(client, running).await
+    let in_progress = point_after(client, TimestampMs(now_ms())).await;
+    point_after(client, in_progress).await
 }
 
 /// Requests on-demand restore points until one is complete.
 pub async fn take_point(client: &mut Client) -> TimestampMs {
-    let ask = async || PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await);
-    poll(ask, Result::is_ok).await.unwrap()
+    let request = async || PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await);
+    poll(request, Result::is_ok).await.unwrap()
 }
 
 pub async fn until_downloaded(client: &mut Client) {
@@ -77,7 +77,7 @@ pub async fn fetch_committed(client: &mut Client, topic: &str, offset: i64) -> P
 /// Consumes with `read_committed` up to the high watermark, and formats the records as `offset:value`.
 pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> String {
     let end = client.list_offset(topic, 0, LATEST).await;
-    let mut found = Vec::new();
+    let mut entries = Vec::new();
     while offset < end {
         let data = fetch_committed(client, topic, offset).await;
         assert_eq!(data.error_code, 0, "at offset {offset} of {topic}");
@@ -94,7 +94,7 @@ pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> Strin
                 Some(index) if header.is_control() => drop(aborted.remove(index)),
                 None if !header.is_control() => {
                     let value = batch.records().unwrap().next().unwrap().unwrap().value.unwrap();
-                    found.push(format!("{offset}:{}", String::from_utf8_lossy(&value)));
+                    entries.push(format!("{offset}:{}", String::from_utf8_lossy(&value)));
                 }
                 _ => {}
             }
@@ -102,7 +102,7 @@ pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> Strin
         }
     }
 
-    found.join(" ")
+    entries.join(" ")
 }
 
 pub async fn delete_topic(client: &mut Client, name: &str) {

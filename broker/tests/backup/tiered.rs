@@ -37,10 +37,10 @@ async fn lost_cluster(store: &Store, tier: &Store) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_records_are_tiered_while_the_history_is_still_in_the_backup() {
+async fn new_records_are_tiered_while_restored_records_are_still_in_the_backup() {
     let [store, old_tier, new_tier] = [Store::new(), Store::new(), Store::new()];
-    let (source, history) = lost_cluster(&store, &old_tier).await;
-    let (pack, _) = store.find(&source, &large("a"));
+    let (cluster_id, old_records) = lost_cluster(&store, &old_tier).await;
+    let (pack, _) = store.find(&cluster_id, &large("a"));
     let intact = std::fs::read(&pack).unwrap();
     std::fs::write(&pack, vec![0; intact.len()]).unwrap();
 
@@ -57,14 +57,14 @@ async fn new_records_are_tiered_while_the_history_is_still_in_the_backup() {
     std::fs::write(&pack, intact).unwrap();
     until_downloaded(&mut client).await;
     let (node, mut client) = start_in(node.stop().await, &new_tier.tiering()).await;
-    assert_eq!(consume(&mut client, "t", 0).await, format!("{history} {new}"));
+    assert_eq!(consume(&mut client, "t", 0).await, format!("{old_records} {new}"));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_names_a_tier_prefix_that_the_old_cluster_owns() {
+async fn the_status_reports_a_tiered_storage_prefix_that_the_old_cluster_owns() {
     let [store, tier] = [Store::new(), Store::new()];
-    let (_, history) = lost_cluster(&store, &tier).await;
+    let (_, old_records) = lost_cluster(&store, &tier).await;
 
     let mut settings = store.restore(&tier.tiering());
     let (node, mut client) = start(&settings).await;
@@ -73,17 +73,17 @@ async fn the_status_names_a_tier_prefix_that_the_old_cluster_owns() {
     };
     poll(problem, |message| message.contains("its own prefix")).await;
     assert!(status(&mut client).await.remaining_bytes >= 1200);
-    assert_eq!(consume(&mut client, "t", 0).await, history);
+    assert_eq!(consume(&mut client, "t", 0).await, old_records);
 
     settings.push(("rsm.config.key.prefix", "new/"));
     let (node, mut client) = start_in(node.stop().await, &settings).await;
     until_downloaded(&mut client).await;
-    assert_eq!(consume(&mut client, "t", 0).await, history);
+    assert_eq!(consume(&mut client, "t", 0).await, old_records);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_replica_stores_the_history_and_each_learns_its_epochs() {
+async fn replicas_get_the_restored_leader_epochs_without_storing_the_records() {
     let [store, tier] = [Store::new(), Store::new()];
     let settings = store.backup(&tier.tiering());
     let pair = Pair::start_with(&settings, &settings).await;

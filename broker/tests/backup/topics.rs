@@ -10,7 +10,7 @@ use super::*;
 use crate::share_groups::Member;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_topic_comes_back_with_its_group_offsets() {
+async fn a_deleted_topic_is_restored_with_its_group_offsets() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &["a", "b"]).await;
     commit_offset(&mut client, "t", 1).await;
@@ -33,11 +33,14 @@ async fn an_earlier_state_is_restored_under_another_name() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &["a"]).await;
     commit_offset(&mut client, "t", 1).await;
-    let point = next_point(&mut client).await;
+    let restore_point = next_point(&mut client).await;
     append(&mut client, "t", &["b"]).await;
     next_point(&mut client).await;
 
-    assert_eq!(restore_topic(&mut client, copy_to("copy", Some(point))).await.unwrap().point, point);
+    assert_eq!(
+        restore_topic(&mut client, copy_to("copy", Some(restore_point))).await.unwrap().point,
+        restore_point
+    );
     append(&mut client, "copy", &["x"]).await;
     assert_eq!(consume(&mut client, "copy", 0).await, "0:a 1:x");
     assert_eq!(consume(&mut client, "t", 0).await, "0:a 1:b");
@@ -60,16 +63,16 @@ async fn start_share_group_at(client: &mut Client, start_offset: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_share_group_gets_its_backlog_back_or_is_named() {
+async fn share_group_offsets_are_restored_or_reported_in_a_warning() {
     let store = Store::new();
     let (node, mut client) =
         store.source(&[("group.share.assignment.interval.ms", "0")], &["done", "pending"]).await;
     start_share_group_at(&mut client, 1).await;
-    let point = next_point(&mut client).await;
+    let restore_point = next_point(&mut client).await;
     delete_topic(&mut client, "t").await;
     next_point(&mut client).await;
 
-    let request = |name| TopicRestore { group_offsets: true, ..copy_to(name, Some(point)) };
+    let request = |name| TopicRestore { group_offsets: true, ..copy_to(name, Some(restore_point)) };
     assert_eq!(restore_topic(&mut client, request("t")).await.unwrap().groups, [("g".to_owned(), true)]);
     until_downloaded(&mut client).await;
     let mut member = Member::join(&node, "m").await;
@@ -83,7 +86,7 @@ async fn a_share_group_gets_its_backlog_back_or_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_spans_an_undelete_cannot_commit() {
+async fn a_transaction_that_spans_a_topic_restore_cannot_commit() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &[]).await;
     client.create_topic("other", 1, &[]).await;

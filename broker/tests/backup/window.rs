@@ -9,27 +9,27 @@ use super::*;
 use crate::configs::topic::{DAY, FAST_RETENTION_CHECKS, record};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn points_follow_the_interval() {
+async fn restore_points_are_created_at_the_backup_interval() {
     let hourly = Store::new();
     let frequent = Store::new();
     let (slow_node, mut slow) = start(&hourly.backup(&[("ottla.backup.interval.ms", "3600000")])).await;
-    let only = point_after(&mut slow, TimestampMs(0)).await;
+    let first_point = point_after(&mut slow, TimestampMs(0)).await;
     let (fast_node, mut fast) = start(&frequent.backup(&[])).await;
 
-    let distance = async || {
+    let measure_interval = async || {
         let point = next_point(&mut fast).await;
         point_after(&mut fast, point).await.0 - point.0
     };
     // Half of the default backup interval.
-    poll(distance, |ms| *ms < 2500).await;
-    assert_eq!(status(&mut slow).await.newest_point, Some(only));
+    poll(measure_interval, |ms| *ms < 2500).await;
+    assert_eq!(status(&mut slow).await.newest_point, Some(first_point));
 
     slow_node.stop().await;
     fast_node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_points_expire() {
+async fn old_restore_points_expire() {
     let store = Store::new();
     let (node, mut client) = store.source(&[("ottla.backup.retention.ms", "1000")], &["a"]).await;
     let point = next_point(&mut client).await;
@@ -43,7 +43,7 @@ async fn old_points_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_time_selects_the_last_point_before_it() {
+async fn a_time_selects_the_last_restore_point_before_it() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &["a"]).await;
     let point = next_point(&mut client).await;
@@ -70,7 +70,7 @@ async fn until_expired(client: &mut Client, topic: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retention_is_held_after_a_restore() {
+async fn retention_is_suspended_after_a_restore() {
     let store = Store::new();
     let (node, mut client) = start(&store.backup(&[("log.retention.ms", "-1")])).await;
     create_expired(&mut client, "t").await;
@@ -102,7 +102,7 @@ async fn change_hold(client: &mut Client, until: Option<TimestampMs>) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_hold_is_shown_and_can_be_changed_and_ended() {
+async fn a_retention_hold_is_reported_and_can_be_changed_and_ended() {
     let store = Store::new();
     let (node, mut client) = start(&store.backup(&[("log.retention.ms", "-1")])).await;
     create_expired(&mut client, "t").await;
@@ -128,7 +128,7 @@ async fn the_hold_is_shown_and_can_be_changed_and_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hold_ends_after_the_stores_properties_are_removed() {
+async fn a_retention_hold_expires_after_the_store_config_is_removed() {
     let store = Store::new();
     let source = Some(destroy(store.source(&[], &["a"]).await.0).await);
     let (node, mut client) = start(&store.restore(&[("ottla.restore.brokers", "0")])).await;
@@ -143,7 +143,7 @@ async fn a_hold_ends_after_the_stores_properties_are_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ending_the_hold_of_an_unknown_topic_fails() {
+async fn ending_the_retention_hold_of_an_unknown_topic_fails() {
     let store = Store::new();
     let (node, mut client) = start(&store.backup(&[])).await;
     assert_fails(change_hold(&mut client, None).await, "the topic t does not exist");

@@ -267,8 +267,8 @@ impl Client {
             let data = self.fetch(topic, partition, offset).await;
             assert_eq!(data.error_code, 0);
 
-            let found = values(&data);
-            all.extend(found.into_iter().filter(|(at, _)| *at >= offset));
+            let fetched_values = values(&data);
+            all.extend(fetched_values.into_iter().filter(|(at, _)| *at >= offset));
             offset = all.last().map_or(offset, |(last, _)| last + 1);
             if offset >= data.high_watermark {
                 return all;
@@ -283,9 +283,9 @@ impl Client {
         let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
 
         let response = self.call(&request, 7).await;
-        let found = &response.topics[0].partitions[0];
-        assert_eq!(found.error_code, 0);
-        found.offset
+        let result = &response.topics[0].partitions[0];
+        assert_eq!(result.error_code, 0);
+        result.offset
     }
 }
 
@@ -300,9 +300,10 @@ pub fn only_partition(mut response: ProduceResponse) -> PartitionProduceResponse
 }
 
 pub fn fetch_request(topic: &str, partition: i32, fetch_offset: i64) -> FetchRequest {
-    let wanted =
+    let fetch_partition =
         FetchPartition { partition, fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
-    let topic = FetchTopic { topic: Str::from(topic), partitions: vec![wanted], ..Default::default() };
+    let topic =
+        FetchTopic { topic: Str::from(topic), partitions: vec![fetch_partition], ..Default::default() };
     FetchRequest {
         replica_id: -1,
         max_wait_ms: 1000,
@@ -340,7 +341,7 @@ pub fn now_ms() -> i64 {
 pub fn values(data: &PartitionData) -> Vec<(i64, String)> {
     let Some(Records::Bytes(bytes)) = &data.records else { return Vec::new() };
 
-    let mut found = Vec::new();
+    let mut entries = Vec::new();
     for batch in ottla_wire::batch::batches(bytes) {
         let batch = batch.unwrap();
         batch.verify_crc().unwrap();
@@ -349,10 +350,10 @@ pub fn values(data: &PartitionData) -> Vec<(i64, String)> {
             let record = record.unwrap();
             let value = record.value.unwrap_or_default();
             let text = String::from_utf8(value.to_vec()).unwrap();
-            found.push((base + i64::from(record.offset_delta), text));
+            entries.push((base + i64::from(record.offset_delta), text));
         }
     }
-    found
+    entries
 }
 
 /// A registration request for a fake broker.

@@ -69,8 +69,8 @@ pub async fn release_without_cleanup(
     Ok(())
 }
 
-/// Finalizes the deleted resources of a cluster that no longer exists. Their users are revoked if it is
-/// restored.
+/// Finalizes the deleted resources of a cluster that no longer exists. Writes tombstones, so that their users
+/// are revoked if the cluster is restored.
 ///
 /// # Errors
 /// The API server does not respond, or rejects a write.

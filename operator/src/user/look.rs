@@ -111,7 +111,7 @@ async fn check_user_secrets(reconciler: &UserReconciler<'_>, task: &mut UserTask
         versions: secrets.versions(),
         at: reconciler.input.now,
         signer: with_revocation(digest(reconciler.signer.as_ref()), reconciler, task),
-        // In case the watch is stuck.
+        // Recheck daily, in case the watch is stuck.
         expires: later(now, DAY),
         problem: None,
     };
@@ -276,7 +276,8 @@ pub async fn write_secrets(reconciler: &UserReconciler<'_>, tasks: &mut [UserTas
     ready.for_each_concurrent(CONCURRENCY, write).await;
 }
 
-/// A rejection becomes the user's own condition, and is retried later.
+/// Writes the user's Secret. If the API server rejects it, the error goes into the user's condition and the
+/// write is retried later.
 async fn write_secret(reconciler: &UserReconciler<'_>, task: &mut UserTask<'_>) -> Result<(), WriteError> {
     let Some((wanted, present)) = task.secret.take() else { return Ok(()) };
     let is_usable = present.as_ref().is_some_and(|existing| {

@@ -1,7 +1,8 @@
-//! `KafkaUser`s from an export that is older than the restored backup.
+//! Handles `KafkaUser`s from a manifest export that is older than the restored backup.
 //!
-//! An allow ACL or a password that such a resource has and the backup lacks was withdrawn in between, so it
-//! is not applied. That ends with the resource's annotation, which the operator removes once the two agree.
+//! If such a resource has an allow ACL or a password that the backup lacks, that access was revoked after the
+//! export, so it is withheld (not applied). This lasts while the resource has the export annotation, which
+//! the operator removes once the spec matches the restored state.
 
 use super::{
     acl::{self, AclSet},
@@ -21,10 +22,10 @@ use ottla_api::{
 };
 use serde_json::json;
 
-/// Concurrent requests.
 const AT_ONCE: usize = 8;
 
-/// Takes the allow ACLs that Kafka lacks out of `wanted`. Returns `None` unless the resource is outdated.
+/// Removes from `desired` the allow ACLs that Kafka lacks, and returns them. `None` if the resource is not
+/// outdated.
 pub fn withhold_acls(
     user: &KafkaUser,
     wanted: &mut UserSettings,
@@ -76,7 +77,8 @@ pub fn outcome(task: &UserTask<'_>) -> Option<Outcome> {
     Some(Outcome::degraded(ACCESS_WITHDRAWN, message, false))
 }
 
-/// Removes the annotation from the resources that agree with the backup, so that later changes apply.
+/// Removes the export annotation from resources that match the restored state, so that later spec changes
+/// apply.
 pub async fn finish(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
     let agrees = |task: &&mut UserTask<'_>| {
         task.withheld_acls.is_some() && task.is_active() && outcome(task).is_none()

@@ -1,4 +1,5 @@
-//! Which `KafkaUser` owns a user in Kafka, by the rules of [`crate::ownership`]. Pure.
+//! Decides which `KafkaUser` owns a Kafka user that several of them claim, using the rules of
+//! [`crate::ownership`]. Does no I/O.
 
 use super::{
     plan::{ExistingUsers, UserSettings},
@@ -24,7 +25,8 @@ pub struct UserClaims<'a> {
     pub rejected: Vec<(&'a KafkaUser, Outcome)>,
 }
 
-/// Decides among the resources of the cluster's namespace. The admission has decided among those of tenants.
+/// Resolves conflicts among the resources in the cluster's namespace. Tenant admission has already resolved
+/// conflicts among tenants' resources.
 pub fn claims<'a>(
     users: Vec<&'a Arc<KafkaUser>>,
     records: &mut OwnerRecords,
@@ -59,7 +61,7 @@ pub fn claims<'a>(
 /// The qualified name of the resource that owns the user `name`.
 ///
 /// # Errors
-/// None of `resources` does.
+/// None of `resources` owns the user.
 pub fn choose(
     name: &str,
     resources: &[&KafkaUser],
@@ -73,7 +75,7 @@ pub fn choose(
         created: user.creation_timestamp().map_or(0, |time| time.0.as_second()),
         is_in_effect: is_in_effect(user),
         is_designated: ownership::is_designated(user.annotations(), resource),
-        // Deleting a user must revoke it, even beside an identical copy.
+        // Deleting a `KafkaUser` must revoke its user, even if an identical copy exists.
         is_successor: false,
     });
     let claimants: Vec<_> = claimants.collect();

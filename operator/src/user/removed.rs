@@ -1,7 +1,8 @@
 //! Resources that were deleted while they lacked the finalizer, as right after `kubectl replace`.
 //!
 //! The watch's delete event is their only trace. They are handled like users that are deleted while their
-//! cluster is gone: their certificates are revoked, and a [`tombstone`](super::tombstone) records the rest.
+//! cluster is gone: their certificates are revoked, and a [`tombstone`](super::tombstone) lists the ACLs,
+//! passwords and quotas to delete.
 
 use super::{
     finalizer,
@@ -18,14 +19,14 @@ use std::{
     sync::Arc,
 };
 
-/// Such resources of one cluster, by name.
+/// One cluster's `KafkaUser`s that were deleted without a finalizer, by name.
 #[derive(Default)]
 pub struct Removed(BTreeMap<String, (Arc<KafkaUser>, CachedUser)>);
 
 impl Removed {
     /// Adds the resource of a delete event, unless it went through its finalizer or has nothing to revoke.
     pub fn add(&mut self, mut user: KafkaUser) {
-        // The record of tenants' users covers theirs.
+        // Tenant users are revoked through the stored list of tenant users instead.
         let has_access = !user.belongs_to_tenant() && user.status.as_ref().is_some_and(has_credentials);
         if user.metadata.deletion_timestamp.is_none() && has_access {
             user.metadata.deletion_timestamp = Some(Time(clock::now()));
@@ -34,7 +35,7 @@ impl Removed {
         }
     }
 
-    /// Takes over the resources of `other`.
+    /// Adds the resources of `other`.
     pub fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
     }
@@ -44,7 +45,8 @@ impl Removed {
         self.0.is_empty()
     }
 
-    /// Whether a resource with this name is yet to be recorded. A new one with the name must wait.
+    /// Whether a deleted resource with this name still needs its tombstone. A new resource with the same name
+    /// must wait.
     pub fn contains(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }

@@ -1,7 +1,8 @@
 //! Revokes the certificates of users that are deleted, or no longer of type `tls` (docs/decisions/0031).
 //!
-//! It only writes the revocation list, so it does not wait for Kafka. The user's Secret, status and finalizer
-//! stay as they are until then: they are the only record that certificates were issued.
+//! Revocation only writes the revocation list, so it does not wait for Kafka. The user's Secret, status and
+//! finalizer stay unchanged until the list is written, because nothing else shows that certificates were
+//! issued.
 
 use super::{
     credentials::{
@@ -39,18 +40,16 @@ use std::{
     time::Duration,
 };
 
-/// Users that one reconciliation checks.
 const BATCH: usize = 250;
-/// Concurrent requests.
 const AT_ONCE: usize = 8;
 /// Delay before the remaining users are checked.
 const SOON: Duration = Duration::from_millis(200);
 
-/// What the check of a user has found.
+/// The result of checking a user for certificates to revoke.
 enum Finding {
     /// It has no certificate.
     Nothing,
-    /// The watch shows an outdated resource.
+    /// The cached resource is stale.
     Outdated,
     /// Its certificates are to be revoked. The second field is the `notBefore` of the one in its Secret.
     Issued(Revocation, Option<i64>),
@@ -74,7 +73,7 @@ pub fn subject(user: &KafkaUser) -> String {
 /// Whether the user may have certificates that are yet to be revoked.
 pub fn is_due(user: &KafkaUser, cached: &CachedUser) -> bool {
     let status = &cached.status;
-    // A team can put any certificate into its Secret, and that must not take up room in the list.
+    // A tenant can put any certificate into its Secret, and must not be able to fill the list that way.
     if user.belongs_to_tenant() && !cached.has_recorded_certificate {
         return false;
     }
@@ -89,8 +88,8 @@ pub fn is_due(user: &KafkaUser, cached: &CachedUser) -> bool {
         }
 }
 
-/// Adds the users that are due to the revocation list. Returns when to go on, if some remain. `ca` is the
-/// cached Secret of the clients CA, which is dropped when the list changes.
+/// Adds the users that need revocation to the revocation list. Returns the requeue delay if some remain. `ca`
+/// is the cached Secret of the clients CA, which is dropped when the list changes.
 ///
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
@@ -161,8 +160,9 @@ async fn check(user: &KafkaUser, cached: &CachedUser, context: &Context) -> Resu
     Ok(Finding::Issued(entry, current))
 }
 
-/// A duplicate can have a certificate from an empty cluster that ran before a restore. No broker accepts it,
-/// so revoking its subject would hit only the owner.
+/// Whether the certificate's CA is no longer trusted. A duplicate `KafkaUser` can have such a certificate
+/// from an empty cluster that ran before a restore. No broker accepts it, so revoking its subject would only
+/// lock out the real owner.
 async fn is_from_discarded_ca(
     certificate: &CertificateInfo,
     user: &KafkaUser,
@@ -198,7 +198,8 @@ async fn revoke(
     context: &Context,
 ) -> Result<(), UserReconcileError> {
     let entries = |list: &RevocationList| {
-        // Repeating it after a restart would hit a resource that has taken over the name since.
+        // Revoking again after an operator restart would affect a resource that has since taken over the
+        // name.
         let is_done = |user: &KafkaUser, current: Option<i64>| {
             !is_tls(user)
                 && current
@@ -229,7 +230,8 @@ async fn revoke(
     Ok(())
 }
 
-/// Revokes all certificates of these subjects. Each comes with the expiry of its last one, in Unix seconds.
+/// Revokes all certificates of these subjects. Each subject comes with its latest certificate expiry, in Unix
+/// seconds.
 ///
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
@@ -243,7 +245,7 @@ pub async fn revoke_subjects(
 
     let entries = |list: &RevocationList| {
         let entry = |(subject, expires): (String, i64)| {
-            // A certificate that was issued after an earlier revocation starts at that one's time.
+            // A certificate issued after an earlier revocation has that revocation's time as its `notBefore`.
             let newest = clock::now().as_second().max(list.valid_from(&subject).unwrap_or(0));
             (subject, Revocation { issued_before: newest + 1, expires: expires.min(newest + CA_VALIDITY) })
         };
@@ -259,7 +261,7 @@ pub fn time_for_status(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> 
     (task.user.belongs_to_tenant() && lost_entry(reconciler, task).is_none()).then(|| time.to_string())
 }
 
-/// The entry that a user's status has, and that a restored list lacks.
+/// The revocation that a user's status records, if a restored revocation list lacks it.
 pub fn lost_entry(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<(String, Revocation)> {
     let time: Timestamp = task.cached.status.certificates_revoked_before.as_ref()?.parse().ok()?;
     let entry = Revocation { issued_before: time.as_second(), expires: time.as_second() + CA_VALIDITY };
@@ -326,7 +328,7 @@ pub async fn record_replaced(reconciler: &UserReconciler<'_>, tasks: &mut [UserT
     }
 }
 
-/// Adds entries to the stored list. Returns the subjects for which there is no room.
+/// Adds entries to the stored list. Returns the subjects that exceed its size limit.
 async fn store(
     cluster: &ClusterKey,
     entries: impl FnOnce(&RevocationList) -> Vec<(String, Revocation)>,

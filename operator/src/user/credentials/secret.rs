@@ -61,7 +61,7 @@ pub fn secret(user: &KafkaUser, data: Data) -> Secret {
     }
 }
 
-/// Whether `present` has the data of `wanted`, and at least its labels and annotations.
+/// Whether `existing` has the data of `desired`, and at least its labels and annotations.
 pub fn is_up_to_date(present: &Secret, wanted: &Secret) -> bool {
     let has = |present: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
         wanted.iter().all(|(key, value)| present.get(key) == Some(value))

@@ -74,7 +74,7 @@ pub enum UserReconcileError {
     /// The revocation list was not written for several users.
     #[error("failed to update the revocation list: {0}")]
     RevocationList(String),
-    /// The record of the tenants' users was not written for several users.
+    /// The stored list of tenant users could not be updated, which affects several users.
     #[error("failed to record the users of tenants: {0}")]
     TenantRecord(String),
     /// The reconciliation exceeded its deadline.
@@ -88,7 +88,7 @@ pub struct UserInput {
     pub key: ClusterKey,
     /// The cluster, if it exists and can be parsed.
     pub cluster: Option<KafkaCluster>,
-    /// All resources that name it.
+    /// All `KafkaUser`s that refer to the cluster.
     pub users: Vec<Arc<KafkaUser>>,
     /// Monotonic time.
     pub now: Duration,
@@ -318,7 +318,7 @@ pub struct UserReconciler<'a> {
     pub client_listeners: ClientListeners,
     /// The clients CA. It is loaded only if a user needs a certificate.
     pub signer: Option<CertificateAuthority>,
-    /// The revocation list, as current as `signer`.
+    /// The revocation list, read from the same Secret as `signer`.
     pub revoked: RevocationList,
     /// The cluster's metadata.
     pub image: Arc<MetadataImage>,
@@ -337,7 +337,7 @@ impl UserReconciler<'_> {
         let count = tombstones.len();
         tombstone::revoke(self, tombstones, &present).await?;
         if tombstones.len() < count {
-            // Users that were applied again are compared with the metadata after the revocation.
+            // Requeue, so that re-created users are compared with metadata that includes the revocation.
             return Ok(Some(Duration::ZERO));
         }
 
@@ -384,7 +384,8 @@ impl UserReconciler<'_> {
         tasks.into_iter().find_map(|task| task.failure).or(revoked.err()).map_or(Ok(requeue_after), Err)
     }
 
-    /// Decides which resource owns each user, and records contested names before anything is changed.
+    /// Decides which resource owns each user. Saves the owners of conflicting names in Kafka before any
+    /// change.
     async fn record_owners<'a>(
         &self,
         users: Vec<&'a Arc<KafkaUser>>,
@@ -406,8 +407,8 @@ impl UserReconciler<'_> {
         Ok(claims)
     }
 
-    /// A deleted duplicate removes nothing that the recorded owner needs. Its status can be from an empty
-    /// cluster that ran before a restore.
+    /// Stops a deleted duplicate `KafkaUser` from removing ACLs, quotas or passwords that the real owner
+    /// needs. Its `status.made` can list them if it was applied to an empty cluster before a restore.
     fn spare_owners(
         &self,
         terminating: &[&Arc<KafkaUser>],

@@ -1,4 +1,4 @@
-//! When Secrets are read again, and what is reported about certificates.
+//! Tests the rereading of Secrets, and the events about certificates.
 
 use super::*;
 

@@ -48,8 +48,8 @@ pub async fn is_crd_or_namespace_terminating(
 /// The API server does not respond.
 pub async fn is_crd_deleted(name: &str, context: &Context) -> Result<bool, kube::Error> {
     let api: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(context.writer.client().clone());
-    let found = permitted(api.get_opt(name).await)?;
-    Ok(found.is_some_and(|crd| crd.is_none_or(|crd| crd.metadata.deletion_timestamp.is_some())))
+    let response = permitted(api.get_opt(name).await)?;
+    Ok(response.is_some_and(|crd| crd.is_none_or(|crd| crd.metadata.deletion_timestamp.is_some())))
 }
 
 /// Removes the finalizers of deleted resources without changing Kafka. Their Secrets stay.
@@ -144,8 +144,9 @@ pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result
     let name = user.name_any();
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &namespace);
 
-    let found = api.get_opt(&name).await?.filter(|secret| is_managed_secret(secret, &user.spec.cluster));
-    if let Some(uid) = found.and_then(|secret| secret.uid()) {
+    let managed_secret =
+        api.get_opt(&name).await?.filter(|secret| is_managed_secret(secret, &user.spec.cluster));
+    if let Some(uid) = managed_secret.and_then(|secret| secret.uid()) {
         context.writer.delete::<Secret>(&namespace, &name, uid).await?;
     }
     Ok(())

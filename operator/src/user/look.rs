@@ -34,7 +34,7 @@ const CONCURRENCY: usize = 8;
 
 /// Postpones the check of Secrets that are unchanged according to the watch.
 pub fn skip_unchanged(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
-    let signer = digest(reconciler.signer.as_ref());
+    let ca_digest = digest(reconciler.signer.as_ref());
     let now = clock::now();
 
     for task in tasks.iter_mut().filter(|task| task.is_secret_check_due(reconciler.input.now)) {
@@ -43,12 +43,12 @@ pub fn skip_unchanged(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>
             reconciler.context.secret_versions.is_at(&namespace, name, version.as_deref())
         };
         let is_unchanged = task.cached.last_check.as_ref().is_some_and(|check| {
-            let [own, provided] = &check.versions;
+            let [user_secret_version, provided] = &check.versions;
             task.has_same_inputs(check)
                 && check.problem.is_none()
-                && check.signer == with_revocation(signer, reconciler, task)
+                && check.signer == with_revocation(ca_digest, reconciler, task)
                 && now < check.expires
-                && is_at(&task.user.name_any(), own)
+                && is_at(&task.user.name_any(), user_secret_version)
                 && password::source(task.user).is_none_or(|(name, _)| is_at(name, provided))
         });
 
@@ -65,8 +65,8 @@ fn digest(signer: Option<&CertificateAuthority>) -> u64 {
 }
 
 /// Extends the digest of the CA by the user's entry in the revocation list.
-fn with_revocation(signer: u64, reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> u64 {
-    signer ^ reconciler.revoked.valid_from(&task.username).unwrap_or(0).unsigned_abs()
+fn with_revocation(ca_digest: u64, reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> u64 {
+    ca_digest ^ reconciler.revoked.valid_from(&task.username).unwrap_or(0).unsigned_abs()
 }
 
 /// When the user's certificate is next due for renewal. One that expires with its CA is not renewed.
@@ -175,10 +175,11 @@ async fn plan_credentials(
         }
     };
 
-    let wanted = secret::secret(task.user, data);
+    let desired = secret::secret(task.user, data);
     let is_new_spec = task.cached.status.observed_generation != task.user.metadata.generation;
-    if is_new_spec || !secrets.own.as_ref().is_some_and(|own| secret::is_up_to_date(own, &wanted)) {
-        task.secret = Some((wanted, secrets.own));
+    if is_new_spec || !secrets.own.as_ref().is_some_and(|existing| secret::is_up_to_date(existing, &desired))
+    {
+        task.secret = Some((desired, secrets.own));
     }
     Ok(())
 }
@@ -188,18 +189,21 @@ fn password(
     type_: AuthenticationType,
     secrets: &Secrets,
 ) -> Result<String, Outcome> {
-    let own = &task.cached.status.made.passwords;
-    let found =
-        password::find(task.user, secrets, task.stored.keys().any(|stored_type| !own.contains(stored_type)));
-    let found = found.map_err(|problem| {
+    let managed_types = &task.cached.status.made.passwords;
+    let existing = password::find(
+        task.user,
+        secrets,
+        task.stored.keys().any(|stored_type| !managed_types.contains(stored_type)),
+    );
+    let existing = existing.map_err(|problem| {
         // A user that already has a password can keep using it.
-        let has_password = task.stored.contains_key(&type_) && own.contains(&type_);
+        let has_password = task.stored.contains_key(&type_) && managed_types.contains(&type_);
         let state = if has_password { State::ReadyDegraded } else { State::Degraded };
         Outcome { state, ..problem }
     });
 
     let generated = || task.cached.unsaved_password.get_or_insert_with(password::generate).clone();
-    Ok(found?.map_or_else(generated, str::to_owned))
+    Ok(existing?.map_or_else(generated, str::to_owned))
 }
 
 /// Returns the existing certificate if it is still valid, and otherwise issues a new one.
@@ -218,20 +222,20 @@ async fn ensure_certificate(
         return Err(waiting());
     };
 
-    let wanted = certificate::desired_certificate(&task.user.common_name(), authentication);
+    let desired = certificate::desired_certificate(&task.user.common_name(), authentication);
     let now = clock::now();
     let current = revocation::current_certificate(task.user, secrets.own.as_ref());
     let valid_from = later(Timestamp::UNIX_EPOCH, reconciler.revoked.valid_from(&task.username).unwrap_or(0));
-    let why = match UserCertificate::read(secrets.own.as_ref(), &wanted, ca, now) {
-        Ok(_) if current.as_ref().is_some_and(|facts| facts.not_before < valid_from) => {
+    let issue_reason = match UserCertificate::read(secrets.own.as_ref(), &desired, ca, now) {
+        Ok(_) if current.as_ref().is_some_and(|info| info.not_before < valid_from) => {
             IssueReason::Invalid("the certificate is revoked".to_owned())
         }
         Ok(existing) => return Ok(existing),
-        Err(why) => why,
+        Err(issue_reason) => issue_reason,
     };
 
     tracing::info!(
-        user = task.username, cluster = reconciler.input.key.name, reason = %why,
+        user = task.username, cluster = reconciler.input.key.name, reason = %issue_reason,
         "issuing a KafkaUser's certificate"
     );
     task.replaced_not_after = revocation::last_expiry(current.as_ref(), task.cached);
@@ -239,7 +243,7 @@ async fn ensure_certificate(
     // Backdating must not move the certificate before the revocation of its name.
     let ca = ca.clone();
     let now = now.max(later(valid_from, BACKDATED));
-    let issued = move || UserCertificate::issue(&wanted, &ca, now, password::generate());
+    let issued = move || UserCertificate::issue(&desired, &ca, now, password::generate());
     let issued = crate::blocking::run(issued).await.map_err(|_| waiting())?;
     issued.map_err(|error| Outcome::degraded("CertificateFailed", error.to_string(), false))
 }
@@ -251,11 +255,11 @@ async fn credential_if_changed(
     stored: Option<UserScramCredentialRecord>,
     password: String,
 ) -> Option<SaltedPassword> {
-    let compared = crate::blocking::run(move || {
+    let comparison = crate::blocking::run(move || {
         let is_current = stored.is_some_and(|credential| mechanism.matches(&credential, &password));
         (!is_current).then(|| mechanism.salted(&password, ids::fill))
     });
-    compared.await.ok().flatten()
+    comparison.await.ok().flatten()
 }
 
 /// Writes the Secrets of the users whose changes were applied.
@@ -279,22 +283,22 @@ pub async fn write_secrets(reconciler: &UserReconciler<'_>, tasks: &mut [UserTas
 /// Writes the user's Secret. If the API server rejects it, the error goes into the user's condition and the
 /// write is retried later.
 async fn write_secret(reconciler: &UserReconciler<'_>, task: &mut UserTask<'_>) -> Result<(), WriteError> {
-    let Some((wanted, present)) = task.secret.take() else { return Ok(()) };
-    let is_usable = present.as_ref().is_some_and(|existing| {
-        secret::text(existing, secret::PASSWORD) == secret::text(&wanted, secret::PASSWORD)
+    let Some((desired, current)) = task.secret.take() else { return Ok(()) };
+    let is_usable = current.as_ref().is_some_and(|existing| {
+        secret::text(existing, secret::PASSWORD) == secret::text(&desired, secret::PASSWORD)
     });
 
     let namespace = task.user.namespace().unwrap_or_default();
-    match reconciler.context.writer.apply(&namespace, &[wanted], present.as_slice()).await {
+    match reconciler.context.writer.apply(&namespace, &[desired], current.as_slice()).await {
         Ok(written) => {
             task.cached.unsaved_password = None;
-            if let (Some(check), [own]) = (&mut task.pending_check, &*written) {
-                check.versions[0] = own.resource_version();
+            if let (Some(check), [applied_secret]) = (&mut task.pending_check, &*written) {
+                check.versions[0] = applied_secret.resource_version();
             }
         }
         Err(error) => {
-            let Some(why) = error.rejection_message() else { return Err(error) };
-            let outcome = Outcome::degraded("ApplyRefused", why, is_usable);
+            let Some(message) = error.rejection_message() else { return Err(error) };
+            let outcome = Outcome::degraded("ApplyRefused", message, is_usable);
             task.pending_check.iter_mut().for_each(|check| check.problem = Some(outcome.clone()));
             task.not_after = None;
             task.record_problem(outcome);

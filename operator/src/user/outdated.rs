@@ -28,18 +28,22 @@ const AT_ONCE: usize = 8;
 /// outdated.
 pub fn withhold_acls(
     user: &KafkaUser,
-    wanted: &mut UserSettings,
-    present: &ExistingUsers<'_>,
+    desired: &mut UserSettings,
+    existing_users: &ExistingUsers<'_>,
 ) -> Option<AclSet> {
-    let exported: Timestamp = user.annotations().get(EXPORTED_AT)?.parse().ok()?;
-    if present.restored_point_ms()? <= exported.as_millisecond() {
+    let exported_at: Timestamp = user.annotations().get(EXPORTED_AT)?.parse().ok()?;
+    if existing_users.restored_point_ms()? <= exported_at.as_millisecond() {
         return None;
     }
 
-    let held = present.settings_of(&user.username()).acls;
-    let withheld: AclSet =
-        wanted.acls.difference(&held).filter(|entry| entry.permission != acl::DENY).cloned().collect();
-    wanted.acls.retain(|entry| !withheld.contains(entry));
+    let restored_acls = existing_users.settings_of(&user.username()).acls;
+    let withheld: AclSet = desired
+        .acls
+        .difference(&restored_acls)
+        .filter(|entry| entry.permission != acl::DENY)
+        .cloned()
+        .collect();
+    desired.acls.retain(|entry| !withheld.contains(entry));
     Some(withheld)
 }
 
@@ -80,10 +84,10 @@ pub fn outcome(task: &UserTask<'_>) -> Option<Outcome> {
 /// Removes the export annotation from resources that match the restored state, so that later spec changes
 /// apply.
 pub async fn finish(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
-    let agrees = |task: &&mut UserTask<'_>| {
+    let matches_backup = |task: &&mut UserTask<'_>| {
         task.withheld_acls.is_some() && task.is_active() && outcome(task).is_none()
     };
-    let finished = stream::iter(tasks.iter_mut().filter(agrees));
+    let finished = stream::iter(tasks.iter_mut().filter(matches_backup));
     finished.for_each_concurrent(AT_ONCE, |task| remove_annotation(reconciler, task)).await;
 }
 

@@ -30,11 +30,12 @@ pub struct UserClaims<'a> {
 pub fn claims<'a>(
     users: Vec<&'a Arc<KafkaUser>>,
     records: &mut OwnerRecords,
-    present: &ExistingUsers<'_>,
+    existing_users: &ExistingUsers<'_>,
 ) -> UserClaims<'a> {
-    let (admitted, own): (Vec<_>, Vec<_>) = users.into_iter().partition(|user| user.belongs_to_tenant());
+    let (tenant_users, local_users): (Vec<_>, Vec<_>) =
+        users.into_iter().partition(|user| user.belongs_to_tenant());
     let mut by_name = BTreeMap::<_, Vec<&'a Arc<KafkaUser>>>::new();
-    for user in own {
+    for user in local_users {
         by_name.entry(user.username()).or_default().push(user);
     }
 
@@ -43,7 +44,7 @@ pub fn claims<'a>(
         let resources: Vec<&KafkaUser> = group.iter().copied().map(Arc::as_ref).collect();
         // The cluster's namespace takes precedence over a tenant's resource.
         let recorded = records.owner(&name).filter(|owner| !owner.contains('/'));
-        let owner = choose(&name, &resources, recorded, shows_ownership, present);
+        let owner = choose(&name, &resources, recorded, shows_ownership, existing_users);
         for user in group {
             match conflict(user, &owner) {
                 Some(outcome) => claims.rejected.push((Arc::as_ref(user), outcome)),
@@ -54,7 +55,7 @@ pub fn claims<'a>(
             records.confirm(&name, owner, resources.len() > 1);
         }
     }
-    claims.owners.extend(admitted);
+    claims.owners.extend(tenant_users);
     claims
 }
 
@@ -67,7 +68,7 @@ pub fn choose(
     resources: &[&KafkaUser],
     recorded: Option<&str>,
     is_in_effect: impl Fn(&KafkaUser) -> bool,
-    present: &ExistingUsers<'_>,
+    existing_users: &ExistingUsers<'_>,
 ) -> Result<String, NoOwner> {
     let names: Vec<_> = resources.iter().map(|user| user.qualified_name()).collect();
     let claimants = resources.iter().copied().zip(&names).map(|(user, resource)| Claimant {
@@ -81,13 +82,13 @@ pub fn choose(
     let claimants: Vec<_> = claimants.collect();
 
     // A rejected duplicate must not create the user again after its owner was deleted.
-    let index = ownership::choose(&claimants, recorded, recorded.is_some() || exists(name, present))?;
+    let index = ownership::choose(&claimants, recorded, recorded.is_some() || exists(name, existing_users))?;
     Ok(names.get(index).cloned().unwrap_or_default())
 }
 
 /// Whether the user has a password, an ACL or a quota.
-pub fn exists(name: &str, present: &ExistingUsers<'_>) -> bool {
-    present.settings_of(name) != UserSettings::default()
+pub fn exists(name: &str, existing_users: &ExistingUsers<'_>) -> bool {
+    existing_users.settings_of(name) != UserSettings::default()
 }
 
 /// The condition of a resource, unless it is the `owner`.

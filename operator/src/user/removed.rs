@@ -62,11 +62,11 @@ impl Removed {
         }
 
         let input = input.with_users(self.0.values().map(|(user, _)| Arc::clone(user)).collect());
-        let revoked = revocation::record(&input, self.known(), &mut None, context).await;
-        let recorded = finalizer::finalize_without_cluster(&input, &mut self.known(), context).await;
+        let revocation_result = revocation::record(&input, self.known(), &mut None, context).await;
+        let tombstone_result = finalizer::finalize_without_cluster(&input, &mut self.known(), context).await;
 
         self.0.retain(|_, (_, cached)| cached.has_finalizer);
-        revoked.and(recorded)
+        revocation_result.and(tombstone_result)
     }
 
     fn known(&mut self) -> HashMap<String, &mut CachedUser> {

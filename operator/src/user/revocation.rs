@@ -111,23 +111,23 @@ pub async fn record(
     // Creating thousands of users must not delay a revocation.
     due.sort_by_key(|(_, cached)| cached.status.certificate_not_after.is_none());
     let checks: Vec<_> = due.iter().take(BATCH).map(|(user, cached)| check(user, cached, context)).collect();
-    let findings: Vec<_> = stream::iter(checks).buffered(AT_ONCE).try_collect().await?;
+    let results: Vec<_> = stream::iter(checks).buffered(AT_ONCE).try_collect().await?;
 
-    let mut issued = Vec::new();
-    for ((user, cached), finding) in due.iter_mut().zip(findings) {
-        match finding {
+    let mut to_revoke = Vec::new();
+    for ((user, cached), result) in due.iter_mut().zip(results) {
+        match result {
             Finding::Nothing => cached.revocation_checked = Some(version(user)),
             Finding::Outdated => {}
-            Finding::Issued(entry, current) => issued.push((*user, cached, entry, current)),
+            Finding::Issued(entry, current) => to_revoke.push((*user, cached, entry, current)),
         }
     }
 
-    if !issued.is_empty() {
+    if !to_revoke.is_empty() {
         *ca = None;
         let entries: Vec<_> =
-            issued.iter().map(|(user, _, entry, current)| (*user, *entry, *current)).collect();
+            to_revoke.iter().map(|(user, _, entry, current)| (*user, *entry, *current)).collect();
         revoke(input, &entries, context).await?;
-        issued.into_iter().for_each(|(user, cached, ..)| cached.revocation_checked = Some(version(user)));
+        to_revoke.into_iter().for_each(|(user, cached, ..)| cached.revocation_checked = Some(version(user)));
     }
 
     Ok(due.iter().any(|(user, cached)| is_due(user, cached)).then_some(SOON))
@@ -153,7 +153,7 @@ async fn check(user: &KafkaUser, cached: &CachedUser, context: &Context) -> Resu
         return Ok(Finding::Outdated);
     }
     let now = clock::now().as_second();
-    let current = current.map(|facts| facts.not_before.as_second());
+    let current = current.map(|info| info.not_before.as_second());
     // The operator that issued the certificate may have had a faster clock.
     let newest = current.unwrap_or(0).clamp(now - BACKDATED, now);
     let entry = Revocation { issued_before: newest + 1, expires: expires.as_second().min(now + CA_VALIDITY) };
@@ -183,18 +183,18 @@ async fn is_from_discarded_ca(
 pub fn current_certificate(user: &KafkaUser, secret: Option<&Secret>) -> Option<CertificateInfo> {
     let secret = secret.filter(|secret| is_managed_secret(secret, &user.spec.cluster))?;
     CertificateInfo::read(text(secret, certificate::CERTIFICATE)?)
-        .filter(|facts| facts.subject == subject(user))
+        .filter(|info| info.subject == subject(user))
 }
 
 /// The later of the expiry times in the user's Secret and in its status.
 pub fn last_expiry(current: Option<&CertificateInfo>, cached: &CachedUser) -> Option<Timestamp> {
     let recorded = cached.status.certificate_not_after.as_ref().and_then(|time| time.parse().ok());
-    current.map(|facts| facts.not_after).max(recorded)
+    current.map(|info| info.not_after).max(recorded)
 }
 
 async fn revoke(
     input: &UserInput,
-    issued: &[(&KafkaUser, Revocation, Option<i64>)],
+    to_revoke: &[(&KafkaUser, Revocation, Option<i64>)],
     context: &Context,
 ) -> Result<(), UserReconcileError> {
     let entries = |list: &RevocationList| {
@@ -206,7 +206,7 @@ async fn revoke(
                     .zip(list.valid_from(&subject(user)))
                     .is_some_and(|(not_before, from)| not_before < from)
         };
-        let new = issued.iter().filter(|(user, _, current)| !is_done(user, *current));
+        let new = to_revoke.iter().filter(|(user, _, current)| !is_done(user, *current));
         new.map(|(user, entry, _)| (subject(user), *entry)).collect()
     };
 
@@ -218,7 +218,7 @@ async fn revoke(
         result => result?,
     };
 
-    for (user, ..) in issued {
+    for (user, ..) in to_revoke {
         let subject = subject(user);
         let cluster = &input.key.name;
         if rejected.contains(&subject) {
@@ -345,12 +345,12 @@ async fn store(
     revocation::prune(&mut list, CertificateAuthority::read(&ca).as_ref(), clock::now());
     let rejected = revocation::extend(&mut list, entries);
 
-    let mut written = Ok(());
+    let mut write_result = Ok(());
     if let Some(patch) = revocation::patch(&ca, &list) {
-        written = context.writer.patch::<Secret>(&cluster.namespace, &name, &patch).await.map(drop);
+        write_result = context.writer.patch::<Secret>(&cluster.namespace, &name, &patch).await.map(drop);
     }
 
     // The cluster's reconciliation copies the list to the nodes. A write can succeed without a response.
     context.metadata.trigger_reconcile(cluster);
-    Ok(written.map(|()| rejected)?)
+    Ok(write_result.map(|()| rejected)?)
 }

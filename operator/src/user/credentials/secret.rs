@@ -40,18 +40,18 @@ pub fn is_managed_secret(secret: &Secret, cluster: &str) -> bool {
 /// The Secret of `user`.
 pub fn secret(user: &KafkaUser, data: Data) -> Secret {
     let metadata = &user.spec.template.secret.metadata;
-    let own = [
+    let operator_labels = [
         ("app.kubernetes.io/name", "ottla"),
         ("app.kubernetes.io/managed-by", FIELD_MANAGER),
         (USER_OF, &user.spec.cluster),
     ];
-    let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let operator_labels = operator_labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
 
     Secret {
         metadata: ObjectMeta {
             name: Some(user.name_any()),
             namespace: user.namespace(),
-            labels: Some(metadata.labels.clone().into_iter().chain(own).collect()),
+            labels: Some(metadata.labels.clone().into_iter().chain(operator_labels).collect()),
             annotations: Some(metadata.annotations.clone()).filter(|annotations| !annotations.is_empty()),
             ..ObjectMeta::default()
         },
@@ -62,13 +62,13 @@ pub fn secret(user: &KafkaUser, data: Data) -> Secret {
 }
 
 /// Whether `existing` has the data of `desired`, and at least its labels and annotations.
-pub fn is_up_to_date(present: &Secret, wanted: &Secret) -> bool {
-    let has = |present: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
-        wanted.iter().all(|(key, value)| present.get(key) == Some(value))
+pub fn is_up_to_date(existing: &Secret, desired: &Secret) -> bool {
+    let has = |existing: &BTreeMap<String, String>, desired: &BTreeMap<String, String>| {
+        desired.iter().all(|(key, value)| existing.get(key) == Some(value))
     };
-    present.data == wanted.data
-        && has(present.labels(), wanted.labels())
-        && has(present.annotations(), wanted.annotations())
+    existing.data == desired.data
+        && has(existing.labels(), desired.labels())
+        && has(existing.annotations(), desired.annotations())
 }
 
 /// Builds the data of a user's Secret. Connection settings are omitted if no listener accepts the credential.
@@ -81,24 +81,24 @@ pub fn data(username: &str, credential: &UserCredential<'_>, client_listeners: &
             let jaas = jaas(mechanism, username, password);
             (*type_, with_password(password, &jaas), login(mechanism, jaas))
         }
-        UserCredential::Certificate(issued) => {
-            (AuthenticationType::Tls, with_certificate(issued), key_store(&issued.signed))
+        UserCredential::Certificate(user_certificate) => {
+            (AuthenticationType::Tls, with_certificate(user_certificate), key_store(&user_certificate.signed))
         }
     };
 
     if let Some(client_listener) = client_listeners.for_user_type(type_) {
-        let mut all = vec![
+        let mut client_settings = vec![
             ("bootstrap.servers", client_listener.bootstrap.clone()),
             ("security.protocol", protocol(credential, client_listener)),
         ];
-        all.extend(settings);
+        client_settings.extend(settings);
         if client_listener.is_encrypted {
-            all.extend(trust(&client_listeners.ca_bundle));
+            client_settings.extend(trust(&client_listeners.ca_bundle));
             data.insert("cluster-ca.crt".to_owned(), bytes(&client_listeners.ca_bundle));
         }
 
         data.insert("bootstrap.servers".to_owned(), bytes(&client_listener.bootstrap));
-        data.insert("client.properties".to_owned(), bytes(&properties(&all)));
+        data.insert("client.properties".to_owned(), bytes(&properties(&client_settings)));
     }
 
     data
@@ -108,13 +108,13 @@ fn with_password(password: &str, jaas: &str) -> Data {
     Data::from([(PASSWORD.to_owned(), bytes(password)), ("sasl.jaas.config".to_owned(), bytes(jaas))])
 }
 
-fn with_certificate(issued: &UserCertificate) -> Data {
+fn with_certificate(user_certificate: &UserCertificate) -> Data {
     Data::from([
-        ("ca.crt".to_owned(), bytes(&issued.ca_bundle)),
-        (certificate::CERTIFICATE.to_owned(), bytes(&issued.signed.certificate)),
-        (certificate::KEY.to_owned(), bytes(&issued.signed.key)),
-        (certificate::STORE.to_owned(), ByteString(issued.store.clone())),
-        (certificate::STORE_PASSWORD.to_owned(), bytes(&issued.store_password)),
+        ("ca.crt".to_owned(), bytes(&user_certificate.ca_bundle)),
+        (certificate::CERTIFICATE.to_owned(), bytes(&user_certificate.signed.certificate)),
+        (certificate::KEY.to_owned(), bytes(&user_certificate.signed.key)),
+        (certificate::STORE.to_owned(), ByteString(user_certificate.store.clone())),
+        (certificate::STORE_PASSWORD.to_owned(), bytes(&user_certificate.store_password)),
     ])
 }
 
@@ -134,11 +134,11 @@ fn login(mechanism: SaslMechanism, jaas: String) -> Settings {
     vec![("sasl.mechanism", mechanism.as_str().to_owned()), ("sasl.jaas.config", jaas)]
 }
 
-fn key_store(signed: &CertificateWithKey) -> Settings {
+fn key_store(leaf: &CertificateWithKey) -> Settings {
     vec![
         ("ssl.keystore.type", "PEM".to_owned()),
-        ("ssl.keystore.certificate.chain", signed.certificate.clone()),
-        ("ssl.keystore.key", signed.key.clone()),
+        ("ssl.keystore.certificate.chain", leaf.certificate.clone()),
+        ("ssl.keystore.key", leaf.key.clone()),
     ]
 }
 
@@ -261,22 +261,22 @@ mod tests {
     #[test]
     fn recognizes_managed_secrets_by_label_and_detects_drift() {
         let spec = json!({"template": {"secret": {"metadata": {"labels": {"team": "a"}, "annotations": {"b": "c"}}}}});
-        let wanted =
+        let desired =
             secret(&user("ada", 0, &spec), Data::from([("password".to_owned(), ByteString(vec![1]))]));
         assert!(
-            is_managed_secret(&wanted, "demo")
-                && !is_managed_secret(&wanted, "other")
+            is_managed_secret(&desired, "demo")
+                && !is_managed_secret(&desired, "other")
                 && !is_managed_secret(&Secret::default(), "demo")
         );
 
-        let mut present = wanted.clone();
-        present.labels_mut().insert("more".to_owned(), "of others".to_owned());
-        assert!(is_up_to_date(&present, &wanted));
+        let mut existing = desired.clone();
+        existing.labels_mut().insert("more".to_owned(), "of others".to_owned());
+        assert!(is_up_to_date(&existing, &desired));
 
-        present.labels_mut().remove("team");
-        assert!(!is_up_to_date(&present, &wanted));
+        existing.labels_mut().remove("team");
+        assert!(!is_up_to_date(&existing, &desired));
 
-        let changed = Secret { data: None, ..wanted.clone() };
-        assert!(!is_up_to_date(&changed, &wanted));
+        let changed = Secret { data: None, ..desired.clone() };
+        assert!(!is_up_to_date(&changed, &desired));
     }
 }

@@ -137,7 +137,7 @@ impl<'a> ExistingUsers<'a> {
 
     /// The time that the cluster was restored to, in Unix milliseconds.
     pub fn restored_point_ms(&self) -> Option<i64> {
-        ottla_backup::state::restored_point(self.image).map(|it| it.0)
+        ottla_backup::state::restored_point(self.image).map(|restore_point| restore_point.0)
     }
 
     fn quota(&self, username: &str, key: &str) -> Option<f64> {
@@ -190,39 +190,40 @@ fn quotas(quotas: &Quotas) -> BTreeMap<&'static str, f64> {
 /// Compares the desired and actual state of a user. `managed` is the resource's current `status.made`.
 pub fn plan(
     username: &str,
-    wanted: &UserSettings,
+    desired: &UserSettings,
     managed: &ManagedEntries,
-    present: &ExistingUsers<'_>,
+    existing_users: &ExistingUsers<'_>,
 ) -> UserPlan {
     let none = AclSet::new();
-    let current = present.acls.get(principal(username).as_str()).unwrap_or(&none);
-    let own: AclSet = managed.acls.iter().filter_map(|text| acl::parse(text)).collect();
+    let current = existing_users.acls.get(principal(username).as_str()).unwrap_or(&none);
+    let managed_acls: AclSet = managed.acls.iter().filter_map(|text| acl::parse(text)).collect();
 
-    let differs = |(key, value): &(&&'static str, &f64)| present.quota(username, key) != Some(**value);
-    let set = wanted.quotas.iter().filter(differs).map(|(key, value)| ((*key).to_owned(), Some(*value)));
-    let is_obsolete =
-        |key: &&String| !wanted.quotas.contains_key(key.as_str()) && present.quota(username, key).is_some();
+    let differs = |(key, value): &(&&'static str, &f64)| existing_users.quota(username, key) != Some(**value);
+    let set = desired.quotas.iter().filter(differs).map(|(key, value)| ((*key).to_owned(), Some(*value)));
+    let is_obsolete = |key: &&String| {
+        !desired.quotas.contains_key(key.as_str()) && existing_users.quota(username, key).is_some()
+    };
     let unset = managed.quotas.iter().filter(is_obsolete).map(|key| (key.clone(), None));
 
     let is_unwanted = |type_: &&AuthenticationType| {
-        !wanted.passwords.contains(type_) && present.password(username, **type_).is_some()
+        !desired.passwords.contains(type_) && existing_users.password(username, **type_).is_some()
     };
 
     UserPlan {
         changes: UserChanges {
-            create: wanted.acls.difference(current).cloned().collect(),
+            create: desired.acls.difference(current).cloned().collect(),
             delete: current
                 .iter()
-                .filter(|entry| own.contains(entry) && !wanted.acls.contains(entry))
+                .filter(|entry| managed_acls.contains(entry) && !desired.acls.contains(entry))
                 .cloned()
                 .collect(),
             quotas: set.chain(unset).collect(),
             remove_passwords: managed.passwords.iter().filter(is_unwanted).copied().collect(),
         },
-        managed: wanted.to_managed(),
+        managed: desired.to_managed(),
         unmanaged_acls: current
             .iter()
-            .filter(|entry| !own.contains(entry) && !wanted.acls.contains(entry))
+            .filter(|entry| !managed_acls.contains(entry) && !desired.acls.contains(entry))
             .cloned()
             .collect(),
     }

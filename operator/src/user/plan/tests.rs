@@ -51,8 +51,8 @@ impl World {
         self.apply(MetadataRecord::UserScramCredential(record));
     }
 
-    fn plan(&self, username: &str, wanted: &UserSettings, managed: &ManagedEntries) -> UserPlan {
-        plan(username, wanted, managed, &ExistingUsers::new(&self.image))
+    fn plan(&self, username: &str, desired: &UserSettings, managed: &ManagedEntries) -> UserPlan {
+        plan(username, desired, managed, &ExistingUsers::new(&self.image))
     }
 }
 

@@ -159,9 +159,9 @@ impl UserCache {
         context: &Context,
     ) -> Result<Option<Duration>, UserReconcileError> {
         let mut ca = self.clients_ca.take();
-        let recorded = revocation::record(input, self.users.refresh(&input.users), &mut ca, context).await;
+        let result = revocation::record(input, self.users.refresh(&input.users), &mut ca, context).await;
         self.clients_ca = ca;
-        recorded
+        result
     }
 
     async fn record_removed(
@@ -215,23 +215,23 @@ pub async fn reconcile_cluster(
     cache.users.0.values_mut().for_each(|entry| entry.is_reported = false);
 
     // A failure in these steps blocks only its own users.
-    let recorded = cache.record_removed(input, context).await;
+    let tombstone_result = cache.record_removed(input, context).await;
     let users = input.users.iter().filter(|user| !cache.removed.contains(&user.qualified_name()));
     let input = &input.with_users(users.cloned().collect());
     cache.users.keep_only(&input.users);
 
     let cached = cache.users.refresh(&input.users);
-    let (users, admitted) = cache.tenants.admit(input, cached, &mut cache.clients_ca, context).await;
+    let (users, admission_result) = cache.tenants.admit(input, cached, &mut cache.clients_ca, context).await;
     let input = &input.with_users(users);
 
-    let restored =
+    let finalizer_result =
         finalizer::restore_finalizers(&input.users, cache.users.refresh(&input.users), context).await;
-    let revoked = cache.revoke(input, context).await;
+    let revocation_result = cache.revoke(input, context).await;
     let requeue_after = reconcile_users(input, cache, context).await?;
 
-    recorded.and(admitted).and(restored)?;
+    tombstone_result.and(admission_result).and(finalizer_result)?;
     let remaining = (!cache.removed.is_empty()).then_some(POLL_INTERVAL);
-    Ok(requeue_after.into_iter().chain(revoked?).chain(remaining).min())
+    Ok(requeue_after.into_iter().chain(revocation_result?).chain(remaining).min())
 }
 
 async fn reconcile_users(
@@ -276,12 +276,13 @@ async fn reconcile_users(
     let admin = context.kafka.any_broker(&input.key);
     let client_listeners = client_listeners::read(cluster, &mut cache.trust, context).await?;
     let signer = signer(input, &mut cache.clients_ca, context).await?;
-    let revoked = certificates::revocation::read(cache.clients_ca.as_ref());
+    let revocation_list = certificates::revocation::read(cache.clients_ca.as_ref());
     let image = image.ok_or(UserReconcileError::MetadataUnavailable)?;
 
-    let reconciler = UserReconciler { input, admin, client_listeners, signer, revoked, image, context };
-    let changing = reconciler.client_listeners.is_changing.then_some(POLL_INTERVAL);
-    Ok(reconciler.reconcile(cache).await?.into_iter().chain(changing).min())
+    let reconciler =
+        UserReconciler { input, admin, client_listeners, signer, revoked: revocation_list, image, context };
+    let poll_delay = reconciler.client_listeners.is_changing.then_some(POLL_INTERVAL);
+    Ok(reconciler.reconcile(cache).await?.into_iter().chain(poll_delay).min())
 }
 
 async fn signer(
@@ -332,18 +333,18 @@ impl UserReconciler<'_> {
     /// # Errors
     /// See `reconcile_cluster`.
     pub async fn reconcile(&self, cache: &mut UserCache) -> Result<Option<Duration>, UserReconcileError> {
-        let present = ExistingUsers::new(&self.image);
+        let existing_users = ExistingUsers::new(&self.image);
         let tombstones = cache.tombstones(&self.input.key, self.context).await?;
         let count = tombstones.len();
-        tombstone::revoke(self, tombstones, &present).await?;
+        tombstone::revoke(self, tombstones, &existing_users).await?;
         if tombstones.len() < count {
             // Requeue, so that re-created users are compared with metadata that includes the revocation.
             return Ok(Some(Duration::ZERO));
         }
 
         let mut unrevoked: BTreeSet<_> = tombstones.iter().map(|user| user.username()).collect();
-        let revoked = cache.tenants.revoke(self, &present).await;
-        if matches!(revoked, Ok(true)) {
+        let revocation_result = cache.tenants.revoke(self, &existing_users).await;
+        if matches!(revocation_result, Ok(true)) {
             return Ok(Some(Duration::ZERO));
         }
         unrevoked.extend(cache.tenants.unrevoked().cloned());
@@ -358,9 +359,10 @@ impl UserReconciler<'_> {
             return Ok(None);
         }
 
-        let claims = self.record_owners(live, &mut cache.tenants, &present).await?;
+        let claims = self.record_owners(live, &mut cache.tenants, &existing_users).await?;
         self.spare_owners(&terminating, &claims.owners, &mut cached);
-        let (mut tasks, has_more) = self.plan_tasks(&terminating, &claims.owners, &mut cached, &present);
+        let (mut tasks, has_more) =
+            self.plan_tasks(&terminating, &claims.owners, &mut cached, &existing_users);
         let waits = |task: &UserTask<'_>| {
             unrevoked.contains(&task.username) || revocation::is_due(task.user, task.cached)
         };
@@ -381,7 +383,11 @@ impl UserReconciler<'_> {
         status::report_conflicts(self, &claims.rejected, cached).await?;
 
         let requeue_after = requeue_delay(&tasks, has_more, self.input.now);
-        tasks.into_iter().find_map(|task| task.failure).or(revoked.err()).map_or(Ok(requeue_after), Err)
+        tasks
+            .into_iter()
+            .find_map(|task| task.failure)
+            .or(revocation_result.err())
+            .map_or(Ok(requeue_after), Err)
     }
 
     /// Decides which resource owns each user. Saves the owners of conflicting names in Kafka before any
@@ -390,7 +396,7 @@ impl UserReconciler<'_> {
         &self,
         users: Vec<&'a Arc<KafkaUser>>,
         tenants: &mut TenantUsers,
-        present: &ExistingUsers<'_>,
+        existing_users: &ExistingUsers<'_>,
     ) -> Result<UserClaims<'a>, KafkaError> {
         if let Some(prefixes) = tenants.prefix_owners.take() {
             prefixes.save(&self.admin).await?;
@@ -398,10 +404,10 @@ impl UserReconciler<'_> {
 
         let mut records =
             tenants.user_owners.take().unwrap_or_else(|| OwnerRecords::read(OwnedKind::User, &self.image));
-        let claims = owners::claims(users, &mut records, present);
-        let mut claimed = std::mem::take(&mut tenants.claimed);
-        claimed.extend(claims.rejected.iter().map(|(user, _)| user.username()));
-        records.forget_unused(|name| claimed.contains(name) || owners::exists(name, present));
+        let claims = owners::claims(users, &mut records, existing_users);
+        let mut referenced_names = std::mem::take(&mut tenants.claimed);
+        referenced_names.extend(claims.rejected.iter().map(|(user, _)| user.username()));
+        records.forget_unused(|name| referenced_names.contains(name) || owners::exists(name, existing_users));
 
         records.save(&self.admin).await?;
         Ok(claims)
@@ -440,7 +446,7 @@ impl UserReconciler<'_> {
         terminating: &[&'a Arc<KafkaUser>],
         owners: &[&'a Arc<KafkaUser>],
         cached: &mut HashMap<String, &'a mut CachedUser>,
-        present: &ExistingUsers<'_>,
+        existing_users: &ExistingUsers<'_>,
     ) -> (Vec<UserTask<'a>>, bool) {
         let now = self.input.now;
         let all = terminating.iter().chain(owners).copied();
@@ -449,7 +455,7 @@ impl UserReconciler<'_> {
                 Some(UserTask::new(
                     user,
                     cached.remove(&user.qualified_name())?,
-                    present,
+                    existing_users,
                     &self.client_listeners,
                     now,
                 ))
@@ -505,7 +511,7 @@ pub async fn report_failure(
     let name = &input.key.name;
     let outcome = match error {
         UserReconcileError::Write(error) => {
-            error.user_message(failing_for).map(|why| Outcome::degraded("ApplyRefused", why, false))
+            error.user_message(failing_for).map(|message| Outcome::degraded("ApplyRefused", message, false))
         }
         UserReconcileError::Kafka(_)
         | UserReconcileError::BatchFailed(_)

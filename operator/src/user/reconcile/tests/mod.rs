@@ -368,8 +368,8 @@ impl Fixture {
 
     fn secret(&self, name: &str) -> Option<Secret> {
         let objects = lock(&self.objects);
-        let found = objects.get(&("secrets".to_owned(), name.to_owned()))?;
-        Some(serde_json::from_value(found.clone()).unwrap())
+        let object = objects.get(&("secrets".to_owned(), name.to_owned()))?;
+        Some(serde_json::from_value(object.clone()).unwrap())
     }
 
     fn security(&self) -> Arc<SecurityImage> {
@@ -521,10 +521,14 @@ async fn the_secret_is_the_source_of_truth_for_the_password() {
     let first = fixture.secret("ada").unwrap();
 
     // Change the password manually, first in the Secret and then in Kafka.
-    let mut chosen = first.clone();
-    chosen.data.as_mut().unwrap().insert("password".to_owned(), k8s_openapi::ByteString(b"chosen".to_vec()));
-    chosen.metadata.resource_version = Some("1000".to_owned());
-    lock(&fixture.objects).insert(("secrets".to_owned(), "ada".to_owned()), json!(chosen));
+    let mut edited_secret = first.clone();
+    edited_secret
+        .data
+        .as_mut()
+        .unwrap()
+        .insert("password".to_owned(), k8s_openapi::ByteString(b"chosen".to_vec()));
+    edited_secret.metadata.resource_version = Some("1000".to_owned());
+    lock(&fixture.objects).insert(("secrets".to_owned(), "ada".to_owned()), json!(edited_secret));
     fixture.reconcile(&address, &mut cache, 100).await;
     assert!(fixture.can_authenticate("ada"));
     let updated = fixture.secret("ada").unwrap();

@@ -53,7 +53,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn a_deleted_user_is_revoked_and_its_successor_is_not() {
+async fn revokes_a_deleted_user_but_not_a_new_user_with_the_same_name() {
     let (fixture, address, mut cache) = with_users(&tls()).await;
     let first = fixture.certificate("ada");
     let backup = fixture.take("secrets", "ada");
@@ -85,7 +85,7 @@ async fn a_deleted_user_is_revoked_and_its_successor_is_not() {
 }
 
 #[tokio::test]
-async fn another_authentication_type_revokes_even_if_the_secret_or_the_status_is_lost() {
+async fn changing_the_authentication_type_revokes_even_without_the_secret_or_status() {
     let types = ["scram-sha-512", "tls-external"].map(|type_| json!({"authentication": {"type": type_}}));
     for (spec, lost) in
         types.iter().chain([&json!({})]).flat_map(|spec| ["secret", "status"].map(|lost| (spec, lost)))
@@ -105,22 +105,22 @@ async fn another_authentication_type_revokes_even_if_the_secret_or_the_status_is
 }
 
 #[tokio::test]
-async fn a_revocation_lasts_as_long_as_a_replaced_certificate() {
-    let lasting =
+async fn revocation_lasts_until_the_replaced_certificate_expires() {
+    let with_validity =
         |days: i32| json!({"authentication": {"type": "tls", "validityDays": days, "renewalDays": 1}});
-    let (fixture, address, mut cache) = with_users(&lasting(1000)).await;
-    let long = fixture.certificate("ada");
+    let (fixture, address, mut cache) = with_users(&with_validity(1000)).await;
+    let long_lived = fixture.certificate("ada");
 
-    fixture.apply("ada", &lasting(10));
+    fixture.apply("ada", &with_validity(10));
     fixture.take("secrets", "ada");
     fixture.reconcile(&address, &mut cache, 1).await;
-    assert!(fixture.certificate("ada").not_after.as_second() < long.not_after.as_second() - 900 * DAY);
-    assert!(!fixture.is_revoked(&long));
+    assert!(fixture.certificate("ada").not_after.as_second() < long_lived.not_after.as_second() - 900 * DAY);
+    assert!(!fixture.is_revoked(&long_lived));
 
     fixture.delete("ada");
     fixture.reconcile(&address, &mut cache, 2).await;
-    assert!(fixture.is_revoked(&long));
-    assert_eq!(fixture.list().subjects["CN=ada"].expires, long.not_after.as_second());
+    assert!(fixture.is_revoked(&long_lived));
+    assert_eq!(fixture.list().subjects["CN=ada"].expires, long_lived.not_after.as_second());
 }
 
 #[tokio::test]

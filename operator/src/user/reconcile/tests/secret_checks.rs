@@ -21,7 +21,7 @@ async fn a_secret_is_read_again_once_the_watch_shows_a_change() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_its_ca_shortens_is_reported() {
+async fn warns_if_the_ca_expiry_shortens_a_certificate() {
     let (fixture, address) = Fixture::new().await;
     let mut cache = UserCache::default();
     for (name, days) in [("long", 36_500), ("short", 90)] {

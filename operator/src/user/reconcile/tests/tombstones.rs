@@ -48,7 +48,7 @@ async fn a_user_that_is_applied_again_works_and_the_other_is_revoked() {
 }
 
 #[tokio::test]
-async fn without_retained_claims_nothing_is_left_behind() {
+async fn leaves_no_tombstones_if_no_pvcs_are_retained() {
     let (fixture, ..) = deleted_with_cluster(false).await;
     assert!(!has_tombstones(&fixture) && fixture.secret("ada").is_none());
 }

@@ -16,7 +16,8 @@ pub(crate) const DEFAULT_UPLOAD_BUDGET_BYTES: usize = 192 << 20;
 const SMALL_UPLOAD_BUDGET_BYTES: usize = 32 << 20;
 pub(crate) const PART_BYTES: u64 = 8 << 20;
 
-/// A backlog fills the budget again after each restart, so it must fit beside the process's other buffers.
+/// The default upload buffer size. A backlog refills the buffer after each restart, so it must fit in memory
+/// together with the process's other buffers.
 pub(crate) fn default_upload_budget(memory_bytes: Option<u64>) -> usize {
     let share = memory_bytes.and_then(|bytes| usize::try_from(bytes / 16).ok());
     share.unwrap_or(usize::MAX).clamp(SMALL_UPLOAD_BUDGET_BYTES, DEFAULT_UPLOAD_BUDGET_BYTES)
@@ -44,7 +45,7 @@ impl Timeouts {
     }
 }
 
-/// A number of requests or bytes, granted in order of arrival.
+/// A FIFO semaphore for requests or bytes.
 #[derive(Debug)]
 pub(crate) struct Limit(Arc<Semaphore>);
 

@@ -47,7 +47,7 @@ pub trait Store: Debug + Send + Sync {
     /// Some servers sort a slash before all other characters. So the name of a subdirectory must not be the
     /// start of another name next to it.
     ///
-    /// The default is for test doubles: it lists all keys and knows no times.
+    /// The default implementation is for test doubles: it lists all keys and reports no modification times.
     fn list_page<'a>(
         &'a self,
         directory: &'a str,
@@ -65,7 +65,7 @@ pub trait Store: Debug + Send + Sync {
 
     /// The size and time of an object, or `None` if the store confirms that it does not exist.
     ///
-    /// The default is for test doubles: it reads the object and knows no time.
+    /// The default implementation is for test doubles: it reads the object and reports no modification time.
     fn stat<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<ObjectMetadata>> {
         Box::pin(async move {
             let data = if_found(self.get(key, usize::MAX).await)?;

@@ -1,6 +1,6 @@
 //! One bounded memory cache for everything that is downloaded. Concurrent readers share a download.
 //!
-//! Entries that were read ahead and not used yet take at most two thirds of it, and are evicted last.
+//! Prefetched entries that have not been used yet take at most two thirds of the cache, and are evicted last.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::TieringError;
 
-/// The bytes that an entry counts besides its content.
+/// The bytes charged per entry in addition to its content.
 const OVERHEAD: usize = 512;
 
 pub(crate) type Download = BoxFuture<'static, Result<Bytes, TieringError>>;
@@ -27,9 +27,9 @@ pub(crate) enum Part {
     OffsetIndex,
     TimeIndex,
     TransactionIndex,
-    /// What a read has downloaded beyond its last batch, which ends at this position.
+    /// The bytes that a read downloaded beyond its last batch, which ends at this position.
     Remainder(u64),
-    /// Of an uncompressed segment.
+    /// A small block of an uncompressed segment.
     SmallBlock(u64),
     Block(u64),
 }
@@ -50,7 +50,7 @@ struct Entries {
     bytes: usize,
     ahead_bytes: usize,
     clock: u64,
-    /// The clock at the last [`BlockCache::release_abandoned`].
+    /// The value of `clock` when unused prefetched entries were last unpinned.
     released_at: u64,
 }
 
@@ -93,7 +93,7 @@ impl BlockCache {
         content.await
     }
 
-    /// A task completes the download even if its reader gives up, so that it frees its connection.
+    /// Spawns the download, so that it completes and frees its connection even if the read is canceled.
     fn start(self: &Arc<Self>, key: CacheKey, bytes: usize, download: Download) -> Entry {
         let content = download.shared();
         let cache = Arc::clone(self);
@@ -128,8 +128,8 @@ impl BlockCache {
         entry.content.now_or_never()?.ok()
     }
 
-    /// Downloads an entry ahead of its use, if there is room. One that exists counts as new, because its
-    /// reader has not left.
+    /// Prefetches an entry if the read-ahead limit allows. An existing entry is marked as recently used,
+    /// because its reader is still active.
     pub(crate) fn read_ahead(self: &Arc<Self>, key: CacheKey, bytes: usize, download: Download) {
         let mut state = self.state.lock();
         if let Some(entry) = state.remove(&key) {
@@ -139,8 +139,8 @@ impl BlockCache {
         }
     }
 
-    /// Downloads adjacent entries, each given with its length, in one request if there is room for all.
-    /// Returns false if any of them exists.
+    /// Prefetches adjacent entries, each given with its length, in one request if all fit within the
+    /// read-ahead limit. Returns false if any of them exists.
     pub(crate) fn read_ahead_together(
         self: &Arc<Self>,
         parts: &[(CacheKey, usize)],
@@ -179,7 +179,8 @@ impl BlockCache {
         }
     }
 
-    /// Stops protecting what was read ahead before the previous call and has not been used.
+    /// Removes the eviction protection of entries that were prefetched before the previous call and are still
+    /// unused.
     pub(crate) fn release_abandoned(&self) {
         let mut state = self.state.lock();
         let old = state.eviction_order.range((true, 0)..=(true, state.released_at));

@@ -1,7 +1,7 @@
-//! Tiered storage (KIP-405) without a broker around it: its formats, its decisions and its reads.
+//! The broker-independent parts of tiered storage (KIP-405): formats, upload and retention logic, and reads.
 //!
-//! - [`metadata`] encodes the records of `__remote_log_metadata`, and [`RemoteLog`] is their sum for one
-//!   partition.
+//! - [`metadata`] encodes the records of `__remote_log_metadata`, and [`RemoteLog`] is the resulting state of
+//!   one partition.
 //! - [`Lineage`] decides which remote records belong to a replica's log.
 //! - [`plan`] decides what a leader uploads, expires and deletes. It is pure.
 //! - [`SegmentStore`] writes and reads segments in the object layout of Aiven's plugin.

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::RemoteSegment;
 
-/// The unit in which the plugin reads what Ottla writes.
+/// The chunk size in the manifests that Ottla writes, which Aiven's plugin uses for its reads.
 const CHUNK: u64 = 4 << 20;
 /// The unit in which Ottla reads uncompressed segments. It is about one fetch, so that many readers share a
 /// small cache without downloading anything twice.
@@ -41,7 +41,8 @@ pub(crate) struct IndexRanges {
     pub timestamp: IndexRange,
     pub producer_snapshot: IndexRange,
     pub leader_epoch: IndexRange,
-    /// It may be null but not absent, so that a damaged name does not reveal aborted records.
+    /// May be null but not absent: a corrupt field name must fail parsing, or aborted records would be
+    /// served.
     #[serde(deserialize_with = "Option::deserialize")]
     pub transaction: Option<IndexRange>,
 }
@@ -81,7 +82,7 @@ impl Manifest {
     /// Decodes a manifest.
     ///
     /// # Errors
-    /// Says why it is damaged or not supported.
+    /// The manifest is corrupt or not supported.
     pub fn parse(raw: &[u8]) -> Result<Self, String> {
         let document: Document =
             serde_json::from_slice(raw).map_err(|error| format!("invalid manifest: {error}"))?;
@@ -127,8 +128,9 @@ impl Manifest {
     }
 }
 
-/// Decodes base64 of zstd of: the count, and unless that is 1, a base, a width and all sizes but the last as
-/// differences from the base; then the last size.
+/// Decodes the chunk sizes, which are zstd-compressed and base64-encoded. The layout is the chunk count; if
+/// it exceeds 1, a base size, a byte width and each size but the last as a delta from the base; and the last
+/// size.
 fn chunk_ends(chunks: &ChunkIndex) -> Option<Vec<u64>> {
     let packed =
         base64::engine::general_purpose::STANDARD.decode(chunks.transformed_chunks.as_ref()?).ok()?;

@@ -13,7 +13,7 @@ use crate::{PartitionId, RemoteSegment, SegmentState};
 
 /// The topic's name.
 pub const TOPIC: &str = "__remote_log_metadata";
-/// Ottla's own topic beside it, with the cluster's claims on its prefix.
+/// Ottla's internal topic with the nonces that prove the cluster's ownership of its bucket prefix.
 pub const CLAIMS_TOPIC: &str = "__ottla_store_claims";
 
 /// A record that cannot be decoded or encoded.
@@ -67,7 +67,7 @@ impl MetadataEvent {
         }
     }
 
-    /// The partition that it is about.
+    /// The partition that the event applies to.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         match self {

@@ -1,7 +1,8 @@
 //! What the leader of a tiered partition uploads, expires and deletes.
 //!
-//! A deposed leader may go on for a while, so each rule is also safe on an outdated view: a finished segment
-//! of this log is deleted only below the log start offset, and an unfinished one only once others cover it.
+//! A stale leader may keep running for a while, so each rule is also safe on an outdated view: a finished
+//! segment of this log is deleted only below the log start offset, and an unfinished one only once others
+//! cover it.
 
 use std::sync::Arc;
 
@@ -13,14 +14,14 @@ use crate::{Lineage, RemoteLog, RemoteSegment, SegmentState};
 /// deleted a second time after that.
 pub const LATE_WRITES_MS: i64 = 3_600_000;
 
-/// How long an unfinished upload is left alone, in ms. If it finished just before its deletion, Apache Kafka
-/// would also forget another segment with the same start offset.
+/// The minimum age at which an unfinished upload is deleted, in ms. If it finished just before its deletion,
+/// Apache Kafka would also drop another segment with the same start offset from its metadata cache.
 pub const ABANDONED_AFTER_MS: i64 = 600_000;
 
 /// A leader's view of its partition.
 #[derive(Debug, Clone)]
 pub struct LeaderView {
-    /// Its log.
+    /// The log's offsets and leader epoch history.
     pub lineage: Lineage,
     /// The remote segments, read after `lineage`.
     pub remote: Arc<RemoteLog>,
@@ -122,7 +123,7 @@ impl LeaderView {
 
     /// The segments to delete, oldest first. The log start offset must be on disk before they are deleted.
     ///
-    /// What an unclean election has discarded stays until the retention ends, unlike in Kafka.
+    /// Unlike in Kafka, segments that an unclean election has discarded are kept until their retention ends.
     pub fn deletions(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         let lineage = &self.lineage;
         let uploaded = self.remote.uploaded_end(&self.lineage);
@@ -143,13 +144,14 @@ impl LeaderView {
 
     fn is_too_old(&self, segment: &RemoteSegment) -> bool {
         let age = self.now.0.saturating_sub(segment.max_timestamp.0);
+        // Retention can be suspended for records that were restored from a backup.
         let is_held =
             segment.epochs.first().is_some_and(|first| Some(first.epoch) < self.config.held_below_epoch);
         self.config.delete && !is_held && (0..age).contains(&self.config.retention_ms)
     }
 
-    /// The usable segments that add offsets to those before them: each with its usable end, and its size in
-    /// proportion to the offsets that it adds.
+    /// The usable segments that cover offsets beyond the earlier segments. Yields each segment, its usable
+    /// end offset, and its size prorated to the offsets that it adds.
     fn distinct(&self) -> impl Iterator<Item = (&RemoteSegment, Offset, u64)> {
         let mut covered = self.lineage.start;
         self.remote.usable(&self.lineage).filter_map(move |(segment, end)| {

@@ -19,7 +19,7 @@ use crate::{ObjectMetadata, ObjectPage, Store, StoreConfig, StoreError, StoreFut
 
 /// Small enough to stay in the CPU cache between its read and its write.
 const CHUNK_BYTES: u64 = 256 << 10;
-/// The files that share one sync of their directory and one operation timeout.
+/// The number of files deleted per directory sync and per operation timeout.
 const DELETE_BATCH_SIZE: usize = 64;
 
 #[derive(Debug)]
@@ -60,7 +60,8 @@ impl DirectoryStore {
                 // A hung file system must not occupy more threads with each timeout.
                 let _permit = permit;
                 let outcome = work(&root, &owned_key);
-                // Without the root, neither a missing file nor an empty list says anything about the objects.
+                // If the root is not mounted, a missing file or an empty listing does not prove that objects
+                // are gone.
                 root.check().and(outcome)
             })
             .await

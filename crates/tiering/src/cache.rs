@@ -154,14 +154,14 @@ impl BlockCache {
         if state.ahead_bytes + parts.iter().map(|(_, bytes)| *bytes).sum::<usize>()
             <= self.read_ahead_budget()
         {
-            let whole = download.shared();
+            let shared_download = download.shared();
             let mut start = 0;
             for &(key, bytes) in parts {
                 // A copy, so that evicting one entry frees its memory.
-                let cut = move |all: Bytes| {
+                let extract_part = move |all: Bytes| {
                     Bytes::copy_from_slice(all.get(start..start + bytes).unwrap_or_default())
                 };
-                let part = whole.clone().map(move |all| all.map(cut)).boxed();
+                let part = shared_download.clone().map(move |all| all.map(extract_part)).boxed();
                 state.insert(key, self.start(key, bytes, part), self.capacity);
                 start += bytes;
             }
@@ -186,8 +186,8 @@ impl BlockCache {
         let old = state.eviction_order.range((true, 0)..=(true, state.released_at));
         for key in old.map(|(_, key)| *key).collect::<Vec<_>>() {
             let Some(entry) = state.remove(&key) else { continue };
-            let is_ahead = entry.content.peek().is_none();
-            state.insert(key, Entry { is_ahead, ..entry }, self.capacity);
+            let is_pending = entry.content.peek().is_none();
+            state.insert(key, Entry { is_ahead: is_pending, ..entry }, self.capacity);
         }
         state.released_at = state.clock;
     }

@@ -34,10 +34,11 @@ impl SegmentKeys {
             custom_field(segment.custom_metadata.clone().unwrap_or_default(), tag)
                 .map_err(|error| TieringError::unreadable(&path, format!("unknown custom metadata: {error}")))
         };
-        let own_prefix = custom(PREFIX_TAG)?;
-        let own_path = custom(PATH_TAG)?;
+        let custom_prefix = custom(PREFIX_TAG)?;
+        let custom_path = custom(PATH_TAG)?;
 
-        let stem = [own_prefix.as_deref().unwrap_or(prefix), own_path.as_deref().unwrap_or(&path)].concat();
+        let stem =
+            [custom_prefix.as_deref().unwrap_or(prefix), custom_path.as_deref().unwrap_or(&path)].concat();
         let [log, indexes, manifest] =
             ["log", "indexes", "rsm-manifest"].map(|suffix| format!("{stem}.{suffix}"));
         Ok(Self { log, indexes, manifest })

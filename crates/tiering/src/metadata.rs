@@ -197,10 +197,10 @@ fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, 
 
 fn change_of(record: &RemoteLogSegmentMetadataUpdateRecord) -> Result<StateChange, MetadataError> {
     use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
-    let of = &record.remote_log_segment_id.topic_id_partition;
+    let topic_partition = &record.remote_log_segment_id.topic_id_partition;
     let mut states = [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished].into_iter();
     Ok(StateChange {
-        partition: PartitionId { topic_id: of.id, partition: of.partition },
+        partition: PartitionId { topic_id: topic_partition.id, partition: topic_partition.partition },
         id: record.remote_log_segment_id.id,
         state: states
             .find(|state| *state as i8 == record.remote_log_segment_state)

@@ -74,9 +74,9 @@ impl LeaderView {
         };
 
         let age = self.now.0.saturating_sub(oldest.max_timestamp.0);
-        let newer: u64 = self.pending.iter().skip(1).map(|segment| segment.size).sum();
+        let newer_bytes: u64 = self.pending.iter().skip(1).map(|segment| segment.size).sum();
         let is_old = tiering.copy_lag_ms >= 0 && !(0..tiering.copy_lag_ms).contains(&age);
-        match is_old || u64::try_from(tiering.copy_lag_bytes).is_ok_and(|lag| newer >= lag) {
+        match is_old || u64::try_from(tiering.copy_lag_bytes).is_ok_and(|lag| newer_bytes >= lag) {
             true if oldest.offsets.end <= self.last_stable_offset => {
                 NextUpload::Segment(oldest.offsets.start)
             }
@@ -94,12 +94,12 @@ impl LeaderView {
         }
 
         let mut start = self.remote.first_offset(&self.lineage);
-        let keep = u64::try_from(self.config.retention_bytes).ok().filter(|_| self.config.delete);
-        let mut excess = self.total_size().saturating_sub(keep.unwrap_or(u64::MAX));
+        let retention_bytes = u64::try_from(self.config.retention_bytes).ok().filter(|_| self.config.delete);
+        let mut excess = self.total_size().saturating_sub(retention_bytes.unwrap_or(u64::MAX));
         for (segment, end, size) in self.distinct() {
-            let is_over = self.is_too_old(segment) || (excess > 0 && excess >= size);
+            let exceeds_retention = self.is_too_old(segment) || (excess > 0 && excess >= size);
             let skips_local = segment.offsets.start > start.max(self.lineage.local_start);
-            if !is_over || skips_local || end > self.high_watermark {
+            if !exceeds_retention || skips_local || end > self.high_watermark {
                 break;
             }
             (start, excess) = (start.max(end), excess.saturating_sub(size));

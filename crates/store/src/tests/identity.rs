@@ -61,7 +61,7 @@ async fn azure() {
 }
 
 #[test]
-fn injected_variables_supply_the_settings_and_nothing_else_does() {
+fn workload_identity_settings_come_only_from_injected_variables() {
     fn all(name: &str) -> Option<String> {
         let is_url = name.ends_with("_URI") || name.ends_with("_HOST");
         Some(if is_url { "https://issuer.test/" } else { name }.to_owned())

@@ -141,7 +141,7 @@ async fn every_cloud_is_reached_through_the_proxy() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_refuses_is_named_and_not_bypassed() {
+async fn a_proxy_rejection_is_reported_and_the_proxy_is_not_bypassed() {
     let mock = Mock::start(|_| Reply::new(200, "")).await;
     let proxy = TestProxy::start(&[&*mock]).await;
 

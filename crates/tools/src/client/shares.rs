@@ -25,7 +25,7 @@ pub struct ShareStartOffset {
     pub offset: Option<i64>,
     /// The partition's leader epoch.
     pub leader_epoch: Option<i32>,
-    /// The number of records from the start offset on whose delivery is not complete.
+    /// The number of records, at or after the start offset, that have not completed delivery.
     pub lag: Option<i64>,
 }
 

@@ -1,4 +1,7 @@
-//! The commands that ask a running cluster.
+//! The backup commands that send requests to a running cluster.
+//!
+//! The backup coordinator is the broker that creates restore points (consistent snapshots of the cluster). A
+//! retention hold suspends retention on a restored topic. A pack is a backup object that contains records.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -20,9 +23,9 @@ use crate::arguments::BrokerConnectionArgs;
 use crate::client::Client;
 use crate::output::{Output, joined, or};
 
-/// How long a broker may take to load the point and create the topic.
+/// How long a broker may take to load the restore point and create the topic.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long the coordinator waits for a backlog.
+/// How long to wait for a new restore point, which may first need a backlog of records to be uploaded.
 const POINT_TIMEOUT: Duration = Duration::from_secs(600);
 
 const NO_COORDINATOR: &str = "no broker takes restore points: set ottla.backup.enable=true on all brokers";
@@ -174,7 +177,7 @@ async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()
     Ok(())
 }
 
-/// The coordinator's status, with the downloads of all brokers.
+/// The backup coordinator's status, with the download progress aggregated over all brokers.
 async fn cluster_status(client: &Client) -> anyhow::Result<BackupStatus> {
     let mut all: Vec<BackupStatus> = Vec::new();
     for node in client.cluster(false).await?.1 {
@@ -208,7 +211,7 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     restored.iter().for_each(|point| line("Restored as of:", point));
     status.revoked.iter().for_each(|entry| line("Revoked after that:", entry));
     if !status.downloading.is_empty() {
-        // The size is unknown until the brokers have loaded the plan.
+        // The size is unknown until the brokers have loaded the restore plan.
         let left = match status.remaining_bytes {
             0 => String::new(),
             bytes => format!(" ({} left)", size(bytes)),
@@ -236,7 +239,7 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One line for all topics whose holds end at the same time.
+/// Groups topics by the end time of their retention hold, with one line per time.
 fn hold_lines(holds: &BTreeMap<String, TimestampMs>) -> Vec<String> {
     let mut by_time = BTreeMap::<_, Vec<&str>>::new();
     for (topic, until) in holds {
@@ -248,7 +251,8 @@ fn hold_lines(holds: &BTreeMap<String, TimestampMs>) -> Vec<String> {
         .collect()
 }
 
-/// Why the status command fails. It also checks what a broker of an earlier release does not report.
+/// The problems that make the status command fail, including checks that older brokers do not make
+/// themselves.
 fn failures(status: &BackupStatus, now: TimestampMs) -> Vec<String> {
     let mut problems = status.details.problems.clone();
     problems.remove(&ProblemKind::LowMemory);
@@ -257,7 +261,7 @@ fn failures(status: &BackupStatus, now: TimestampMs) -> Vec<String> {
             .entry(ProblemKind::NoCompletePoint)
             .or_insert_with(|| "there is no complete restore point yet".to_owned());
     }
-    // A single broker cannot notice that its own clock is wrong.
+    // A single-broker cluster cannot detect its own clock skew.
     if let Some(message) = status.newest_point.and_then(|point| time::future_point_problem(point, now)) {
         problems.entry(ProblemKind::WrongClock).or_insert(message);
     }

@@ -1,4 +1,4 @@
-//! A restore drill: a temporary broker restores the backup, and a client reads from it.
+//! A restore drill (test restore): a temporary broker restores the backup, and a client reads from it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,17 +24,17 @@ use crate::output::plural;
 use crate::partition::TopicPartition;
 use crate::properties::Properties;
 
-/// For each step of the restore: the index, the logs, and the groups.
+/// The timeout for each restore step: loading the backup index, the logs, and the groups.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(3600);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(300);
-/// Each fetch can download a whole pack.
+/// Limited, because each fetch can make the broker download a whole backup object.
 const FETCHED_PARTITIONS: usize = 100;
-/// A restore rewrites these, and their coordinators append to them.
+/// These topics are not compared, because a restore rewrites them and their coordinators append to them.
 const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__share_group_state"];
 
 type PartitionOffsets = BTreeMap<TopicPartition, Range<i64>>;
 
-/// What the broker has served.
+/// The restore point time, offsets and counts that were read from the temporary broker.
 pub(super) struct DrillReport {
     pub point: TimestampMs,
     offsets: PartitionOffsets,
@@ -125,7 +125,8 @@ async fn list_offsets(client: &Client) -> anyhow::Result<PartitionOffsets> {
     Ok(starts.into_iter().zip(ends.into_values()).map(|((name, start), end)| (name, start..end)).collect())
 }
 
-/// Fetches the oldest and the newest batch of evenly spread partitions. Returns their number.
+/// Fetches the oldest and the newest batch from an evenly spaced sample of partitions. Returns the sample
+/// size.
 async fn fetch_sample(client: &Client, offsets: &PartitionOffsets) -> anyhow::Result<usize> {
     let filled: Vec<_> = offsets.iter().filter(|(_, range)| range.start < range.end).collect();
     let stride = filled.len().div_ceil(FETCHED_PARTITIONS).max(1);

@@ -1,4 +1,4 @@
-//! The temporary broker process of a restore drill.
+//! The temporary broker process of a restore drill (test restore).
 
 use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
@@ -30,9 +30,9 @@ const FIXED_PROPERTIES: [(&str, &str); 6] = [
     ("log.initial.task.delay.ms", "86400000"),
 ];
 
-/// What the broker restores.
+/// The backup and restore point that the broker restores.
 pub(super) struct DrillSource<'a> {
-    /// The store's properties, without their prefix.
+    /// The object store's properties, without their prefix.
     pub store: &'a BTreeMap<String, String>,
     pub cluster_id: &'a str,
     pub point: PointChoice,
@@ -47,7 +47,7 @@ pub(super) struct DrillBroker {
 
 impl DrillBroker {
     pub(super) fn start(parent: &Path, source: &DrillSource<'_>) -> anyhow::Result<Self> {
-        // The properties can have the store's credentials.
+        // The directory is private, because `server.properties` can contain the object store's credentials.
         let home = tempfile::Builder::new()
             .prefix("ottla-drill-")
             .permissions(Permissions::from_mode(0o700))
@@ -131,7 +131,7 @@ fn spawn(home: &Path, properties: &Properties) -> io::Result<Child> {
 
     let sibling = std::env::current_exe()?.with_file_name(PROGRAM);
     let mut command = Command::new(if sibling.exists() { sibling } else { PathBuf::from(PROGRAM) });
-    // In a broker's container, these would name the directories and the quorum of the real cluster.
+    // In a broker's container, these variables would point to the real cluster's directories and quorum.
     for (name, _) in std::env::vars_os() {
         if ["KAFKA_", "OTTLA_", "CLUSTER_ID"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix))
         {

@@ -1,4 +1,5 @@
-//! Changes the retention hold of restored topics.
+//! Changes the retention hold of restored topics: the period after a restore in which `retention.ms` is
+//! suspended.
 
 use anyhow::Context as _;
 use clap::Args;

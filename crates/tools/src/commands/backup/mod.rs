@@ -1,4 +1,5 @@
-//! `ottla-backup`.
+//! `ottla-backup`. A restore point is a consistent snapshot in the backup. A retention hold suspends
+//! retention on a restored topic.
 
 mod cluster;
 mod drill;

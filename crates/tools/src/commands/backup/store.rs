@@ -1,4 +1,5 @@
-//! The commands that read the object store.
+//! The backup commands that read the object store directly. A restore point is a consistent snapshot in the
+//! backup, and a drill is a test restore into a temporary broker.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ use crate::properties::Properties;
 use crate::signals::Signals;
 
 const PROGRESS_SECONDS: u64 = 5;
-/// The JSON output has all.
+/// The maximum number of gaps or clock resets in text output. JSON output is not limited.
 const PRINTED_STEPS: usize = 20;
 
 #[derive(Debug, Args)]
@@ -52,11 +53,11 @@ pub(super) struct Verify {
 
 struct OpenedStore {
     location: BackupLocation,
-    /// Without their prefix.
+    /// The object store's properties, without their prefix.
     properties: BTreeMap<String, String>,
 }
 
-/// A point without damage.
+/// A restore point that passed verification.
 struct VerifiedPoint {
     plan: RestorePlan,
     bytes_read: u64,
@@ -64,7 +65,7 @@ struct VerifiedPoint {
 }
 
 impl StoreOptions {
-    /// Other properties are ignored, so that a broker's file also works on another machine.
+    /// Loads only the object store's properties, so that a broker's config file also works on another host.
     fn open(&self) -> anyhow::Result<OpenedStore> {
         let is_needed = |key: &str| {
             [BACKUP_STORE_PREFIX, RESTORE_STORE_PREFIX, "config.providers"]
@@ -119,7 +120,7 @@ pub(super) async fn list(options: &StoreOptions, out: Output) -> anyhow::Result<
 
     let mut result = Ok(());
     for id in clusters {
-        // One damaged backup must not hide the others.
+        // A corrupt backup must not prevent listing the others.
         let described = describe(&location.repository(&id), out).await;
         result = result.and(described.map_err(|error| anyhow!("cluster {id}: {error}")));
     }
@@ -190,7 +191,8 @@ impl Verify {
         Signals::catch()?.interruptible(self.check_with_broker(&repository, directory, &source, out)).await
     }
 
-    /// The broker goes first, so that only one process at a time has the index in memory.
+    /// Runs the drill before verifying the objects, so that only one process at a time has the backup index
+    /// in memory.
     async fn check_with_broker(
         &self,
         repository: &Repository,
@@ -201,10 +203,10 @@ impl Verify {
         let served = drill::run(directory, source).await;
         let time = source.point.time.or(served.as_ref().ok().map(|report| report.point));
 
-        // If damage has stopped the broker, this names the objects.
+        // Verify even if the drill failed: if corruption was the cause, this error names the corrupt objects.
         let verified = self.check(repository, PointChoice { time, ..source.point }).await?;
         let served = served.context("failed to read the backup through a temporary broker")?;
-        // A requested time in the last seconds can have got a newer point meanwhile.
+        // If `--time` is very recent, a newer matching restore point may have been created during the drill.
         ensure!(served.point == verified.plan.point.time, "a newer point matches --time now: try again");
         served.compare(&verified.plan.topics)?;
 
@@ -217,7 +219,8 @@ impl Verify {
         let ChosenPoint { catalog, warnings } = repository.choose(point).await?;
         let terms = RestoreTerms { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
         let (plan, refusal) = match repository.plan_cluster(&catalog, terms).await {
-            // Planning stops at the first damage, but the report must have all of it.
+            // Planning stops at the first corrupt object. Plan again, skipping corruption, so that
+            // verification reports every corrupt object.
             Err(damage @ BackupError::Damaged(_)) => {
                 let terms = RestoreTerms { allows_damaged: true, ..terms };
                 (repository.plan_cluster(&catalog, terms).await?, Some(damage))

@@ -56,10 +56,10 @@ impl Topic {
         };
         let partitions = topic.partitions.into_iter().map(partition).collect();
 
-        let found =
+        let converted =
             Self { name: name.clone(), id: topic.topic_id, is_internal: topic.is_internal, partitions };
-        let checked = check_topic(&name, topic.error_code);
-        (name, checked.map(|()| found))
+        let status = check_topic(&name, topic.error_code);
+        (name, status.map(|()| converted))
     }
 }
 
@@ -138,13 +138,13 @@ impl Client {
 
         let find = |partition: &TopicPartition| {
             let topic = topics.get(&partition.topic).map(Result::as_ref).transpose().map_err(Clone::clone)?;
-            let absent = || {
+            let not_found = || {
                 ServerError::with_message(
                     ErrorCode::UnknownTopicOrPartition,
                     format!("partition {partition} does not exist"),
                 )
             };
-            topic.and_then(|topic| topic.partitions.get(&partition.partition)).cloned().ok_or_else(absent)
+            topic.and_then(|topic| topic.partitions.get(&partition.partition)).cloned().ok_or_else(not_found)
         };
         Ok(requested.into_iter().map(|partition| (partition.clone(), find(partition))).collect())
     }

@@ -81,31 +81,31 @@ impl Tool for Cluster {
         };
 
         match self.action {
-            Action::ClusterId(way) => {
-                let (id, _) = way.client(out)?.cluster(false).await?;
+            Action::ClusterId(connection) => {
+                let (id, _) = connection.client(out)?.cluster(false).await?;
                 out.result(&json!({"clusterId": &*id}), format!("Cluster ID: {id}"));
             }
-            Action::Unregister(UnregisterArgs { way, id }) => {
-                let response = way
+            Action::Unregister(UnregisterArgs { way: connection, id }) => {
+                let response = connection
                     .client(out)?
                     .send(&UnregisterBrokerRequest { broker_id: id, ..Default::default() })
                     .await?;
                 check(response.error_code, response.error_message.as_ref())?;
                 print_unregistered("Broker", id);
             }
-            Action::UnregisterController(UnregisterArgs { way, id }) => {
-                unregister_controller(&way.client(out)?, id).await?;
+            Action::UnregisterController(UnregisterArgs { way: connection, id }) => {
+                unregister_controller(&connection.client(out)?, id).await?;
                 print_unregistered("Controller", id);
             }
-            Action::ListEndpoints { way, include_fenced_brokers } => {
-                let are_brokers = way.nodes.bootstrap_controller.is_none();
+            Action::ListEndpoints { way: connection, include_fenced_brokers } => {
+                let are_brokers = connection.nodes.bootstrap_controller.is_none();
                 ensure_usage!(
                     are_brokers || !include_fenced_brokers,
                     "--include-fenced-brokers needs --bootstrap-server"
                 );
-                list(&way.client(out)?, are_brokers, include_fenced_brokers, out).await?;
+                list(&connection.client(out)?, are_brokers, include_fenced_brokers, out).await?;
             }
-            Action::ApiVersions(way) => api_versions::show(&way.client(out)?, out).await?,
+            Action::ApiVersions(connection) => api_versions::show(&connection.client(out)?, out).await?,
         }
         Ok(())
     }

@@ -58,12 +58,25 @@ pub(super) struct RestoreTopic {
 
 impl RestoreTopic {
     pub(super) async fn run(self, out: Output) -> anyhow::Result<()> {
-        let Self { brokers, topic, new_name, point, cluster_id: source, group_offsets, allow_damaged, wait } =
-            self;
+        let Self {
+            brokers,
+            topic,
+            new_name,
+            point,
+            cluster_id: source_cluster_id,
+            group_offsets,
+            allow_damaged,
+            wait,
+        } = self;
         let client = brokers.client()?;
         let name = new_name.unwrap_or_else(|| topic.clone());
-        let request =
-            TopicRestore { source, topic, new_name: name.clone(), point: point.choice(), group_offsets };
+        let request = TopicRestore {
+            source: source_cluster_id,
+            topic,
+            new_name: name.clone(),
+            point: point.choice(),
+            group_offsets,
+        };
         let request =
             if allow_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
 
@@ -83,8 +96,13 @@ impl RestoreTopic {
         ));
         out.text(format_args!("Note: {CONSUMER_NOTICE}."));
 
-        let groups = |wanted: bool| {
-            restored.groups.iter().filter(|group| group.1 == wanted).map(|group| &group.0).collect::<Vec<_>>()
+        let groups = |is_restored: bool| {
+            restored
+                .groups
+                .iter()
+                .filter(|group| group.1 == is_restored)
+                .map(|group| &group.0)
+                .collect::<Vec<_>>()
         };
         groups(true)
             .iter()
@@ -179,14 +197,14 @@ async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()
 
 /// The backup coordinator's status, with the download progress aggregated over all brokers.
 async fn cluster_status(client: &Client) -> anyhow::Result<BackupStatus> {
-    let mut all: Vec<BackupStatus> = Vec::new();
+    let mut statuses: Vec<BackupStatus> = Vec::new();
     for node in client.cluster(false).await?.1 {
-        all.push(broker_status(client, node.id).await?);
+        statuses.push(broker_status(client, node.id).await?);
     }
     Ok(BackupStatus {
-        remaining_bytes: all.iter().map(|status| status.remaining_bytes).sum(),
-        download_problem: all.iter().find_map(|status| status.download_problem.clone()),
-        ..all
+        remaining_bytes: statuses.iter().map(|status| status.remaining_bytes).sum(),
+        download_problem: statuses.iter().find_map(|status| status.download_problem.clone()),
+        ..statuses
             .into_iter()
             .max_by_key(|status| (status.is_coordinator, status.details.is_enabled))
             .unwrap_or_default()
@@ -212,11 +230,11 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     status.revoked.iter().for_each(|entry| line("Revoked after that:", entry));
     if !status.downloading.is_empty() {
         // The size is unknown until the brokers have loaded the restore plan.
-        let left = match status.remaining_bytes {
+        let remaining = match status.remaining_bytes {
             0 => String::new(),
             bytes => format!(" ({} left)", size(bytes)),
         };
-        line("Downloading:", &format_args!("{}{left}", joined(&status.downloading, ", ")));
+        line("Downloading:", &format_args!("{}{remaining}", joined(&status.downloading, ", ")));
     }
     status.details.lost.iter().for_each(|range| line("Lost records:", range));
     hold_lines(&status.details.holds).iter().for_each(|hold| line("Retention hold:", hold));
@@ -288,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_fails_without_a_point_or_with_one_in_the_future() {
+    fn status_fails_if_the_newest_restore_point_is_missing_or_in_the_future() {
         assert!(failures(&BackupStatus::default(), NOW).is_empty());
         assert!(failures(&coordinator(Some(NOW)), NOW).is_empty());
         assert!(failures(&coordinator(None), NOW)[0].contains("no complete restore point"));

@@ -49,13 +49,13 @@ impl DrillReport {
             let name = Str::from(topic.name.as_str());
             for (index, offsets) in (0..).zip(&topic.partitions) {
                 let partition = TopicPartition::new(&name, index);
-                let stored = offsets.start.0..offsets.end.0;
-                let served = self.offsets.get(&partition);
-                let served = served.with_context(|| format!("the restored broker lacks {partition}"))?;
+                let expected = offsets.start.0..offsets.end.0;
+                let actual = self.offsets.get(&partition);
+                let actual = actual.with_context(|| format!("the restored broker lacks {partition}"))?;
 
                 ensure!(
-                    *served == stored,
-                    "the restored {partition} has the offsets {served:?}, but the backup has {stored:?}"
+                    *actual == expected,
+                    "the restored {partition} has the offsets {actual:?}, but the backup has {expected:?}"
                 );
             }
         }
@@ -128,17 +128,17 @@ async fn list_offsets(client: &Client) -> anyhow::Result<PartitionOffsets> {
 /// Fetches the oldest and the newest batch from an evenly spaced sample of partitions. Returns the sample
 /// size.
 async fn fetch_sample(client: &Client, offsets: &PartitionOffsets) -> anyhow::Result<usize> {
-    let filled: Vec<_> = offsets.iter().filter(|(_, range)| range.start < range.end).collect();
-    let stride = filled.len().div_ceil(FETCHED_PARTITIONS).max(1);
+    let non_empty: Vec<_> = offsets.iter().filter(|(_, range)| range.start < range.end).collect();
+    let stride = non_empty.len().div_ceil(FETCHED_PARTITIONS).max(1);
 
-    for (partition, range) in filled.iter().step_by(stride) {
+    for (partition, range) in non_empty.iter().step_by(stride) {
         for offset in [range.start, range.end - 1] {
-            let failed = || format!("failed to fetch offset {offset} of {partition}");
+            let error_context = || format!("failed to fetch offset {offset} of {partition}");
             let fetched = timeout(FETCH_TIMEOUT, fetch_batch(client, partition, offset)).await;
-            fetched.with_context(failed)?.with_context(failed)?;
+            fetched.with_context(error_context)?.with_context(error_context)?;
         }
     }
-    Ok(filled.len().div_ceil(stride))
+    Ok(non_empty.len().div_ceil(stride))
 }
 
 /// Waits for the first batch from this offset on, and decodes it.
@@ -148,10 +148,10 @@ async fn fetch_batch(client: &Client, partition: &TopicPartition, offset: i64) -
         let response = client.send(&request).await?;
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let data = data.context("the response lacks the partition")?;
-        if let Err(refusal) = check(data.error_code, None)
-            && (refusal.code == ErrorCode::CorruptMessage || !refusal.code.is_retriable())
+        if let Err(error) = check(data.error_code, None)
+            && (error.code == ErrorCode::CorruptMessage || !error.code.is_retriable())
         {
-            return Err(refusal.into());
+            return Err(error.into());
         }
 
         let bytes = data.records.unwrap_or_default().read()?;

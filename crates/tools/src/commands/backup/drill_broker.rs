@@ -48,7 +48,7 @@ pub(super) struct DrillBroker {
 impl DrillBroker {
     pub(super) fn start(parent: &Path, source: &DrillSource<'_>) -> anyhow::Result<Self> {
         // The directory is private, because `server.properties` can contain the object store's credentials.
-        let home = tempfile::Builder::new()
+        let work_dir = tempfile::Builder::new()
             .prefix("ottla-drill-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir_in(parent)
@@ -57,12 +57,12 @@ impl DrillBroker {
         let [address, controller] = free_addresses().context("failed to find free ports on 127.0.0.1")?;
         let mut properties = source.properties();
         properties.set("listeners", format!("PLAINTEXT://{address},CONTROLLER://{controller}"));
-        properties.set("log.dirs", home.path().join("data").display());
+        properties.set("log.dirs", work_dir.path().join("data").display());
 
-        let process = spawn(home.path(), &properties).with_context(|| {
+        let process = spawn(work_dir.path(), &properties).with_context(|| {
             format!("failed to start {PROGRAM}, which must be next to this program or in the PATH")
         })?;
-        Ok(Self { address, process, home })
+        Ok(Self { address, process, home: work_dir })
     }
 
     /// Runs `work` unless the broker exits first, and then stops the broker.
@@ -123,8 +123,8 @@ fn free_addresses() -> io::Result<[SocketAddr; 2]> {
     Ok([first.local_addr()?, second.local_addr()?])
 }
 
-fn spawn(home: &Path, properties: &Properties) -> io::Result<Child> {
-    let file = home.join("server.properties");
+fn spawn(work_dir: &Path, properties: &Properties) -> io::Result<Child> {
+    let file = work_dir.join("server.properties");
     let lines: Vec<_> =
         properties.0.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect();
     std::fs::write(&file, lines.concat())?;
@@ -139,7 +139,7 @@ fn spawn(home: &Path, properties: &Properties) -> io::Result<Child> {
         }
     }
 
-    let log = File::create(home.join(LOG_FILE))?;
+    let log = File::create(work_dir.join(LOG_FILE))?;
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     command.arg(file).env("OTTLA_LOG", "warn").kill_on_drop(true).spawn()
 }

@@ -161,16 +161,16 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     Ok(())
 }
 
-fn describe_steps(steps: &[TimeStep]) -> Vec<String> {
-    let omitted = steps.len().saturating_sub(PRINTED_STEPS);
+fn describe_steps(intervals: &[TimeStep]) -> Vec<String> {
+    let omitted = intervals.len().saturating_sub(PRINTED_STEPS);
     let summary = (omitted > 0).then(|| format!("{omitted} more before these; see -o json"));
     let describe =
         |step: &TimeStep| format!("from {} to {}", time::format(step.from), time::format(step.to.time));
-    summary.into_iter().chain(steps.iter().skip(omitted).map(describe)).collect()
+    summary.into_iter().chain(intervals.iter().skip(omitted).map(describe)).collect()
 }
 
-fn steps_json(steps: &[TimeStep]) -> serde_json::Value {
-    steps
+fn steps_json(intervals: &[TimeStep]) -> serde_json::Value {
+    intervals
         .iter()
         .map(|step| json!({"from": time::format(step.from), "to": time::format(step.to.time)}))
         .collect()
@@ -200,46 +200,49 @@ impl Verify {
         source: &DrillSource<'_>,
         out: Output,
     ) -> anyhow::Result<()> {
-        let served = drill::run(directory, source).await;
-        let time = source.point.time.or(served.as_ref().ok().map(|report| report.point));
+        let drill_report = drill::run(directory, source).await;
+        let time = source.point.time.or(drill_report.as_ref().ok().map(|report| report.point));
 
         // Verify even if the drill failed: if corruption was the cause, this error names the corrupt objects.
         let verified = self.check(repository, PointChoice { time, ..source.point }).await?;
-        let served = served.context("failed to read the backup through a temporary broker")?;
+        let drill_report = drill_report.context("failed to read the backup through a temporary broker")?;
         // If `--time` is very recent, a newer matching restore point may have been created during the drill.
-        ensure!(served.point == verified.plan.point.time, "a newer point matches --time now: try again");
-        served.compare(&verified.plan.topics)?;
+        ensure!(
+            drill_report.point == verified.plan.point.time,
+            "a newer point matches --time now: try again"
+        );
+        drill_report.compare(&verified.plan.topics)?;
 
-        out.text(served.summary());
+        out.text(drill_report.summary());
         verified.print(repository.cluster_id(), out);
         Ok(())
     }
 
     async fn check(&self, repository: &Repository, point: PointChoice) -> anyhow::Result<VerifiedPoint> {
         let ChosenPoint { catalog, warnings } = repository.choose(point).await?;
-        let terms = RestoreTerms { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
-        let (plan, refusal) = match repository.plan_cluster(&catalog, terms).await {
+        let restore_options = RestoreTerms { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
+        let (plan, planning_error) = match repository.plan_cluster(&catalog, restore_options).await {
             // Planning stops at the first corrupt object. Plan again, skipping corruption, so that
             // verification reports every corrupt object.
-            Err(damage @ BackupError::Damaged(_)) => {
-                let terms = RestoreTerms { allows_damaged: true, ..terms };
-                (repository.plan_cluster(&catalog, terms).await?, Some(damage))
+            Err(error @ BackupError::Damaged(_)) => {
+                let restore_options = RestoreTerms { allows_damaged: true, ..restore_options };
+                (repository.plan_cluster(&catalog, restore_options).await?, Some(error))
             }
             plan => (plan?, None),
         };
         drop(catalog);
 
-        let began = Instant::now();
-        let reported = AtomicU64::new(0);
+        let started_at = Instant::now();
+        let last_reported_period = AtomicU64::new(0);
         let progress = |read, total| {
-            let period = began.elapsed().as_secs() / PROGRESS_SECONDS;
-            if reported.swap(period, Ordering::Relaxed) < period {
+            let period = started_at.elapsed().as_secs() / PROGRESS_SECONDS;
+            if last_reported_period.swap(period, Ordering::Relaxed) < period {
                 eprintln!("Read {} of {}", size(read), size(total));
             }
         };
         let options = VerifyOptions { max_bytes: self.max_bytes.unwrap_or(u64::MAX), progress: &progress };
         let bytes_read = verify(repository, &plan, options).await?;
-        refusal.map_or(Ok(()), Err)?;
+        planning_error.map_or(Ok(()), Err)?;
         Ok(VerifiedPoint { plan, bytes_read, warnings })
     }
 }

@@ -143,10 +143,10 @@ impl FromArgMatches for Entities {
         let defaults =
             ENTITY_TYPES.into_iter().filter(|kind| kind.defaults.is_some_and(|id| matches.get_flag(id)));
 
-        let mut both =
+        let mut kinds_and_names =
             (kinds.collect::<Vec<_>>(), names.into_iter().map(|(_, name)| name).collect::<Vec<_>>());
-        both.extend(named.chain(defaults.map(|kind| (kind, String::new()))));
-        Ok(Self { kinds: both.0, names: both.1 })
+        kinds_and_names.extend(named.chain(defaults.map(|kind| (kind, String::new()))));
+        Ok(Self { kinds: kinds_and_names.0, names: kinds_and_names.1 })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

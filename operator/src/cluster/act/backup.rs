@@ -1,4 +1,4 @@
-//! Records the applied backup settings, and schedules the restore drill.
+//! Records the applied backup settings in the status, and schedules the restore drill (a test restore).
 
 use crate::{
     cluster::{build::drill, observe::Observed, spec::ValidatedCluster},
@@ -10,7 +10,7 @@ use kube::{Api, ResourceExt};
 use ottla_api::{KafkaCluster, names};
 use serde_json::json;
 
-/// Records the settings of `cluster`, before any node gets them.
+/// Writes `status.appliedBackup`, before any node gets the settings.
 ///
 /// # Errors
 /// The status cannot be written.
@@ -20,7 +20,7 @@ pub async fn record(
     context: &Context,
 ) -> Result<(), WriteError> {
     let record = cluster.backup.stores().next().map(|_| json!(cluster.backup).to_string());
-    // Without the record, nothing would look for the CronJob again.
+    // Delete the CronJob first. Once the status field is cleared, no reconciliation would clean it up.
     if record.is_none()
         && let Err(error) = schedule_drill(cluster, &Observed::default(), context).await
         && error.rejection_message().is_none()

@@ -133,8 +133,8 @@ impl RenewalInputs<'_> {
     }
 
     /// Detects a CA Secret that was replaced externally, by comparing it with the nodes' Secrets. An older
-    /// copy is accepted, because restoring one is how a lost CA is recovered. But it neither locks out the
-    /// clients of the CA in use, nor brings back a previous CA that was no longer trusted.
+    /// copy is accepted, because that is how a lost CA is restored. The CA in use then stays trusted, and a
+    /// previously revoked CA stays untrusted.
     fn handle_replaced_secret(
         &self,
         role: &CaRole<'_>,
@@ -173,8 +173,8 @@ impl RenewalInputs<'_> {
         stored
     }
 
-    /// The user-provided CA, if the spec names a usable one. Otherwise the stored CA stays in use. Without
-    /// one, or if nodes depend on one that has expired, no certificate can be issued.
+    /// The user-provided CA, if the spec names a usable one. Otherwise the stored CA stays in use. Fails if
+    /// there is no stored CA either, or if it is an expired cluster CA.
     fn user_provided_ca(
         &self,
         role: &CaRole<'_>,

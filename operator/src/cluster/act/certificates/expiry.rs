@@ -1,4 +1,4 @@
-//! When the certificates in a cluster's Secrets expire, for the metric.
+//! Collects the expiry times of the certificates in a cluster's Secrets, for the certificate expiry metric.
 
 use crate::{
     certificates::{CertificateInfo, split_bundle, text},
@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use ottla_api::names;
 
-/// By kind and name. Where nodes differ, the earliest time counts.
+/// The expiry times by certificate kind and name. If nodes differ, the earliest time is used.
 pub fn of<'a>(cluster: &str, secrets: impl IntoIterator<Item = &'a Secret>) -> Expiries {
     let mut all = Expiries::new();
     for (kind, name, at) in secrets.into_iter().flat_map(|secret| in_secret(cluster, secret)) {
@@ -33,7 +33,8 @@ fn in_secret(cluster: &str, secret: &Secret) -> Vec<(&'static str, String, i64)>
 
     let file = SecurityFile::read(text(secret, names::SECURITY_FILE).unwrap_or_default());
     let own = text(secret, names::CLIENTS_CA_FILE).unwrap_or_default();
-    // A bundle works until its last CA expires. The clients CA is in it too, and has its own series.
+    // A trust bundle is usable until its last CA expires. The clients CA is skipped, because it is reported
+    // separately.
     let last = |bundle: String| {
         split_bundle(&bundle)
             .filter(|(pem, _)| !own.contains(pem))

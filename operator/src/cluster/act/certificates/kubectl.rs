@@ -1,8 +1,8 @@
 //! Short-lived client certificates for `kubectl ottla`.
 //!
-//! A request is an annotation of the `KafkaCluster` with a time and a public key. The response is a key of
-//! the ConfigMap `<cluster>.kubectl`. A certificate expires an hour after the time in its request, so a
-//! request that stays behind is never renewed. It has no DNS name, so the admin port rejects it.
+//! A signing request is an annotation on the `KafkaCluster` with a timestamp and a public key. The
+//! certificate is returned in the ConfigMap `<cluster>.kubectl`. It expires an hour after that timestamp, so
+//! a leftover annotation cannot renew it. It has no DNS name, so the admin port rejects it.
 
 use crate::{
     certificates::{BACKDATED, CertificateAuthority, DesiredCertificate, later},

@@ -50,7 +50,7 @@ async fn query_node(
     .await
 }
 
-/// Classifies the responses by whether each node reports its `wanted` fingerprint.
+/// Classifies the responses by whether each node reports its expected fingerprint.
 pub(super) fn summarize(
     cluster: &ValidatedCluster,
     responses: &NodeResponses,

@@ -31,7 +31,7 @@ pub fn owner<'a>(cluster: &'a ValidatedCluster, observed: &Observed) -> Option<&
     (is_owned || Bug::CaDeletedWithCluster.is_injected()).then_some(&cluster.owner)
 }
 
-/// Sets or removes the owner reference of the CA Secrets among `present`. Their data is not sent.
+/// Sets or removes the owner reference of the CA Secrets among `secrets`. Their data is not sent.
 ///
 /// # Errors
 /// The first write that fails.

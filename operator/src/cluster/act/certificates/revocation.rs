@@ -24,7 +24,7 @@ use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// The list that the nodes were given.
+/// The revocation list that was written to the nodes' Secrets.
 #[derive(Debug, Default)]
 pub struct Distributed {
     list: RevocationList,
@@ -36,8 +36,8 @@ fn is_of_node(secret: &&Secret) -> bool {
     names::pool_and_id(*secret).is_some()
 }
 
-/// The CA's list together with the nodes' copies, so that losing the CA's Secret, or restoring an older one,
-/// ends no revocation.
+/// Merges the CA's list with the nodes' copies, so that revocations survive the loss or rollback of the CA's
+/// Secret.
 fn merged(ca: Option<&Secret>, present: &[Secret], now: Timestamp) -> RevocationList {
     let authority = ca.and_then(CertificateAuthority::read);
     let pruned = |secret| {
@@ -53,8 +53,8 @@ fn merged(ca: Option<&Secret>, present: &[Secret], now: Timestamp) -> Revocation
     list
 }
 
-/// Brings the list in all Secrets up to date. `present` are the Secrets as they were read, and `written`
-/// those that were applied since.
+/// Updates the revocation list in all Secrets. `existing` are the Secrets read at the start of the
+/// reconciliation, and `updated` are the Secrets applied since.
 ///
 /// # Errors
 /// The API server does not respond, or rejects a write.
@@ -120,7 +120,7 @@ async fn leaving(
 }
 
 impl Distributed {
-    /// Adds what is not enforced to `warnings`. Returns whether to check again soon.
+    /// Adds warnings about revocations that are not enforced. Returns whether to check again soon.
     pub(super) fn report(
         &self,
         cluster: &ValidatedCluster,

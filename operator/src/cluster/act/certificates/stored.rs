@@ -24,7 +24,7 @@ use ottla_client::admin::{CertificatePurpose, Identity};
 use rcgen::KeyPair;
 use serde_json::json;
 
-/// The cluster's Secrets that are not those of a single node.
+/// Reads the cluster-wide Secrets.
 ///
 /// # Errors
 /// The API server does not respond, or rejects a request.
@@ -34,8 +34,8 @@ pub async fn read(client: &Client, cluster: &ClusterKey) -> Result<Vec<Secret>, 
     Ok(found)
 }
 
-/// The operator's client certificate. If the stored one is missing, damaged or due, the cluster CA signs one
-/// that stays in memory: the Secret is only renewed after the checks that need the certificate.
+/// The operator's client certificate. If the stored one is missing, corrupt or due for renewal, a temporary
+/// one is issued in memory, because the spec checks need it before the Secret is renewed.
 pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Identity> {
     let find = |name: String| secrets.iter().find(|secret| secret.name_any() == name);
     let own = find(names::operator_secret(cluster));

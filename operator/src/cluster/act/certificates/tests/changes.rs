@@ -5,8 +5,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa};
 
 const IS_CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
-/// A user-provided Secret named `user_secret`, whose PEM has a BOM and CRLF line endings, as if saved on
-/// Windows.
+/// A user-provided Secret named "mine", whose PEM has a BOM and CRLF line endings, as if saved on Windows.
 fn user_secret(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     let key = KeyPair::generate().unwrap();
@@ -179,7 +178,7 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
     }
 }
 
-/// The Secret `user_secret` with a certificate that `parent` has signed, and without a root.
+/// A user-provided Secret with a certificate that `parent` has signed, and without a root.
 fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
     let parent = crate::certificates::user_provided::authority(
         parent,

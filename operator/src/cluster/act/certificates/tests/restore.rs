@@ -7,14 +7,14 @@ use crate::{
     triggers::ClusterKey,
 };
 
-/// The Secrets that the first pass over `cluster` writes.
+/// The Secrets that the first reconciliation of `cluster` writes.
 async fn created(cluster: &ValidatedCluster) -> SecretStore {
     let store = SecretStore::default();
     pass(&store, cluster, &Observed::default()).await.unwrap();
     store
 }
 
-/// The bodies of the writes.
+/// Reconciles the certificates, and returns the bodies of the write requests.
 async fn pass(
     store: &SecretStore,
     cluster: &ValidatedCluster,

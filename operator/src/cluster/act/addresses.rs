@@ -86,10 +86,10 @@ fn is_running(pod: &Pod) -> bool {
 /// is unknown, its registered address is kept.
 fn diff_addresses(
     registered: &admin::Addresses,
-    wanted: &BTreeMap<String, Address>,
+    desired_addresses: &BTreeMap<String, Address>,
 ) -> Option<(admin::Addresses, Vec<String>)> {
     let mut changes = Vec::new();
-    let next = registered.0.iter().map(|(listener, current)| match wanted.get(listener) {
+    let next = registered.0.iter().map(|(listener, current)| match desired_addresses.get(listener) {
         Some(desired) if current.as_ref() != Some(desired) => {
             changes.push(format!("listener {listener} now advertises {desired}"));
             (listener.clone(), Some(desired.clone()))
@@ -125,15 +125,15 @@ struct BrokerUpdate {
 /// Queries the registered addresses of all brokers concurrently, and corrects those that differ.
 pub async fn update_advertised(
     cluster: &ValidatedCluster,
-    wanted: &[WantedAddresses],
+    brokers: &[WantedAddresses],
     identity: Option<&Identity>,
 ) -> AddressUpdates {
     let Some(identity) = identity else { return AddressUpdates::default() };
 
-    let results = join_all(wanted.iter().map(|broker| update_broker(cluster, broker, identity))).await;
+    let results = join_all(brokers.iter().map(|broker| update_broker(cluster, broker, identity))).await;
 
     let mut updates = AddressUpdates::default();
-    for (broker, update) in wanted.iter().zip(results) {
+    for (broker, update) in brokers.iter().zip(results) {
         match update {
             Ok(update) => {
                 updates.uncertified.extend(update.is_uncertified.then_some(broker.id));
@@ -181,22 +181,23 @@ async fn update_broker(
         false => node_client.addresses().await?,
     };
 
-    let presented = node_client.peer_certificate().and_then(CertificateInfo::from_der);
-    let is_expiring = presented.is_some_and(|certificate| certificate.is_renewal_overdue(clock::now()));
+    let peer_certificate = node_client.peer_certificate().and_then(CertificateInfo::from_der);
+    let is_expiring =
+        peer_certificate.is_some_and(|certificate| certificate.is_renewal_overdue(clock::now()));
 
-    let mut wanted = broker.addresses.clone();
+    let mut desired = broker.addresses.clone();
     let mut update = BrokerUpdate { is_expiring, ..BrokerUpdate::default() };
     let new_hosts = new_tls_hosts(&registered, broker);
     for (listener, host) in &new_hosts {
         // The admin port presents the same certificate as the listeners, so connecting with the new host as
         // the server name verifies it.
         if client(host)?.addresses().await.is_err() {
-            wanted.remove(listener);
+            desired.remove(listener);
             update.is_uncertified = true;
         }
     }
 
-    if let Some((next, changes)) = diff_addresses(&registered, &wanted) {
+    if let Some((next, changes)) = diff_addresses(&registered, &desired) {
         if !new_hosts.is_empty() {
             sleep(TLS_RELOAD_DELAY).await;
         }
@@ -209,15 +210,15 @@ async fn update_broker(
 
 /// Returns the TLS listeners whose advertised host changes, each with its new host.
 fn new_tls_hosts(registered: &admin::Addresses, broker: &WantedAddresses) -> Vec<(String, String)> {
-    let is_new = |listener: &String, wants: &Address| match registered.0.get(listener) {
-        Some(Some(has)) => has.host != wants.host,
+    let is_new = |listener: &String, desired: &Address| match registered.0.get(listener) {
+        Some(Some(current)) => current.host != desired.host,
         Some(None) => true,
         None => false,
     };
 
     let with_tls = broker.addresses.iter().filter(|(listener, _)| broker.with_tls.contains(*listener));
-    let new = with_tls.filter(|(listener, wants)| is_new(listener, wants));
-    new.map(|(listener, wants)| (listener.clone(), wants.host.clone())).collect()
+    let new = with_tls.filter(|(listener, address)| is_new(listener, address));
+    new.map(|(listener, address)| (listener.clone(), address.host.clone())).collect()
 }
 
 #[cfg(test)]
@@ -263,7 +264,7 @@ mod tests {
 
     #[test]
     fn updates_only_changed_addresses_of_registered_listeners() {
-        let wants = |pairs: &[(&str, Address)]| -> BTreeMap<_, _> {
+        let desired = |pairs: &[(&str, Address)]| -> BTreeMap<_, _> {
             pairs.iter().map(|(name, address)| ((*name).to_owned(), address.clone())).collect()
         };
         let old = address("10.0.0.7", 31_001);
@@ -274,18 +275,18 @@ mod tests {
             ("REPLICATION".to_owned(), Some(address("a", 9091))),
         ]));
 
-        let same = wants(&[("EXTERNAL", old), ("REPLICATION", address("a", 9091))]);
+        let same = desired(&[("EXTERNAL", old), ("REPLICATION", address("a", 9091))]);
         assert_eq!(diff_addresses(&registered, &same), None);
         assert_eq!(
-            diff_addresses(&registered, &wants(&[("LATER", new.clone())])),
+            diff_addresses(&registered, &desired(&[("LATER", new.clone())])),
             None,
             "a new listener needs a restart"
         );
-        assert_eq!(diff_addresses(&registered, &wants(&[])), None, "registered addresses are kept");
+        assert_eq!(diff_addresses(&registered, &desired(&[])), None, "registered addresses are kept");
 
         let edge = address("edge.example", 443);
         let (next, changes) =
-            diff_addresses(&registered, &wants(&[("EXTERNAL", new.clone()), ("EDGE", edge.clone())]))
+            diff_addresses(&registered, &desired(&[("EXTERNAL", new.clone()), ("EDGE", edge.clone())]))
                 .unwrap();
         assert_eq!(next.0["EXTERNAL"], Some(new));
         assert_eq!((&next.0["EDGE"], &next.0["REPLICATION"]), (&Some(edge), &registered.0["REPLICATION"]));
@@ -306,12 +307,12 @@ mod tests {
             ("FIRST".to_owned(), None),
             ("PLAIN".to_owned(), Some(address("a", 1))),
         ]));
-        let wants = [("SAME", "a"), ("OTHER", "b"), ("FIRST", "c"), ("PLAIN", "d"), ("LATER", "e")];
+        let desired_hosts = [("SAME", "a"), ("OTHER", "b"), ("FIRST", "c"), ("PLAIN", "d"), ("LATER", "e")];
         let broker = WantedAddresses {
             id: NodeId(0),
             name: "demo-main-0".to_owned(),
             is_ready: true,
-            addresses: wants.map(|(name, host)| (name.to_owned(), address(host, 2))).into(),
+            addresses: desired_hosts.map(|(name, host)| (name.to_owned(), address(host, 2))).into(),
             with_tls: ["SAME", "OTHER", "FIRST", "LATER"].map(str::to_owned).into(),
         };
 

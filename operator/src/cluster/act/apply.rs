@@ -94,8 +94,8 @@ async fn apply_pvcs(
 ) -> Result<(), WriteError> {
     let apply = async |claim: &PersistentVolumeClaim| {
         let mut claim = claim.clone();
-        let present = observed.claims.iter().find(|c| c.name_any() == claim.name_any());
-        claim.metadata.resource_version = present.and_then(ResourceExt::resource_version);
+        let existing = observed.claims.iter().find(|c| c.name_any() == claim.name_any());
+        claim.metadata.resource_version = existing.and_then(ResourceExt::resource_version);
 
         match context.writer.apply(namespace, &[claim], &observed.claims).await {
             Err(error) if error.is_conflict() => {
@@ -126,20 +126,24 @@ pub async fn nodes(
     let config_maps = workload.config_maps(&plan.write, &plan.repair, observed);
     writer.apply(namespace, &config_maps, &observed.config_maps).await?;
 
-    let (chosen, others): (Vec<_>, Vec<_>) = workload.nodes.iter().partition(|n| plan.write.contains(&n.id));
-    let chosen = chosen.into_iter().map(|node| (node.stateful_set.clone(), node.raw_json()));
-    let written: Vec<_> = chosen.chain(workload.repaired_sets(cluster, &plan.repair, observed)).collect();
-    let sets: Vec<_> = written.iter().map(|(set, _)| set.clone()).collect();
-    let sent = |set: &StatefulSet| written.iter().find(|(it, _)| it.name_any() == set.name_any())?.1.clone();
-    writer.apply_as(namespace, &sets, &observed.stateful_sets, sent).await?;
+    let (nodes_to_apply, others): (Vec<_>, Vec<_>) =
+        workload.nodes.iter().partition(|n| plan.write.contains(&n.id));
+    let nodes_to_apply = nodes_to_apply.into_iter().map(|node| (node.stateful_set.clone(), node.raw_json()));
+    let sets_with_json: Vec<_> =
+        nodes_to_apply.chain(workload.repaired_sets(cluster, &plan.repair, observed)).collect();
+    let sets: Vec<_> = sets_with_json.iter().map(|(set, _)| set.clone()).collect();
+    let request_body = |set: &StatefulSet| {
+        sets_with_json.iter().find(|(candidate, _)| candidate.name_any() == set.name_any())?.1.clone()
+    };
+    writer.apply_as(namespace, &sets, &observed.stateful_sets, request_body).await?;
 
     for node in others.into_iter().filter(|n| !plan.repair.contains_key(&n.id)) {
         let name = node.stateful_set.name_any();
         let annotations = node.stateful_set.annotations();
-        let present = observed.stateful_sets.iter().find(|set| set.name_any() == name);
+        let existing = observed.stateful_sets.iter().find(|set| set.name_any() == name);
         let is_outdated =
             |set: &StatefulSet| set.annotations().get(names::SERVED) != annotations.get(names::SERVED);
-        if annotations.contains_key(names::SERVED) && present.is_some_and(is_outdated) {
+        if annotations.contains_key(names::SERVED) && existing.is_some_and(is_outdated) {
             let patch = [names::SERVED, names::FORMER].map(|key| (key, annotations.get(key)));
             let patch = json!({"metadata": {"annotations": BTreeMap::from(patch)}});
             writer.patch::<StatefulSet>(namespace, &name, &patch).await?;
@@ -164,8 +168,8 @@ pub async fn pdbs(
     writer.apply(namespace, &budgets, &observed.budgets).await?;
 
     // Prune immediately, because a pod that matches two PDBs cannot be evicted at all.
-    let wanted: Vec<_> = budgets.iter().map(ResourceExt::name_any).collect();
-    writer.prune(namespace, &cluster.owner.uid, &observed.budgets, &wanted).await
+    let desired_names: Vec<_> = budgets.iter().map(ResourceExt::name_any).collect();
+    writer.prune(namespace, &cluster.owner.uid, &observed.budgets, &desired_names).await
 }
 
 /// Makes all PDBs block evictions, for use while no plan can be computed.

@@ -19,15 +19,15 @@ pub async fn record(
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let record = cluster.backup.stores().next().map(|_| json!(cluster.backup).to_string());
+    let applied_json = cluster.backup.stores().next().map(|_| json!(cluster.backup).to_string());
     // Delete the CronJob first. Once the status field is cleared, no reconciliation would clean it up.
-    if record.is_none()
+    if applied_json.is_none()
         && let Err(error) = schedule_drill(cluster, &Observed::default(), context).await
         && error.rejection_message().is_none()
     {
         return Err(error);
     }
-    context.writer.patch_status(resource, &json!({"appliedBackup": record})).await
+    context.writer.patch_status(resource, &json!({"appliedBackup": applied_json})).await
 }
 
 /// Applies the drill's CronJob, or deletes it if the cluster has no store for backups.
@@ -43,12 +43,12 @@ pub async fn schedule_drill(
     let namespace = &cluster.namespace;
     let name = names::drill(&cluster.name);
 
-    let present = Api::<CronJob>::namespaced(writer.client().clone(), namespace).get_opt(&name).await;
-    let present = present.map_err(|error| write::failed::<CronJob>(&name, error))?;
-    let present = present.filter(|job| write::has_same_owner(job.labels(), &names::labels(&cluster.name)));
+    let existing = Api::<CronJob>::namespaced(writer.client().clone(), namespace).get_opt(&name).await;
+    let existing = existing.map_err(|error| write::failed::<CronJob>(&name, error))?;
+    let existing = existing.filter(|job| write::has_same_owner(job.labels(), &names::labels(&cluster.name)));
 
     match drill::build(cluster, observed.pod_ids) {
-        Some(wanted) => writer.apply(namespace, &[wanted], present.as_slice()).await.map(drop),
-        None => writer.prune(namespace, &cluster.owner.uid, present.as_slice(), &[]).await,
+        Some(desired) => writer.apply(namespace, &[desired], existing.as_slice()).await.map(drop),
+        None => writer.prune(namespace, &cluster.owner.uid, existing.as_slice(), &[]).await,
     }
 }

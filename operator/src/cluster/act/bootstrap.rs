@@ -23,14 +23,16 @@ pub async fn update(observed: &Observed, writer: &Writer) -> Result<(), WriteErr
         return Ok(());
     }
 
-    let open = async |service: &Service| {
+    let publish_unready = async |service: &Service| {
         let namespace = service.namespace().unwrap_or_default();
         let patch = json!({"spec": {"publishNotReadyAddresses": true}});
         writer.patch::<Service>(&namespace, &service.name_any(), &patch).await.map(drop)
     };
-    try_join_all(observed.services.iter().filter(|service| routes_to_ready_only(service)).map(open))
-        .await
-        .map(drop)
+    try_join_all(
+        observed.services.iter().filter(|service| routes_to_ready_only(service)).map(publish_unready),
+    )
+    .await
+    .map(drop)
 }
 
 fn routes_to_ready_only(service: &Service) -> bool {

@@ -34,8 +34,8 @@ impl RenewalInputs<'_> {
         generators: &mut Generators<'_>,
         renewal: &mut Renewal,
     ) -> Result<(CertificateAuthority, CertificateAuthority), IssueError> {
-        let [nodes, clients, trust, operator] = &common_secrets(&self.cluster.name);
-        [nodes, clients].into_iter().try_for_each(|name| self.reject_damaged(name))?;
+        let [cluster_ca, clients_ca, trust, operator] = &common_secrets(&self.cluster.name);
+        [cluster_ca, clients_ca].into_iter().try_for_each(|name| self.reject_damaged(name))?;
 
         let cluster_ca_spec = self.cluster.security.cluster_ca.as_ref();
         let clients_ca_spec = self.cluster.security.clients_ca.as_ref();
@@ -43,13 +43,13 @@ impl RenewalInputs<'_> {
             field: "clusterCa",
             spec: cluster_ca_spec,
             title: "Ottla admin CA",
-            secret: nodes,
+            secret: cluster_ca,
             companion_secret: operator,
             is_for_users: false,
         };
-        let nodes = self.reconcile_ca(
+        let cluster_ca = self.reconcile_ca(
             &role,
-            self.find(clients).and_then(CertificateAuthority::read).as_ref(),
+            self.find(clients_ca).and_then(CertificateAuthority::read).as_ref(),
             generators,
             renewal,
         )?;
@@ -58,12 +58,12 @@ impl RenewalInputs<'_> {
             field: "clientsCa",
             spec: clients_ca_spec,
             title: "Ottla clients CA",
-            secret: clients,
+            secret: clients_ca,
             companion_secret: trust,
             is_for_users: true,
         };
-        let clients = self.reconcile_ca(&role, Some(&nodes), generators, renewal)?;
-        Ok((nodes, clients))
+        let clients_ca = self.reconcile_ca(&role, Some(&cluster_ca), generators, renewal)?;
+        Ok((cluster_ca, clients_ca))
     }
 
     /// A damaged Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
@@ -150,24 +150,24 @@ impl RenewalInputs<'_> {
             .collect();
         // A bundle begins with the CA that signs.
         let in_use: Vec<_> = bundles.iter().filter_map(|bundle| split_bundle(bundle).next()).collect();
-        let (Some((pem, facts)), secret) = (in_use.first(), role.secret) else { return stored };
+        let (Some((pem, info)), secret) = (in_use.first(), role.secret) else { return stored };
 
         if in_use.iter().all(|(ca, _)| !stored.trusted().contains(ca)) {
-            let is_older = stored.current.info.not_before < facts.not_before && self.now < facts.not_after;
+            let is_older = stored.current.info.not_before < info.not_before && self.now < info.not_after;
             let replacement =
                 if is_older { "an older copy; the CA that was in use stays trusted" } else { "another CA" };
             renewal.notices.push(format!("Secret {secret} was replaced by {replacement}: {REPLACED}"));
             stored.old.push_str(if is_older { pem } else { "" });
         } else if in_use.iter().all(|(ca, _)| *ca == stored.current.certificate) {
             let all = split_bundle(&stored.old).map(|(ca, _)| ca);
-            let (kept, revoked): (Vec<_>, Vec<_>) =
+            let (still_trusted, revoked): (Vec<_>, Vec<_>) =
                 all.partition(|pem| bundles.iter().any(|all| all.contains(pem)));
             if !revoked.is_empty() {
                 renewal.notices.push(format!(
                     "Secret {secret} was replaced by an older copy, which still lists a previous CA that is \
                      no longer trusted; that CA stays untrusted"
                 ));
-                stored.old = kept.concat();
+                stored.old = still_trusted.concat();
             }
         }
         stored
@@ -219,13 +219,13 @@ impl RenewalInputs<'_> {
             self.now,
         )?;
 
-        let (nodes, users) = match other {
+        let (cluster_ca, clients_ca) = match other {
             Some(other) if role.is_for_users => (other, &provided),
             Some(other) => (&provided, other),
             None => return Ok(provided),
         };
-        let cluster_bundle = nodes.trusted();
-        let clients_bundle = users.trusted() + &users.parents;
+        let cluster_bundle = cluster_ca.trusted();
+        let clients_bundle = clients_ca.trusted() + &clients_ca.parents;
         if split_bundle(&cluster_bundle).any(|(_, one)| {
             split_bundle(&clients_bundle).any(|(_, other)| other.public_key == one.public_key)
         }) {

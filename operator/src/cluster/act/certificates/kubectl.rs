@@ -47,8 +47,9 @@ pub async fn respond(cluster: &KafkaCluster, context: &Context) {
 
 fn requests(cluster: &KafkaCluster, now: Timestamp) -> Vec<Request<'_>> {
     let parsed = cluster.annotations().iter().filter_map(|(name, value)| {
-        let id =
-            name.strip_prefix(ANNOTATION_PREFIX).filter(|id| id.bytes().all(|it| it.is_ascii_hexdigit()))?;
+        let id = name
+            .strip_prefix(ANNOTATION_PREFIX)
+            .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
         let (at, key) = value.split_once('\n')?;
         Some(Request { id, at: at.parse().ok()?, key: SubjectPublicKeyInfo::from_pem(key).ok()? })
     });
@@ -65,11 +66,11 @@ async fn write_responses(
     let key = ClusterKey::of(cluster);
     let client = context.writer.client();
     let name = format!("{}.kubectl", key.name);
-    let present = Api::<ConfigMap>::namespaced(client.clone(), &key.namespace).get_opt(&name).await;
+    let existing = Api::<ConfigMap>::namespaced(client.clone(), &key.namespace).get_opt(&name).await;
     let failed =
         |source| WriteError::Api { kind: "ConfigMap".into(), name: name.clone(), source: Box::new(source) };
-    let mut earlier = present.map_err(failed)?.and_then(|map| map.data).unwrap_or_default();
-    if requests.iter().all(|request| earlier.contains_key(request.id)) {
+    let mut issued_certificates = existing.map_err(failed)?.and_then(|map| map.data).unwrap_or_default();
+    if requests.iter().all(|request| issued_certificates.contains_key(request.id)) {
         return Ok(());
     }
 
@@ -79,7 +80,8 @@ async fn write_responses(
 
     let mut data = BTreeMap::from([(names::CA_FILE.to_owned(), ca.trusted())]);
     for request in requests {
-        let certificate = earlier.remove(request.id).map_or_else(|| sign(request, &ca, &key.name), Ok)?;
+        let certificate =
+            issued_certificates.remove(request.id).map_or_else(|| sign(request, &ca, &key.name), Ok)?;
         data.insert(request.id.to_owned(), certificate);
     }
 
@@ -99,7 +101,7 @@ async fn write_responses(
 
 fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Result<String, WriteError> {
     let subject = "kubectl-ottla".to_owned();
-    let wanted = DesiredCertificate {
+    let desired = DesiredCertificate {
         subject,
         names: BTreeSet::new(),
         purpose: CertificatePurpose::Client,
@@ -108,7 +110,7 @@ fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Resu
         renewal: None,
     };
 
-    let certificate = wanted.sign(ca, request.at.min(clock::now()), &request.key);
+    let certificate = desired.sign(ca, request.at.min(clock::now()), &request.key);
     let certificate = certificate.map_err(|error| WriteError::Certificate(error.to_string()))?;
     tracing::info!(cluster, request = request.id, "issued a certificate for kubectl ottla");
     Ok(certificate)
@@ -129,9 +131,9 @@ mod tests {
     async fn only_a_current_request_gets_a_certificate_and_it_lasts_an_hour() {
         let store = SecretStore::default();
         let mut cluster = fixtures::cluster(|_| {});
-        let none = Observed::default();
+        let observed = Observed::default();
         let context = store.context(Vec::new());
-        apply::foundation(&fixtures::validated(&cluster, &none).unwrap(), &none, None, &context)
+        apply::foundation(&fixtures::validated(&cluster, &observed).unwrap(), &observed, None, &context)
             .await
             .unwrap();
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -151,8 +153,8 @@ mod tests {
         let data: BTreeMap<String, String> = serde_json::from_value(data).unwrap();
         assert_eq!(data.keys().collect::<Vec<_>>(), ["0a", "ca.crt"]);
         assert_eq!(text(&store.get("demo-admin-operator"), "ca.crt"), Some(data["ca.crt"].as_str()));
-        let facts = CertificateInfo::read(&data["0a"]).unwrap();
-        assert_eq!((facts.not_after, facts.names.len()), (later(now, LIFETIME - 60), 0));
+        let info = CertificateInfo::read(&data["0a"]).unwrap();
+        assert_eq!((info.not_after, info.names.len()), (later(now, LIFETIME - 60), 0));
         let identity =
             Identity::read(data["0a"].as_bytes(), key.serialize_pem().as_bytes(), data["ca.crt"].as_bytes());
         identity.unwrap().check(CertificatePurpose::Client, UnixTime::now()).unwrap();

@@ -82,20 +82,28 @@ pub async fn reconcile(
     let client = context.writer.client();
     let referenced = referenced_secrets(cluster);
     let is_polled = !referenced.is_empty();
-    let (present, provided) = futures::try_join!(
+    let (existing, user_provided) = futures::try_join!(
         read_owned_secrets(client, cluster),
         read(client, &cluster.namespace, referenced)
     )?;
-    retention::update(&cluster.key(), retention::owner(cluster, observed), &present, &context.writer).await?;
+    retention::update(&cluster.key(), retention::owner(cluster, observed), &existing, &context.writer)
+        .await?;
 
-    let present = &*present;
-    let provided = &*provided;
+    let existing = &*existing;
+    let user_provided = &*user_provided;
     let now = clock::now();
-    let inputs =
-        RenewalInputs { cluster, addresses, observed, present, provided, nodes_up_to_date: false, now };
+    let inputs = RenewalInputs {
+        cluster,
+        addresses,
+        observed,
+        present: existing,
+        provided: user_provided,
+        nodes_up_to_date: false,
+        now,
+    };
     let mut renewal = renew_and_write(&inputs, context).await?;
-    let revoked =
-        revocation::distribute(&cluster.key(), (present, &renewal.secrets), observed, context).await?;
+    let revocations =
+        revocation::distribute(&cluster.key(), (existing, &renewal.secrets), observed, context).await?;
 
     let (mut reports, mut responses) = (Reports::default(), reports::NodeResponses::new());
     if needs_node_reports(cluster, before, &renewal) {
@@ -109,10 +117,10 @@ pub async fn reconcile(
         reports = reports::summarize(cluster, &responses, &renewal.node_fingerprints);
         trigger_secret_refresh(cluster, &renewal.node_fingerprints, observed, context).await?;
     }
-    let is_revoking = revoked.report(cluster, &responses, &mut renewal.warnings);
+    let is_revoking = revocations.report(cluster, &responses, &mut renewal.warnings);
 
     let newest: BTreeMap<_, _> =
-        present.iter().chain(&renewal.secrets).map(|secret| (secret.name_any(), secret)).collect();
+        existing.iter().chain(&renewal.secrets).map(|secret| (secret.name_any(), secret)).collect();
     let expiries = expiry::of(&cluster.name, newest.into_values());
     context.metrics.certificates.set(&cluster.namespace, &cluster.name, expiries);
 
@@ -140,17 +148,17 @@ async fn renew_and_write(inputs: &RenewalInputs<'_>, context: &Context) -> Resul
         error => WriteError::Certificate(error.to_string()),
     })?;
 
-    let RenewalInputs { cluster, present, .. } = inputs;
-    let is_authority = |secret: &Secret| is_ca_secret(&cluster.name, secret);
-    let (authorities, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_authority);
-    for secret in &authorities {
+    let RenewalInputs { cluster, present: existing, .. } = inputs;
+    let is_ca = |secret: &Secret| is_ca_secret(&cluster.name, secret);
+    let (ca_secrets, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_ca);
+    for secret in &ca_secrets {
         write_ca_secret(secret, inputs, context).await?;
     }
 
     let is_first = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
     let (first, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_first);
-    context.writer.apply(&cluster.namespace, &first, present).await?;
-    context.writer.apply(&cluster.namespace, &others, present).await?;
+    context.writer.apply(&cluster.namespace, &first, existing).await?;
+    context.writer.apply(&cluster.namespace, &others, existing).await?;
     Ok(renewal)
 }
 
@@ -170,12 +178,13 @@ async fn write_ca_secret(
         return context.writer.apply_new(namespace, secret).await;
     }
 
-    let written = context.writer.apply(namespace, std::slice::from_ref(secret), inputs.present).await?;
+    let applied_secrets =
+        context.writer.apply(namespace, std::slice::from_ref(secret), inputs.present).await?;
 
     // Server-side apply keeps keys of other field managers. In a restored Secret that would keep a previous
     // CA trusted, or repeat a rotation step forever.
     let is_stale = |key: &&str| {
-        text(secret, key).is_none() && written.iter().any(|applied| text(applied, key).is_some())
+        text(secret, key).is_none() && applied_secrets.iter().any(|applied| text(applied, key).is_some())
     };
     let stale: BTreeMap<_, _> =
         OPTIONAL_KEYS.into_iter().filter(is_stale).map(|key| (key, json!(null))).collect();
@@ -220,17 +229,18 @@ async fn trigger_secret_refresh(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let marks = certificates.iter().map(|(node, mark)| (names::pod(node), mark));
-    let due = marks.filter_map(|(name, mark)| {
+    let fingerprints = certificates.iter().map(|(node, fingerprint)| (names::pod(node), fingerprint));
+    let patches = fingerprints.filter_map(|(name, fingerprint)| {
         let pod = observed.pods.iter().find(|pod| pod.name_any() == name)?;
-        let change = json!({"metadata": {"uid": pod.uid()?, "annotations": {names::CERTIFICATE: mark}}});
-        (pod.annotations().get(names::CERTIFICATE) != Some(mark)).then_some((name, change))
+        let change =
+            json!({"metadata": {"uid": pod.uid()?, "annotations": {names::CERTIFICATE: fingerprint}}});
+        (pod.annotations().get(names::CERTIFICATE) != Some(fingerprint)).then_some((name, change))
     });
 
     let annotate = async |(name, change): (String, serde_json::Value)| {
         context.writer.patch_if_exists::<Pod>(&cluster.namespace, &name, &change).await
     };
-    try_join_all(due.map(annotate)).await.map(drop)
+    try_join_all(patches.map(annotate)).await.map(drop)
 }
 
 /// Reads the cluster's Secrets. A foreign Secret with a CA's name fails the reconciliation, so that nothing
@@ -238,14 +248,14 @@ async fn trigger_secret_refresh(
 async fn read_owned_secrets(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secret>, WriteError> {
     let names = cluster.nodes.iter().map(|node| names::node_secret(&node.name));
     let names = names.chain(renewal::common_secrets(&cluster.name)).collect();
-    let found = read(client, &cluster.namespace, names).await?.into_iter();
+    let secrets = read(client, &cluster.namespace, names).await?.into_iter();
 
-    let wanted = names::labels(&cluster.name);
-    let (ours, foreign): (Vec<_>, Vec<_>) =
-        found.partition(|secret| write::has_same_owner(secret.labels(), &wanted));
+    let expected_labels = names::labels(&cluster.name);
+    let (owned_secrets, foreign): (Vec<_>, Vec<_>) =
+        secrets.partition(|secret| write::has_same_owner(secret.labels(), &expected_labels));
     match foreign.iter().find(|secret| is_ca_secret(&cluster.name, secret)) {
         Some(secret) => Err(WriteError::ForeignCa { name: secret.name_any(), cluster: cluster.name.clone() }),
-        None => Ok(ours),
+        None => Ok(owned_secrets),
     }
 }
 
@@ -272,11 +282,11 @@ pub async fn delete_node_secret(
 ) -> Result<(), WriteError> {
     let name = names::node_secret(node);
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &cluster.namespace);
-    let found = api.get_metadata_opt(&name).await.map_err(|error| read_error(&name, error))?;
-    let Some(found) = found else { return Ok(()) };
+    let secret = api.get_metadata_opt(&name).await.map_err(|error| read_error(&name, error))?;
+    let Some(secret) = secret else { return Ok(()) };
 
-    match found.uid() {
-        Some(uid) if found.labels().get(names::CLUSTER) == Some(&cluster.name) => {
+    match secret.uid() {
+        Some(uid) if secret.labels().get(names::CLUSTER) == Some(&cluster.name) => {
             context.writer.delete::<Secret>(&cluster.namespace, &name, uid).await
         }
         _ => Ok(()),

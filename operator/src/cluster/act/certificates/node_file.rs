@@ -34,7 +34,7 @@ impl SecretUsage {
         let authentication = listener.authentication.as_ref();
         let trust = if listener.requires_client_certificates() { Self::ClientCas } else { Self::ProviderCas };
 
-        let named = [
+        let references = [
             (Self::Certificate, listener.certificate_secret.as_ref()),
             (trust, authentication.and_then(|auth| auth.trust_secret.as_ref())),
             (
@@ -42,7 +42,7 @@ impl SecretUsage {
                 authentication.and_then(|auth| auth.oauth.as_ref()?.client_secret.as_ref()),
             ),
         ];
-        named.into_iter().filter_map(|(usage, secret)| Some((usage, secret?)))
+        references.into_iter().filter_map(|(usage, secret)| Some((usage, secret?)))
     }
 
     /// The spec field that references the Secret, and the prefix of the properties that it sets.
@@ -63,7 +63,7 @@ impl RenewalInputs<'_> {
     pub(super) fn security_file(
         &self,
         node: &Node,
-        clients: &CertificateAuthority,
+        clients_ca: &CertificateAuthority,
         renewal: &mut Renewal,
     ) -> SecurityFile {
         let before =
@@ -87,7 +87,7 @@ impl RenewalInputs<'_> {
                 let (field, prefix) = usage.field_and_prefix();
                 match self
                     .provided_secret(secret)
-                    .and_then(|secret| self.secret_properties(usage, secret, (listener, node), clients))
+                    .and_then(|secret| self.secret_properties(usage, secret, (listener, node), clients_ca))
                 {
                     Ok(values) => values.iter().for_each(|(key, value)| {
                         file.set_for_listener(&listener.name, &format!("{prefix}{key}"), value);
@@ -113,17 +113,17 @@ impl RenewalInputs<'_> {
         let mut anchors = Vec::new();
         for listener in &self.cluster.listeners {
             let chain = file.pem(&listener.name, CHAIN).unwrap_or_default();
-            let Some((last, facts)) = split_bundle(&chain).last() else { continue };
+            let Some((last, info)) = split_bundle(&chain).last() else { continue };
 
             let mut roots: Vec<_> =
-                split_bundle(&chain).filter(|(_, facts)| facts.is_root).map(|(pem, _)| pem).collect();
+                split_bundle(&chain).filter(|(_, info)| info.is_root).map(|(pem, _)| pem).collect();
             if roots.is_empty() {
-                roots = split_bundle(&chain).flat_map(|(_, facts)| public_roots(&facts)).collect();
+                roots = split_bundle(&chain).flat_map(|(_, info)| public_roots(&info)).collect();
             }
             if roots.is_empty() {
                 renewal.warnings.insert(format!(
                     "spec.listeners[{}].certificateSecret: the Secret lacks the root CA, so clients trust only {} and fail if a renewal changes it; add the root CA as ca.crt",
-                    listener.name, facts.subject
+                    listener.name, info.subject
                 ));
             }
 
@@ -139,14 +139,16 @@ impl RenewalInputs<'_> {
         usage: SecretUsage,
         secret: &Secret,
         (listener, node): (&Listener, &Node),
-        clients: &CertificateAuthority,
+        clients_ca: &CertificateAuthority,
     ) -> Result<Vec<(&'static str, String)>, UnusableSecret> {
         let no_file = ("location", String::new());
         Ok(match usage {
             SecretUsage::Certificate => {
-                let when = self.pod(node).map_or(BrokerPhase::Starting(None), BrokerPhase::Running);
-                let host =
-                    self.addresses.advertised(self.cluster, listener, node, when).map(|address| address.host);
+                let phase = self.pod(node).map_or(BrokerPhase::Starting(None), BrokerPhase::Running);
+                let host = self
+                    .addresses
+                    .advertised(self.cluster, listener, node, phase)
+                    .map(|address| address.host);
                 let signed = user_provided::certificate(
                     secret,
                     host.as_deref().filter(|host| !host.contains('$')),
@@ -155,7 +157,7 @@ impl RenewalInputs<'_> {
                 vec![no_file, ("key", signed.key), ("certificate.chain", signed.certificate)]
             }
             SecretUsage::ClientCas => {
-                vec![no_file, ("certificates", clients.trusted() + &user_provided::trusted(secret)?)]
+                vec![no_file, ("certificates", clients_ca.trusted() + &user_provided::trusted(secret)?)]
             }
             SecretUsage::ProviderCas => vec![("certificates", user_provided::trusted(secret)?)],
             SecretUsage::ProviderLogin => {

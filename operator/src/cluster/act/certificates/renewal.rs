@@ -96,14 +96,20 @@ impl RenewalInputs<'_> {
     pub fn renew(&self, generators: &mut Generators<'_>) -> Result<Renewal, IssueError> {
         let mut renewal = Renewal::default();
         let name = &self.cluster.name;
-        let (nodes, clients) = self.reconcile_cas(generators, &mut renewal)?;
-        let files: Vec<_> =
-            self.cluster.nodes.iter().map(|node| self.security_file(node, &clients, &mut renewal)).collect();
+        let (cluster_ca, clients_ca) = self.reconcile_cas(generators, &mut renewal)?;
+        let files: Vec<_> = self
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| self.security_file(node, &clients_ca, &mut renewal))
+            .collect();
 
         let anchors: BTreeSet<_> =
             files.iter().flat_map(|file| self.trust_anchors(file, &mut renewal)).collect();
-        let trust = self
-            .trust_secret_data(nodes.trusted() + &nodes.parents + &String::from_iter(anchors), generators)?;
+        let trust = self.trust_secret_data(
+            cluster_ca.trusted() + &cluster_ca.parents + &String::from_iter(anchors),
+            generators,
+        )?;
         renewal.secrets.extend(self.secret_if_changed(
             &names::trust_secret(name),
             names::labels(name),
@@ -114,8 +120,9 @@ impl RenewalInputs<'_> {
         for (node, file) in self.cluster.nodes.iter().zip(files) {
             let secret = names::node_secret(&node.name);
             let signed =
-                self.ensure_certificate(&secret, self.node_certificate_spec(node), &nodes, generators)?;
-            let (data, file_fingerprint) = node_secret_data(&signed, &file, &nodes, &clients.trusted());
+                self.ensure_certificate(&secret, self.node_certificate_spec(node), &cluster_ca, generators)?;
+            let (data, file_fingerprint) =
+                node_secret_data(&signed, &file, &cluster_ca, &clients_ca.trusted());
             renewal.secrets.extend(self.secret_if_changed(
                 &secret,
                 names::node_labels(name, &node.pool, node.id),
@@ -126,9 +133,10 @@ impl RenewalInputs<'_> {
         }
 
         let secret = names::operator_secret(name);
-        let signed = self.ensure_certificate(&secret, operator_certificate_spec(), &nodes, generators)?;
+        let signed =
+            self.ensure_certificate(&secret, operator_certificate_spec(), &cluster_ca, generators)?;
         let updated =
-            self.secret_if_changed(&secret, names::labels(name), TLS, tls_secret_data(&signed, &nodes));
+            self.secret_if_changed(&secret, names::labels(name), TLS, tls_secret_data(&signed, &cluster_ca));
         renewal.operator = updated.as_ref().or(self.find(&secret)).cloned();
         renewal.secrets.extend(updated);
         Ok(renewal)
@@ -154,20 +162,20 @@ impl RenewalInputs<'_> {
     fn ensure_certificate(
         &self,
         secret: &str,
-        mut wanted: DesiredCertificate,
+        mut desired: DesiredCertificate,
         authority: &CertificateAuthority,
         generators: &mut Generators<'_>,
     ) -> Result<CertificateWithKey, IssueError> {
         let part = |key| self.find(secret).and_then(|secret| text(secret, key));
-        let present = part(names::CERTIFICATE_FILE).zip(part(names::KEY_FILE));
-        let why = match (wanted.issue_reason(present, authority, self.now), present) {
+        let existing = part(names::CERTIFICATE_FILE).zip(part(names::KEY_FILE));
+        let why = match (desired.issue_reason(existing, authority, self.now), existing) {
             (None, Some((certificate, key))) => {
                 return Ok(CertificateWithKey { certificate: certificate.to_owned(), key: key.to_owned() });
             }
             (Some(IssueReason::Names(before)), _) => {
                 // Clients keep using the previous addresses until they refresh their metadata.
-                let room = MAX_SANS.saturating_sub(wanted.names.len());
-                wanted.names.extend(before.into_iter().take(room));
+                let free_slots = MAX_SANS.saturating_sub(desired.names.len());
+                desired.names.extend(before.into_iter().take(free_slots));
                 IssueReason::Names(BTreeSet::new())
             }
             (why, _) => why.unwrap_or(IssueReason::Missing),
@@ -177,7 +185,7 @@ impl RenewalInputs<'_> {
             cluster = self.cluster.name, secret, reason = %why,
             "issuing certificate"
         );
-        wanted.issue(authority, self.now, &(generators.key)()?)
+        desired.issue(authority, self.now, &(generators.key)()?)
     }
 
     /// Builds the data of the clients' trust Secret. The Java truststore differs each time it is generated,
@@ -270,11 +278,11 @@ pub(super) fn operator_certificate_spec() -> DesiredCertificate {
 pub(super) fn node_secret_data(
     signed: &CertificateWithKey,
     file: &SecurityFile,
-    nodes: &CertificateAuthority,
+    cluster_ca: &CertificateAuthority,
     clients_bundle: &str,
 ) -> (Data, String) {
-    let mut data = tls_secret_data(signed, nodes);
-    let key_store = format!("{}{}{}", signed.key, signed.certificate, nodes.chain());
+    let mut data = tls_secret_data(signed, cluster_ca);
+    let key_store = format!("{}{}{}", signed.key, signed.certificate, cluster_ca.chain());
     data.insert(names::KEY_STORE_FILE.to_owned(), bytes(&key_store));
     data.insert(names::CLIENTS_CA_FILE.to_owned(), bytes(clients_bundle));
 

@@ -54,7 +54,7 @@ async fn query_node(
 pub(super) fn summarize(
     cluster: &ValidatedCluster,
     responses: &NodeResponses,
-    wanted: &BTreeMap<String, String>,
+    expected_fingerprints: &BTreeMap<String, String>,
 ) -> Reports {
     let mut reports = Reports::default();
     for (node, response) in cluster.nodes.iter().filter_map(|node| Some((node, responses.get(&node.id)?))) {
@@ -63,7 +63,7 @@ pub(super) fn summarize(
             Ok(report) if !report.problems.is_empty() => {
                 reports.rejections.push(format!("node {}: {}", node.id, report.problems.join(", ")));
             }
-            Ok(report) if report.in_force.as_ref() == wanted.get(&node.name) => {}
+            Ok(report) if report.in_force.as_ref() == expected_fingerprints.get(&node.name) => {}
             Ok(AccessReport { in_force: None, .. }) | Err(AdminError::Refused { code: 404, .. }) => {
                 reports.rejections.push(format!("node {} {OLDER_RELEASE}", node.id));
             }

@@ -38,10 +38,10 @@ pub fn owner<'a>(cluster: &'a ValidatedCluster, observed: &Observed) -> Option<&
 pub async fn update(
     cluster: &ClusterKey,
     owner: Option<&OwnerReference>,
-    present: &[Secret],
+    secrets: &[Secret],
     writer: &Writer,
 ) -> Result<(), WriteError> {
-    for secret in present.iter().filter(|secret| is_retained(&cluster.name, &secret.name_any())) {
+    for secret in secrets.iter().filter(|secret| is_retained(&cluster.name, &secret.name_any())) {
         if let Some(patch) = patch(secret, &cluster.name, owner) {
             writer.patch_if_exists::<Secret>(&cluster.namespace, &secret.name_any(), &patch).await?;
         }
@@ -52,13 +52,15 @@ pub async fn update(
 /// A merge patch, because server-side apply cannot remove a reference that a restore tool has written. Owners
 /// other than the cluster stay. The annotations keep GitOps tools from pruning a Secret without an owner.
 fn patch(secret: &Secret, cluster: &str, owner: Option<&OwnerReference>) -> Option<Value> {
-    let (ours, others): (Vec<_>, Vec<_>) = secret
+    let (cluster_owners, others): (Vec<_>, Vec<_>) = secret
         .owner_references()
         .iter()
         .partition(|reference| reference.kind == "KafkaCluster" && reference.name == cluster);
     let mut missing = pvc::keep_annotations();
     missing.retain(|key, _| !secret.annotations().contains_key(key));
-    if missing.is_empty() && ours.iter().map(|it| &it.uid).eq(owner.map(|it| &it.uid)) {
+    if missing.is_empty()
+        && cluster_owners.iter().map(|current| &current.uid).eq(owner.map(|desired| &desired.uid))
+    {
         return None;
     }
 

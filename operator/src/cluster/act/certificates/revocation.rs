@@ -38,7 +38,7 @@ fn is_of_node(secret: &&Secret) -> bool {
 
 /// Merges the CA's list with the nodes' copies, so that revocations survive the loss or rollback of the CA's
 /// Secret.
-fn merged(ca: Option<&Secret>, present: &[Secret], now: Timestamp) -> RevocationList {
+fn merged(ca: Option<&Secret>, existing: &[Secret], now: Timestamp) -> RevocationList {
     let authority = ca.and_then(CertificateAuthority::read);
     let pruned = |secret| {
         let mut list = revocation::read(secret);
@@ -47,7 +47,7 @@ fn merged(ca: Option<&Secret>, present: &[Secret], now: Timestamp) -> Revocation
     };
 
     let mut list = RevocationList { subjects: pruned(ca), ..RevocationList::default() };
-    for secret in present.iter().filter(is_of_node) {
+    for secret in existing.iter().filter(is_of_node) {
         revocation::extend(&mut list, pruned(Some(secret)));
     }
     list
@@ -60,22 +60,22 @@ fn merged(ca: Option<&Secret>, present: &[Secret], now: Timestamp) -> Revocation
 /// The API server does not respond, or rejects a write.
 pub async fn distribute(
     cluster: &ClusterKey,
-    (present, written): (&[Secret], &[Secret]),
+    (existing, updated): (&[Secret], &[Secret]),
     observed: &Observed,
     context: &Context,
 ) -> Result<Distributed, WriteError> {
-    if present.iter().all(|secret| text(secret, REVOCATION_FILE).is_none()) {
+    if existing.iter().all(|secret| text(secret, REVOCATION_FILE).is_none()) {
         return Ok(Distributed::default());
     }
 
     let namespace = &cluster.namespace;
     let writer = &context.writer;
     let ca_name = names::clients_ca_secret(&cluster.name);
-    let ca = present.iter().find(|secret| secret.name_any() == ca_name);
-    let mut list = merged(ca, present, clock::now());
+    let ca = existing.iter().find(|secret| secret.name_any() == ca_name);
+    let mut list = merged(ca, existing, clock::now());
     let correction = ca.and_then(|ca| revocation::patch(ca, &list));
 
-    let mut nodes: Vec<_> = present.iter().chain(written).filter(is_of_node).collect();
+    let mut nodes: Vec<_> = existing.iter().chain(updated).filter(is_of_node).collect();
     let leaving = leaving(cluster, &nodes, observed, context).await?;
     nodes.extend(&leaving);
     let bundles: BTreeSet<_> =
@@ -93,9 +93,9 @@ pub async fn distribute(
     }
 
     // The kubelet updates the files of a changed pod at once.
-    let mark = fingerprint(file.as_bytes());
-    for pod in observed.pods.iter().filter(|pod| pod.annotations().get(names::REVOCATIONS) != Some(&mark)) {
-        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {names::REVOCATIONS: mark}}});
+    let digest = fingerprint(file.as_bytes());
+    for pod in observed.pods.iter().filter(|pod| pod.annotations().get(names::REVOCATIONS) != Some(&digest)) {
+        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {names::REVOCATIONS: digest}}});
         writer.patch_if_exists::<Pod>(namespace, &pod.name_any(), &patch).await?;
     }
 
@@ -114,9 +114,9 @@ async fn leaving(
 ) -> Result<Vec<Secret>, WriteError> {
     let all = observed.stateful_sets.iter().map(|set| names::node_secret(&set.name_any()));
     let others = all.filter(|name| known.iter().all(|secret| secret.name_any() != *name)).collect();
-    let mut found = super::read(context.writer.client(), &cluster.namespace, others).await?;
-    found.retain(|secret| write::has_same_owner(secret.labels(), &names::labels(&cluster.name)));
-    Ok(found)
+    let mut secrets = super::read(context.writer.client(), &cluster.namespace, others).await?;
+    secrets.retain(|secret| write::has_same_owner(secret.labels(), &names::labels(&cluster.name)));
+    Ok(secrets)
 }
 
 impl Distributed {
@@ -136,12 +136,12 @@ impl Distributed {
 
         let is_needed = cluster.listeners.iter().any(Listener::requires_client_certificates)
             && self.list.subjects.values().any(|subject| subject.issued_before > 0);
-        let wanted = fingerprint(self.list.to_string().as_bytes());
+        let expected_digest = fingerprint(self.list.to_string().as_bytes());
         let mut is_pending = self.is_corrected;
         for node in cluster.nodes.iter().filter(|node| is_needed && node.is_broker()) {
             let Some(Ok(report)) = responses.get(&node.id) else { continue };
             let why = match &report.revocations {
-                Some(loaded) if *loaded == wanted => continue,
+                Some(loaded) if *loaded == expected_digest => continue,
                 Some(_) => "it has not loaded the latest revocation list yet",
                 None => "its release does not support revocation; upgrade the brokers",
             };

@@ -29,24 +29,24 @@ use serde_json::json;
 /// # Errors
 /// The API server does not respond, or rejects a request.
 pub async fn read(client: &Client, cluster: &ClusterKey) -> Result<Vec<Secret>, WriteError> {
-    let mut found = super::read(client, &cluster.namespace, common_secrets(&cluster.name).into()).await?;
-    found.retain(|secret| write::has_same_owner(secret.labels(), &names::labels(&cluster.name)));
-    Ok(found)
+    let mut secrets = super::read(client, &cluster.namespace, common_secrets(&cluster.name).into()).await?;
+    secrets.retain(|secret| write::has_same_owner(secret.labels(), &names::labels(&cluster.name)));
+    Ok(secrets)
 }
 
 /// The operator's client certificate. If the stored one is missing, corrupt or due for renewal, a temporary
 /// one is issued in memory, because the spec checks need it before the Secret is renewed.
 pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Identity> {
     let find = |name: String| secrets.iter().find(|secret| secret.name_any() == name);
-    let own = find(names::operator_secret(cluster));
-    let stored = own.and_then(super::identity);
+    let operator_secret = find(names::operator_secret(cluster));
+    let stored = operator_secret.and_then(super::identity);
     let Some(authority) = find(names::cluster_ca_secret(cluster)).and_then(CertificateAuthority::read) else {
         return stored;
     };
 
-    let present =
-        own.and_then(|secret| text(secret, names::CERTIFICATE_FILE).zip(text(secret, names::KEY_FILE)));
-    if stored.is_some() && operator_certificate_spec().issue_reason(present, &authority, now).is_none() {
+    let existing = operator_secret
+        .and_then(|secret| text(secret, names::CERTIFICATE_FILE).zip(text(secret, names::KEY_FILE)));
+    if stored.is_some() && operator_certificate_spec().issue_reason(existing, &authority, now).is_none() {
         return stored;
     }
 
@@ -86,30 +86,31 @@ pub async fn renew(
     }
 
     revocation::distribute(cluster, (&secrets, &[]), observed, context).await?;
-    let own = secrets.iter().find(|secret| secret.name_any() == names::operator_secret(&cluster.name));
-    Ok(own.and_then(|_| identity(&secrets, &cluster.name, now)))
+    let operator_secret =
+        secrets.iter().find(|secret| secret.name_any() == names::operator_secret(&cluster.name));
+    Ok(operator_secret.and_then(|_| identity(&secrets, &cluster.name, now)))
 }
 
 /// The new data of a Secret whose certificate is due.
 fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Option<Data> {
-    let intact = |name: String| {
+    let read_valid_ca = |name: String| {
         all.iter()
             .find(|secret| secret.name_any() == name && CertificateAuthority::damage(secret).is_none())
             .and_then(CertificateAuthority::read)
     };
-    let facts = CertificateInfo::read(text(secret, names::CERTIFICATE_FILE)?)
-        .filter(|facts| now >= facts.renewal_time())?;
-    let nodes = intact(names::cluster_ca_secret(cluster));
-    let nodes = nodes.filter(|ca| now.max(facts.not_after) < ca.current.info.not_after)?;
+    let info = CertificateInfo::read(text(secret, names::CERTIFICATE_FILE)?)
+        .filter(|info| now >= info.renewal_time())?;
+    let cluster_ca = read_valid_ca(names::cluster_ca_secret(cluster));
+    let cluster_ca = cluster_ca.filter(|ca| now.max(info.not_after) < ca.current.info.not_after)?;
 
-    let wanted = match names::pool_and_id(secret) {
+    let desired = match names::pool_and_id(secret) {
         None => operator_certificate_spec(),
         Some((pool, id)) => {
-            let strimzi = facts.subject.strip_prefix(&format!("O={STRIMZI}, CN="));
+            let strimzi = info.subject.strip_prefix(&format!("O={STRIMZI}, CN="));
             let subject = strimzi.map_or_else(|| names::node(cluster, &pool, id), str::to_owned);
             DesiredCertificate {
                 subject,
-                names: facts.names,
+                names: info.names,
                 purpose: CertificatePurpose::Both,
                 validity: VALIDITY_SECONDS,
                 organization: strimzi.map(|_| STRIMZI),
@@ -119,13 +120,14 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
     };
 
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
-    let signed = wanted.issue(&nodes, now, &key).ok()?;
+    let signed = desired.issue(&cluster_ca, now, &key).ok()?;
     let Some(file) = text(secret, names::SECURITY_FILE) else {
-        return Some(tls_secret_data(&signed, &nodes));
+        return Some(tls_secret_data(&signed, &cluster_ca));
     };
 
     // A damaged clients CA must not let the nodes' certificates expire.
-    let clients = intact(names::clients_ca_secret(cluster)).map(|ca| ca.trusted());
-    let clients = clients.or_else(|| text(secret, names::CLIENTS_CA_FILE).map(str::to_owned))?;
-    Some(node_secret_data(&signed, &SecurityFile::read(file), &nodes, &clients).0)
+    let clients_bundle = read_valid_ca(names::clients_ca_secret(cluster)).map(|ca| ca.trusted());
+    let clients_bundle =
+        clients_bundle.or_else(|| text(secret, names::CLIENTS_CA_FILE).map(str::to_owned))?;
+    Some(node_secret_data(&signed, &SecurityFile::read(file), &cluster_ca, &clients_bundle).0)
 }

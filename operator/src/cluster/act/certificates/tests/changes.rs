@@ -200,7 +200,7 @@ fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
     let mut world = World::new();
     let root = user_secret(IS_CA, "root", 2040);
     let trusted: String =
-        crate::certificates::split_bundle(text(&root, "tls.crt").unwrap()).map(|it| it.0).collect();
+        crate::certificates::split_bundle(text(&root, "tls.crt").unwrap()).map(|entry| entry.0).collect();
     world.secrets.clear();
 
     for name in ["first", "renewed"] {
@@ -215,7 +215,7 @@ fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
 }
 
 #[test]
-fn the_bundle_has_the_public_root_of_a_chain_without_one_or_there_is_a_warning() {
+fn adds_a_missing_public_root_to_the_trust_bundle_or_warns() {
     let mut world = World::new();
     world.cluster = cluster_with(2, |spec| {
         spec["listeners"][0]["tls"] = json!(true);
@@ -264,7 +264,7 @@ fn trust_former_false_does_not_apply_to_a_later_automatic_renewal() {
 }
 
 #[test]
-fn an_older_copy_of_a_ca_secret_is_reported_and_neither_locks_out_nor_readmits_clients() {
+fn restoring_an_old_ca_secret_is_reported_and_keeps_the_current_ca_trusted() {
     let mut world = World::new();
     let first = world.secret(CLIENTS_CA).clone();
     let first_ca = world.text(CLIENTS_CA, "ca.crt");
@@ -321,7 +321,8 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
         assert_eq!(world.reconcile().unusable, BTreeSet::new());
 
         let all = expiry::of("demo", &world.secrets);
-        let found = ["listener", "trusted-ca"].map(|kind| all.get(&(kind, "internal".to_owned())).copied());
-        assert_eq!(found, [start_of(2040), start_of(2028)], "{authentication}");
+        let expiries =
+            ["listener", "trusted-ca"].map(|kind| all.get(&(kind, "internal".to_owned())).copied());
+        assert_eq!(expiries, [start_of(2040), start_of(2028)], "{authentication}");
     }
 }

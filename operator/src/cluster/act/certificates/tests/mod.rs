@@ -113,8 +113,10 @@ impl World {
         let at = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
             u64::try_from(self.now.as_second()).unwrap(),
         ));
-        let ours = self.secrets.clone();
-        for (trusting, presented) in [(&ours[..], earlier), (earlier, &ours[..]), (&ours[..], &ours[..])] {
+        let current = self.secrets.clone();
+        for (trusting, presented) in
+            [(&current[..], earlier), (earlier, &current[..]), (&current[..], &current[..])]
+        {
             for (verifier, peer, purpose) in [
                 (OPERATOR_SECRET, NODE, CertificatePurpose::Server),
                 (NODE, OPERATOR_SECRET, CertificatePurpose::Client),
@@ -165,9 +167,9 @@ fn a_new_cluster_gets_cas_and_certificates_for_the_nodes_and_the_operator() {
         );
     }
 
-    let facts = CertificateInfo::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap();
+    let info = CertificateInfo::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap();
     for host in ["demo-main-0.shop.svc", "demo-replication-bootstrap.shop.svc"] {
-        assert!(facts.names.contains(host), "{host}");
+        assert!(info.names.contains(host), "{host}");
     }
     world.assert_mutual_trust(&world.secrets.clone());
 }
@@ -239,7 +241,7 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
     let other = World::new().cluster_ca().current;
     let truncated = &other.certificate[..200];
     for name in [CA, CLIENTS_CA] {
-        for (key, value, named) in [
+        for (key, value, reported_key) in [
             ("ca.crt", truncated, "ca.crt"),
             ("ca.crt", "", "ca.crt"),
             ("ca.crt", &other.certificate, "ca.key"),
@@ -253,7 +255,7 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
             let intact = world.secret(name).clone();
             world.secret(name).data.as_mut().unwrap().insert(key.to_owned(), bytes(value));
             let error = world.try_reconcile().unwrap_err().to_string();
-            assert!(error.contains(&format!("Secret {name} is damaged: {named} ")), "{error}");
+            assert!(error.contains(&format!("Secret {name} is damaged: {reported_key} ")), "{error}");
 
             *world.secret(name) = intact;
             assert!(world.reconcile().secrets.is_empty());
@@ -337,9 +339,9 @@ fn the_trust_secret_has_all_trusted_cas_and_a_java_truststore() {
     assert!(world.reconcile().secrets.is_empty(), "the truststore is not regenerated");
 
     // The password is kept, because users may have copied it.
-    let own = world.secret(TRUST).data.as_mut().unwrap();
-    own.insert("ca.password".to_owned(), bytes("chosen"));
-    own.remove("ca.p12");
+    let trust_data = world.secret(TRUST).data.as_mut().unwrap();
+    trust_data.insert("ca.password".to_owned(), bytes("chosen"));
+    trust_data.remove("ca.p12");
     assert_eq!(written(&world.reconcile()), [TRUST]);
     assert_eq!(world.text(TRUST, "ca.password"), "chosen");
     assert_ne!(world.secret(TRUST).data.clone().unwrap()["ca.p12"], store);

@@ -36,17 +36,17 @@ fn owners(store: &SecretStore) -> [usize; 3] {
 async fn ca_secrets_have_an_owner_only_if_every_pvc_has() {
     let delete = with_policy("Delete");
     let retain = with_policy("Retain");
-    let none = Observed::default();
+    let no_pvcs = Observed::default();
     let store = created(&delete).await;
     assert_eq!(owners(&store), [1; 3]);
-    let writes = pass(&store, &retain, &none).await.unwrap();
+    let writes = pass(&store, &retain, &no_pvcs).await.unwrap();
     assert_eq!((owners(&store), writes.len()), ([0; 3], 3));
     assert!(writes.iter().all(|write| write.get("data").is_none()), "no key or certificate changes");
-    assert!(pass(&store, &retain, &none).await.unwrap().is_empty());
+    assert!(pass(&store, &retain, &no_pvcs).await.unwrap().is_empty());
 
     let leftover = Observed { claims: fixtures::claims(&cluster(|_| {})), ..Observed::default() };
     assert!(pass(&store, &delete, &leftover).await.unwrap().is_empty(), "a retained PVC is left");
-    pass(&store, &delete, &none).await.unwrap();
+    pass(&store, &delete, &no_pvcs).await.unwrap();
     assert_eq!(owners(&store), [1; 3]);
 }
 

@@ -51,6 +51,7 @@ async fn tls_is_enabled_and_disabled_without_a_restart() {
 
     reload_with(&node, &file, &format!("{secured}\nlistener.name.ssl.ottla.anonymous.enable=true"));
     assert!(gets_response(&mut old).await);
+    // `open_clients` lists the clients that connected without TLS or authentication.
     let seen = node.node.broker().access.report().open_clients;
     assert_eq!(
         seen.iter().map(|client| client.what.lacks).collect::<Vec<_>>(),
@@ -62,6 +63,7 @@ async fn tls_is_enabled_and_disabled_without_a_restart() {
         [(secured, 0), ("", 1), ("ssl.client.auth=maybe", 1), ("ssl.keystore.location=/nowhere", 1)]
     {
         let report = reload_with(&node, &file, text);
+        // `in_force` is the fingerprint of the config file that is in effect.
         assert_eq!(
             (report.in_force, report.problems.len()),
             (Some(fingerprint(secured.as_bytes())), problems)

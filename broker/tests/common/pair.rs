@@ -90,7 +90,7 @@ fn format_with_defaults(dir: &Path, overrides: &[(&str, &str)], controllers: Ini
 /// Formats the log directories of a node with these settings.
 pub fn format_node(settings: &[(&str, &str)], cluster_id: &str, controllers: InitialQuorum) -> Config {
     let config = Config::from_overrides(settings).unwrap();
-    let plan = FormatOptions {
+    let options = FormatOptions {
         config: &config,
         cluster_id: cluster_id.to_owned(),
         controllers,
@@ -99,6 +99,6 @@ pub fn format_node(settings: &[(&str, &str)], cluster_id: &str, controllers: Ini
         users: Vec::new(),
         ignore_formatted: false,
     };
-    format::run(&plan, &StdDisk, clock::now()).unwrap();
+    format::run(&options, &StdDisk, clock::now()).unwrap();
     config
 }

@@ -91,7 +91,7 @@ async fn assert_cleaning(
 fn invert_cases<'a>(
     cases: [(Pairs<'a>, Pairs<'a>, bool); 4],
 ) -> impl Iterator<Item = (Pairs<'a>, Pairs<'a>, bool)> {
-    cases.into_iter().map(|(broker, topic, set)| (broker, topic, !set))
+    cases.into_iter().map(|(broker, topic, is_set)| (broker, topic, !is_set))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,13 +117,13 @@ async fn the_cleaner_waits_for_the_configured_backoff() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_are_cleaned_only_above_the_min_dirty_ratio() {
-    for (broker, topic, set) in
+    for (broker, topic, is_set) in
         config_cases("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio", "1")
     {
         let mut topic = compacted_topic(&broker, &topic).await;
         topic.overwrite(10, now_ms()).await;
 
-        if set {
+        if is_set {
             topic.assert_stays_uncleaned().await;
         } else {
             until("a cleaning", || topic.data_dir().join(CHECKPOINT).exists()).await;
@@ -155,7 +155,7 @@ async fn the_max_compaction_lag_forces_cleaning() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tombstones_are_removed_after_the_delete_retention() {
-    for (mut broker, topic, set) in
+    for (mut broker, topic, is_set) in
         config_cases("log.cleaner.delete.retention.ms", "delete.retention.ms", "0")
     {
         broker.push(ZERO_DIRTY_RATIO);
@@ -169,7 +169,7 @@ async fn tombstones_are_removed_after_the_delete_retention() {
             topic.until_cleaned(1 + round * 4).await;
         }
 
-        if set {
+        if is_set {
             until("the tombstone is removed", || !topic.contains("gone-key")).await;
         } else {
             assert!(topic.contains("gone-key") && !topic.contains("value"));
@@ -184,14 +184,15 @@ async fn the_dedupe_buffer_size_limits_the_offset_map() {
     // dirty.
     for (broker, all_keys_fit) in [(vec![("log.cleaner.dedupe.buffer.size", "240")], false), (vec![], true)] {
         let mut topic = compacted_topic(&broker, &[]).await;
-        let written: Vec<_> =
+        let batches: Vec<_> =
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
-        topic.produce_all(written).await;
+        topic.produce_all(batches).await;
 
-        let ends = |topic: &TestTopic| (18..=39).filter(|end| topic.checkpointed(CHECKPOINT, *end)).max();
-        until("half is clean", || ends(&topic).is_some()).await;
+        let cleaned_offset =
+            |topic: &TestTopic| (18..=39).filter(|end| topic.checkpointed(CHECKPOINT, *end)).max();
+        until("half is clean", || cleaned_offset(&topic).is_some()).await;
         tokio::time::sleep(CLEANER_WAIT).await;
-        let end = ends(&topic).unwrap();
+        let end = cleaned_offset(&topic).unwrap();
         assert!(all_keys_fit || end < 30, "{end}");
         topic.node.stop().await;
     }
@@ -201,9 +202,9 @@ async fn the_dedupe_buffer_size_limits_the_offset_map() {
 async fn the_load_factor_limits_offset_map_utilization() {
     for (broker, max_percent) in [(vec![("log.cleaner.io.buffer.load.factor", "0.3")], 30), (vec![], 90)] {
         let mut topic = compacted_topic(&broker, &[("min.cleanable.dirty.ratio", "0.9")]).await;
-        let written: Vec<_> =
+        let batches: Vec<_> =
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
-        topic.produce_all(written).await;
+        topic.produce_all(batches).await;
 
         let utilization = |topic: &TestTopic| {
             let metrics = topic.node.node.broker().cleaner.metrics();
@@ -241,9 +242,11 @@ async fn the_cleaner_thread_count_is_configurable() {
     let threads = |topic: &TestTopic| topic.node.node.broker().cleaner.thread_count();
     assert_eq!(threads(&topic), 2);
 
-    for wanted in [3, 1] {
-        alter_broker(&mut topic.client, "", "log.cleaner.threads", Some(&wanted.to_string())).await.unwrap();
-        until(&format!("{wanted} threads"), || threads(&topic) == wanted).await;
+    for thread_count in [3, 1] {
+        alter_broker(&mut topic.client, "", "log.cleaner.threads", Some(&thread_count.to_string()))
+            .await
+            .unwrap();
+        until(&format!("{thread_count} threads"), || threads(&topic) == thread_count).await;
     }
 
     topic.overwrite(10, now_ms()).await;

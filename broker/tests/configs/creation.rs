@@ -21,9 +21,9 @@ async fn partition_count(client: &mut Client, name: &str) -> Result<usize, Error
 
     let began = std::time::Instant::now();
     loop {
-        let found = client.call(&request, 8).await.topics.remove(0);
-        match ErrorCode::try_from(found.error_code).unwrap() {
-            ErrorCode::None => return Ok(found.partitions.len()),
+        let topic_metadata = client.call(&request, 8).await.topics.remove(0);
+        match ErrorCode::try_from(topic_metadata.error_code).unwrap() {
+            ErrorCode::None => return Ok(topic_metadata.partitions.len()),
             ErrorCode::LeaderNotAvailable => {}
             // A topic that is being created may not be visible immediately.
             ErrorCode::UnknownTopicOrPartition if began.elapsed() < Duration::from_secs(1) => {}

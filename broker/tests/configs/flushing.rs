@@ -18,20 +18,20 @@ async fn a_log_is_flushed_as_often_as_configured() {
     let mut cases = config_cases("log.flush.interval.messages", "flush.messages", "1").to_vec();
     let scheduler = ("log.flush.scheduler.interval.ms", "20");
     // If unset, the flush interval defaults to the scheduler interval.
-    for (mut broker, topic, set) in config_cases("log.flush.interval.ms", "flush.ms", "3600000") {
+    for (mut broker, topic, is_set) in config_cases("log.flush.interval.ms", "flush.ms", "3600000") {
         broker.push(scheduler);
-        cases.push((broker, topic, !set));
+        cases.push((broker, topic, !is_set));
     }
     cases.push((vec![scheduler], vec![], true));
     cases.push((vec![("ottla.log.flush.bytes", "1")], vec![], true));
 
-    for (mut broker, topic, set) in cases {
+    for (mut broker, topic, is_set) in cases {
         broker.extend(checkpoints);
         let mut topic = TestTopic::new(&broker, &topic).await;
         topic.produce_all([record(now_ms(), 1)]).await;
 
         let flushed = || topic.checkpointed("recovery-point-offset-checkpoint", 1);
-        if set {
+        if is_set {
             until("flushed", flushed).await;
         } else {
             until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;

@@ -73,7 +73,9 @@ async fn connection_limits_are_enforced() {
 async fn requests_share_the_configured_memory() {
     const SIZE: &str = "1000000";
     let max = ("socket.request.max.bytes", SIZE);
-    for (settings, served) in [(&[max][..], true), (&[max, ("queued.max.request.bytes", SIZE)], false)] {
+    for (settings, expects_response) in
+        [(&[max][..], true), (&[max, ("queued.max.request.bytes", SIZE)], false)]
+    {
         let node = TestNode::start_with(settings).await;
         let mut second = node.client().await;
         second.create_topic("t", 1, &[]).await;
@@ -86,14 +88,14 @@ async fn requests_share_the_configured_memory() {
         let request = produce_request("t", 0, batch(&["x".repeat(100_000).as_str()], None), -1);
         second.send(&request, 9).await;
         let response = tokio::time::timeout(
-            if served { TEST_TIMEOUT } else { SHORT_TIMEOUT },
+            if expects_response { TEST_TIMEOUT } else { SHORT_TIMEOUT },
             second.receive::<ProduceRequest>(9),
         )
         .await;
-        assert_eq!(response.is_ok(), served, "{settings:?}");
+        assert_eq!(response.is_ok(), expects_response, "{settings:?}");
 
         drop(first);
-        if !served {
+        if !expects_response {
             let response = tokio::time::timeout(TEST_TIMEOUT, second.receive::<ProduceRequest>(9)).await;
             assert!(response.is_ok(), "served once the first connection is closed");
         }
@@ -111,7 +113,7 @@ async fn inter_broker_connections_are_exempt_from_max_connections() {
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SSL:PLAINTEXT,CONTROLLER:PLAINTEXT"),
         ("max.connections", "1"),
     ];
-    for (settings, served) in [
+    for (settings, expects_response) in [
         (&[][..], false),
         (&[(NAME, "PLAINTEXT")], false),
         (&[(NAME, "SSL")], true),
@@ -123,9 +125,9 @@ async fn inter_broker_connections_are_exempt_from_max_connections() {
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
 
         let mut second = Client::connect(node.node.address("SSL").unwrap()).await;
-        let timeout = if served { TEST_TIMEOUT } else { SHORT_TIMEOUT };
-        assert_eq!(is_served(&mut second, timeout).await, served, "{settings:?}");
-        if served {
+        let timeout = if expects_response { TEST_TIMEOUT } else { SHORT_TIMEOUT };
+        assert_eq!(is_served(&mut second, timeout).await, expects_response, "{settings:?}");
+        if expects_response {
             assert!(first.is_closed().await, "the least recently used client is closed");
         }
         node.stop().await;

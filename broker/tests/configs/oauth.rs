@@ -47,15 +47,15 @@ impl MockProvider {
             requests: Mutex::default(),
         });
 
-        let serving = Arc::clone(&provider);
+        let server_state = Arc::clone(&provider);
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 let Ok(mut stream) = tls.accept(socket).await else { continue };
                 let mut request = Vec::with_capacity(4096);
                 stream.read_buf(&mut request).await.unwrap();
-                serving.requests.lock().push(String::from_utf8(request).unwrap());
+                server_state.requests.lock().push(String::from_utf8(request).unwrap());
 
-                let body = serving.response.lock().to_string();
+                let body = server_state.response.lock().to_string();
                 let status = if body == "null" { 503 } else { 200 };
                 let response = format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                 stream.write_all(response.as_bytes()).await.unwrap();

@@ -10,9 +10,9 @@ use crate::configs::topic::{HOUR, Pairs, TestTopic, config_cases, record, until}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_batch_size_is_limited() {
-    for (broker, topic, set) in config_cases("message.max.bytes", "max.message.bytes", "1000") {
+    for (broker, topic, is_set) in config_cases("message.max.bytes", "max.message.bytes", "1000") {
         let mut topic = TestTopic::new(&broker, &topic).await;
-        let expected = if set { ErrorCode::MessageTooLarge } else { ErrorCode::None };
+        let expected = if is_set { ErrorCode::MessageTooLarge } else { ErrorCode::None };
         assert_eq!(topic.produce(record(now_ms(), 1000)).await, expected, "{broker:?}");
         topic.node.stop().await;
     }
@@ -26,9 +26,9 @@ async fn the_decompressed_record_size_is_limited() {
     let gzip = |body: &[u8]| compress(Compression::Gzip, CompressionLevels::default(), body);
     let batch = builder.build_with(Compression::Gzip, gzip).unwrap();
 
-    for (broker, topic, set) in config_cases(key, key, "500") {
+    for (broker, topic, is_set) in config_cases(key, key, "500") {
         let mut topic = TestTopic::new(&broker, &topic).await;
-        let expected = if set { ErrorCode::InvalidRecord } else { ErrorCode::None };
+        let expected = if is_set { ErrorCode::InvalidRecord } else { ErrorCode::None };
         assert_eq!(topic.produce(batch.clone()).await, expected, "{broker:?}");
         topic.node.stop().await;
     }
@@ -36,12 +36,12 @@ async fn the_decompressed_record_size_is_limited() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_timestamp_type_is_configurable() {
-    for (broker, topic, set) in
+    for (broker, topic, is_set) in
         config_cases("log.message.timestamp.type", "message.timestamp.type", "LogAppendTime")
     {
         let mut topic = TestTopic::new(&broker, &topic).await;
         let produced = topic.client.produce("t", 0, record(now_ms() - HOUR, 1)).await;
-        assert_eq!(produced.log_append_time_ms != -1, set, "{broker:?}");
+        assert_eq!(produced.log_append_time_ms != -1, is_set, "{broker:?}");
         topic.node.stop().await;
     }
 }
@@ -53,9 +53,9 @@ async fn timestamps_too_far_from_the_broker_clock_are_rejected() {
         ("log.message.timestamp.after.max.ms", "message.timestamp.after.max.ms", HOUR / 2),
     ];
     for (broker_key, topic_key, distance) in cases {
-        for (broker, topic, set) in config_cases(broker_key, topic_key, "60000") {
+        for (broker, topic, is_set) in config_cases(broker_key, topic_key, "60000") {
             let mut topic = TestTopic::new(&broker, &topic).await;
-            let expected = if set { ErrorCode::InvalidTimestamp } else { ErrorCode::None };
+            let expected = if is_set { ErrorCode::InvalidTimestamp } else { ErrorCode::None };
             assert_eq!(topic.produce(record(now_ms() + distance, 1)).await, expected, "{broker:?}");
             topic.node.stop().await;
         }
@@ -80,8 +80,8 @@ async fn stored(broker: &[(&str, &str)], topic: &[(&str, &str)], size: usize) ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_are_stored_with_the_configured_codec() {
-    for (broker, topic, set) in config_cases("compression.type", "compression.type", "lz4") {
-        let expected = if set { Compression::Lz4 } else { Compression::None };
+    for (broker, topic, is_set) in config_cases("compression.type", "compression.type", "lz4") {
+        let expected = if is_set { Compression::Lz4 } else { Compression::None };
         assert_eq!(stored(&broker, &topic, 100).await.0, expected, "{broker:?}");
     }
 }

@@ -16,7 +16,7 @@ async fn records_are_deleted_after_the_retention_time() {
     cases.push((vec![("log.retention.minutes", "60")], vec![], true));
     cases.push((vec![("log.retention.hours", "1")], vec![], true));
 
-    for (mut broker, topic, set) in cases {
+    for (mut broker, topic, is_set) in cases {
         broker.extend(FAST_RETENTION_CHECKS);
         let mut topic = TestTopic::new(&broker, &topic).await;
         topic.client.create_topic("gone", 1, &[("retention.ms", &hour)]).await;
@@ -24,7 +24,7 @@ async fn records_are_deleted_after_the_retention_time() {
         let old = now_ms() - 2 * HOUR;
         topic.produce_all([record(old, 1)]).await;
         topic.client.produce("gone", 0, record(old, 1)).await;
-        assert_first_record_deleted(&mut topic, set).await;
+        assert_first_record_deleted(&mut topic, is_set).await;
         topic.node.stop().await;
     }
 }
@@ -45,7 +45,7 @@ async fn assert_first_record_deleted(topic: &mut TestTopic, expected: bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_deleted_above_the_retention_size() {
-    for (mut broker, topic, set) in config_cases("log.retention.bytes", "retention.bytes", "700000") {
+    for (mut broker, topic, is_set) in config_cases("log.retention.bytes", "retention.bytes", "700000") {
         broker.extend(FAST_RETENTION_CHECKS);
         broker.push(("log.segment.bytes", "1048576"));
         let mut topic = TestTopic::new(&broker, &topic).await;
@@ -53,7 +53,7 @@ async fn records_are_deleted_above_the_retention_size() {
 
         topic.produce_all((0..3).map(|_| record(now_ms(), 600_000))).await;
         topic.client.produce("gone", 0, record(now_ms() - HOUR, 1)).await;
-        assert_first_record_deleted(&mut topic, set).await;
+        assert_first_record_deleted(&mut topic, is_set).await;
         topic.node.stop().await;
     }
 }
@@ -85,7 +85,7 @@ async fn retention_honors_the_initial_delay_and_the_check_interval() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_segment_files_are_removed_after_the_delete_delay() {
-    for (broker, topic, set) in config_cases("log.segment.delete.delay.ms", "file.delete.delay.ms", "0") {
+    for (broker, topic, is_set) in config_cases("log.segment.delete.delay.ms", "file.delete.delay.ms", "0") {
         let mut broker = broker;
         broker.extend(FAST_RETENTION_CHECKS);
         broker.push(("log.retention.ms", "1000"));
@@ -93,7 +93,7 @@ async fn deleted_segment_files_are_removed_after_the_delete_delay() {
 
         topic.produce_all([record(now_ms() - HOUR, 1)]).await;
         topic.until_earliest(1).await;
-        if set {
+        if is_set {
             until("the files are gone", || topic.files(".deleted").is_empty()).await;
         } else {
             assert!(!topic.files(".deleted").is_empty());
@@ -104,9 +104,9 @@ async fn deleted_segment_files_are_removed_after_the_delete_delay() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compacted_topic_needs_keys() {
-    for (broker, topic, set) in config_cases("log.cleanup.policy", "cleanup.policy", "compact") {
+    for (broker, topic, is_set) in config_cases("log.cleanup.policy", "cleanup.policy", "compact") {
         let mut topic = TestTopic::new(&broker, &topic).await;
-        let expected = if set { ErrorCode::InvalidRecord } else { ErrorCode::None };
+        let expected = if is_set { ErrorCode::InvalidRecord } else { ErrorCode::None };
         assert_eq!(topic.produce(batch(&["x"], None)).await, expected, "{broker:?}");
         topic.node.stop().await;
     }

@@ -11,13 +11,13 @@ use super::tls::{TestCa, TlsStores, is_served, request_metadata};
 use crate::common::{TEST_TIMEOUT, TestNode};
 
 /// A certificate of `CN=<name>` that is valid from the start of `year`.
-fn issue(authority: &TestCa, name: &str, year: i32) -> Option<(String, String)> {
+fn issue(ca: &TestCa, name: &str, year: i32) -> Option<(String, String)> {
     let mut params = CertificateParams::default();
     let key = KeyPair::generate().unwrap();
     params.not_before = date_time_ymd(year, 1, 1);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    Some((params.signed_by(&key, &authority.0).unwrap().pem(), key.serialize_pem()))
+    Some((params.signed_by(&key, &ca.0).unwrap().pem(), key.serialize_pem()))
 }
 
 /// Writes a list that revokes the certificates of `CN=ada` from before 2022.
@@ -62,7 +62,7 @@ async fn revoked_certificates_are_rejected_and_their_connections_closed() {
     node.stop().await;
 
     let node = start(&keys, "TLSv1.3").await;
-    assert!(!is_served(&keys, &node, first).await, "from the start");
+    assert!(!is_served(&keys, &node, first).await, "still revoked after a restart");
     node.stop().await;
 }
 

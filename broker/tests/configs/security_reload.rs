@@ -46,15 +46,15 @@ async fn tls_is_enabled_and_disabled_without_a_restart() {
         ]
     };
 
-    let mut old = plain().await;
+    let mut existing_client = plain().await;
     assert_eq!(accepted().await, [true, false, false]);
 
     reload_with(&node, &file, &format!("{secured}\nlistener.name.ssl.ottla.anonymous.enable=true"));
-    assert!(gets_response(&mut old).await);
+    assert!(gets_response(&mut existing_client).await);
     // `open_clients` lists the clients that connected without TLS or authentication.
-    let seen = node.node.broker().access.report().open_clients;
+    let insecure_clients = node.node.broker().access.report().open_clients;
     assert_eq!(
-        seen.iter().map(|client| client.what.lacks).collect::<Vec<_>>(),
+        insecure_clients.iter().map(|client| client.what.lacks).collect::<Vec<_>>(),
         [MissingSecurity::Tls, MissingSecurity::Authentication]
     );
     assert_eq!(accepted().await, [true; 3]);
@@ -70,7 +70,7 @@ async fn tls_is_enabled_and_disabled_without_a_restart() {
         );
         assert_eq!(accepted().await, [false, false, true], "{text}");
     }
-    assert!(!gets_response(&mut old).await, "existing connections are rejected too");
+    assert!(!gets_response(&mut existing_client).await, "existing connections are rejected too");
 
     reload_with(&node, &file, unsecured);
     assert_eq!(accepted().await, [true, false, false]);
@@ -86,11 +86,11 @@ async fn sasl_is_optional_while_anonymous_clients_are_enabled() {
     assert_eq!(node.node.broker().access.report().open_clients, []);
 
     let mut anonymous = sasl::connect(&node).await;
-    let mut undecided = sasl::connect(&node).await;
+    let mut before_handshake = sasl::connect(&node).await;
     let mut authenticating = sasl::connect(&node).await;
-    undecided.call(&ApiVersionsRequest::default(), 0).await;
-    let longer_than_a_login = batch(&[&"x".repeat(600_000)], None);
-    assert_eq!(anonymous.produce("orders", 0, longer_than_a_login).await.error_code, 0);
+    before_handshake.call(&ApiVersionsRequest::default(), 0).await;
+    let above_sasl_size_limit = batch(&[&"x".repeat(600_000)], None);
+    assert_eq!(anonymous.produce("orders", 0, above_sasl_size_limit).await.error_code, 0);
     assert_eq!(node.node.broker().access.report().open_clients.len(), 1);
 
     sasl::handshake(&mut authenticating, "PLAIN").await;
@@ -100,7 +100,7 @@ async fn sasl_is_optional_while_anonymous_clients_are_enabled() {
     assert!(
         gets_response(&mut ada).await
             && !gets_response(&mut anonymous).await
-            && !gets_response(&mut undecided).await
+            && !gets_response(&mut before_handshake).await
     );
     node.stop().await;
 }

@@ -14,8 +14,8 @@ pub enum Invariant {
     NotifyController,
     /// Like the controller, a leader includes adding replicas when it computes the effective min ISR.
     CountAdding,
-    /// The high watermark acknowledges an append only if this broker has been the leader ever since its
-    /// epoch.
+    /// An append is acknowledged only if this broker has been the leader without interruption since the
+    /// append.
     CheckLeaderEpoch,
     /// A coordinator responds only after its records are replicated.
     AwaitReplication,
@@ -57,15 +57,17 @@ pub enum Invariant {
     AwaitUpload,
     /// Remote segments of an unknown topic are deleted only after a fresh read of the metadata.
     ConfirmTopicDeletion,
-    /// Transaction coordinators act on no further record while a backup samples the partitions.
+    /// Transaction coordinators pause while a backup captures the partitions' end offsets.
     HoldCoordinators,
-    /// A backup samples the committed offsets before the partitions that they refer to.
+    /// A backup captures the committed offsets before the end offsets of the partitions that they refer to.
     SampleOffsetsFirst,
-    /// A backup samples a leader only once its high watermark has reached the start of its epoch.
+    /// A backup captures a partition's end offset only once the high watermark has reached the start of the
+    /// leader's epoch.
     SampleSettled,
-    /// A backup appends only records that the cleaner has not touched.
+    /// A backup appends only records that the log cleaner has not compacted.
     BackUpUncleaned,
-    /// A backup compares its records with a new leader's by their epochs.
+    /// After a leader change, a backup compares leader epochs to detect that its records diverge from the
+    /// log.
     CompareBackupEpochs,
 }
 

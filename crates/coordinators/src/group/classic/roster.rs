@@ -123,7 +123,7 @@ impl Roster {
         };
 
         self.remove_from_counts(&member);
-        let parked = (member.awaiting_join.take(), member.awaiting_sync.take());
+        let pending_requests = (member.awaiting_join.take(), member.awaiting_sync.take());
         member.id = new_id.clone();
         member.is_new = false;
 
@@ -136,7 +136,7 @@ impl Roster {
 
         self.add_to_counts(&member);
         self.members.insert(new_id.clone(), member);
-        parked
+        pending_requests
     }
 
     /// Modifies a member and updates the counters.
@@ -171,11 +171,11 @@ impl Roster {
 
         let elected =
             self.members.values().find(|member| member.is_awaiting_join()).map(|member| member.id.clone());
-        let found = elected.is_some();
-        if found {
+        let has_candidate = elected.is_some();
+        if has_candidate {
             self.leader = elected;
         }
-        found
+        has_candidate
     }
 
     /// Whether at least one of `names` is supported by every member.

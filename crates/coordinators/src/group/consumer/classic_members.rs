@@ -132,12 +132,12 @@ impl ConsumerGroup {
             let static_id =
                 member.instance_id.as_ref().and_then(|instance_id| self.instances.get(instance_id));
             let member_id = static_id.filter(|_| member.member_id.is_empty()).unwrap_or(&member.member_id);
-            let found = self.identify(MemberRef { member_id, instance_id: member.instance_id.as_ref() });
-            found.map(|_| member_id.clone()).map_err(|error| error.0)
+            let lookup = self.identify(MemberRef { member_id, instance_id: member.instance_id.as_ref() });
+            lookup.map(|_| member_id.clone()).map_err(|error| error.0)
         };
-        let found: Vec<_> = leaving.iter().map(find).collect();
+        let lookup: Vec<_> = leaving.iter().map(find).collect();
 
-        let mut ids: Vec<Str> = found.iter().flatten().cloned().collect();
+        let mut ids: Vec<Str> = lookup.iter().flatten().cloned().collect();
         ids.sort_unstable();
         ids.dedup();
         if !ids.is_empty() {
@@ -145,7 +145,7 @@ impl ConsumerGroup {
             self.remove_members(&ids, context);
         }
 
-        found.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None)).collect()
+        lookup.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None)).collect()
     }
 
     /// Whether all classic members other than `except` support the protocol.

@@ -126,15 +126,15 @@ impl TopicAssignment<'_> {
         let mut heaviest: BinaryHeap<_> = owned.keys().map(|member| (loads.of(*member), *member)).collect();
 
         let mut moves = 0;
-        while let Some(((most, from), (least, to))) = heaviest.pop().zip(lightest.first().copied())
-            && most >= least + 2
+        while let Some(((max_load, from), (min_load, to))) = heaviest.pop().zip(lightest.first().copied())
+            && max_load >= min_load + 2
         {
             let Some(owner) = owned.get_mut(&from).and_then(Vec::pop) else { continue };
             loads.reassign(owner, Some(to));
-            lightest.remove(&(most, from));
-            lightest.remove(&(least, to));
-            lightest.extend([(most - 1, from), (least + 1, to)]);
-            heaviest.push((most - 1, from));
+            lightest.remove(&(max_load, from));
+            lightest.remove(&(min_load, to));
+            lightest.extend([(max_load - 1, from), (min_load + 1, to)]);
+            heaviest.push((max_load - 1, from));
             moves += 1;
         }
         moves

@@ -122,7 +122,7 @@ pub fn normalize_value(scope: Scope, key: &str, value: &str) -> String {
     normalized.unwrap_or_else(|| value.to_owned())
 }
 
-/// Whether a property can be updated without a restart. Listeners cannot be yet.
+/// Whether a property can be updated without a restart. Dynamic listener changes are not supported yet.
 pub fn is_dynamic(key: &Key) -> bool {
     key.mode != UpdateMode::ReadOnly && !matches!(key.name, "listeners" | "listener.security.protocol.map")
 }

@@ -261,7 +261,7 @@ pub fn passes_through(name: &str) -> bool {
     is_prefixed || is_authorizer_key(name)
 }
 
-/// (scope, name) → (proof, documentation).
+/// Parses `in_use.tsv` into (scope, name) → (test name, documentation).
 fn in_use() -> BTreeMap<(Scope, &'static str), (&'static str, &'static str)> {
     rows(include_str!("in_use.tsv"))
         .map(|row| ((scope(column(&row, 0)), column(&row, 1)), (column(&row, 2), column(&row, 3))))

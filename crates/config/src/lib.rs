@@ -105,7 +105,7 @@ pub struct Config {
     pub log_dirs: Vec<PathBuf>,
     /// `metadata.log.dir`, or the first of `log_dirs`.
     pub metadata_log_dir: PathBuf,
-    /// `cordoned.log.dirs`: those of `log_dirs` that get no new partitions (KIP-1066).
+    /// `cordoned.log.dirs`: the log directories that get no new partitions (KIP-1066).
     pub cordoned_log_dirs: Vec<PathBuf>,
     /// The controller's periodic leader elections.
     pub elections: Elections,
@@ -148,8 +148,8 @@ pub struct Config {
     pub allows_plaintext_from_nodes: bool,
     /// `ottla.nodes.tls.skip.sasl`: whether a node certificate replaces the SASL login between nodes.
     pub node_tls_skips_sasl: bool,
-    /// `ottla.stop.patience.ms`: the longest time that a broker delays its shutdown while the cluster would
-    /// be unavailable without it.
+    /// `ottla.stop.patience.ms`: the maximum time that a broker delays a shutdown that would make the cluster
+    /// unavailable.
     pub max_shutdown_delay: Duration,
     /// The cluster ID that the log directories must have. If it comes from the environment variable
     /// `CLUSTER_ID`, empty directories are formatted with it. `OTTLA_CLUSTER_ID` does not trigger formatting.

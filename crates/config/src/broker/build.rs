@@ -139,6 +139,7 @@ fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
 }
 
 impl Network {
+    /// Stands in for invalid network settings, so that the remaining checks can still run.
     fn unlimited() -> Network {
         Network {
             send_buffer_bytes: None,

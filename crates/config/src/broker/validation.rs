@@ -64,7 +64,7 @@ pub(crate) fn validate_settings(
                     origin: setting.origin.clone(),
                     advice: removed.remedy,
                 }),
-                // A mistyped time would restore the wrong point.
+                // Ignoring a misspelled `ottla.restore.*` property could restore to the wrong point in time.
                 None => validate_unknown(name, setting, strict || name.starts_with("ottla.restore.")),
             },
         };

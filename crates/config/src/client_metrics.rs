@@ -65,13 +65,15 @@ impl Subscription {
             let invalid = |reason| SubscriptionError::Invalid { key: key.name, reason };
             match (name, key.parse(configs.lookup(name).unwrap_or_default()).map_err(invalid)?) {
                 ("metrics", Value::List(prefixes)) => subscription.prefixes = prefixes,
-                ("match", Value::List(all)) => {
-                    subscription.patterns =
-                        all.iter().map(|entry| pattern(entry).map_err(invalid)).collect::<Result<_, _>>()?;
+                ("match", Value::List(entries)) => {
+                    subscription.patterns = entries
+                        .iter()
+                        .map(|entry| pattern(entry).map_err(invalid))
+                        .collect::<Result<_, _>>()?;
                 }
                 ("interval.ms", Value::Number(ms)) => {
-                    let within = i32::try_from(ms).ok().filter(|ms| INTERVALS_MS.contains(ms));
-                    subscription.interval_ms = within.ok_or(SubscriptionError::Interval(ms))?;
+                    let valid_ms = i32::try_from(ms).ok().filter(|ms| INTERVALS_MS.contains(ms));
+                    subscription.interval_ms = valid_ms.ok_or(SubscriptionError::Interval(ms))?;
                 }
                 _ => return Err(SubscriptionError::Unknown(name.into())),
             }

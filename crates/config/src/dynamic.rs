@@ -100,8 +100,8 @@ impl<'a> BrokerLayers<'a> {
         ];
 
         let values_in = |(source, get): Layer<'_>| {
-            let found = names.iter().filter_map(|name| Some(Synonym { name, value: get(name)?, source }));
-            found.collect::<Vec<_>>()
+            let values = names.iter().filter_map(|name| Some(Synonym { name, value: get(name)?, source }));
+            values.collect::<Vec<_>>()
         };
         layers.into_iter().flat_map(values_in).collect()
     }
@@ -141,8 +141,8 @@ pub(super) fn changed<'a>(
     before: &'a dyn Lookup,
     after: &'a dyn Lookup,
 ) -> impl Iterator<Item = (&'a str, &'a str)> {
-    let set = after.keys().into_iter().filter_map(|key| Some((key, after.lookup(key)?)));
-    set.filter(|(key, value)| before.lookup(key) != Some(value))
+    let entries = after.keys().into_iter().filter_map(|key| Some((key, after.lookup(key)?)));
+    entries.filter(|(key, value)| before.lookup(key) != Some(value))
 }
 
 /// Fails with the errors in `after` that are not in `before`.
@@ -150,8 +150,8 @@ pub(super) fn reject_new_errors(
     before: Vec<ConfigError>,
     after: Vec<ConfigError>,
 ) -> Result<(), ConfigErrors> {
-    let new: Vec<_> = after.into_iter().filter(|error| !before.contains(error)).collect();
-    if new.is_empty() { Ok(()) } else { Err(ConfigErrors(new)) }
+    let new_errors: Vec<_> = after.into_iter().filter(|error| !before.contains(error)).collect();
+    if new_errors.is_empty() { Ok(()) } else { Err(ConfigErrors(new_errors)) }
 }
 
 /// Validates one topic config before it is written. [`crate::validate_topic_configs`] validates a whole set.

@@ -273,7 +273,7 @@ const NO_EFFECT_DOC: &str = "Accepted and checked for compatibility; it has no e
 fn key(row: &Row, in_use: &BTreeMap<(Scope, &'static str), (&'static str, &'static str)>) -> Key {
     let scope = scope(column(row, 0));
     let name = column(row, 1);
-    let used = in_use.get(&(scope, name));
+    let in_use_row = in_use.get(&(scope, name));
 
     Key {
         scope,
@@ -292,9 +292,9 @@ fn key(row: &Row, in_use: &BTreeMap<(Scope, &'static str), (&'static str, &'stat
             _ => Visibility::Public,
         },
         synonyms: column(row, 7).split(',').filter(|name| !name.is_empty()).collect(),
-        status: if used.is_some() { Status::InUse } else { Status::NoEffect },
-        proof: used.map_or("", |(proof, _)| proof),
-        doc: used.map_or(NO_EFFECT_DOC, |(_, doc)| doc),
+        status: if in_use_row.is_some() { Status::InUse } else { Status::NoEffect },
+        proof: in_use_row.map_or("", |(test_name, _)| test_name),
+        doc: in_use_row.map_or(NO_EFFECT_DOC, |(_, doc)| doc),
     }
 }
 

@@ -494,12 +494,12 @@ impl Config {
             return Err(ConfigErrors(security_errors));
         }
 
-        let mut tolerated = conflicts::tolerated(&settings);
-        tolerated.extend(topic::tiering::conflicting_defaults(&settings));
-        if sources.is_validate_only() && !tolerated.is_empty() {
-            return Err(ConfigErrors(tolerated));
+        let mut non_fatal_errors = conflicts::tolerated(&settings);
+        non_fatal_errors.extend(topic::tiering::conflicting_defaults(&settings));
+        if sources.is_validate_only() && !non_fatal_errors.is_empty() {
+            return Err(ConfigErrors(non_fatal_errors));
         }
-        warnings.extend(tolerated.iter().map(ToString::to_string));
+        warnings.extend(non_fatal_errors.iter().map(ToString::to_string));
 
         config.default_ports.controller = defaults == AppliedDefaults::NodeWithController;
         config.cluster_id = environment::cluster_id(&sources.environment).map(str::to_owned);
@@ -513,8 +513,8 @@ impl Config {
 
     /// Whether a listener is advertised under this host name.
     pub fn advertises(&self, host: &str) -> bool {
-        let all = self.advertised_listeners.iter().chain(&self.advertised_controller_listeners);
-        all.into_iter().any(|listener| listener.host == host)
+        let listeners = self.advertised_listeners.iter().chain(&self.advertised_controller_listeners);
+        listeners.into_iter().any(|listener| listener.host == host)
     }
 
     /// Lets the OS choose the controller's port. Only for a single-node cluster.

@@ -154,10 +154,13 @@ pub(super) fn protocol_map(text: &str) -> Result<ProtocolMap, String> {
     for pair in list(text).into_iter().filter(|pair| !pair.is_empty()) {
         let (name, protocol) =
             pair.rsplit_once(':').ok_or_else(|| format!("{pair:?} is not of the form LISTENER:PROTOCOL"))?;
-        let known = SecurityProtocol::from_name(protocol).ok_or_else(|| {
+        let security_protocol = SecurityProtocol::from_name(protocol).ok_or_else(|| {
             format!("{protocol:?} is not a security protocol: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
         })?;
-        if map.insert(ListenerName::new(name), known).is_some_and(|before| before != known) {
+        if map
+            .insert(ListenerName::new(name), security_protocol)
+            .is_some_and(|before| before != security_protocol)
+        {
             return Err(format!("listener {name} is listed twice, with different protocols"));
         }
     }
@@ -169,15 +172,15 @@ pub(super) fn protocol_map(text: &str) -> Result<ProtocolMap, String> {
 /// # Errors
 /// A listener is malformed, is duplicated, or has no security protocol.
 pub(super) fn listeners(text: &str, protocols: &ProtocolMap) -> Result<Vec<Listener>, String> {
-    let mut found: Vec<Listener> = Vec::new();
+    let mut parsed_listeners: Vec<Listener> = Vec::new();
     for entry in list(text) {
         let listener = listener(&entry, protocols)?;
-        if found.iter().any(|other| other.name == listener.name) {
+        if parsed_listeners.iter().any(|other| other.name == listener.name) {
             return Err(format!("listener {} is listed twice", listener.name));
         }
-        found.push(listener);
+        parsed_listeners.push(listener);
     }
-    Ok(found)
+    Ok(parsed_listeners)
 }
 
 fn listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, String> {
@@ -286,11 +289,11 @@ mod tests {
 
     #[test]
     fn parses_listeners() {
-        let found =
+        let parsed_listeners =
             listeners("PLAINTEXT://:9092, Internal://[::1]:0,SSL://host-1.example_x:1", &map()).unwrap();
-        let text: Vec<_> = found.iter().map(ToString::to_string).collect();
+        let text: Vec<_> = parsed_listeners.iter().map(ToString::to_string).collect();
         assert_eq!(text, ["PLAINTEXT://:9092", "INTERNAL://[::1]:0", "SSL://host-1.example_x:1"]);
-        assert_eq!(found[2].protocol, SecurityProtocol::Ssl);
+        assert_eq!(parsed_listeners[2].protocol, SecurityProtocol::Ssl);
     }
 
     /// The operator writes `[$(HOST_IP)]`, because it does not know whether the address will be IPv4 or IPv6.

@@ -47,8 +47,8 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
     let node = match node::resolve(&read, host_name) {
         Ok(node) if errors.is_empty() => node,
         Ok(_) => return Err(ConfigErrors(errors)),
-        Err(more) => {
-            errors.extend(more.0);
+        Err(node_errors) => {
+            errors.extend(node_errors.0);
             return Err(ConfigErrors(errors));
         }
     };
@@ -80,12 +80,12 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
 
 fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
     let log_dirs = log_dirs(read);
-    let first = log_dirs.first().cloned().unwrap_or_default();
+    let first_log_dir = log_dirs.first().cloned().unwrap_or_default();
     let cordoned = read.list(CORDONED);
-    let all = cordoned.iter().any(|dir| dir == ALL);
+    let cordons_all = cordoned.iter().any(|dir| dir == ALL);
 
     Config {
-        cordoned_log_dirs: match all {
+        cordoned_log_dirs: match cordons_all {
             true => log_dirs.clone(),
             false => cordoned.into_iter().map(PathBuf::from).collect(),
         },
@@ -108,7 +108,7 @@ fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
         to_brokers: InterNodeSecurity::default(),
         to_controllers: InterNodeSecurity::default(),
         quorum: Quorum { voters: node.voters, bootstrap_servers: node.bootstrap_servers, ..quorum(read) },
-        metadata_log_dir: read.optional_text("metadata.log.dir").map_or(first, PathBuf::from),
+        metadata_log_dir: read.optional_text("metadata.log.dir").map_or(first_log_dir, PathBuf::from),
         log_dirs,
         elections: elections(read),
         topics: topics(read),

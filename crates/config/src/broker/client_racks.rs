@@ -51,11 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_smallest_subnet_decides_on_the_given_listeners() {
+    fn uses_the_longest_prefix_match_on_the_configured_listeners() {
         let pairs = ["10.0.0.0/8=a", "10.1.2.3/16 = b", "fd00::/64=c"].map(str::to_owned);
         let racks = ClientRacks::new(&pairs, vec!["internal".to_owned()]);
         let rack =
-            |listener, address: &str| racks.rack_of(listener, address.parse().unwrap()).map(|it| &**it);
+            |listener, address: &str| racks.rack_of(listener, address.parse().unwrap()).map(|name| &**name);
 
         assert_eq!(rack("INTERNAL", "10.0.0.1"), Some("a"));
         assert_eq!(rack("INTERNAL", "10.1.255.1"), Some("b"));

@@ -63,11 +63,11 @@ fn apply_default_controller_listener(settings: &mut Settings) -> AppliedDefaults
     let name = name.split(',').next().unwrap_or(CONTROLLER).trim().to_uppercase();
 
     let listeners = settings.text("listeners").unwrap_or("PLAINTEXT://:9092").to_owned();
-    let bound = listeners.split(',').find_map(|entry| {
+    let bind_address = listeners.split(',').find_map(|entry| {
         let (listener, address) = entry.trim().split_once("://")?;
         listener.eq_ignore_ascii_case(&name).then_some(address)
     });
-    let servers = match bound.map(host_and_port) {
+    let servers = match bind_address.map(host_and_port) {
         None => format!("localhost:{}", free_port(&listeners)),
         Some(Some((host, port))) if !listener::is_wildcard(&host) && !host.contains(':') => {
             format!("{host}:{port}")
@@ -75,7 +75,7 @@ fn apply_default_controller_listener(settings: &mut Settings) -> AppliedDefaults
         Some(address) => format!("localhost:{}", address.map_or(CONTROLLER_PORT, |(_, port)| port)),
     };
 
-    let has_listener = bound.is_some();
+    let has_listener = bind_address.is_some();
     if !has_listener {
         extend(settings, "listeners", &listeners, &format!("{name}://{servers}"));
     }
@@ -174,7 +174,7 @@ fn node_id(read: &Reader<'_>) -> Result<i32, ConfigError> {
 
 fn roles(read: &Reader<'_>) -> Result<Roles, ConfigError> {
     let list = read.list("process.roles");
-    let has = |role: &str| list.iter().any(|it| it == role);
+    let has = |role: &str| list.iter().any(|name| name == role);
     let roles = Roles { broker: has("broker"), controller: has("controller") };
     if list.is_empty() {
         Err(conflict("process.roles must contain broker, controller or both"))
@@ -241,17 +241,17 @@ fn advertised(
     let controllers = read.list("controller.listener.names");
     let is_controller =
         |listener: &Listener| controllers.iter().any(|name| ListenerName::new(name) == listener.name);
-    let mut all = explicit;
+    let mut advertised_listeners = explicit;
     for bound in listeners.iter().filter(|bound| derive_all || is_controller(bound)) {
-        if !all.iter().any(|listener| listener.name == bound.name) {
-            all.push(derive_advertised(read, bound, is_controller(bound))?);
+        if !advertised_listeners.iter().any(|listener| listener.name == bound.name) {
+            advertised_listeners.push(derive_advertised(read, bound, is_controller(bound))?);
         }
     }
 
-    let first = controllers.first().map(|name| ListenerName::new(name));
-    for listener in &mut all {
-        if let Some(voter) =
-            local_voter.filter(|_| listener.host.is_empty() && first.as_ref() == Some(&listener.name))
+    let first_controller_name = controllers.first().map(|name| ListenerName::new(name));
+    for listener in &mut advertised_listeners {
+        if let Some(voter) = local_voter
+            .filter(|_| listener.host.is_empty() && first_controller_name.as_ref() == Some(&listener.name))
         {
             voter.host.clone_into(&mut listener.host);
             listener.port = voter.port;
@@ -261,7 +261,7 @@ fn advertised(
         }
     }
 
-    Ok(all)
+    Ok(advertised_listeners)
 }
 
 fn derive_advertised(
@@ -326,15 +326,15 @@ fn bootstrap_servers(read: &Reader<'_>) -> Result<Vec<(String, u16)>, ConfigErro
 
 fn check_controllers(read: &Reader<'_>, node: &NodeConfig) -> Result<(), ConfigError> {
     const KEY: &str = "controller.listener.names";
-    let bound = |name: &ListenerName| node.listeners.iter().any(|listener| listener.name == *name);
+    let is_bound = |name: &ListenerName| node.listeners.iter().any(|listener| listener.name == *name);
     if node.roles.controller {
-        if let Some(name) = node.controller_names.iter().find(|name| !bound(name)) {
+        if let Some(name) = node.controller_names.iter().find(|name| !is_bound(name)) {
             let reason = format!(
                 "{name} is not defined in listeners: add {name}://:9093 there, because this node is a controller"
             );
             return Err(read.invalid(KEY, reason));
         }
-    } else if let Some(name) = node.controller_names.iter().find(|name| bound(name)) {
+    } else if let Some(name) = node.controller_names.iter().find(|name| is_bound(name)) {
         return Err(read.invalid(
             KEY,
             format!("{name} must not be in listeners, because this node is not a controller"),
@@ -354,17 +354,17 @@ fn check_controllers(read: &Reader<'_>, node: &NodeConfig) -> Result<(), ConfigE
 }
 
 fn check_broker(read: &Reader<'_>, node: &NodeConfig) -> Result<(), ConfigError> {
-    let bound =
+    let broker_listener_count =
         node.listeners.iter().filter(|listener| !node.controller_names.contains(&listener.name)).count();
     if !node.roles.broker {
-        return if bound == 0 {
+        return if broker_listener_count == 0 {
             Ok(())
         } else {
             Err(read.invalid("listeners", "a controller-only node can have only controller listeners".into()))
         };
     }
 
-    if bound == 0 {
+    if broker_listener_count == 0 {
         return Err(read.invalid(
             "listeners",
             "a broker needs at least one listener that is not in controller.listener.names".into(),

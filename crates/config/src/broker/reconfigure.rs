@@ -55,7 +55,7 @@ fn overlay(settings: &mut Settings, configs: &dyn Lookup, should_apply: impl Fn(
 /// The property is unknown or not dynamic in this scope, or the value is invalid.
 pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Result<(), ConfigError> {
     key_checks::unsupported_setting_error(key, value, &Origin::Request).map_or(Ok(()), Err)?;
-    let Some(known) = keys::broker(key) else {
+    let Some(definition) = keys::broker(key) else {
         if scope == BrokerScope::Cluster && is_dynamic_security_key(key) {
             return Err(ConfigError::NotDynamic {
                 key: key.into(),
@@ -65,20 +65,20 @@ pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Res
         return if passes_through(key) { Ok(()) } else { Err(unknown(Scope::Broker, key)) };
     };
 
-    if !is_dynamic(known) {
+    if !is_dynamic(definition) {
         return Err(ConfigError::NotDynamic {
             key: key.into(),
             how: "dynamically: set it in the broker's configuration and restart the broker",
         });
     }
-    if scope == BrokerScope::Cluster && known.mode == UpdateMode::PerBroker {
+    if scope == BrokerScope::Cluster && definition.mode == UpdateMode::PerBroker {
         return Err(ConfigError::NotDynamic {
             key: key.into(),
             how: "as a cluster-wide default: set it per broker",
         });
     }
 
-    check(known, value)
+    check(definition, value)
 }
 
 /// Validates a change to a broker resource's configs. Unchanged values are skipped, because another release

@@ -49,8 +49,8 @@ impl Config {
 
         let mut settings = self.settings.clone();
         for (key, setting) in file.iter() {
-            let is_login = self.node_tls_skips_sasl && key.starts_with("sasl.mechanism.");
-            if !belongs_in_file(key) && !is_login {
+            let is_inter_node_mechanism = self.node_tls_skips_sasl && key.starts_with("sasl.mechanism.");
+            if !belongs_in_file(key) && !is_inter_node_mechanism {
                 let origin = &setting.origin;
                 let reason = format!(
                     "{origin}{key} is not a security property that can be reloaded without a restart: \

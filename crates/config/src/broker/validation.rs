@@ -70,8 +70,8 @@ pub(crate) fn validate_settings(
         };
 
         match validation {
-            Validation::Accepted(value, more) => {
-                warnings.extend(more);
+            Validation::Accepted(value, new_warnings) => {
+                warnings.extend(new_warnings);
                 Some(value)
             }
             Validation::Ignored(warning) => {

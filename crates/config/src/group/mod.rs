@@ -73,7 +73,7 @@ pub struct StreamsGroups {
 
 /// The settings for groups that use the consumer protocol (KIP-848).
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent setting")]
 pub struct ConsumerGroups {
     /// Whether `group.coordinator.rebalance.protocols` includes `consumer`.
     pub is_enabled: bool,
@@ -97,7 +97,7 @@ pub struct Bounds(pub i32, pub i32);
 
 impl Bounds {
     pub(super) fn read(read: &Reader<'_>, kind: &str, name: &str) -> Self {
-        let bound = |end| read.number(&format!("group.{kind}.{end}.{name}"));
+        let bound = |min_or_max| read.number(&format!("group.{kind}.{min_or_max}.{name}"));
         Self(bound("min"), bound("max"))
     }
 
@@ -236,8 +236,8 @@ fn check_bounds(key: &Key, value: &str, layers: &BrokerLayers<'_>) -> Result<(),
     };
 
     let rest = rest.strip_prefix("num.").unwrap_or(rest);
-    for (end, sign, comparison) in [("min", -1, "at least"), ("max", 1, "at most")] {
-        let Some(bound) = keys::broker(&format!("group.{kind}.{end}.{rest}")) else { continue };
+    for (min_or_max, sign, comparison) in [("min", -1, "at least"), ("max", 1, "at most")] {
+        let Some(bound) = keys::broker(&format!("group.{kind}.{min_or_max}.{rest}")) else { continue };
         if let Some(limit) = first_number(&layers.synonyms(&[bound.name]))
             .filter(|threshold| number.saturating_sub(*threshold).signum() == sign)
         {

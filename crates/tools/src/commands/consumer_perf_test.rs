@@ -36,7 +36,7 @@ pub struct ConsumerPerfTest {
     load: ConsumerPerfOptions,
 }
 
-/// The options that the test for share consumers has, too.
+/// The options shared with `kafka-share-consumer-perf-test`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("count").required(true))]
 pub struct ConsumerPerfOptions {

@@ -71,7 +71,7 @@ enum Action {
     Known(OfflineAction),
 }
 
-/// What is known of Kafka's features without a cluster.
+/// The subcommands that need no cluster.
 #[derive(Debug, Subcommand)]
 pub(super) enum OfflineAction {
     /// Show the default feature levels of a Kafka release

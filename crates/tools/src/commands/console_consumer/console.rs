@@ -29,7 +29,7 @@ pub trait RecordSource {
     fn on_output_closed(&mut self) {}
 }
 
-/// The options of both.
+/// The options shared by the console consumer and the console share consumer.
 #[derive(Debug, Args)]
 pub struct ConsoleOptions {
     #[command(flatten)]

@@ -92,7 +92,7 @@ const COLUMNS: [(&str, Column); 8] = [
 enum Style {
     Columns,
     Json,
-    /// Decodes coordinator records, and prints those of these record types.
+    /// Decodes coordinator records, and prints only the listed record types.
     Coordinator(RecordDecoder, &'static [i16]),
     Nothing,
 }

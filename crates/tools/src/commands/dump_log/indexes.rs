@@ -13,7 +13,7 @@ use super::segment::{batches_from, optional_long};
 use super::{parse_file_name, show};
 use crate::output::Output;
 
-/// What is done with an index.
+/// Options for dumping index files.
 #[derive(Debug, Args)]
 pub struct IndexDumpOptions {
     /// Verify indexes against their segments and print only mismatches

@@ -15,7 +15,7 @@ use crate::consumer::records_of;
 use crate::output::{Output, joined};
 use crate::records::{self, CoordinatorRecord, Json, RecordDecoder};
 
-/// How much of a segment is shown.
+/// Options for dumping log segments.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub struct SegmentDumpOptions {

@@ -1,4 +1,4 @@
-//! Reports damaged batches and lost segments.
+//! Reports corrupt batches and missing segments.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use serde_json::json;
 use super::parse_file_name;
 use crate::output::Output;
 
-/// Checks all segments of a partition, and fails if one is damaged.
+/// Checks all segments of a partition, and fails if any is corrupt.
 pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
     let Verified { offsets, records, missing_offsets, first_gap, damage } = verify(&StdDisk, dir, None)?;
     for problem in &damage {
@@ -42,7 +42,7 @@ pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Warns of damage in one segment. Standard output and the exit code stay the same as Apache Kafka's.
+/// Warns about corruption in one segment. Standard output and the exit code stay the same as Apache Kafka's.
 pub(super) fn segment(file: &Path) {
     let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if let Ok((base, None)) = parse_file_name(file)

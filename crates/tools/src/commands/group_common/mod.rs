@@ -59,7 +59,7 @@ impl GroupKind {
     }
 }
 
-/// What to do with which groups.
+/// The action and group selection options shared by the group tools.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("action").required(true), group = ArgGroup::new("groups"))]
 pub struct GroupOptions {
@@ -200,7 +200,7 @@ pub fn is_consumer_group(group: &ListedGroup) -> bool {
     matches!(&*group.protocol_type, "" | "consumer")
 }
 
-/// Parses a comma-separated option value. Each item must be in the space-separated list `known`.
+/// Parses a comma-separated option value. Each item must be in the space-separated list `choices`.
 pub fn parse_choices(
     option: &str,
     text: Option<&str>,

@@ -16,7 +16,7 @@ use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
 use crate::{java, properties};
 
-/// Where offsets go, and whether they really do.
+/// The options of `--reset-offsets`: the target offsets, and whether to commit them.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "With --reset-offsets")]
 pub struct ResetOptions {

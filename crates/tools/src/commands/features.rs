@@ -141,7 +141,7 @@ impl Tool for Features {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let downgrade = |is_unsafe: bool| 2 + i8::from(is_unsafe);
         let (verb, kind, dry_run, levels) = match self.action {
-            Action::Known(known) => return known.show(out),
+            Action::Known(action) => return action.show(out),
             Action::Describe { node_id } => return describe(&self.nodes.client()?, node_id, out).await,
             Action::Upgrade(levels) => ("upgrade", UPGRADE, levels.dry_run, levels.requested(1, out)?),
             Action::Downgrade { levels, r#unsafe } => {

@@ -41,15 +41,19 @@ pub async fn describe(client: &Client, user: Option<&str>, out: Output) -> anyho
         let name = |code| {
             MECHANISMS.iter().find(|(_, known, _)| *known == code).map_or("UNKNOWN", |(name, ..)| name)
         };
-        let all: BTreeMap<_, _> = result
+        let iterations_by_mechanism: BTreeMap<_, _> = result
             .credential_infos
             .iter()
             .map(|credential| (name(credential.mechanism), credential.iterations))
             .collect();
-        let listed =
-            joined(all.iter().map(|(name, iterations)| format!("{name}=iterations={iterations}")), ", ");
-        let text = format!("SCRAM credential configs for user-principal '{}' are {listed}", result.user);
-        out.result(&json!({"user": &*result.user, "iterations": all}), text);
+        let summary = joined(
+            iterations_by_mechanism
+                .iter()
+                .map(|(name, iterations)| format!("{name}=iterations={iterations}")),
+            ", ",
+        );
+        let text = format!("SCRAM credential configs for user-principal '{}' are {summary}", result.user);
+        out.result(&json!({"user": &*result.user, "iterations": iterations_by_mechanism}), text);
     }
     Ok(())
 }

@@ -35,12 +35,14 @@ impl LineParser {
             ("headers.separator", ","),
             ("headers.key.separator", ":"),
         ];
-        let separators @ [key_end, headers_end, between, within] =
+        let separators @ [key_end, headers_end, header_separator, pair_separator] =
             separators.map(|(key, default)| properties.raw(key).unwrap_or(default));
         let null = properties.raw("null.marker");
 
         ensure!(
-            headers_end != between && headers_end != within && between != within,
+            headers_end != header_separator
+                && headers_end != pair_separator
+                && header_separator != pair_separator,
             "headers.delimiter, headers.separator and headers.key.separator must differ"
         );
         ensure!(
@@ -51,8 +53,8 @@ impl LineParser {
         Ok(Self {
             key_separator: is_on("parse.key").then(|| key_end.to_owned()),
             headers_delimiter: is_on("parse.headers").then(|| headers_end.to_owned()),
-            headers_separator: Regex::new(between)?,
-            header_key_separator: within.to_owned(),
+            headers_separator: Regex::new(header_separator)?,
+            header_key_separator: pair_separator.to_owned(),
             null: null.map(str::to_owned),
             is_lenient: is_on("ignore.error"),
         })

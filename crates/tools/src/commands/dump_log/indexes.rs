@@ -41,8 +41,8 @@ fn entries<T, const SIZE: usize>(
     );
 
     let all = chunks.iter().map(|entry| read(&mut &entry[..])).enumerate();
-    let written = all.take_while(|(index, (relative, _))| *index == 0 || *relative != 0);
-    Ok(written.map(|(_, (relative, value))| (base.saturating_add(relative.into()), value)).collect())
+    let unpadded = all.take_while(|(index, (relative, _))| *index == 0 || *relative != 0);
+    Ok(unpadded.map(|(_, (relative, value))| (base.saturating_add(relative.into()), value)).collect())
 }
 
 fn positions(path: &Path) -> anyhow::Result<Vec<(i64, u32)>> {
@@ -62,8 +62,8 @@ impl IndexDumpOptions {
         }
 
         for (offset, position) in entries {
-            let found = batches_from(&log, position)?.next().map(|batch| batch.header.last_offset());
-            if found != Some(offset) && position > 0 {
+            let last_offset = batches_from(&log, position)?.next().map(|batch| batch.header.last_offset());
+            if last_offset != Some(offset) && position > 0 {
                 eprintln!(
                     "{}: the index does not match the log: no batch at position {position} ends with \
                      offset {offset}",
@@ -93,10 +93,10 @@ impl IndexDumpOptions {
             let before = positions
                 .get(..positions.partition_point(|(indexed, _)| *indexed <= offset))
                 .and_then(<[_]>::last);
-            let found = batches_from(&log, before.map_or(0, |(_, position)| *position))?
+            let indexed_batch = batches_from(&log, before.map_or(0, |(_, position)| *position))?
                 .find(|batch| batch.header.last_offset() >= offset);
             if timestamp != 0
-                && found.is_none_or(|batch| {
+                && indexed_batch.is_none_or(|batch| {
                     (batch.header.last_offset(), batch.header.max_timestamp) != (offset, timestamp)
                 })
             {

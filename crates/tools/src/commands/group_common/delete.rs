@@ -18,12 +18,12 @@ pub struct DeletionResults(GroupKind, Vec<(Str, Option<String>)>);
 /// Deletes the groups, and continues after failures.
 pub async fn groups(client: &Client, kind: GroupKind, groups: &[Str]) -> anyhow::Result<DeletionResults> {
     // A coordinator deletes groups of any type, and Kafka's consumer group tool does not check the type.
-    let known = if kind == GroupKind::Consumer { None } else { Some(kind.groups(client).await?) };
+    let existing_groups = if kind == GroupKind::Consumer { None } else { Some(kind.groups(client).await?) };
 
     let mut outcomes = Vec::new();
     for group in groups {
-        let error = match &known {
-            Some(known) if known.iter().all(|listing| listing.group_id != *group) => {
+        let error = match &existing_groups {
+            Some(existing_groups) if existing_groups.iter().all(|listing| listing.group_id != *group) => {
                 Some(format!("no {} group with this name exists", kind.name()))
             }
             _ => delete(client, group).await.err().map(|error| error.to_string()),
@@ -95,7 +95,7 @@ pub async fn offsets(
             Err(error) if error.is::<ClientError>() => {
                 errors.insert(TopicPartition::new(&topic.as_str().into(), -1), Some(error.to_string()));
             }
-            found => partitions.extend(found?),
+            resolved => partitions.extend(resolved?),
         }
     }
 

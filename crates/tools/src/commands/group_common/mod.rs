@@ -204,11 +204,11 @@ pub fn is_consumer_group(group: &ListedGroup) -> bool {
 pub fn parse_choices(
     option: &str,
     text: Option<&str>,
-    known: &'static str,
+    choices: &'static str,
 ) -> Result<Vec<&'static str>, UsageError> {
-    let find = |word: &str| known.split(' ').find(|choice| choice.eq_ignore_ascii_case(word.trim()));
-    let found: Option<_> = text.unwrap_or_default().split_terminator(',').map(find).collect();
-    found.ok_or_else(|| UsageError(format!("{option} accepts one or more of {known}")))
+    let find = |word: &str| choices.split(' ').find(|choice| choice.eq_ignore_ascii_case(word.trim()));
+    let selected: Option<_> = text.unwrap_or_default().split_terminator(',').map(find).collect();
+    selected.ok_or_else(|| UsageError(format!("{option} accepts one or more of {choices}")))
 }
 
 /// Resolves `orders` or `orders:0,1` to partitions.

@@ -1,4 +1,4 @@
-//! Segments are damaged on disk.
+//! Corrupt or missing segment files, and the `ottla_log_failed_reads` metric that reports them.
 
 use std::os::unix::fs::FileExt as _;
 use std::time::{Duration, Instant};
@@ -77,7 +77,7 @@ async fn a_lost_segment_is_counted_at_the_start_and_by_reads_and_the_rest_is_ser
 async fn damage_that_stops_a_coordinator_is_counted() {
     const TOPIC: &str = "__transaction_state";
     let settings = [("transaction.state.log.num.partitions", "1")];
-    // In the records of the first batch, and in its base offset.
+    // Corrupt the records of the first batch, or its base offset.
     for position in [70, 3] {
         let node = TestNode::start_with(&settings).await;
         let mut client = node.client().await;

@@ -11,7 +11,7 @@ use crate::metrics::scrape;
 use crate::transactions::has_succeeded;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_is_refused_and_counted_and_the_rest_is_served() {
+async fn a_corrupt_batch_is_counted_as_a_failed_read_and_other_batches_are_served() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     let value = "x".repeat(400_000);
@@ -52,7 +52,7 @@ async fn failed_reads(node: &TestNode, topic: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_segment_is_counted_at_the_start_and_by_reads_and_the_rest_is_served() {
+async fn a_missing_segment_is_counted_at_startup_and_on_reads_and_other_segments_are_served() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     let value = "x".repeat(600_000);
@@ -74,7 +74,7 @@ async fn a_lost_segment_is_counted_at_the_start_and_by_reads_and_the_rest_is_ser
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_that_stops_a_coordinator_is_counted() {
+async fn corruption_that_stops_a_coordinator_is_counted_as_a_failed_read() {
     const TOPIC: &str = "__transaction_state";
     let settings = [("transaction.state.log.num.partitions", "1")];
     // Corrupt the records of the first batch, or its base offset.

@@ -98,9 +98,9 @@ async fn a_session_reads_only_changed_partitions_and_counts_min_bytes_across_the
         }
 
         let (_, response) = consumer.receive::<FetchRequest>(12).await;
-        let found =
+        let record_counts =
             response.responses[0].partitions.iter().map(|data| (data.partition_index, values(data).len()));
-        assert_eq!(found.collect::<Vec<_>>(), [(round, 1), (round + 50, 1)]);
+        assert_eq!(record_counts.collect::<Vec<_>>(), [(round, 1), (round + 50, 1)]);
         topics = vec![at(round, 1), at(round + 50, 1)];
     }
 

@@ -30,8 +30,8 @@ pub async fn wait_for_coordinator(client: &mut Client, group: &str) {
     let began = Instant::now();
     while began.elapsed() < TEST_TIMEOUT {
         let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
-        let found = client.call(&find, 0).await;
-        if has_succeeded(found.error_code) && has_succeeded(fetch_all(client, group, 7).await.0) {
+        let response = client.call(&find, 0).await;
+        if has_succeeded(response.error_code) && has_succeeded(fetch_all(client, group, 7).await.0) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -148,36 +148,44 @@ async fn fetch(
     version: i16,
 ) -> Result<(i64, String), i16> {
     if version < 8 {
-        let wanted = OffsetFetchRequestTopic {
+        let request_entry = OffsetFetchRequestTopic {
             name: topic.0.into(),
             partition_indexes: vec![0],
             ..Default::default()
         };
-        let request =
-            OffsetFetchRequest { group_id: group.into(), topics: Some(vec![wanted]), ..Default::default() };
+        let request = OffsetFetchRequest {
+            group_id: group.into(),
+            topics: Some(vec![request_entry]),
+            ..Default::default()
+        };
 
         let response = client.call(&request, version).await;
         assert_eq!(response.error_code, 0);
         let partition = &response.topics[0].partitions[0];
-        let found = (partition.committed_offset, partition.metadata.clone().unwrap_or_default().to_string());
-        return if partition.error_code == 0 { Ok(found) } else { Err(partition.error_code) };
+        let committed =
+            (partition.committed_offset, partition.metadata.clone().unwrap_or_default().to_string());
+        return if partition.error_code == 0 { Ok(committed) } else { Err(partition.error_code) };
     }
 
-    let wanted = OffsetFetchRequestTopics {
+    let request_entry = OffsetFetchRequestTopics {
         name: if version < 10 { topic.0.into() } else { Str::default() },
         topic_id: if version < 10 { Uuid::ZERO } else { topic.1 },
         partition_indexes: vec![0],
         ..Default::default()
     };
-    let wanted =
-        OffsetFetchRequestGroup { group_id: group.into(), topics: Some(vec![wanted]), ..Default::default() };
-    let request = OffsetFetchRequest { groups: vec![wanted], require_stable: true, ..Default::default() };
+    let request_entry = OffsetFetchRequestGroup {
+        group_id: group.into(),
+        topics: Some(vec![request_entry]),
+        ..Default::default()
+    };
+    let request =
+        OffsetFetchRequest { groups: vec![request_entry], require_stable: true, ..Default::default() };
 
     let response = client.call(&request, version).await;
     assert_eq!(response.groups[0].error_code, 0);
     let partition = &response.groups[0].topics[0].partitions[0];
-    let found = (partition.committed_offset, partition.metadata.clone().unwrap_or_default().to_string());
-    if partition.error_code == 0 { Ok(found) } else { Err(partition.error_code) }
+    let committed = (partition.committed_offset, partition.metadata.clone().unwrap_or_default().to_string());
+    if partition.error_code == 0 { Ok(committed) } else { Err(partition.error_code) }
 }
 
 /// Returns the error code and all committed offsets of the group.
@@ -246,9 +254,9 @@ async fn offsets_are_committed_and_fetched_in_every_version_and_survive_a_restar
         assert_eq!(fetch(&mut client, &group, topic, version).await, Ok((-1, String::new())));
         assert_eq!(commit(&mut client, &group, None, topic, 100 + i64::from(version), version).await, 0);
         for read_version in 1..=10 {
-            let found = fetch(&mut client, &group, topic, read_version).await;
+            let committed = fetch(&mut client, &group, topic, read_version).await;
             assert_eq!(
-                found,
+                committed,
                 Ok((100 + i64::from(version), "note".to_owned())),
                 "written {version}, read {read_version}"
             );
@@ -260,8 +268,8 @@ async fn offsets_are_committed_and_fetched_in_every_version_and_survive_a_restar
     for version in 2..=10_i16 {
         let group = format!("offsets-{version}");
         wait_for_coordinator(&mut client, &group).await;
-        let found = fetch_all(&mut client, &group, 7).await;
-        assert_eq!(found, (0, vec![("t".to_owned(), 0, 100 + i64::from(version))]));
+        let committed = fetch_all(&mut client, &group, 7).await;
+        assert_eq!(committed, (0, vec![("t".to_owned(), 0, 100 + i64::from(version))]));
     }
     node.stop().await;
 }
@@ -395,11 +403,12 @@ async fn coordinators_are_found_in_every_version_and_invalid_requests_are_reject
         } else {
             find.coordinator_keys = vec!["g".into(), "other".into()];
         }
-        let found = client.call(&find, version).await;
+        let response = client.call(&find, version).await;
         if version < 4 {
-            assert_eq!((found.error_code, found.port), (0, port));
+            assert_eq!((response.error_code, response.port), (0, port));
         } else {
-            let keys: Vec<_> = found.coordinators.iter().map(|c| (&*c.key, c.error_code, c.port)).collect();
+            let keys: Vec<_> =
+                response.coordinators.iter().map(|c| (&*c.key, c.error_code, c.port)).collect();
             assert_eq!(keys, [("g", 0, port), ("other", 0, port)]);
         }
     }

@@ -148,14 +148,14 @@ async fn resend_and_verify(
 
         let index = i32::try_from(partition).unwrap();
         let context = format!("seed {seed}, round {round}, partition {partition}");
-        let found = client.read_all("t", index).await;
-        let mismatch = found.iter().zip(&ledger.acked).position(|(found, acked)| found != acked);
-        let differs = mismatch.map(|at| (&found[at], &ledger.acked[at]));
+        let records = client.read_all("t", index).await;
+        let mismatch = records.iter().zip(&ledger.acked).position(|(records, acked)| records != acked);
+        let differs = mismatch.map(|at| (&records[at], &ledger.acked[at]));
         assert!(differs.is_none(), "{context}: found and acknowledged differ: {differs:?}");
-        assert_eq!(found.len(), ledger.acked.len(), "{context}: records lost or duplicated");
+        assert_eq!(records.len(), ledger.acked.len(), "{context}: records lost or duplicated");
 
         assert_eq!(committed(client, index).await, ledger.committed, "{context}: the committed offset");
-        ledger.committed = i64::try_from(found.len()).unwrap();
+        ledger.committed = i64::try_from(records.len()).unwrap();
         commit(client, index, ledger.committed).await;
     }
 }

@@ -61,8 +61,8 @@ pub async fn move_replica(client: &mut Client, path: String, topic: &str, partit
 /// The DescribeLogDirs entries for one partition of `t` in `dir`.
 async fn describe_replicas(client: &mut Client, dir: &str, partition: i32) -> Vec<DescribeLogDirsPartition> {
     let response = client.call(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4).await;
-    let found = response.results.into_iter().filter(|result| *result.log_dir == *dir);
-    let topics = found.flat_map(|result| result.topics).filter(|topic| *topic.name == *"t");
+    let dir_results = response.results.into_iter().filter(|result| *result.log_dir == *dir);
+    let topics = dir_results.flat_map(|result| result.topics).filter(|topic| *topic.name == *"t");
     topics.flat_map(|topic| topic.partitions).filter(|row| row.partition_index == partition).collect()
 }
 
@@ -201,10 +201,10 @@ async fn crashes_during_moves_lose_no_acknowledged_records() {
 /// Asserts that every acknowledged record is at its acknowledged offset.
 async fn assert_acked_records(client: &mut Client, acked: &[Vec<(i64, String)>]) {
     for (partition, acked) in (0..).zip(acked).filter(|(_, acked)| !acked.is_empty()) {
-        let found: std::collections::HashMap<_, _> =
+        let values_by_offset: std::collections::HashMap<_, _> =
             client.read_all("t", partition).await.into_iter().collect();
         for (offset, value) in acked {
-            assert_eq!(found.get(offset), Some(value), "t-{partition} at {offset}");
+            assert_eq!(values_by_offset.get(offset), Some(value), "t-{partition} at {offset}");
         }
     }
 }
@@ -282,14 +282,25 @@ async fn moves_are_throttled() {
     assert!(rows[0].is_future_key && rows[0].offset_lag == 2, "{rows:?}");
     assert!((700_000..700_200).contains(&rows[0].partition_size), "{rows:?}");
     let metrics = || node.broker().partitions.move_metrics();
-    let now = metrics();
-    assert_eq!((now.partitions, now.max_lag, now.completed, now.failed), (1, 2, 0, 0), "{now:?}");
-    assert!((1_400_000..1_400_400).contains(&now.remaining_bytes) && now.copied_bytes > 700_000, "{now:?}");
+    let snapshot = metrics();
+    assert_eq!(
+        (snapshot.partitions, snapshot.max_lag, snapshot.completed, snapshot.failed),
+        (1, 2, 0, 0),
+        "{snapshot:?}"
+    );
+    assert!(
+        (1_400_000..1_400_400).contains(&snapshot.remaining_bytes) && snapshot.copied_bytes > 700_000,
+        "{snapshot:?}"
+    );
 
     set_configs(&mut client, BROKER, "", &[(RATE, "1000000000")]).await;
     until_moved(&mut client, dir.path(), target, 0).await;
-    let now = metrics();
-    assert_eq!((now.partitions, now.remaining_bytes, now.max_lag, now.completed), (0, 0, 0, 1), "{now:?}");
+    let snapshot = metrics();
+    assert_eq!(
+        (snapshot.partitions, snapshot.remaining_bytes, snapshot.max_lag, snapshot.completed),
+        (0, 0, 0, 1),
+        "{snapshot:?}"
+    );
     node.stop().await;
 }
 
@@ -343,7 +354,7 @@ async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
     until("the leader replica exists", || pair.controller.broker().partitions.find("t", 0).is_some()).await;
     until("the follower replica exists", || pair.broker.broker().partitions.find("t", 0).is_some()).await;
 
-    let mut written = Vec::new();
+    let mut produced_values = Vec::new();
     for round in 0..3 {
         let target = move_target(dir.path(), 0);
         for n in 0..200 {
@@ -355,7 +366,7 @@ async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
             }
             let value = format!("{round}/{n}/{}", "x".repeat(n * 13 % 900));
             assert_eq!(leader.produce("t", 0, batch(&[&value], None)).await.error_code, 0);
-            written.push(value);
+            produced_values.push(value);
         }
 
         until_moved(&mut follower, dir.path(), target, 0).await;
@@ -384,6 +395,6 @@ async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
     until("it leads", || pair.broker.broker().partitions.find("t", 0).unwrap().leadership().is_leader).await;
 
     let values = follower.read_all("t", 0).await.into_iter().map(|(_, value)| value);
-    assert_eq!(values.collect::<Vec<_>>(), written);
+    assert_eq!(values.collect::<Vec<_>>(), produced_values);
     pair.stop().await;
 }

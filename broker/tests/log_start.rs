@@ -71,8 +71,8 @@ async fn the_current_leader_epoch_ends_at_the_log_end_offset() {
 
         let response = client.call(&request, 4).await;
         let row = &response.topics[0].partitions[0];
-        let found = (row.error_code, row.leader_epoch, row.end_offset);
-        assert_eq!(found, expected, "{current_leader_epoch} {leader_epoch}");
+        let actual = (row.error_code, row.leader_epoch, row.end_offset);
+        assert_eq!(actual, expected, "{current_leader_epoch} {leader_epoch}");
     }
     node.stop().await;
 }

@@ -16,20 +16,20 @@ use crate::source::DownloadUnit;
 use crate::streams::ResumePoint;
 use crate::{Lineage, RemoteLog, RemoteSegment, SegmentStore, TieringError};
 
-/// The most bytes that one reader reads ahead.
+/// The read-ahead limit per reader, in bytes.
 const MAX_READ_AHEAD: usize = 32 << 20;
-/// The most segments that it reads ahead into.
+/// The read-ahead limit per reader, in segments.
 const MAX_SEGMENTS_AHEAD: usize = 32;
-/// The most segments without records that one read passes. Each costs a few requests.
+/// The maximum number of segments without records that one read skips. Each costs a few requests.
 const MAX_EMPTY_SEGMENTS: usize = 100;
-/// The most bytes that a batch may decompress to in a search by timestamp.
+/// The maximum decompressed size of a batch in a search by timestamp.
 const MAX_DECOMPRESSED: usize = 256 << 20;
 
 /// The remote part of one replica's log.
 pub struct RemoteReader<'a> {
-    /// Where the objects are.
+    /// The object store with the segments.
     pub store: &'a SegmentStore,
-    /// The replica's log.
+    /// The offsets and leader epoch history of the replica's log.
     pub lineage: Lineage,
     /// The partition's remote segments, read after `lineage`.
     pub remote: Arc<RemoteLog>,
@@ -38,15 +38,16 @@ pub struct RemoteReader<'a> {
 /// Which records to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadRequest {
-    /// From the batch with the first offset on, and only batches that end within the range.
+    /// The read starts at the batch that contains the first offset, and returns only batches that end in the
+    /// range.
     pub offsets: Range<Offset>,
-    /// The most bytes. The first batch is returned even if it is larger.
+    /// The size limit. The first batch is returned even if it is larger.
     pub max_bytes: usize,
     /// How many reads are running or queued.
     pub readers: usize,
 }
 
-/// Whole batches. Those with records are of one segment.
+/// Complete batches. All non-empty batches come from one segment.
 #[derive(Debug, Default)]
 pub struct RemoteRecords {
     /// Empty if there is no batch below `next_offset`, as in a formerly compacted log.
@@ -218,8 +219,8 @@ impl RemoteReader<'_> {
         }
     }
 
-    /// Adds the aborted transactions with records in `range` whose markers are at or above `from`. Continues
-    /// with the offset from which the local segments must be searched, if they can have more.
+    /// Collects the aborted transactions with records in `range` whose markers are at or above `from`. If the
+    /// local segments can have more, returns `Continue` with the offset to search them from.
     ///
     /// # Errors
     /// The store failed, or an index is damaged or missing.

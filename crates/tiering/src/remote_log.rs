@@ -1,4 +1,6 @@
 //! The remote segments of one partition. Replicas roll at different offsets, so segments can overlap.
+//!
+//! "This log" is the replica's log, as described by its leader epoch history (`Lineage`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use ottla_wire::batch::HEADER_LEN;
 use crate::metadata::{MetadataEvent, StateChange};
 use crate::{Lineage, RemoteSegment, SegmentState};
 
-/// The sum of a partition's records in `__remote_log_metadata`.
+/// The state that results from applying a partition's records in `__remote_log_metadata`.
 #[derive(Debug, Clone, Default)]
 pub struct RemoteLog {
     segments: BTreeMap<(Offset, Uuid), Arc<RemoteSegment>>,
@@ -25,10 +27,10 @@ pub struct RemoteLog {
 /// start later than the others do, or never sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Link {
-    /// Its last epoch continues in a segment of this log.
+    /// The segment's last epoch continues in a segment of this log.
     SameEpoch,
-    /// A segment of this log follows it, and its uploader saw the next epoch start later. So it should have
-    /// no batches at these offsets, which a reader must check.
+    /// A segment of this log follows, and the uploader saw the next epoch start later. The segment should
+    /// therefore have no batches at the mismatched offsets, which a reader must check.
     Gap,
 }
 
@@ -78,7 +80,7 @@ impl RemoteLog {
         self.all().filter(|segment| segment.state == SegmentState::CopyFinished)
     }
 
-    /// The finished segments that have records of this log, each with the offset where those end.
+    /// The finished segments with records of this log, each with the end offset of the matching records.
     pub fn usable(&self, lineage: &Lineage) -> impl Iterator<Item = (&Arc<RemoteSegment>, Offset)> {
         self.finished().filter_map(|segment| Some((segment, lineage.usable_end(segment)?)))
     }
@@ -104,8 +106,9 @@ impl RemoteLog {
         })
     }
 
-    /// As [`Self::uploaded_end`], for a follower, which cannot upload a segment with its own epochs. It also
-    /// accepts a segment that leads up to one of this log, because leaders upload in order.
+    /// Like [`Self::uploaded_end`], but for a follower, which cannot upload a segment with its own epochs. It
+    /// also accepts a segment that contiguously precedes a segment of this log, because leaders upload in
+    /// order.
     #[must_use]
     pub fn covered_end(&self, lineage: &Lineage) -> Offset {
         self.finished().fold(lineage.local_start, |end, segment| {
@@ -127,7 +130,8 @@ impl RemoteLog {
         })
     }
 
-    /// A segment for an offset for which [`Self::find`] has none.
+    /// The fallback for [`Self::find`]: a segment with `offset` that belongs to this log despite mismatched
+    /// epochs.
     pub(crate) fn find_linked(&self, lineage: &Lineage, offset: Offset) -> Option<(&RemoteSegment, Link)> {
         let mut containing = self.finished().filter(|segment| segment.offsets.contains(&offset));
         containing.find_map(|segment| Some((&**segment, self.link(lineage, segment)?)))
@@ -187,7 +191,7 @@ impl RemoteLog {
     }
 
     /// The first offset that still exists. It is above the log start offset if another leader has expired
-    /// segments. It never passes a segment, so a damaged epoch history cannot cause a deletion.
+    /// segments. It never skips a finished segment, so a corrupt epoch history cannot cause a deletion.
     #[must_use]
     pub fn first_offset(&self, lineage: &Lineage) -> Offset {
         let first = self.usable(lineage).next().map_or(Offset::MAX, |(segment, _)| segment.offsets.start);
@@ -199,7 +203,7 @@ impl RemoteLog {
     }
 
     /// The epochs before the log's first known one, for a replica that has lost its leader epoch checkpoint.
-    /// It stops where the segments of two histories would fit.
+    /// It stops where segments of divergent epoch histories make the result ambiguous.
     #[must_use]
     pub fn missing_epochs(&self, lineage: &Lineage) -> Vec<EpochStart> {
         let unknown = EpochStart { epoch: LeaderEpoch(i32::MAX), start: lineage.end };

@@ -86,8 +86,8 @@ impl RemoteSegment {
         }
     }
 
-    /// The offset below which its records are also those of a log whose epochs end at `end_of`. Two logs
-    /// that have one offset under the same epoch agree on all offsets before it.
+    /// The offset up to which this segment matches a log whose epoch end offsets are given by `end_of`. Two
+    /// logs that have one offset under the same epoch agree on all offsets before it.
     pub fn common_end(&self, end_of: impl Fn(LeaderEpoch) -> Option<Offset>) -> Offset {
         let mut end = self.offsets.end;
         for entry in self.epochs.iter().rev() {

@@ -22,7 +22,7 @@ use crate::{Manifest, RemoteSegment, SegmentKeys, TieringError};
 const INDEX_SPACING: i32 = 64 << 10;
 /// How many blocks a long read-ahead gets with one request. Stores charge per request.
 const BLOCKS_PER_REQUEST: u64 = 4;
-/// The length of a [`Part::SmallBlock`], which is that of a share group's read.
+/// The length of a [`Part::SmallBlock`], which matches the size of a share group's read.
 pub(crate) const SMALL_BLOCK_BYTES: u64 = 256 << 10;
 /// About how long a manifest is, in bytes.
 const MANIFEST_BYTES: usize = 1024;
@@ -58,7 +58,7 @@ impl SegmentStore {
         self.cache.bytes()
     }
 
-    /// Frees the read-ahead budget of readers that have left. Call it about every five seconds.
+    /// Frees the read-ahead budget of inactive readers. Call it about every five seconds.
     pub fn release_abandoned(&self) {
         self.cache.release_abandoned();
         self.streams.lock().tick();
@@ -103,7 +103,8 @@ impl SegmentStore {
         self.manifest(&SegmentKeys::of(&self.prefix, segment)?).await.map(drop)
     }
 
-    /// What a replica needs to continue after `segment`, in a log that starts at `start`.
+    /// The leader epochs and producer snapshot that a replica needs to continue after `segment`, in a log
+    /// that starts at `start`.
     ///
     /// # Errors
     /// The store failed, or the indexes are damaged.
@@ -149,8 +150,8 @@ impl SegmentStore {
         Ok(self.store.get_range(&segment.keys.log, range).await?)
     }
 
-    /// Starts to download a range of a segment. If its manifest is not cached, this downloads only that.
-    /// If the read-ahead `is_long`, it uses larger requests, and can go a little beyond the range.
+    /// Prefetches a range of a segment, or only the manifest if that is not cached yet. With `is_long`, it
+    /// uses larger requests, which can extend slightly beyond the range.
     pub(crate) fn read_ahead(&self, segment: &RemoteSegment, range: Range<u64>, is_long: bool) {
         let start = |part, (bytes, download)| {
             self.cache.read_ahead((segment.id, part), bytes, download);
@@ -203,7 +204,7 @@ impl SegmentStore {
             Part::OffsetIndex => (&keys.indexes, indexes.offset.range(), None),
             Part::TimeIndex => (&keys.indexes, indexes.timestamp.range(), None),
             Part::TransactionIndex => (&keys.indexes, indexes.transaction.unwrap_or_default().range(), None),
-            // Without a cached one, nothing remains.
+            // A remainder exists only in the cache, so there is nothing to download.
             Part::Remainder(position) => (&keys.log, position..position, None),
             Part::SmallBlock(index) => {
                 let start = index * SMALL_BLOCK_BYTES;

@@ -15,7 +15,7 @@ pub(crate) enum DownloadUnit {
     Block,
     /// For overlapping reads of more partitions than the cache has blocks.
     SmallBlock,
-    /// Bypasses the cache. The read expects to use so many more bytes.
+    /// Bypasses the cache. The value is the number of bytes that the read still expects to use.
     Range(usize),
 }
 
@@ -49,14 +49,14 @@ impl<'a> SegmentSource<'a> {
         self.unit == DownloadUnit::Block
     }
 
-    /// The read has used `bytes` of what it wanted.
+    /// Subtracts `bytes` from the amount that the read still expects to use.
     pub(crate) fn count_used(&mut self, bytes: usize) {
         if let DownloadUnit::Range(wanted) = &mut self.unit {
             *wanted = wanted.saturating_sub(bytes);
         }
     }
 
-    /// Leaves the end of the last range for the read that continues at `position`.
+    /// Caches the unused end of the last range for the read that continues at `position`.
     pub(crate) fn keep_remainder(&self, position: u64) {
         let remainder = self.buffered(position);
         if matches!(self.unit, DownloadUnit::Range(_)) && !remainder.is_empty() {

@@ -16,11 +16,12 @@ use crate::{PartitionId, ReadRequest, RemoteSegment};
 const FEW_STREAMS: usize = 4;
 /// How long a stream counts as active after its last read. That is about five minutes.
 const ACTIVE_TICKS: u64 = 60;
-/// The most streams that are tracked. Each takes about 200 bytes.
+/// The maximum number of tracked streams. Each takes about 200 bytes.
 const MAX_STREAMS: usize = 16_384;
-/// The recent traffic, in multiples of the budget. A stream that stops wastes at most the inverse of this.
+/// The window of recent traffic, as N times the budget. A stream that stops wastes at most 1/N of its
+/// traffic.
 const HISTORY_BUDGETS: usize = 4;
-/// The least read-ahead beyond a read, in bytes. With less, partly used blocks would overfill the cache.
+/// The minimum read-ahead beyond a read, in bytes. With less, partly used blocks would overfill the cache.
 const MIN_READ_AHEAD: usize = 3 << 20;
 
 /// A partition, and the offset at which a stream's last read ended.

@@ -1,4 +1,4 @@
-//! How much is downloaded for the bytes that readers get.
+//! Read amplification: the bytes downloaded per byte returned to readers.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The metadata records, and the leader epochs that tell two histories apart.
+//! The metadata records, and the leader epoch histories that distinguish divergent logs.
 
 use ottla_log::EpochStart;
 

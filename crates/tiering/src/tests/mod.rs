@@ -129,7 +129,7 @@ impl Tier {
         (tier, log)
     }
 
-    /// Uploads what the plan says and applies the local retention. Returns the uploaded base offsets.
+    /// Uploads all segments that are due and applies the local retention. Returns the uploaded base offsets.
     fn offload(&mut self, log: &mut Log) -> Vec<i64> {
         let mut bases = Vec::new();
         while let NextUpload::Segment(base) = self.view(log).next_upload() {

@@ -1,4 +1,5 @@
-//! Restored records enter the tier newest first, while new ones are uploaded as usual.
+//! Records restored from a backup are uploaded to tiered storage newest first, while new records are uploaded
+//! as usual.
 
 use super::*;
 

@@ -65,25 +65,25 @@ impl RemoteReader<'_> {
     /// # Errors
     /// The store failed, or the first batch is damaged, missing or expired.
     pub async fn records(&self, request: &ReadRequest) -> Result<RemoteRecords, TieringError> {
-        let mut found = RemoteRecords { next_offset: request.offsets.start, ..RemoteRecords::default() };
-        while found.batches.is_empty()
-            && found.next_offset < request.offsets.end.min(self.lineage.local_start)
+        let mut records = RemoteRecords { next_offset: request.offsets.start, ..RemoteRecords::default() };
+        while records.batches.is_empty()
+            && records.next_offset < request.offsets.end.min(self.lineage.local_start)
         {
-            let (segment, end) = self.segment_at(found.next_offset).await?;
+            let (segment, end) = self.segment_at(records.next_offset).await?;
             let end = end.min(request.offsets.end);
-            let read = self.read_segment(segment, end, request, &mut found).await;
+            let read = self.read_segment(segment, end, request, &mut records).await;
             let read = self.checked(segment, read);
 
             // The intact batches before an error are served.
-            if found.batches.is_empty() {
+            if records.batches.is_empty() {
                 read?;
-                found.next_offset = end;
-            } else if found.next_offset == end {
-                self.read_past_empty_batches(request, &mut found).await;
+                records.next_offset = end;
+            } else if records.next_offset == end {
+                self.read_past_empty_batches(request, &mut records).await;
             }
         }
 
-        Ok(found)
+        Ok(records)
     }
 
     /// A restore replaces lost records with empty batches, and librdkafka fails after about ten responses
@@ -91,15 +91,16 @@ impl RemoteReader<'_> {
     ///
     /// A marker counts as a record. A restore can repeat an abort marker in two segments, and each lists the
     /// transaction in its own index.
-    async fn read_past_empty_batches(&self, request: &ReadRequest, found: &mut RemoteRecords) {
+    async fn read_past_empty_batches(&self, request: &ReadRequest, records: &mut RemoteRecords) {
         for _ in 0..MAX_EMPTY_SEGMENTS {
-            if found.has_records || found.next_offset >= request.offsets.end.min(self.lineage.local_start) {
+            if records.has_records || records.next_offset >= request.offsets.end.min(self.lineage.local_start)
+            {
                 return;
             }
 
-            let Ok((segment, end)) = self.segment_at(found.next_offset).await else { return };
-            let read = self.read_segment(segment, end.min(request.offsets.end), request, found).await;
-            if self.checked(segment, read).is_err() || found.next_offset < end {
+            let Ok((segment, end)) = self.segment_at(records.next_offset).await else { return };
+            let read = self.read_segment(segment, end.min(request.offsets.end), request, records).await;
+            if self.checked(segment, read).is_err() || records.next_offset < end {
                 return;
             }
         }
@@ -110,32 +111,36 @@ impl RemoteReader<'_> {
         segment: &RemoteSegment,
         end: Offset,
         request: &ReadRequest,
-        found: &mut RemoteRecords,
+        records: &mut RemoteRecords,
     ) -> Result<(), TieringError> {
-        let from = found.next_offset;
+        let from = records.next_offset;
         let is_sequential = self.is_sequential(segment, from);
-        let open = self.store.open(segment).await?;
+        let open_segment = self.store.open(segment).await?;
 
-        let share = self.store.streams.lock().share(segment.partition, request);
+        let cache_allowance = self.store.streams.lock().share(segment.partition, request);
         let position = self.store.streams.lock().position(segment, from);
-        let unit = if share.is_some() { DownloadUnit::Block } else { self.smallest_unit(segment, request) };
+        let unit = if cache_allowance.is_some() {
+            DownloadUnit::Block
+        } else {
+            self.smallest_unit(segment, request)
+        };
         let mut cursor = match position {
-            Some(position) => BatchCursor::at(self.store, &open, position, from, unit),
-            None => BatchCursor::seek(self.store, &open, from, unit).await?,
+            Some(position) => BatchCursor::at(self.store, &open_segment, position, from, unit),
+            None => BatchCursor::seek(self.store, &open_segment, from, unit).await?,
         };
 
         if cursor.source.uses_blocks() {
             // A single seek should not download much more than it returns.
-            let ahead = share.filter(|_| is_sequential).unwrap_or(0).min(MAX_READ_AHEAD);
+            let ahead = cache_allowance.filter(|_| is_sequential).unwrap_or(0).min(MAX_READ_AHEAD);
             self.read_ahead(segment, cursor.position, request.max_bytes.max(ahead));
         }
 
-        let left = usize::try_from(segment.size - cursor.position).unwrap_or(usize::MAX);
-        found.batches.reserve_exact(request.max_bytes.min(left));
-        Self::copy_batches(&mut cursor, end, request, found).await?;
+        let remaining_bytes = usize::try_from(segment.size - cursor.position).unwrap_or(usize::MAX);
+        records.batches.reserve_exact(request.max_bytes.min(remaining_bytes));
+        Self::copy_batches(&mut cursor, end, request, records).await?;
 
-        if !found.batches.is_empty() {
-            self.advance_stream(segment, &cursor, request, found);
+        if !records.batches.is_empty() {
+            self.advance_stream(segment, &cursor, request, records);
         }
         Ok(())
     }
@@ -162,19 +167,19 @@ impl RemoteReader<'_> {
         segment: &RemoteSegment,
         cursor: &BatchCursor<'_>,
         request: &ReadRequest,
-        found: &RemoteRecords,
+        records: &RemoteRecords,
     ) {
         cursor.source.keep_remainder(cursor.position);
 
         // The cursor has passed one more batch if that one ended beyond the request's offsets.
-        let resume = (cursor.next_offset == found.next_offset)
+        let resume = (cursor.next_offset == records.next_offset)
             .then_some(ResumePoint { segment: segment.id, position: cursor.position });
-        let offsets = request.offsets.start..found.next_offset;
+        let offsets = request.offsets.start..records.next_offset;
 
         let mut streams = self.store.streams.lock();
-        streams.advance(segment.partition, offsets, found.batches.len(), resume);
-        if found.next_offset >= self.lineage.local_start {
-            streams.finish(segment.partition, found.next_offset);
+        streams.advance(segment.partition, offsets, records.batches.len(), resume);
+        if records.next_offset >= self.lineage.local_start {
+            streams.finish(segment.partition, records.next_offset);
         }
     }
 
@@ -182,21 +187,21 @@ impl RemoteReader<'_> {
         cursor: &mut BatchCursor<'_>,
         end: Offset,
         request: &ReadRequest,
-        found: &mut RemoteRecords,
+        records: &mut RemoteRecords,
     ) -> Result<(), TieringError> {
-        while found.next_offset < end
+        while records.next_offset < end
             && let Some(size) = cursor.next_size().await?
-            && (found.batches.is_empty() || found.batches.len() + size <= request.max_bytes)
+            && (records.batches.is_empty() || records.batches.len() + size <= request.max_bytes)
         {
             let batch = cursor.read_batch(size).await?;
             let next = Offset(batch.header.next_offset());
             if next > end {
                 break;
-            } else if next > found.next_offset {
-                found.batches.extend_from_slice(&batch.bytes);
-                found.is_transactional |= batch.header.is_transactional();
-                found.has_records |= batch.header.record_count > 0;
-                found.next_offset = next;
+            } else if next > records.next_offset {
+                records.batches.extend_from_slice(&batch.bytes);
+                records.is_transactional |= batch.header.is_transactional();
+                records.has_records |= batch.header.record_count > 0;
+                records.next_offset = next;
                 cursor.source.count_used(size);
             }
         }
@@ -228,13 +233,13 @@ impl RemoteReader<'_> {
         &self,
         range: &Range<Offset>,
         mut from: Offset,
-        found: &mut Vec<AbortedTxn>,
+        transactions: &mut Vec<AbortedTxn>,
     ) -> Result<ControlFlow<(), Offset>, TieringError> {
         while from < self.lineage.local_start {
             let (segment, end) = self.segment_at(from).await?;
-            let all = self.checked(segment, self.transaction_index(segment).await)?;
-            for txn in all.into_iter().filter(|txn| (from..end).contains(&txn.last_offset)) {
-                found.extend(Some(txn).filter(|txn| txn.first_offset < range.end));
+            let index_entries = self.checked(segment, self.transaction_index(segment).await)?;
+            for txn in index_entries.into_iter().filter(|txn| (from..end).contains(&txn.last_offset)) {
+                transactions.extend(Some(txn).filter(|txn| txn.first_offset < range.end));
                 if txn.last_stable_offset >= range.end {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -249,10 +254,13 @@ impl RemoteReader<'_> {
         if !segment.has_aborts {
             return Ok(Vec::new());
         }
-        let open = self.store.open(segment).await?;
-        let all = segment_bytes::aborted_transactions(&self.store.get(&open, Part::TransactionIndex).await?);
-        all.filter(|all| all.iter().all(|txn| segment.offsets.contains(&txn.last_offset)))
-            .ok_or_else(|| TieringError::unreadable(&open.keys.indexes, "the transaction index is damaged"))
+        let open_segment = self.store.open(segment).await?;
+        let all = segment_bytes::aborted_transactions(
+            &self.store.get(&open_segment, Part::TransactionIndex).await?,
+        );
+        all.filter(|all| all.iter().all(|txn| segment.offsets.contains(&txn.last_offset))).ok_or_else(|| {
+            TieringError::unreadable(&open_segment.keys.indexes, "the transaction index is damaged")
+        })
     }
 
     /// The largest timestamp of the segments that are only remote, from their metadata.
@@ -295,10 +303,10 @@ impl RemoteReader<'_> {
         from: Offset,
         at: TimestampMs,
     ) -> Result<Option<TimestampOffset>, TieringError> {
-        let open = self.store.open(segment).await?;
-        let index = self.store.get(&open, Part::TimeIndex).await?;
+        let open_segment = self.store.open(segment).await?;
+        let index = self.store.get(&open_segment, Part::TimeIndex).await?;
         let near = segment_bytes::offset_before_time(&index, segment.offsets.start, at).max(from);
-        let mut cursor = BatchCursor::seek(self.store, &open, near, DownloadUnit::Block).await?;
+        let mut cursor = BatchCursor::seek(self.store, &open_segment, near, DownloadUnit::Block).await?;
 
         while let Some(size) = cursor.next_size().await? {
             let position = cursor.position;
@@ -333,8 +341,8 @@ impl RemoteReader<'_> {
     }
 
     async fn has_batches_from(&self, segment: &RemoteSegment, offset: Offset) -> Result<bool, TieringError> {
-        let open = self.store.open(segment).await?;
-        let mut cursor = BatchCursor::seek(self.store, &open, offset, DownloadUnit::Block).await?;
+        let open_segment = self.store.open(segment).await?;
+        let mut cursor = BatchCursor::seek(self.store, &open_segment, offset, DownloadUnit::Block).await?;
         while cursor.next_offset <= offset
             && let Some(size) = cursor.next_size().await?
         {

@@ -196,10 +196,10 @@ impl RemoteLog {
     pub fn first_offset(&self, lineage: &Lineage) -> Offset {
         let first = self.usable(lineage).next().map_or(Offset::MAX, |(segment, _)| segment.offsets.start);
         let first = first.min(lineage.local_start).max(lineage.start);
-        let passes = self
+        let skips_segment = self
             .finished()
             .any(|segment| lineage.start < segment.offsets.end && segment.offsets.end <= first);
-        if passes || self.is_partial { lineage.start } else { first }
+        if skips_segment || self.is_partial { lineage.start } else { first }
     }
 
     /// The epochs before the log's first known one, for a replica that has lost its leader epoch checkpoint.
@@ -208,16 +208,16 @@ impl RemoteLog {
     pub fn missing_epochs(&self, lineage: &Lineage) -> Vec<EpochStart> {
         let unknown = EpochStart { epoch: LeaderEpoch(i32::MAX), start: lineage.end };
         let mut first = lineage.epochs.first().copied().unwrap_or(unknown);
-        let mut found = Vec::new();
+        let mut epochs = Vec::new();
         while first.start > lineage.start
             && let Some(before) = self.epoch_before(first)
         {
-            found.push(before);
+            epochs.push(before);
             first = before;
         }
 
-        found.reverse();
-        found
+        epochs.reverse();
+        epochs
     }
 
     fn epoch_before(&self, known: EpochStart) -> Option<EpochStart> {
@@ -225,10 +225,10 @@ impl RemoteLog {
         let containing = self.finished().filter(|segment| segment.offsets.contains(&offset));
         let entries =
             containing.filter_map(|segment| segment.epochs.iter().rfind(|entry| entry.start <= offset));
-        let fitting: Vec<_> = entries.filter(|entry| entry.epoch <= known.epoch).collect();
-        let newest = **fitting.iter().max_by_key(|entry| entry.epoch)?;
+        let candidates: Vec<_> = entries.filter(|entry| entry.epoch <= known.epoch).collect();
+        let newest = **candidates.iter().max_by_key(|entry| entry.epoch)?;
         let is_certain =
-            newest.epoch == known.epoch || fitting.iter().all(|entry| entry.epoch == newest.epoch);
+            newest.epoch == known.epoch || candidates.iter().all(|entry| entry.epoch == newest.epoch);
         is_certain.then_some(newest)
     }
 }

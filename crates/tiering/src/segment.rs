@@ -91,7 +91,7 @@ impl RemoteSegment {
     pub fn common_end(&self, end_of: impl Fn(LeaderEpoch) -> Option<Offset>) -> Offset {
         let mut end = self.offsets.end;
         for entry in self.epochs.iter().rev() {
-            match end_of(entry.epoch).map(|theirs| theirs.min(end)) {
+            match end_of(entry.epoch).map(|epoch_end| epoch_end.min(end)) {
                 Some(common) if common > entry.start => return common,
                 _ => end = end.min(entry.start),
             }

@@ -86,13 +86,13 @@ impl SegmentStore {
     /// # Errors
     /// The store failed.
     pub async fn delete(&self, segments: &[Arc<RemoteSegment>]) -> Result<(), TieringError> {
-        let mut all = Vec::new();
+        let mut keys = Vec::new();
         for segment in segments {
             let SegmentKeys { log, indexes, manifest } = SegmentKeys::of(&self.prefix, segment)?;
-            all.extend([manifest, log, indexes]);
+            keys.extend([manifest, log, indexes]);
             self.cache.invalidate(segment.id);
         }
-        Ok(self.store.delete(&all).await?)
+        Ok(self.store.delete(&keys).await?)
     }
 
     /// Downloads a segment's manifest, bypassing the cache.
@@ -161,16 +161,19 @@ impl SegmentStore {
         let Some(raw) = self.cache.peek(&(segment.id, Part::Manifest)) else {
             return start(Part::Manifest, (MANIFEST_BYTES, self.manifest(&keys)));
         };
-        let Ok(open) = OpenSegment::new(segment, keys, &raw) else { return };
+        let Ok(open_segment) = OpenSegment::new(segment, keys, &raw) else { return };
 
-        let Manifest { size, block_size, .. } = open.manifest;
-        let joins = is_long && open.manifest.compressed_block(0).is_none();
+        let Manifest { size, block_size, .. } = open_segment.manifest;
+        let coalesces_blocks = is_long && open_segment.manifest.compressed_block(0).is_none();
         let mut index = range.start / block_size;
         while index * block_size < range.end.min(size) {
-            if joins && index.is_multiple_of(BLOCKS_PER_REQUEST) && self.read_blocks_ahead(&open, index) {
+            if coalesces_blocks
+                && index.is_multiple_of(BLOCKS_PER_REQUEST)
+                && self.read_blocks_ahead(&open_segment, index)
+            {
                 index += BLOCKS_PER_REQUEST;
             } else {
-                start(Part::Block(index), self.download(&open, Part::Block(index)));
+                start(Part::Block(index), self.download(&open_segment, Part::Block(index)));
                 index += 1;
             }
         }

@@ -51,8 +51,8 @@ impl<'a> SegmentSource<'a> {
 
     /// Subtracts `bytes` from the amount that the read still expects to use.
     pub(crate) fn count_used(&mut self, bytes: usize) {
-        if let DownloadUnit::Range(wanted) = &mut self.unit {
-            *wanted = wanted.saturating_sub(bytes);
+        if let DownloadUnit::Range(expected_bytes) = &mut self.unit {
+            *expected_bytes = expected_bytes.saturating_sub(bytes);
         }
     }
 
@@ -68,10 +68,12 @@ impl<'a> SegmentSource<'a> {
 
     /// A range within the segment. The result is shorter if the object is truncated.
     pub(crate) async fn read(&mut self, position: u64, length: usize) -> Result<Bytes, TieringError> {
-        let DownloadUnit::Range(wanted) = self.unit else { return self.read_blocks(position, length).await };
+        let DownloadUnit::Range(expected_bytes) = self.unit else {
+            return self.read_blocks(position, length).await;
+        };
         if self.buffered(position).len() < length {
             // The next header shows whether another batch fits.
-            self.download_range(position, length.max(wanted).max(MIN_RANGE) + HEADER_LEN).await?;
+            self.download_range(position, length.max(expected_bytes).max(MIN_RANGE) + HEADER_LEN).await?;
         }
 
         let mut bytes = self.buffered(position);
@@ -80,11 +82,11 @@ impl<'a> SegmentSource<'a> {
     }
 
     async fn download_range(&mut self, position: u64, length: usize) -> Result<(), TieringError> {
-        let known = self.buffered(position);
+        let buffered_bytes = self.buffered(position);
         let end = self.segment.manifest.size.min(position + length as u64);
-        let rest = self.store.log_range(self.segment, position + known.len() as u64..end).await?;
+        let rest = self.store.log_range(self.segment, position + buffered_bytes.len() as u64..end).await?;
 
-        self.buffer = if known.is_empty() { rest } else { [known, rest].concat().into() };
+        self.buffer = if buffered_bytes.is_empty() { rest } else { [buffered_bytes, rest].concat().into() };
         self.buffer_start = position;
         Ok(())
     }

@@ -77,18 +77,18 @@ impl ReadStreams {
 
     /// How many bytes a read may keep in the cache. `None` if it should download only what it returns.
     pub(crate) fn share(&self, partition: PartitionId, request: &ReadRequest) -> Option<usize> {
-        let own = self.find(partition, request.offsets.start);
-        let earned =
-            own.map_or(0, |(_, stream)| self.recent_bytes(stream) / HISTORY_BUDGETS).min(self.budget);
+        let own_stream = self.find(partition, request.offsets.start);
+        let traffic_share =
+            own_stream.map_or(0, |(_, stream)| self.recent_bytes(stream) / HISTORY_BUDGETS).min(self.budget);
 
         let active = self.by_age.values().rev().take_while(|(_, tick)| self.ticks - tick < ACTIVE_TICKS);
-        let others = active.filter(|(key, _)| own.is_none_or(|(own_key, _)| own_key != *key));
+        let others = active.filter(|(key, _)| own_stream.is_none_or(|(own_key, _)| own_key != *key));
         let count = request.readers.max(others.take(FEW_STREAMS).count() + 1);
 
         if count <= FEW_STREAMS {
-            Some(earned.max(self.budget / count))
+            Some(traffic_share.max(self.budget / count))
         } else {
-            (earned >= request.max_bytes.saturating_add(MIN_READ_AHEAD)).then_some(earned)
+            (traffic_share >= request.max_bytes.saturating_add(MIN_READ_AHEAD)).then_some(traffic_share)
         }
     }
 
@@ -137,8 +137,9 @@ impl ReadStreams {
 
     /// A stream's bytes decay with all traffic since its last read.
     fn recent_bytes(&self, stream: &ReadStream) -> usize {
-        let history = self.budget.saturating_mul(HISTORY_BUDGETS).max(1) as u128;
+        let window_bytes = self.budget.saturating_mul(HISTORY_BUDGETS).max(1) as u128;
         let since = u128::from(self.total_bytes - stream.read_at);
-        usize::try_from(stream.recent_bytes as u128 * history / (history + since)).unwrap_or(usize::MAX)
+        usize::try_from(stream.recent_bytes as u128 * window_bytes / (window_bytes + since))
+            .unwrap_or(usize::MAX)
     }
 }

@@ -4,12 +4,12 @@ use super::*;
 
 /// Reads once from `offset`, checks the result and advances. Returns the bytes.
 fn read_next(tier: &Tier, log: &Log, all: &[Bytes], offset: &mut usize, max_bytes: usize) -> usize {
-    let found = tier.read(log, i64::try_from(*offset).unwrap(), max_bytes).unwrap();
-    let next = usize::try_from(found.next_offset.0).unwrap();
-    assert!(next > *offset && found.batches == all[*offset..next].concat(), "offset {offset}");
+    let records = tier.read(log, i64::try_from(*offset).unwrap(), max_bytes).unwrap();
+    let next = usize::try_from(records.next_offset.0).unwrap();
+    assert!(next > *offset && records.batches == all[*offset..next].concat(), "offset {offset}");
 
     *offset = next;
-    found.batches.len()
+    records.batches.len()
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_fast_reader_among_many_slow_ones_reads_ahead() {
 }
 
 #[test]
-fn a_read_that_bypasses_the_cache_serves_the_batches_before_damage_and_keeps_none_of_it() {
+fn an_uncached_read_returns_the_batches_before_corruption_and_caches_no_corrupt_bytes() {
     let all = batches(0..3, 0);
     let (tier, log) = Tier::of(&all, 3);
     let read =
@@ -100,8 +100,8 @@ fn overlapping_reads_among_many_readers_are_not_downloaded_again() {
     let (tier, log) = Tier::of(&all, all.len());
     for (offset, expected) in (0..).zip(all.windows(5)) {
         let request = ReadRequest { readers: 100, ..request(offset, MIB / 4) };
-        let found = block_on(tier.reader(&log).records(&request)).unwrap();
-        assert!(found.batches == expected.concat(), "offset {offset}");
+        let records = block_on(tier.reader(&log).records(&request)).unwrap();
+        assert!(records.batches == expected.concat(), "offset {offset}");
     }
     assert!(tier.store.bytes() < all.concat().len() + MIB / 2, "{} bytes", tier.store.bytes());
 

@@ -17,8 +17,8 @@ fn parallel_readers_share_a_download() {
     let (tier, log) = Tier::of(&all, 10);
     let reader = tier.reader(&log);
     let request = request(5, 1);
-    for found in block_on(join_all((0..20).map(|_| reader.records(&request)))) {
-        assert_eq!(found.unwrap().batches, all[5]);
+    for result in block_on(join_all((0..20).map(|_| reader.records(&request)))) {
+        assert_eq!(result.unwrap().batches, all[5]);
     }
     assert_eq!([".rsm-manifest", ".indexes", ".log"].map(|suffix| tier.store.reads(suffix)), [1; 3]);
 }
@@ -52,8 +52,8 @@ fn parallel_and_abandoned_readers_stay_within_the_cache_limit() {
     }
 
     let read = async |(offset, batch): (i64, &Bytes)| {
-        let found = reader.records(&ReadRequest { readers: 100, ..request(offset, 1) }).await;
-        assert!(found.unwrap().batches == *batch, "offset {offset}");
+        let result = reader.records(&ReadRequest { readers: 100, ..request(offset, 1) }).await;
+        assert!(result.unwrap().batches == *batch, "offset {offset}");
         assert_bounded();
     };
     block_on(join_all((0..).zip(&all).cycle().take(100).map(read)));

@@ -23,11 +23,11 @@ fn upload_until(tier: &mut Tier, batches: &[Bytes], start: i64, end: i64) {
 }
 
 #[test]
-fn a_follower_frees_and_reads_its_log_although_the_uploader_starts_an_epoch_later() {
+fn follower_retention_and_reads_work_if_the_uploader_starts_an_epoch_later() {
     let mut tier = Tier::new();
     let mut log = replica(&[batches(0..10, 0), batches(10..30, 1)].concat(), 10);
     upload_until(&mut tier, &batches(0..10, 0), 0, 14);
-    assert_eq!(retain_as_follower(&tier, &mut log), 0, "it could be a segment of another history");
+    assert_eq!(retain_as_follower(&tier, &mut log), 0, "it could be a segment of a divergent log");
 
     upload_until(&mut tier, &batches(14..30, 1), 14, 30);
     assert_eq!(retain_as_follower(&tier, &mut log), 30);
@@ -41,7 +41,7 @@ fn a_follower_frees_and_reads_its_log_although_the_uploader_starts_an_epoch_late
 }
 
 #[test]
-fn a_follower_frees_and_reads_its_log_although_it_never_saw_an_epoch() {
+fn follower_retention_and_reads_work_if_the_follower_never_saw_an_epoch() {
     let all = [batches(0..5, 0), batches(5..25, 1), batches(25..30, 2)].concat();
     let (tier, _) = Tier::of(&all, 10);
     let mut log = replica(&[batches(0..5, 0), batches(25..30, 2)].concat(), 5);
@@ -51,7 +51,7 @@ fn a_follower_frees_and_reads_its_log_although_it_never_saw_an_epoch() {
 }
 
 #[test]
-fn the_records_of_another_history_are_not_taken_for_a_gap() {
+fn records_of_a_divergent_log_are_not_mistaken_for_a_compaction_gap() {
     let mut tier = Tier::new();
     upload_until(&mut tier, &batches(0..14, 0), 0, 14);
     upload_until(&mut tier, &batches(14..30, 1), 14, 30);
@@ -92,7 +92,7 @@ fn consumers_skip_emptied_segments_except_the_last_that_they_can_read() {
 }
 
 #[test]
-fn one_read_passes_segments_that_have_only_empty_batches() {
+fn one_read_spans_segments_that_have_only_empty_batches() {
     let empty_batch = |offset| BatchBuilder::new(offset).leader_epoch(0).build();
     let all: Vec<_> = (0..60).map(empty_batch).chain(batches(60..66, 0)).collect();
     let mut log = replica(&all, 3);
@@ -105,5 +105,5 @@ fn one_read_passes_segments_that_have_only_empty_batches() {
     assert_eq!(tier.read(&log, 0, 6 * HEADER_LEN).unwrap().next_offset, Offset(6));
 
     tier.set_state(&tier.segment(5), DeleteStarted);
-    assert_eq!(tier.read(&log, 0, MIB).unwrap().next_offset, Offset(15), "a missing segment is not passed");
+    assert_eq!(tier.read(&log, 0, MIB).unwrap().next_offset, Offset(15), "a missing segment is not skipped");
 }

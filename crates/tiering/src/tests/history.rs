@@ -8,24 +8,24 @@ use super::*;
 /// [`RemoteLog::missing_epochs`] of a replica that knows only this epoch, from this offset on.
 fn missing_epochs(tier: &Tier, log: &Log, (epoch, start): (i32, i64)) -> Vec<(i32, i64)> {
     let epochs = vec![EpochStart { epoch: LeaderEpoch(epoch), start: Offset(start) }];
-    let mut found = tier.remote.missing_epochs(&Lineage { epochs, ..Lineage::of(&log.view()) });
-    found.dedup_by_key(|entry| entry.epoch);
-    found.iter().map(|entry| (entry.epoch.0, entry.start.0)).collect()
+    let mut recovered_epochs = tier.remote.missing_epochs(&Lineage { epochs, ..Lineage::of(&log.view()) });
+    recovered_epochs.dedup_by_key(|entry| entry.epoch);
+    recovered_epochs.iter().map(|entry| (entry.epoch.0, entry.start.0)).collect()
 }
 
 #[test]
 fn after_an_unclean_election_the_new_history_is_uploaded_and_the_old_one_is_never_served() {
-    let (mut tier, deposed) = Tier::of(&batches(0..30, 0), 10);
+    let (mut tier, old_leader_log) = Tier::of(&batches(0..30, 0), 10);
     let all = [batches(0..15, 0), batches(15..28, 1)].concat();
     let mut log = replica(&all, 7);
     assert_eq!(tier.remote.highest_offset(&Lineage::of(&log.view())), Some(Offset(14)));
     assert_eq!(tier.offload(&mut log), [7, 14, 21]);
     for (offset, index) in (0..).zip(0..all.len()) {
         tier.assert_reads(&log, offset, &all[index..]);
-        let found = block_on(tier.reader(&log).find_timestamp(TimestampMs(offset))).unwrap().unwrap();
-        assert_eq!((found.offset.0, found.leader_epoch.0), (offset, i32::from(offset >= 15)));
+        let record = block_on(tier.reader(&log).find_timestamp(TimestampMs(offset))).unwrap().unwrap();
+        assert_eq!((record.offset.0, record.leader_epoch.0), (offset, i32::from(offset >= 15)));
     }
-    assert_eq!([&deposed, &log].map(|replica_log| tier.view(replica_log).is_deposed()), [true, false]);
+    assert_eq!([&old_leader_log, &log].map(|replica_log| tier.view(replica_log).is_deposed()), [true, false]);
 
     let mut view = tier.view(&log);
     assert_eq!(deletions(&view), []);
@@ -34,7 +34,7 @@ fn after_an_unclean_election_the_new_history_is_uploaded_and_the_old_one_is_neve
 }
 
 #[test]
-fn lost_epochs_are_restored_until_two_histories_would_fit() {
+fn lost_epochs_are_recovered_until_divergent_segments_make_them_ambiguous() {
     let (mut tier, log) = Tier::of(&[batches(0..15, 0), batches(15..20, 2), batches(20..30, 5)].concat(), 10);
     assert_eq!(tier.remote.missing_epochs(&Lineage::of(&log.view())), []);
     assert_eq!(missing_epochs(&tier, &log, (5, 30)), [(0, 0), (2, 15), (5, 20)]);

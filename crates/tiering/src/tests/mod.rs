@@ -214,9 +214,9 @@ impl Tier {
     }
 
     fn read(&self, log: &Log, from: i64, max_bytes: usize) -> Result<RemoteRecords, TieringError> {
-        let found = block_on(self.reader(log).records(&request(from, max_bytes)));
+        let result = block_on(self.reader(log).records(&request(from, max_bytes)));
         self.finish_downloads();
-        found
+        result
     }
 
     /// Reads from an offset to the local log start offset.
@@ -224,10 +224,10 @@ impl Tier {
     fn assert_reads(&self, log: &Log, mut from: i64, expected: &[Bytes]) {
         let mut all = Vec::new();
         while from < log.local_start_offset().0 {
-            let found = self.read(log, from, MIB).unwrap();
-            assert!(found.next_offset.0 > from);
-            from = found.next_offset.0;
-            all.extend(found.batches);
+            let records = self.read(log, from, MIB).unwrap();
+            assert!(records.next_offset.0 > from);
+            from = records.next_offset.0;
+            all.extend(records.batches);
         }
         assert!(all == expected.concat(), "the batches differ");
     }
@@ -235,12 +235,12 @@ impl Tier {
     /// The producers whose aborted transactions have records in `range`.
     fn aborted(&self, log: &Log, range: Range<i64>) -> Result<Vec<i64>, TieringError> {
         let range = Offset(range.start)..Offset(range.end);
-        let mut found = Vec::new();
+        let mut transactions = Vec::new();
         if let ControlFlow::Continue(next) =
-            block_on(self.reader(log).aborted(&range, range.start, &mut found))?
+            block_on(self.reader(log).aborted(&range, range.start, &mut transactions))?
         {
             assert_eq!(next, log.local_start_offset());
         }
-        Ok(found.iter().map(|txn| txn.producer_id).collect())
+        Ok(transactions.iter().map(|txn| txn.producer_id).collect())
     }
 }

@@ -11,9 +11,10 @@ fn restoring() -> (Tier, Log) {
         held_below_epoch: Some(LeaderEpoch(7)),
         ..replica(&[], 1).config().clone()
     };
-    let opening = LogOpenOptions { restored: Some((Offset(0), Offset(10))), ..LogOpenOptions::default() };
+    let open_options =
+        LogOpenOptions { restored: Some((Offset(0), Offset(10))), ..LogOpenOptions::default() };
     let mut log =
-        Log::open("/data/t-0".into(), config, Arc::new(FaultyDisk::in_memory()), opening, NOW).unwrap();
+        Log::open("/data/t-0".into(), config, Arc::new(FaultyDisk::in_memory()), open_options, NOW).unwrap();
     log.append_as_follower(batches(10..12, 7).concat().into(), NOW).unwrap();
     log.roll(NOW).unwrap();
     log.flush(NOW).unwrap();
@@ -23,9 +24,15 @@ fn restoring() -> (Tier, Log) {
     (tier, log)
 }
 
-fn import(tier: &mut Tier, log: &mut Log, start: i64, open: &[(i64, Offset)], content: &[Bytes]) {
+fn import(
+    tier: &mut Tier,
+    log: &mut Log,
+    start: i64,
+    open_transactions: &[(i64, Offset)],
+    content: &[Bytes],
+) {
     let offsets = Offset(start)..tier.remote.covered_from(log.backup_end());
-    let mut prefix = log.begin_staging(&offsets, open, NOW).unwrap();
+    let mut prefix = log.begin_staging(&offsets, open_transactions, NOW).unwrap();
     prefix.push(&content.concat().into()).unwrap();
     let mut staged = prefix.into_staged().unwrap();
     while let Some((export, _)) = staged.export_next().unwrap() {
@@ -65,7 +72,7 @@ fn no_read_has_both_copies_of_a_repeated_abort_marker() {
 }
 
 #[test]
-fn nothing_expires_until_the_download_and_the_hold_have_ended() {
+fn nothing_expires_during_the_download_or_while_retention_is_suspended() {
     let (mut tier, mut log) = restoring();
     assert_eq!(tier.view(&log).retained_start(), Offset(0));
 

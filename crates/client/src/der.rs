@@ -11,7 +11,7 @@ pub(crate) const EXPLICIT: u8 = 0xA0;
 pub(crate) struct DerElement<'a> {
     pub(crate) tag: u8,
     pub(crate) content: &'a [u8],
-    /// With tag and length.
+    /// The full element, including tag and length.
     pub(crate) encoded: &'a [u8],
 }
 

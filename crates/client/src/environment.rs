@@ -9,7 +9,7 @@ use rustls::time_provider::TimeProvider;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// The bytes of a connection, whatever carries them.
+/// A bidirectional byte stream over any transport.
 pub trait Stream: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin> Stream for T {}
@@ -28,7 +28,7 @@ pub async fn connect(address: &str) -> io::Result<Box<dyn Stream>> {
     Ok(Box::new(socket))
 }
 
-/// The clock by which TLS decides whether a certificate is valid.
+/// The clock that TLS uses to check certificate validity periods.
 #[derive(Debug)]
 pub struct WallClock;
 
@@ -58,11 +58,11 @@ pub mod simulated {
         rustls::pki_types::{CertificateDer, ServerName},
     };
 
-    /// A connection attempt. It never finishes if the host does not answer.
+    /// A connection attempt. It never completes if the host does not respond.
     pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
 
-    /// A connection attempt to an admin port. With the server's certificate, the connection counts as
-    /// authenticated and carries plaintext. Without it, the client starts TLS as usual.
+    /// A connection attempt to an admin port. If it returns the server's certificate, the connection is
+    /// treated as authenticated and stays plaintext. Otherwise the client performs the TLS handshake.
     #[cfg(feature = "admin")]
     pub type ConnectingAdmin =
         Pin<Box<dyn Future<Output = io::Result<(Box<dyn Stream>, Option<CertificateDer<'static>>)>> + Send>>;

@@ -246,8 +246,8 @@ impl Connection {
     /// Sends a request in the highest common version, and waits for the response.
     ///
     /// # Errors
-    /// The connection must not be reused after an error that is not [harmless](CallError::is_harmless), or if
-    /// this future is dropped before it completes.
+    /// The connection must not be reused after an error, unless the error's `is_connection_reusable` returns
+    /// true. Nor may it be reused if this future is dropped before it completes.
     pub async fn send<R: Request>(&mut self, request: &R) -> Result<R::Response, CallError> {
         let version = self.common_version::<R>()?;
         self.reauthenticate_if_due().await?;

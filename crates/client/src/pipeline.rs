@@ -28,7 +28,7 @@ pub struct InFlightRequest<R> {
 
 impl Connection {
     /// Sends a request without waiting for the response, which [`Connection::receive`] reads. The caller is
-    /// responsible for [reauthentication](Connection::renew).
+    /// responsible for [reauthentication](Connection::reauthenticate_if_due).
     ///
     /// # Errors
     /// See [`Connection::send`].

@@ -1,4 +1,5 @@
-//! A node's report on its security settings, and on the violations it saw in permissive mode.
+//! A node's report on its security settings, and on the violations it saw in permissive mode, which records
+//! insecure clients and ACL denials without rejecting them.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};

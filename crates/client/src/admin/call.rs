@@ -75,7 +75,7 @@ pub struct AdminClient {
 
 impl AdminClient {
     /// Creates a client that connects to `address` (`host:port`) and presents the certificate of `identity`.
-    /// The node must present a certificate for `name`. `deadline` is the timeout of each request.
+    /// The node must present a certificate for `name`. `timeout` applies to each request.
     ///
     /// # Errors
     /// `name` is not a valid host name, or TLS cannot be set up with `identity`.
@@ -103,8 +103,8 @@ impl AdminClient {
         self.peer_certificate.get().map(AsRef::as_ref)
     }
 
-    /// Requests permission from the active controller to stop `node` now. At most `at_a_time` nodes may be
-    /// down at once.
+    /// Requests permission from the active controller to stop `node` now. At most `max_unavailable` nodes may
+    /// be down at once.
     ///
     /// # Errors
     /// The request fails. A node that is not the active controller returns [`AdminError::NotActive`].

@@ -110,8 +110,8 @@ impl Identity {
 
     /// The TLS config of an admin port, which requires a client certificate from a trusted CA.
     ///
-    /// If this node's certificate explicitly allows client authentication at `now`, those of the other nodes
-    /// do too. To keep them out, only a certificate for [`OPERATOR`] is then accepted.
+    /// If this node's certificate explicitly allows client authentication at `now`, the other nodes'
+    /// certificates do too. To deny those nodes access, only a certificate for [`OPERATOR`] is then accepted.
     ///
     /// # Errors
     /// TLS cannot be set up with the CA certificates.

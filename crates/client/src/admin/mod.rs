@@ -43,7 +43,7 @@ pub const ACCESS: &str = "/v1/access";
 pub const ACTIVITY: &str = "/v1/activity";
 /// `GET`: a [`LoadReport`].
 pub const LOAD: &str = "/v1/load";
-/// `GET`: a [`OffsetsReport`].
+/// `GET`: an [`OffsetsReport`].
 pub const PROGRESS: &str = "/v1/progress";
 /// `GET`: a [`TieringReport`].
 pub const TIERING: &str = "/v1/tiering";

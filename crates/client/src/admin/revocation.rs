@@ -20,7 +20,7 @@ pub struct InvalidLine(pub usize);
 pub struct Revocation {
     /// Certificates whose `notBefore` is earlier are revoked. With 0, none is.
     pub issued_before: i64,
-    /// The latest `notAfter` of these certificates. The entry is of no use afterwards.
+    /// The latest `notAfter` of the revoked certificates. The entry is obsolete after this time.
     pub expires: i64,
 }
 
@@ -29,12 +29,12 @@ pub struct Revocation {
 pub struct RevocationList {
     /// The CAs to whose certificates the list applies: the [`super::fingerprint`] of each name in DER.
     pub issuers: BTreeSet<String>,
-    /// By distinguished name, such as `CN=ada`.
+    /// The revocations by subject name, such as `CN=ada`.
     pub subjects: BTreeMap<String, Revocation>,
 }
 
 impl Revocation {
-    /// Covers the certificates of both.
+    /// Returns a revocation that covers every certificate revoked by `self` or `other`.
     #[must_use]
     pub fn union(self, other: Self) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl RevocationList {
     }
 }
 
-/// Never empty, because a node takes an empty file for one that is being written.
+/// The output is never empty, because a node treats an empty file as an incomplete write.
 impl fmt::Display for RevocationList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "# Revoked client certificates")?;

@@ -2,18 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What a broker knows about its object store. The numbers are sums over the partitions that it leads.
+/// The state of a broker's object store. The counters are sums over the partitions that the broker leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TieringReport {
-    /// The result of the last check.
+    /// The result of the last object store health check.
     pub state: StoreState,
     /// The cause and the fix if that check failed, or else empty.
     pub message: String,
-    /// A problem that does not depend on `state`, such as a follower that frees no disk.
+    /// A problem that does not depend on `state`, such as a follower that is not freeing local disk space.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// The value of `ottla.remote.takeover` that ends the state `Fenced`.
+    /// The value to set `ottla.remote.takeover` to in order to leave the `Fenced` state.
     pub takeover: Option<u64>,
     /// The bytes of closed segments that are not uploaded.
     pub copy_lag_bytes: u64,
@@ -30,11 +30,11 @@ pub enum StoreState {
     /// Tiered storage is not enabled on this broker.
     #[default]
     Off,
-    /// The store responds, and the prefix belongs to this cluster.
+    /// The store responds, and the bucket prefix belongs to this cluster.
     Ready,
     /// The store does not respond, or rejects requests.
     Unreachable,
-    /// The prefix belongs to another cluster, or lacks this cluster's segments.
+    /// The bucket prefix belongs to another cluster, or lacks this cluster's segments.
     Fenced,
     /// There is no result yet, for example because the internal topics are not available.
     #[serde(other)]

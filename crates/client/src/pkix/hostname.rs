@@ -1,4 +1,5 @@
-//! Host name verification as in RFC 2818: the common name counts if a certificate has no DNS name.
+//! Host name verification as in RFC 2818, with a fallback to the common name if a certificate has no DNS
+//! name.
 
 use rustls::CertificateError;
 use rustls::pki_types::{DnsName, IpAddr, ServerName};
@@ -10,7 +11,7 @@ fn alternative_names<'a>(leaf: &'a X509Certificate<'a>) -> Option<&'a [GeneralNa
     Some(leaf.subject_alternative_name().ok()?.map_or(&[], |names| &names.value.general_names))
 }
 
-/// The common name, if it stands in for a DNS name.
+/// Returns the common name if it is a valid host name and the certificate has no DNS SAN.
 pub(super) fn fallback(leaf: &X509Certificate<'_>) -> Option<String> {
     let is_dns = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_) | GeneralName::Invalid(..));
     if alternative_names(leaf)?.iter().any(is_dns) {
@@ -39,7 +40,7 @@ pub(super) fn check(leaf: &X509Certificate<'_>, expected: &ServerName<'_>) -> Re
     })
 }
 
-/// A wildcard stands for all or a part of the first label.
+/// A wildcard matches all or part of the first label.
 fn matches(pattern: &str, host: &str) -> bool {
     let pattern = pattern.to_ascii_lowercase();
     let host = host.trim_end_matches('.').to_ascii_lowercase();

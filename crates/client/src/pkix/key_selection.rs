@@ -1,4 +1,5 @@
-//! Which key of a keystore is presented. Java's choice depends on a hash map's order, and is not copied.
+//! Selects the keystore entry to present in a TLS handshake. Java's choice depends on hash map order, which
+//! is not reproduced here.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::der;
 /// A key of a keystore.
 #[derive(Debug)]
 pub struct KeyEntry {
-    /// Its name in the store; empty in PEM.
+    /// The entry's alias in the keystore. Empty for PEM files.
     pub alias: String,
     /// The private key.
     pub key: PrivateKeyDer<'static>,
@@ -23,8 +24,8 @@ pub struct KeyEntry {
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-/// The usable keys of a keystore. Those whose certificates allow the role come first, and among them those
-/// that are valid. Otherwise they keep the store's order.
+/// The usable keys of a keystore, in order of preference: first by whether the certificate's key usage allows
+/// the role, then by whether it is currently valid, then by keystore order.
 #[derive(Debug)]
 pub struct OwnKeys {
     best: OwnKey,
@@ -35,7 +36,8 @@ pub struct OwnKeys {
 struct OwnKey {
     alias: String,
     subject: String,
-    /// Whether the certificate forbids the role, and whether it is outside its validity period.
+    /// The sort key, lowest first: whether the key usage forbids the role, and whether the certificate is
+    /// outside its validity period.
     flaws: (bool, bool),
     certified: Arc<CertifiedKey>,
 }
@@ -44,7 +46,7 @@ impl OwnKeys {
     /// Orders the keys for `role`.
     ///
     /// # Errors
-    /// No key is usable. The error is that of the first.
+    /// No key is usable. Returns the first key's error.
     pub fn new(
         entries: Vec<KeyEntry>,
         role: PeerRole,
@@ -63,7 +65,7 @@ impl OwnKeys {
         &self.best.certified
     }
 
-    /// A warning, if only the store's order decides between keys. It follows the store's name.
+    /// Returns a warning if several keys tie for the best rank. The caller prepends the keystore's name.
     pub fn ambiguity(&self) -> Option<String> {
         let OwnKey { alias, subject, flaws, .. } = &self.best;
         let equal: Vec<_> =
@@ -91,7 +93,7 @@ impl ResolvesClientCert for OwnKeys {
 }
 
 impl OwnKey {
-    /// `CertifiedKey::from_der` would refuse an X.509 v1 certificate.
+    /// Avoids `CertifiedKey::from_der`, which rejects X.509 v1 certificates.
     fn new(
         entry: KeyEntry,
         role: PeerRole,
@@ -115,7 +117,7 @@ impl OwnKey {
         Ok(Self { alias, subject, flaws, certified: Arc::new(CertifiedKey::new(chain, probe.key)) })
     }
 
-    /// Subjects count, too: a truststore may list the client's own certificate.
+    /// Also matches subjects, because a truststore may list the client's own certificate.
     fn names_any(&self, wanted: &[Vec<u8>]) -> bool {
         let is_wanted = |name: &[u8]| comparable(name).is_some_and(|name| wanted.contains(&name));
         let mut chain = self.certified.cert.iter().filter_map(|der| rules::parse(der).ok());
@@ -146,7 +148,7 @@ mod tests {
         params
     }
 
-    /// A PKCS12 file. The issuer of the key `a` is `CN=a-ca`.
+    /// Writes the entries to a PKCS12 keystore and loads it. The issuer of the key `a` is `CN=a-ca`.
     fn keys(
         entries: &[(&str, ExtendedKeyUsagePurpose, (i32, i32))],
         role: PeerRole,

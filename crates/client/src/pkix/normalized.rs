@@ -1,9 +1,9 @@
 //! Copies of certificates in the form that `webpki` accepts: version 3, with names that compare as bytes, and
 //! without the extensions that `rules` checks instead.
 //!
-//! A copy carries the signed bytes of its original as its serial number, and [`ALGORITHMS`] verify signatures
-//! over those bytes. Every other field is derived from them. So these algorithms must only ever see copies
-//! made here, never a certificate as a peer sent it.
+//! A copy stores the original's signed bytes (`tbsCertificate`) in its serial number field, and
+//! [`ALGORITHMS`] verify signatures over those bytes. Every other field is derived from the same bytes. These
+//! algorithms must therefore only be used on copies made here, never on a certificate as a peer sent it.
 
 use std::sync::LazyLock;
 
@@ -23,18 +23,18 @@ const DNS_NAME: u8 = 0x82;
 const UTF8_STRING: u8 = 0x0C;
 const PRINTABLE_STRING: u8 = 0x13;
 
-/// For verifying a handshake signature.
+/// Returns a copy without extensions, for verifying a handshake signature.
 pub(super) fn key_only(certificate: &[u8]) -> Result<CertificateDer<'static>, PkixError> {
     copy(certificate, |_| Some(Vec::new())).ok_or(PkixError::Malformed)
 }
 
-/// For a CA.
+/// Returns a normalized copy of a CA certificate.
 pub(super) fn issuer(certificate: &[u8]) -> Option<CertificateDer<'static>> {
     copy(certificate, |extensions| Some(without(extensions, &[])))
 }
 
-/// For a peer's own certificate, which may be a CA's. `host` is added to its names, so that name constraints
-/// apply to it.
+/// Returns a normalized copy of a peer's leaf certificate, which may have the CA flag. `host` is added to the
+/// SANs, so that name constraints apply to the host name.
 pub(super) fn leaf(certificate: &[u8], host: Option<&str>) -> Result<CertificateDer<'static>, PkixError> {
     let rewrite = |extensions: &[DerElement<'_>]| {
         let Some(host) = host else { return Some(without(extensions, &[BASIC_CONSTRAINTS])) };
@@ -52,7 +52,7 @@ pub(super) fn leaf(certificate: &[u8], host: Option<&str>) -> Result<Certificate
     copy(certificate, rewrite).ok_or(PkixError::Malformed)
 }
 
-/// The content of a distinguished name, without regard to case, repeated spaces and string types.
+/// Normalizes the case, repeated spaces and string types in the content of a distinguished name.
 pub(super) fn name(content: &[u8]) -> Option<Vec<u8>> {
     let attribute = |attribute: DerElement<'_>| {
         let [kind, value] = der::split(attribute.content)?[..] else { return None };
@@ -116,7 +116,7 @@ fn copy(
     )
 }
 
-/// The signature algorithms for copies.
+/// The signature algorithms for normalized copies.
 pub(super) static ALGORITHMS: LazyLock<Vec<&dyn SignatureVerificationAlgorithm>> = LazyLock::new(|| {
     static WRAPPED: LazyLock<Vec<OverOriginal>> = LazyLock::new(|| {
         let supported = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;

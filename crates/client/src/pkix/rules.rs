@@ -1,4 +1,4 @@
-//! What a single certificate may be used for.
+//! Checks of a single certificate: CA flag, key usage, key type and signature digest.
 
 use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate, X509Version};
 use x509_parser::public_key::PublicKey;
@@ -8,9 +8,9 @@ use super::{PkixError, subject};
 /// The side of a connection that presents a certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum PeerRole {
-    /// It opens the connection.
+    /// The side that opens the connection.
     Client,
-    /// It accepts the connection.
+    /// The side that accepts the connection.
     Server,
 }
 
@@ -21,7 +21,7 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, PkixError> {
     }
 }
 
-/// For messages. Quoted, because a peer chooses it.
+/// Formats the subject for error messages. It is quoted because the peer controls it.
 pub(super) fn name(certificate: &X509Certificate<'_>) -> String {
     format!("{:?}", subject::of_name(certificate.subject().as_raw()).unwrap_or_default())
 }
@@ -30,7 +30,8 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
-/// Version 1 has no CA flag. A self-signed one counts as a root, whereas the JDK lets any such entry sign.
+/// X.509 v1 has no CA flag. Only a self-signed v1 certificate is treated as a CA here, whereas the JDK
+/// accepts any v1 truststore entry as an issuer.
 pub(super) fn is_ca(certificate: &X509Certificate<'_>) -> bool {
     if certificate.version() != X509Version::V3 {
         return is_self_issued(certificate);
@@ -71,7 +72,7 @@ pub(super) fn check_usage(leaf: &X509Certificate<'_>, role: PeerRole) -> Result<
     })
 }
 
-/// Names the reason for keys that the signature library refuses without one.
+/// Returns a specific error for keys that the signature library would reject without giving a reason.
 pub(super) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), PkixError> {
     match certificate.public_key().parsed() {
         Ok(PublicKey::RSA(key)) if key.modulus.len() < 256 => Err(PkixError::ShortKey(name(certificate))),
@@ -80,7 +81,7 @@ pub(super) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), PkixErr
     }
 }
 
-/// The same for signatures.
+/// Returns a specific error for signature digests that the signature library would reject.
 pub(super) fn check_digest(certificate: &X509Certificate<'_>) -> Result<(), PkixError> {
     let digest = match certificate.signature_algorithm.algorithm.to_id_string().as_str() {
         "1.2.840.113549.1.1.4" => "MD5",

@@ -1,4 +1,4 @@
-//! Distinguished names as Java's `X500Principal.getName()` writes them, which is how ACLs name users.
+//! Formats distinguished names like Java's `X500Principal.getName()`, the format of principals in ACLs.
 
 use super::rules;
 use crate::der::{self, DerElement};
@@ -27,7 +27,8 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
     certificate.subject().iter_common_name().next()?.as_str().ok().map(str::to_owned)
 }
 
-/// Today's spelling of a distinguished name that release bebfa6a spelled differently. `None` for other text.
+/// Converts a distinguished name from the format of release bebfa6a to the current format. Returns `None` if
+/// it is unchanged or not a distinguished name.
 pub fn respelled(name: &str) -> Option<String> {
     let mut result = String::new();
     let mut rest = name;
@@ -69,7 +70,7 @@ pub(super) fn of_name(encoded: &[u8]) -> Option<String> {
         Some(der::split(part.content)?.into_iter().map(pair).collect::<Option<Vec<_>>>()?.join("+"))
     };
 
-    // A certificate begins with the least specific part.
+    // DER stores the least specific RDN first, so reverse the order.
     let parts = der::split(der::first(encoded)?.content)?.into_iter().rev();
     Some(parts.map(part).collect::<Option<Vec<_>>>()?.join(","))
 }

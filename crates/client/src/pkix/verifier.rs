@@ -1,4 +1,4 @@
-//! A [`Truststore`] as rustls' verifiers of servers and of clients.
+//! rustls server and client certificate verifiers, backed by a [`Truststore`].
 
 use std::sync::LazyLock;
 
@@ -17,7 +17,7 @@ static SCHEMES: LazyLock<WebPkiSupportedAlgorithms> =
 /// Verifies servers.
 #[derive(Debug)]
 pub struct ServerVerifier {
-    /// What is trusted.
+    /// The trusted certificates.
     pub truststore: Truststore,
     /// False if `ssl.endpoint.identification.algorithm` is empty.
     pub checks_host: bool,
@@ -26,13 +26,13 @@ pub struct ServerVerifier {
 /// Verifies clients.
 #[derive(Debug)]
 pub struct ClientVerifier {
-    /// What is trusted.
+    /// The trusted certificates.
     pub truststore: Truststore,
-    /// Whether a client without a certificate is refused.
+    /// Whether a client without a certificate is rejected.
     pub is_required: bool,
 }
 
-/// The methods that both traits have.
+/// Implements the methods that both verifier traits share.
 macro_rules! handshake_signatures {
     ($($method:ident),*) => {
         $(fn $method(

@@ -1,4 +1,5 @@
-//! Whether a certificate chain is trusted. Only CAs are trust anchors, and every entry matches itself.
+//! Verifies certificate chains against a truststore. Only CAs are trust anchors, but a leaf certificate that
+//! is itself in the truststore is trusted directly.
 
 use std::sync::Arc;
 
@@ -13,17 +14,17 @@ use super::{PkixError, hostname, normalized};
 #[derive(Debug, Default)]
 pub struct Truststore {
     entries: Vec<CertificateDer<'static>>,
-    /// With normalized names.
+    /// The CA entries, with normalized names.
     anchors: Vec<TrustAnchor<'static>>,
-    /// Tells clients which certificate to choose.
+    /// The entries' subjects, sent to clients as the acceptable issuers.
     pub(super) hints: Vec<DistinguishedName>,
 }
 
 impl Truststore {
-    /// Leaves out entries that cannot be parsed.
+    /// Creates a truststore, skipping entries that cannot be parsed.
     ///
     /// # Errors
-    /// None is left.
+    /// No entry can be parsed.
     pub fn new(entries: Vec<CertificateDer<'static>>) -> Result<Self, PkixError> {
         let mut store = Self::default();
         for entry in entries {
@@ -56,7 +57,7 @@ impl Truststore {
         let parsed = rules::parse(leaf)?;
         rules::check_key(&parsed)?;
 
-        // As in the JDK, an entry is trusted whatever its validity period and its usages are.
+        // As in the JDK, a truststore entry is trusted regardless of its validity period and key usage.
         if !self.entries.contains(leaf) {
             let is_constrained = |der: &CertificateDer<'_>| {
                 let has_constraints = rules::parse(der).is_ok_and(|ca| ca.name_constraints() != Ok(None));
@@ -86,7 +87,7 @@ impl Truststore {
             .iter()
             .filter(|der| rules::parse(der).is_ok_and(|certificate| rules::is_ca(&certificate)));
         let issuers: Vec<_> = issuers.filter_map(|der| normalized::issuer(der)).collect();
-        // Copies have no extended key usage, so either purpose passes.
+        // Normalized certificates have no extended key usage, so either purpose passes.
         let leaf = EndEntityCert::try_from(copy)?;
         let usage = KeyUsage::client_auth();
         leaf.verify_for_usage(&normalized::ALGORITHMS, &self.anchors, &issuers, now, usage, None, None)
@@ -122,7 +123,7 @@ impl Truststore {
     }
 }
 
-/// The variant decides which alert the peer gets.
+/// Converts a `webpki` error. The variant determines the TLS alert sent to the peer.
 fn certificate_error(error: webpki::Error, subject: String) -> CertificateError {
     match error {
         webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
@@ -137,7 +138,7 @@ fn certificate_error(error: webpki::Error, subject: String) -> CertificateError 
     }
 }
 
-/// `webpki` displays its errors as their debug output.
+/// Returns a readable message, because `webpki` displays its errors as debug output.
 fn problem(error: &webpki::Error) -> String {
     use webpki::Error as E;
     let words = match error {

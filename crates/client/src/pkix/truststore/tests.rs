@@ -1,4 +1,5 @@
-//! That normalizing lets no forgery through. `tests/differential/test_tls.py` compares with the JDK.
+//! Checks that normalization does not make forged certificates valid. `tests/differential/test_tls.py`
+//! compares the results with the JDK's.
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
@@ -45,7 +46,8 @@ fn no_signed_byte_can_change_even_beside_the_original() {
     let client = make("admin", CA, Some(&ca));
     assert_eq!(verify(&ca, &[client.der()]), Ok(()));
 
-    // 0x20 changes the case of a letter, which the copies ignore. The first byte is a tag that is not signed.
+    // 0x20 flips the case of a letter, which normalization ignores. The first byte is a tag that is not
+    // signed.
     for (index, bit) in (1..client.der().len()).flat_map(|index| [(index, 0x01), (index, 0x20)]) {
         let mut changed = client.der().to_vec();
         changed[index] ^= bit;
@@ -77,7 +79,7 @@ fn a_rejection_has_a_readable_message() {
         params.custom_extensions[0].set_criticality(true);
     });
 
-    // From ecdsa-with-SHA256 to an unassigned identifier.
+    // Change the signature algorithm from ecdsa-with-SHA256 to an unassigned OID.
     let mut unsupported = make("client", IsCa::NoCa, Some(&ca)).der().to_vec();
     while let Some(at) = unsupported.windows(5).position(|window| window == [0xCE, 0x3D, 4, 3, 2]) {
         unsupported[at + 4] = 9;

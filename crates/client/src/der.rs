@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_have_their_shortest_form_and_truncated_elements_are_refused() {
+    fn lengths_use_the_shortest_encoding_and_truncated_elements_are_rejected() {
         for (length, header) in [(0, 2), (127, 2), (128, 3), (255, 3), (256, 4), (65_536, 5)] {
             let encoded = encode(SEQUENCE, &[&vec![7; length]]);
             assert_eq!((encoded.len(), first(&encoded).unwrap().content.len()), (length + header, length));

@@ -73,7 +73,12 @@ pub mod simulated {
         fn connect(&self, address: &str) -> Connecting;
         /// Connects to an admin port. A simulation may skip a handshake that it knows to succeed.
         #[cfg(feature = "admin")]
-        fn connect_admin(&self, address: &str, name: ServerName<'static>, own: Identity) -> ConnectingAdmin;
+        fn connect_admin(
+            &self,
+            address: &str,
+            name: ServerName<'static>,
+            identity: Identity,
+        ) -> ConnectingAdmin;
         /// The time since the Unix epoch.
         fn now(&self) -> Duration;
     }

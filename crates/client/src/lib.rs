@@ -129,8 +129,8 @@ async fn with_timeout<T>(
 
 /// A `result` of `None` means that the operation timed out.
 fn into_call_result<T>(address: &str, result: Option<io::Result<T>>) -> Result<T, CallError> {
-    let done = result.ok_or_else(|| CallError::Deadline(address.to_owned()))?;
-    done.map_err(|source| CallError::Io { address: address.to_owned(), source })
+    let io_result = result.ok_or_else(|| CallError::Deadline(address.to_owned()))?;
+    io_result.map_err(|source| CallError::Io { address: address.to_owned(), source })
 }
 
 /// The lowest and highest version that a node supports, by API key.

@@ -83,7 +83,7 @@ impl AdminClient {
         identity: &Identity,
         address: String,
         name: &str,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Self, AdminError> {
         let name = ServerName::try_from(name.to_owned()).map_err(|_| AdminError::Name(name.to_owned()))?;
         let config = Arc::new(identity.client()?);
@@ -93,7 +93,7 @@ impl AdminClient {
             config,
             #[cfg(feature = "testing")]
             identity: identity.clone(),
-            deadline,
+            deadline: timeout,
             peer_certificate: Arc::default(),
         })
     }
@@ -108,8 +108,9 @@ impl AdminClient {
     ///
     /// # Errors
     /// The request fails. A node that is not the active controller returns [`AdminError::NotActive`].
-    pub async fn request_permit(&self, node: i32, at_a_time: usize) -> Result<Permit, AdminError> {
-        let body = serde_json::to_vec(&PermitRequest { node, at_a_time }).unwrap_or_default();
+    pub async fn request_permit(&self, node: i32, max_unavailable: usize) -> Result<Permit, AdminError> {
+        let body =
+            serde_json::to_vec(&PermitRequest { node, at_a_time: max_unavailable }).unwrap_or_default();
         self.request_json(Method::POST, PERMIT, body).await
     }
 

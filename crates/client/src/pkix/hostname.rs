@@ -27,14 +27,14 @@ pub(super) fn check(leaf: &X509Certificate<'_>, expected: &ServerName<'_>) -> Re
     let mut names = alternative_names(leaf).ok_or(CertificateError::BadEncoding)?.to_vec();
     names.extend(fallback.as_deref().map(GeneralName::DNSName));
 
-    let is_named = names.iter().any(|name| match (name, expected) {
+    let has_match = names.iter().any(|name| match (name, expected) {
         (GeneralName::DNSName(pattern), ServerName::DnsName(host)) => matches(pattern, host.as_ref()),
         (GeneralName::IPAddress(bytes), ServerName::IpAddress(IpAddr::V4(ip))) => *bytes == ip.as_ref(),
         (GeneralName::IPAddress(bytes), ServerName::IpAddress(IpAddr::V6(ip))) => *bytes == ip.as_ref(),
         _ => false,
     });
 
-    is_named.then_some(()).ok_or_else(|| CertificateError::NotValidForNameContext {
+    has_match.then_some(()).ok_or_else(|| CertificateError::NotValidForNameContext {
         expected: expected.to_owned(),
         presented: names.iter().map(|name| format!("{name:?}")).collect(),
     })

@@ -67,12 +67,12 @@ impl OwnKeys {
 
     /// Returns a warning if several keys tie for the best rank. The caller prepends the keystore's name.
     pub fn ambiguity(&self) -> Option<String> {
-        let OwnKey { alias, subject, flaws, .. } = &self.best;
-        let equal: Vec<_> =
-            self.others.iter().filter(|key| key.flaws == *flaws).map(|key| &key.alias).collect();
-        (!equal.is_empty()).then(|| {
+        let OwnKey { alias, subject, flaws: rank, .. } = &self.best;
+        let tied_aliases: Vec<_> =
+            self.others.iter().filter(|key| key.flaws == *rank).map(|key| &key.alias).collect();
+        (!tied_aliases.is_empty()).then(|| {
             format!(
-                "has several keys that fit: {alias:?} with subject {subject} is preferred to {equal:?}, and \
+                "has several keys that fit: {alias:?} with subject {subject} is preferred to {tied_aliases:?}, and \
                  Java may choose another; remove unused keys with keytool -delete"
             )
         })
@@ -82,9 +82,10 @@ impl OwnKeys {
 /// As in Java, a client presents no certificate if the server asks only for other issuers.
 impl ResolvesClientCert for OwnKeys {
     fn resolve(&self, issuers: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let wanted: Vec<_> = issuers.iter().filter_map(|name| comparable(name)).collect();
+        let accepted_issuers: Vec<_> = issuers.iter().filter_map(|name| comparable(name)).collect();
         let mut keys = [&self.best].into_iter().chain(&self.others);
-        keys.find(|key| wanted.is_empty() || key.names_any(&wanted)).map(|key| Arc::clone(&key.certified))
+        keys.find(|key| accepted_issuers.is_empty() || key.names_any(&accepted_issuers))
+            .map(|key| Arc::clone(&key.certified))
     }
 
     fn has_certs(&self) -> bool {
@@ -113,16 +114,16 @@ impl OwnKey {
 
         let period = parsed.validity().not_before.timestamp()..=parsed.validity().not_after.timestamp();
         let is_valid = i64::try_from(now.as_secs()).is_ok_and(|now| period.contains(&now));
-        let flaws = (rules::check_usage(&parsed, role).is_err(), !is_valid);
-        Ok(Self { alias, subject, flaws, certified: Arc::new(CertifiedKey::new(chain, probe.key)) })
+        let rank = (rules::check_usage(&parsed, role).is_err(), !is_valid);
+        Ok(Self { alias, subject, flaws: rank, certified: Arc::new(CertifiedKey::new(chain, probe.key)) })
     }
 
     /// Also matches subjects, because a truststore may list the client's own certificate.
-    fn names_any(&self, wanted: &[Vec<u8>]) -> bool {
-        let is_wanted = |name: &[u8]| comparable(name).is_some_and(|name| wanted.contains(&name));
+    fn names_any(&self, accepted_issuers: &[Vec<u8>]) -> bool {
+        let is_accepted = |name: &[u8]| comparable(name).is_some_and(|name| accepted_issuers.contains(&name));
         let mut chain = self.certified.cert.iter().filter_map(|der| rules::parse(der).ok());
         chain.any(|certificate| {
-            is_wanted(certificate.issuer().as_raw()) || is_wanted(certificate.subject().as_raw())
+            is_accepted(certificate.issuer().as_raw()) || is_accepted(certificate.subject().as_raw())
         })
     }
 }
@@ -190,11 +191,11 @@ mod tests {
     }
 
     #[test]
-    fn a_client_presents_the_first_key_that_the_server_asks_for() {
+    fn a_client_presents_the_first_key_from_an_accepted_issuer() {
         let keys = keys(&[("a", ClientAuth, VALID), ("b", ClientAuth, VALID)], PeerRole::Client).unwrap();
         assert!(keys.ambiguity().unwrap().contains(r#""a" with subject "CN=a" is preferred to ["b"]"#));
 
-        let presented = |issuers: &[&str]| {
+        let presented_subject = |issuers: &[&str]| {
             let certificates: Vec<_> = issuers
                 .iter()
                 .map(|name| named(name).self_signed(&KeyPair::generate().unwrap()).unwrap())
@@ -209,11 +210,11 @@ mod tests {
         };
 
         for issuers in [&[][..], &["b-ca", "a-ca"]] {
-            assert_eq!(presented(issuers).as_deref(), Some("CN=a"));
+            assert_eq!(presented_subject(issuers).as_deref(), Some("CN=a"));
         }
         for issuers in [&["other", "B-CA"][..], &["b"]] {
-            assert_eq!(presented(issuers).as_deref(), Some("CN=b"));
+            assert_eq!(presented_subject(issuers).as_deref(), Some("CN=b"));
         }
-        assert_eq!(presented(&["other"]), None);
+        assert_eq!(presented_subject(&["other"]), None);
     }
 }

@@ -78,18 +78,18 @@ fn id<'a>(extension: &DerElement<'a>) -> &'a [u8] {
 }
 
 fn without(extensions: &[DerElement<'_>], ids: &[&[u8]]) -> Vec<u8> {
-    let kept = extensions
+    let remaining_extensions = extensions
         .iter()
         .filter(|extension| !DROPPED.contains(&id(extension)) && !ids.contains(&id(extension)));
-    kept.flat_map(|extension| extension.encoded).copied().collect()
+    remaining_extensions.flat_map(|extension| extension.encoded).copied().collect()
 }
 
 fn copy(
     certificate: &[u8],
     rewrite: impl FnOnce(&[DerElement<'_>]) -> Option<Vec<u8>>,
 ) -> Option<CertificateDer<'static>> {
-    let [whole] = der::split(certificate)?[..] else { return None };
-    let [signed, algorithm, signature] = der::split(whole.content)?[..] else { return None };
+    let [outer_sequence] = der::split(certificate)?[..] else { return None };
+    let [signed, algorithm, signature] = der::split(outer_sequence.content)?[..] else { return None };
     let fields = der::split(signed.content)?;
     let after_version = fields.get(usize::from(fields.first()?.tag == EXPLICIT)..)?;
     let [_serial, inner_algorithm, issuer, validity, subject, key, optional @ ..] = after_version else {

@@ -43,30 +43,30 @@ pub(super) fn is_ca(certificate: &X509Certificate<'_>) -> bool {
 }
 
 pub(super) fn check_usage(leaf: &X509Certificate<'_>, role: PeerRole) -> Result<(), PkixError> {
-    let lacks = |what| Err(PkixError::Usage(name(leaf), what));
+    let missing_usage = |what| Err(PkixError::Usage(name(leaf), what));
     if leaf
         .key_usage()
         .map_err(|_| PkixError::Malformed)?
         .is_some_and(|usage| !usage.value.digital_signature())
     {
-        return lacks("the key usage digitalSignature");
+        return missing_usage("the key usage digitalSignature");
     }
     let extended = leaf.extended_key_usage().map_err(|_| PkixError::Malformed)?;
     match (extended.map(|extension| extension.value).filter(|usage| !usage.any), role) {
         (Some(usage), PeerRole::Client) if !usage.client_auth => {
-            return lacks("the extended key usage clientAuth");
+            return missing_usage("the extended key usage clientAuth");
         }
         (Some(usage), PeerRole::Server) if !usage.server_auth => {
-            return lacks("the extended key usage serverAuth");
+            return missing_usage("the extended key usage serverAuth");
         }
         _ => {}
     }
     leaf.extensions().iter().try_for_each(|extension| match (extension.parsed_extension(), role) {
         (ParsedExtension::NSCertType(kind), PeerRole::Client) if !kind.ssl_client() => {
-            lacks("nsCertType client")
+            missing_usage("nsCertType client")
         }
         (ParsedExtension::NSCertType(kind), PeerRole::Server) if !kind.ssl_server() => {
-            lacks("nsCertType server")
+            missing_usage("nsCertType server")
         }
         _ => Ok(()),
     })

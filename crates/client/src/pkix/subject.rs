@@ -35,15 +35,15 @@ pub fn respelled(name: &str) -> Option<String> {
     while !rest.is_empty() {
         let (kind, after) = rest.split_once('=')?;
         let mut value = String::new();
-        let mut letters = after.chars();
+        let mut chars = after.chars();
         let separator = loop {
-            match letters.next() {
-                Some('\\') if letters.as_str().starts_with("00") => {
-                    value.extend(letters.nth(1).map(|_| '\0'));
+            match chars.next() {
+                Some('\\') if chars.as_str().starts_with("00") => {
+                    value.extend(chars.nth(1).map(|_| '\0'));
                 }
-                Some('\\') => value.push(letters.next()?),
+                Some('\\') => value.push(chars.next()?),
                 separator @ (None | Some(',' | '+')) => break separator,
-                Some(letter) => value.push(letter),
+                Some(character) => value.push(character),
             }
         };
 
@@ -55,7 +55,7 @@ pub fn respelled(name: &str) -> Option<String> {
             result += &attribute(kind, der::first(&bytes?)?);
         }
         result.extend(separator);
-        rest = letters.as_str();
+        rest = chars.as_str();
     }
 
     (result != name).then_some(result)
@@ -81,9 +81,11 @@ fn dotted(oid: &[u8]) -> Option<String> {
         digits.iter().try_fold(0_u128, |sum, digit| Some(sum.checked_mul(128)? | u128::from(digit & 0x7F)))
     };
     let mut arcs = oid.split_inclusive(|digit| *digit < 0x80).map(number);
-    let both = arcs.next()??;
-    let first = (both / 40).min(2);
-    arcs.try_fold(format!("{first}.{}", both - first * 40), |text, arc| Some(text + &format!(".{}", arc?)))
+    let first_two_arcs = arcs.next()??;
+    let first = (first_two_arcs / 40).min(2);
+    arcs.try_fold(format!("{first}.{}", first_two_arcs - first * 40), |text, arc| {
+        Some(text + &format!(".{}", arc?))
+    })
 }
 
 /// The value of a string; `None` for types that Java does not write as text.
@@ -119,11 +121,13 @@ fn escaped(text: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
     let inner = text.len() - text.trim_start_matches(BLANKS).len()..text.trim_end_matches(BLANKS).len();
     let mut escaped = String::new();
-    for (index, letter) in text.char_indices() {
-        match letter {
+    for (index, character) in text.char_indices() {
+        match character {
             '\0' => escaped.push_str(r"\00"),
-            _ if "\"#+,;<=>\\".contains(letter) || !inner.contains(&index) => escaped.extend(['\\', letter]),
-            _ => escaped.push(letter),
+            _ if "\"#+,;<=>\\".contains(character) || !inner.contains(&index) => {
+                escaped.extend(['\\', character])
+            }
+            _ => escaped.push(character),
         }
     }
     escaped
@@ -154,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_former_spelling_is_respelled() {
-        for (former, today) in [
+    fn only_names_in_the_legacy_format_are_converted() {
+        for (legacy, current) in [
             (r"CN=a=b\,c,OU=#1203313233+O=x#1", r"CN=a\=b\,c,OU=#1203313233+O=x\#1"),
             ("CN=\\  a\0", r"CN=\ \ a\00"),
             ("2.5.4.3=#1e0400610062,2.5.4.5=#130131", "CN=ab,2.5.4.5=#130131"),
         ] {
-            assert_eq!((respelled(former).as_deref(), respelled(today)), (Some(today), None));
+            assert_eq!((respelled(legacy).as_deref(), respelled(current)), (Some(current), None));
         }
         for other in ["", "*", "ada", "a=b=c", "dG9rZW4==", "CN=ada, O=Shop", "CN=\\", "2.5.4.3=#é"] {
             assert_eq!(respelled(other), None, "{other}");

@@ -30,8 +30,10 @@ impl Truststore {
         for entry in entries {
             let Ok(parsed) = rules::parse(&entry) else { continue };
             store.hints.push(parsed.subject().as_raw().to_vec().into());
-            if let Some(copy) = normalized::issuer(&entry).filter(|_| rules::is_ca(&parsed)) {
-                store.anchors.extend(webpki::anchor_from_trusted_cert(&copy).map(|anchor| anchor.to_owned()));
+            if let Some(normalized_ca) = normalized::issuer(&entry).filter(|_| rules::is_ca(&parsed)) {
+                store
+                    .anchors
+                    .extend(webpki::anchor_from_trusted_cert(&normalized_ca).map(|anchor| anchor.to_owned()));
             }
             store.entries.push(entry);
         }
@@ -63,11 +65,14 @@ impl Truststore {
                 let has_constraints = rules::parse(der).is_ok_and(|ca| ca.name_constraints() != Ok(None));
                 has_constraints && !self.entries.contains(der)
             };
-            let uses_name =
+            let checks_common_name =
                 matches!(host, Some(ServerName::DnsName(_))) || intermediates.iter().any(is_constrained);
-            let copy = normalized::leaf(leaf, hostname::fallback(&parsed).filter(|_| uses_name).as_deref())?;
+            let normalized_leaf = normalized::leaf(
+                leaf,
+                hostname::fallback(&parsed).filter(|_| checks_common_name).as_deref(),
+            )?;
 
-            if let Err(error) = self.find_path(&copy, intermediates, now) {
+            if let Err(error) = self.find_path(&normalized_leaf, intermediates, now) {
                 self.explain(leaf, intermediates)?;
                 return Err(certificate_error(error, rules::name(&parsed)).into());
             }
@@ -79,7 +84,7 @@ impl Truststore {
 
     fn find_path(
         &self,
-        copy: &CertificateDer<'_>,
+        normalized_leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
@@ -88,7 +93,7 @@ impl Truststore {
             .filter(|der| rules::parse(der).is_ok_and(|certificate| rules::is_ca(&certificate)));
         let issuers: Vec<_> = issuers.filter_map(|der| normalized::issuer(der)).collect();
         // Normalized certificates have no extended key usage, so either purpose passes.
-        let leaf = EndEntityCert::try_from(copy)?;
+        let leaf = EndEntityCert::try_from(normalized_leaf)?;
         let usage = KeyUsage::client_auth();
         leaf.verify_for_usage(&normalized::ALGORITHMS, &self.anchors, &issuers, now, usage, None, None)
             .map(drop)
@@ -141,7 +146,7 @@ fn certificate_error(error: webpki::Error, subject: String) -> CertificateError 
 /// Returns a readable message, because `webpki` displays its errors as debug output.
 fn problem(error: &webpki::Error) -> String {
     use webpki::Error as E;
-    let words = match error {
+    let message = match error {
         E::InvalidCertValidity => "has a certificate that expired before its validity began: reissue it",
         E::UnsupportedCriticalExtension => {
             "has an unsupported critical extension: reissue it without that extension"
@@ -161,7 +166,7 @@ fn problem(error: &webpki::Error) -> String {
         | E::MaximumNameConstraintComparisonsExceeded => "is too long or too complex to validate",
         other => return format!("has a malformed certificate ({other})"),
     };
-    words.to_owned()
+    message.to_owned()
 }
 
 /// Not `InvalidCertificate`, which would print the variant instead of the message.

@@ -28,7 +28,7 @@ fn verify(trusted: &Made, chain: &[&[u8]]) -> Result<(), String> {
 }
 
 #[test]
-fn an_entry_that_is_not_a_ca_matches_only_itself() {
+fn a_non_ca_entry_is_trusted_directly_but_not_as_an_issuer() {
     let ca = make("ca", CA, None);
     for (flag, issuer) in [(IsCa::ExplicitNoCa, None), (IsCa::NoCa, None), (IsCa::NoCa, Some(&ca))] {
         let client = make("client", flag, issuer);
@@ -41,7 +41,7 @@ fn an_entry_that_is_not_a_ca_matches_only_itself() {
 }
 
 #[test]
-fn no_signed_byte_can_change_even_beside_the_original() {
+fn a_tampered_certificate_is_rejected_even_with_the_original_in_the_chain() {
     let ca = make("ca", CA, None);
     let client = make("admin", CA, Some(&ca));
     assert_eq!(verify(&ca, &[client.der()]), Ok(()));
@@ -56,13 +56,15 @@ fn no_signed_byte_can_change_even_beside_the_original() {
 }
 
 #[test]
-fn a_peer_cannot_present_a_copy() {
+fn a_normalized_certificate_from_a_peer_is_rejected() {
     let ca = make("ca", CA, None);
-    let middle = make("middle", CA, Some(&ca));
-    let client = make("client", IsCa::NoCa, Some(&middle));
-    assert_eq!(verify(&ca, &[client.der(), middle.der()]), Ok(()));
-    assert!(verify(&ca, &[&normalized::leaf(client.der(), Some("other")).unwrap(), middle.der()]).is_err());
-    assert!(verify(&ca, &[client.der(), &normalized::issuer(middle.der()).unwrap()]).is_err());
+    let intermediate = make("middle", CA, Some(&ca));
+    let client = make("client", IsCa::NoCa, Some(&intermediate));
+    assert_eq!(verify(&ca, &[client.der(), intermediate.der()]), Ok(()));
+    assert!(
+        verify(&ca, &[&normalized::leaf(client.der(), Some("other")).unwrap(), intermediate.der()]).is_err()
+    );
+    assert!(verify(&ca, &[client.der(), &normalized::issuer(intermediate.der()).unwrap()]).is_err());
 }
 
 #[test]
@@ -85,13 +87,13 @@ fn a_rejection_has_a_readable_message() {
         unsupported[at + 4] = 9;
     }
 
-    for (text, words) in [
+    for (text, expected) in [
         (critical, "unsupported critical extension"),
         (rejection(|params| params.not_after = rcgen::date_time_ymd(1974, 1, 1)), "expired before"),
         (rejection(|params| params.not_after = rcgen::date_time_ymd(2001, 1, 1)), "certificate expired"),
         (verify(&ca, &[&unsupported]).unwrap_err(), "unsupported signature algorithm"),
         (verify(&ca, &[make("stranger", CA, None).der()]).unwrap_err(), "not signed by a trusted CA"),
     ] {
-        assert!(text.contains(words) && !text.contains("Other") && text.len() < 300, "{text}");
+        assert!(text.contains(expected) && !text.contains("Other") && text.len() < 300, "{text}");
     }
 }

@@ -89,13 +89,13 @@ impl OffsetStore {
     /// The groups and partitions with offsets for a topic, including pending transactional offsets.
     pub fn of_topic(&self, topic: &Str, topic_id: Uuid) -> BTreeSet<(Str, TopicIndex)> {
         let partitions = (topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX);
-        let mut found = BTreeSet::new();
+        let mut keys = BTreeSet::new();
         for (group, offsets) in self.all().flatten() {
             let matching =
                 offsets.range(partitions.clone()).filter(|(_, offset)| !offset.is_of_another_topic(topic_id));
-            found.extend(matching.map(|(index, _)| (group.clone(), index.clone())));
+            keys.extend(matching.map(|(index, _)| (group.clone(), index.clone())));
         }
-        found
+        keys
     }
 
     /// Whether an open transaction has an offset for this partition.
@@ -213,15 +213,15 @@ mod tests {
         put(&mut store, 1, 1, Some(7));
         put(&mut store, 2, 5, Some(8));
         put(&mut store, 1, 9, None);
-        let open = [(None, true), (Some(9), true), (None, true)];
-        assert_eq!(read_offsets(&store), open);
+        let before_markers = [(None, true), (Some(9), true), (None, true)];
+        assert_eq!(read_offsets(&store), before_markers);
 
         let mut replaced = store.end_transaction(7, true);
         replaced.extend(store.end_transaction(8, false));
         assert_eq!(read_offsets(&store), [(Some(1), false), (Some(9), false), (None, false)]);
 
         replaced.into_iter().rev().for_each(|replaced| drop(store.set(replaced)));
-        assert_eq!(read_offsets(&store), open, "restoring the previous values undoes the markers");
+        assert_eq!(read_offsets(&store), before_markers, "restoring the previous values undoes the markers");
     }
 
     #[test]

@@ -88,8 +88,8 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// The member is unknown or fenced, the group is full, or the regex is invalid.
-    pub fn admit(&self, request: &ConsumerHeartbeat, limits: &GroupSettings) -> Result<(), GroupError> {
-        self.check_member(request.identity(), request.epoch, request.owned.as_ref(), limits)?;
+    pub fn admit(&self, request: &ConsumerHeartbeat, settings: &GroupSettings) -> Result<(), GroupError> {
+        self.check_member(request.identity(), request.epoch, request.owned.as_ref(), settings)?;
         let regex_error = request.regex_error.clone().filter(|_| request.epoch >= JOIN_EPOCH);
         regex_error.map_or(Ok(()), |message| Err(GroupError(ErrorCode::InvalidRegularExpression, message)))
     }

@@ -29,7 +29,7 @@ use crate::group::record::owned;
 /// The migration policy forbids the upgrade, or the members cannot be converted without loss.
 pub fn build_upgrade_entries(
     group: &ClassicGroup,
-    limits: &GroupSettings,
+    settings: &GroupSettings,
     image: &MetadataImage,
 ) -> Result<Vec<Entry>, GroupError> {
     let reject = |message: &str| {
@@ -38,26 +38,28 @@ pub fn build_upgrade_entries(
             format!("Classic group {} cannot become a consumer group: {message}.", group.id()),
         )
     };
-    if !limits.specific.upgrades {
+    if !settings.specific.upgrades {
         return Err(reject("group.consumer.migration.policy forbids it while the group has members"));
     } else if !group.is_consumer() {
         return Err(reject("its members do not use the consumer protocol type"));
-    } else if group.roster().len() > limits.max_size {
+    } else if group.roster().len() > settings.max_size {
         return Err(reject("it has more members than group.consumer.max.size"));
     }
 
     let epoch = group.generation();
     let mut entries = Vec::new();
     let mut topics = std::collections::BTreeSet::new();
-    let mut taken = Partitions::new();
+    let mut seen_partitions = Partitions::new();
     let members = group.roster().iter().map(|old| upgraded_member(old, group.protocol_name(), image));
     let mut members: Vec<UpgradedMember> = members.collect::<Result<_, _>>().map_err(reject)?;
 
     // A classic leader may assign a partition to two members, but a consumer group allows only one owner.
-    members.iter_mut().for_each(|member| member.assigned.retain(|partition| taken.insert(*partition)));
+    members
+        .iter_mut()
+        .for_each(|member| member.assigned.retain(|partition| seen_partitions.insert(*partition)));
     for UpgradedMember { id, member, assigned, mut owned } in members {
         // A cooperative member still owns the partitions that an ongoing rebalance is revoking.
-        owned.retain(|partition| taken.insert(*partition));
+        owned.retain(|partition| seen_partitions.insert(*partition));
         topics.extend(member.topics.iter().cloned());
         let with_epoch =
             |partitions: &Partitions| partitions.iter().map(|partition| (*partition, epoch)).collect();
@@ -149,9 +151,9 @@ fn upgraded_member(
 
     let assigned_topics =
         assignment.assigned_partitions.iter().map(|topic| (&topic.topic, &topic.partitions));
-    let reported = subscription.owned_partitions.iter().map(|topic| (&topic.topic, &topic.partitions));
+    let owned_topics = subscription.owned_partitions.iter().map(|topic| (&topic.topic, &topic.partitions));
     let assigned = partitions_of(assigned_topics, image);
-    let owned = partitions_of(reported, image);
+    let owned = partitions_of(owned_topics, image);
     Ok(UpgradedMember { id: old.id.clone(), member, assigned, owned })
 }
 
@@ -243,9 +245,9 @@ pub(super) fn assignment_bytes<'a>(
     protocol: &Protocol,
     image: &MetadataImage,
 ) -> Bytes {
-    let named =
+    let to_assigned_topic =
         |(id, partitions)| Some(AssignedTopic { topic: image.topics.by_id(&id)?.name.clone(), partitions });
-    let assigned_partitions = by_topic(partitions).into_iter().filter_map(named).collect();
+    let assigned_partitions = by_topic(partitions).into_iter().filter_map(to_assigned_topic).collect();
 
     let version = split_prefix(protocol.metadata.clone()).map_or(0, |(version, _)| version);
     let version = version.clamp(0, *ConsumerProtocolAssignment::VERSIONS.end());
@@ -258,6 +260,9 @@ pub(super) fn partitions_of<'a>(
     topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>,
     image: &MetadataImage,
 ) -> Partitions {
-    let known = topics.filter_map(|(name, partitions)| Some((image.topics.by_name(name)?.id, partitions)));
-    known.flat_map(|(id, partitions)| partitions.iter().map(move |partition| (id, *partition))).collect()
+    let known_topics =
+        topics.filter_map(|(name, partitions)| Some((image.topics.by_name(name)?.id, partitions)));
+    known_topics
+        .flat_map(|(id, partitions)| partitions.iter().map(move |partition| (id, *partition)))
+        .collect()
 }

@@ -158,9 +158,9 @@ impl Kind for Consumer {
         state.owner_counts.replace(old.owned(), new.owned());
     }
 
-    fn configure(limits: &mut ConsumerSettings, configs: &DynamicGroupConfigs<'_>) {
-        configs.apply_broker_override("assignor.offload.enable", &mut limits.offloads_assignor);
-        configs.apply_group_override("assignor.offload.enable", &mut limits.offloads_assignor);
+    fn configure(settings: &mut ConsumerSettings, configs: &DynamicGroupConfigs<'_>) {
+        configs.apply_broker_override("assignor.offload.enable", &mut settings.offloads_assignor);
+        configs.apply_group_override("assignor.offload.enable", &mut settings.offloads_assignor);
     }
 
     fn remove_unused_entries(group: &mut ConsumerGroup, context: &mut GroupContext<'_>) {

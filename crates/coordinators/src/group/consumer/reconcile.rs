@@ -63,8 +63,11 @@ impl ConsumerGroup {
     }
 
     fn is_free_for(&self, current: &CurrentAssignment, partition: &TopicPartition) -> bool {
-        let is_own = current.assigned.contains_key(partition) || current.revoking.contains_key(partition);
-        is_own || !self.specific.owner_counts.contains(partition) || !is_enforced(Invariant::AwaitRelease)
+        let is_current_owner =
+            current.assigned.contains_key(partition) || current.revoking.contains_key(partition);
+        is_current_owner
+            || !self.specific.owner_counts.contains(partition)
+            || !is_enforced(Invariant::AwaitRelease)
     }
 
     fn subscribes(&self, id: &Str, topic: Uuid, context: &GroupContext<'_>) -> bool {

@@ -14,10 +14,10 @@ const INLINE_SIZE: usize = 5_000;
 
 impl ConsumerGroup {
     /// The assignor that most members prefer. Ties are broken by the order in the broker config.
-    pub fn assignor(&self, limits: &ConsumerSettings) -> Assignor {
+    pub fn assignor(&self, settings: &ConsumerSettings) -> Assignor {
         let votes =
             |assignor: &Assignor| self.specific.assignor_votes.get(&Str::from_static(assignor.name()));
-        limits.assignors().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
+        settings.assignors().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 
     /// Stores an updated member, and bumps the group epoch if a new assignment is needed. Returns whether the
@@ -92,13 +92,13 @@ impl ConsumerGroup {
     }
 
     fn spec(&self, context: &GroupContext<'_>) -> AssignmentSpec {
-        let candidate = |(id, member): (&Str, &Arc<ConsumerMember>)| MemberSpec {
+        let member_spec = |(id, member): (&Str, &Arc<ConsumerMember>)| MemberSpec {
             id: id.clone(),
             member: Arc::clone(member),
             regex_matches: self.specific.resolved_regexes.get(&member.regex).cloned(),
             previous: self.target(id),
         };
-        let members = self.members.iter().map(candidate).collect();
+        let members = self.members.iter().map(member_spec).collect();
         AssignmentSpec {
             assignor: self.assignor(&context.limits.specific),
             members,
@@ -109,7 +109,7 @@ impl ConsumerGroup {
     /// Estimates the cost of running the assignor.
     fn size(&self, context: &GroupContext<'_>) -> usize {
         let topics = Consumer::topics(&self.specific);
-        let found = topics.iter().filter_map(|name| context.image.topics.by_name(name));
-        found.map(|topic| topic.partitions.len() + self.members.len()).sum()
+        let existing_topics = topics.iter().filter_map(|name| context.image.topics.by_name(name));
+        existing_topics.map(|topic| topic.partitions.len() + self.members.len()).sum()
     }
 }

@@ -42,13 +42,13 @@ impl<K: Kind> Group<K> {
         from: MemberRef<'_>,
         epoch: i32,
         owned: Option<&BTreeSet<K::Unit>>,
-        limits: &GroupSettings<K>,
+        settings: &GroupSettings<K>,
     ) -> Result<(), GroupError> {
         if epoch < JOIN_EPOCH {
             return self.identify(from).map(drop);
         }
 
-        self.check_capacity(from, limits)?;
+        self.check_capacity(from, settings)?;
         if epoch == JOIN_EPOCH {
             return self.check_released(from);
         }
@@ -79,17 +79,17 @@ impl<K: Kind> Group<K> {
     pub(in crate::group) fn check_capacity(
         &self,
         from: MemberRef<'_>,
-        limits: &GroupSettings<K>,
+        settings: &GroupSettings<K>,
     ) -> Result<(), GroupError> {
         let is_known = self.members.contains_key(from.member_id)
             || from.instance_id.is_some_and(|instance_id| self.instances.contains_key(instance_id));
-        if is_known || self.members.len() < limits.max_size {
+        if is_known || self.members.len() < settings.max_size {
             return Ok(());
         }
 
         let message = format!(
             "The group is full: it has {} members, the limit set by group.{}.max.size.",
-            limits.max_size,
+            settings.max_size,
             K::NAME
         );
         Err(GroupError(ErrorCode::GroupMaxSizeReached, message))
@@ -210,17 +210,23 @@ impl<K: Kind> Group<K> {
 
     /// Accepts the previous epoch from a member that missed a response, if it owns nothing outside its
     /// assignment.
-    fn check_epoch(&self, id: &Str, sent: i32, owned: Option<&BTreeSet<K::Unit>>) -> Result<(), GroupError> {
+    fn check_epoch(
+        &self,
+        id: &Str,
+        request_epoch: i32,
+        owned: Option<&BTreeSet<K::Unit>>,
+    ) -> Result<(), GroupError> {
         let current = self.current(id);
         let is_subset = |owned: &BTreeSet<_>| owned.iter().all(|unit| current.assigned.contains_key(unit));
-        let missed_response =
-            sent < current.epoch && sent == current.previous_epoch && owned.is_some_and(is_subset);
-        if sent == current.epoch || missed_response {
+        let missed_response = request_epoch < current.epoch
+            && request_epoch == current.previous_epoch
+            && owned.is_some_and(is_subset);
+        if request_epoch == current.epoch || missed_response {
             return Ok(());
         }
 
         let message = format!(
-            "The member's epoch is {}, not {sent}. The member must release all partitions and rejoin.",
+            "The member's epoch is {}, not {request_epoch}. The member must release all partitions and rejoin.",
             current.epoch
         );
         Err(GroupError(ErrorCode::FencedMemberEpoch, message))

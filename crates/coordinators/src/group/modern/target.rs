@@ -31,11 +31,11 @@ impl<K: Kind> Group<K> {
         );
     }
 
-    pub(in crate::group) fn bump_epoch_with(&mut self, basis: K::Basis, context: &mut GroupContext<'_, K>) {
+    pub(in crate::group) fn bump_epoch_with(&mut self, inputs: K::Basis, context: &mut GroupContext<'_, K>) {
         K::remove_unused_entries(self, context);
 
         let metadata_hash = metadata_hash(K::topics(&self.specific), context.image);
-        let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, basis };
+        let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, basis: inputs };
         self.write(Entry::Epoch(Some(epoch)), context);
         self.hashed_topics = context.image.into();
     }

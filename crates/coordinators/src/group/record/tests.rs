@@ -53,7 +53,7 @@ fn loads_groups_written_by_kafka() {
     let harness = load_segment(Bytes::from_static(SEGMENT));
     let shard = harness.machine();
 
-    let found: Vec<_> =
+    let groups: Vec<_> =
         shard.groups().map(|group| (group.id().to_string(), group.state(), group.generation())).collect();
     let expected = [
         ("dynamic", ClassicGroupState::Empty, 2),
@@ -61,7 +61,7 @@ fn loads_groups_written_by_kafka() {
         ("static", ClassicGroupState::Stable, 2),
         ("transactional", ClassicGroupState::Empty, 2),
     ];
-    assert_eq!(found, expected.map(|(id, state, generation)| (id.to_owned(), state, generation)));
+    assert_eq!(groups, expected.map(|(id, state, generation)| (id.to_owned(), state, generation)));
     assert_eq!(
         Vec::from_iter(
             shard.groups_of::<crate::group::consumer::Consumer>().map(|group| group.id().to_string())
@@ -115,12 +115,12 @@ fn loads_compressed_batches() {
             builder.push(Record { timestamp: 0, key: Some(key), value, headers: Vec::new() });
         }
         let levels = CompressionLevels::default();
-        let built = builder.build_with(compression, |body| compress(compression, levels, body)).unwrap();
+        let batch = builder.build_with(compression, |body| compress(compression, levels, body)).unwrap();
 
-        let harness = load_segment(built);
+        let harness = load_segment(batch);
         let shard = harness.machine();
-        let found = shard.committed(&"g".into(), &"t".into(), 2).unwrap();
-        assert_eq!((found.offset, found.sequence), (10, 3), "{compression:?}");
+        let committed_offset = shard.committed(&"g".into(), &"t".into(), 2).unwrap();
+        assert_eq!((committed_offset.offset, committed_offset.sequence), (10, 3), "{compression:?}");
     }
 }
 

@@ -163,15 +163,16 @@ impl Shard {
             return Err(ErrorCode::NonEmptyGroup);
         }
 
-        let is_kept = |(topic, _): &TopicIndex| {
+        let is_subscribed = |(topic, _): &TopicIndex| {
             classic.is_some_and(|group| group.may_consume(topic))
                 || modern.is_some_and(|group| group.may_consume(topic))
         };
         let result_for =
-            |index| if is_kept(index) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
+            |index| if is_subscribed(index) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
         let results = partitions.iter().map(result_for).collect();
 
-        let deletable: BTreeSet<_> = partitions.iter().filter(|index| !is_kept(index)).cloned().collect();
+        let deletable: BTreeSet<_> =
+            partitions.iter().filter(|index| !is_subscribed(index)).cloned().collect();
         self.remove_offsets(id, &deletable & &self.offsets.indexes_of(id), context);
         Ok(results)
     }

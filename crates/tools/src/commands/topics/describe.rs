@@ -15,7 +15,7 @@ use crate::partition::TopicPartition;
 const DEFAULT_SOURCE: i8 = 5;
 const FILTER_CONFLICTS: [&str; 5] = ["list", "create", "alter", "delete", "topics_with_overrides"];
 
-/// What is described.
+/// The options and filters of `--describe`.
 #[derive(Debug, Args)]
 pub struct DescribeOptions {
     /// Show only under-replicated partitions

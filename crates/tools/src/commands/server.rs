@@ -132,13 +132,13 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
         problems.extend(check_directory(directory, &mut identity).err().map(|problem| problem.to_string()));
     }
 
-    let found: Vec<_> =
+    let existing_dirs: Vec<_> =
         directories.iter().filter(|dir| dir.is_dir()).map(|dir| dir.display().to_string()).collect();
-    if !found.is_empty() {
+    if !existing_dirs.is_empty() {
         out.text(format!(
             "Found log director{}:\n  {}\n",
-            if found.len() == 1 { "y" } else { "ies" },
-            found.join("\n  ")
+            if existing_dirs.len() == 1 { "y" } else { "ies" },
+            existing_dirs.join("\n  ")
         ));
     }
     if let Some(identity) = &identity {
@@ -147,7 +147,7 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
             joined(identity.iter().map(|(key, value)| format!("{key}={value}")), ", ")
         ));
     }
-    out.json(&json!({"directories": found, "metadata": identity, "problems": problems}));
+    out.json(&json!({"directories": existing_dirs, "metadata": identity, "problems": problems}));
 
     if !problems.is_empty() {
         out.text(format!("Found problem{}:\n  {}\n", plural(problems.len()), problems.join("\n  ")));

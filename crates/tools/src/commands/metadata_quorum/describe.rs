@@ -50,7 +50,7 @@ pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     let slowest = log.current_voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(&leader);
     let lag_time = match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
         _ if slowest.replica_id == leader.replica_id => 0,
-        (own @ 0.., other @ 0..) => own - other,
+        (leader_time @ 0.., follower_time @ 0..) => leader_time - follower_time,
         _ => -1,
     };
 

@@ -136,13 +136,16 @@ fn add_voter_request(properties: &Properties) -> anyhow::Result<AddRaftVoterRequ
         )
     })?;
 
-    let all = properties
+    let defined_listeners = properties
         .list("listeners")
         .chain(properties.list("advertised.listeners"))
         .filter_map(parse_listener);
-    let mut all: BTreeMap<_, _> = all.map(|listener| (listener.name.to_string(), listener)).collect();
-    let named = properties.list("controller.listener.names").map(|name| all.remove(&name.to_uppercase()));
-    let listeners = named.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
+    let mut defined_listeners: BTreeMap<_, _> =
+        defined_listeners.map(|listener| (listener.name.to_string(), listener)).collect();
+    let controller_listeners = properties
+        .list("controller.listener.names")
+        .map(|name| defined_listeners.remove(&name.to_uppercase()));
+    let listeners = controller_listeners.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
     let listeners =
         listeners.context("controller.listener.names must name listeners that are defined in listeners")?;
 

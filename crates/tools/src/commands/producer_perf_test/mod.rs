@@ -113,7 +113,7 @@ impl Values {
             Self::Letters { letters, size } => {
                 letters.get(random.below(letters.len() - *size + 1)..)?.get(..*size)
             }
-            Self::FromFile(all) => all.get(random.below(all.len())).map(String::as_bytes),
+            Self::FromFile(payloads) => payloads.get(random.below(payloads.len())).map(String::as_bytes),
             Self::Monotonic(last) => {
                 *last = number.to_string();
                 Some(last.as_bytes())
@@ -224,19 +224,19 @@ impl ProducerPerfTest {
         if let Some(path) = &self.payload_file {
             out.text(format!("Reading payloads from: {}", std::path::absolute(path)?.display()));
             let text = properties::read_text(path)?;
-            let mut all: Vec<_> = self.payload_delimiter.split(&text).map(str::to_owned).collect();
-            all.pop_if(|last| last.is_empty());
-            ensure!(!all.is_empty(), "{} is empty", path.display());
-            out.text(format!("Number of records read: {}", all.len()));
-            return Ok(Values::FromFile(all));
+            let mut payloads: Vec<_> = self.payload_delimiter.split(&text).map(str::to_owned).collect();
+            payloads.pop_if(|last| last.is_empty());
+            ensure!(!payloads.is_empty(), "{} is empty", path.display());
+            out.text(format!("Number of records read: {}", payloads.len()));
+            return Ok(Values::FromFile(payloads));
         }
 
         let Some(size) = self.record_size.map(usize::try_from).transpose()? else {
             return Ok(Values::Monotonic(String::new()));
         };
 
-        let needed = size.saturating_mul(usize::try_from(self.num_records)?).min(LETTER_POOL_SIZE) + size;
-        let letters = (0..needed).map(|_| b'A' + u8::try_from(random.below(26)).unwrap_or_default());
+        let pool_size = size.saturating_mul(usize::try_from(self.num_records)?).min(LETTER_POOL_SIZE) + size;
+        let letters = (0..pool_size).map(|_| b'A' + u8::try_from(random.below(26)).unwrap_or_default());
         Ok(Values::Letters { letters: letters.collect(), size })
     }
 

@@ -32,7 +32,7 @@ impl Statistics {
         let count = self.latencies.values().sum::<u64>();
         let seconds = (now - self.started_at).as_secs_f64();
         let total: u64 = self.latencies.iter().map(|(ms, count)| ms * count).sum();
-        let longest = self.latencies.keys().last().copied().unwrap_or_default();
+        let max_latency = self.latencies.keys().last().copied().unwrap_or_default();
 
         (
             count,
@@ -40,7 +40,7 @@ impl Statistics {
                 count as f64 / seconds,
                 self.bytes as f64 / seconds / 1_048_576.0,
                 total as f64 / count as f64,
-                longest as f64,
+                max_latency as f64,
             ],
         )
     }
@@ -56,22 +56,22 @@ impl Statistics {
     }
 
     pub fn show_window(&self, now: Instant, out: Output) {
-        let (count, [rate, mib, mean, longest]) = self.summary(now);
-        let json = json!({"of": "window", "records": count, "recordsPerSecond": rate, "mibPerSecond": mib, "avgMs": mean, "maxMs": longest});
-        out.result(&json, format!("{count} records sent, {rate:.1} records/sec ({mib:.2} MB/sec), {mean:.1} ms avg latency, {longest:.1} ms max latency."));
+        let (count, [rate, mib, mean, max_latency]) = self.summary(now);
+        let json = json!({"of": "window", "records": count, "recordsPerSecond": rate, "mibPerSecond": mib, "avgMs": mean, "maxMs": max_latency});
+        out.result(&json, format!("{count} records sent, {rate:.1} records/sec ({mib:.2} MB/sec), {mean:.1} ms avg latency, {max_latency:.1} ms max latency."));
     }
 
     pub fn show_total(&self, is_steady: bool, now: Instant, out: Output) {
-        let (count, [rate, mib, mean, longest]) = self.summary(now);
+        let (count, [rate, mib, mean, max_latency]) = self.summary(now);
         let [p50, p95, p99, p999] = [500, 950, 990, 999].map(|per_mille| self.percentile(count, per_mille));
 
         let json = json!({
             "of": if is_steady { "steady state" } else { "all" }, "records": count, "recordsPerSecond": rate, "mibPerSecond": mib,
-            "avgMs": mean, "maxMs": longest, "p50Ms": p50, "p95Ms": p95, "p99Ms": p99, "p999Ms": p999,
+            "avgMs": mean, "maxMs": max_latency, "p50Ms": p50, "p95Ms": p95, "p99Ms": p99, "p999Ms": p999,
         });
         let label = if is_steady { " steady state" } else { "" };
         let text = format!(
-            "{count}{label} records sent, {rate:.6} records/sec ({mib:.2} MB/sec), {mean:.2} ms avg latency, {longest:.2} ms max latency, \
+            "{count}{label} records sent, {rate:.6} records/sec ({mib:.2} MB/sec), {mean:.2} ms avg latency, {max_latency:.2} ms max latency, \
              {p50} ms 50th, {p95} ms 95th, {p99} ms 99th, {p999} ms 99.9th."
         );
         out.result(&json, text);

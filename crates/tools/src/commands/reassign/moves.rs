@@ -101,10 +101,10 @@ pub async fn fetch_log_dirs(
 pub async fn verify(client: &Client, plan: &ReassignmentPlan, out: Output) -> Result<bool> {
     let in_progress = client.reassignments().await?;
     out.text("Status of partition reassignment:");
-    for ((partition, found), target) in
+    for ((partition, actual_state), target) in
         client.partitions(plan.replicas.keys()).await?.into_iter().zip(plan.replicas.values())
     {
-        let replicas = found.map(|metadata| metadata.replicas).unwrap_or_default();
+        let replicas = actual_state.map(|metadata| metadata.replicas).unwrap_or_default();
         let (state, text) = match () {
             () if in_progress.contains_key(&partition) => {
                 ("moving", format!("Reassignment of partition {partition} is still in progress."))
@@ -129,18 +129,19 @@ pub async fn verify(client: &Client, plan: &ReassignmentPlan, out: Output) -> Re
         );
     }
 
-    let found = fetch_log_dirs(client, plan).await?;
+    let actual_state = fetch_log_dirs(client, plan).await?;
     let mut lines = Vec::new();
     for (replica, target) in &plan.directories {
-        let ReplicaLogDirs { current, future } = found.get(replica).cloned().unwrap_or_default();
+        let ReplicaLogDirs { current, future } = actual_state.get(replica).cloned().unwrap_or_default();
         let json = json!({"broker": replica.0, "logDir": current.as_deref(), "futureLogDir": future.as_deref(), "targetLogDir": &**target});
         out.json(&replica.1.json_with(json));
         lines.push(state_of_directory(replica, target, current, future));
     }
     out.text(lines.join("\n"));
 
-    let is_settled =
-        |replica| found.get(replica).is_some_and(|dirs| dirs.current.is_some() && dirs.future.is_none());
+    let is_settled = |replica| {
+        actual_state.get(replica).is_some_and(|dirs| dirs.current.is_some() && dirs.future.is_none())
+    };
     Ok(in_progress.is_empty() && plan.directories.keys().all(is_settled))
 }
 

@@ -72,10 +72,11 @@ impl ReassignmentPlan {
                 "{name}: replicas lists a broker twice"
             );
 
-            let chosen =
+            let explicit_dirs =
                 replicas.iter().zip(log_dirs.into_iter().flatten()).filter(|(_, directory)| directory != ANY);
-            plan.directories
-                .extend(chosen.map(|(broker, directory)| (Replica(*broker, name.clone()), directory.into())));
+            plan.directories.extend(
+                explicit_dirs.map(|(broker, directory)| (Replica(*broker, name.clone()), directory.into())),
+            );
             ensure!(plan.replicas.insert(name.clone(), replicas).is_none(), "the file lists {name} twice");
         }
         Ok(plan)
@@ -126,8 +127,8 @@ impl ReassignmentPlan {
             for _ in current {
                 let cost = |node: &&Node| {
                     let in_rack = chosen.iter().filter(|other| other.rack == node.rack).count();
-                    let leads = if chosen.is_empty() { leader_counts.get(&node.id) } else { None };
-                    (in_rack, leads, replica_counts.get(&node.id), !current.contains(&node.id))
+                    let leader_count = if chosen.is_empty() { leader_counts.get(&node.id) } else { None };
+                    (in_rack, leader_count, replica_counts.get(&node.id), !current.contains(&node.id))
                 };
                 let best = brokers
                     .iter()

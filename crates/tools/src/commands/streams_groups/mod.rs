@@ -233,7 +233,7 @@ impl StreamsGroups {
         };
         let mut partitions = options.partitions_to_reset(client, all).await?;
 
-        client.partitions(&partitions).await?.into_values().try_for_each(|found| found.map(drop))?;
+        client.partitions(&partitions).await?.into_values().try_for_each(|metadata| metadata.map(drop))?;
         if !partitions.iter().all(|partition| current.contains_key(partition)) {
             report_error(out, format!("One or more topics are not part of the group '{group}'."))?;
             partitions.clear();

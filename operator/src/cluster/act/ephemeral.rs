@@ -1,4 +1,4 @@
-//! Starts the pods of an ephemeral quorum, as [`ephemeral::plan`] decides.
+//! Starts the pods of a cluster whose controllers use ephemeral storage, as [`ephemeral::plan`] decides.
 
 use super::restart::ActionScope;
 use crate::{
@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
 use ottla_api::{KafkaCluster, names};
 
-/// Removes the scheduling gate of the `waiting` pods that may start.
+/// Removes the scheduling gate from the `gated_pods` that may start.
 ///
 /// # Errors
 /// The first write that fails.

@@ -1,7 +1,7 @@
-//! Takes a restore point before a cluster hibernates.
+//! Creates a final restore point (a backup state that can be restored) before a cluster hibernates.
 //!
-//! A stopping broker asks for one too, but waits only seconds, while the other leaders leave. An upload can
-//! outlast a reconciliation, so it runs as a task.
+//! A stopping broker requests a restore point too, but waits only a few seconds, during which the other
+//! partition leaders are also stopping. The upload can outlast a reconciliation, so it runs as a task.
 
 use crate::{
     cluster::{
@@ -28,7 +28,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// The reason of `BackupCurrent` after a hibernation without a last point.
+/// The reason of `BackupCurrent` after a hibernation without a final restore point.
 pub const FAILED: &str = "LastPointFailed";
 /// No attempt starts after this time, so that a broken store does not prevent hibernation.
 const RETRY_FOR: Duration = Duration::from_secs(150);
@@ -36,7 +36,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long one reconciliation waits for the task.
 const WAIT: Duration = Duration::from_secs(5);
 
-/// Starts the last point if it is due. Returns whether the brokers must keep running for it.
+/// Starts the final restore point if it is due. Returns whether the brokers must keep running for it.
 pub async fn delays_hibernation(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -62,7 +62,7 @@ pub async fn delays_hibernation(
     match &*progress.borrow() {
         LastPoint::Pending => true,
         LastPoint::Taken(_) => false,
-        // The status comes first, because a restarted operator would not know of the failure.
+        // Wait until the failure is in the status, because an operator restart would otherwise lose it.
         LastPoint::Failed(_) => {
             !conditions::is_false_with_reason(ConditionType::BackupCurrent, FAILED, reported)
         }
@@ -126,12 +126,13 @@ async fn attempt(brokers: &[Admin], regular: &mut RegularPoints) -> Result<Strin
     })
 }
 
-/// The points seen so far of a coordinator whose release takes none on request.
+/// The periodic restore points observed so far, for brokers of a release without on-demand restore points.
 #[derive(Default)]
 struct RegularPoints(Vec<String>);
 
 impl RegularPoints {
-    /// Returns the second new point. The first one may have begun before the wait did.
+    /// Returns the second new restore point. The first may have been started before hibernation was
+    /// requested.
     fn observe(&mut self, newest: Option<String>) -> Option<String> {
         self.0.extend(newest);
         self.0.dedup();

@@ -1,4 +1,4 @@
-//! Restarts partitions empty whose records were all on ephemeral volumes that no longer exist.
+//! Resets a partition to empty if all its records were on ephemeral volumes that no longer exist.
 //!
 //! Kafka keeps such a partition offline until the log directory of its last in-sync replica returns, which an
 //! `emptyDir` never does. Assigning the replica to the broker's new directory (KIP-858) ends the wait. If an

@@ -1,5 +1,5 @@
-//! Chooses the nodes of a reconciliation. It skips a node ID whose Secret name a `KafkaUser` already has, and
-//! adds the brokers that are [`spec::stranded`].
+//! Selects the nodes to reconcile. Skips a node ID if a `KafkaUser` already has a Secret with that node's
+//! Secret name, and adds back removed brokers whose replicas are still needed ([`spec::stranded`]).
 
 use crate::{
     cluster::{
@@ -73,7 +73,7 @@ async fn first_taken<'a>(
 ) -> Result<Option<&'a Node>, kube::Error> {
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &cluster.namespace);
     let known = &cluster.reassignment.known;
-    // A cluster that is applied again has no status yet, and needs the data of all its nodes.
+    // A cluster that is recreated on retained PVCs has no status yet, and must keep all its node IDs.
     let is_restored = known.is_empty() && !observed.claims.is_empty();
     let is_new = |node: &Node| {
         !is_restored && !known.contains(&node.id.0) && pinned::deployed_set(&node.name, observed).is_none()

@@ -4,7 +4,7 @@ use crate::{cluster::spec::ValidatedCluster, context::Context, write::WriteError
 use ottla_api::KafkaCluster;
 use serde_json::json;
 
-/// Records the store of `cluster`, before any node gets it.
+/// Writes `status.appliedStore`, before any node gets the store's settings.
 ///
 /// # Errors
 /// The status cannot be written.

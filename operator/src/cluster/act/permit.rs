@@ -1,4 +1,5 @@
-//! Requests a shutdown permit from the active controller before a running node is stopped.
+//! Requests a shutdown permit, the active controller's approval to stop a node, before stopping a running
+//! node.
 //!
 //! A permit is valid for 30 seconds and for one node. The controller enforces this for all requesters, even
 //! across a controller failover.
@@ -243,7 +244,7 @@ fn check_startup_finished(
     }
 }
 
-/// Returns the availability cost of a granted permit, or the reason for a denial.
+/// Returns the availability impact of a granted permit, or the reason for a denial.
 fn evaluate_permit(response: &Permit) -> Result<Option<String>, String> {
     let (blockers, count) = match response {
         Permit::Refused { blockers, count } => (blockers, count),

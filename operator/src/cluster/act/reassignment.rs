@@ -72,7 +72,8 @@ pub async fn reconcile(
         ));
     }
     if !cluster.stranded.is_empty() {
-        // They would count as staying, which would cancel the moves away from them.
+        // Removed brokers that were temporarily added back would count as desired, which would cancel their
+        // drain.
         return Ok(ReassignmentPlan::waiting(
             &inputs.resource,
             "brokers that are being removed are started first",

@@ -1,4 +1,4 @@
-//! Deletes the pods of nodes that restart, once the active controller permits it.
+//! Deletes the pods of nodes that restart, once the active controller approves with a shutdown permit.
 
 use super::{
     endpoints,

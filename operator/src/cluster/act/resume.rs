@@ -68,8 +68,8 @@ pub async fn restore_connections(
     Ok(())
 }
 
-/// Renews the certificates of nodes and operator in a pass that applies no spec. The next pass retries a
-/// failure.
+/// Renews the node and operator certificates in a reconciliation that cannot apply the spec. The next
+/// reconciliation retries a failure.
 pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, context: &Context) {
     if Bug::CertificateLoadedLate.is_injected() || Bug::InvalidSpecStopsRenewal.is_injected() {
         return;
@@ -95,15 +95,16 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
     }
 }
 
-/// Whether the last complete pass found that all nodes refuse plaintext on their internal listeners.
+/// Whether the last complete reconciliation found that all nodes require TLS on their internal listeners.
 fn requires_tls(cluster: &KafkaCluster) -> bool {
     let conditions = cluster.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     protections::previous_stages(cluster).get(protections::NODES) == Some(&Stage::Enforced)
         && !conditions::is_false_with_reason(ConditionType::ConfigurationApplied, NOT_IN_FORCE, conditions)
 }
 
-/// Never replaces a running observer: that one has the validated cluster id, and the status may be stale.
-/// Without a certificate, the operator could not tell the nodes from those of another cluster.
+/// Starts the metadata observer. A running observer is never replaced, because it has the validated cluster
+/// ID and the status may be stale. A certificate is required, to verify that the nodes belong to this
+/// cluster.
 fn follow_metadata(cluster: &KafkaCluster, observed: &Observed, context: &Context) {
     let key = ClusterKey::of(cluster);
     let id = cluster.status.as_ref().and_then(|status| status.cluster_id.as_deref());

@@ -56,7 +56,7 @@ async fn apply(
     let wanted =
         routes::build(cluster, observed, &present, context.metadata.image(&cluster.key()).as_deref());
 
-    // The previous routes must exist before the others give up a host name or a parent.
+    // Apply the `.previous` routes first, so that old hostnames and parents stay routed during the change.
     let (previous, current): (Vec<_>, Vec<_>) =
         wanted.into_iter().partition(|route| route.name_any().ends_with(routes::PREVIOUS));
     let mut applied = writer.apply(namespace, &previous, &present).await?;

@@ -1,4 +1,4 @@
-//! Writes and reads the record of the [last valid spec](last_valid).
+//! Writes and reads the ConfigMap with the [last valid spec](last_valid).
 
 use crate::{
     cluster::{
@@ -35,7 +35,7 @@ pub async fn write(
 
     let is_replaced = present != Some(&data);
     if is_replaced {
-        // Whichever of the two records a crash leaves behind is then usable.
+        // Store both digests, so that either version of the ConfigMap is trusted after a crash.
         if let Some(previous) = present.map(last_valid::digest).filter(|previous| known.contains(previous)) {
             set_digests(&[&previous, &digest]).await?;
         }
@@ -63,7 +63,7 @@ pub async fn write(
     Ok(())
 }
 
-/// `cluster` with its last valid spec, if one is recorded and the status vouches for it.
+/// `cluster` with its last valid spec, if one is saved and its digest is in the status.
 ///
 /// # Errors
 /// The API server does not respond.

@@ -1,5 +1,5 @@
-//! Maintains what the clients of an adopted cluster still use: the old Services, DNS names and CA Secret.
-//! It touches only objects that carry the cluster's name in [`names::ADOPTED_BY`].
+//! Maintains the objects that clients still use after an adoption (in-place migration): the old Services, DNS
+//! names and CA Secret. It touches only objects that carry the cluster's name in [`names::ADOPTED_BY`].
 
 mod services;
 
@@ -48,7 +48,8 @@ pub(super) async fn reconcile(
     Ok(warnings)
 }
 
-/// A quota or a node port in use must not stop the rest of the reconciliation.
+/// Turns a rejected write into a warning, so that a quota or node port conflict does not stop the
+/// reconciliation.
 fn warn_if_refused(result: Result<(), WriteError>) -> Result<Option<String>, WriteError> {
     let Err(error) = result else { return Ok(None) };
     match error.rejection_message() {
@@ -110,7 +111,7 @@ async fn apply_aliases(
         .apply(namespace, &Vec::from_iter(cluster.nodes.iter().filter_map(alias)), &present)
         .await?;
 
-    // A node that is being removed keeps its name for as long as it has its Service.
+    // A node that is being removed keeps its old DNS name for as long as it has its Service.
     let mut kept = Vec::new();
     for slice in present
         .iter()

@@ -1,7 +1,8 @@
-//! Owns the old Services after the commit, and repairs them from a copy in a ConfigMap.
+//! Manages the pre-migration Services once an adoption (in-place migration) is committed, and repairs them
+//! from copies saved in a ConfigMap.
 //!
-//! They get the cluster's labels, so the operator watches them and Helm no longer takes them for its own.
-//! They get no owner reference: like the PVCs, they must outlast a KafkaCluster that is created again.
+//! They get the cluster's labels, so that the operator watches them and Helm no longer manages them. They get
+//! no owner reference: like the PVCs, they must survive if the KafkaCluster is recreated.
 
 use super::{is_handed_over, warn_if_refused};
 use crate::{
@@ -54,7 +55,7 @@ pub(super) async fn maintain(
         }
     }
 
-    // First, because a Service is no longer recognized by its old labels once it is patched.
+    // Save the copies first, because patching replaces the old labels by which a Service is recognized.
     warnings.extend(warn_if_refused(write_record(cluster, observed, &copies, writer).await)?);
     for (name, patch) in patches {
         let result = writer.patch_if_exists::<Service>(&cluster.namespace, name, &patch).await;
@@ -70,7 +71,7 @@ pub(super) async fn maintain(
     Ok(warnings)
 }
 
-/// An unreadable copy is made again from its Service.
+/// Reads the saved copies. An unparsable copy is skipped, and later recreated from its Service.
 fn read_record(observed: &InheritedServices) -> ServicesByName {
     let texts = observed.record.iter().flat_map(|map| &map.data).flat_map(BTreeMap::values);
     by_name(texts.filter_map(|text| serde_json::from_str(text).ok()))
@@ -117,7 +118,8 @@ async fn read_live(
         api.list(&ListParams::default()).await.map_err(|error| failed::<Service>(&cluster.name, error))?;
     let mut all = by_name(all.items);
 
-    // The adoption also marks the user's own Services. Their manifests still manage those.
+    // The adoption also annotates Services that the user created. Skip them, because the user still manages
+    // them.
     let origin =
         |service: &Service| [names::INSTANCE, MANAGED_BY].map(|key| service.labels().get(key).cloned());
     let of_source: Vec<_> =
@@ -134,7 +136,7 @@ fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
     service.spec.as_ref()?.selector.as_ref()
 }
 
-/// A manifest of `live`. It follows the user's edits, unless they change which pods it selects.
+/// The manifest to save for `live`. It includes the user's edits, except for changes to the selector.
 fn updated_copy(cluster: &str, live: &Service, previous: Option<&Service>) -> Service {
     let mut spec = live.spec.clone().unwrap_or_default();
     if let Some(previous) = previous.and_then(|service| service.spec.as_ref())
@@ -145,7 +147,8 @@ fn updated_copy(cluster: &str, live: &Service, previous: Option<&Service>) -> Se
         spec.selector.clone_from(&previous.selector);
         spec.ports.clone_from(&previous.ports);
     }
-    // Kubernetes may have assigned these again. Node ports stay, because brokers advertise them.
+    // The cluster IPs and health check port may have been reassigned. Node ports are kept, because brokers
+    // advertise them.
     spec.cluster_ip = spec.cluster_ip.filter(|ip| ip == "None");
     spec.cluster_ips = None;
     spec.health_check_node_port = None;

@@ -1,4 +1,4 @@
-//! The way of the revocation list from the clients CA's Secret to the brokers.
+//! Tests how the revocation list is distributed from the clients CA's Secret to the brokers.
 
 use super::*;
 use crate::{certificates::revocation as list, fixtures::SecretStore};
@@ -13,13 +13,13 @@ fn with_mtls(nodes: u32) -> ValidatedCluster {
     })
 }
 
-/// One pass over a cluster of so many nodes.
+/// Reconciles the certificates of a cluster with `nodes` nodes.
 async fn pass(store: &SecretStore, nodes: u32, observed: &Observed) {
     let context = store.context(Vec::new());
     reconcile(&with_mtls(nodes), observed, &Addresses::default(), None, &context).await.unwrap();
 }
 
-/// Sets the CA's list to one subject, whose certificates expire in so many days.
+/// Sets the CA's revocation list to one subject, whose certificates expire in `days` days.
 fn revoke(store: &SecretStore, subject: &str, days: i64) {
     let now = clock::now().as_second();
     let text = format!("subject {now} {} {subject}\n", now + days * DAY);

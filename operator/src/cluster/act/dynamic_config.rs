@@ -65,12 +65,12 @@ pub async fn record_intent(
     context: &Context,
 ) -> Result<(), WriteError> {
     let mut status = object.status.clone().unwrap_or_default();
-    let record = dynamic_config::merge_records(&status.live, &DesiredConfig::of(cluster).record());
-    if record == status.live {
+    let managed_keys = dynamic_config::merge_records(&status.live, &DesiredConfig::of(cluster).record());
+    if managed_keys == status.live {
         return Ok(());
     }
 
-    status.live = record;
+    status.live = managed_keys;
     context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &status).await?;
     object.status = Some(status);
     Ok(())
@@ -89,10 +89,10 @@ pub async fn reconcile(
     kafka_state: &KafkaState,
     kafka: &Pool,
 ) -> DynamicConfigOutcome {
-    let record = &recorded_settings(resource);
+    let managed_keys = &recorded_settings(resource);
     let image = kafka_state.image.as_deref();
-    if record.is_empty() || cluster.mode == Mode::Paused {
-        return DynamicConfigOutcome { record: record.clone(), ..DynamicConfigOutcome::default() };
+    if managed_keys.is_empty() || cluster.mode == Mode::Paused {
+        return DynamicConfigOutcome { record: managed_keys.clone(), ..DynamicConfigOutcome::default() };
     }
 
     let ready = |node: &&Node| {
@@ -101,16 +101,23 @@ pub async fn reconcile(
     };
     // For dedicated controllers, only log levels are dynamic.
     let affected: Vec<_> =
-        cluster.nodes.iter().filter(|n| n.is_broker() || !record.loggers.is_empty()).collect();
+        cluster.nodes.iter().filter(|n| n.is_broker() || !managed_keys.loggers.is_empty()).collect();
     let node_count = affected.len();
     let nodes: Vec<_> = affected.into_iter().filter(ready).collect();
 
-    let wanted = DesiredConfig::of(cluster);
-    let mut updater =
-        ConfigUpdater { cluster, nodes, node_count, record, wanted, kafka, failures: Failures::default() };
-    let present = updater.read_all(image).await;
-    let mut changes = dynamic_config::plan(&updater.wanted, record, &present);
-    for (resource, resets) in dynamic_config::logger_resets(&updater.wanted, record, &present) {
+    let desired = DesiredConfig::of(cluster);
+    let mut updater = ConfigUpdater {
+        cluster,
+        nodes,
+        node_count,
+        record: managed_keys,
+        wanted: desired,
+        kafka,
+        failures: Failures::default(),
+    };
+    let current = updater.read_all(image).await;
+    let mut changes = dynamic_config::plan(&updater.wanted, managed_keys, &current);
+    for (resource, resets) in dynamic_config::logger_resets(&updater.wanted, managed_keys, &current) {
         changes.entry(resource).or_default().extend(resets);
     }
 
@@ -122,7 +129,7 @@ pub async fn reconcile(
     }
 
     let pending = if descriptions.is_empty() { Changes::new() } else { updater.await_propagation().await };
-    let is_polled = image.is_none() && !record.config.is_empty();
+    let is_polled = image.is_none() && !managed_keys.config.is_empty();
     DynamicConfigOutcome { is_polled, ..updater.outcome(descriptions, &pending) }
 }
 
@@ -149,12 +156,12 @@ struct Failures {
 impl ConfigUpdater<'_> {
     /// Reads each node's current configuration from the metadata if available, and otherwise from the node.
     async fn read_all(&mut self, image: Option<&MetadataImage>) -> BTreeMap<NodeId, CurrentConfig> {
-        let all = join_all(self.nodes.iter().map(|node| self.read_node(node, image))).await;
+        let results = join_all(self.nodes.iter().map(|node| self.read_node(node, image))).await;
 
-        let mut present = BTreeMap::new();
-        for (node, found) in self.nodes.iter().zip(all) {
-            match found {
-                Ok(found) => drop(present.insert(node.id, found)),
+        let mut current = BTreeMap::new();
+        for (node, config) in self.nodes.iter().zip(results) {
+            match config {
+                Ok(config) => drop(current.insert(node.id, config)),
                 Err(error) => {
                     tracing::warn!(
                         cluster = self.cluster.name, node = node.id.0, %error,
@@ -164,7 +171,7 @@ impl ConfigUpdater<'_> {
                 }
             }
         }
-        present
+        current
     }
 
     async fn read_node(
@@ -173,21 +180,23 @@ impl ConfigUpdater<'_> {
         image: Option<&MetadataImage>,
     ) -> Result<CurrentConfig, KafkaError> {
         let id = node.id.0;
-        let mut present = image.map(|image| CurrentConfig::in_image(image, node.id)).unwrap_or_default();
+        let mut current = image.map(|image| CurrentConfig::in_image(image, node.id)).unwrap_or_default();
         let admin = self.admin(node);
 
         if image.is_none() && node.is_broker() && !self.record.config.is_empty() {
             let both = [ConfigResource::default_broker(), ConfigResource::broker(id)];
-            let mut found = with_timeout(node, admin.configs(&both, Some(&self.record.config))).await?;
-            let [all, own] = both.map(|resource| found.remove(&resource).unwrap_or_default());
-            (present.cluster_wide, present.per_broker) = (all, own);
+            let mut described_configs =
+                with_timeout(node, admin.configs(&both, Some(&self.record.config))).await?;
+            let [defaults, overrides] =
+                both.map(|resource| described_configs.remove(&resource).unwrap_or_default());
+            (current.cluster_wide, current.per_broker) = (defaults, overrides);
         }
 
         if !self.wanted.loggers.is_empty() {
-            let found = with_timeout(node, admin.configs(&[configs::loggers(id)], None)).await?;
-            present.loggers = found.into_values().next().unwrap_or_default();
+            let described_configs = with_timeout(node, admin.configs(&[configs::loggers(id)], None)).await?;
+            current.loggers = described_configs.into_values().next().unwrap_or_default();
         }
-        Ok(present)
+        Ok(current)
     }
 
     /// Applies the changes in one request, or one by one if that is rejected. Returns those that succeeded.
@@ -268,8 +277,8 @@ impl ConfigUpdater<'_> {
     async fn await_propagation(&mut self) -> Changes {
         let deadline = Instant::now() + PROPAGATION_TIMEOUT;
         loop {
-            let present = self.read_all(None).await;
-            let mut pending = dynamic_config::plan(&self.wanted, self.record, &present);
+            let current = self.read_all(None).await;
+            let mut pending = dynamic_config::plan(&self.wanted, self.record, &current);
             for (resource, changes) in &mut pending {
                 changes.retain(|(key, _)| {
                     !self.failures.rejected.contains_key(&(resource.clone(), key.clone()))
@@ -287,9 +296,13 @@ impl ConfigUpdater<'_> {
     fn outcome(self, changes: Vec<String>, pending: &Changes) -> DynamicConfigOutcome {
         let not_in_effect = self.not_in_effect(pending);
         let is_complete = not_in_effect.is_none() && self.nodes.len() == self.node_count;
-        let wanted = self.wanted.record();
-        let record = if is_complete { wanted } else { dynamic_config::merge_records(self.record, &wanted) };
-        DynamicConfigOutcome { record, changes, not_in_effect, is_polled: false }
+        let desired_keys = self.wanted.record();
+        let managed_keys = if is_complete {
+            desired_keys
+        } else {
+            dynamic_config::merge_records(self.record, &desired_keys)
+        };
+        DynamicConfigOutcome { record: managed_keys, changes, not_in_effect, is_polled: false }
     }
 
     fn not_in_effect(&self, pending: &Changes) -> Option<(&'static str, String)> {

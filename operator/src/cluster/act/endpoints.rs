@@ -49,7 +49,7 @@ pub async fn update(
 ) -> Result<(), WriteError> {
     let update = async |pod: &Pod| {
         let broker = image.zip(pool_and_id(pod)).and_then(|(image, (_, id))| image.broker(id.0));
-        let stays = match deletion_requested_at(pod) {
+        let should_serve = match deletion_requested_at(pod) {
             // A broker that delays its shutdown keeps serving until it hands over its leaderships.
             Some(since) => {
                 let is_late = observed.at.duration_since(since).as_secs() >= DELAYED_SHUTDOWN_SECONDS;
@@ -66,12 +66,12 @@ pub async fn update(
             None => true,
         };
 
-        match stays == is_in_service(pod) {
+        match should_serve == is_in_service(pod) {
             true => Ok(()),
             false => {
                 let namespace = pod.namespace().unwrap_or_default();
                 let uid = pod.uid().unwrap_or_default();
-                set_in_service(&namespace, &pod.name_any(), &uid, stays, writer).await
+                set_in_service(&namespace, &pod.name_any(), &uid, should_serve, writer).await
             }
         }
     };

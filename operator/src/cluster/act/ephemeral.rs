@@ -17,15 +17,15 @@ use ottla_api::{KafkaCluster, names};
 /// The first write that fails.
 pub async fn start_pods(
     scope: &ActionScope<'_>,
-    waiting: &[&Pod],
+    gated_pods: &[&Pod],
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
     let ActionScope { cluster, observed, kafka_state, .. } = scope;
-    let described = kafka_state.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
-    let voters = described.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect());
+    let active_quorum = kafka_state.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
+    let voters = active_quorum.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect());
     let voters = voters.or_else(|| context.metadata.voters(&cluster.key())).unwrap_or_default();
-    let plan = ephemeral::plan(cluster, &observed.pods, waiting, &voters, ids::random);
+    let plan = ephemeral::plan(cluster, &observed.pods, gated_pods, &voters, ids::random);
 
     if plan.starts_empty
         && observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED))

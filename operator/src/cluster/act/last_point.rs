@@ -45,26 +45,27 @@ pub async fn delays_hibernation(
 ) -> bool {
     let key = cluster.key();
     if cluster.mode == Mode::Running || cluster.backup.backup.is_none() {
-        context.clusters.update_reading(&key, |reading| reading.last_point = None);
+        context.clusters.update_reading(&key, |stats| stats.last_point = None);
         return false;
     }
     if observed.stateful_sets.is_empty() || pause::has_begun(observed) {
         return false;
     }
 
-    let running = context.clusters.reading(&key, |reading| reading.last_point.clone()).flatten();
+    let running = context.clusters.reading(&key, |stats| stats.last_point.clone()).flatten();
     let mut progress = running.unwrap_or_else(|| start(ready_brokers(cluster, observed, context)));
-    context.clusters.update_reading(&key, |reading| reading.last_point = Some(progress.clone()));
+    context.clusters.update_reading(&key, |stats| stats.last_point = Some(progress.clone()));
     // This returns at once if the task has ended.
     let _ = timeout(WAIT, progress.changed()).await;
 
-    let reported = resource.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
+    let current_conditions =
+        resource.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     match &*progress.borrow() {
         LastPoint::Pending => true,
         LastPoint::Taken(_) => false,
         // Wait until the failure is in the status, because an operator restart would otherwise lose it.
         LastPoint::Failed(_) => {
-            !conditions::is_false_with_reason(ConditionType::BackupCurrent, FAILED, reported)
+            !conditions::is_false_with_reason(ConditionType::BackupCurrent, FAILED, current_conditions)
         }
     }
 }
@@ -96,18 +97,18 @@ async fn take(brokers: &[Admin]) -> LastPoint {
         return LastPoint::Failed("no broker was ready".to_owned());
     }
 
-    let began = Instant::now();
-    let mut regular = RegularPoints::default();
+    let started_at = Instant::now();
+    let mut periodic = RegularPoints::default();
     loop {
-        match attempt(brokers, &mut regular).await {
+        match attempt(brokers, &mut periodic).await {
             Ok(point) => return LastPoint::Taken(point),
-            Err(error) if began.elapsed() >= RETRY_FOR => return LastPoint::Failed(error.to_string()),
+            Err(error) if started_at.elapsed() >= RETRY_FOR => return LastPoint::Failed(error.to_string()),
             Err(_) => sleep(RETRY_AFTER).await,
         }
     }
 }
 
-async fn attempt(brokers: &[Admin], regular: &mut RegularPoints) -> Result<String, BackupError> {
+async fn attempt(brokers: &[Admin], periodic: &mut RegularPoints) -> Result<String, BackupError> {
     let requests: Vec<_> = brokers.iter().map(Admin::backup_status).collect();
     let reports = join_all(requests).await;
     let (coordinator, report) = brokers
@@ -119,7 +120,7 @@ async fn attempt(brokers: &[Admin], regular: &mut RegularPoints) -> Result<Strin
         return coordinator.take_point().await;
     }
 
-    regular.observe(report.newest_point.map(time::format)).ok_or_else(|| {
+    periodic.observe(report.newest_point.map(time::format)).ok_or_else(|| {
         report.problem.unwrap_or_else(|| {
             BackupError::unavailable("the brokers' release takes no point on request: upgrade them")
         })
@@ -145,11 +146,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brokers_of_an_earlier_release_need_two_regular_points() {
-        let mut regular = RegularPoints::default();
+    fn older_brokers_need_two_periodic_restore_points() {
+        let mut periodic = RegularPoints::default();
         for point in [None, Some("1"), Some("1"), None, Some("1"), Some("2"), Some("2")] {
-            assert_eq!(regular.observe(point.map(str::to_owned)), None);
+            assert_eq!(periodic.observe(point.map(str::to_owned)), None);
         }
-        assert_eq!(regular.observe(Some("3".to_owned())).as_deref(), Some("3"));
+        assert_eq!(periodic.observe(Some("3".to_owned())).as_deref(), Some("3"));
     }
 }

@@ -111,14 +111,14 @@ async fn reset_on(
 fn lost_on<'a>(broker: &BrokerImage, image: &'a MetadataImage) -> Vec<Lost<'a>> {
     let mut lost = Vec::new();
     for topic in image.topics.iter().filter(|_| broker.is_active()) {
-        for (index, it) in &topic.partitions {
-            let is_gone = || it.directory_of(broker.id).is_some_and(|id| !broker.has_online_dir(id));
-            if it.leader < 0 && it.isr == [broker.id] && is_gone() {
+        for (index, partition) in &topic.partitions {
+            let is_gone = || partition.directory_of(broker.id).is_some_and(|id| !broker.has_online_dir(id));
+            if partition.leader < 0 && partition.isr == [broker.id] && is_gone() {
                 lost.push(Lost {
                     topic: &topic.name,
                     topic_id: topic.id,
                     index: *index,
-                    replicas: &it.replicas,
+                    replicas: &partition.replicas,
                 });
             }
         }
@@ -149,7 +149,7 @@ mod tests {
             let partition = |index, replicas| Lost { topic: "t", topic_id: Uuid::default(), index, replicas };
             let mut lost = vec![partition(0, &[0][..]), partition(1, &[0, 1]), partition(2, &[0, 1])];
             exclude_surviving(&mut lost, 1, directories);
-            lost.iter().map(|it| it.index).collect::<Vec<_>>()
+            lost.iter().map(|remaining| remaining.index).collect::<Vec<_>>()
         };
 
         let replica =

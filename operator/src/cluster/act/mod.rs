@@ -91,7 +91,7 @@ pub async fn keep_serving(
     restart::record_completed_restarts(cluster, observed, context);
     context
         .clusters
-        .update_reading(&ClusterKey::of(cluster), |reading| reading.nodes = deployed::nodes(observed));
+        .update_reading(&ClusterKey::of(cluster), |stats| stats.nodes = deployed::nodes(observed));
 
     let image = context.metadata.image(&ClusterKey::of(cluster));
     endpoints::update(observed, image.as_deref(), &context.writer).await?;
@@ -122,9 +122,9 @@ pub async fn execute(
     let mut workload = build::workload(cluster, observed, addresses);
     let leaving = leaving_nodes(cluster, observed, context);
     let is_due = plan::restart::is_due(cluster, &workload, observed);
-    let wanted = addresses::wanted(cluster, observed, addresses);
+    let desired_addresses = addresses::wanted(cluster, observed, addresses);
     let (address_updates, kafka_state) = futures::join!(
-        addresses::update_advertised(cluster, &wanted, identity),
+        addresses::update_advertised(cluster, &desired_addresses, identity),
         brokers::fetch_kafka_state(cluster, observed, &leaving, is_due, context),
     );
     let config_outcome =
@@ -229,8 +229,8 @@ async fn restart_nodes(
     restart::restart_pods(scope, restart, context).await?;
 
     if scope.cluster.has_ephemeral_quorum() {
-        let waiting = plan::ephemeral::waiting(scope.observed, workload, restart);
-        Box::pin(ephemeral::start_pods(scope, &waiting, resource, context)).await?;
+        let gated_pods = plan::ephemeral::waiting(scope.observed, workload, restart);
+        Box::pin(ephemeral::start_pods(scope, &gated_pods, resource, context)).await?;
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use ottla_api::{KafkaCluster, names};
 /// Validates the spec, and chooses the node IDs. The PVCs then record the choice.
 ///
 /// # Errors
-/// The API server does not respond; within that, the spec is invalid.
+/// The outer error is a failed API request. The inner error means that the spec is invalid.
 pub async fn validate(
     resource: &KafkaCluster,
     observed: &Observed,
@@ -25,10 +25,10 @@ pub async fn validate(
 ) -> Result<Result<ValidatedCluster, Invalid>, kube::Error> {
     let mut resource = resource.clone();
     loop {
-        let wanted = spec::validate(&resource, observed, &context.default_image, ids::random);
-        let Ok(cluster) = &wanted else { return Ok(wanted) };
+        let result = spec::validate(&resource, observed, &context.default_image, ids::random);
+        let Ok(cluster) = &result else { return Ok(result) };
         let Some(node) = first_taken(cluster, observed, context).await? else {
-            return Ok(with_stranded(resource, cluster, observed, context).map_or(wanted, Ok));
+            return Ok(with_stranded(resource, cluster, observed, context).map_or(result, Ok));
         };
 
         let secret = names::node_secret(&node.name);
@@ -51,8 +51,8 @@ fn with_stranded(
     context: &Context,
 ) -> Option<ValidatedCluster> {
     let image = context.metadata.image(&cluster.key()).filter(|_| !resource.is_hibernated())?;
-    let wanted: Vec<_> = cluster.nodes.iter().map(|node| node.id).collect();
-    let nodes = spec::stranded::include(&mut resource, &wanted, observed, &image);
+    let desired_ids: Vec<_> = cluster.nodes.iter().map(|node| node.id).collect();
+    let nodes = spec::stranded::include(&mut resource, &desired_ids, observed, &image);
     if nodes.is_empty() {
         return None;
     }
@@ -72,11 +72,13 @@ async fn first_taken<'a>(
     context: &Context,
 ) -> Result<Option<&'a Node>, kube::Error> {
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &cluster.namespace);
-    let known = &cluster.reassignment.known;
+    let previous_ids = &cluster.reassignment.known;
     // A cluster that is recreated on retained PVCs has no status yet, and must keep all its node IDs.
-    let is_restored = known.is_empty() && !observed.claims.is_empty();
+    let is_restored = previous_ids.is_empty() && !observed.claims.is_empty();
     let is_new = |node: &Node| {
-        !is_restored && !known.contains(&node.id.0) && pinned::deployed_set(&node.name, observed).is_none()
+        !is_restored
+            && !previous_ids.contains(&node.id.0)
+            && pinned::deployed_set(&node.name, observed).is_none()
     };
 
     for node in &cluster.nodes {

@@ -13,6 +13,6 @@ pub async fn record(
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let record = cluster.store.as_ref().map(|store| json!(store).to_string());
-    context.writer.patch_status(resource, &json!({"appliedStore": record})).await
+    let applied_json = cluster.store.as_ref().map(|store| json!(store).to_string());
+    context.writer.patch_status(resource, &json!({"appliedStore": applied_json})).await
 }

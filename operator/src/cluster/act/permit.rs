@@ -54,11 +54,11 @@ pub fn select_check(
 
     let leader = kafka_state.quorum.as_ref().and_then(|quorum| quorum.leader);
     let Some(leader) = leader else {
-        let votes = |quorum: &crate::kafka::Quorum| quorum.voters.iter().any(|voter| voter.id == node.0);
+        let is_voter = |quorum: &crate::kafka::Quorum| quorum.voters.iter().any(|voter| voter.id == node.0);
         let is_controller = cluster.controllers().any(|controller| controller.id == node);
         let pod = observed.pods.iter().find(|pod| node_id(pod.labels()) == Some(node.0));
         return match pod {
-            _ if !is_controller && !kafka_state.quorum.as_ref().is_some_and(votes) => StopCheck::NotNeeded,
+            _ if !is_controller && !kafka_state.quorum.as_ref().is_some_and(is_voter) => StopCheck::NotNeeded,
             Some(pod) if !pod::is_ready(pod) => StopCheck::UnreadyVoter(node_name(pod)),
             _ => StopCheck::Wait(
                 "there is no active controller, and no voter is stopped until one is elected".to_owned(),
@@ -152,8 +152,8 @@ pub async fn request(
         "requested a shutdown permit from the active controller"
     );
 
-    let cost = evaluate_permit(&response)?;
-    Ok(StopPermit { granted: Some((client, node.0)), cost })
+    let impact = evaluate_permit(&response)?;
+    Ok(StopPermit { granted: Some((client, node.0)), cost: impact })
 }
 
 /// Checks that an unready voter knows of no active controller. An unresponsive voter is assumed not to vote.
@@ -261,10 +261,10 @@ fn evaluate_permit(response: &Permit) -> Result<Option<String>, String> {
     })
 }
 
-fn describe_cost(cost: &StopImpact) -> Option<String> {
+fn describe_cost(impact: &StopImpact) -> Option<String> {
     let majority =
-        cost.majority.then(|| "the controller quorum has no majority without this node".to_owned());
-    let first = cost.partitions.first();
+        impact.majority.then(|| "the controller quorum has no majority without this node".to_owned());
+    let first = impact.partitions.first();
     majority.or_else(|| {
         first.map(|partition| {
             format!("partition {partition} would drop below min.insync.replicas without this node")

@@ -27,13 +27,13 @@ async fn services_and_config(
     let namespace = cluster.namespace.as_str();
     let owner = cluster.owner.uid.as_str();
 
-    let mut wanted: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
-    wanted.extend(names_still_in_use(&observed.services, scale_down));
-    writer.prune(namespace, owner, &observed.services, &wanted).await?;
+    let mut names_to_keep: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
+    names_to_keep.extend(names_still_in_use(&observed.services, scale_down));
+    writer.prune(namespace, owner, &observed.services, &names_to_keep).await?;
 
-    let mut wanted: Vec<_> = cluster.nodes.iter().map(|n| n.name.clone()).collect();
-    wanted.extend(names_still_in_use(&observed.config_maps, scale_down));
-    for map in observed.config_maps.iter().filter(|map| !wanted.contains(&map.name_any())) {
+    let mut names_to_keep: Vec<_> = cluster.nodes.iter().map(|n| n.name.clone()).collect();
+    names_to_keep.extend(names_still_in_use(&observed.config_maps, scale_down));
+    for map in observed.config_maps.iter().filter(|map| !names_to_keep.contains(&map.name_any())) {
         let (name, Some((pool, id))) = (map.name_any(), pool_and_id(map)) else { continue };
         certificates::delete_node_secret(cluster, &name, context).await?;
         // A restored ConfigMap has no owner. If it stayed, every reconciliation would remove its node again.
@@ -41,7 +41,7 @@ async fn services_and_config(
             writer.delete::<ConfigMap>(namespace, &name, map.uid().unwrap_or_default()).await?;
         }
     }
-    writer.prune::<ConfigMap>(namespace, owner, &observed.config_maps, &wanted).await
+    writer.prune::<ConfigMap>(namespace, owner, &observed.config_maps, &names_to_keep).await
 }
 
 /// The names of the objects that belong to nodes whose removal is still in progress.
@@ -72,6 +72,6 @@ pub async fn delete_obsolete(
         writer.delete::<PersistentVolumeClaim>(namespace, &pvc.name_any(), uid).await?;
     }
 
-    let wanted: Vec<_> = applied.policies.iter().map(ResourceExt::name_any).collect();
-    writer.prune(namespace, &cluster.owner.uid, &observed.policies, &wanted).await
+    let names_to_keep: Vec<_> = applied.policies.iter().map(ResourceExt::name_any).collect();
+    writer.prune(namespace, &cluster.owner.uid, &observed.policies, &names_to_keep).await
 }

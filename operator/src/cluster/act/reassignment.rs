@@ -48,8 +48,8 @@ pub async fn reconcile(
         image.unwrap_or(&empty_image),
     );
     inputs.unreachable = addresses.unreachable(cluster);
-    let staying = inputs.staying.clone();
-    inputs.resource.mark_added_brokers(&staying, inputs.image);
+    let desired_brokers = inputs.staying.clone();
+    inputs.resource.mark_added_brokers(&desired_brokers, inputs.image);
 
     let preliminary = plan(&inputs);
     if image.is_some()
@@ -63,7 +63,7 @@ pub async fn reconcile(
     // own reassignments for external ones.
     let Some(status) = read_status(cluster, context).await? else { return Ok(preliminary) };
     inputs.resource.load_status(&status);
-    inputs.resource.mark_added_brokers(&staying, inputs.image);
+    inputs.resource.mark_added_brokers(&desired_brokers, inputs.image);
 
     if image.is_none() {
         return Ok(ReassignmentPlan::waiting(
@@ -87,7 +87,7 @@ pub async fn reconcile(
         ));
     }
 
-    inputs.load = context.clusters.reading(&cluster.key(), |reading| reading.load.clone()).flatten();
+    inputs.load = context.clusters.reading(&cluster.key(), |stats| stats.load.clone()).flatten();
     let mut plan = plan(&inputs);
     if !plan.has_requests() {
         return Ok(plan);

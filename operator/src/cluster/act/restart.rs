@@ -103,10 +103,10 @@ pub async fn restart_pods(
 pub fn record_completed_restarts(cluster: &KafkaCluster, observed: &Observed, context: &Context) {
     let Some(status) = &cluster.status else { return };
 
-    let is_over = |absence: &NodeDowntime| {
-        let Some(node) = status.nodes.iter().find(|node| node.id == absence.node) else { return true };
+    let is_over = |downtime: &NodeDowntime| {
+        let Some(node) = status.nodes.iter().find(|node| node.id == downtime.node) else { return true };
         let pod = observed.pods.iter().find(|pod| pod.name_any() == names::pod(&node.name));
-        pod.is_some_and(|pod| pod.metadata.uid.as_ref() != Some(&absence.uid) && pod::is_ready(pod))
+        pod.is_some_and(|pod| pod.metadata.uid.as_ref() != Some(&downtime.uid) && pod::is_ready(pod))
     };
 
     context.clusters.update(&ClusterKey::of(cluster), |state| {
@@ -150,9 +150,9 @@ async fn acquire_permit(scope: &ActionScope<'_>, next: &restart::Restart) -> Res
     let permit = scope.permit(next.node).await?;
     match permit.cost().filter(|_| scope.cluster.rollout.unprotected == Unprotected::Wait) {
         None => Ok(permit),
-        Some(cost) => {
+        Some(impact) => {
             permit.release().await;
-            Err(format!("{cost}, and spec.rollout.unprotected is set to wait"))
+            Err(format!("{impact}, and spec.rollout.unprotected is set to wait"))
         }
     }
 }

@@ -137,8 +137,8 @@ mod tests {
         restore_connections(&cluster, &observed, &context).await.unwrap();
         assert!(!context.metadata.is_followed(&ClusterKey::of(&cluster)), "there is no CA");
 
-        let wanted = fixtures::validated(&fixtures::cluster(|_| {}), &Observed::default()).unwrap();
-        apply::foundation(&wanted, &Observed::default(), None, &context).await.unwrap();
+        let desired = fixtures::validated(&fixtures::cluster(|_| {}), &Observed::default()).unwrap();
+        apply::foundation(&desired, &Observed::default(), None, &context).await.unwrap();
         // Nothing yields from here on, so the observer's task never connects.
         restore_connections(&cluster, &observed, &context).await.unwrap();
         assert!(context.metadata.is_followed(&ClusterKey::of(&cluster)));

@@ -27,12 +27,12 @@ pub async fn reconcile(
     status: Option<&KafkaClusterStatus>,
     context: &Context,
 ) -> Result<RouteStates, WriteError> {
-    let reported = status.iter().flat_map(|status| &status.listeners).map(|listener| listener.type_);
+    let previous_types = status.iter().flat_map(|status| &status.listeners).map(|listener| listener.type_);
     if !cluster
         .listeners
         .iter()
         .map(|listener| listener.type_)
-        .chain(reported)
+        .chain(previous_types)
         .any(|type_| type_ == ListenerType::Gateway)
     {
         return Ok(RouteStates::default());
@@ -51,16 +51,16 @@ async fn apply(
 ) -> Result<Vec<TlsRoute>, WriteError> {
     let writer = &context.writer;
     let namespace = &cluster.namespace;
-    let present = observe::list::<TlsRoute>(writer.client(), namespace, &cluster.name).await;
-    let present = present.map_err(|error| write::failed::<TlsRoute>(&cluster.name, error))?;
-    let wanted =
-        routes::build(cluster, observed, &present, context.metadata.image(&cluster.key()).as_deref());
+    let existing = observe::list::<TlsRoute>(writer.client(), namespace, &cluster.name).await;
+    let existing = existing.map_err(|error| write::failed::<TlsRoute>(&cluster.name, error))?;
+    let desired =
+        routes::build(cluster, observed, &existing, context.metadata.image(&cluster.key()).as_deref());
 
     // Apply the `.previous` routes first, so that old hostnames and parents stay routed during the change.
     let (previous, current): (Vec<_>, Vec<_>) =
-        wanted.into_iter().partition(|route| route.name_any().ends_with(routes::PREVIOUS));
-    let mut applied = writer.apply(namespace, &previous, &present).await?;
-    applied.extend(writer.apply(namespace, &current, &present).await?);
+        desired.into_iter().partition(|route| route.name_any().ends_with(routes::PREVIOUS));
+    let mut applied = writer.apply(namespace, &previous, &existing).await?;
+    applied.extend(writer.apply(namespace, &current, &existing).await?);
 
     // A broker that is being removed keeps its routes for as long as its Service.
     let is_leaving = |route: &&TlsRoute| {
@@ -70,9 +70,9 @@ async fn apply(
                 .iter()
                 .any(|service| service.name_any() == route.name_any().trim_end_matches(routes::PREVIOUS))
     };
-    let kept: Vec<_> =
-        applied.iter().chain(present.iter().filter(is_leaving)).map(ResourceExt::name_any).collect();
-    writer.prune(namespace, &cluster.owner.uid, &present, &kept).await?;
+    let names_to_keep: Vec<_> =
+        applied.iter().chain(existing.iter().filter(is_leaving)).map(ResourceExt::name_any).collect();
+    writer.prune(namespace, &cluster.owner.uid, &existing, &names_to_keep).await?;
     Ok(applied)
 }
 

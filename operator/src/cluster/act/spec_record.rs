@@ -18,7 +18,7 @@ use serde_json::json;
 /// Records the spec of `resource` as the last valid one, before any of it is applied.
 ///
 /// # Errors
-/// An older record cannot be replaced: falling back to it later would undo this spec.
+/// An older saved spec cannot be replaced: falling back to it later would undo this spec.
 pub async fn write(
     resource: &KafkaCluster,
     cluster: &ValidatedCluster,
@@ -26,26 +26,32 @@ pub async fn write(
     context: &Context,
 ) -> Result<(), WriteError> {
     let data = last_valid::data(resource);
-    let present = last_valid::record(resource, observed);
+    let existing = last_valid::record(resource, observed);
     let digest = last_valid::digest(&data);
-    let known = last_valid::digests(resource);
+    let trusted_digests = last_valid::digests(resource);
     let set_digests = async |digests: &[&str]| {
         context.writer.patch_status(resource, &json!({"lastValidSpecDigests": digests})).await
     };
 
-    let is_replaced = present != Some(&data);
+    let is_replaced = existing != Some(&data);
     if is_replaced {
         // Store both digests, so that either version of the ConfigMap is trusted after a crash.
-        if let Some(previous) = present.map(last_valid::digest).filter(|previous| known.contains(previous)) {
+        if let Some(previous) =
+            existing.map(last_valid::digest).filter(|previous| trusted_digests.contains(previous))
+        {
             set_digests(&[&previous, &digest]).await?;
         }
 
         let metadata =
             build::metadata(cluster, names::last_valid_spec(&cluster.name), names::labels(&cluster.name));
-        let record = ConfigMap { metadata, data: Some(data), ..ConfigMap::default() };
-        match context.writer.apply(&cluster.namespace, &[record], observed.last_valid_spec.as_slice()).await {
+        let config_map = ConfigMap { metadata, data: Some(data), ..ConfigMap::default() };
+        match context
+            .writer
+            .apply(&cluster.namespace, &[config_map], observed.last_valid_spec.as_slice())
+            .await
+        {
             // A quota on ConfigMaps must not stop the cluster.
-            Err(error) if present.is_none() && error.rejection_message().is_some() => {
+            Err(error) if existing.is_none() && error.rejection_message().is_some() => {
                 tracing::warn!(
                     cluster = cluster.name, %error,
                     "failed to record the last valid spec in a ConfigMap, so the operator cannot fall back \
@@ -57,7 +63,7 @@ pub async fn write(
         }
     }
 
-    if is_replaced || known != [digest.as_str()] {
+    if is_replaced || trusted_digests != [digest.as_str()] {
         set_digests(&[&digest]).await?;
     }
     Ok(())
@@ -72,14 +78,14 @@ pub async fn read(
     observed: &Observed,
     context: &Context,
 ) -> Result<Option<KafkaCluster>, kube::Error> {
-    let Some(record) = last_valid::record(cluster, observed) else { return Ok(None) };
-    if let Some(last) = last_valid::of(cluster, record, last_valid::digests(cluster)) {
+    let Some(saved_data) = last_valid::record(cluster, observed) else { return Ok(None) };
+    if let Some(last) = last_valid::of(cluster, saved_data, last_valid::digests(cluster)) {
         return Ok(Some(last));
     }
 
     // The status comes from a watch, which may lag.
     let status = resource::status(&ClusterKey::of(cluster), context.writer.client()).await?;
-    let last = last_valid::of(cluster, record, &status.unwrap_or_default().last_valid_spec_digests);
+    let last = last_valid::of(cluster, saved_data, &status.unwrap_or_default().last_valid_spec_digests);
     if last.is_none() {
         tracing::warn!(
             cluster = cluster.name_any(),

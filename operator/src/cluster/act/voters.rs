@@ -19,15 +19,15 @@ pub async fn reconcile(
     kafka_state: &KafkaState,
     context: &Context,
 ) -> Option<quorum::QuorumPlan> {
-    let wanted = cluster.controllers().map(|n| n.id.0);
+    let desired_voters = cluster.controllers().map(|n| n.id.0);
     let state = kafka_state.quorum.as_ref()?;
     // A node that cannot be removed yet stays a voter, so that it is never half removed.
     let is_voter = |id: &i32| state.voters.iter().any(|v| v.id == *id);
-    let wanted = wanted
+    let desired_voters = desired_voters
         .chain(scale_down.blocked.union(&scale_down.with_replicas).map(|id| id.0).filter(is_voter))
         .collect();
 
-    let plan = quorum::plan(&wanted, &roles::without_broker_observers(state, observed));
+    let plan = quorum::plan(&desired_voters, &roles::without_broker_observers(state, observed));
     let quorum::QuorumPlan::Step(step) = plan else { return Some(plan) };
 
     tracing::info!(

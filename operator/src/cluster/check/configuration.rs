@@ -64,31 +64,32 @@ fn files(cluster: &ValidatedCluster, node: &Node) -> (Sources, String) {
 /// The node's properties file followed by its dynamic properties, so that both are validated together. With a
 /// custom image, omits unknown properties, because another release may support them.
 fn properties_text(cluster: &ValidatedCluster, node: &Node) -> String {
-    let mut known = cluster.clone();
+    let mut filtered_cluster = cluster.clone();
     let mut node = node.clone();
     if cluster.has_custom_image {
         let is_known =
             |key: &str| keys::broker(key).is_some() || keys::removed(key).is_some() || passes_through(key);
-        known.config.retain(|key, _| is_known(key));
+        filtered_cluster.config.retain(|key, _| is_known(key));
         node.config.retain(|key, _| is_known(key));
     }
 
-    let all = configuration::all_properties(&known, &node);
+    let all = configuration::all_properties(&filtered_cluster, &node);
     let dynamic = all.iter().filter(|(key, value)| configuration::is_applied_dynamically(key, value));
     let dynamic = dynamic.map(|(key, value)| build::properties::line(key, value) + "\n");
-    build::properties::build(&known, &node) + &dynamic.collect::<String>()
+    build::properties::build(&filtered_cluster, &node) + &dynamic.collect::<String>()
 }
 
 /// The pod's environment, as far as it is known before there is a pod.
 fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<(String, String)> {
     let advertised = build::properties::advertised_listeners(cluster, node, &Addresses::default(), None);
     // A placeholder address.
-    let known = [names::HOST_IP, names::POD_IP].map(|name| (name.to_owned(), "2001:db8::1".to_owned()));
-    let own = (names::ADVERTISED_LISTENERS.to_owned(), advertised);
+    let ip_variables =
+        [names::HOST_IP, names::POD_IP].map(|name| (name.to_owned(), "2001:db8::1".to_owned()));
+    let advertised_variable = (names::ADVERTISED_LISTENERS.to_owned(), advertised);
     let from_spec = node.container().and_then(|c| c.env.as_ref()).into_iter().flatten().chain(&node.pods.env);
     let from_spec =
         from_spec.filter_map(|e| Some((e.name.clone(), e.value.clone().filter(|v| !v.contains("$("))?)));
-    [own].into_iter().chain(known).chain(from_spec).collect()
+    [advertised_variable].into_iter().chain(ip_variables).chain(from_spec).collect()
 }
 
 fn to_spec_error(error: ConfigError, node: &Node) -> Invalid {
@@ -132,7 +133,7 @@ pub fn new_properties(cluster: &ValidatedCluster, observed: &Observed) -> BTreeS
         return BTreeSet::new();
     }
 
-    let known: Vec<_> = observed
+    let deployed_lines: Vec<_> = observed
         .config_maps
         .iter()
         .filter_map(|map| map.data.as_ref()?.get(names::CONFIG_FILE))
@@ -140,7 +141,7 @@ pub fn new_properties(cluster: &ValidatedCluster, observed: &Observed) -> BTreeS
         .collect();
     let is_known = |key: &str, value: &str| {
         let line = crate::cluster::build::properties::line(key, value);
-        known.contains(&line.as_str())
+        deployed_lines.contains(&line.as_str())
     };
 
     let entries = |node| {

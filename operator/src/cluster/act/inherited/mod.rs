@@ -104,16 +104,16 @@ async fn apply_aliases(
         Some(dns_alias(cluster, node, adopted, addresses.cluster_ip(&node.name)?.parse().ok()?))
     };
 
-    let present = observe::list::<EndpointSlice>(client, namespace, &cluster.name).await;
-    let present = present.map_err(|error| failed::<EndpointSlice>(&cluster.name, error))?;
+    let existing = observe::list::<EndpointSlice>(client, namespace, &cluster.name).await;
+    let existing = existing.map_err(|error| failed::<EndpointSlice>(&cluster.name, error))?;
     context
         .writer
-        .apply(namespace, &Vec::from_iter(cluster.nodes.iter().filter_map(alias)), &present)
+        .apply(namespace, &Vec::from_iter(cluster.nodes.iter().filter_map(alias)), &existing)
         .await?;
 
     // A node that is being removed keeps its old DNS name for as long as it has its Service.
-    let mut kept = Vec::new();
-    for slice in present
+    let mut names_to_keep = Vec::new();
+    for slice in existing
         .iter()
         .filter(|slice| slice.owner_references().iter().any(|owner| owner.uid == cluster.owner.uid))
     {
@@ -126,9 +126,9 @@ async fn apply_aliases(
                 service.map_err(|error| failed::<Service>(&name, error))?.is_some()
             }
         };
-        kept.extend(is_used.then_some(name));
+        names_to_keep.extend(is_used.then_some(name));
     }
-    context.writer.prune(namespace, &cluster.owner.uid, &present, &kept).await?;
+    context.writer.prune(namespace, &cluster.owner.uid, &existing, &names_to_keep).await?;
 
     let key = names::ADOPTED_BY;
     let name = &cluster.name;
@@ -152,32 +152,32 @@ async fn update_trust(
     };
     let api = Api::<Secret>::namespaced(context.writer.client().clone(), &cluster.namespace);
     let read = async |name: String| api.get_opt(&name).await.map_err(|error| failed::<Secret>(&name, error));
-    let Some(own) = read(names::trust_secret(&cluster.name)).await? else { return Ok(()) };
-    let Some(old) = read(names::trust_secret(strimzi)).await? else {
+    let Some(trust_secret) = read(names::trust_secret(&cluster.name)).await? else { return Ok(()) };
+    let Some(strimzi_secret) = read(names::trust_secret(strimzi)).await? else {
         let metadata = ObjectMeta {
             name: Some(names::trust_secret(strimzi)),
             annotations: Some([(names::ADOPTED_BY.to_owned(), cluster.name.clone())].into()),
             ..ObjectMeta::default()
         };
-        return context.writer.apply_new(&cluster.namespace, &Secret { metadata, ..own }).await;
+        return context.writer.apply_new(&cluster.namespace, &Secret { metadata, ..trust_secret }).await;
     };
-    if !is_handed_over(&old, cluster) {
+    if !is_handed_over(&strimzi_secret, cluster) {
         return Ok(());
     }
 
-    let trusted = text(&own, names::CA_FILE);
-    let Some(trusted) = trusted.filter(|_| trusted != text(&old, names::CA_FILE)) else {
+    let trusted = text(&trust_secret, names::CA_FILE);
+    let Some(trusted) = trusted.filter(|_| trusted != text(&strimzi_secret, names::CA_FILE)) else {
         return Ok(());
     };
     let mut data = BTreeMap::from([(names::CA_FILE, bytes(trusted))]);
     let [store, password] = names::TRUST_STORE_FILES;
-    if let Some(password) = text(&old, password) {
+    if let Some(password) = text(&strimzi_secret, password) {
         let file =
             trust_store(trusted, password).map_err(|error| WriteError::Certificate(error.to_string()))?;
         data.insert(store, ByteString(file));
     }
     context
         .writer
-        .patch_if_exists::<Secret>(&cluster.namespace, &old.name_any(), &json!({"data": data}))
+        .patch_if_exists::<Secret>(&cluster.namespace, &strimzi_secret.name_any(), &json!({"data": data}))
         .await
 }

@@ -92,12 +92,12 @@ async fn write_record(
     }
 
     let name = InheritedServices::record_name(&cluster.name);
-    let record = ConfigMap {
+    let config_map = ConfigMap {
         metadata: build::metadata(cluster, name, names::labels(&cluster.name)),
         data: Some(copies.iter().map(|(name, service)| (name.clone(), json!(service).to_string())).collect()),
         ..ConfigMap::default()
     };
-    writer.apply(&cluster.namespace, &[record], observed.record.as_slice()).await.map(drop)
+    writer.apply(&cluster.namespace, &[config_map], observed.record.as_slice()).await.map(drop)
 }
 
 /// The Services that are inherited or have the name of a copy.
@@ -122,11 +122,11 @@ async fn read_live(
     // them.
     let origin =
         |service: &Service| [names::INSTANCE, MANAGED_BY].map(|key| service.labels().get(key).cloned());
-    let of_source: Vec<_> =
+    let source_labels: Vec<_> =
         adoption.nodes.iter().filter_map(|node| all.get(&node.subdomain)).map(origin).collect();
     all.retain(|name, service| {
         copies.contains_key(name)
-            || (is_handed_over(&*service, cluster) && of_source.contains(&origin(service)))
+            || (is_handed_over(&*service, cluster) && source_labels.contains(&origin(service)))
     });
     live.extend(all);
     Ok(live)
@@ -175,9 +175,9 @@ fn repair(live: &Service, copy: &Service) -> Option<Value> {
         return (live.labels() != copy.labels()).then(|| json!({"metadata": metadata}));
     }
 
-    let wanted = selector(copy)?;
-    let keys = selector(live).into_iter().flat_map(BTreeMap::keys).chain(wanted.keys());
-    let changes: BTreeMap<_, _> = keys.map(|key| (key, wanted.get(key))).collect();
+    let desired = selector(copy)?;
+    let keys = selector(live).into_iter().flat_map(BTreeMap::keys).chain(desired.keys());
+    let changes: BTreeMap<_, _> = keys.map(|key| (key, desired.get(key))).collect();
     let ports = &copy.spec.as_ref()?.ports;
     Some(json!({"metadata": metadata, "spec": {"selector": changes, "ports": ports}}))
 }
@@ -192,12 +192,12 @@ mod tests {
             let service: Service = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
             json!(updated_copy("demo", &service, None).spec)
         };
-        let kept = json!({"ports": [{"port": 9094, "nodePort": 30001}], "loadBalancerSourceRanges": ["192.0.2.0/24"]});
-        let mut live = kept.clone();
+        let expected = json!({"ports": [{"port": 9094, "nodePort": 30001}], "loadBalancerSourceRanges": ["192.0.2.0/24"]});
+        let mut live = expected.clone();
         live["clusterIP"] = json!("10.96.0.7");
         live["clusterIPs"] = json!(["10.96.0.7"]);
 
-        assert_eq!(copy(live), kept);
+        assert_eq!(copy(live), expected);
         assert_eq!(copy(json!({"clusterIP": "None"})), json!({"clusterIP": "None"}));
     }
 }

@@ -39,17 +39,17 @@ async fn running() -> (SecretStore, Observed) {
     let store = SecretStore::default();
     pass(&store, 2, &Observed::default()).await;
 
-    let named = |name| json!({"metadata": {"name": name, "uid": "uid"}});
+    let object = |name| json!({"metadata": {"name": name, "uid": "uid"}});
     let observed = Observed {
-        stateful_sets: serde_json::from_value(json!([named("demo-main-0"), named("demo-main-1")])).unwrap(),
-        pods: serde_json::from_value(json!([named("demo-main-0-0")])).unwrap(),
+        stateful_sets: serde_json::from_value(json!([object("demo-main-0"), object("demo-main-1")])).unwrap(),
+        pods: serde_json::from_value(json!([object("demo-main-0-0")])).unwrap(),
         ..Observed::default()
     };
     (store, observed)
 }
 
 #[tokio::test]
-async fn all_nodes_get_the_list_and_the_files_that_earlier_releases_read_stay_the_same() {
+async fn distributes_the_list_to_all_nodes_without_changing_other_files() {
     let (store, observed) = running().await;
     let before = store.get(NODE).data.unwrap();
     assert!(!before.contains_key(REVOCATION_FILE));
@@ -80,7 +80,7 @@ fn operators_certificate(ca: &CertificateAuthority) -> String {
 }
 
 #[tokio::test]
-async fn an_older_ca_secret_ends_no_revocation_and_expired_entries_are_dropped() {
+async fn revocations_survive_an_older_ca_secret_and_expired_entries_are_dropped() {
     let (store, observed) = running().await;
     revoke(&store, "CN=ada", 30);
     pass(&store, 2, &observed).await;
@@ -106,14 +106,14 @@ async fn nodes_get_the_list_without_a_valid_spec() {
 }
 
 #[tokio::test]
-async fn a_broker_that_does_not_enforce_the_list_is_named() {
+async fn warns_about_a_broker_that_does_not_enforce_the_list() {
     let (store, observed) = running().await;
     let cluster = with_mtls(2);
     let report = async |loaded: Option<String>| {
-        let present = [CLIENTS_CA, NODE, OTHER_NODE].map(|name| store.get(name));
+        let secrets = [CLIENTS_CA, NODE, OTHER_NODE].map(|name| store.get(name));
         let key = cluster.key();
         let context = store.context(Vec::new());
-        let distributed = revocation::distribute(&key, (&present, &[]), &observed, &context).await.unwrap();
+        let distributed = revocation::distribute(&key, (&secrets, &[]), &observed, &context).await.unwrap();
         let response = AccessReport { revocations: loaded, ..AccessReport::default() };
         let mut warnings = BTreeSet::new();
         let is_pending =

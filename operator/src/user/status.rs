@@ -35,7 +35,7 @@ const MAX_EVENTS: usize = 10;
 /// reconciliation is then interrupted, they are not mistaken for unmanaged entries.
 pub async fn record_intents(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
     let has_intent = |task: &&mut UserTask<'_>| {
-        // A resource that finds everything in place needs the finalizer too.
+        // A resource that only adopts existing entries needs the finalizer too.
         let adopts =
             !task.cached.has_finalizer && (!task.plan.managed.is_empty() || task.not_after.is_some());
         task.is_active()
@@ -250,7 +250,8 @@ pub async fn reject(
     Ok(write_if_changed(context, user, cached, status, outcome, events).await?)
 }
 
-/// Reports what a tenant's user waits for. A result for its current spec stays, unless `outcome` is an error.
+/// Reports why a tenant's user is pending. An existing result for its current spec is kept, unless `outcome`
+/// is an error.
 ///
 /// # Errors
 /// The API server does not accept the status.

@@ -1,14 +1,15 @@
-//! Expires the delegation tokens of revoked users. A token would otherwise act as the next user of that name.
+//! Expires the delegation tokens of revoked users. Otherwise a token would authenticate as any later user
+//! with the same name.
 
 use super::{plan::principal, reconcile::UserReconciler};
 use crate::{context::report, kafka::KafkaError};
 use kube::{Resource, runtime::events::EventType};
 use std::collections::BTreeSet;
 
-/// Tokens that one reconciliation expires. Each takes a request.
+/// Each token needs its own request.
 const BATCH: usize = 100;
 
-/// Returns the users that have tokens left for the next reconciliation.
+/// Expires the tokens of `users`. Returns the users that have tokens left for the next reconciliation.
 ///
 /// # Errors
 /// Kafka does not respond.
@@ -22,7 +23,7 @@ pub async fn expire(
     }
 
     match expire_batch(reconciler, &owners).await {
-        // Brokers of earlier releases refuse, and that must not block the deletion of a KafkaUser.
+        // Brokers of earlier releases reject the request, which must not block the deletion of a KafkaUser.
         Err(error) if error.is_permanent() => {
             report_refusal(reconciler, owners, &error).await;
             Ok(BTreeSet::new())

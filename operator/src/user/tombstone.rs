@@ -25,7 +25,6 @@ use std::{collections::BTreeSet, sync::Arc};
 const DELETED_USER_OF: &str = "ottla.dev/deleted-user-of";
 /// Key of the user's last status, in JSON.
 const STATUS: &str = "status";
-/// Tombstones that one reconciliation processes.
 const BATCH: usize = 250;
 
 /// The cluster's PVCs that are not being deleted.
@@ -39,7 +38,8 @@ pub async fn owners(cluster: &ClusterKey, context: &Context) -> Result<Vec<Owner
     Ok(staying.filter_map(|pvc| pvc.owner_ref(&())).collect())
 }
 
-/// Records what `user` has set in its cluster. Without PVCs there is nothing left to revoke.
+/// Writes a tombstone with the user's managed ACLs, passwords and quotas (`status.made`). Without PVCs there
+/// is nothing left to revoke.
 ///
 /// # Errors
 /// The API server rejects the ConfigMap.
@@ -90,7 +90,7 @@ fn parse(map: &ConfigMap, cluster: &str) -> Option<KafkaUser> {
     Some(user)
 }
 
-/// Stands in for a deleted resource that has created `made`.
+/// A placeholder for a deleted `KafkaUser` with these managed entries.
 pub fn deleted_user(cluster: &str, username: &str, made: ManagedEntries) -> KafkaUser {
     let username = Some(username.to_owned());
     KafkaUser {
@@ -107,7 +107,8 @@ pub fn deleted_user(cluster: &str, username: &str, made: ManagedEntries) -> Kafk
     }
 }
 
-/// Removes what [`deleted_user`]s have created. Returns those that are done, and the first failure.
+/// Deletes the managed entries of [`deleted_user`] placeholders. Returns the completed users, and the first
+/// failure.
 pub async fn remove_from_kafka<'a>(
     reconciler: &UserReconciler<'_>,
     users: &'a [Arc<KafkaUser>],
@@ -125,7 +126,7 @@ pub async fn remove_from_kafka<'a>(
     (done, tasks.into_iter().find_map(|task| task.failure))
 }
 
-/// Revokes users and deletes their tombstones. Those that remain stay in `tombstones`.
+/// Revokes a batch of users and deletes their tombstones. Unprocessed tombstones stay in `tombstones`.
 ///
 /// # Errors
 /// Kafka or the API server does not respond.

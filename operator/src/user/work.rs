@@ -1,4 +1,5 @@
-//! The reconciliation of one user: its cached state, the planned changes, and their results.
+//! The reconciliation of one user: its cached state, the planned changes, and their results. `status.made`
+//! lists the ACLs, passwords and quotas that the resource manages.
 
 use super::{
     acl::{self, AclSet},
@@ -53,17 +54,19 @@ pub struct CachedUser {
     pub last_check: Option<SecretCheck>,
     /// Changes that the cluster has rejected.
     pub rejected: Option<RejectedChanges>,
-    /// The generation, and whether it was being deleted, for which no certificate is left to revoke.
+    /// The resource's generation and terminating flag when it was last found to have no certificate to
+    /// revoke.
     pub revocation_checked: Option<(Option<i64>, bool)>,
     /// Set while its tenant does not allow its spec.
     pub restriction: Option<Restriction>,
-    /// The record of tenants' users shows that it was issued a certificate.
+    /// Whether the stored list of tenant users shows that this user was issued a certificate.
     pub has_recorded_certificate: bool,
-    /// The last check found a password from an export that the restored backup does not have.
+    /// The Secret has a password from an old manifest export. The restored backup lacks it, so it is not
+    /// applied.
     pub is_password_withheld: bool,
 }
 
-/// What a tenant's user keeps while its spec is not allowed.
+/// The ACLs and quotas that a tenant's user keeps while its spec violates the tenant's rules.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Restriction {
     /// Why the spec is not applied.
@@ -193,8 +196,8 @@ impl CachedUser {
         }
     }
 
-    /// A restore keeps the finalizer and drops the status. If the resource is deleted before it has been
-    /// reconciled, its spec stands in for the record of what it created, or its user would keep access.
+    /// Rebuilds a lost status from the spec. A restore keeps the finalizer but drops the status, so a
+    /// resource that is deleted before its first reconciliation would otherwise leave its user with access.
     pub fn recover_status(&mut self, user: &KafkaUser) {
         let is_recorded = |status: &KafkaUserStatus| status.username.is_some() || !status.made.is_empty();
         let has_record = is_recorded(&self.status) || user.status.as_ref().is_some_and(is_recorded);

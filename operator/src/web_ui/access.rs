@@ -1,11 +1,11 @@
-//! What a client of the web UI may see. `kubectl port-forward` is authorized by Kubernetes and connects from
+//! Access control for the web UI. `kubectl port-forward` is authorized by Kubernetes and connects from
 //! localhost. Every other client may belong to another tenant.
 
 use super::view::ClusterView;
 use ottla_api::cluster::SecurityStatus;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Replaces text that can quote the spec or a broker, and so a user name or an address.
+/// Replaces messages, because they can contain user names or addresses from the spec or from a broker.
 const HIDDEN: &str = "(use kubectl port-forward to see the message)";
 
 /// Not every loopback address counts: an Istio sidecar forwards other pods' requests from 127.0.0.6.
@@ -22,6 +22,7 @@ pub fn redact(view: &mut ClusterView) {
         .for_each(|certificate| certificate.name.clear());
 
     let Some(status) = &mut view.status else { return };
+    // `open_clients` lists the clients that still connect without TLS or authentication.
     if let Some(SecurityStatus { open_clients, proposed_acls, .. }) = &mut status.security {
         open_clients.clear();
         proposed_acls.clear();

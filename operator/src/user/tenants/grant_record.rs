@@ -1,12 +1,13 @@
-//! The grants that a cluster's users were last reconciled with. Pure.
+//! The grants as of the last user reconciliation. A grant is a namespace's permission to use a
+//! `KafkaTenant`'s prefix. Does no I/O.
 //!
-//! A `KafkaTenant` has no finalizer, so this is how the operator finds out that a grant has ended.
+//! A `KafkaTenant` has no finalizer, so the operator detects revoked grants by comparing with this record.
 
 use crate::tenant::{grants::Grants, withdrawals::NamespaceGrant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The recorded grants, and the removals that are not finished.
+/// The active grants, and the revocations that are still in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GrantRecord {
@@ -16,13 +17,14 @@ pub struct GrantRecord {
     pub cluster_id: String,
     /// Whether the record has been through a restore, so that it may lack users.
     pub is_restored: bool,
-    /// When this cluster first read the teams' notes of deleted users, in Unix seconds.
+    /// When this cluster first read the deleted-user lists in the tenants' namespaces, in Unix seconds.
     pub notes_read_at: i64,
     /// The grants in effect.
     pub granted: BTreeSet<NamespaceGrant>,
-    /// Removed grants that may not be noted in Kafka yet.
+    /// Revoked grants whose tombstones may not be in Kafka yet.
     pub withdrawn: BTreeSet<NamespaceGrant>,
-    /// Prefixes that have lost all their namespaces. Their users without a resource are to be revoked.
+    /// Revoked prefixes, which have lost all their namespaces. Their users without a `KafkaUser` must be
+    /// revoked too.
     pub ended: BTreeSet<String>,
 }
 
@@ -32,7 +34,8 @@ impl GrantRecord {
         self.granted.is_empty() && self.withdrawn.is_empty()
     }
 
-    /// The record once `grants` are in effect. A prefix without a known owner stays as it is.
+    /// Returns the record updated to the current `grants`. A prefix whose owner is ambiguous is left
+    /// unchanged.
     pub fn follow(&self, grants: &Grants) -> Self {
         let mut granted: BTreeSet<_> =
             self.granted.iter().filter(|grant| grants.is_undecided(&grant.prefix)).cloned().collect();
@@ -43,7 +46,7 @@ impl GrantRecord {
         let withdrawn: BTreeSet<_> =
             self.granted.union(&self.withdrawn).filter(|grant| !granted.contains(*grant)).cloned().collect();
 
-        // A team that receives an ended prefix does not keep the previous team's users alive.
+        // Giving a revoked prefix to other namespaces does not cancel the revocation of its previous users.
         let previous = self.granted.iter().filter(|grant| !self.ended.contains(&grant.prefix));
         let mut ended: BTreeSet<_> = withdrawn.iter().map(|grant| grant.prefix.clone()).collect();
         for grant in previous.chain(&self.withdrawn) {
@@ -62,12 +65,12 @@ impl GrantRecord {
         }
     }
 
-    /// Whether a name, without `CN=`, has a prefix that has ended.
+    /// Whether a user name, without `CN=`, has a revoked prefix.
     pub fn has_ended(&self, name: &str) -> bool {
         self.ended.iter().any(|prefix| name.starts_with(prefix) && !self.is_narrowed_to(prefix, name))
     }
 
-    /// Whether a namespace that has lost `prefix` has a longer one that still covers `name`.
+    /// Whether a namespace that has lost `prefix` now has a longer prefix that still covers `name`.
     fn is_narrowed_to(&self, prefix: &str, name: &str) -> bool {
         self.granted.iter().filter(|grant| name.starts_with(&grant.prefix)).any(|grant| {
             self.withdrawn

@@ -1,7 +1,9 @@
-//! Reconciles the `KafkaUser`s of other namespaces, as far as they differ from the cluster's own.
+//! The extra reconciliation steps for tenant users, which are `KafkaUser`s outside the cluster's namespace. A
+//! grant is a namespace's permission to use a `KafkaTenant`'s prefix. The tenant record is a ConfigMap that
+//! lists the grants and the users with access.
 //!
-//! Only those that `admission` lets in take the ordinary steps. A rejected or deleted one never
-//! decides what is removed from Kafka: every recorded user without an admitted resource is revoked.
+//! Only users that pass `admission` are reconciled normally. Revocation never relies on a rejected or deleted
+//! resource: every recorded user without an admitted resource is revoked.
 
 mod admission;
 mod grant_record;
@@ -42,21 +44,21 @@ use std::{
     sync::{Arc, atomic::AtomicUsize},
 };
 
-/// Users that one reconciliation revokes.
+/// The maximum number of users revoked per reconciliation, and of ACLs deleted per request.
 const BATCH: usize = 250;
-/// Users that get an event in one reconciliation.
+/// The maximum number of events per reconciliation.
 const EVENTS: usize = 10;
 
-/// What one reconciliation of a cluster leaves to the next.
+/// The state of a cluster's tenant users that is kept between reconciliations.
 #[derive(Default)]
 pub struct TenantUsers {
-    /// As it was last read or written.
+    /// The tenant record as last read or written.
     record: Option<TenantRecord>,
     /// The `KafkaCluster` under which the record was read.
     cluster_uid: Option<String>,
     /// `None` while the tenants or the cluster's metadata are unknown.
     plan: Option<RevocationPlan>,
-    /// The notes in Kafka about grants that are in effect again.
+    /// The revocation tombstones in Kafka for grants that are active again.
     obsolete_notes: Vec<ConfigResource>,
     /// The owners of prefixes, to be saved before a user gets access.
     pub prefix_owners: Option<OwnerRecords>,
@@ -66,11 +68,11 @@ pub struct TenantUsers {
     pub claimed: BTreeSet<String>,
 }
 
-/// The verdicts by qualified name, or what all users wait for.
+/// The admission verdicts by qualified name, or the reason why all tenant users must wait.
 type Verdicts = Result<BTreeMap<String, UserVerdict>, Outcome>;
 
 impl TenantUsers {
-    /// Whether nothing is known.
+    /// Whether no record is cached.
     pub fn is_empty(&self) -> bool {
         self.record.is_none()
     }
@@ -90,8 +92,8 @@ impl TenantUsers {
         self.plan.iter().flat_map(|plan| plan.stale.union(&plan.token_owners))
     }
 
-    /// Returns the users that take the ordinary steps, and finishes the others. A failure affects no user of
-    /// the cluster's own namespace.
+    /// Returns the users to reconcile normally. Updates the status of the others, or finalizes them. A
+    /// failure does not affect users in the cluster's namespace.
     pub async fn admit(
         &mut self,
         input: &UserInput,
@@ -101,7 +103,8 @@ impl TenantUsers {
     ) -> (Vec<Arc<KafkaUser>>, Result<(), UserReconcileError>) {
         let (tenants, mut admitted): (Vec<_>, Vec<_>) =
             input.users.iter().cloned().partition(|user| user.belongs_to_tenant());
-        // A restore brings another record, and no reconciliation may have seen the cluster absent.
+        // Drop the cached record if the cluster's UID has changed. A restore replaces the record, possibly
+        // between two reconciliations.
         let cluster_uid = input.live_cluster().and_then(ResourceExt::uid);
         let record = self.record.take().filter(|_| cluster_uid.is_some() && cluster_uid == self.cluster_uid);
         let claimed = tenants.iter().map(|user| user.username()).collect();
@@ -172,7 +175,7 @@ impl TenantUsers {
         match self.follow_grants(&view, context).await {
             Ok(None) => {}
             Ok(Some(waiting)) => return Ok(Err(waiting)),
-            // A full record must not block the revocations that shorten it.
+            // If the ConfigMap is too large to write, continue with the revocations that shrink it.
             Err(UserReconcileError::Write(error)) if error.rejection_message().is_some() => {
                 tracing::warn!(cluster = key.name, %error, "failed to record tenant grants; will retry");
             }
@@ -184,7 +187,8 @@ impl TenantUsers {
         Ok(Ok(self.decide(view, &revoked, context)))
     }
 
-    /// Brings the record up to date with the grants. Returns what all users wait for, if it is too early.
+    /// Updates the record to the current grants. If that is not safe yet, returns the reason why all tenant
+    /// users must wait.
     async fn follow_grants(
         &mut self,
         view: &TenantView<'_>,
@@ -206,7 +210,8 @@ impl TenantUsers {
             if finalizer::is_crd_or_namespace_terminating(&key.namespace, context).await? {
                 return Ok(Some(key.not_ready("is being deleted")));
             }
-            // Users without a resource cannot be brought back, so a stale watch must not end their grant.
+            // Users without a `KafkaUser` cannot be re-created, so never revoke a grant based on a stale
+            // watch cache.
             if !view.is_current(context).await? {
                 return Ok(Some(grants::unknown(key)));
             }
@@ -224,7 +229,7 @@ impl TenantUsers {
         Ok(None)
     }
 
-    /// Returns the verdicts, and keeps what the later steps need.
+    /// Returns the admission verdicts, and stores the revocation plan and the owners for the later steps.
     fn decide(
         &mut self,
         view: TenantView<'_>,
@@ -257,7 +262,7 @@ impl TenantUsers {
         context.tenants.set_user_counts(view.key, counts);
         context.tenants.set_unmanaged_users(view.key, survey.unmanaged(&plan));
 
-        // The record can also have grants that are not in effect, such as those of an undecided prefix.
+        // The record can also contain inactive grants, such as those of a prefix whose owner is ambiguous.
         let in_effect = GrantRecord::default().follow(&view.grants).granted;
         self.obsolete_notes = withdrawals::obsolete_notes(&in_effect, view.image);
         self.plan = Some(plan);
@@ -266,7 +271,8 @@ impl TenantUsers {
         verdicts
     }
 
-    /// Lets a deleted resource go once its user is revoked, or at once if that would block another deletion.
+    /// Removes a deleted resource's finalizer once its user is revoked, or immediately if its cluster,
+    /// namespace or CRD is being deleted.
     async fn release(
         &mut self,
         user: &KafkaUser,
@@ -313,13 +319,15 @@ impl TenantUsers {
         status::report_blocked_deletions(&alone, waiting, [(name, cached)].into(), context).await
     }
 
-    /// Whether a deleted resource's user may have access although the record cannot revoke it.
+    /// Whether a deleted resource's user may still have access, but is not in the record and so would not be
+    /// revoked.
     fn may_keep_access(&self, resource: &str, cached: &CachedUser) -> bool {
         has_credentials(&cached.status)
             && self.plan.as_ref().is_none_or(|plan| plan.unrecorded.contains(resource))
     }
 
-    /// Records the users that are about to get access or a certificate. If that fails, they get nothing.
+    /// Records the users that are about to get access or a certificate. If the write fails, their tasks fail
+    /// too.
     pub async fn enroll(&mut self, reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
         let cluster = reconciler.input.cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
         let mut changed = BTreeMap::new();
@@ -362,7 +370,7 @@ impl TenantUsers {
         }
     }
 
-    /// Takes away the access that has ended. Returns whether the users must be judged again.
+    /// Applies the revocation plan. Returns whether admission must be evaluated again.
     ///
     /// # Errors
     /// Kafka or the API server does not respond.
@@ -374,7 +382,7 @@ impl TenantUsers {
         let key = &reconciler.input.key;
         let context = reconciler.context;
         let Some((plan, record)) = self.plan.as_ref().zip(self.record.as_ref()) else { return Ok(false) };
-        // A team can keep its user from being reconciled, so this does not wait for that.
+        // Delete forbidden ACLs here, because a tenant could block its user's normal reconciliation.
         delete_forbidden(reconciler, &plan.forbidden).await?;
         withdrawals::delete_notes(&self.obsolete_notes, &reconciler.admin).await?;
 
@@ -404,7 +412,7 @@ impl TenantUsers {
         self.update(key, finish, context).await.map(|()| true)
     }
 
-    /// Removes ACLs, passwords, quotas, certificates and tokens. Returns whether any user was finished.
+    /// Removes ACLs, passwords, quotas, certificates and tokens. Returns whether any user was fully revoked.
     async fn revoke_users(
         &mut self,
         batch: Vec<String>,
@@ -413,7 +421,8 @@ impl TenantUsers {
     ) -> Result<bool, UserReconcileError> {
         let key = &reconciler.input.key;
         let record = &self.record(key, reconciler.context).await?.users;
-        // Nothing would show these subjects once their ACLs are gone, and their expiry is unknown.
+        // Revoke the certificates of unrecorded users first, because only their ACLs reveal the subjects.
+        // Their expiry is unknown.
         let subjects: Vec<_> = batch
             .iter()
             .filter(|name| !record.0.contains_key(*name) && could_be_issued(name))
@@ -468,7 +477,7 @@ fn could_be_issued(username: &str) -> bool {
     username.strip_prefix("CN=").is_some_and(|name| name.chars().all(is_valid))
 }
 
-/// A deleted resource that has created everything that the user is to lose.
+/// Builds a placeholder for a deleted `KafkaUser`, whose status lists all entries to remove from Kafka.
 fn stand_in(
     key: &ClusterKey,
     name: &str,
@@ -476,7 +485,7 @@ fn stand_in(
     present: &ExistingUsers<'_>,
 ) -> Arc<KafkaUser> {
     let mut held = present.settings_of(name);
-    // A user that was set up by hand may still authenticate in another way, so its restrictions stay.
+    // A manually created user may still authenticate in another way, so keep its deny ACLs and quotas.
     if !record.0.contains_key(name) {
         held.acls.retain(|entry| entry.permission != acl::DENY);
         held.quotas.clear();

@@ -1,4 +1,5 @@
-//! What the verdicts about tenants' resources mean for the users in Kafka. Pure.
+//! Plans which tenant users and ACLs to revoke in Kafka, given the admission verdicts. A "recorded" user is
+//! in the stored list of tenant users with access. Does no I/O.
 
 use super::{
     admission::{UserAdmission, UserVerdict, is_read},
@@ -15,14 +16,15 @@ use kube::{Resource, ResourceExt};
 use ottla_api::KafkaUser;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The access to take away.
+/// The access to revoke.
 #[derive(Default)]
 pub struct RevocationPlan {
-    /// Recorded users without an admitted resource, and other users under a prefix that has ended.
+    /// The users to revoke: recorded users without an admitted resource, and other users with a revoked
+    /// prefix.
     pub stale: BTreeSet<String>,
-    /// Names under a prefix that has ended that have nothing but delegation tokens.
+    /// Users with a revoked prefix that only have delegation tokens.
     pub token_owners: BTreeSet<String>,
-    /// The ACLs that users are to lose without being revoked.
+    /// The ACLs to delete from users that otherwise keep their access.
     pub forbidden: Vec<ForbiddenAcls>,
     /// Terminating resources whose user has access and is not recorded, by qualified name.
     pub unrecorded: BTreeSet<String>,
@@ -109,22 +111,23 @@ impl TenantSurvey<'_> {
         all.filter(|name| !self.protected.contains(plain_name(name))).map(str::to_owned).collect()
     }
 
-    /// Whether a missing resource is merely unseen: after a restore, or outside the watched namespaces.
+    /// Whether a missing resource may not have been deleted: it is not re-applied yet after a restore, or its
+    /// namespace is not watched.
     fn may_return(&self, name: &str, user: &RecordedUser, is_watched: &impl Fn(&str) -> bool) -> bool {
         let UserAdmission { grants, present, cluster_uid, .. } = self.admission;
         let namespace = user.resource.split('/').next().unwrap_or_default();
         let is_granted =
             grants.find(namespace, plain_name(name)).is_some() || grants.is_undecided(plain_name(name));
 
-        // A user that the backup lacks was revoked after the export, so its certificates are revoked again.
-        // With ACLs for `User:*`, a certificate can be all that a user needs.
+        // A user that the backup lacks was revoked after the manifests were exported, so its certificates are
+        // revoked again. But if there are ACLs for `User:*`, a valid user may have nothing but a certificate.
         let is_restored =
             user.cluster != *cluster_uid && (present.has_access(name) || present.has_access("*"));
         is_granted && (is_restored || !is_watched(namespace))
     }
 
-    /// A restored user that the record lacks is never admitted while it asks for a topic that is no longer
-    /// shared. It loses those ACLs all the same.
+    /// The read ACLs of a restored, unrecorded user on topics that are no longer shared with its tenant. Such
+    /// a user is never admitted, but the ACLs must still be deleted.
     fn unshared(&self, user: &KafkaUser) -> Option<ForbiddenAcls> {
         if self.admission.record.0.contains_key(&user.username()) {
             return None;

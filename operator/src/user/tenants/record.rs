@@ -1,8 +1,8 @@
 //! The record of the tenants' users that have access: a ConfigMap in the cluster's namespace.
 //!
-//! A user is recorded before it gets anything, and removed after its access is revoked. Tenants can remove
-//! finalizers and edit Secrets, so a recorded user's revocation needs nothing else. The record has no owner,
-//! because the users outlive a `KafkaCluster` whose PVCs are retained.
+//! A user is recorded before it gets access, and removed after its access is revoked. Tenants can remove
+//! finalizers and edit Secrets, so revocation depends only on this record. The ConfigMap has no owner
+//! reference, because the users outlive a `KafkaCluster` whose PVCs are retained.
 
 use super::grant_record::GrantRecord;
 use crate::{
@@ -24,7 +24,7 @@ const GRANTS: &str = "grants";
 pub struct TenantRecord {
     /// The users that have access.
     pub users: TenantUserRecord,
-    /// Empty in a record of release c7c59da.
+    /// The prefixes that each namespace may use. Empty in a record written by release c7c59da.
     pub grants: GrantRecord,
 }
 
@@ -48,13 +48,13 @@ pub struct RecordedUser {
     /// The UID of that resource.
     #[serde(default)]
     pub uid: String,
-    /// The UID of the `KafkaCluster` at the time. It differs after a restore, as do those of all resources.
+    /// The UID of the `KafkaCluster` when the user was recorded. A restore changes all UIDs.
     #[serde(default)]
     pub cluster: String,
     /// Whether the resource was deleted while there was no cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
-    /// When the deletion was noted, in Unix seconds. Only a team's note has it.
+    /// The deletion time, in Unix seconds. Set only in a tenant namespace's list of deleted users.
     #[serde(default, rename = "deletedAt", skip_serializing_if = "Option::is_none")]
     pub deleted_at: Option<i64>,
     /// When the last of its certificates expires, in Unix seconds.
@@ -63,8 +63,8 @@ pub struct RecordedUser {
 }
 
 impl TenantUserRecord {
-    /// Whether this resource has access under its current user name. A successor with the same name has
-    /// not, except after a restore.
+    /// Whether this resource has access under its current user name. A re-created resource with the same name
+    /// does not, except after a restore.
     pub fn has(&self, user: &KafkaUser, cluster_uid: &str) -> bool {
         self.0.get(&user.username()).is_some_and(|recorded| {
             let is_same =
@@ -86,7 +86,7 @@ impl RecordLocation {
         Self { cluster: cluster.name.clone(), namespace: cluster.namespace.clone(), name }
     }
 
-    /// The note of deleted users in a team's namespace, which has the same format.
+    /// The list of deleted users in a tenant's namespace, which has the same format.
     pub fn of_team(cluster: &ClusterKey, namespace: &str) -> Self {
         let name = format!("{}.{}.deleted-users", cluster.name, cluster.namespace);
         Self { cluster: cluster.name.clone(), namespace: namespace.to_owned(), name }
@@ -112,7 +112,7 @@ impl TenantRecord {
         })
     }
 
-    /// Writes it, or deletes the ConfigMap if it is empty.
+    /// Writes the record, or deletes the ConfigMap if the record is empty.
     ///
     /// # Errors
     /// The API server rejects the write.
@@ -132,7 +132,7 @@ impl TenantRecord {
         let mut labels = names::labels(cluster);
         // The cluster's reconciliation reads all objects with this label.
         labels.remove(names::CLUSTER);
-        // Argo CD can take an object with this label and no owner for its own, and prune it.
+        // Argo CD may treat an ownerless object with this label as part of its application, and prune it.
         labels.remove(names::INSTANCE);
         let metadata = ObjectMeta {
             name: Some(name.clone()),

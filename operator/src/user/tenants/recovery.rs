@@ -1,8 +1,10 @@
-//! Completes a record of tenants' users that is older than the cluster's data, as after a restore.
+//! Repairs the stored list of tenant users (the record) when it is older than the cluster's data, as after a
+//! restore. A grant is a namespace's permission to use a tenant's prefix.
 //!
-//! The teams' namespaces have what the record lacks: the statuses of their `KafkaUser`s, and a note of those
-//! that were deleted while they could not be revoked. A team can edit that note, so it only ever revokes
-//! users under the team's own prefix. It is never deleted, because a restore may be repeated.
+//! The missing information comes from the tenants' namespaces: the statuses of their `KafkaUser`s, and a
+//! ConfigMap listing users that were deleted while they could not be revoked. A tenant can edit that list, so
+//! it can only revoke users with the tenant's own prefix. The list is never deleted, because a restore may be
+//! repeated.
 
 use super::{
     grant_record::GrantRecord,
@@ -26,7 +28,6 @@ use kube::ResourceExt;
 use ottla_api::{KafkaUser, KafkaUserStatus};
 use std::collections::BTreeSet;
 
-/// Concurrent requests.
 const AT_ONCE: usize = 8;
 
 /// The input of a recovery.
@@ -39,12 +40,12 @@ pub struct UserRecovery<'a> {
     pub users: &'a [&'a KafkaUser],
     /// Names, without `CN=`, that never belong to a tenant.
     pub protected: &'a BTreeSet<String>,
-    /// What Kafka has.
+    /// The users that exist in Kafka.
     pub present: &'a ExistingUsers<'a>,
 }
 
 impl UserRecovery<'_> {
-    /// Adds to `record` what the namespaces of `grants` know.
+    /// Adds to `record` the live and deleted users from the namespaces in `grants`.
     ///
     /// # Errors
     /// The API server does not respond.
@@ -66,7 +67,8 @@ impl UserRecovery<'_> {
     }
 
     fn recover(&self, record: &mut TenantUserRecord, grant: &NamespaceGrant, mut deleted: TenantUserRecord) {
-        // The predecessor has taken over the earlier deletions, and the names may be in use again.
+        // Skip deletions that the previous cluster already processed, because their names may be in use
+        // again.
         if let Some(predecessor) = self.predecessor.filter(|record| record.granted.contains(grant)) {
             deleted.0.retain(|_, user| user.deleted_at.is_none_or(|at| at >= predecessor.notes_read_at));
         }
@@ -80,7 +82,7 @@ impl UserRecovery<'_> {
             let Some(name) = &status.username else { continue };
             let found = recorded(user, status);
 
-            // A successor that has been reconciled has replaced the deleted user's access.
+            // A re-created resource that has been reconciled supersedes the deletion.
             if deleted.0.get(name).is_some_and(|entry| entry.uid != found.uid) {
                 deleted.0.remove(name);
             }
@@ -110,10 +112,10 @@ impl UserRecovery<'_> {
     }
 }
 
-/// Notes in a resource's own namespace that it was deleted before its user was revoked.
+/// Adds a user that is not revoked yet to the list of deleted users in its own namespace.
 ///
 /// # Errors
-/// The API server does not respond, or rejects the note.
+/// The API server does not respond, or rejects the write.
 pub async fn note_deleted(
     user: &KafkaUser,
     status: &KafkaUserStatus,

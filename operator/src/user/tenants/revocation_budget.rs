@@ -1,7 +1,7 @@
-//! Shares the revocation list between tenants. Pure.
+//! Divides the limited size of the certificate revocation list among tenants. Does no I/O.
 //!
-//! A name's entry is reserved before its first certificate is issued. Tenants leave a quarter of the list to
-//! the cluster's own users, and each takes at most as much of the rest as it leaves free.
+//! A user's entry is reserved before its first certificate is issued. A quarter of the list is kept for users
+//! in the cluster's namespace. Of the rest, a tenant may use at most as much as remains free.
 
 use super::record::TenantUserRecord;
 use crate::certificates::revocation::{MAX_BYTES, entry_size};

@@ -1,4 +1,5 @@
-//! What one reconciliation of users knows about a cluster's tenants.
+//! A snapshot of a cluster's tenants for one user reconciliation. A grant is a namespace's permission to use
+//! a tenant's prefix, and a `GrantRecord` stores the grants of the last reconciliation.
 
 use super::{grant_record::GrantRecord, record::TenantUserRecord, recovery::UserRecovery};
 use crate::{
@@ -30,7 +31,7 @@ pub struct TenantView<'a> {
     pub image: &'a MetadataImage,
     pub present: ExistingUsers<'a>,
     pub grants: Grants,
-    /// The `KafkaTenant`s that the watch shows.
+    /// The versions of the `KafkaTenant`s in the watch cache.
     versions: TenantVersions,
     /// The tenants' resources, including terminating ones.
     pub users: Vec<&'a KafkaUser>,
@@ -67,9 +68,10 @@ impl<'a> TenantView<'a> {
         Ok(list_versions(self.key, context).await? == self.versions)
     }
 
-    /// What `recorded` becomes with the current grants.
+    /// Returns `recorded` updated to the current grants.
     pub fn next_grants(&self, recorded: &GrantRecord) -> GrantRecord {
-        // An empty cluster that ran before the restore leaves grants that never applied to this data.
+        // Ignore grants recorded by an empty cluster that ran before the restore. They never applied to the
+        // restored data.
         let cluster_id = self.image.cluster_id.to_string();
         let is_foreign = recorded.cluster_id != cluster_id
             && self.source_id().is_some_and(|id| *id != recorded.cluster_id);
@@ -79,7 +81,7 @@ impl<'a> TenantView<'a> {
             false => recorded.follow(&self.grants),
         };
 
-        // A record without a cluster ID is being upgraded, which must revoke nothing.
+        // A record without a cluster ID is from an earlier release. An upgrade must not revoke anything.
         let has_moved = !recorded.cluster_id.is_empty() && recorded.cluster_id != cluster_id;
         let is_restored = self.present.restored_point_ms().is_some() && (has_moved || recorded.is_restored);
 
@@ -135,7 +137,7 @@ fn versions(tenants: &[KafkaTenant]) -> TenantVersions {
     tenants.iter().map(|tenant| (tenant.uid(), tenant.metadata.generation)).collect()
 }
 
-/// Asks the API server instead of the watch.
+/// Lists the tenants' versions from the API server, bypassing the watch cache.
 async fn list_versions(key: &ClusterKey, context: &Context) -> Result<TenantVersions, kube::Error> {
     let api = Api::<KafkaTenant>::namespaced(context.writer.client().clone(), &key.namespace);
     let mut tenants = match api.list(&ListParams::default()).await {

@@ -1,4 +1,5 @@
-//! Admits the `KafkaUser`s of other namespaces. Pure.
+//! Admission checks for `KafkaUser`s outside the cluster's namespace. Each needs a grant: a `KafkaTenant`
+//! that lists its namespace and whose prefix matches the user name. Does no I/O.
 //!
 //! A user whose name has no grant is rejected, and loses any access that it had. A user that has access and
 //! then breaks another rule keeps the permitted part of that access, and its changes are not applied.
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The decision about one resource.
 #[derive(Clone, Debug, PartialEq)]
 pub enum UserVerdict {
-    /// It is applied as it is.
+    /// The spec is applied unchanged.
     Admitted,
     /// It keeps its credentials, with these ACLs and quotas instead of those in its spec.
     Restricted(Restriction),
@@ -42,11 +43,11 @@ pub struct UserAdmission<'a> {
     pub grants: &'a Grants,
     /// The user names of the resources in the cluster's own namespace, without `CN=`.
     pub reserved: BTreeSet<String>,
-    /// The users that have access.
+    /// The stored list of tenant users that have access.
     pub record: &'a TenantUserRecord,
     /// The UID of the `KafkaCluster`.
     pub cluster_uid: &'a str,
-    /// What Kafka has.
+    /// The users that exist in Kafka.
     pub present: &'a ExistingUsers<'a>,
     /// `spec.readers` of the cluster's topics.
     pub readers: Option<&'a Readers>,
@@ -54,7 +55,7 @@ pub struct UserAdmission<'a> {
     pub revoked: &'a RevocationList,
 }
 
-/// What the users of one tenant have been given.
+/// The user count and quota totals of one tenant.
 #[derive(Default)]
 struct Allocation {
     users: i64,
@@ -65,8 +66,8 @@ struct Allocation {
 type Problem = (&'static str, String);
 
 impl UserAdmission<'_> {
-    /// The verdicts by qualified name, and the number of users of each tenant. Users that have access come
-    /// first, and then the oldest.
+    /// Returns the verdicts by qualified name, and each tenant's user count. Under a limit, users that
+    /// already have access take priority, followed by the oldest.
     pub fn evaluate(
         &self,
         users: &[&KafkaUser],
@@ -112,7 +113,7 @@ impl UserAdmission<'_> {
         (verdicts, allocations.into_iter().map(|(tenant, allocation)| (tenant, allocation.users)).collect())
     }
 
-    /// Whether the record has this very resource.
+    /// Whether this exact resource is recorded as having access.
     pub fn has_access(&self, user: &KafkaUser) -> bool {
         self.record.has(user, self.cluster_uid)
     }
@@ -152,7 +153,7 @@ impl UserAdmission<'_> {
     }
 
     fn owner(&self, name: &str, resources: &[&KafkaUser], records: &OwnerRecords) -> Result<String, NoOwner> {
-        // A namespace that has lost its grant reserves no names.
+        // Ignore a recorded owner whose namespace is no longer part of the tenant.
         let recorded = records.owner(name).filter(|owner| {
             let namespace = owner.split_once('/').map(|(namespace, _)| namespace);
             namespace.is_none_or(|namespace| self.grants.find(namespace, plan::plain_name(name)).is_some())
@@ -273,7 +274,8 @@ impl Allocation {
         changes.for_each(|(key, change)| *self.quotas.entry(key).or_default() += change);
     }
 
-    /// The limit that a user would exceed by going from `held` to `wanted`. Only an increase can exceed one.
+    /// The limit that a user would exceed by changing from `current` to `desired`. Only an increase can
+    /// exceed a limit.
     #[expect(clippy::cast_precision_loss, reason = "Kafka stores quotas as doubles")]
     fn excess(
         &self,

@@ -1,4 +1,4 @@
-//! What the users of a tenant may have.
+//! Tests the admission of tenant users: their names, ACLs, quotas and limits.
 
 use super::*;
 use crate::{
@@ -30,7 +30,7 @@ fn shared_with_red() -> TenantsByTopic {
     [("blue.x".to_owned(), ["red".to_owned()].into())].into()
 }
 
-/// A cluster in which admitted and restricted users get what their verdicts say.
+/// A simulated cluster that applies each admission verdict to its metadata.
 #[derive(Default)]
 struct Fixture {
     tenants: Vec<KafkaTenant>,
@@ -274,7 +274,7 @@ fn random_user(dice: &mut Dice, tenant: &KafkaTenant) -> KafkaUser {
     user
 }
 
-/// Matches as Kafka's authorizer does, and shares no logic with the admission.
+/// Matches an ACL's resource pattern as Kafka's authorizer does, independently of the code under test.
 fn reaches(acl: &AccessControlEntryRecord, name: &str) -> bool {
     match acl.pattern_type {
         4 => name.starts_with(&*acl.resource_name),

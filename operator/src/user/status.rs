@@ -136,10 +136,10 @@ fn outcome(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Outcome {
 
     let ready = || {
         let mut message = "the user is as specified".to_owned();
-        let others = task.plan.unmanaged_acls.len();
-        if others > 0 {
+        let unmanaged_count = task.plan.unmanaged_acls.len();
+        if unmanaged_count > 0 {
             message += &format!(
-                "; {others} ACL(s) that this KafkaUser does not manage also apply, see status.otherAcls"
+                "; {unmanaged_count} ACL(s) that this KafkaUser does not manage also apply, see status.otherAcls"
             );
         }
 
@@ -203,16 +203,16 @@ pub async fn report_outcome(
 /// The API server does not accept a status.
 pub async fn report_blocked_deletions(
     input: &UserInput,
-    waiting: &Outcome,
+    blocker: &Outcome,
     mut cached: HashMap<String, &mut CachedUser>,
     context: &Context,
 ) -> Result<(), UserReconcileError> {
     let message = format!(
         "{}, so the user's credentials and ACLs cannot be deleted yet. The deletion completes when the cluster \
          runs; do not remove the finalizer",
-        waiting.message
+        blocker.message
     );
-    let outcome = Outcome { message, ..waiting.clone() };
+    let outcome = Outcome { message, ..blocker.clone() };
 
     let events = AtomicUsize::new(0);
     for user in input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_some()) {

@@ -33,9 +33,9 @@ const BATCH: usize = 250;
 /// The API server does not respond.
 pub async fn owners(cluster: &ClusterKey, context: &Context) -> Result<Vec<OwnerReference>, kube::Error> {
     let api = Api::<PersistentVolumeClaim>::namespaced(context.writer.client().clone(), &cluster.namespace);
-    let claims = api.list(&ListParams::default().labels(&names::cluster_selector(&cluster.name))).await?;
-    let staying = claims.iter().filter(|pvc| pvc.metadata.deletion_timestamp.is_none());
-    Ok(staying.filter_map(|pvc| pvc.owner_ref(&())).collect())
+    let pvcs = api.list(&ListParams::default().labels(&names::cluster_selector(&cluster.name))).await?;
+    let retained_pvcs = pvcs.iter().filter(|pvc| pvc.metadata.deletion_timestamp.is_none());
+    Ok(retained_pvcs.filter_map(|pvc| pvc.owner_ref(&())).collect())
 }
 
 /// Writes a tombstone with the user's managed ACLs, passwords and quotas (`status.made`). Without PVCs there
@@ -91,7 +91,7 @@ fn parse(map: &ConfigMap, cluster: &str) -> Option<KafkaUser> {
 }
 
 /// A placeholder for a deleted `KafkaUser` with these managed entries.
-pub fn deleted_user(cluster: &str, username: &str, made: ManagedEntries) -> KafkaUser {
+pub fn deleted_user(cluster: &str, username: &str, managed: ManagedEntries) -> KafkaUser {
     let username = Some(username.to_owned());
     KafkaUser {
         metadata: ObjectMeta {
@@ -103,7 +103,7 @@ pub fn deleted_user(cluster: &str, username: &str, made: ManagedEntries) -> Kafk
             user_name: username.clone(),
             ..Default::default()
         },
-        status: Some(KafkaUserStatus { username, made, ..KafkaUserStatus::default() }),
+        status: Some(KafkaUserStatus { username, made: managed, ..KafkaUserStatus::default() }),
     }
 }
 
@@ -112,11 +112,11 @@ pub fn deleted_user(cluster: &str, username: &str, made: ManagedEntries) -> Kafk
 pub async fn remove_from_kafka<'a>(
     reconciler: &UserReconciler<'_>,
     users: &'a [Arc<KafkaUser>],
-    present: &ExistingUsers<'_>,
+    existing_users: &ExistingUsers<'_>,
 ) -> (Vec<&'a KafkaUser>, Option<UserReconcileError>) {
     let mut cached: Vec<_> = users.iter().map(|user| CachedUser::of(user)).collect();
     let new_task = |(user, cached)| {
-        UserTask::new(user, cached, present, &reconciler.client_listeners, reconciler.input.now)
+        UserTask::new(user, cached, existing_users, &reconciler.client_listeners, reconciler.input.now)
     };
     let mut tasks: Vec<_> = users.iter().zip(&mut cached).map(new_task).collect();
     changes::apply_changes(&reconciler.admin, &mut tasks, reconciler.input.now).await;
@@ -133,13 +133,13 @@ pub async fn remove_from_kafka<'a>(
 pub async fn revoke(
     reconciler: &UserReconciler<'_>,
     tombstones: &mut Vec<Arc<KafkaUser>>,
-    present: &ExistingUsers<'_>,
+    existing_users: &ExistingUsers<'_>,
 ) -> Result<(), UserReconcileError> {
     // Kafka rejects a request that names a user twice.
     let mut usernames = BTreeSet::new();
     let distinct = tombstones.iter().filter(|user| usernames.insert(user.username()));
     let batch: Vec<_> = distinct.take(BATCH).cloned().collect();
-    let (revoked, failure) = remove_from_kafka(reconciler, &batch, present).await;
+    let (revoked, failure) = remove_from_kafka(reconciler, &batch, existing_users).await;
 
     let cluster = &reconciler.input.key;
     for user in revoked {

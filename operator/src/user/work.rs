@@ -171,15 +171,15 @@ impl CachedUser {
     /// Notices that a client has removed the finalizer, as `kubectl replace` does.
     pub fn observe_finalizer(&mut self, user: &KafkaUser) {
         // An unchanged version may predate the operator's own write.
-        let is_followed = user.metadata.deletion_timestamp.is_none() || user.belongs_to_tenant();
-        if self.version != user.metadata.resource_version && is_followed {
+        let is_tracked = user.metadata.deletion_timestamp.is_none() || user.belongs_to_tenant();
+        if self.version != user.metadata.resource_version && is_tracked {
             (self.has_finalizer, self.version) = (has_finalizer(user), user.resource_version());
         }
     }
 
     /// A tenant's resource owns its user's passwords and allow ACLs, even those that it did not create.
     /// Otherwise a tenant could keep an ACL by re-creating the resource without its finalizer.
-    fn apply_tenancy(&mut self, wanted: &mut UserSettings, mut current: UserSettings) {
+    fn apply_tenancy(&mut self, desired: &mut UserSettings, mut current: UserSettings) {
         current.acls.retain(|entry| entry.permission != acl::DENY);
         current.quotas.clear();
 
@@ -192,7 +192,7 @@ impl CachedUser {
         }
 
         if let Some(restriction) = &self.restriction {
-            (wanted.acls, wanted.quotas) = (restriction.acls.clone(), restriction.quotas.clone());
+            (desired.acls, desired.quotas) = (restriction.acls.clone(), restriction.quotas.clone());
         }
     }
 
@@ -222,7 +222,7 @@ impl<'a> UserTask<'a> {
     pub fn new(
         user: &'a Arc<KafkaUser>,
         cached: &'a mut CachedUser,
-        present: &ExistingUsers<'_>,
+        existing_users: &ExistingUsers<'_>,
         client_listeners: &ClientListeners,
         now: Duration,
     ) -> Self {
@@ -234,29 +234,29 @@ impl<'a> UserTask<'a> {
             _ => UserAction::Apply,
         };
 
-        let mut wanted =
+        let mut desired =
             if action == UserAction::Apply { UserSettings::of(user) } else { UserSettings::default() };
         let username = if action == UserAction::Apply { username } else { before.unwrap_or(username) };
-        add_credentials(&mut wanted.passwords, &client_listeners.credentials);
+        add_credentials(&mut desired.passwords, &client_listeners.credentials);
         if action == UserAction::Delete {
             // A status that was recovered from the spec lists only the user's own type.
             add_credentials(&mut cached.status.made.passwords, &client_listeners.credentials);
         }
         if action == UserAction::Apply && user.belongs_to_tenant() {
-            cached.apply_tenancy(&mut wanted, present.settings_of(&username));
+            cached.apply_tenancy(&mut desired, existing_users.settings_of(&username));
         }
 
         let withheld_acls = match action {
-            UserAction::Apply => outdated::withhold_acls(user, &mut wanted, present),
+            UserAction::Apply => outdated::withhold_acls(user, &mut desired, existing_users),
             UserAction::Rename | UserAction::Delete => None,
         };
 
         let warning = cached.restriction.as_ref().map(|restriction| restriction.outcome.clone());
-        let plan = plan(&username, &wanted, &cached.status.made, present);
-        let stored = wanted
+        let plan = plan(&username, &desired, &cached.status.made, existing_users);
+        let stored_credentials = desired
             .passwords
             .iter()
-            .filter_map(|type_| Some((*type_, present.password(&username, *type_)?.clone())))
+            .filter_map(|type_| Some((*type_, existing_users.password(&username, *type_)?.clone())))
             .collect();
         let mut digest = DefaultHasher::new();
         (user.metadata.generation, client_listeners, withheld_acls.is_some()).hash(&mut digest);
@@ -268,7 +268,7 @@ impl<'a> UserTask<'a> {
             cached,
             plan,
             withheld_acls,
-            stored,
+            stored: stored_credentials,
             inputs_digest: digest.finish(),
             pending_check: None,
             passwords: Vec::new(),

@@ -27,10 +27,10 @@ pub fn redact(view: &mut ClusterView) {
         open_clients.clear();
         proposed_acls.clear();
     }
-    status.tiered_storage.iter_mut().for_each(|it| it.location.clear());
-    status.backup.iter_mut().for_each(|it| it.location.clear());
-    status.restore.iter_mut().for_each(|it| it.revoked.clear());
+    status.tiered_storage.iter_mut().for_each(|tiering| tiering.location.clear());
+    status.backup.iter_mut().for_each(|backup| backup.location.clear());
+    status.restore.iter_mut().for_each(|restore| restore.revoked.clear());
 
-    let messages = status.conditions.iter_mut().map(|it| &mut it.message);
+    let messages = status.conditions.iter_mut().map(|condition| &mut condition.message);
     messages.filter(|message| !message.is_empty()).for_each(|message| HIDDEN.clone_into(message));
 }

@@ -88,9 +88,10 @@ async fn cluster(
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
-    let wanted = ClusterKey { namespace, name };
-    let Some(view) = views(&context, peer, |key| *key == wanted).pop() else {
-        let message = format!("KafkaCluster {}/{} was not found\n", wanted.namespace, wanted.name);
+    let requested_key = ClusterKey { namespace, name };
+    let Some(view) = views(&context, peer, |key| *key == requested_key).pop() else {
+        let message =
+            format!("KafkaCluster {}/{} was not found\n", requested_key.namespace, requested_key.name);
         return (StatusCode::NOT_FOUND, message).into_response();
     };
     context.lag_requested.notify_one();

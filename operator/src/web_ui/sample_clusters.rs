@@ -66,9 +66,10 @@ fn degraded(context: &Context) -> Value {
         running(context, &key, &COMBINED, &Outcome::degraded("PodFailing", message, true), "Trial");
 
     let status = &mut cluster["status"];
-    let why = Some(("SingleReplica", "topics with one replica: audit, scratch".to_owned()));
-    let single = conditions::build(ConditionType::TopicsReplicated, false, why, &[], Some(1), time(0));
-    status["conditions"].as_array_mut().unwrap().push(json!(single));
+    let reason = Some(("SingleReplica", "topics with one replica: audit, scratch".to_owned()));
+    let replication_condition =
+        conditions::build(ConditionType::TopicsReplicated, false, reason, &[], Some(1), time(0));
+    status["conditions"].as_array_mut().unwrap().push(json!(replication_condition));
     status["nodes"][2]["ready"] = json!(false);
     status["warnings"] = json!(["spec.nodePools: 2 of 3 voters run on Kubernetes node <i>worker</i>"]);
     status["security"]["waiting"] = json!(["authorization: it would deny the requests in proposedAcls"]);
@@ -178,8 +179,8 @@ fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcom
 fn add_tiering(status: &mut Value, image: &mut MetadataImage, topic: &str, bucket: &str) {
     let usage = json!({"remoteBytes": 3_i64 << 40, "copyLagBytes": 1 << 30, "copyLagSegments": 1});
     status["tieredStorage"] = json!({"location": format!("s3://{bucket}/tiered/"), "usage": usage});
-    for (type_, holds) in [(ConditionType::StoreReachable, true), (ConditionType::StoreFenced, false)] {
-        let condition = conditions::build(type_, holds, None, &[], Some(1), time(0));
+    for (type_, is_true) in [(ConditionType::StoreReachable, true), (ConditionType::StoreFenced, false)] {
+        let condition = conditions::build(type_, is_true, None, &[], Some(1), time(0));
         status["conditions"].as_array_mut().unwrap().push(json!(condition));
     }
 

@@ -92,11 +92,11 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_ends_when_none_of_its_namespaces_keeps_it() {
+    fn prefix_is_revoked_when_none_of_its_namespaces_keeps_it() {
         let first = grants("red.eu.", &["a", "b"]);
         let record = GrantRecord::default().follow(&first);
 
-        for (changed, withdrawn, has_ended) in [
+        for (changed, withdrawn, is_revoked) in [
             (grants("red.eu.", &["a"]), 1, false),
             (grants("red.", &["a"]), 2, false),
             (grants("red.eu.", &[]), 2, true),
@@ -104,14 +104,14 @@ mod tests {
         ] {
             let next = record.follow(&changed);
             assert_eq!(next.withdrawn.len(), withdrawn);
-            assert_eq!(next.has_ended("red.eu.app"), has_ended);
+            assert_eq!(next.has_ended("red.eu.app"), is_revoked);
             assert_eq!(next.follow(&changed), next);
             assert!(!next.follow(&first).has_ended("red.eu.app"), "the removal was undone in time");
         }
     }
 
     #[test]
-    fn a_narrower_prefix_ends_only_the_names_outside_it() {
+    fn narrowing_a_prefix_revokes_only_the_names_outside_it() {
         let record = GrantRecord::default().follow(&grants("red.", &["a"]));
 
         let narrowed = record.follow(&grants("red.eu.", &["a"]));

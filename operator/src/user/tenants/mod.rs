@@ -101,14 +101,14 @@ impl TenantUsers {
         clients_ca: &mut Option<Secret>,
         context: &Context,
     ) -> (Vec<Arc<KafkaUser>>, Result<(), UserReconcileError>) {
-        let (tenants, mut admitted): (Vec<_>, Vec<_>) =
+        let (tenant_users, mut admitted): (Vec<_>, Vec<_>) =
             input.users.iter().cloned().partition(|user| user.belongs_to_tenant());
         // Drop the cached record if the cluster's UID has changed. A restore replaces the record, possibly
         // between two reconciliations.
         let cluster_uid = input.live_cluster().and_then(ResourceExt::uid);
         let record = self.record.take().filter(|_| cluster_uid.is_some() && cluster_uid == self.cluster_uid);
-        let claimed = tenants.iter().map(|user| user.username()).collect();
-        *self = Self { record, cluster_uid, claimed, ..Self::default() };
+        let referenced_names = tenant_users.iter().map(|user| user.username()).collect();
+        *self = Self { record, cluster_uid, claimed: referenced_names, ..Self::default() };
 
         let verdicts = match self.evaluate_admission(input, clients_ca, context).await {
             Ok(verdicts) => verdicts,
@@ -117,14 +117,14 @@ impl TenantUsers {
 
         let events = AtomicUsize::new(0);
         let mut result = Ok(());
-        for user in tenants {
+        for user in tenant_users {
             let name = user.qualified_name();
             let Some(cached) = cached.remove(&name) else { continue };
             cached.has_recorded_certificate = self
                 .record
                 .as_ref()
                 .is_some_and(|record| record.users.has_certificate(&revocation::subject(&user)));
-            let done = match verdicts.as_ref().map(|verdicts| verdicts.get(&name)) {
+            let user_result = match verdicts.as_ref().map(|verdicts| verdicts.get(&name)) {
                 _ if user.metadata.deletion_timestamp.is_some() => {
                     self.release(&user, cached, input, verdicts.as_ref().err(), context).await
                 }
@@ -138,15 +138,15 @@ impl TenantUsers {
                     admitted.push(user);
                     continue;
                 }
-                Ok(Some(UserVerdict::Rejected(why))) => {
-                    status::reject(&user, cached, why, &events, context).await
+                Ok(Some(UserVerdict::Rejected(outcome))) => {
+                    status::reject(&user, cached, outcome, &events, context).await
                 }
-                Ok(Some(UserVerdict::Undecided(why))) | Err(why) => {
-                    status::report_waiting(&user, cached, why, &events, context).await
+                Ok(Some(UserVerdict::Undecided(outcome))) | Err(outcome) => {
+                    status::report_waiting(&user, cached, outcome, &events, context).await
                 }
                 Ok(_) => Ok(()),
             };
-            result = result.and(done);
+            result = result.and(user_result);
         }
         (admitted, result)
     }
@@ -174,7 +174,7 @@ impl TenantUsers {
         let view = TenantView::new(input, cluster, tenants, &image);
         match self.follow_grants(&view, context).await {
             Ok(None) => {}
-            Ok(Some(waiting)) => return Ok(Err(waiting)),
+            Ok(Some(blocker)) => return Ok(Err(blocker)),
             // If the ConfigMap is too large to write, continue with the revocations that shrink it.
             Err(UserReconcileError::Write(error)) if error.rejection_message().is_some() => {
                 tracing::warn!(cluster = key.name, %error, "failed to record tenant grants; will retry");
@@ -183,8 +183,8 @@ impl TenantUsers {
         }
 
         let record = self.record(key, context).await?;
-        let revoked = view.revocation_list(&record.users, clients_ca, context).await?;
-        Ok(Ok(self.decide(view, &revoked, context)))
+        let revocation_list = view.revocation_list(&record.users, clients_ca, context).await?;
+        Ok(Ok(self.decide(view, &revocation_list, context)))
     }
 
     /// Updates the record to the current grants. If that is not safe yet, returns the reason why all tenant
@@ -233,7 +233,7 @@ impl TenantUsers {
     fn decide(
         &mut self,
         view: TenantView<'_>,
-        revoked: &RevocationList,
+        revocation_list: &RevocationList,
         context: &Context,
     ) -> BTreeMap<String, UserVerdict> {
         let Some(record) = &self.record else { return BTreeMap::new() };
@@ -245,26 +245,26 @@ impl TenantUsers {
             record: &record.users,
             present: &view.present,
             readers: readers.as_deref(),
-            revoked,
+            revoked: revocation_list,
         };
-        let staying: Vec<_> =
+        let live_users: Vec<_> =
             view.users.iter().copied().filter(|user| user.metadata.deletion_timestamp.is_none()).collect();
         let mut owners = OwnerRecords::read(OwnedKind::User, view.image);
-        let (verdicts, counts) = admission.evaluate(&staying, &mut owners);
+        let (verdicts, counts) = admission.evaluate(&live_users, &mut owners);
 
-        let survey = TenantSurvey {
+        let planner = TenantSurvey {
             admission: &admission,
             verdicts: &verdicts,
             users: &view.users,
             protected: &view.protected,
         };
-        let plan = survey.plan(&record.grants, |namespace| context.tenants.is_watched(namespace));
+        let plan = planner.plan(&record.grants, |namespace| context.tenants.is_watched(namespace));
         context.tenants.set_user_counts(view.key, counts);
-        context.tenants.set_unmanaged_users(view.key, survey.unmanaged(&plan));
+        context.tenants.set_unmanaged_users(view.key, planner.unmanaged(&plan));
 
         // The record can also contain inactive grants, such as those of a prefix whose owner is ambiguous.
-        let in_effect = GrantRecord::default().follow(&view.grants).granted;
-        self.obsolete_notes = withdrawals::obsolete_notes(&in_effect, view.image);
+        let active_grants = GrantRecord::default().follow(&view.grants).granted;
+        self.obsolete_notes = withdrawals::obsolete_notes(&active_grants, view.image);
         self.plan = Some(plan);
         self.user_owners = Some(owners);
         self.prefix_owners = Some(view.grants.owners);
@@ -278,7 +278,7 @@ impl TenantUsers {
         user: &KafkaUser,
         cached: &mut CachedUser,
         input: &UserInput,
-        waiting: Option<&Outcome>,
+        blocker: Option<&Outcome>,
         context: &Context,
     ) -> Result<(), UserReconcileError> {
         if !cached.has_finalizer {
@@ -314,9 +314,9 @@ impl TenantUsers {
             return finalizer::remove_finalizer(user, cached, context).await;
         }
 
-        let Some(waiting) = waiting else { return Ok(()) };
-        let alone = input.with_users(vec![Arc::new(user.clone())]);
-        status::report_blocked_deletions(&alone, waiting, [(name, cached)].into(), context).await
+        let Some(blocker) = blocker else { return Ok(()) };
+        let single_user_input = input.with_users(vec![Arc::new(user.clone())]);
+        status::report_blocked_deletions(&single_user_input, blocker, [(name, cached)].into(), context).await
     }
 
     /// Whether a deleted resource's user may still have access, but is not in the record and so would not be
@@ -331,13 +331,13 @@ impl TenantUsers {
     pub async fn enroll(&mut self, reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
         let cluster = reconciler.input.cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
         let mut changed = BTreeMap::new();
-        let mut lost = Vec::new();
+        let mut missing_revocations = Vec::new();
         for task in
             tasks.iter().filter(|task| task.user.belongs_to_tenant() && task.action == UserAction::Apply)
         {
             let old = self.record.as_ref().and_then(|record| record.users.0.get(&task.username));
             if old.is_none_or(|entry| entry.cluster != cluster) {
-                lost.extend(revocation::lost_entry(reconciler, task));
+                missing_revocations.extend(revocation::lost_entry(reconciler, task));
             }
             let new = RecordedUser {
                 resource: task.user.qualified_name(),
@@ -359,11 +359,11 @@ impl TenantUsers {
                 record.users.0.insert(name.clone(), RecordedUser { expires, ..new.clone() });
             }
         };
-        let mut recorded = revocation::restore_entries(reconciler, lost).await;
-        if recorded.is_ok() {
-            recorded = self.update(&reconciler.input.key, add, reconciler.context).await;
+        let mut result = revocation::restore_entries(reconciler, missing_revocations).await;
+        if result.is_ok() {
+            result = self.update(&reconciler.input.key, add, reconciler.context).await;
         }
-        if let Err(error) = recorded {
+        if let Err(error) = result {
             for task in tasks.iter_mut().filter(|task| changed.contains_key(&task.username)) {
                 task.record_failure(UserReconcileError::TenantRecord(error.to_string()));
             }
@@ -377,7 +377,7 @@ impl TenantUsers {
     pub async fn revoke(
         &mut self,
         reconciler: &UserReconciler<'_>,
-        present: &ExistingUsers<'_>,
+        existing_users: &ExistingUsers<'_>,
     ) -> Result<bool, UserReconcileError> {
         let key = &reconciler.input.key;
         let context = reconciler.context;
@@ -399,7 +399,7 @@ impl TenantUsers {
             .await?;
         if !plan.stale.is_empty() {
             let batch = plan.stale.iter().take(BATCH).cloned().collect();
-            return self.revoke_users(batch, reconciler, present).await;
+            return self.revoke_users(batch, reconciler, existing_users).await;
         }
         if !tokens::expire(reconciler, &plan.token_owners).await?.is_empty() {
             return Ok(false);
@@ -417,7 +417,7 @@ impl TenantUsers {
         &mut self,
         batch: Vec<String>,
         reconciler: &UserReconciler<'_>,
-        present: &ExistingUsers<'_>,
+        existing_users: &ExistingUsers<'_>,
     ) -> Result<bool, UserReconcileError> {
         let key = &reconciler.input.key;
         let record = &self.record(key, reconciler.context).await?.users;
@@ -430,8 +430,8 @@ impl TenantUsers {
             .collect();
         revocation::revoke_subjects(reconciler, subjects).await?;
 
-        let users: Vec<_> = batch.iter().map(|name| stand_in(key, name, record, present)).collect();
-        let (revoked, failure) = tombstone::remove_from_kafka(reconciler, &users, present).await;
+        let users: Vec<_> = batch.iter().map(|name| stand_in(key, name, record, existing_users)).collect();
+        let (revoked, failure) = tombstone::remove_from_kafka(reconciler, &users, existing_users).await;
         let mut names: BTreeSet<_> = revoked.into_iter().map(KafkaUser::username).collect();
         let certificates: Vec<_> =
             names.iter().filter_map(|name| Some((name.clone(), record.0.get(name)?.expires?))).collect();
@@ -482,15 +482,15 @@ fn stand_in(
     key: &ClusterKey,
     name: &str,
     record: &TenantUserRecord,
-    present: &ExistingUsers<'_>,
+    existing_users: &ExistingUsers<'_>,
 ) -> Arc<KafkaUser> {
-    let mut held = present.settings_of(name);
+    let mut settings = existing_users.settings_of(name);
     // A manually created user may still authenticate in another way, so keep its deny ACLs and quotas.
     if !record.0.contains_key(name) {
-        held.acls.retain(|entry| entry.permission != acl::DENY);
-        held.quotas.clear();
+        settings.acls.retain(|entry| entry.permission != acl::DENY);
+        settings.quotas.clear();
     }
-    Arc::new(tombstone::deleted_user(&key.name, name, held.to_managed()))
+    Arc::new(tombstone::deleted_user(&key.name, name, settings.to_managed()))
 }
 
 async fn delete_forbidden(

@@ -55,32 +55,35 @@ pub struct TenantSurvey<'a> {
 impl TenantSurvey<'_> {
     /// Decides what to revoke. `is_watched` says whether the operator sees a namespace's resources.
     pub fn plan(&self, grants: &GrantRecord, is_watched: impl Fn(&str) -> bool) -> RevocationPlan {
-        let UserAdmission { record, present, .. } = self.admission;
-        let backed: Vec<_> = self.accepted().filter(|user| self.admission.has_access(user)).collect();
-        let mut forbidden: Vec<_> = backed.iter().filter_map(|user| self.forbidden(user)).collect();
+        let UserAdmission { record, present: existing_users, .. } = self.admission;
+        let active_users: Vec<_> = self.accepted().filter(|user| self.admission.has_access(user)).collect();
+        let mut forbidden: Vec<_> = active_users.iter().filter_map(|user| self.forbidden(user)).collect();
         if grants.is_restored {
             forbidden.extend(self.users.iter().filter_map(|user| self.unshared(user)));
         }
 
-        let mut ended = self.users_in_kafka();
-        ended.retain(|name| grants.has_ended(plain_name(name)) && !record.0.contains_key(name));
-        let (mut stale, token_owners): (BTreeSet<_>, BTreeSet<_>) =
-            ended.into_iter().partition(|name| present.has_access(name));
+        let mut revoked_prefix_users = self.users_in_kafka();
+        revoked_prefix_users
+            .retain(|name| grants.has_ended(plain_name(name)) && !record.0.contains_key(name));
+        let (mut users_to_revoke, token_owners): (BTreeSet<_>, BTreeSet<_>) =
+            revoked_prefix_users.into_iter().partition(|name| existing_users.has_access(name));
 
-        let backed: BTreeSet<_> = backed.into_iter().map(KafkaUser::username).collect();
+        let active_users: BTreeSet<_> = active_users.into_iter().map(KafkaUser::username).collect();
         let existing: BTreeSet<_> = self.users.iter().map(|user| user.qualified_name()).collect();
-        for (name, user) in record.0.iter().filter(|(name, _)| !backed.contains(*name)) {
+        for (name, user) in record.0.iter().filter(|(name, _)| !active_users.contains(*name)) {
             if user.deleted || existing.contains(&user.resource) || !self.may_return(name, user, &is_watched)
             {
-                stale.insert(name.clone());
+                users_to_revoke.insert(name.clone());
             }
         }
 
         let terminating = self.users.iter().filter(|user| user.metadata.deletion_timestamp.is_some());
         let unrecorded = terminating
-            .filter(|user| present.has_access(&user.username()) && !record.0.contains_key(&user.username()))
+            .filter(|user| {
+                existing_users.has_access(&user.username()) && !record.0.contains_key(&user.username())
+            })
             .map(|user| user.qualified_name());
-        RevocationPlan { stale, token_owners, forbidden, unrecorded: unrecorded.collect() }
+        RevocationPlan { stale: users_to_revoke, token_owners, forbidden, unrecorded: unrecorded.collect() }
     }
 
     /// The users that keep access without a resource, by the name of their tenant.
@@ -114,15 +117,15 @@ impl TenantSurvey<'_> {
     /// Whether a missing resource may not have been deleted: it is not re-applied yet after a restore, or its
     /// namespace is not watched.
     fn may_return(&self, name: &str, user: &RecordedUser, is_watched: &impl Fn(&str) -> bool) -> bool {
-        let UserAdmission { grants, present, cluster_uid, .. } = self.admission;
+        let UserAdmission { grants, present: existing_users, cluster_uid, .. } = self.admission;
         let namespace = user.resource.split('/').next().unwrap_or_default();
         let is_granted =
             grants.find(namespace, plain_name(name)).is_some() || grants.is_undecided(plain_name(name));
 
         // A user that the backup lacks was revoked after the manifests were exported, so its certificates are
         // revoked again. But if there are ACLs for `User:*`, a valid user may have nothing but a certificate.
-        let is_restored =
-            user.cluster != *cluster_uid && (present.has_access(name) || present.has_access("*"));
+        let is_restored = user.cluster != *cluster_uid
+            && (existing_users.has_access(name) || existing_users.has_access("*"));
         is_granted && (is_restored || !is_watched(namespace))
     }
 
@@ -134,8 +137,8 @@ impl TenantSurvey<'_> {
         }
 
         let mut forbidden = self.forbidden(user)?;
-        let wanted = UserSettings::of(user).acls;
-        forbidden.entries.retain(|entry| is_read(entry) && wanted.contains(entry));
+        let desired = UserSettings::of(user).acls;
+        forbidden.entries.retain(|entry| is_read(entry) && desired.contains(entry));
         (!forbidden.entries.is_empty()).then_some(forbidden)
     }
 

@@ -119,8 +119,8 @@ impl TenantRecord {
     pub async fn save(&self, location: &RecordLocation, context: &Context) -> Result<(), WriteError> {
         let RecordLocation { cluster, namespace, name } = location;
         if self.is_empty() {
-            let found = api(namespace, context).get_metadata_opt(name).await;
-            return match found
+            let existing = api(namespace, context).get_metadata_opt(name).await;
+            return match existing
                 .map_err(|error| write::failed::<ConfigMap>(name, error))?
                 .and_then(|map| map.uid())
             {

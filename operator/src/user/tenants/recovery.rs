@@ -58,9 +58,9 @@ impl UserRecovery<'_> {
     ) -> Result<(), kube::Error> {
         let reads: Vec<_> =
             grants.iter().map(|grant| read_deleted(cluster, &grant.namespace, context)).collect();
-        let mut notes = stream::iter(reads).buffered(AT_ONCE);
+        let mut deletion_lists = stream::iter(reads).buffered(AT_ONCE);
         for grant in grants {
-            let deleted = notes.next().await.transpose()?.unwrap_or_default();
+            let deleted = deletion_lists.next().await.transpose()?.unwrap_or_default();
             self.recover(record, grant, deleted);
         }
         Ok(())
@@ -69,8 +69,8 @@ impl UserRecovery<'_> {
     fn recover(&self, record: &mut TenantUserRecord, grant: &NamespaceGrant, mut deleted: TenantUserRecord) {
         // Skip deletions that the previous cluster already processed, because their names may be in use
         // again.
-        if let Some(predecessor) = self.predecessor.filter(|record| record.granted.contains(grant)) {
-            deleted.0.retain(|_, user| user.deleted_at.is_none_or(|at| at >= predecessor.notes_read_at));
+        if let Some(previous_grants) = self.predecessor.filter(|record| record.granted.contains(grant)) {
+            deleted.0.retain(|_, user| user.deleted_at.is_none_or(|at| at >= previous_grants.notes_read_at));
         }
 
         for user in
@@ -80,34 +80,42 @@ impl UserRecovery<'_> {
                 continue;
             };
             let Some(name) = &status.username else { continue };
-            let found = recorded(user, status);
+            let recovered_entry = recorded(user, status);
 
             // A re-created resource that has been reconciled supersedes the deletion.
-            if deleted.0.get(name).is_some_and(|entry| entry.uid != found.uid) {
+            if deleted.0.get(name).is_some_and(|entry| entry.uid != recovered_entry.uid) {
                 deleted.0.remove(name);
             }
-            self.merge(record, grant, name, found);
+            self.merge(record, grant, name, recovered_entry);
         }
 
         for (name, user) in deleted.0 {
-            let found = RecordedUser { deleted: true, expires: user.expires, ..RecordedUser::default() };
-            self.merge(record, grant, &name, found);
+            let recovered_entry =
+                RecordedUser { deleted: true, expires: user.expires, ..RecordedUser::default() };
+            self.merge(record, grant, &name, recovered_entry);
         }
     }
 
-    fn merge(&self, record: &mut TenantUserRecord, grant: &NamespaceGrant, name: &str, found: RecordedUser) {
+    fn merge(
+        &self,
+        record: &mut TenantUserRecord,
+        grant: &NamespaceGrant,
+        name: &str,
+        recovered_entry: RecordedUser,
+    ) {
         let old = record.0.get(name);
         let is_granted =
             plain_name(name).starts_with(&grant.prefix) && !self.protected.contains(plain_name(name));
-        let is_news = match old {
+        let needs_update = match old {
             Some(old) => old.cluster != self.cluster_uid && !old.deleted,
             None => self.present.has_access(name),
         };
 
-        if is_granted && is_news {
-            let expires =
-                old.and_then(|entry| entry.expires).max(found.expires.filter(|_| name.starts_with("CN=")));
-            record.0.insert(name.to_owned(), RecordedUser { expires, ..found });
+        if is_granted && needs_update {
+            let expires = old
+                .and_then(|entry| entry.expires)
+                .max(recovered_entry.expires.filter(|_| name.starts_with("CN=")));
+            record.0.insert(name.to_owned(), RecordedUser { expires, ..recovered_entry });
         }
     }
 }
@@ -123,12 +131,12 @@ pub async fn note_deleted(
     context: &Context,
 ) -> Result<(), UserReconcileError> {
     let location = RecordLocation::of_team(cluster, &user.namespace().unwrap_or_default());
-    let mut note = TenantRecord::read(&location, context).await?;
+    let mut deletion_list = TenantRecord::read(&location, context).await?;
 
     let name = status.username.clone().unwrap_or_else(|| user.username());
     let deleted_at = Some(clock::now().as_second());
-    note.users.0.insert(name, RecordedUser { deleted: true, deleted_at, ..recorded(user, status) });
-    Ok(note.save(&location, context).await?)
+    deletion_list.users.0.insert(name, RecordedUser { deleted: true, deleted_at, ..recorded(user, status) });
+    Ok(deletion_list.save(&location, context).await?)
 }
 
 async fn read_deleted(
@@ -139,8 +147,9 @@ async fn read_deleted(
     if !context.tenants.is_watched(namespace) {
         return Ok(TenantUserRecord::default());
     }
-    let note = permitted(TenantRecord::read(&RecordLocation::of_team(cluster, namespace), context).await)?;
-    Ok(note.unwrap_or_default().users)
+    let deletion_list =
+        permitted(TenantRecord::read(&RecordLocation::of_team(cluster, namespace), context).await)?;
+    Ok(deletion_list.unwrap_or_default().users)
 }
 
 /// The entry of a resource that an earlier `KafkaCluster` has reconciled.
@@ -163,7 +172,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_teams_note_revokes_only_its_own_users_that_have_no_successor() {
+    fn deletion_list_revokes_only_the_tenants_own_users_that_were_not_recreated() {
         let names = ["red.unknown", "red.gone", "red.again", "red.root", "blue.app"];
         let mut image = MetadataImage::default();
         for name in &names[1..] {
@@ -171,23 +180,24 @@ mod tests {
                 UserScramCredentialRecord { name: (*name).into(), mechanism: 2, ..Default::default() };
             image.apply(&password.into()).unwrap();
         }
-        let mut successor = tenant_resource("KafkaUser", "red", "red.again", 0, &json!({}));
-        successor["status"] = json!({"username": "red.again", "secret": "red.again"});
-        let successor: KafkaUser = serde_json::from_value(successor).unwrap();
+        let mut recreated = tenant_resource("KafkaUser", "red", "red.again", 0, &json!({}));
+        recreated["status"] = json!({"username": "red.again", "secret": "red.again"});
+        let recreated: KafkaUser = serde_json::from_value(recreated).unwrap();
 
         let recovery = UserRecovery {
             predecessor: None,
             cluster_uid: "restored",
-            users: &[&successor],
+            users: &[&recreated],
             protected: &["red.root".to_owned()].into(),
             present: &ExistingUsers::new(&image),
         };
         let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "red".to_owned() };
-        let note = TenantUserRecord(names.map(|name| (name.to_owned(), RecordedUser::default())).into());
+        let deletion_list =
+            TenantUserRecord(names.map(|name| (name.to_owned(), RecordedUser::default())).into());
         let mut record = TenantUserRecord::default();
-        recovery.recover(&mut record, &grant, note);
+        recovery.recover(&mut record, &grant, deletion_list);
 
-        let found: Vec<_> = record.0.iter().map(|(name, entry)| (name.as_str(), entry.deleted)).collect();
-        assert_eq!(found, [("red.again", false), ("red.gone", true)]);
+        let entries: Vec<_> = record.0.iter().map(|(name, entry)| (name.as_str(), entry.deleted)).collect();
+        assert_eq!(entries, [("red.again", false), ("red.gone", true)]);
     }
 }

@@ -19,8 +19,9 @@ pub struct RevocationBudget {
 impl RevocationBudget {
     /// Counts the list's entries and the tenants' certificates.
     pub fn new(list: &RevocationList, record: &TenantUserRecord) -> Self {
-        let issued = record.0.iter().filter(|(_, user)| user.expires.is_some()).map(|(name, _)| name);
-        let subjects: BTreeSet<_> = list.subjects.keys().chain(issued).cloned().collect();
+        let issued_subjects =
+            record.0.iter().filter(|(_, user)| user.expires.is_some()).map(|(name, _)| name);
+        let subjects: BTreeSet<_> = list.subjects.keys().chain(issued_subjects).cloned().collect();
         let bytes = subjects.iter().map(|subject| entry_size(subject)).sum();
         Self { subjects, bytes }
     }
@@ -32,8 +33,9 @@ impl RevocationBudget {
         }
 
         let start = format!("CN={prefix}");
-        let own = self.subjects.range(start.clone()..).take_while(|subject| subject.starts_with(&start));
-        let used: usize = own.map(|subject| entry_size(subject)).sum();
+        let tenant_subjects =
+            self.subjects.range(start.clone()..).take_while(|subject| subject.starts_with(&start));
+        let used: usize = tenant_subjects.map(|subject| entry_size(subject)).sum();
         used + entry_size(subject) <= SHARED_BYTES.saturating_sub(self.bytes)
     }
 

@@ -53,14 +53,24 @@ impl<'a> TenantView<'a> {
         withdrawals::withhold(&mut tenants, image);
         let grants = Grants::new(cluster, tenants, image);
 
-        let (users, own): (Vec<&KafkaUser>, Vec<_>) =
+        let (users, local_users): (Vec<&KafkaUser>, Vec<_>) =
             input.users.iter().map(Arc::as_ref).partition(|user| user.belongs_to_tenant());
         let super_users = grants.super_users.iter().map(|name| plain_name(name).to_owned());
-        let protected = own.into_iter().map(KafkaUser::common_name).chain(super_users).collect();
+        let reserved_names = local_users.into_iter().map(KafkaUser::common_name).chain(super_users).collect();
 
         let cluster_uid = cluster.uid().unwrap_or_default();
-        let present = ExistingUsers::new(image);
-        Self { key: &input.key, cluster, cluster_uid, image, present, grants, versions, users, protected }
+        let existing_users = ExistingUsers::new(image);
+        Self {
+            key: &input.key,
+            cluster,
+            cluster_uid,
+            image,
+            present: existing_users,
+            grants,
+            versions,
+            users,
+            protected: reserved_names,
+        }
     }
 
     /// Whether the watch of `KafkaTenant`s is up to date.
@@ -73,17 +83,18 @@ impl<'a> TenantView<'a> {
         // Ignore grants recorded by an empty cluster that ran before the restore. They never applied to the
         // restored data.
         let cluster_id = self.image.cluster_id.to_string();
-        let is_foreign = recorded.cluster_id != cluster_id
+        let is_unrelated_cluster = recorded.cluster_id != cluster_id
             && self.source_id().is_some_and(|id| *id != recorded.cluster_id);
 
-        let next = match is_foreign {
+        let next = match is_unrelated_cluster {
             true => GrantRecord::default().follow(&self.grants),
             false => recorded.follow(&self.grants),
         };
 
         // A record without a cluster ID is from an earlier release. An upgrade must not revoke anything.
-        let has_moved = !recorded.cluster_id.is_empty() && recorded.cluster_id != cluster_id;
-        let is_restored = self.present.restored_point_ms().is_some() && (has_moved || recorded.is_restored);
+        let cluster_id_changed = !recorded.cluster_id.is_empty() && recorded.cluster_id != cluster_id;
+        let is_restored =
+            self.present.restored_point_ms().is_some() && (cluster_id_changed || recorded.is_restored);
 
         let is_same_cluster = recorded.cluster == self.cluster_uid && recorded.cluster_id == cluster_id;
         let notes_read_at = if is_same_cluster { recorded.notes_read_at } else { clock::now().as_second() };

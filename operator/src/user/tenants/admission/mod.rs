@@ -74,10 +74,10 @@ impl UserAdmission<'_> {
         records: &mut OwnerRecords,
     ) -> (BTreeMap<String, UserVerdict>, UserCounts) {
         let mut verdicts = BTreeMap::new();
-        let mut granted = Vec::new();
+        let mut candidates = Vec::new();
         for user in users {
             match self.tenant_of(user) {
-                Ok(tenant) => granted.push((*user, tenant)),
+                Ok(tenant) => candidates.push((*user, tenant)),
                 Err(outcome) if self.grants.is_undecided(&user.common_name()) => {
                     verdicts.insert(user.qualified_name(), UserVerdict::Undecided(outcome));
                 }
@@ -85,20 +85,20 @@ impl UserAdmission<'_> {
             }
         }
 
-        verdicts.extend(self.conflicts(&granted, records));
-        granted.retain(|(user, _)| !verdicts.contains_key(&user.qualified_name()));
-        granted.sort_by_cached_key(|(user, _)| {
+        verdicts.extend(self.conflicts(&candidates, records));
+        candidates.retain(|(user, _)| !verdicts.contains_key(&user.qualified_name()));
+        candidates.sort_by_cached_key(|(user, _)| {
             (!self.has_access(user), user.creation_timestamp(), user.qualified_name())
         });
 
         let mut allocations = BTreeMap::<_, Allocation>::new();
-        for (user, tenant) in granted.iter().filter(|(user, _)| self.has_access(user)) {
+        for (user, tenant) in candidates.iter().filter(|(user, _)| self.has_access(user)) {
             let allocation = allocations.entry(tenant.name_any()).or_default();
             allocation.add(1, &self.present.settings_of(&user.username()).quotas, &BTreeMap::new());
         }
 
         let mut budget = RevocationBudget::new(self.revoked, self.record);
-        for (user, tenant) in granted {
+        for (user, tenant) in candidates {
             let needs_entry = revocation::is_tls(user);
             let verdict = if needs_entry && !budget.has_room(&user.username(), &tenant.spec.prefix) {
                 UserVerdict::Rejected(no_room_to_revoke(tenant))
@@ -121,19 +121,20 @@ impl UserAdmission<'_> {
     /// The allow ACLs that the user has in Kafka and may not have.
     pub fn forbidden_acls(&self, user: &KafkaUser) -> Vec<AclEntry> {
         let (Ok(tenant), Some(_)) = (self.tenant_of(user), self.readers) else { return Vec::new() };
-        let held = self.present.settings_of(&user.username()).acls.into_iter();
-        held.filter(|entry| entry.permission != acl::DENY && self.forbidden(entry, user, tenant).is_some())
+        let current_acls = self.present.settings_of(&user.username()).acls.into_iter();
+        current_acls
+            .filter(|entry| entry.permission != acl::DENY && self.forbidden(entry, user, tenant).is_some())
             .collect()
     }
 
     /// The verdicts about the resources that do not own their user.
     fn conflicts(
         &self,
-        granted: &[(&KafkaUser, &KafkaTenant)],
+        candidates: &[(&KafkaUser, &KafkaTenant)],
         records: &mut OwnerRecords,
     ) -> Vec<(String, UserVerdict)> {
         let mut by_name = BTreeMap::<_, Vec<&KafkaUser>>::new();
-        for &(user, _) in granted {
+        for &(user, _) in candidates {
             by_name.entry(user.username()).or_default().push(user);
         }
 
@@ -185,23 +186,23 @@ impl UserAdmission<'_> {
     }
 
     fn verdict(&self, user: &KafkaUser, tenant: &KafkaTenant, allocation: &mut Allocation) -> UserVerdict {
-        let wanted = UserSettings::of(user);
+        let desired = UserSettings::of(user);
         let has_access = self.has_access(user);
-        let mut held =
+        let mut current =
             if has_access { self.present.settings_of(&user.username()) } else { UserSettings::default() };
-        let mut acls = wanted.acls.iter().chain(&held.acls);
+        let mut acls = desired.acls.iter().chain(&current.acls);
         if self.readers.is_none()
             && acls.any(|entry| is_read(entry) && !entry.name.starts_with(&tenant.spec.prefix))
         {
             return UserVerdict::Pending;
         }
 
-        let forbidden = |entry: &AclEntry| Some((NOT_PERMITTED, self.forbidden(entry, user, tenant)?));
-        let problem = (self.grants.suspension.clone().map(|why| (NOT_ENFORCED, why)))
-            .or_else(|| wanted.acls.iter().find_map(forbidden))
-            .or_else(|| allocation.excess(!has_access, &wanted, &held, tenant));
+        let violation = |entry: &AclEntry| Some((NOT_PERMITTED, self.forbidden(entry, user, tenant)?));
+        let problem = (self.grants.suspension.clone().map(|message| (NOT_ENFORCED, message)))
+            .or_else(|| desired.acls.iter().find_map(violation))
+            .or_else(|| allocation.excess(!has_access, &desired, &current, tenant));
         let Some((reason, message)) = problem else {
-            allocation.add(i64::from(!has_access), &wanted.quotas, &held.quotas);
+            allocation.add(i64::from(!has_access), &desired.quotas, &current.quotas);
             return UserVerdict::Admitted;
         };
 
@@ -211,8 +212,8 @@ impl UserAdmission<'_> {
 
         let message = format!("{message}. Until then, changes to the user's ACLs and quotas are not applied");
         let outcome = Outcome::degraded(reason, message, true);
-        held.acls.retain(|entry| entry.permission == acl::DENY || forbidden(entry).is_none());
-        UserVerdict::Restricted(Restriction { outcome, acls: held.acls, quotas: held.quotas })
+        current.acls.retain(|entry| entry.permission == acl::DENY || violation(entry).is_none());
+        UserVerdict::Restricted(Restriction { outcome, acls: current.acls, quotas: current.quotas })
     }
 
     /// Whether `spec.readers` of the topic lets the user have this ACL for reading.
@@ -280,13 +281,13 @@ impl Allocation {
     fn excess(
         &self,
         is_new: bool,
-        wanted: &UserSettings,
-        held: &UserSettings,
+        desired: &UserSettings,
+        current: &UserSettings,
         tenant: &KafkaTenant,
     ) -> Option<Problem> {
         let name = tenant.name_any();
-        let sums = tenant.spec.quotas.unwrap_or_default();
-        let too_many = tenant.limits().users.filter(|limit| is_new && self.users >= *limit).map(|limit| {
+        let quota_limits = tenant.spec.quotas.unwrap_or_default();
+        let user_limit_error = tenant.limits().users.filter(|limit| is_new && self.users >= *limit).map(|limit| {
             format!(
                 "KafkaTenant {name} is limited to {limit} users; delete an unused one, or ask the cluster's \
                  owner to raise spec.limits.users"
@@ -294,16 +295,16 @@ impl Allocation {
         });
 
         let quotas = [
-            ("producerByteRate", plan::PRODUCER_BYTE_RATE, sums.producer_byte_rate),
-            ("consumerByteRate", plan::CONSUMER_BYTE_RATE, sums.consumer_byte_rate),
+            ("producerByteRate", plan::PRODUCER_BYTE_RATE, quota_limits.producer_byte_rate),
+            ("consumerByteRate", plan::CONSUMER_BYTE_RATE, quota_limits.consumer_byte_rate),
         ];
-        let too_fast = quotas.into_iter().find_map(|(field, key, limit)| {
+        let quota_error = quotas.into_iter().find_map(|(field, key, limit)| {
             let limit = limit?;
-            let of = |rates: &BTreeMap<&str, f64>| rates.get(key).copied().unwrap_or(0.0);
-            let increase = of(&wanted.quotas) - of(&held.quotas);
-            let fix = match wanted.quotas.contains_key(key) {
+            let rate_of = |rates: &BTreeMap<&str, f64>| rates.get(key).copied().unwrap_or(0.0);
+            let increase = rate_of(&desired.quotas) - rate_of(&current.quotas);
+            let fix = match desired.quotas.contains_key(key) {
                 false => "so each user must set it",
-                true if increase > 0.0 && of(&self.quotas) + increase > limit as f64 => "so lower it",
+                true if increase > 0.0 && rate_of(&self.quotas) + increase > limit as f64 => "so lower it",
                 true => return None,
             };
             Some(format!(
@@ -311,7 +312,7 @@ impl Allocation {
             ))
         });
 
-        too_many.or(too_fast).map(|message| (LIMIT_EXCEEDED, message))
+        user_limit_error.or(quota_error).map(|message| (LIMIT_EXCEEDED, message))
     }
 }
 

@@ -81,13 +81,13 @@ impl Fixture {
         verdicts
     }
 
-    fn give(&mut self, user: &KafkaUser, wanted: UserSettings) {
+    fn give(&mut self, user: &KafkaUser, settings: UserSettings) {
         self.record.0.insert(
             user.username(),
             RecordedUser { resource: user.qualified_name(), ..RecordedUser::default() },
         );
 
-        for acl in wanted.acls {
+        for acl in settings.acls {
             let id = u128::try_from(self.image.security.acls.values().count() + 1).unwrap();
             let record = AccessControlEntryRecord {
                 id: Uuid::from_bytes(id.to_be_bytes()),
@@ -103,7 +103,7 @@ impl Fixture {
             self.image.apply(&record.into()).unwrap();
         }
 
-        for (key, value) in wanted.quotas {
+        for (key, value) in settings.quotas {
             let name = Some(user.username().into());
             let entity =
                 vec![EntityData { entity_type: "user".into(), entity_name: name, ..Default::default() }];
@@ -160,7 +160,7 @@ fn a_rejection_names_its_cause() {
 }
 
 #[test]
-fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl() {
+fn forbidden_edit_is_ignored_and_removal_from_readers_deletes_only_that_acl() {
     let mut fixture = Fixture::new(&json!({}));
     fixture.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
     let rules = [rule("topic", "prefix", "red.", "Write"), rule("topic", "literal", "blue.x", "Read")];
@@ -180,7 +180,7 @@ fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl()
 }
 
 #[test]
-fn a_frozen_reader_keeps_its_acls_and_gets_no_more() {
+fn reader_of_an_unmanaged_topic_keeps_its_acls_but_gets_no_new_ones() {
     let users = ["red.old", "red.new"]
         .map(|name| with_acls("red", name, &[rule("topic", "literal", "blue.x", "Read")]));
     let mut fixture = Fixture::new(&json!({}));
@@ -194,15 +194,23 @@ fn a_frozen_reader_keeps_its_acls_and_gets_no_more() {
 #[test]
 fn limits_block_only_new_users_and_higher_quotas() {
     let limits = |users, sum| json!({"limits": {"users": users}, "quotas": {"producerByteRate": sum}});
-    let rated = |name, age, rate| user("red", name, age, &json!({"quotas": {"producerByteRate": rate}}));
+    let with_quota = |name, age, rate| user("red", name, age, &json!({"quotas": {"producerByteRate": rate}}));
     let mut fixture = Fixture::new(&limits(2, 100));
-    let users = [rated("red.a", 3, 60), rated("red.b", 2, 50), rated("red.c", 1, 40), rated("red.d", 0, 1)];
+    let users = [
+        with_quota("red.a", 3, 60),
+        with_quota("red.b", 2, 50),
+        with_quota("red.c", 1, 40),
+        with_quota("red.d", 0, 1),
+    ];
 
     assert_eq!(fixture.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
 
     fixture.tenants[0] = tenant("red", 1, &limits(1, 10));
     assert_eq!(fixture.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
-    assert_eq!(fixture.reasons(&[rated("red.a", 3, 61), rated("red.c", 1, 30)]), ["+LimitExceeded", "+"]);
+    assert_eq!(
+        fixture.reasons(&[with_quota("red.a", 3, 61), with_quota("red.c", 1, 30)]),
+        ["+LimitExceeded", "+"]
+    );
     assert_eq!(
         fixture.reasons(&[user("red", "red.a", 3, &json!({}))]),
         ["+LimitExceeded"],
@@ -221,11 +229,11 @@ fn a_user_name_stays_with_the_resource_that_has_it() {
 #[test]
 fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocation_list() {
     let mut fixture = Fixture::new(&json!({}));
-    let certified = |team: &str, index: usize| {
+    let tls_user = |team: &str, index: usize| {
         user(team, &format!("{team}.{index:056}"), 0, &json!({"authentication": {"type": "tls"}}))
     };
     for round in 0..6 {
-        let users: Vec<_> = (0..1_000).map(|index| certified("red", round * 1_000 + index)).collect();
+        let users: Vec<_> = (0..1_000).map(|index| tls_user("red", round * 1_000 + index)).collect();
         fixture.apply(&users);
         let deleted = std::mem::take(&mut fixture.record.0).into_keys();
         fixture.revoked.subjects.extend(deleted.map(|subject| (subject, Revocation::default())));
@@ -233,7 +241,7 @@ fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocatio
     assert!((2_000..2_200).contains(&fixture.revoked.subjects.len()));
 
     let with_password = user("red", "red.app", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
-    let users = [certified("red", 9_999), certified("red", 0), with_password, certified("blue", 0)];
+    let users = [tls_user("red", 9_999), tls_user("red", 0), with_password, tls_user("blue", 0)];
     assert_eq!(fixture.reasons(&users), [LIMIT_EXCEEDED, "+", "+", "+"]);
 }
 
@@ -255,20 +263,20 @@ const OPERATIONS: [&str; 11] = [
     "IdempotentWrite",
 ];
 
-fn random_user(dice: &mut Dice, tenant: &KafkaTenant) -> KafkaUser {
-    let random_rule = |dice: &mut Dice| {
-        let type_ = TYPES[dice.below(8).saturating_sub(4)];
-        let pattern = ["literal", "prefix"][dice.below(2)];
-        let operation = if dice.one_in(2) { "Read" } else { OPERATIONS[dice.below(11)] };
+fn random_user(rng: &mut Dice, tenant: &KafkaTenant) -> KafkaUser {
+    let random_rule = |rng: &mut Dice| {
+        let type_ = TYPES[rng.below(8).saturating_sub(4)];
+        let pattern = ["literal", "prefix"][rng.below(2)];
+        let operation = if rng.one_in(2) { "Read" } else { OPERATIONS[rng.below(11)] };
         rule(
             type_,
             pattern,
-            if type_ == "cluster" { "kafka-cluster" } else { NAMES[dice.below(12)] },
+            if type_ == "cluster" { "kafka-cluster" } else { NAMES[rng.below(12)] },
             operation,
         )
     };
 
-    let rules: Vec<_> = (0..=dice.below(2)).map(|_| random_rule(dice)).collect();
+    let rules: Vec<_> = (0..=rng.below(2)).map(|_| random_rule(rng)).collect();
     let mut user = with_acls(&tenant.name_any(), "app", &rules);
     user.spec.user_name = Some(format!("{}app", tenant.spec.prefix));
     user
@@ -283,20 +291,20 @@ fn reaches(acl: &AccessControlEntryRecord, name: &str) -> bool {
 }
 
 #[test]
-fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() {
-    let mut own = 0;
-    let mut shared = 0;
+fn no_sequence_of_edits_allows_access_outside_the_prefix_except_to_shared_topics() {
+    let mut own_prefix_matches = 0;
+    let mut shared_matches = 0;
     for seed in 0..3_000 {
-        let dice = &mut Dice::new(seed);
-        let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[dice.below(6)]}));
+        let rng = &mut Dice::new(seed);
+        let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[rng.below(6)]}));
         let mut fixture =
             Fixture { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Fixture::default() };
         for _ in 0..6 {
-            let granted = NAMES[1..].iter().filter(|_| dice.one_in(2));
+            let granted = NAMES[1..].iter().filter(|_| rng.one_in(2));
             let readers: TenantsByTopic =
                 granted.map(|name| ((*name).to_owned(), ["red".to_owned()].into())).collect();
             fixture.readers = Some(Readers { granted: readers.clone(), ..Readers::default() });
-            let users: Vec<_> = fixture.tenants.iter().map(|tenant| random_user(dice, tenant)).collect();
+            let users: Vec<_> = fixture.tenants.iter().map(|tenant| random_user(rng, tenant)).collect();
             fixture.apply(&users);
 
             for acl in fixture.image.security.acls.values() {
@@ -307,8 +315,10 @@ fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() 
                     let is_read = acl.resource_type == 2 && [3, 8].contains(&acl.operation);
                     match acl.resource_type {
                         4 => assert_eq!(acl.operation, 12, "seed {seed}"),
-                        _ if first.is_some_and(|tenant| tenant.name_any() == owner) => own += 1,
-                        _ if is_read && owner == "red" && readers.contains_key(*name) => shared += 1,
+                        _ if first.is_some_and(|tenant| tenant.name_any() == owner) => {
+                            own_prefix_matches += 1
+                        }
+                        _ if is_read && owner == "red" && readers.contains_key(*name) => shared_matches += 1,
                         _ => panic!("seed {seed}: {acl:?} reaches {name}"),
                     }
                 }
@@ -316,5 +326,8 @@ fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() 
         }
     }
 
-    assert!(own > 500 && shared > 500, "too little was admitted: {own} and {shared}");
+    assert!(
+        own_prefix_matches > 500 && shared_matches > 500,
+        "too little was admitted: {own_prefix_matches} and {shared_matches}"
+    );
 }

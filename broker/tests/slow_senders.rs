@@ -9,7 +9,7 @@ use crate::common::{TestNode, batch, only_partition, produce_request};
 use crate::memory_limits::{MEMORY_USED, until_gauge};
 
 const SENDERS: usize = 100;
-/// Holds about 40 of the requests.
+/// The request memory limit, which fits about 40 of the test's requests.
 const MEMORY: &str = "8388608";
 
 fn value(sender: usize) -> String {
@@ -31,7 +31,7 @@ async fn unfinished_requests_yield_their_memory_and_arrive_intact() {
         client.socket.write_all(&frame.split_to(40_000 + 500 * sender)).await.unwrap();
         unfinished.push((client, frame));
     }
-    // Lets the broker read them, so that the fast client is the last in line.
+    // Let the broker read the partial requests, so that the fast client queues behind them.
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert_eq!(fast.produce("t", 1, batch(&[&value(0)], None)).await.error_code, 0);
 

@@ -1,4 +1,4 @@
-//! Requests for numbered records, whose values and timestamps follow from their offsets.
+//! Request helpers for the tiered storage tests. A record's value and timestamp are derived from its offset.
 
 use std::ops::Range;
 

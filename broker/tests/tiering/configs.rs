@@ -1,4 +1,4 @@
-//! The properties that decide what is uploaded and deleted, and those that select the store.
+//! Tiered storage properties: uploads, local retention, and the choice of object store.
 
 use ottla_wire::messages::DescribeConfigsRequest;
 use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
@@ -131,7 +131,7 @@ async fn disabling_keeps_or_deletes_remote_data() {
     node.stop().await;
 }
 
-/// A roll starts an upload at once, but only the periodic task finds a deleted topic.
+/// A segment roll triggers an upload immediately, but only the periodic task cleans up a deleted topic.
 #[tokio::test(flavor = "multi_thread")]
 async fn remote_tasks_run_at_the_configured_interval() {
     let seldom = Directory::new();

@@ -1,10 +1,11 @@
-//! Rejected requests, missing credentials, a wrong clock and a follower that frees no disk.
+//! Tiered storage health reporting: rejected object store requests, missing credentials, clock skew, and a
+//! follower that cannot delete its local segments.
 
 use super::replicas::{create_tiered, local_start};
 use super::*;
 use crate::common::pair::Pair;
 
-/// Waits for the report and the metric. Returns the report's message.
+/// Waits until the status report and the reachability metric show `state`. Returns the report's message.
 async fn until_state(node: &Node, state: StoreState) -> String {
     until_eq("the store's state", state, async || store_report(node).state).await;
     let metric = "ottla_remote_store_reachable";
@@ -92,7 +93,7 @@ async fn a_broker_without_its_store_credentials_serves_local_records() {
     }
 }
 
-/// The records are from 1970.
+/// The records have timestamps in 1970, so they have expired by the broker's clock but not by the store's.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_whose_clock_is_ahead_of_the_stores_deletes_no_segment() {
     const TWENTY_YEARS_MS: &str = "631152000000";

@@ -1,4 +1,4 @@
-//! The properties that limit memory, time, concurrency and bandwidth.
+//! The properties that limit the memory, time, concurrency and bandwidth of tiered storage.
 
 use ottla_wire::messages::{FetchRequest, ListOffsetsRequest};
 

@@ -62,7 +62,8 @@ async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
         ("log.segment.delete.delay.ms", "0"),
     ]);
 
-    // So the claim on the prefix must also be written to the full disk.
+    // Start with the store down, so that the broker must record its ownership of the bucket prefix on the
+    // full disk.
     store.unmount();
     let node = start_node_on(Arc::new(disk.clone()), &settings).await.unwrap();
     let mut client = connect(&node).await;

@@ -34,9 +34,9 @@ async fn produce_to_all(client: &mut Client, partitions: i32, value: &str) {
 
 /// The distinct end offsets of the partitions.
 async fn end_offsets(client: &mut Client, partitions: i32) -> BTreeSet<i64> {
-    let wanted =
+    let latest_offset_query =
         |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
-    let partitions = (0..partitions).map(wanted).collect();
+    let partitions = (0..partitions).map(latest_offset_query).collect();
     let topic = ListOffsetsTopic { name: Str::from("t"), partitions, ..Default::default() };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
 

@@ -71,9 +71,9 @@ async fn a_length_prefix_alone_reserves_no_memory() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
 
-    let mut announced = Vec::new();
+    let mut partial_senders = Vec::new();
     for _ in 0..300 {
-        announced.push(send_partial_frame(&node, 100 * MIB, 1).await);
+        partial_senders.push(send_partial_frame(&node, 100 * MIB, 1).await);
     }
     until_gauge(&node, OPEN_CONNECTIONS, |open| open == 301).await;
     assert_eq!((gauge(&node, MEMORY_USED).await, gauge(&node, MEMORY_AVAILABLE).await), (0, MEMORY_LIMIT));
@@ -82,7 +82,7 @@ async fn a_length_prefix_alone_reserves_no_memory() {
         assert_eq!(client.produce("t", 0, batch_of_size(size)).await.error_code, 0, "{size} bytes");
     }
     until_gauge(&node, MEMORY_USED, |used| used == 0).await;
-    drop(announced);
+    drop(partial_senders);
     node.stop().await;
 }
 
@@ -172,7 +172,7 @@ async fn unread_fetch_responses_use_no_memory() {
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
     assert_eq!(client.produce("t", 0, batch_of_size(50 * MIB)).await.error_code, 0);
 
-    let mut slow = Vec::new();
+    let mut slow_readers = Vec::new();
     for _ in 0..20 {
         let mut reader = node.client().await;
         let mut request = fetch_request("t", 0, 0);
@@ -180,7 +180,7 @@ async fn unread_fetch_responses_use_no_memory() {
         for _ in 0..10 {
             reader.send(&request, 12).await;
         }
-        slow.push(reader);
+        slow_readers.push(reader);
     }
 
     assert_eq!(client.produce("t", 0, batch_of_size(1000)).await.error_code, 0);
@@ -188,10 +188,10 @@ async fn unread_fetch_responses_use_no_memory() {
     assert!(gauge(&node, UNSENT_BYTES).await < 20 * 64 * 1024);
 
     // The responses are only delayed, not dropped.
-    let mut one = slow.remove(0);
-    let (_, response) = one.receive::<FetchRequest>(12).await;
+    let mut first_reader = slow_readers.remove(0);
+    let (_, response) = first_reader.receive::<FetchRequest>(12).await;
     assert!(response.responses[0].partitions[0].records.as_ref().unwrap().len() > 50 * MIB);
-    drop(slow);
+    drop(slow_readers);
     until_gauge(&node, OPEN_CONNECTIONS, |open| open == 2).await;
     node.stop().await;
 }
@@ -216,17 +216,21 @@ async fn unread_responses_use_bounded_memory() {
     let size = client.receive_frame().await.len();
     assert!(size > 50_000, "{size}");
 
-    let mut slow = Vec::new();
+    let mut slow_readers = Vec::new();
     for _ in 0..60 {
         let mut reader = node.client().await;
         for _ in 0..100 {
             reader.send(&request, 12).await;
         }
-        slow.push(reader);
+        slow_readers.push(reader);
         // Each connection holds the response being written, plus any that fit in its queue. Closing
         // connections to free memory takes a moment.
         let unsent = gauge(&node, UNSENT_BYTES).await;
-        assert!(unsent < ALLOWED + slow.len() * (512 * 1024 + 2 * size), "{unsent} with {}", slow.len());
+        assert!(
+            unsent < ALLOWED + slow_readers.len() * (512 * 1024 + 2 * size),
+            "{unsent} with {}",
+            slow_readers.len()
+        );
     }
 
     until_gauge(&node, UNSENT_BYTES, |unsent| unsent <= ALLOWED).await;

@@ -22,8 +22,9 @@ async fn produces_keep_their_order() {
         assert_eq!(only_partition(response).base_offset, offset as i64);
     }
 
-    let found: Vec<String> = client.read_all("t", 0).await.into_iter().map(|(_, value)| value).collect();
-    assert_eq!(found, values);
+    let fetched_values: Vec<String> =
+        client.read_all("t", 0).await.into_iter().map(|(_, value)| value).collect();
+    assert_eq!(fetched_values, values);
     node.stop().await;
 }
 

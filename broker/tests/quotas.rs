@@ -197,8 +197,8 @@ async fn mutations_over_the_quota_are_rejected_or_throttled() {
     admin.create_topic("there", 1, &[]).await;
     let quota = [("client-id", Some("test"))];
     // The burst is eleven seconds of quota: 5.5 partitions.
-    let set = alter_quota(&mut admin, &quota, "controller_mutation_rate", Some(0.5)).await;
-    assert_eq!(set.0, ErrorCode::None);
+    let result = alter_quota(&mut admin, &quota, "controller_mutation_rate", Some(0.5)).await;
+    assert_eq!(result.0, ErrorCode::None);
 
     let mut client = node.client().await;
     let created = client.call(&create_topic_request("a", 7, false), 7).await;
@@ -248,8 +248,8 @@ async fn the_request_quota_throttles_for_at_most_one_second() {
     admin.create_topic("t", 1, &[]).await;
     admin.produce("t", 0, batch(&["x"], None)).await;
     let quota = [("user", Some("ANONYMOUS")), ("client-id", Some("test"))];
-    let set = alter_quota(&mut admin, &quota, "request_percentage", Some(1e-9)).await;
-    assert_eq!(set.0, ErrorCode::None);
+    let result = alter_quota(&mut admin, &quota, "request_percentage", Some(1e-9)).await;
+    assert_eq!(result.0, ErrorCode::None);
 
     let mut client = node.client().await;
     let sent = Instant::now();
@@ -270,15 +270,15 @@ async fn the_request_quota_throttles_for_at_most_one_second() {
 async fn connections_over_the_ip_rate_quota_are_closed_after_a_delay() {
     let node = TestNode::start().await;
     let mut admin = node.client().await;
-    let set = alter_quota(&mut admin, &[("ip", None)], "connection_creation_rate", Some(1.0)).await;
-    assert_eq!(set.0, ErrorCode::None);
+    let result = alter_quota(&mut admin, &[("ip", None)], "connection_creation_rate", Some(1.0)).await;
+    assert_eq!(result.0, ErrorCode::None);
 
-    let mut served = 0;
+    let mut served_count = 0;
     for _ in 0..10 {
         let mut client = node.client().await;
-        served += usize::from(client.call(&MetadataRequest::default(), 12).await.throttle_time_ms == 0);
+        served_count += usize::from(client.call(&MetadataRequest::default(), 12).await.throttle_time_ms == 0);
     }
-    assert_eq!(served, 10, "the burst is ten seconds of quota");
+    assert_eq!(served_count, 10, "the burst is ten seconds of quota");
 
     let mut client = node.client().await;
     let started = Instant::now();

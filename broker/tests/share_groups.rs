@@ -299,10 +299,10 @@ async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
     assert_eq!(member.fetch(&[], true).await, [(0, 2, 1)]);
 
     let began = Instant::now();
-    let mut held = (0, 2, ACCEPT);
+    let mut acknowledgement = (0, 2, ACCEPT);
     for offset in 3..6 {
         assert!(!is_skipped(), "a lock may still expire");
-        assert_eq!(member.fetch(&[held], false).await, []);
+        assert_eq!(member.fetch(&[acknowledgement], false).await, []);
         assert_eq!(member.fetch(&[], false).await, []);
         assert!(is_skipped());
 
@@ -313,7 +313,7 @@ async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
                 client.produce("t", 0, batch(&["more"], None)).await
             };
             assert_eq!(tokio::join!(member.fetch(&[], true), produce).0, [(offset, offset, 1)]);
-            held = (offset, offset, ACCEPT);
+            acknowledgement = (offset, offset, ACCEPT);
         }
     }
 

@@ -62,9 +62,19 @@ impl Client {
     }
 
     /// The result of ListOffsets, in a version that has all special timestamps.
-    pub(super) async fn offset(&mut self, topic: &str, partition: i32, at: i64) -> Result<i64, ErrorCode> {
-        let row =
-            self.call(&list_request(topic, partition, at), 11).await.topics.remove(0).partitions.remove(0);
+    pub(super) async fn offset(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        target_timestamp: i64,
+    ) -> Result<i64, ErrorCode> {
+        let row = self
+            .call(&list_request(topic, partition, target_timestamp), 11)
+            .await
+            .topics
+            .remove(0)
+            .partitions
+            .remove(0);
         if row.error_code == 0 { Ok(row.offset) } else { Err(row.error_code.try_into().unwrap()) }
     }
 
@@ -84,7 +94,7 @@ impl Client {
         let began = Instant::now();
         loop {
             let row = self.fetch_rows(request).await.remove(0);
-            if row.records.as_ref().is_some_and(|it| !it.is_empty()) {
+            if row.records.as_ref().is_some_and(|records| !records.is_empty()) {
                 return row;
             }
 
@@ -95,16 +105,16 @@ impl Client {
 
     /// Reads these records of `t-0`, which must end at a segment's end.
     pub(super) async fn assert_reads(&mut self, offsets: Range<i64>) {
-        let mut found = Vec::new();
+        let mut fetched_values = Vec::new();
         let mut next = offsets.start;
         while next < offsets.end {
-            found.extend(values(&self.next_records(&fetch_request("t", 0, next)).await));
-            let last = found.last().unwrap().0;
+            fetched_values.extend(values(&self.next_records(&fetch_request("t", 0, next)).await));
+            let last = fetched_values.last().unwrap().0;
             assert!(last >= next, "a fetch of offset {next} ended at {last}");
             next = last + 1;
         }
 
-        assert_eq!(found, expected(offsets));
+        assert_eq!(fetched_values, expected(offsets));
     }
 
     pub(super) async fn delete_topic(&mut self, name: &str) {

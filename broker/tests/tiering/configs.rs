@@ -85,7 +85,7 @@ async fn uploads_wait_for_the_copy_lag() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gap_is_uploaded_only_when_allowed() {
+async fn a_log_with_an_offset_gap_is_uploaded_only_if_allowed() {
     let store = Directory::new();
     let (node, mut client) = start(&store.settings(&[])).await;
     client.create_topic("t", 1, &[SMALL_SEGMENTS]).await;
@@ -134,10 +134,10 @@ async fn disabling_keeps_or_deletes_remote_data() {
 /// A segment roll triggers an upload immediately, but only the periodic task cleans up a deleted topic.
 #[tokio::test(flavor = "multi_thread")]
 async fn remote_tasks_run_at_the_configured_interval() {
-    let seldom = Directory::new();
-    let often = Directory::new();
+    let hourly_store = Directory::new();
+    let frequent_store = Directory::new();
     let mut nodes = Vec::new();
-    for (store, interval) in [(&seldom, "3600000"), (&often, "50")] {
+    for (store, interval) in [(&hourly_store, "3600000"), (&frequent_store, "50")] {
         let settings = store.settings(&[("remote.log.manager.task.interval.ms", interval)]);
         let (node, mut client) = start_filled(&settings, 2).await;
         client.append("t", 0, 2..3).await;
@@ -146,8 +146,8 @@ async fn remote_tasks_run_at_the_configured_interval() {
         nodes.push(node);
     }
 
-    until("the objects are deleted", || often.objects("t").is_empty()).await;
-    assert_eq!(seldom.objects("t").len(), 6);
+    until("the objects are deleted", || frequent_store.objects("t").is_empty()).await;
+    assert_eq!(hourly_store.objects("t").len(), 6);
     futures::future::join_all(nodes.into_iter().map(TestNode::stop)).await;
 }
 
@@ -173,7 +173,7 @@ async fn unsupported_plugins_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn prefixed_settings_apply_and_stay_hidden() {
+async fn prefixed_plugin_settings_apply_and_are_hidden_in_describe_configs() {
     let unused = Directory::new();
     let store = Directory::new();
     let settings = unused.settings(&[

@@ -101,7 +101,7 @@ async fn limit_consumers(node: &TestNode, value: f64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_throttled_fetch_leaves_its_download_to_the_next_one() {
+async fn the_download_of_a_throttled_fetch_is_reused_by_the_next_fetch() {
     let store = Directory::new();
     let (node, mut client) =
         start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "600000")]), 2).await;
@@ -116,7 +116,7 @@ async fn a_throttled_fetch_leaves_its_download_to_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_download_waits_for_its_consumer_until_it_disconnects() {
+async fn a_download_is_kept_until_its_consumer_disconnects() {
     let store = S3Mock::start().await;
     let (node, mut client) = start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "20")]), 2).await;
     store.hold(Operation::Read);

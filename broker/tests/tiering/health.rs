@@ -95,7 +95,7 @@ async fn a_broker_without_its_store_credentials_serves_local_records() {
 
 /// The records have timestamps in 1970, so they have expired by the broker's clock but not by the store's.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_whose_clock_is_ahead_of_the_stores_deletes_no_segment() {
+async fn segments_expire_only_if_the_object_store_clock_agrees() {
     const TWENTY_YEARS_MS: &str = "631152000000";
     let store = S3Mock::start().await;
     store.set_year(1980);
@@ -116,7 +116,7 @@ async fn a_broker_whose_clock_is_ahead_of_the_stores_deletes_no_segment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_frees_no_disk_is_reported() {
+async fn a_follower_that_cannot_delete_local_segments_is_reported() {
     let store = Directory::new();
     let unmounted = Directory::new();
     unmounted.unmount();

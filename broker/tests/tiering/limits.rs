@@ -46,8 +46,8 @@ async fn remote_reads_time_out() {
     assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());
 
     // The default of 30 seconds is longer than the client waits.
-    let own_timeout = ListOffsetsRequest { timeout_ms: 50, ..list_request("t", 0, 0) };
-    let response = client.call(&own_timeout, 11).await;
+    let with_timeout = ListOffsetsRequest { timeout_ms: 50, ..list_request("t", 0, 0) };
+    let response = client.call(&with_timeout, 11).await;
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::RequestTimedOut.code());
     set_configs(&mut client, BROKER, "", &[("remote.list.offsets.request.timeout.ms", "50")]).await;
     assert_eq!(client.offset("t", 0, 0).await, Err(ErrorCode::RequestTimedOut));

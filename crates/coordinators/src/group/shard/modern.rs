@@ -158,7 +158,6 @@ impl Shard {
         self.consumers.any(id).or_else(|| self.streams.any(id))
     }
 
-    /// All consumer and streams groups.
     pub(super) fn offset_groups(&self) -> impl Iterator<Item = &dyn AnyGroup> {
         self.consumers.all().chain(self.streams.all())
     }

@@ -92,21 +92,21 @@ impl Shard {
         request: &ConsumerHeartbeat,
         context: &mut WriteContext<Self>,
     ) -> Result<(), GroupError> {
-        let limits = self.consumers.limits.for_group(id, &context.image());
+        let settings = self.consumers.limits.for_group(id, &context.image());
         let classic = self.groups.get(id).filter(|group| group.state() != ClassicGroupState::Empty);
         let entries =
-            classic.map(|group| build_upgrade_entries(group, &limits, &context.image())).transpose()?;
+            classic.map(|group| build_upgrade_entries(group, &settings, &context.image())).transpose()?;
 
         let mut dry_run = self.consumers.empty(id);
         entries.iter().flatten().for_each(|entry| drop(dry_run.apply(entry.clone(), context.now)));
-        dry_run.admit(request, &limits)?;
+        dry_run.admit(request, &settings)?;
 
         if let Some(topic) = classic.and_then(|group| unknown_assigned_topic(group, &context.image())) {
             // If the topic was deleted, the next assignment does not have it.
-            let limits = self.config.limits;
+            let settings = self.config.limits;
             let now = context.now;
             self.with_classic_group(id, context, |group, effects| {
-                group.rebalance_if_stable(&limits, now, effects)
+                group.rebalance_if_stable(&settings, now, effects)
             });
             let message = format!(
                 "Classic group {id} cannot become a consumer group yet: its assignment has the topic {topic}, \

@@ -42,9 +42,9 @@ impl Shard {
             (group.id().clone(), group.size() == 0, self.expired_offsets(group.id(), start, context.now))
         });
 
-        for (id, is_vacant, offsets) in classic.chain(modern).collect::<Vec<_>>() {
+        for (id, is_unused, offsets) in classic.chain(modern).collect::<Vec<_>>() {
             self.remove_offsets(&id, offsets, context);
-            if is_vacant && !self.offsets.has_any(&id) {
+            if is_unused && !self.offsets.has_any(&id) {
                 self.remove_group(id, context);
             }
         }

@@ -44,8 +44,8 @@ pub struct Groups<K: Kind> {
 }
 
 impl<K: Kind> Groups<K> {
-    pub(super) fn new(limits: BrokerGroupSettings<K>) -> Self {
-        Self { by_id: BTreeMap::new(), deadlines: Timers::default(), limits }
+    pub(super) fn new(settings: BrokerGroupSettings<K>) -> Self {
+        Self { by_id: BTreeMap::new(), deadlines: Timers::default(), limits: settings }
     }
 
     pub(super) fn get(&self, id: &Str) -> Option<&Group<K>> {
@@ -172,11 +172,11 @@ impl Shard {
         let groups = K::groups_mut(self);
         let image = context.image();
         let group = groups.by_id.get_mut(id)?;
-        let limits = groups.limits.for_group(id, &image);
+        let settings = groups.limits.for_group(id, &image);
 
         let mut group_context = GroupContext {
             image: &image,
-            limits,
+            limits: settings,
             now: context.now,
             written: Vec::new(),
             effects: Default::default(),
@@ -260,14 +260,14 @@ fn unreplicated<K: ShardGroupKind>(
     })
 }
 
-fn write<K: ShardGroupKind>(id: &Str, written: Vec<(Entry<K>, Entry<K>)>, context: &mut WriteContext<Shard>) {
+fn write<K: ShardGroupKind>(id: &Str, entries: Vec<(Entry<K>, Entry<K>)>, context: &mut WriteContext<Shard>) {
     // Only target assignments may be split across batches: a partial write of them cannot give a partition
     // two owners.
     let is_target =
         |(entry, _): &(_, _)| matches!(entry, &Entry::Target(_, Some(_)) | &Entry::TargetEpoch(Some(_)));
-    let is_large = written.len() > MANY_ENTRIES && written.iter().all(is_target);
+    let is_large = entries.len() > MANY_ENTRIES && entries.iter().all(is_target);
 
-    for (entry, undo) in written {
+    for (entry, undo) in entries {
         let record = GroupRecord::Modern { group: id.clone(), entry: K::wrap(entry) };
         context.write_applied(&record, vec![GroupUndo::Entry(id.clone(), K::wrap(undo))]);
         if is_large {

@@ -100,9 +100,9 @@ impl Shard {
         };
 
         let classic = self.groups.iter().map(|(id, group)| (id, group.roster().len()));
-        let committing = self.offset_groups().map(|group| (group.id(), group.size()));
+        let consumer_and_streams = self.offset_groups().map(|group| (group.id(), group.size()));
         let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
-        classic.chain(committing).chain(shares).map(progress).collect()
+        classic.chain(consumer_and_streams).chain(shares).map(progress).collect()
     }
 
     fn read(&self, fetch: &FetchOffsets, replicated: &ReplicatedOffsets<'_>) -> Vec<FetchedTopic> {

@@ -41,8 +41,9 @@ impl Shard {
     ) -> Result<StreamsHeartbeatResult, GroupError> {
         self.check_member_after_restore::<Streams>(id, request.epoch, context)?;
 
-        let is_vacant = || self.groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
-        if request.epoch == JOIN_EPOCH && (!self.has_group(id) || is_vacant()) {
+        let is_empty_classic_group =
+            || self.groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
+        if request.epoch == JOIN_EPOCH && (!self.has_group(id) || is_empty_classic_group()) {
             let image = context.image();
             self.streams.empty(id).admit(&request, &self.streams.limits.for_group(id, &image), &image)?;
             self.remove_classic_group(id, context);

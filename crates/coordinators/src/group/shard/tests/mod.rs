@@ -300,9 +300,9 @@ fn a_new_coordinator_loads_members_and_offsets() {
     let mut harness = harness.failover();
     assert_eq!((harness.offset(0), harness.offset(1)), (Some(10), Some(11)));
 
-    let mut more = harness.send_commit(commit(&member, generation, 0, 12));
+    let mut next_commit = harness.send_commit(commit(&member, generation, 0, 12));
     harness.replicate_all();
-    assert_eq!((error_code(&mut more), harness.offset(0)), (Some(ErrorCode::None), Some(12)));
+    assert_eq!((error_code(&mut next_commit), harness.offset(0)), (Some(ErrorCode::None), Some(12)));
 }
 
 #[test]
@@ -343,11 +343,11 @@ fn a_static_member_gets_its_new_id_after_replication_and_keeps_the_old_id_on_fai
     );
 
     harness.fail_appends(None);
-    let mut returning = harness.send_join(join("m3", Some("first")));
-    assert_eq!(returning.response(), None);
+    let mut rejoin = harness.send_join(join("m3", Some("first")));
+    assert_eq!(rejoin.response(), None);
 
     harness.replicate_all();
-    assert_eq!(returning.response().unwrap().unwrap().unwrap().generation, generation);
+    assert_eq!(rejoin.response().unwrap().unwrap().unwrap().generation, generation);
     assert_eq!(harness.failover().heartbeat(&"m3".into(), generation), Ok(()));
 }
 
@@ -417,11 +417,11 @@ fn pending_requests_fail_when_the_shard_is_unloaded() {
     let mut harness = new_harness();
     let (member, generation) = harness.create_stable_group();
     let mut commit = harness.send_commit(commit(&member, generation, 0, 1));
-    let mut late = harness.send_join(join("late", None));
+    let mut pending_join = harness.send_join(join("late", None));
 
     drop(harness);
     assert_eq!(error_code(&mut commit), Some(ErrorCode::NotCoordinator));
-    assert_eq!(late.response(), Some(Err(ErrorCode::NotCoordinator)));
+    assert_eq!(pending_join.response(), Some(Err(ErrorCode::NotCoordinator)));
 }
 
 #[test]

@@ -68,7 +68,7 @@ struct Model {
 
 impl Model {
     fn group(&self, group: usize) -> Option<&ClassicGroup> {
-        self.harness.machine().groups().find(|found| &**found.id() == GROUPS[group])
+        self.harness.machine().groups().find(|candidate| &**candidate.id() == GROUPS[group])
     }
 
     /// A recently issued member ID, with its instance ID.
@@ -84,11 +84,11 @@ impl Model {
 
     fn join(&mut self, group: usize, member: usize, instance: bool) {
         let (member_id, known_instance_id) = self.member(group, member);
-        let fresh =
+        let new_instance_id =
             (instance && (member_id.is_empty() || member == 3)).then(|| Str::from(format!("i{member}")));
         let join = JoinRequest {
-            member_id: if fresh.is_some() { Str::default() } else { member_id },
-            instance_id: fresh.or(known_instance_id),
+            member_id: if new_instance_id.is_some() { Str::default() } else { member_id },
+            instance_id: new_instance_id.or(known_instance_id),
             session_timeout_ms: 100,
             rebalance_timeout_ms: 50,
             ..join(&format!("m{}", self.joins.len()), None)

@@ -116,18 +116,18 @@ fn an_unsubscribed_topic_is_revoked_before_the_assignor_runs() {
 fn a_regex_matches_authorized_topics_including_new_ones() {
     let mut harness = shard(&[]);
     harness.set_topics(&[("t1", 1), ("secret1", 1), ("other", 1)]);
-    let limited =
+    let with_acl =
         |request| ConsumerHeartbeat { may_describe: Some(Box::new(|topic| topic != "secret1")), ..request };
 
-    assert_eq!(assignment_of(harness.send(limited(join_with_regex("a", ".*1")))).1, Some(vec![]));
+    assert_eq!(assignment_of(harness.send(with_acl(join_with_regex("a", ".*1")))).1, Some(vec![]));
     assert_eq!(harness.run_background_work(), 1);
     let epoch = harness.group().current(&"a".into()).epoch;
-    let HeartbeatResult { epoch, assignment, .. } = harness.send(limited(heartbeat("a", epoch))).unwrap();
+    let HeartbeatResult { epoch, assignment, .. } = harness.send(with_acl(heartbeat("a", epoch))).unwrap();
     assert_eq!(assignment, Some(partitions_of_t(&[0])));
 
     harness.set_topics(&[("t1", 1), ("secret1", 1), ("u1", 2)]);
     harness.advance(10_000);
-    harness.send(limited(heartbeat("a", epoch))).unwrap();
+    harness.send(with_acl(heartbeat("a", epoch))).unwrap();
     assert_eq!(harness.run_background_work(), 1);
     assert_eq!(assignment_of(harness.send(heartbeat("a", epoch))).1, Some(vec![0, 0, 1]));
 

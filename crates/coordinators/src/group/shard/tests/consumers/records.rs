@@ -47,18 +47,19 @@ fn replay_yields_the_same_group_at_every_compaction_point() {
     harness.send(heartbeat("b", 3)).unwrap();
 
     let records = harness.records();
-    for cleaned in 0..=records.len() {
-        let is_kept = |index: &usize| {
-            records[..cleaned].iter().skip(index + 1).all(|(key, _)| *key != records[*index].0)
+    for cleaner_offset in 0..=records.len() {
+        let survives_compaction = |index: &usize| {
+            records[..cleaner_offset].iter().skip(index + 1).all(|(key, _)| *key != records[*index].0)
         };
         let mut loaded = Shard::new(harness.machine().config.clone(), harness.now());
-        for (key, value) in (0..records.len()).filter(is_kept).map(|index| records[index].clone()) {
+        for (key, value) in (0..records.len()).filter(survives_compaction).map(|index| records[index].clone())
+        {
             loaded.apply(Shard::decode(key, value).unwrap().unwrap(), None, harness.now());
         }
         assert_eq!(
             loaded.groups_of::<Consumer>().next().unwrap().entries(),
             harness.group().entries(),
-            "{cleaned}"
+            "{cleaner_offset}"
         );
     }
 }

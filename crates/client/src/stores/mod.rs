@@ -10,18 +10,18 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 pub use crate::pkix::KeyEntry;
 use crate::pkix::Truststore;
 
-/// Why a store cannot be read. A message follows the store's name.
+/// An error in reading a keystore or truststore. The caller prepends the store's name to the message.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The format is not known.
     #[error("is neither PEM nor PKCS12 nor JKS")]
     Unknown,
-    /// Stricter than the JDK.
+    /// JCEKS is unsupported, although the JDK reads it.
     #[error(
         "is a JCEKS file, which Ottla cannot read: convert it with keytool -importkeystore -deststoretype PKCS12"
     )]
     Jceks,
-    /// No password is set, and the empty one does not open it.
+    /// No password is set, and the empty password does not open the store.
     #[error(
         "is password-protected, but no password is set (ssl.keystore.password, ssl.key.password, ssl.truststore.password)"
     )]
@@ -29,16 +29,16 @@ pub enum StoreError {
     /// Decryption or the integrity check failed.
     #[error("cannot be read, possibly because of a wrong password: {0}")]
     Unreadable(String),
-    /// No password would help.
+    /// The file is corrupt, regardless of the password.
     #[error("is damaged: {0}")]
     Damaged(String),
     /// The key's cipher is not supported.
     #[error("has a key with an unsupported encryption: convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc")]
     KeyEncryption,
-    /// It is not a keystore.
+    /// The keystore has no private key.
     #[error("has no key with a certificate: add a private key and its certificate")]
     NoKey,
-    /// It is not a truststore.
+    /// The truststore has no certificate.
     #[error("has no trusted certificate: use a PEM file, or add one with keytool -importcert")]
     NoCertificate,
 }
@@ -59,11 +59,11 @@ enum StoreFormat {
     Pem,
 }
 
-/// Reads the keys of a keystore: of JKS in the file's order, of PKCS12 by alias. Both may have none.
-/// A key may have a password of its own.
+/// Reads the keys of a keystore, in file order for JKS and sorted by alias for PKCS12. For these two formats
+/// the result may be empty. `key_password` defaults to the store's password.
 ///
 /// # Errors
-/// It cannot be read, or is PEM without a key.
+/// The store cannot be read, or is a PEM file without a key.
 pub fn read_keystore(
     bytes: &[u8],
     password: Option<&str>,
@@ -94,7 +94,7 @@ pub fn read_keystore(
 /// Reads a truststore. As in Java, a key entry contributes its own certificate, but not its issuers.
 ///
 /// # Errors
-/// It cannot be read, or has no certificate.
+/// The store cannot be read, or has no certificate.
 pub fn read_truststore(bytes: &[u8], password: Option<&str>) -> Result<Truststore, StoreError> {
     let entries = match format(bytes)? {
         StoreFormat::Jks => jks::certificates(bytes, password)?,

@@ -19,8 +19,8 @@ pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     Ok(all.map_err(StoreError::damaged)?.into_iter().filter_map(without_trust_settings).collect())
 }
 
-/// In a `TRUSTED CERTIFICATE`, OpenSSL's trust settings follow the certificate. `None` if they reject any
-/// use: system bundles list distrusted CAs that way.
+/// Strips the OpenSSL trust settings that follow a `TRUSTED CERTIFICATE`. Returns `None` if the settings list
+/// a rejected use, which is how system bundles mark distrusted CAs.
 fn without_trust_settings(block: CertificateDer<'static>) -> Option<CertificateDer<'static>> {
     let parts = der::split(&block).unwrap_or_default();
     let [certificate, settings] = parts[..] else { return Some(block) };
@@ -46,7 +46,8 @@ pub(super) fn keystore(bytes: &[u8], password: Option<&str>) -> Result<KeyEntry,
     Ok(KeyEntry { alias: String::new(), key, chain: certificates(bytes)? })
 }
 
-/// PEM with its line breaks. A value in `server.properties` has lost them, and a file may begin with a BOM.
+/// Restores PEM line breaks, which values in `server.properties` lack, and moves a leading BOM onto its own
+/// line.
 fn in_lines(pem: &[u8]) -> String {
     let part = |part: &str| match part.starts_with("BEGIN ") || part.starts_with("END ") {
         true => format!("-----{part}-----\n"),
@@ -64,7 +65,7 @@ fn decrypt(key: &[u8], password: Option<&str>) -> Result<Vec<u8>, StoreError> {
             let key = EncryptedPrivateKeyInfoRef::try_from(key).map_err(|_| StoreError::KeyEncryption)?;
             key.decrypt(text).ok().map(|key| key.as_bytes().to_vec())
         }
-        // PBE-SHA1-3DES and PBE-SHA1-RC2-40, which only the PKCS12 library has.
+        // PBE-SHA1-3DES and PBE-SHA1-RC2-40, which only the PKCS12 library supports.
         Some([12, 1, 3 | 6]) => {
             let archive = Pkcs12Archive::from_pkcs12(&as_pkcs12(key), text).ok();
             archive.and_then(|archive| Some(archive.keys.first()?.key.as_der().to_vec()))

@@ -31,8 +31,8 @@ pub(super) fn group<'a>(
     groups
 }
 
-/// Whether the segment that is written for `group` can also cover the offsets from `base` on. Its last source
-/// must have a batch, which then marks the end of those offsets.
+/// Whether the cleaned segment for `group` can start at the earlier offset `base`. The group's last segment
+/// must have a batch, which marks the end of the extended offset range.
 pub(super) fn can_start_at(group: &[SourceSegment], base: Offset) -> bool {
     group.last().is_some_and(|last| last.size > 0 && fits_index(base, last.next_base.plus(-1)))
 }

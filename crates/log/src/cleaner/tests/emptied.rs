@@ -1,4 +1,4 @@
-//! Segments of which a cleaning leaves no record.
+//! Tests for segments from which compaction removes all records.
 
 use super::{LockedLog, config, open_default_log, roll, single_record_batch};
 use crate::disk::StdDisk;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader};
 use std::sync::Arc;
 
-/// No two of these fit into a segment, and each supersedes the one before.
+/// A batch that fills more than half a segment. All such batches have the same key.
 fn large() -> BatchBuilder {
     single_record_batch("key", &"x".repeat(600), 1)
 }

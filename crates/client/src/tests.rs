@@ -12,12 +12,12 @@ use super::*;
 
 async fn open(address: &str) -> Result<Connection, CallError> {
     let client_id = Str::from_static("test");
-    let deadline = Duration::from_secs(10);
+    let timeout = Duration::from_secs(10);
     Connection::open(
         address,
         ConnectionOptions {
             client_id,
-            deadline,
+            deadline: timeout,
             max_response_bytes: 1 << 20,
             security: ConnectionSecurity::default(),
         },
@@ -27,20 +27,20 @@ async fn open(address: &str) -> Result<Connection, CallError> {
 
 #[tokio::test]
 async fn the_highest_common_version_is_used() {
-    for (offered, used) in [(4, 4), (i16::MAX, *MetadataRequest::VERSIONS.end())] {
-        let seen = Arc::new(AtomicUsize::new(0));
-        let log = Arc::clone(&seen);
+    for (broker_max, expected) in [(4, 4), (i16::MAX, *MetadataRequest::VERSIONS.end())] {
+        let request_version = Arc::new(AtomicUsize::new(0));
+        let recorded_version = Arc::clone(&request_version);
         let (address, _) = broker(
-            offered,
+            broker_max,
             Arc::new(move |key, version, correlation_id| {
-                log.store(usize::try_from(version).unwrap(), Ordering::SeqCst);
+                recorded_version.store(usize::try_from(version).unwrap(), Ordering::SeqCst);
                 Some(framed(&MetadataResponse::default(), key, version, correlation_id))
             }),
         )
         .await;
 
         open(&address).await.unwrap().send(&MetadataRequest::default()).await.unwrap();
-        assert_eq!(seen.load(Ordering::SeqCst), usize::try_from(used).unwrap());
+        assert_eq!(request_version.load(Ordering::SeqCst), usize::try_from(expected).unwrap());
     }
 }
 
@@ -62,8 +62,8 @@ async fn malformed_responses_are_errors() {
         }),
         ("an oversized frame", |_, _, _| Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 0])),
         ("half a body", |key, version, id| {
-            let whole = framed(&MetadataResponse::default(), key, version, id);
-            let shorter = whole.slice(4..whole.len() - 6);
+            let frame = framed(&MetadataResponse::default(), key, version, id);
+            let shorter = frame.slice(4..frame.len() - 6);
             [&u32::try_from(shorter.len()).unwrap().to_be_bytes()[..], &shorter].concat().into()
         }),
         ("an empty frame", |_, _, _| Bytes::from_static(&[0, 0, 0, 0])),
@@ -80,7 +80,7 @@ async fn malformed_responses_are_errors() {
 async fn an_unresponsive_broker_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let silent = tokio::spawn(async move {
+    let server = tokio::spawn(async move {
         let (_stream, _) = listener.accept().await.unwrap();
         std::future::pending::<()>().await;
     });
@@ -88,7 +88,7 @@ async fn an_unresponsive_broker_times_out() {
     tokio::time::pause();
     let result = open(&address).await;
     assert!(matches!(result, Err(CallError::Deadline(_))));
-    silent.abort();
+    server.abort();
 }
 
 /// Sends a request to a server that writes the response in these pieces, and returns the client's result.
@@ -112,10 +112,10 @@ async fn receive_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, CallE
     let client = async {
         let stream = tokio::net::TcpStream::connect(&address).await.unwrap();
         let client_id = Str::from_static("test");
-        let deadline = Duration::from_secs(10);
+        let timeout = Duration::from_secs(10);
         let options = ConnectionOptions {
             client_id,
-            deadline,
+            deadline: timeout,
             max_response_bytes: 1 << 20,
             security: ConnectionSecurity::default(),
         };
@@ -141,18 +141,18 @@ async fn a_fragmented_response_is_reassembled() {
     let expected = MetadataResponse { cluster_id: Some(Str::from(&*cluster)), ..Default::default() };
     let frame = framed(&expected, ApiKey::Metadata, 4, 1);
 
-    for cuts in [
+    for split_positions in [
         vec![],
         vec![1],
         vec![4],
         vec![5, 17_000],
         vec![2, 4, INITIAL_BUFFER_BYTES, INITIAL_BUFFER_BYTES + 4, frame.len() - 1],
     ] {
-        let ends = cuts.iter().copied().chain([frame.len()]);
-        let begins = [0].into_iter().chain(cuts.iter().copied());
-        let pieces = begins.zip(ends).map(|(from, to)| frame.slice(from..to)).collect();
+        let ends = split_positions.iter().copied().chain([frame.len()]);
+        let starts = [0].into_iter().chain(split_positions.iter().copied());
+        let pieces = starts.zip(ends).map(|(from, to)| frame.slice(from..to)).collect();
         let response = receive_in_pieces(pieces).await.unwrap();
-        assert_eq!(response.cluster_id, expected.cluster_id, "cut at {cuts:?}");
+        assert_eq!(response.cluster_id, expected.cluster_id, "cut at {split_positions:?}");
     }
 
     let half = frame.slice(..frame.len() / 2);

@@ -146,18 +146,22 @@ qO1WQWWC9JVKdx0SiJYQtmiMu7elDyHcvkZyCZbk0O5KzC3L/EM87C63qnmt8Rg=
 
     #[test]
     fn a_pem_key_may_have_a_password() {
-        let key = |password, own| {
-            read_keystore(WITH_PASSWORD.as_bytes(), password, own).map(|mut it| it.remove(0).key)
+        let key = |password, key_password| {
+            read_keystore(WITH_PASSWORD.as_bytes(), password, key_password).map(|mut keys| keys.remove(0).key)
         };
-        let opened = key(Some("secret"), None).unwrap();
-        assert_eq!(key(Some("of the file"), Some("secret")).unwrap(), opened, "ssl.key.password is stronger");
-        rustls::crypto::aws_lc_rs::sign::any_supported_type(&opened).unwrap();
+        let decrypted_key = key(Some("secret"), None).unwrap();
+        assert_eq!(
+            key(Some("of the file"), Some("secret")).unwrap(),
+            decrypted_key,
+            "ssl.key.password takes precedence"
+        );
+        rustls::crypto::aws_lc_rs::sign::any_supported_type(&decrypted_key).unwrap();
         assert_eq!(key(None, None), Err(StoreError::NoPassword));
         assert!(matches!(key(Some("wrong"), None), Err(StoreError::Unreadable(_))));
     }
 
     #[test]
-    fn pem_is_read_as_people_save_and_paste_it() {
+    fn pem_parsing_tolerates_a_bom_indentation_and_missing_line_breaks() {
         let key = |text: &str| read_keystore(text.as_bytes(), Some("secret"), None).unwrap().remove(0).key;
         for (start, line_end) in [("", ""), ("", " "), ("\u{feff}", "\r\n"), ("  ", "\n  ")] {
             assert_eq!(key(&format!("{start}{}", WITH_PASSWORD.replace('\n', line_end))), key(WITH_PASSWORD));
@@ -165,12 +169,12 @@ qO1WQWWC9JVKdx0SiJYQtmiMu7elDyHcvkZyCZbk0O5KzC3L/EM87C63qnmt8Rg=
     }
 
     #[test]
-    fn a_jceks_file_is_refused_with_its_conversion() {
+    fn a_jceks_file_is_rejected_with_a_conversion_hint() {
         assert_eq!(read_keystore(&[0xCE; 40], None, None).unwrap_err(), StoreError::Jceks);
     }
 
     #[test]
-    fn openssls_trusted_certificates_count_unless_they_reject_a_use() {
+    fn openssl_trusted_certificates_are_loaded_unless_they_list_a_rejected_use() {
         use base64::prelude::*;
         let certificate = rcgen::generate_simple_self_signed([]).unwrap().cert.der().clone();
         let read = |label: &str, settings: &[u8]| {
@@ -187,7 +191,7 @@ qO1WQWWC9JVKdx0SiJYQtmiMu7elDyHcvkZyCZbk0O5KzC3L/EM87C63qnmt8Rg=
 
     proptest! {
         #[test]
-        fn whatever_a_file_holds_it_is_read_or_refused(
+        fn arbitrary_bytes_are_rejected_without_a_panic(
             start in prop::sample::select(vec![&[0xFE, 0xED, 0xFE, 0xED, 0, 0, 0, 2][..], &[0x30, 0x82], b"-----BEGIN ", b""]),
             rest in prop::collection::vec(any::<u8>(), 0..200),
             password in prop::option::of("[a-z]{0,3}"),

@@ -15,8 +15,8 @@ const PKCS: &[u8] = &[0x2A, 0x86, 0x48, 0x86, 0xF7, 0x0D, 1];
 pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let text = in_lines(bytes).replace(" TRUSTED CERTIFICATE-", " CERTIFICATE-");
     let text = text.replace(" X509 CERTIFICATE-", " CERTIFICATE-");
-    let all = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    Ok(all.map_err(StoreError::damaged)?.into_iter().filter_map(without_trust_settings).collect())
+    let blocks = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    Ok(blocks.map_err(StoreError::damaged)?.into_iter().filter_map(without_trust_settings).collect())
 }
 
 /// Strips the OpenSSL trust settings that follow a `TRUSTED CERTIFICATE`. Returns `None` if the settings list
@@ -78,10 +78,10 @@ fn decrypt(key: &[u8], password: Option<&str>) -> Result<Vec<u8>, StoreError> {
 
 /// A PKCS12 file whose only content is this encrypted key (RFC 7292, section 4).
 fn as_pkcs12(key: &[u8]) -> Vec<u8> {
-    let typed = |oid: &[u8], value: &[u8]| {
+    let with_oid = |oid: &[u8], value: &[u8]| {
         der::encode(SEQUENCE, &[&der::encode(OID, &[PKCS, oid]), &der::encode(EXPLICIT, &[value])])
     };
     let list_of =
-        |item: &[u8]| typed(&[7, 1], &der::encode(OCTET_STRING, &[&der::encode(SEQUENCE, &[item])]));
-    der::encode(SEQUENCE, &[&[INTEGER, 1, 3], &list_of(&list_of(&typed(&[12, 10, 1, 2], key)))])
+        |item: &[u8]| with_oid(&[7, 1], &der::encode(OCTET_STRING, &[&der::encode(SEQUENCE, &[item])]));
+    der::encode(SEQUENCE, &[&[INTEGER, 1, 3], &list_of(&list_of(&with_oid(&[12, 10, 1, 2], key)))])
 }

@@ -99,8 +99,8 @@ impl CompactionJob {
             ..CleaningStats::default()
         };
 
-        let below = self.sources.partition_point(|source| source.base < end);
-        let sources = self.sources.get(..below).unwrap_or_default();
+        let source_count = self.sources.partition_point(|source| source.base < end);
+        let sources = self.sources.get(..source_count).unwrap_or_default();
         let mut state = RunState {
             filter: self.filter(&map, now),
             transactions: OngoingTransactions::default(),
@@ -108,17 +108,17 @@ impl CompactionJob {
             io_bytes: buffers.io_bytes,
         };
 
-        let mut emptied = None;
+        let mut emptied_base = None;
         for group in group(sources, &self.config, self.upper) {
-            let absorbed = emptied.filter(|base| can_start_at(group, *base));
-            let mut writer = CleanedSegmentWriter::new(self, absorbed, group, buffers.io_bytes, now)?;
+            let merged_base = emptied_base.filter(|base| can_start_at(group, *base));
+            let mut writer = CleanedSegmentWriter::new(self, merged_base, group, buffers.io_bytes, now)?;
             if let Err(error) = self.clean_group(group, &mut state, &mut writer, throttler, &mut stats) {
                 writer.discard();
                 return Err(error);
             }
 
             // An emptied segment is swapped in too, so its space is freed even if the next group fails.
-            emptied = writer.base_if_emptied(&state.filter);
+            emptied_base = writer.base_if_emptied(&state.filter);
             writer.swap_in(access, now, &mut stats)?;
         }
 

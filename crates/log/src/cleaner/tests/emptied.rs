@@ -76,17 +76,17 @@ fn a_producers_last_batch_is_not_merged_away() {
 fn segments_are_not_merged_beyond_the_range_of_an_index() {
     let dir = tempfile::tempdir().unwrap();
     let log = open_default_log(dir.path());
-    let far = i64::from(i32::MAX);
-    replicate_empty_segment(&log, far);
+    let max_relative_offset = i64::from(i32::MAX);
+    replicate_empty_segment(&log, max_relative_offset);
     write_segments(&log, 1);
 
-    log.clean(Offset(far), 2).unwrap();
+    log.clean(Offset(max_relative_offset), 2).unwrap();
 
-    assert_eq!(layout(&log), [(far, 0), (far + 1, 1)]);
+    assert_eq!(layout(&log), [(max_relative_offset, 0), (max_relative_offset + 1, 1)]);
 }
 
 #[test]
-fn a_power_loss_during_the_merges_loses_and_repeats_nothing() {
+fn a_power_loss_during_merging_neither_loses_nor_duplicates_records() {
     for step in 0.. {
         let mut is_finished = false;
         for seed in 0..3 {
@@ -102,14 +102,14 @@ fn a_power_loss_during_the_merges_loses_and_repeats_nothing() {
             drop(log);
             disk.cut_power(seed).unwrap();
 
-            let opening = LogOpenOptions { recovery_point: Offset(3), ..LogOpenOptions::default() };
-            let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config(), opening);
+            let options = LogOpenOptions { recovery_point: Offset(3), ..LogOpenOptions::default() };
+            let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config(), options);
             let offsets: Vec<_> = log.read_records().iter().map(|record| record.offset).collect();
-            let at = format!("step {step}, seed {seed}: {offsets:?}");
-            assert!(!offsets.is_empty() && [0, 1, 2].ends_with(&offsets), "{at}");
+            let context = format!("step {step}, seed {seed}: {offsets:?}");
+            assert!(!offsets.is_empty() && [0, 1, 2].ends_with(&offsets), "{context}");
             log.log(|log| {
-                assert_eq!((log.start_offset(), log.end_offset()), (Offset::ZERO, Offset(3)), "{at}");
-                assert!(log.take_lost_segments().is_empty(), "{at}");
+                assert_eq!((log.start_offset(), log.end_offset()), (Offset::ZERO, Offset(3)), "{context}");
+                assert!(log.take_lost_segments().is_empty(), "{context}");
             });
         }
         if is_finished {
@@ -119,7 +119,7 @@ fn a_power_loss_during_the_merges_loses_and_repeats_nothing() {
 }
 
 #[test]
-fn consumers_skip_emptied_segments_except_the_last_that_they_can_read() {
+fn reads_skip_emptied_segments_except_the_last_readable_segment() {
     let dir = tempfile::tempdir().unwrap();
     let log = open_default_log(dir.path());
     let start = |from, up_to| log.log(|log| log.view().skip_emptied_segments(Offset(from), Offset(up_to)).0);
@@ -134,5 +134,5 @@ fn consumers_skip_emptied_segments_except_the_last_that_they_can_read() {
     assert_eq!(start(0, 12), 11);
 
     log.log(|log| log.advance_start_offset(Offset(3))).unwrap();
-    assert_eq!(start(2, 14), 2, "it stays out of range");
+    assert_eq!(start(2, 14), 2, "an out-of-range offset is unchanged");
 }

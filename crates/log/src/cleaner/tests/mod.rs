@@ -54,8 +54,8 @@ pub(super) fn config() -> LogConfig {
 }
 
 impl LockedLog {
-    pub(super) fn open(disk: Arc<dyn Disk>, dir: &Path, config: LogConfig, opening: LogOpenOptions) -> Self {
-        let log = Log::open(dir.join("t-0"), config, disk, opening, TimestampMs(0)).unwrap();
+    pub(super) fn open(disk: Arc<dyn Disk>, dir: &Path, config: LogConfig, options: LogOpenOptions) -> Self {
+        let log = Log::open(dir.join("t-0"), config, disk, options, TimestampMs(0)).unwrap();
         Self(Mutex::new(Some(log)))
     }
 
@@ -89,17 +89,17 @@ impl LockedLog {
         throttler: &mut dyn IoThrottler,
     ) -> Result<CleaningStats, CleanError> {
         let now = TimestampMs(now);
-        let cleaning = self.log(|log| {
+        let job = self.log(|log| {
             let stable = log.first_unstable_offset(log.end_offset()).unwrap_or(log.end_offset());
             log.set_cleaned_up_to(Some(checkpoint));
             let cleanable = log.cleanable(stable, now)?;
             log.prepare_compaction(&cleanable)
         })?;
-        cleaning.run(buffers, throttler, self, now)
+        job.run(buffers, throttler, self, now)
     }
 
     pub(super) fn batches(&self) -> Vec<Batch> {
-        let mut found = Vec::new();
+        let mut all_batches = Vec::new();
         self.log(|log| {
             let mut at = log.start_offset();
             while at < log.end_offset() {
@@ -109,11 +109,11 @@ impl LockedLog {
                     break;
                 }
                 let raw = bytes_of(&slice.records);
-                found.extend(batches(&raw).map(Result::unwrap));
+                all_batches.extend(batches(&raw).map(Result::unwrap));
                 at = slice.next_offset;
             }
         });
-        found
+        all_batches
     }
 
     pub(super) fn read_records(&self) -> Vec<ConsumedRecord> {
@@ -290,8 +290,8 @@ fn retains_a_producers_last_batch_as_an_empty_batch() {
 
     log.clean(Offset::ZERO, 2).unwrap();
     let batches = log.batches();
-    let kept: Vec<_> = batches.iter().map(|b| (b.header.base_offset, b.header.record_count)).collect();
-    assert_eq!(kept, [(2, 0), (3, 1), (4, 1), (5, 1)]);
+    let layout: Vec<_> = batches.iter().map(|b| (b.header.base_offset, b.header.record_count)).collect();
+    assert_eq!(layout, [(2, 0), (3, 1), (4, 1), (5, 1)]);
     assert_eq!(batches[0].header.base_sequence, 2);
 
     let before = log.log(|log| log.producers().entries());
@@ -374,12 +374,11 @@ fn removes_an_orphan_marker_in_two_steps_unless_it_is_needed() {
 
     let markers_after = |now, keep| {
         let now = TimestampMs(now);
-        let mut cleaning =
-            log.log(|log| log.prepare_compaction(&log.cleanable(log.end_offset(), now)?)).unwrap();
+        let mut job = log.log(|log| log.prepare_compaction(&log.cleanable(log.end_offset(), now)?)).unwrap();
         if keep {
-            cleaning.keep_markers();
+            job.keep_markers();
         }
-        cleaning.run(&CleanerBuffers::default(), &mut Unthrottled, &log, now).unwrap();
+        job.run(&CleanerBuffers::default(), &mut Unthrottled, &log, now).unwrap();
         assert_eq!(log.text(), ["4:b=1"]);
 
         let markers = log.batches().into_iter().filter(|batch| batch.header.is_control());
@@ -475,13 +474,13 @@ fn compaction_lags_and_dirty_ratio_determine_the_cleanable_range() {
     let half = cleanable(config(), Some(Offset(2)), 5000);
     assert!(!half.is_due() && (half.ratio() - 0.5).abs() < f64::EPSILON);
 
-    let young = LogConfig { min_compaction_lag_ms: 3500, ..config() };
-    assert_eq!(cleanable(young.clone(), None, 5000).first_uncleanable, Offset(2));
-    assert_eq!(cleanable(young, None, 4000).first_uncleanable, Offset(0));
+    let with_min_lag = LogConfig { min_compaction_lag_ms: 3500, ..config() };
+    assert_eq!(cleanable(with_min_lag.clone(), None, 5000).first_uncleanable, Offset(2));
+    assert_eq!(cleanable(with_min_lag, None, 4000).first_uncleanable, Offset(0));
 
-    let old = LogConfig { max_compaction_lag_ms: 2500, ..config() };
-    assert_eq!(cleanable(old.clone(), Some(Offset(2)), 5000).overdue_ms, 500);
-    assert!(cleanable(old, Some(Offset(2)), 5000).is_due());
+    let with_max_lag = LogConfig { max_compaction_lag_ms: 2500, ..config() };
+    assert_eq!(cleanable(with_max_lag.clone(), Some(Offset(2)), 5000).overdue_ms, 500);
+    assert!(cleanable(with_max_lag, Some(Offset(2)), 5000).is_due());
 
     let done = cleanable(config(), Some(Offset(4)), 5000);
     assert!(!done.is_due() && done.dirty_bytes == 0);
@@ -579,12 +578,12 @@ fn pending_swap_blocks_retention_and_is_canceled_by_truncation() {
         },
     };
 
-    let cleaning = log.log(|log| {
+    let job = log.log(|log| {
         let cleanable = log.cleanable(log.end_offset(), TimestampMs(2)).unwrap();
         log.prepare_compaction(&cleanable).unwrap()
     });
 
-    let result = cleaning.run(&CleanerBuffers::default(), &mut Unthrottled, &access, TimestampMs(2));
+    let result = job.run(&CleanerBuffers::default(), &mut Unthrottled, &access, TimestampMs(2));
     assert!(matches!(result, Err(CleanError::Changed)), "{result:?}");
     assert_eq!((swap_names(), log.text()), (0, vec!["0:a=1".to_owned(), "1:a=2".to_owned()]));
 }
@@ -654,7 +653,7 @@ fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
             drop(log);
             disk.cut_power(seed).unwrap();
 
-            let opening = LogOpenOptions { recovery_point, ..LogOpenOptions::default() };
+            let options = LogOpenOptions { recovery_point, ..LogOpenOptions::default() };
             // With an odd seed the power is cut again during the recovery, and the log is opened once more.
             if seed % 2 == 1 {
                 let disk = FaultyDisk::new(dir.path()).unwrap();
@@ -663,13 +662,13 @@ fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
                     dir.path().join("t-0"),
                     config(),
                     Arc::new(disk.clone()),
-                    opening,
+                    options,
                     TimestampMs(3),
                 );
                 disk.cut_power(seed + 100).unwrap();
             }
 
-            let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config(), opening);
+            let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config(), options);
             let recovered = log.read_records();
             let context = format!("step {steps} seed {seed}");
             assert!(new.iter().all(|record| recovered.contains(record)), "{context}: lost");

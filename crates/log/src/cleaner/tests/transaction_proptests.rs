@@ -57,8 +57,8 @@ fn consume(log: &Log, mut at: Offset, bytes: usize) -> BTreeSet<i64> {
         let mut skipped = HashSet::new();
         for batch in batches(&bytes_of(&slice.records)).map(Result::unwrap) {
             let header = batch.header;
-            let begun = aborted.extract_if(.., |txn| txn.first_offset.0 <= header.last_offset());
-            skipped.extend(begun.map(|txn| txn.producer_id));
+            let started_txns = aborted.extract_if(.., |txn| txn.first_offset.0 <= header.last_offset());
+            skipped.extend(started_txns.map(|txn| txn.producer_id));
             if !header.is_control() {
                 if header.record_count > 0 && !skipped.contains(&header.producer_id) {
                     consumed.insert(header.base_offset);

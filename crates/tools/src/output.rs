@@ -57,7 +57,7 @@ impl Output {
     }
 }
 
-/// Ignores write errors: a closed pipe, as with `header`, must not abort a change halfway.
+/// Ignores write errors: a closed pipe, as with `| head`, must not abort a change halfway.
 fn print(text: impl Display) {
     let mut out = io::stdout().lock();
     let _ = write!(out, "{text}").and_then(|()| out.flush());

@@ -108,7 +108,7 @@ pub(super) fn report_record(ConsumerRecord { partition, record, .. }: &ConsumerR
     event("record_data", &partition.json_with(fields));
 }
 
-/// Closes a consumer and prints the shutdown events. `read` is the result of the consume loop.
+/// Closes a consumer and prints the shutdown events.
 pub(super) async fn shut_down(
     read: anyhow::Result<()>,
     close: impl Future<Output = anyhow::Result<()>>,

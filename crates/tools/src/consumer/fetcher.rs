@@ -46,7 +46,7 @@ pub struct Fetcher {
     /// The timestamp to use for [`Position::Reset`]. If `None`, a reset is an error.
     reset: Option<i64>,
     positions: BTreeMap<TopicPartition, Position>,
-    /// By leader. Each partition is in one of these or in `unresolved`.
+    /// The fetch session of each leader. Each partition is either in a session or in `unresolved`.
     sessions: BTreeMap<i32, ConsumerSession>,
     /// Partitions whose leader or offset must be looked up.
     unresolved: BTreeSet<TopicPartition>,

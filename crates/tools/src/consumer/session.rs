@@ -1,4 +1,5 @@
-//! The consumer's fetch session with one leader (KIP-227): a request names only the partitions that changed.
+//! The consumer's incremental fetch session with one leader (KIP-227). A request lists only the partitions
+//! that changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -10,9 +11,9 @@ use crate::partition::{TopicPartition, by_topic, indexes_by_topic};
 
 #[derive(Default)]
 pub struct ConsumerSession {
-    /// 0 while the leader has granted no session.
+    /// The session ID, or 0 if the leader has not created a session.
     id: i32,
-    /// 0 makes the next request a full one, which replaces the session.
+    /// The session epoch. 0 makes the next request a full fetch, which replaces the session.
     epoch: i32,
     offsets: BTreeMap<TopicPartition, i64>,
     changed: BTreeSet<TopicPartition>,
@@ -44,7 +45,7 @@ impl ConsumerSession {
         take(&mut self.offsets).into_keys()
     }
 
-    /// Makes the next request a full one.
+    /// Makes the next request a full fetch.
     pub fn restart(&mut self) {
         (self.epoch, self.is_in_flight) = (0, false);
     }
@@ -67,7 +68,8 @@ impl ConsumerSession {
         let mut named: Vec<_> =
             if is_full { self.offsets.keys().collect() } else { changed.iter().collect() };
 
-        // A broker without a free session fills each response in request order, so that order rotates.
+        // Without a session, a broker fills the response in request order. Rotate the order so that no
+        // partition starves.
         self.full_requests += usize::from(is_full);
         let first = self.full_requests % named.len().max(1);
         named.rotate_left(first);
@@ -117,7 +119,7 @@ mod tests {
         session
     }
 
-    /// The session ID and epoch, the named partitions and the forgotten ones.
+    /// The next request's session ID, session epoch, requested partitions and forgotten partitions.
     fn next(session: &mut ConsumerSession) -> (i32, i32, Vec<i32>, Vec<i32>) {
         let request = session.request(&FetchRequest::default(), 1).unwrap();
         let named =

@@ -1,5 +1,5 @@
-//! Finds and aborts hanging transactions (KIP-664): open in a partition that no coordinator will send a
-//! marker to.
+//! Finds and aborts hanging transactions (KIP-664): transactions that are open in a partition, but for which
+//! no coordinator will ever write a marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::partition::TopicPartition;
 
 const MINUTE_MS: i64 = 60_000;
 
-/// Where to look.
+/// The options of `find-hanging`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("scope").required(true).multiple(true))]
 pub struct FindHangingOptions {
@@ -120,7 +120,7 @@ async fn tracked_partitions(
     Ok(known)
 }
 
-/// Which transaction to abort.
+/// The options of `abort`.
 #[derive(Debug, Args)]
 pub struct AbortOptions {
     #[command(flatten)]

@@ -80,7 +80,7 @@ impl Tool for VerifiableConsumer {
         let mut signals = Signals::catch()?;
         event("startup_complete", &json!({}));
 
-        let read = signals.interruptible(self.read(&mut consumer)).await;
+        let consume_result = signals.interruptible(self.read(&mut consumer)).await;
 
         let close = async {
             let revoked = consumer.close(Duration::from_millis(self.close_timeout.into())).await?;
@@ -89,7 +89,7 @@ impl Tool for VerifiableConsumer {
             }
             Ok(())
         };
-        shut_down(read, signals.interruptible(close)).await
+        shut_down(consume_result, signals.interruptible(close)).await
     }
 }
 
@@ -110,10 +110,10 @@ pub(super) fn report_record(ConsumerRecord { partition, record, .. }: &ConsumerR
 
 /// Closes a consumer and prints the shutdown events.
 pub(super) async fn shut_down(
-    read: anyhow::Result<()>,
+    consume_result: anyhow::Result<()>,
     close: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    let is_interrupted = read.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
+    let is_interrupted = consume_result.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
     if is_interrupted {
         event("shutdown_requested", &json!({}));
     }
@@ -125,7 +125,7 @@ pub(super) async fn shut_down(
         event("shutdown_requested", &json!({}));
     }
 
-    read.and(closed)
+    consume_result.and(closed)
 }
 
 impl VerifiableConsumer {

@@ -75,13 +75,13 @@ impl Tool for VerifiableShareConsumer {
         let mut signals = Signals::catch()?;
         event("startup_complete", &json!({}));
 
-        let read = signals.interruptible(self.read(&mut consumer)).await;
+        let consume_result = signals.interruptible(self.read(&mut consumer)).await;
 
         let close = async {
             self.report_acknowledged(&consumer.close(CLOSE_TIMEOUT).await?);
             Ok(())
         };
-        shut_down(read, signals.interruptible(close)).await
+        shut_down(consume_result, signals.interruptible(close)).await
     }
 }
 
@@ -111,9 +111,9 @@ impl VerifiableShareConsumer {
         while remaining > 0 {
             if acquired.is_empty() {
                 remaining = remaining.saturating_sub(self.report_acknowledged(&consumer.poll().await?));
-                let arrived =
+                let new_records =
                     std::iter::from_fn(|| consumer.next().transpose()).take_while(|_| remaining > 0);
-                (acquired, renewals) = (arrived.collect::<anyhow::Result<_>>()?, 0);
+                (acquired, renewals) = (new_records.collect::<anyhow::Result<_>>()?, 0);
             }
 
             self.report_consumed(&acquired);
@@ -160,9 +160,9 @@ impl VerifiableShareConsumer {
     }
 
     /// Prints `offsets_acknowledged` events. Returns the number of successfully acknowledged offsets.
-    fn report_acknowledged(&self, all: &[AcknowledgeResult]) -> usize {
+    fn report_acknowledged(&self, results: &[AcknowledgeResult]) -> usize {
         let mut total = 0;
-        for AcknowledgeResult { partition, acks, error } in all {
+        for AcknowledgeResult { partition, acks, error } in results {
             let mut offsets = Vec::new();
             let mut counts = BTreeMap::<_, usize>::new();
             for (range, ack_type) in &acks.0 {

@@ -98,10 +98,10 @@ impl FetchedPartition {
     }
 
     fn should_skip(&mut self, Batch { header, .. }: &Batch) -> bool {
-        while let Some(begun) =
+        while let Some(aborted_txn) =
             self.aborted.pop_if(|transaction| transaction.first_offset <= header.last_offset())
         {
-            self.aborting.insert(begun.producer_id);
+            self.aborting.insert(aborted_txn.producer_id);
         }
         if header.is_control() {
             self.aborting.remove(&header.producer_id);

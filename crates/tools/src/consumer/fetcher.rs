@@ -108,11 +108,11 @@ impl Fetcher {
 
     /// The next offset to consume, for each partition whose position is resolved.
     pub fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
-        let known = self.positions.iter().filter_map(|(partition, position)| match position {
+        let resolved_offsets = self.positions.iter().filter_map(|(partition, position)| match position {
             Position::Offset(offset) => Some((partition.clone(), *offset)),
             _ => None,
         });
-        known
+        resolved_offsets
             .chain(self.fetched.iter().map(|(_, fetched)| (fetched.partition.clone(), fetched.position)))
             .collect()
     }
@@ -161,11 +161,11 @@ impl Fetcher {
 
         let mut by_time = BTreeMap::<i64, Vec<TopicPartition>>::new();
         let mut leaders = Vec::new();
-        for (partition, found) in self.client.partitions(self.unresolved.iter()).await? {
-            let found = found
+        for (partition, lookup) in self.client.partitions(self.unresolved.iter()).await? {
+            let lookup = lookup
                 .map(Some)
                 .or_else(|error| if error.code.is_retriable() { Ok(None) } else { Err(error) })?;
-            let Some(leader) = found.and_then(|metadata| metadata.leader) else { continue };
+            let Some(leader) = lookup.and_then(|metadata| metadata.leader) else { continue };
             let time = match self.positions.get(&partition) {
                 Some(Position::Time(time)) => Some(*time),
                 Some(Position::Reset) => Some(self.reset.with_context(|| {

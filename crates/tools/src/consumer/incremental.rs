@@ -66,10 +66,11 @@ impl ConsumerProtocolState {
         if topics.iter().any(|topic| self.name_of(topic.topic_id).is_none()) {
             self.topic_ids.extend(client.all_topics().await?.into_iter().map(|topic| (topic.name, topic.id)));
         }
-        let named =
+        let by_topic_name =
             topics.iter().filter_map(|topic| Some((self.name_of(topic.topic_id)?, &topic.partitions)));
-        self.target =
-            named.flat_map(|(name, all)| all.iter().map(|index| TopicPartition::new(name, *index))).collect();
+        self.target = by_topic_name
+            .flat_map(|(name, all)| all.iter().map(|index| TopicPartition::new(name, *index)))
+            .collect();
 
         Ok(Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into()))
     }
@@ -136,8 +137,8 @@ impl Consumer {
             if self.auto_commit.is_some() {
                 self.commit().await?;
             }
-            let kept = owned.into_iter().filter(|partition| target.contains(partition)).collect();
-            return Ok(Some(Rebalance::Revoked(self.apply_assignment(&kept, &BTreeMap::new()))));
+            let retained = owned.into_iter().filter(|partition| target.contains(partition)).collect();
+            return Ok(Some(Rebalance::Revoked(self.apply_assignment(&retained, &BTreeMap::new()))));
         }
 
         let new: Vec<_> = target.iter().filter(|partition| !owned.contains(partition)).cloned().collect();

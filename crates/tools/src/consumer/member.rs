@@ -57,8 +57,8 @@ pub async fn fetch_partition_counts(
     create: bool,
 ) -> Result<PartitionCounts> {
     let mut counts = PartitionCounts::new();
-    for (name, found) in client.metadata(Some(topics), create).await? {
-        match found {
+    for (name, metadata) in client.metadata(Some(topics), create).await? {
+        match metadata {
             Ok(topic) => drop(counts.insert(name, topic.partitions.len())),
             Err(error) if error.code.is_retriable() => {}
             Err(error) => return Err(error.into()),
@@ -139,12 +139,12 @@ impl Member {
             ..Default::default()
         };
 
-        let joined = client.call(coordinator, &request, self.rebalance_timeout).await?;
-        if !joined.member_id.is_empty() {
-            self.id = joined.member_id.clone();
+        let join_response = client.call(coordinator, &request, self.rebalance_timeout).await?;
+        if !join_response.member_id.is_empty() {
+            self.id = join_response.member_id.clone();
         }
-        check(joined.error_code, None)?;
-        (self.generation, self.assignment_snapshot) = (joined.generation_id, None);
+        check(join_response.error_code, None)?;
+        (self.generation, self.assignment_snapshot) = (join_response.generation_id, None);
 
         let request = SyncGroupRequest {
             group_id: request.group_id,
@@ -152,48 +152,50 @@ impl Member {
             member_id: self.id.clone(),
             group_instance_id: request.group_instance_id,
             protocol_type: Some(request.protocol_type),
-            protocol_name: joined.protocol_name.clone(),
-            assignments: if joined.leader == self.id {
-                self.compute_assignments(client, joined).await?
+            protocol_name: join_response.protocol_name.clone(),
+            assignments: if join_response.leader == self.id {
+                self.compute_assignments(client, join_response).await?
             } else {
                 Vec::new()
             },
             ..Default::default()
         };
 
-        let synced = client.call(coordinator, &request, self.rebalance_timeout).await?;
-        Ok(check(synced.error_code, None).map(|()| decode_assignment(synced.assignment))?)
+        let sync_response = client.call(coordinator, &request, self.rebalance_timeout).await?;
+        Ok(check(sync_response.error_code, None).map(|()| decode_assignment(sync_response.assignment))?)
     }
 
     async fn compute_assignments(
         &mut self,
         client: &Client,
-        mut joined: JoinGroupResponse,
+        mut join_response: JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>> {
         // Sort static members first, by instance ID, so that they keep their partitions when their member ID
         // changes.
-        joined.members.sort_by_key(|member| {
+        join_response.members.sort_by_key(|member| {
             (member.group_instance_id.is_none(), member.group_instance_id.clone(), member.member_id.clone())
         });
 
-        let decoded = joined
+        let decoded = join_response
             .members
             .iter()
             .map(|member| decode_versioned::<ConsumerProtocolSubscription>(member.metadata.clone()));
         let subscriptions: Vec<_> =
             decoded.map(|subscription| subscription.unwrap_or_default().topics).collect();
         let topics = Vec::from_iter(subscriptions.iter().flatten().cloned().collect::<BTreeSet<_>>());
-        let sizes = fetch_partition_counts(client, &topics, false).await?;
+        let partition_counts = fetch_partition_counts(client, &topics, false).await?;
 
-        let assignor =
-            self.assignors.iter().find(|assignor| joined.protocol_name.as_deref() == Some(assignor.name()));
+        let assignor = self
+            .assignors
+            .iter()
+            .find(|assignor| join_response.protocol_name.as_deref() == Some(assignor.name()));
         let member_partitions = assignor
-            .filter(|_| !joined.skip_assignment)
-            .map(|assignor| assignor.assign(&subscriptions, &sizes));
-        self.assignment_snapshot = Some((topics, sizes));
+            .filter(|_| !join_response.skip_assignment)
+            .map(|assignor| assignor.assign(&subscriptions, &partition_counts));
+        self.assignment_snapshot = Some((topics, partition_counts));
 
         let topic = |topic, partitions| consumer_protocol_assignment::TopicPartition { topic, partitions };
-        let assignments = joined.members.into_iter().zip(member_partitions.unwrap_or_default()).map(
+        let assignments = join_response.members.into_iter().zip(member_partitions.unwrap_or_default()).map(
             |(member, partitions)| {
                 let assignment = encode_versioned(&ConsumerProtocolAssignment {
                     assigned_partitions: indexes_by_topic(&partitions, topic),

@@ -65,16 +65,16 @@ impl ConsumerSession {
         self.is_in_flight = true;
         let changed = take(&mut self.changed);
         let is_full = self.epoch == 0;
-        let mut named: Vec<_> =
+        let mut included: Vec<_> =
             if is_full { self.offsets.keys().collect() } else { changed.iter().collect() };
 
         // Without a session, a broker fills the response in request order. Rotate the order so that no
         // partition starves.
         self.full_requests += usize::from(is_full);
-        let first = self.full_requests % named.len().max(1);
-        named.rotate_left(first);
+        let first = self.full_requests % included.len().max(1);
+        included.rotate_left(first);
 
-        let entries = named.iter().filter_map(|topic_partition| {
+        let entries = included.iter().filter_map(|topic_partition| {
             let partition = topic_partition.partition;
             let fetch_offset = self.offset(topic_partition)?;
             Some((
@@ -87,7 +87,7 @@ impl ConsumerSession {
         let first = self.full_requests % topics.len().max(1);
         topics.rotate_left(first);
 
-        let removed = named.into_iter().filter(|partition| self.offset(partition).is_none());
+        let removed = included.into_iter().filter(|partition| self.offset(partition).is_none());
         let forgotten_topics_data = indexes_by_topic(removed, |topic, partitions| ForgottenTopic {
             topic,
             partitions,
@@ -122,14 +122,14 @@ mod tests {
     /// The next request's session ID, session epoch, requested partitions and forgotten partitions.
     fn next(session: &mut ConsumerSession) -> (i32, i32, Vec<i32>, Vec<i32>) {
         let request = session.request(&FetchRequest::default(), 1).unwrap();
-        let named =
+        let requested =
             request.topics.into_iter().flat_map(|topic| topic.partitions).map(|entry| entry.partition);
         let forgotten = request.forgotten_topics_data.into_iter().flat_map(|topic| topic.partitions);
-        (request.session_id, request.session_epoch, named.collect(), forgotten.collect())
+        (request.session_id, request.session_epoch, requested.collect(), forgotten.collect())
     }
 
     #[test]
-    fn a_request_names_only_the_changes() {
+    fn incremental_request_lists_only_changed_partitions() {
         let mut session = with_three_partitions();
         assert_eq!(next(&mut session), (0, 0, vec![1, 2, 0], vec![]));
         assert!(session.request(&FetchRequest::default(), 1).is_none(), "one is in flight");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_session_each_partition_comes_first_in_turn() {
+    fn rotates_the_partition_order_without_a_session() {
         let mut session = with_three_partitions();
         for order in [[1, 2, 0], [2, 0, 1], [0, 1, 2]] {
             assert_eq!(next(&mut session), (0, 0, order.into(), vec![]));

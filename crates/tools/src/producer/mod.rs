@@ -102,14 +102,14 @@ impl<T> Producer<T> {
         if let Some(transaction) = &mut self.transaction {
             transaction.started_at.get_or_insert(now);
         }
-        let has_closed = self.queues.push(record, tag, now);
+        let has_closed_batch = self.queues.push(record, tag, now);
 
         if now >= self.polled_at + RESPONSE_POLL_INTERVAL {
             self.polled_at = now;
             // Lets the runtime see which sockets are ready.
             tokio::task::yield_now().await;
             while self.wait().now_or_never() == Some(true) {}
-        } else if !has_closed {
+        } else if !has_closed_batch {
             return Ok(());
         }
 
@@ -347,10 +347,10 @@ impl<T> Producer<T> {
     async fn refresh(&mut self) -> Result<()> {
         let client = &self.client;
         let fetch_topic = async || {
-            let found =
+            let metadata =
                 client.metadata(Some(std::slice::from_ref(&self.topic)), true).await?.into_values().next();
-            let found = found.transpose()?.filter(|topic| !topic.partitions.is_empty());
-            Ok(found.ok_or(ServerError::of(ErrorCode::LeaderNotAvailable))?)
+            let metadata = metadata.transpose()?.filter(|topic| !topic.partitions.is_empty());
+            Ok(metadata.ok_or(ServerError::of(ErrorCode::LeaderNotAvailable))?)
         };
         let topic = client.retry(fetch_topic).await?;
         self.queues.set_leaders(&Vec::from_iter(topic.partitions.values().map(|partition| partition.leader)));

@@ -51,11 +51,13 @@ impl FindHangingOptions {
             })
             .collect();
 
-        let known =
+        let tracked_by_producer =
             tracked_partitions(client, candidates.iter().map(|(_, producer)| producer.producer_id).collect())
                 .await?;
         let hanging = candidates.into_iter().filter(|(partition, producer)| {
-            known.get(&producer.producer_id).is_none_or(|known| !known.contains(partition))
+            tracked_by_producer
+                .get(&producer.producer_id)
+                .is_none_or(|tracked_by_producer| !tracked_by_producer.contains(partition))
         });
 
         let rows = hanging.map(|(partition, producer)| {
@@ -103,21 +105,21 @@ async fn tracked_partitions(
     client: &Client,
     producers: BTreeSet<i64>,
 ) -> anyhow::Result<BTreeMap<i64, Vec<TopicPartition>>> {
-    let mut known = BTreeMap::new();
+    let mut by_producer = BTreeMap::new();
     // An empty filter would list all transactions.
     if producers.is_empty() {
-        return Ok(known);
+        return Ok(by_producer);
     }
 
     let request =
         ListTransactionsRequest { producer_id_filters: Vec::from_iter(producers), ..Default::default() };
-    for (_, listed) in client.transactions(&request).await? {
-        match client.transaction(&listed.transactional_id).await {
+    for (_, listing) in client.transactions(&request).await? {
+        match client.transaction(&listing.transactional_id).await {
             Err(error) if error.is(ErrorCode::TransactionalIdNotFound) => {}
-            described => drop(known.insert(listed.producer_id, partitions_of(&described?.1))),
+            description => drop(by_producer.insert(listing.producer_id, partitions_of(&description?.1))),
         }
     }
-    Ok(known)
+    Ok(by_producer)
 }
 
 /// The options of `abort`.
@@ -172,8 +174,9 @@ async fn marker_for_start_offset(
 ) -> anyhow::Result<Marker> {
     let mut producers =
         client.producers(std::slice::from_ref(partition), None).await?.into_values().flatten();
-    let found = producers.find(|producer| offset >= 0 && producer.current_txn_start_offset == offset);
-    let found = found.with_context(|| {
+    let producer_state =
+        producers.find(|producer| offset >= 0 && producer.current_txn_start_offset == offset);
+    let producer_state = producer_state.with_context(|| {
         format!(
             "no open transaction begins at offset {offset} of {partition}; describe-producers shows \
              the start offsets"
@@ -181,8 +184,8 @@ async fn marker_for_start_offset(
     })?;
 
     Ok(Marker {
-        producer_id: found.producer_id,
-        producer_epoch: found.producer_epoch.try_into()?,
-        coordinator_epoch: found.coordinator_epoch,
+        producer_id: producer_state.producer_id,
+        producer_epoch: producer_state.producer_epoch.try_into()?,
+        coordinator_epoch: producer_state.coordinator_epoch,
     })
 }

@@ -150,19 +150,19 @@ impl ShareConsumer {
     /// Sends the pending acknowledgments, releases the remaining records, and leaves the group.
     pub async fn close(mut self, close_timeout: Duration) -> anyhow::Result<Vec<AcknowledgeResult>> {
         let closing = async {
-            let mut all = Vec::new();
+            let mut results = Vec::new();
             let mut next = self.current.take();
             loop {
                 if let Some(mut session) = next {
-                    all.extend(session.acknowledge(&self.client, &self.request, true).await.acknowledged);
+                    results.extend(session.acknowledge(&self.client, &self.request, true).await.acknowledged);
                 }
                 let Some((session, outcome)) = self.in_flight.next().await else { break };
-                all.extend(outcome.acknowledged);
+                results.extend(outcome.acknowledged);
                 next = Some(session);
             }
 
             self.member.leave(&self.client).await?;
-            Ok(all)
+            Ok(results)
         };
 
         timeout(close_timeout, closing)
@@ -199,8 +199,8 @@ impl ShareConsumer {
         self.next_lookup_at = Instant::now() + self.client.backoff;
 
         self.leaders.clear();
-        for found in topics.into_values() {
-            match found {
+        for metadata in topics.into_values() {
+            match metadata {
                 Ok(topic) => {
                     self.topic_id = topic.id;
                     self.leaders.extend(

@@ -320,8 +320,7 @@ struct Candidate {
     is_new_backup: bool,
 }
 
-/// The steps that the current spec, and then possibly the last valid one, must pass. Only the two commented
-/// steps write.
+/// Validates and resolves a spec. Its only writes are events for skipped node IDs and the NetworkPolicies.
 async fn prepare_spec(
     cluster: &KafkaCluster,
     source: SpecSource,
@@ -370,13 +369,14 @@ async fn check_property_types(
 ) -> Result<(), Interruption> {
     match check::configuration::fetch_property_types(wanted, observed, &context.kafka).await {
         Ok(types) => Ok(check::configuration::validate_types(properties, &types)?),
-        // It has passed this check before, and applying it may be what makes the broker reachable again.
+        // The last valid spec has passed this check before, and applying it may make the broker reachable
+        // again.
         Err(_) if source == SpecSource::LastValid => Ok(()),
         Err(error) => Err(Interruption::Unchecked(error)),
     }
 }
 
-/// Checks that the pods would start, and adds the warnings to `wanted`. It changes no resource.
+/// Checks that the pods would start, and adds the warnings to `desired`. It changes no resource.
 async fn check_workload(
     cluster: &KafkaCluster,
     wanted: &mut ValidatedCluster,
@@ -402,7 +402,7 @@ async fn apply_network_policies(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), Interruption> {
-    // An unchecked spec may yet be rejected. Its policies would then alternate with the last valid ones.
+    // Prefer the last valid spec. The new one may still be rejected, and the policies would then flap.
     let validate = |last| spec::validate(&last, observed, &context.default_image, ids::random).ok();
     let last = spec_record::read(cluster, observed, context).await?;
     let last = last.filter(|last| check_policy(last, context).is_ok()).and_then(validate);

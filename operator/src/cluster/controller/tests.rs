@@ -14,7 +14,7 @@ async fn a_restarted_operator_loads_its_certificate_and_retains_the_cas_before_i
     let none = Observed::default();
     let first = store.context(Vec::new());
     let own = act::apply::foundation(&wanted, &none, None, &first).await.unwrap().certificates.operator;
-    // As an earlier release left it.
+    // Earlier releases set this owner reference.
     store.patch("demo-admin-ca", &json!({"metadata": {"ownerReferences": [wanted.owner]}}));
 
     let restarted = restarted(&store);
@@ -30,7 +30,7 @@ const RECORD: &str = "configmaps/demo.last-valid-spec";
 const SERVICE: &str = "services/demo-internal-bootstrap";
 const STATUS: &str = "kafkaclusters/demo/status";
 
-/// One pass of an operator that has just started. Returns its metrics.
+/// Runs one reconciliation with a newly started operator, and returns its metrics.
 async fn after_restart(store: &SecretStore, cluster: KafkaCluster) -> String {
     let context = restarted(store);
     reconcile_and_report(cluster, None, &context).await.unwrap();

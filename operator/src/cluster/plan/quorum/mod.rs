@@ -39,7 +39,7 @@ pub enum VoterChange {
     },
 }
 
-/// The next step towards `wanted`.
+/// The next step towards `desired_voters`.
 pub fn plan(wanted: &BTreeSet<i32>, quorum: &Quorum) -> QuorumPlan {
     let view = QuorumView { quorum };
     let to_add: Vec<i32> = wanted.iter().copied().filter(|id| view.voter(*id).is_none()).collect();

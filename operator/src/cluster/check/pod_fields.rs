@@ -25,20 +25,24 @@ pub async fn validate(
 ) -> Result<Result<(), Invalid>, WriteError> {
     let mut checked_pools: Vec<&str> = Vec::new();
     for (node, rendered) in cluster.nodes.iter().zip(&workload.nodes) {
-        let Some(newer) = &rendered.unknown_fields else { continue };
+        let Some(extra_fields) = &rendered.unknown_fields else { continue };
         let set = &rendered.stateful_set;
         let name = rendered.stateful_set.name_any();
-        let present = observed.stateful_sets.iter().find(|existing| existing.name_any() == name);
+        let deployed_set = observed.stateful_sets.iter().find(|existing| existing.name_any() == name);
         let template = |set: &StatefulSet| set.annotations().get(names::TEMPLATE).cloned();
         if checked_pools.contains(&node.pool.as_str())
-            || present.is_some_and(|existing| template(existing) == template(set))
+            || deployed_set.is_some_and(|existing| template(existing) == template(set))
         {
             continue;
         }
 
         checked_pools.push(&node.pool);
         let dry_run = writer
-            .dry_run::<StatefulSet>(&cluster.namespace, &name, &unknown_fields::merged_json(set, newer))
+            .dry_run::<StatefulSet>(
+                &cluster.namespace,
+                &name,
+                &unknown_fields::merged_json(set, extra_fields),
+            )
             .await;
         let Err(error) = dry_run else { continue };
 

@@ -32,7 +32,7 @@ async fn find_missing(
     let mut missing = BTreeSet::new();
     for reference in templates.flat_map(references).collect::<BTreeSet<_>>() {
         let name = reference.name.as_str();
-        let found = match reference.kind {
+        let lookup = match reference.kind {
             Kind::PriorityClass => exists(&Api::<PriorityClass>::all(client.clone()), name).await,
             Kind::ServiceAccount => exists_in_namespace::<ServiceAccount>(client, namespace, name).await,
             Kind::Secret => exists_in_namespace::<Secret>(client, namespace, name).await,
@@ -41,7 +41,7 @@ async fn find_missing(
                 exists_in_namespace::<PersistentVolumeClaim>(client, namespace, name).await
             }
         };
-        if !found? {
+        if !lookup? {
             missing.insert(reference);
         }
     }
@@ -59,7 +59,7 @@ async fn exists<K>(api: &Api<K>, name: &str) -> Result<bool, kube::Error>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {
-    Ok(permitted(api.get_metadata_opt(name).await)?.is_none_or(|found| found.is_some()))
+    Ok(permitted(api.get_metadata_opt(name).await)?.is_none_or(|object| object.is_some()))
 }
 
 /// A missing object blocks the spec if a new or changed node needs it. Otherwise it causes only a warning,

@@ -188,8 +188,8 @@ async fn reconcile_unparsed(
     invalid: &InvalidObject,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
-    let found = observe::resource::unparsed(key, invalid.metadata.generation, context.writer.client()).await;
-    let Some(Unparsed { mut cluster, has_valid_status }) = found.map_err(Box::new)? else {
+    let result = observe::resource::unparsed(key, invalid.metadata.generation, context.writer.client()).await;
+    let Some(Unparsed { mut cluster, has_valid_status }) = result.map_err(Box::new)? else {
         return Ok(Action::requeue(reporting::IN_PROGRESS_REQUEUE));
     };
 
@@ -238,18 +238,18 @@ async fn reconcile_cluster(
     if let Err(error) = record_stores(cluster, &candidate, context).await {
         return Err(cause.unwrap_or(error));
     }
-    let wanted = candidate.wanted;
+    let desired = candidate.wanted;
 
     // Record the spec before applying it, or a later fallback to the previous one would undo it.
     if rejection.is_none() {
-        spec_record::write(cluster, &wanted, observed, context).await?;
+        spec_record::write(cluster, &desired, observed, context).await?;
     }
 
-    dynamic_config::record_intent(cluster, &wanted, context).await.map_err(ReconcileError::from)?;
-    let done = act::execute(&wanted, observed, cluster, context).await?;
+    dynamic_config::record_intent(cluster, &desired, context).await.map_err(ReconcileError::from)?;
+    let actions = act::execute(&desired, observed, cluster, context).await?;
 
-    let findings = Findings { rejection, ..Findings::new(cluster, &wanted, observed, &done) };
-    let requeue_after = status::publish(findings, volumes, context).await.map_err(ReconcileError::from)?;
+    let inputs = Findings { rejection, ..Findings::new(cluster, &desired, observed, &actions) };
+    let requeue_after = status::publish(inputs, volumes, context).await.map_err(ReconcileError::from)?;
     match cause {
         None => Ok(requeue_after),
         Some(Interruption::Unchecked(error)) => Err(ReconcileError::from(error).into()),
@@ -330,44 +330,45 @@ async fn prepare_spec(
     check_policy(cluster, context)?;
 
     // Publishes an event for each skipped node ID. All later steps need the IDs.
-    let wanted = act::node_ids::validate(cluster, observed, context).await??;
+    let desired = act::node_ids::validate(cluster, observed, context).await??;
 
-    let mut candidate = resolve_stores(cluster, wanted, observed, context).await?;
-    let wanted = &mut candidate.wanted;
-    check::configuration::validate(wanted)?;
+    let mut candidate = resolve_stores(cluster, desired, observed, context).await?;
+    let desired = &mut candidate.wanted;
+    check::configuration::validate(desired)?;
 
-    let new_properties = check::configuration::new_properties(wanted, observed);
-    if !new_properties.is_empty() && wanted.mode == Mode::Running {
+    let new_properties = check::configuration::new_properties(desired, observed);
+    if !new_properties.is_empty() && desired.mode == Mode::Running {
         // Only a running broker can check properties that are new to it, so the operator has to reach it.
-        apply_network_policies(cluster, wanted, observed, context).await?;
-        check_property_types(&new_properties, wanted, source, observed, context).await?;
+        apply_network_policies(cluster, desired, observed, context).await?;
+        check_property_types(&new_properties, desired, source, observed, context).await?;
     }
 
-    check_workload(cluster, wanted, observed, context).await?;
+    check_workload(cluster, desired, observed, context).await?;
     Ok(candidate)
 }
 
 /// Reads the object stores of tiered storage and backups.
 async fn resolve_stores(
     cluster: &KafkaCluster,
-    mut wanted: ValidatedCluster,
+    mut desired: ValidatedCluster,
     observed: &Observed,
     context: &Context,
 ) -> Result<Candidate, Interruption> {
-    let is_new_store = resolve::object_store::resolve(&mut wanted, cluster, observed, context).await??;
-    let is_new_backup = Box::pin(resolve::backup::resolve(&mut wanted, cluster, observed, context)).await??;
-    Ok(Candidate { wanted, is_new_store, is_new_backup })
+    let is_new_store = resolve::object_store::resolve(&mut desired, cluster, observed, context).await??;
+    let is_new_backup =
+        Box::pin(resolve::backup::resolve(&mut desired, cluster, observed, context)).await??;
+    Ok(Candidate { wanted: desired, is_new_store, is_new_backup })
 }
 
 /// Checks new properties against the types that a running broker reports.
 async fn check_property_types(
     properties: &BTreeSet<NewProperty>,
-    wanted: &ValidatedCluster,
+    desired: &ValidatedCluster,
     source: SpecSource,
     observed: &Observed,
     context: &Context,
 ) -> Result<(), Interruption> {
-    match check::configuration::fetch_property_types(wanted, observed, &context.kafka).await {
+    match check::configuration::fetch_property_types(desired, observed, &context.kafka).await {
         Ok(types) => Ok(check::configuration::validate_types(properties, &types)?),
         // The last valid spec has passed this check before, and applying it may make the broker reachable
         // again.
@@ -379,26 +380,26 @@ async fn check_property_types(
 /// Checks that the pods would start, and adds the warnings to `desired`. It changes no resource.
 async fn check_workload(
     cluster: &KafkaCluster,
-    wanted: &mut ValidatedCluster,
+    desired: &mut ValidatedCluster,
     observed: &Observed,
     context: &Context,
 ) -> Result<(), Interruption> {
     let addresses = Addresses::of(&observed.services, observed.kube_nodes.clone());
-    let workload = build::workload(wanted, observed, &addresses);
-    let missing = check::references::check(wanted, &workload, observed, context.writer.client()).await??;
-    check::pod_fields::validate(wanted, &workload, observed, &context.writer).await??;
+    let workload = build::workload(desired, observed, &addresses);
+    let missing = check::references::check(desired, &workload, observed, context.writer.client()).await??;
+    check::pod_fields::validate(desired, &workload, observed, &context.writer).await??;
 
-    wanted.warnings.extend(volumes::expansion::warnings(cluster, observed));
-    let address_warnings = addresses.warnings(wanted, observed);
-    wanted.warnings.extend(address_warnings);
-    wanted.warnings.extend(missing);
+    desired.warnings.extend(volumes::expansion::warnings(cluster, observed));
+    let address_warnings = addresses.warnings(desired, observed);
+    desired.warnings.extend(address_warnings);
+    desired.warnings.extend(missing);
     Ok(())
 }
 
 /// Applies the NetworkPolicies that let the operator reach the brokers.
 async fn apply_network_policies(
     cluster: &KafkaCluster,
-    wanted: &ValidatedCluster,
+    desired: &ValidatedCluster,
     observed: &Observed,
     context: &Context,
 ) -> Result<(), Interruption> {
@@ -407,7 +408,7 @@ async fn apply_network_policies(
     let last = spec_record::read(cluster, observed, context).await?;
     let last = last.filter(|last| check_policy(last, context).is_ok()).and_then(validate);
 
-    act::apply::network_policies(last.as_ref().unwrap_or(wanted), observed, context).await?;
+    act::apply::network_policies(last.as_ref().unwrap_or(desired), observed, context).await?;
     Ok(())
 }
 

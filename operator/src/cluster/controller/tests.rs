@@ -10,18 +10,21 @@ use serde_json::json;
 async fn a_restarted_operator_loads_its_certificate_and_retains_the_cas_before_it_validates() {
     let store = SecretStore::default();
     let valid = fixtures::cluster(|_| {});
-    let wanted = fixtures::validated(&valid, &Observed::default()).unwrap();
-    let none = Observed::default();
+    let desired = fixtures::validated(&valid, &Observed::default()).unwrap();
+    let observed = Observed::default();
     let first = store.context(Vec::new());
-    let own = act::apply::foundation(&wanted, &none, None, &first).await.unwrap().certificates.operator;
+    let operator_identity =
+        act::apply::foundation(&desired, &observed, None, &first).await.unwrap().certificates.operator;
     // Earlier releases set this owner reference.
-    store.patch("demo-admin-ca", &json!({"metadata": {"ownerReferences": [wanted.owner]}}));
+    store.patch("demo-admin-ca", &json!({"metadata": {"ownerReferences": [desired.owner]}}));
 
     let restarted = restarted(&store);
     let mut cluster = fixtures::cluster(|spec| spec["config"]["num.partition"] = json!(3));
     let result = reconcile_cluster(&mut cluster, None, &mut Observed::default(), &restarted).await;
     assert!(matches!(result, Err(Interruption::Invalid(_))), "{result:?}");
-    assert!(own.is_some() && restarted.kafka.identities.get(&wanted.key()) == own);
+    assert!(
+        operator_identity.is_some() && restarted.kafka.identities.get(&desired.key()) == operator_identity
+    );
     assert!(store.get("demo-admin-ca").owner_references().is_empty());
 }
 
@@ -74,7 +77,7 @@ async fn due_for_renewal() -> SecretStore {
 
     let names = node_certificate(&store).names;
     let purpose = ottla_client::admin::CertificatePurpose::Both;
-    let wanted = DesiredCertificate {
+    let desired = DesiredCertificate {
         subject: "demo-main-0".to_owned(),
         names,
         purpose,
@@ -85,7 +88,7 @@ async fn due_for_renewal() -> SecretStore {
 
     let ca = CertificateAuthority::read(&store.get("demo-admin-ca")).unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
-    let old = wanted.issue(&ca, later(clock::now(), -80 * DAY), &key).unwrap();
+    let old = desired.issue(&ca, later(clock::now(), -80 * DAY), &key).unwrap();
     store.patch(NODE, &json!({"data": {"tls.crt": bytes(&old.certificate), "tls.key": bytes(&old.key)}}));
     store
 }
@@ -139,7 +142,7 @@ async fn the_last_valid_spec_is_not_reconciled_against_the_operators_policy() {
 }
 
 #[tokio::test]
-async fn an_edited_record_of_the_last_valid_spec_is_ignored() {
+async fn an_edited_last_valid_spec_is_ignored() {
     let store = due_for_renewal().await;
     let edited = fixtures::cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
     store.patch_other(RECORD, &json!({"data": spec::last_valid::data(&edited)}));
@@ -159,15 +162,15 @@ async fn with_a_crd_that_prunes_the_digests_only_certificates_are_renewed() {
 }
 
 #[test]
-fn a_rejected_spec_still_protects_the_data_and_holds_a_rollout() {
+fn a_rejected_spec_still_retains_pvcs_and_pauses_a_rollout() {
     let valid = fixtures::cluster(|spec| spec["nodePools"][0]["storage"]["deletionPolicy"] = json!("Delete"));
     let rejected = fixtures::cluster(|spec| spec["rollout"] = json!({"paused": true, "approval": "manual"}));
     let last_of = |valid, rejected| {
-        let record = spec::last_valid::data(valid);
-        spec::last_valid::of(rejected, &record, &[spec::last_valid::digest(&record)]).unwrap().spec
+        let saved_data = spec::last_valid::data(valid);
+        spec::last_valid::of(rejected, &saved_data, &[spec::last_valid::digest(&saved_data)]).unwrap().spec
     };
     assert_eq!(last_of(&valid, &rejected), rejected.spec);
-    assert_eq!(last_of(&rejected, &valid), rejected.spec, "and it lifts no protection");
+    assert_eq!(last_of(&rejected, &valid), rejected.spec, "safety settings are never relaxed");
 }
 
 #[tokio::test]
@@ -209,11 +212,14 @@ async fn the_spec_of_an_earlier_cluster_of_the_same_name_is_not_reconciled() {
 #[tokio::test]
 async fn a_scale_up_skips_a_node_id_whose_secret_belongs_to_a_user() {
     let store = due_for_renewal().await;
-    let taken = "demo-main-1-admin";
-    store.patch(taken, &json!({"metadata": {"name": taken, "labels": {"ottla.dev/user-of": "demo"}}}));
+    let user_secret = "demo-main-1-admin";
+    store.patch(
+        user_secret,
+        &json!({"metadata": {"name": user_secret, "labels": {"ottla.dev/user-of": "demo"}}}),
+    );
     let mut cluster = fixtures::cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
     cluster.status = serde_json::from_value(json!({"nodeIds": [0]})).unwrap();
     after_restart(&store, cluster).await;
     assert_eq!(store.take("kafkaclusters/demo/status").unwrap()["status"]["nodeIds"], json!([0, 2, 3]));
-    assert!(store.get(taken).data.is_none());
+    assert!(store.get(user_secret).data.is_none());
 }

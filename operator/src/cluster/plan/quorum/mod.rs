@@ -40,11 +40,12 @@ pub enum VoterChange {
 }
 
 /// The next step towards `desired_voters`.
-pub fn plan(wanted: &BTreeSet<i32>, quorum: &Quorum) -> QuorumPlan {
+pub fn plan(desired_voters: &BTreeSet<i32>, quorum: &Quorum) -> QuorumPlan {
     let view = QuorumView { quorum };
-    let to_add: Vec<i32> = wanted.iter().copied().filter(|id| view.voter(*id).is_none()).collect();
-    let replaced = wanted.iter().find_map(|id| view.replaced(*id));
-    let to_remove: Vec<&QuorumReplica> = quorum.voters.iter().filter(|v| !wanted.contains(&v.id)).collect();
+    let to_add: Vec<i32> = desired_voters.iter().copied().filter(|id| view.voter(*id).is_none()).collect();
+    let replaced = desired_voters.iter().find_map(|id| view.replaced(*id));
+    let to_remove: Vec<&QuorumReplica> =
+        quorum.voters.iter().filter(|v| !desired_voters.contains(&v.id)).collect();
     if to_add.is_empty() && to_remove.is_empty() && replaced.is_none() {
         return QuorumPlan::Settled;
     }
@@ -98,9 +99,9 @@ impl<'a> QuorumView<'a> {
     /// The voter's old entry, if the node has rejoined with a different directory.
     fn replaced(&self, id: i32) -> Option<&'a QuorumReplica> {
         let voter = self.voter(id)?;
-        let is_back =
+        let has_rejoined =
             |o: &&QuorumReplica| o.id == id && o.directory != voter.directory && self.quorum.is_recent(o);
-        self.quorum.observers.iter().find(is_back).map(|_| voter)
+        self.quorum.observers.iter().find(has_rejoined).map(|_| voter)
     }
 
     fn candidate(&self, id: i32) -> Option<&'a QuorumReplica> {

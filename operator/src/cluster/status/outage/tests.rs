@@ -23,8 +23,8 @@ impl Situation {
         let resource = cluster(|_| {});
         let cluster = validated(&resource, &Observed::default()).unwrap();
         let observed = tests::observed(&cluster, "Bound", Some(status), true);
-        let done = tests::done(&cluster, &observed);
-        Self { resource, cluster, observed, done }
+        let actions = tests::done(&cluster, &observed);
+        Self { resource, cluster, observed, done: actions }
     }
 
     /// The grace period of each outage, in seconds.

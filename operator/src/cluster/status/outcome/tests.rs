@@ -23,8 +23,8 @@ impl Fixture {
         let resource = cluster(|_| {});
         let cluster = validated(&resource, &Observed::default()).unwrap();
         let observed = tests::observed(&cluster, "Bound", Some(tests::ready()), true);
-        let done = tests::done(&cluster, &observed);
-        Self { resource, cluster, observed, done, health_problem: None }
+        let actions = tests::done(&cluster, &observed);
+        Self { resource, cluster, observed, done: actions, health_problem: None }
     }
 
     fn outcome(&self) -> Outcome {

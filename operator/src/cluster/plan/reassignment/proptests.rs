@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 const RACKS: [Option<&str>; 3] = [Some("a"), Some("b"), Some("c")];
 
 /// Creates topics with Kafka's round-robin placement, from a random start broker.
-fn create_topics(world: &mut World, dice: &mut Dice, brokers: usize) {
-    for topic in 0..=dice.below(12) {
-        let start = dice.below(brokers);
-        let shift = dice.below(brokers);
-        let factor = 1 + dice.below(brokers.min(3));
-        let partitions: Vec<Vec<i32>> = (0..=dice.below(40))
+fn create_topics(world: &mut World, rng: &mut Dice, brokers: usize) {
+    for topic in 0..=rng.below(12) {
+        let start = rng.below(brokers);
+        let shift = rng.below(brokers);
+        let factor = 1 + rng.below(brokers.min(3));
+        let partitions: Vec<Vec<i32>> = (0..=rng.below(40))
             .map(|partition| {
                 let first = start + partition;
                 let step = 1 + (shift + partition / brokers) % (brokers - 1).max(1);
@@ -29,7 +29,7 @@ fn create_topics(world: &mut World, dice: &mut Dice, brokers: usize) {
 }
 
 /// Runs one reconciliation, during which the operator may crash.
-fn reconcile(world: &mut World, dice: &mut Dice) -> ReassignmentPlan {
+fn reconcile(world: &mut World, rng: &mut Dice) -> ReassignmentPlan {
     let plan = world.plan();
     let others: Vec<_> =
         world.moving().into_iter().filter(|(topic, index)| is_foreign(world, topic, *index)).collect();
@@ -38,15 +38,15 @@ fn reconcile(world: &mut World, dice: &mut Dice) -> ReassignmentPlan {
         "canceled a user's reassignment"
     );
 
-    if !dice.one_in(8) {
+    if !rng.one_in(8) {
         world.apply(&plan);
         return plan;
     }
 
     // The operator wrote the status, and crashed after sending only some of the requests.
     world.resource.record = plan.record.clone();
-    let settings = dice.below(plan.settings.len() + 1);
-    let begun = dice.below(plan.begin.len() + 1);
+    let settings = rng.below(plan.settings.len() + 1);
+    let begun = rng.below(plan.begin.len() + 1);
     plan.settings.iter().take(settings).for_each(|setting| world.apply_setting(setting));
     if settings == plan.settings.len() {
         plan.begin.iter().take(begun).for_each(|planned| world.begin(planned));
@@ -80,13 +80,13 @@ fn racks(world: &World, brokers: &[i32]) -> usize {
 }
 
 fn run(seed: u64) {
-    let mut dice = Dice::new(seed);
-    let has_racks = dice.one_in(2);
+    let mut rng = Dice::new(seed);
+    let has_racks = rng.one_in(2);
     let rack = |id: usize| if has_racks { RACKS[id % 3] } else { None };
-    let brokers = 2 + dice.below(6);
+    let brokers = 2 + rng.below(6);
     let ids: Vec<_> = (0..brokers).map(|id| (i32::try_from(id).unwrap(), rack(id))).collect();
     let mut world = World::new(&ids);
-    create_topics(&mut world, &mut dice, brokers);
+    create_topics(&mut world, &mut rng, brokers);
 
     let factors: BTreeMap<_, _> = world
         .partitions()
@@ -98,7 +98,7 @@ fn run(seed: u64) {
         .collect();
 
     let user_topic = ConfigResource::topic("t0".into());
-    let has_user_throttle = dice.one_in(3);
+    let has_user_throttle = rng.one_in(3);
     if has_user_throttle {
         world.set(user_topic.clone(), "leader.replication.throttled.replicas", Some("0:0"));
         let moved = world.partition("t0", 0).replicas.clone();
@@ -108,26 +108,26 @@ fn run(seed: u64) {
         }
     }
 
-    let added: Vec<i32> = (brokers..brokers + dice.below(4)).map(|id| i32::try_from(id).unwrap()).collect();
+    let added: Vec<i32> = (brokers..brokers + rng.below(4)).map(|id| i32::try_from(id).unwrap()).collect();
     added.iter().for_each(|id| world.add_broker(*id, rack(usize::try_from(*id).unwrap())));
     let removed: BTreeSet<i32> =
-        (0..dice.below(3)).map(|_| i32::try_from(dice.below(brokers)).unwrap()).collect();
+        (0..rng.below(3)).map(|_| i32::try_from(rng.below(brokers)).unwrap()).collect();
     let can_remove = world.staying.len() > removed.len();
     removed.iter().filter(|_| can_remove).for_each(|id| world.remove_broker(*id));
-    let is_reverted = dice.one_in(4);
+    let is_reverted = rng.one_in(4);
     let topics: Vec<Str> = world.image.topics.iter().map(|topic| topic.name.clone()).collect();
-    let resized = topics.into_iter().filter(|_| dice.one_in(4)).collect::<Vec<_>>();
+    let resized = topics.into_iter().filter(|_| rng.one_in(4)).collect::<Vec<_>>();
     world.requested =
-        resized.into_iter().map(|name| (name, 1 + dice.below(world.staying.len().min(4)))).collect();
+        resized.into_iter().map(|name| (name, 1 + rng.below(world.staying.len().min(4)))).collect();
 
     let mut idle_rounds = 0;
     for step in 0.. {
         assert!(step < 3000, "seed {seed}: does not converge: {:?}", world.plan());
-        let plan = reconcile(&mut world, &mut dice);
+        let plan = reconcile(&mut world, &mut rng);
         check_invariants(&world, &factors);
 
         for (topic, index) in world.moving() {
-            if dice.one_in(2) {
+            if rng.one_in(2) {
                 world.finish(&topic, index);
             }
         }
@@ -251,9 +251,9 @@ fn leader_imbalance(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
 #[test]
 fn leaders_stay_balanced_per_topic_when_a_broker_is_added_and_removed() {
     for seed in 0..60 {
-        let mut dice = Dice::new(seed);
+        let mut rng = Dice::new(seed);
         let mut world = World::new(&[(0, None), (1, None), (2, None)]);
-        create_topics(&mut world, &mut dice, 3);
+        create_topics(&mut world, &mut rng, 3);
 
         world.add_broker(3, None);
         world.converge();

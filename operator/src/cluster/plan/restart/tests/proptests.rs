@@ -31,9 +31,9 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn new(dice: &mut Dice) -> Self {
-        let nodes = 1 + dice.below(5);
-        let controllers = dice.below(4);
+    fn new(rng: &mut Dice) -> Self {
+        let nodes = 1 + rng.below(5);
+        let controllers = rng.below(4);
         let shape = |s: &mut Value| {
             s["nodePools"][0]["replicas"] = json!(nodes);
             if controllers > 0 {
@@ -47,7 +47,7 @@ impl Simulation {
         };
         let world = world(shape, |_| {});
 
-        let max_unavailable = 1 + dice.below(3);
+        let max_unavailable = 1 + rng.below(3);
         let specs = SPECS.map(|change| {
             let resource = cluster(|s| {
                 shape(s);
@@ -61,8 +61,8 @@ impl Simulation {
 
         let brokers: Vec<i32> = world.cluster.brokers().map(|n| n.id.0).collect();
         let replicas = (0..8).map(|_| {
-            let first = dice.below(brokers.len());
-            let factor = 1 + dice.below(brokers.len().min(3));
+            let first = rng.below(brokers.len());
+            let factor = 1 + rng.below(brokers.len().min(3));
             (0..factor).map(|n| brokers[(first + n) % brokers.len()]).collect()
         });
         let replicas = replicas.collect();
@@ -103,8 +103,8 @@ impl Simulation {
     }
 
     /// Simulates one eviction request of `kubectl drain`. A PDB blocks it only for a ready pod.
-    fn evict(&mut self, dice: &mut Dice) {
-        let index = dice.below(self.world.cluster.nodes.len());
+    fn evict(&mut self, rng: &mut Dice) {
+        let index = rng.below(self.world.cluster.nodes.len());
         let is_draining = self.is_draining(index);
         let observed = &mut self.world.observed;
         let name = &self.world.cluster.nodes[index].name;
@@ -151,8 +151,8 @@ impl Simulation {
     }
 
     /// Advances a random node: it is recreated, becomes ready, catches up or fails.
-    fn step_node(&mut self, dice: &mut Dice, has_faults: bool) {
-        let index = dice.below(self.world.cluster.nodes.len());
+    fn step_node(&mut self, rng: &mut Dice, has_faults: bool) {
+        let index = rng.below(self.world.cluster.nodes.len());
         let id = self.id(index);
         let set = self.world.observed.stateful_sets[index].clone();
         let is_draining = self.is_draining(index);
@@ -167,7 +167,7 @@ impl Simulation {
             let conditions = current.status.as_mut().unwrap().conditions.as_mut().unwrap();
             conditions[0].last_transition_time = Some(Time(self.world.observed.at));
         } else if !self.behind.remove(&id) && has_faults {
-            match dice.below(4) {
+            match rng.below(4) {
                 0 => {
                     let before = current.clone();
                     self.world.crash(index);
@@ -181,8 +181,8 @@ impl Simulation {
     }
 
     /// Runs one reconciliation and returns the restarted nodes.
-    fn reconcile(&mut self, dice: &mut Dice, has_faults: bool) -> Vec<i32> {
-        let mut fails = |sides| has_faults && dice.one_in(sides);
+    fn reconcile(&mut self, rng: &mut Dice, has_faults: bool) -> Vec<i32> {
+        let mut fails = |sides| has_faults && rng.one_in(sides);
         self.world.observed.at += SignedDuration::from_secs(2);
         self.world.kafka_state = if fails(6) { KafkaState::default() } else { self.kafka_state() };
 
@@ -262,20 +262,20 @@ fn kube_node(index: usize) -> &'static str {
 }
 
 fn run(seed: u64) {
-    let mut dice = Dice::new(seed);
-    let mut simulation = Simulation::new(&mut dice);
+    let mut rng = Dice::new(seed);
+    let mut simulation = Simulation::new(&mut rng);
 
     for _ in 0..FAULTY_ROUNDS {
-        if dice.one_in(12) {
-            simulation.set_spec(dice.below(SPECS.len()));
+        if rng.one_in(12) {
+            simulation.set_spec(rng.below(SPECS.len()));
         }
-        if dice.one_in(12) {
-            let drained: Vec<_> = KUBE_NODES.into_iter().filter(|_| dice.one_in(3)).collect();
+        if rng.one_in(12) {
+            let drained: Vec<_> = KUBE_NODES.into_iter().filter(|_| rng.one_in(3)).collect();
             simulation.drain(&drained);
         }
-        simulation.step_node(&mut dice, true);
-        simulation.evict(&mut dice);
-        simulation.reconcile(&mut dice, true);
+        simulation.step_node(&mut rng, true);
+        simulation.evict(&mut rng);
+        simulation.reconcile(&mut rng, true);
     }
 
     simulation.drain(&[]);
@@ -285,8 +285,8 @@ fn run(seed: u64) {
             break;
         }
         assert!(round < 500, "seed {seed}: does not converge: {:?}", simulation.world.plan());
-        simulation.step_node(&mut dice, false);
-        restarted.extend(simulation.reconcile(&mut dice, false));
+        simulation.step_node(&mut rng, false);
+        restarted.extend(simulation.reconcile(&mut rng, false));
     }
 
     let once: BTreeSet<_> = restarted.iter().collect();

@@ -137,14 +137,14 @@ fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
 #[test]
 fn repairs_never_apply_the_blocked_change() {
     for seed in 0..10 {
-        let mut dice = Dice::new(seed);
-        let mut world = world(if dice.one_in(2) { three } else { dedicated_roles }, blocked_change);
+        let mut rng = Dice::new(seed);
+        let mut world = world(if rng.one_in(2) { three } else { dedicated_roles }, blocked_change);
         let before = world.templates();
         let nodes = world.cluster.nodes.len();
 
         for step in 0..60 {
-            let index = dice.below(nodes);
-            match dice.below(5) {
+            let index = rng.below(nodes);
+            match rng.below(5) {
                 _ if step >= 40 => {}
                 0 => world.lose_set(index),
                 1 => drop(world.observed.config_maps.pop()),

@@ -17,7 +17,7 @@ use ottla_wire::{ErrorCode, Request};
 const FEW_PARTITIONS: [(&str, &str); 2] =
     [("transaction.state.log.num.partitions", "2"), ("offsets.topic.num.partitions", "2")];
 
-/// Repeats the request until the response satisfies `is_wanted`.
+/// Repeats the request until the response satisfies `is_expected`.
 async fn call_until<R: Request>(
     client: &mut Client,
     request: &R,

@@ -1,4 +1,6 @@
-//! Two clusters with the same prefix.
+//! Ownership of a tiered storage bucket prefix. The owning cluster writes numbered marker objects, called
+//! ownership claims. Any other cluster is fenced: it neither uploads nor deletes until
+//! `ottla.remote.takeover` is set to the number of the latest claim.
 
 use std::path::Path;
 
@@ -49,7 +51,7 @@ async fn a_takeover_replaces_the_named_claim() {
     client.until_offset("second", 0, EARLIEST_LOCAL, 1).await;
     assert_eq!(store_report(&second.node).state, StoreState::Ready);
 
-    // The same number does not replace the new claim. A fenced cluster still serves its records.
+    // The old claim's number cannot take the prefix back. A fenced cluster still serves its records.
     let first = TestNode::start_in(dir, &store.settings(&takeover)).await;
     until_fenced(&first).await;
     let mut client = first.client().await;

@@ -1,4 +1,4 @@
-//! Restarts, new replicas and deleted topics.
+//! Tiered storage across restarts, new replicas and topic deletions.
 
 use ottla_tiering::metadata;
 use ottla_wire::messages::AlterPartitionReassignmentsRequest;

@@ -1,4 +1,5 @@
-//! The object stores of these tests, and the broker properties for them.
+//! The object stores of the tiered storage tests, and their broker properties. Besides segments, a store
+//! contains ownership claims: marker objects that record which cluster owns the bucket prefix.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -68,7 +69,7 @@ impl Directory {
     }
 }
 
-/// What a request does with a segment's objects.
+/// The type of a request for a segment's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     Upload,
@@ -85,7 +86,7 @@ pub struct S3Mock {
     requests: Mutex<Vec<(Operation, String)>>,
     rejected: Mutex<Option<Operation>>,
     downloaded_bytes: Mutex<usize>,
-    /// Without it, all objects have the same time.
+    /// The year of the mock's clock. If unset, all objects have the same modification time.
     year: Mutex<Option<u16>>,
 }
 
@@ -111,12 +112,12 @@ impl S3Mock {
         [&SETTINGS[..], &own, overrides].concat()
     }
 
-    /// Delays these requests until [`Self::release`].
+    /// Delays requests of this type until [`Self::release`].
     pub fn hold(&self, operation: Operation) {
         self.hold_only(operation, "");
     }
 
-    /// The same for keys with this suffix.
+    /// Like [`Self::hold`], but only for keys with this suffix.
     pub fn hold_only(&self, operation: Operation, suffix: &'static str) {
         self.held.send_replace(Some((operation, suffix)));
     }
@@ -125,12 +126,12 @@ impl S3Mock {
         self.held.send_replace(None);
     }
 
-    /// Denies these uploads or deletions. The claims can still be written.
+    /// Denies segment uploads or deletions. Ownership claims can still be written.
     pub fn reject(&self, operation: Option<Operation>) {
         *self.rejected.lock() = operation;
     }
 
-    /// Sets the store's clock. Each claim is a second younger than the previous one.
+    /// Sets the store's clock. Each ownership claim is listed as one second newer than the previous one.
     pub fn set_year(&self, year: u16) {
         *self.year.lock() = Some(year);
     }
@@ -163,7 +164,7 @@ impl S3Mock {
             .then(|| (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>").into_response())
     }
 
-    /// Brokers list nothing but the claims.
+    /// Lists only the ownership claims, because brokers list nothing else.
     fn list(&self) -> Response {
         let row = |(index, key): (usize, &String)| {
             let (year, second) = self.year.lock().map_or((2026, 0), |year| (year, index));

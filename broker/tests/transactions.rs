@@ -22,11 +22,11 @@ async fn call_until<R: Request>(
     client: &mut Client,
     request: &R,
     version: i16,
-    is_wanted: impl Fn(&R::Response) -> bool,
+    is_expected: impl Fn(&R::Response) -> bool,
 ) -> R::Response {
     for _ in 0..3_000 {
         let response = client.call(request, version).await;
-        if is_wanted(&response) {
+        if is_expected(&response) {
             return response;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -52,7 +52,7 @@ pub fn has_succeeded(code: i16) -> bool {
 async fn init(client: &mut Client, transaction_timeout_ms: i32) -> (ErrorCode, i64, i16) {
     for key_type in [0, 1] {
         let find = FindCoordinatorRequest { key: "tx".into(), key_type, ..Default::default() };
-        call_until(client, &find, 3, |found| has_succeeded(found.error_code)).await;
+        call_until(client, &find, 3, |response| has_succeeded(response.error_code)).await;
     }
 
     let request = InitProducerIdRequest {

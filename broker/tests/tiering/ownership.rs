@@ -36,17 +36,17 @@ async fn a_second_cluster_on_the_prefix_uploads_and_deletes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_replaces_the_named_claim() {
+async fn a_takeover_requires_the_number_of_the_latest_ownership_claim() {
     let store = Directory::new();
     let dir = start_filled(&store.settings(&[]), 2).await.0.stop().await;
     let claims = files_in(&Path::new(&store.root).join("ottla-claims"), "");
-    let newest: u64 =
+    let latest_claim_number: u64 =
         claims.iter().filter_map(|claim| claim.file_name()?.to_str()?.parse().ok()).max().unwrap();
-    let newest = newest.to_string();
-    let takeover = [("ottla.remote.takeover", &*newest)];
+    let latest_claim_number = latest_claim_number.to_string();
+    let takeover = [("ottla.remote.takeover", &*latest_claim_number)];
     let (second, mut client) = start_second(&store).await;
     let report = store_report(&second.node);
-    assert_eq!((report.state, report.takeover), (StoreState::Fenced, newest.parse().ok()));
+    assert_eq!((report.state, report.takeover), (StoreState::Fenced, latest_claim_number.parse().ok()));
     set_configs(&mut client, BROKER, "", &takeover).await;
     client.until_offset("second", 0, EARLIEST_LOCAL, 1).await;
     assert_eq!(store_report(&second.node).state, StoreState::Ready);
@@ -65,7 +65,7 @@ async fn a_takeover_replaces_the_named_claim() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_location_stops_uploads_until_it_is_confirmed() {
+async fn a_changed_store_location_stops_uploads_until_takeover_is_set() {
     let store = Directory::new();
     let other = Directory::new();
     let dir = start_filled(&store.settings(&[]), 2).await.0.stop().await;
@@ -82,15 +82,15 @@ async fn a_changed_location_stops_uploads_until_it_is_confirmed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_outdated_copy_stops_uploads_until_it_is_complete() {
+async fn a_store_without_the_latest_segment_stops_uploads_until_it_is_restored() {
     let store = Directory::new();
     let dir = start_filled(&store.settings(&[]), 3).await.0.stop().await;
-    let take = |path| {
+    let remove_object = |path| {
         let content = std::fs::read(&path).unwrap();
         std::fs::remove_file(&path).unwrap();
         (path, content)
     };
-    let newest: Vec<_> = store.objects("t").into_iter().skip(3).map(take).collect();
+    let removed_objects: Vec<_> = store.objects("t").into_iter().skip(3).map(remove_object).collect();
 
     let node = TestNode::start_in(dir, &store.settings(&[])).await;
     let mut client = node.client().await;
@@ -98,7 +98,7 @@ async fn an_outdated_copy_stops_uploads_until_it_is_complete() {
     until_fenced(&node).await;
     assert_eq!(store.objects("t").len(), 3);
 
-    for (path, content) in newest {
+    for (path, content) in removed_objects {
         std::fs::write(path, content).unwrap();
     }
     client.until_offset("t", 0, EARLIEST_LOCAL, 4).await;

@@ -212,7 +212,7 @@ async fn a_much_later_abort_marker_hides_remote_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_between_log_directories_keeps_a_transaction_across_the_local_start() {
+async fn a_log_dir_move_keeps_an_aborted_transaction_that_spans_both_tiers() {
     let store = Directory::new();
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client) = log_dir_moves::start(dir.path(), &store.settings(&[UNVERIFIED])).await;

@@ -8,8 +8,8 @@ use crate::common::fetch_request;
 use crate::common::pair::Pair;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_that_stops_at_any_object_leaves_no_orphan_and_is_not_counted() {
-    for (written, suffix) in [".indexes", ".log", ".rsm-manifest"].into_iter().enumerate() {
+async fn an_interrupted_upload_is_cleaned_up_and_excluded_from_the_remote_size() {
+    for (uploaded_objects, suffix) in [".indexes", ".log", ".rsm-manifest"].into_iter().enumerate() {
         let store = S3Mock::start().await;
         store.hold_only(Operation::Upload, suffix);
         let (node, mut client) = start(&store.settings(&[])).await;
@@ -17,7 +17,7 @@ async fn an_upload_that_stops_at_any_object_leaves_no_orphan_and_is_not_counted(
         client.append("t", 0, 0..2).await;
         until("the upload hangs", || store.requests(Operation::Upload, suffix) == 1).await;
         let dir = node.stop().await;
-        assert_eq!(store.segment_objects(), written, "a stopping broker does not clean up");
+        assert_eq!(store.segment_objects(), uploaded_objects, "a stopping broker does not clean up");
         store.release();
 
         let node = TestNode::start_in(dir, &store.settings(&[])).await;

@@ -42,9 +42,9 @@ impl Directory {
     }
 
     pub fn settings<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> Pairs<'a> {
-        let own =
+        let backend =
             [("rsm.config.storage.backend.class", "directory"), ("rsm.config.storage.root", &self.root)];
-        [&SETTINGS[..], &own, overrides].concat()
+        [&SETTINGS[..], &backend, overrides].concat()
     }
 
     /// The objects of all topics that have had this name, sorted.
@@ -101,7 +101,7 @@ impl S3Mock {
     }
 
     pub fn settings<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> Pairs<'a> {
-        let own = [
+        let backend = [
             ("rsm.config.storage.backend.class", "s3"),
             ("rsm.config.storage.s3.endpoint.url", &self.endpoint),
             ("rsm.config.storage.s3.bucket.name", "bucket"),
@@ -109,7 +109,7 @@ impl S3Mock {
             ("rsm.config.storage.aws.secret.access.key", "test"),
             ("rsm.config.storage.attempt.timeout.ms", "120000"),
         ];
-        [&SETTINGS[..], &own, overrides].concat()
+        [&SETTINGS[..], &backend, overrides].concat()
     }
 
     /// Delays requests of this type until [`Self::release`].

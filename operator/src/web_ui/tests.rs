@@ -46,7 +46,7 @@ async fn fetch_json(context: &Arc<Context>, path: &str, peer: &str) -> Value {
     body
 }
 
-/// Each of these covers all private values of the samples.
+/// Fetches three responses. Unless redacted, each contains all of the samples' private values.
 async fn all_data(context: &Arc<Context>, peer: &str, local_only: bool) -> [String; 3] {
     let body = async |path: &str| fetch(context, path, peer, local_only).await.1;
     [

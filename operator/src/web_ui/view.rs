@@ -18,7 +18,7 @@ use ottla_quorum::{
 use serde::Serialize;
 use std::{collections::BTreeMap, time::Duration};
 
-/// The most partitions or topics that a list names.
+/// The maximum number of partitions or topics in a list.
 const MAX_NAMED: usize = 50;
 
 /// Older consumer lag is not shown. The operator only collects lag while a client requests it.
@@ -159,7 +159,7 @@ impl ClusterView {
     }
 }
 
-/// The nodes of the status. One that has not been observed has the roles of its pool, and no image.
+/// The nodes in the cluster's status. A node that has not been observed gets its pool's roles and no image.
 fn nodes(cluster: &KafkaCluster, mut deployed: BTreeMap<i32, DeployedNode>) -> BTreeMap<i32, DeployedNode> {
     let from_spec = |pool: &str| {
         let pool = cluster.spec.node_pools.iter().find(|spec| spec.name == pool)?;

@@ -170,8 +170,8 @@ impl Writer {
         &self.client
     }
 
-    /// Applies `objects`, skipping those that are unchanged since their last apply. `present` lists the
-    /// existing objects known to belong to the cluster. Returns the resulting objects in the same order.
+    /// Applies `objects`, skipping those that are unchanged since their last apply. `existing` lists the live
+    /// objects known to belong to the cluster. Returns the resulting objects in the same order.
     ///
     /// # Errors
     /// Returns the first failure. Other objects may have been applied.
@@ -289,7 +289,7 @@ impl Writer {
         Err(WriteError::NameTaken { kind: K::kind(&()).into_owned(), name: name.to_owned() })
     }
 
-    /// Deletes the objects in `present` that are owned by `owner` and not named in `wanted`.
+    /// Deletes the objects in `existing` that are owned by `owner` and not in `desired_names`.
     ///
     /// # Errors
     /// The first object that cannot be deleted.

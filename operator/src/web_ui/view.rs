@@ -106,9 +106,9 @@ impl ClusterView {
         let resource = cluster.0.as_ref().ok();
         let image = context.metadata.image(&key);
         let mut status = resource.and_then(|parsed| parsed.status.clone());
-        let reading = context.clusters.reading(&key, ClusterReading::clone).unwrap_or_default();
+        let stats = context.clusters.reading(&key, ClusterReading::clone).unwrap_or_default();
         if let Some((backup, health)) =
-            status.as_mut().and_then(|status| status.backup.as_mut()).zip(reading.backup)
+            status.as_mut().and_then(|status| status.backup.as_mut()).zip(stats.backup)
         {
             health.set_points(backup);
         }
@@ -123,17 +123,17 @@ impl ClusterView {
         Self {
             invalid: cluster.0.as_ref().err().map(|invalid| invalid.error.clone()),
             is_standby: context.writer.is_leading().is_err(),
-            nodes: resource.map(|parsed| nodes(parsed, reading.nodes)).unwrap_or_default(),
+            nodes: resource.map(|parsed| nodes(parsed, stats.nodes)).unwrap_or_default(),
             certificates: expiries.map(certificate).collect(),
             active_controller: status.as_ref().and_then(|status| active_controller(&key, status, context)),
             metadata_version: image.as_ref().and_then(|image| Some(image.metadata_version()?.to_string())),
             partitions: image.as_deref().map(partitions),
             single_replica_topics: image.as_deref().map(single_replica_topics),
             tiered_topics: image.as_deref().map(tiered_topics),
-            store_usage: reading.store_usage,
-            rates: reading.rates.into(),
-            groups: reading.lags.filter(|(at, _)| at.elapsed() < MAX_LAG_AGE).map(|(_, lags)| lags),
-            disks: reading.disks,
+            store_usage: stats.store_usage,
+            rates: stats.rates.into(),
+            groups: stats.lags.filter(|(at, _)| at.elapsed() < MAX_LAG_AGE).map(|(_, lags)| lags),
+            disks: stats.disks,
             rolls: context.clusters.read(&key, |state| state.rolls.newest_first()).unwrap_or_default(),
             now: clock::now().as_millisecond(),
             status,
@@ -208,11 +208,11 @@ fn partition((topic, index, partition): (&TopicImage, i32, &PartitionImage)) -> 
 }
 
 fn single_replica_topics(image: &MetadataImage) -> Listing<String> {
-    let single = image
+    let topics = image
         .topics
         .iter()
         .filter(|topic| topic.partitions.values().any(|partition| partition.replicas.len() == 1));
-    let mut names: Vec<&str> = single.map(|topic| &*topic.name).collect();
+    let mut names: Vec<&str> = topics.map(|topic| &*topic.name).collect();
     names.sort_unstable();
     Listing { count: names.len(), named: names.into_iter().take(MAX_NAMED).map(str::to_owned).collect() }
 }
@@ -220,10 +220,11 @@ fn single_replica_topics(image: &MetadataImage) -> Listing<String> {
 fn tiered_topics(image: &MetadataImage) -> Listing<TieredTopic> {
     let topic = |name: &str| {
         let config = image.configs.topic(name);
-        let shown = config.iter().filter(|(key, _)| key.contains("retention.") || key.starts_with("remote."));
+        let tiering_configs =
+            config.iter().filter(|(key, _)| key.contains("retention.") || key.starts_with("remote."));
         TieredTopic {
             name: name.to_owned(),
-            config: shown.map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            config: tiering_configs.map(|(key, value)| (key.to_string(), value.to_string())).collect(),
         }
     };
 

@@ -73,7 +73,7 @@ fn content_digest<K: Serialize>(object: &K) -> String {
     if let Some(fields) = object.as_object_mut() {
         fields.remove("status");
     }
-    if let Some(metadata) = object.get_mut("metadata").and_then(|it| it.as_object_mut()) {
+    if let Some(metadata) = object.get_mut("metadata").and_then(|value| value.as_object_mut()) {
         metadata.retain(|key, _| !["resourceVersion", "generation", "managedFields"].contains(&key.as_str()));
     }
     digest(&object)

@@ -175,7 +175,7 @@ impl Writer {
     ///
     /// # Errors
     /// Returns the first failure. Other objects may have been applied.
-    pub async fn apply<K>(&self, namespace: &str, objects: &[K], present: &[K]) -> Result<Vec<K>, WriteError>
+    pub async fn apply<K>(&self, namespace: &str, objects: &[K], existing: &[K]) -> Result<Vec<K>, WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone
@@ -183,7 +183,7 @@ impl Writer {
             + Serialize
             + DeserializeOwned,
     {
-        self.apply_as(namespace, objects, present, |_| None).await
+        self.apply_as(namespace, objects, existing, |_| None).await
     }
 
     /// Like `apply`, but `body` can override the JSON sent for an object, to include fields that its Rust
@@ -195,7 +195,7 @@ impl Writer {
         &self,
         namespace: &str,
         objects: &[K],
-        present: &[K],
+        existing: &[K],
         body: impl Fn(&K) -> Option<Value>,
     ) -> Result<Vec<K>, WriteError>
     where
@@ -206,8 +206,8 @@ impl Writer {
             + DeserializeOwned,
     {
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
-        let present = |object: &K| present.iter().find(|p| p.name_any() == object.name_any());
-        let write = |object| self.apply_one(&api, object, present(object), body(object));
+        let existing = |object: &K| existing.iter().find(|p| p.name_any() == object.name_any());
+        let write = |object| self.apply_one(&api, object, existing(object), body(object));
         let writes: Vec<_> = objects.iter().map(write).collect();
         stream::iter(writes).buffered(MAX_CONCURRENT_WRITES).try_collect().await
     }
@@ -216,15 +216,15 @@ impl Writer {
         &self,
         api: &Api<K>,
         object: &K,
-        present: Option<&K>,
+        existing: Option<&K>,
         body: Option<Value>,
     ) -> Result<K, WriteError>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + Serialize + DeserializeOwned,
     {
         let name = object.name_any();
-        match present {
-            Some(present) if self.applied.is_current(object, present) => return Ok(present.clone()),
+        match existing {
+            Some(existing) if self.applied.is_current(object, existing) => return Ok(existing.clone()),
             Some(_) => {}
             None => self.check_not_foreign(api, object, &name).await?,
         }
@@ -280,10 +280,10 @@ impl Writer {
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
     {
-        let Some(found) = api.get_metadata_opt(name).await.map_err(|e| failed::<K>(name, e))? else {
+        let Some(existing) = api.get_metadata_opt(name).await.map_err(|e| failed::<K>(name, e))? else {
             return Ok(());
         };
-        if has_same_owner(found.labels(), object.labels()) {
+        if has_same_owner(existing.labels(), object.labels()) {
             return Ok(());
         }
         Err(WriteError::NameTaken { kind: K::kind(&()).into_owned(), name: name.to_owned() })
@@ -297,14 +297,14 @@ impl Writer {
         &self,
         namespace: &str,
         owner: &str,
-        present: &[K],
-        wanted: &[String],
+        existing: &[K],
+        desired_names: &[String],
     ) -> Result<(), WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
     {
         let owned = |object: &&K| object.owner_references().iter().any(|o| o.uid == owner);
-        for object in present.iter().filter(owned).filter(|o| !wanted.contains(&o.name_any())) {
+        for object in existing.iter().filter(owned).filter(|o| !desired_names.contains(&o.name_any())) {
             if let Some(uid) = object.uid() {
                 self.delete::<K>(namespace, &object.name_any(), uid).await?;
             }
@@ -468,8 +468,8 @@ impl Writer {
 
 /// Whether two sets of labels name the same cluster and manager. Readers must use the same test as the
 /// writer, which would otherwise overwrite an object that they considered missing.
-pub fn has_same_owner(found: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
-    [names::CLUSTER, MANAGED_BY].into_iter().all(|key| found.get(key) == wanted.get(key))
+pub fn has_same_owner(actual: &BTreeMap<String, String>, desired: &BTreeMap<String, String>) -> bool {
+    [names::CLUSTER, MANAGED_BY].into_iter().all(|key| actual.get(key) == desired.get(key))
 }
 
 /// The error for a failed request about an object.

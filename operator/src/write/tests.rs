@@ -84,8 +84,8 @@ async fn applies_a_known_object_without_reading_it() {
 async fn skips_an_object_that_is_unchanged_since_the_last_apply() {
     let (writer, requests) =
         writer(Leadership::always(), |_, _| (200, serde_json::to_value(ours()).unwrap()));
-    for present in [ours(), ours()] {
-        assert_eq!(writer.apply("shop", &[ours()], &[present]).await.unwrap(), [ours()]);
+    for existing in [ours(), ours()] {
+        assert_eq!(writer.apply("shop", &[ours()], &[existing]).await.unwrap(), [ours()]);
     }
     assert_eq!(steps(&requests).len(), 1);
 
@@ -174,8 +174,8 @@ async fn patch_ignores_every_error_that_means_the_object_was_recreated() {
     ] {
         let case = format!("{response:?}");
         let (writer, _) = writer(Leadership::always(), move |_, _| response.clone());
-        let labelled = writer.label::<Pod>("shop", "p", "u", names::REACHED, None).await;
-        assert_eq!(labelled.is_ok(), is_harmless, "{case}");
+        let result = writer.label::<Pod>("shop", "p", "u", names::REACHED, None).await;
+        assert_eq!(result.is_ok(), is_harmless, "{case}");
         assert_eq!(writer.scale("shop", "s", "u", 0).await.is_ok(), is_harmless, "{case}");
     }
 }

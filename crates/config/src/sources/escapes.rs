@@ -1,5 +1,6 @@
-//! Backslashes in `KAFKA_*` variables. Apache's image writes a value into a properties file, which unescapes
-//! it. Earlier releases of Ottla took it literally, so that reading stays wherever it is valid.
+//! Handles backslashes in `KAFKA_*` variables. The Apache Kafka image writes each value to a properties file,
+//! so Kafka unescapes it. Earlier Ottla releases used the literal value, so for compatibility the literal
+//! value is still used whenever it is valid.
 
 use ottla_log::properties;
 
@@ -7,7 +8,7 @@ use crate::keys;
 use crate::listener::without_prefixes;
 use crate::syntax::jaas;
 
-/// Text keys in which a backslash is never valid.
+/// Suffixes of the string properties whose values can never contain a backslash.
 const WITHOUT_BACKSLASH: [&str; 8] = [
     "listeners",
     ".protocol.map",
@@ -19,7 +20,8 @@ const WITHOUT_BACKSLASH: [&str; 8] = [
     ".truststore.certificates",
 ];
 
-/// The value that a variable gives to `key`, and whether Apache's image would use another valid one.
+/// Returns the value to use for `key`, and whether the Apache Kafka image would unescape `literal` to a
+/// different valid value.
 pub(crate) fn read(key: &str, literal: &str) -> (String, bool) {
     let joined = join_lines(literal);
     let unescaped = literal.contains('\\').then(|| unescape(&joined)).flatten();
@@ -47,7 +49,7 @@ fn is_valid(key: &str, value: &str) -> bool {
     }
 }
 
-/// Continues each line that ends in an unescaped backslash with the next.
+/// Joins each line that ends in an unescaped backslash with the next line.
 fn join_lines(text: &str) -> String {
     let mut joined = String::new();
     let mut continues = false;

@@ -6,9 +6,9 @@ use std::fmt;
 use crate::Settings;
 use crate::reader::Reader;
 
-/// The prefix of the properties of the store that the cluster is backed up to.
+/// The property prefix for the object store that the cluster is backed up to.
 pub const BACKUP_STORE_PREFIX: &str = "ottla.backup.store.";
-/// The prefix of the properties of the store with other clusters' backups.
+/// The property prefix for the object store to restore from.
 pub const RESTORE_STORE_PREFIX: &str = "ottla.restore.store.";
 
 /// A store's properties without their prefix. `Debug` hides the values, which can be credentials.
@@ -71,7 +71,8 @@ impl RestoreConfig {
             brokers: read.number("ottla.restore.brokers"),
             store: StoreProperties::under(read.0, RESTORE_STORE_PREFIX),
             cluster_id: non_empty(read, "ottla.restore.cluster.id"),
-            // An unset template variable must not select the newest point.
+            // Keep an empty value, so that an unset template variable does not select the latest restore
+            // point.
             time: read.optional_text("ottla.restore.time"),
             hold_retention_ms: read.number("ottla.restore.hold.retention.ms"),
             allows_partial: read.flag("ottla.restore.allow.partial"),

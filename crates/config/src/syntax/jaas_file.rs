@@ -1,4 +1,4 @@
-//! The JAAS file that `-Djava.security.auth.login.config` in `KAFKA_OPTS` names.
+//! Loads the JAAS file specified by `-Djava.security.auth.login.config` in `KAFKA_OPTS`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use ottla_log::properties;
 
 use super::jaas::{self, LoginModule};
 
-/// Why a JAAS file cannot be used. The message holds no password.
+/// Why a JAAS file cannot be used. The message never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the JAAS file {path} in KAFKA_OPTS: {reason}")]
 pub struct JaasFileError {
@@ -22,7 +22,7 @@ pub struct JaasFile {
 }
 
 impl JaasFile {
-    /// Reads the file that these JVM options name, if any. Blocks.
+    /// Reads the file specified in the JVM `options`, if any. Does blocking I/O.
     pub fn named_by(options: &str) -> Option<Self> {
         let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
         let system: BTreeMap<_, _> =
@@ -45,8 +45,7 @@ impl JaasFile {
 
     /// The login modules of the first of these sections that exists.
     ///
-    /// # Errors
-    /// The file cannot be read, or has none of them.
+    /// The file cannot be read, or has none of these sections.
     pub fn section(&self, names: &[&str]) -> Result<&[LoginModule], JaasFileError> {
         let sections = self.sections.as_ref().map_err(|reason| self.error(reason.clone()))?;
         let found = names.iter().find_map(|name| sections.get(*name)).map(Vec::as_slice);
@@ -55,7 +54,8 @@ impl JaasFile {
         })
     }
 
-    /// The module with which a client logs in. As in Kafka: the first with a user, whatever its class.
+    /// The login module for outgoing connections. As in Kafka, this is the first module with a username and
+    /// password, regardless of its class.
     ///
     /// # Errors
     /// As [`Self::section`], or there is no such module.
@@ -83,7 +83,8 @@ impl std::fmt::Debug for JaasFile {
     }
 }
 
-/// Replaces `${name}` by a system property and `${/}` by a slash. An unknown name must not become a password.
+/// Replaces `${name}` with a system property and `${/}` with a slash. An unknown name is an error, because
+/// the literal placeholder could otherwise be used as a password.
 fn expand(mut value: &str, system: &BTreeMap<&str, &str>) -> Result<String, String> {
     let mut expanded = String::new();
     while let Some((before, (name, after))) =

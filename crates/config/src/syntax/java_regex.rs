@@ -1,5 +1,5 @@
-//! Regular expressions in the syntax of `java.util.regex`, on the `fancy-regex` crate. Matching may
-//! backtrack, so this is for an administrator's expressions. Those that clients send use [`super::re2`].
+//! Regular expressions in `java.util.regex` syntax, translated for the `fancy-regex` crate. Matching may
+//! backtrack, so use this only for patterns from administrators. Patterns from clients use [`super::re2`].
 
 use std::iter::{Peekable, from_fn};
 use std::str::Chars;
@@ -40,15 +40,15 @@ impl JavaRegex {
         Ok(Self { anywhere: compile(&out)?, whole: compile(&format!(r"\A(?:{out})\z"))?, folds_ascii_class })
     }
 
-    /// Whether the whole text matches. False if that takes too long.
+    /// Whether the whole text matches. Returns false if the backtracking limit is exceeded.
     pub fn is_match(&self, text: &str) -> bool {
         self.whole.is_match(text).unwrap_or(false)
     }
 
-    /// Java's `replaceAll`, if the whole text matches. A reference to a group that does not exist stays.
+    /// Java's `replaceAll`, if the whole text matches. A reference to a nonexistent group is copied
+    /// literally.
     ///
-    /// # Errors
-    /// Matching takes too long, or could take a letter for its ASCII look-alike.
+    /// The backtracking limit is exceeded, or case folding could confuse a Unicode letter with an ASCII one.
     pub fn replace_if_match(&self, text: &str, replacement: &str) -> Result<Option<String>, JavaRegexError> {
         // In `(?iu)[\w.]` Rust folds the Kelvin sign and the long s into `\w`. Java does not.
         if self.folds_ascii_class && text.contains(['\u{212A}', '\u{17F}']) {
@@ -120,7 +120,8 @@ struct Flags {
 }
 
 impl Flags {
-    /// Rust's `i` always folds Unicode, so this is translated by listing both cases.
+    /// Whether case is ignored for ASCII only. Rust's `i` flag always folds Unicode, so the translation lists
+    /// both cases explicitly.
     fn folds_ascii(self) -> bool {
         self.ignores_case && !self.unicode_case
     }
@@ -297,7 +298,8 @@ impl Translator<'_> {
         Some(character)
     }
 
-    /// What stands between the brackets for `\w` and its like, which Java limits to ASCII by default.
+    /// The contents of the bracket expression for a predefined class such as `\w`, which Java limits to ASCII
+    /// by default.
     fn predefined_class(&mut self, letter: char) -> Option<String> {
         Some(match letter {
             'd' | 's' | 'w' if self.flags.unicode_classes => format!("\\{letter}"),
@@ -317,7 +319,7 @@ impl Translator<'_> {
         })
     }
 
-    /// Where case is ignored, a property of one case matches every case.
+    /// Translates `\p{name}`. In case-insensitive mode, properties such as `Lower` match letters of any case.
     fn property(&self, name: &str) -> String {
         const POSIX: &str = "Lower Upper ASCII Alpha Digit Alnum Punct Graph Print Blank Cntrl XDigit Space";
         let is_posix = POSIX.split(' ').any(|class| class == name) && !self.flags.unicode_classes;
@@ -333,7 +335,7 @@ impl Translator<'_> {
         }
     }
 
-    /// One character, or in a class the range that it starts.
+    /// Emits a literal character or, inside a character class, the range that starts with it.
     fn literal(&mut self, first: char) {
         let mut ahead = self.rest.clone();
         let starts_range = self.open_classes > 0 && ahead.next() == Some('-');

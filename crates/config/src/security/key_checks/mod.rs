@@ -1,18 +1,18 @@
-//! A security key that is set either has its effect or stops the start. Ignoring one could let in clients
-//! that Kafka would refuse.
+//! Checks that every security property that is set either takes effect or prevents startup. Ignoring such a
+//! property could admit clients that Kafka would reject.
 
 use super::{oauth, sasl, ssl};
 use crate::keys::{self, Status};
 use crate::listener::{LISTENER_PREFIX, without_prefixes};
 use crate::{ClientAuth, Config, ConfigError, Mechanism, Origin, Settings};
 
-/// Prefixes of keys that are ignored, because they do not decide who gets in.
+/// Prefixes of properties that are safe to ignore, because they do not affect client access.
 const HARMLESS: [&str; 18] = [
-    // Kafka ignores it without the prefix of a mechanism.
+    // Kafka also ignores this property unless it has a mechanism prefix.
     "sasl.jaas.config",
-    // GSSAPI is refused.
+    // GSSAPI is not supported.
     "sasl.kerberos.",
-    // For obtaining tokens, and OAUTHBEARER between nodes is refused.
+    // Only used to obtain tokens as a client, and OAUTHBEARER is not supported between nodes.
     "sasl.login.connect.",
     "sasl.login.read.",
     "sasl.login.refresh.",
@@ -24,10 +24,10 @@ const HARMLESS: [&str; 18] = [
     // Kafka's authorizer does not use scopes.
     "sasl.oauthbearer.scope",
     "sasl.oauthbearer.jwks.endpoint.retry.",
-    // The format is detected.
+    // The store format is detected from the file content.
     "ssl.keystore.type",
     "ssl.truststore.type",
-    // On a listener, `ssl.enabled.protocols` decides.
+    // Listeners use `ssl.enabled.protocols` instead.
     "ssl.protocol",
     "ssl.keymanager.algorithm",
     "ssl.secure.random.implementation",
@@ -35,7 +35,8 @@ const HARMLESS: [&str; 18] = [
     "sasl.mechanism.",
 ];
 
-/// Built-in Java classes and algorithms. Classes are below `org.apache.kafka.common.security`.
+/// The Java classes and algorithms that have a built-in equivalent. Class names are relative to the package
+/// `org.apache.kafka.common.security`.
 const BUILT_IN: [&str; 16] = [
     "PKIX",
     "SunJSSE",
@@ -55,7 +56,7 @@ const BUILT_IN: [&str; 16] = [
     "ssl.DefaultSslEngineFactory",
 ];
 
-/// The known security key with which `name` ends, whatever prefix it has.
+/// The security property that `name` refers to, ignoring any listener and mechanism prefix.
 fn base_key(name: &str) -> Option<&'static keys::Key> {
     let tails = name.match_indices('.').map(|(index, _)| &name[index + 1..]);
     let key = [name]
@@ -76,7 +77,7 @@ pub(crate) fn misspells_client_auth(name: &str) -> bool {
     bare.len() < 20 && (1..=2).contains(&keys::distance(bare.as_bytes(), b"ssl.client.auth"))
 }
 
-/// Why a setting is refused, judged by itself.
+/// Returns an error if a security property cannot be applied. Does not consider other properties.
 pub(crate) fn unsupported_setting_error(name: &str, value: &str, origin: &Origin) -> Option<ConfigError> {
     if misspells_client_auth(name) {
         let suggestion = Some("ssl.client.auth");
@@ -118,8 +119,8 @@ fn listener_names(settings: &Settings) -> Vec<String> {
         .collect()
 }
 
-/// Renames keys from variables in which a single underscore stands for the `_` or `-` of a listener's or a
-/// mechanism's name, as in Bitnami's image. An exactly spelled variable wins.
+/// Corrects the keys derived from environment variables that use a single underscore for the `_` or `-` in a
+/// listener or mechanism name, as Bitnami's image allows. A correctly escaped variable takes precedence.
 pub(crate) fn resolve_listener_names(settings: &mut Settings) {
     let listeners = listener_names(settings);
     let dotted = |name: &str| name.replace(['_', '-'], ".");
@@ -149,8 +150,9 @@ pub(crate) fn resolve_listener_names(settings: &mut Settings) {
     }
 }
 
-/// Security keys for a listener that does not exist, which is usually a typo. A controller often gets the
-/// keys of the brokers' listeners, too, so there only a near miss counts.
+/// Returns an error for each security property in `settings_to_check` whose listener does not exist, which is
+/// usually a typo. Controller-only nodes are often given the broker listeners' properties too, so they reject
+/// only names that are similar to a known listener.
 pub(crate) fn unknown_listener_errors(settings: &Settings, checked: &Settings) -> Vec<ConfigError> {
     let listeners = listener_names(settings);
     let is_broker = settings.text("process.roles") != Some("controller");
@@ -172,7 +174,8 @@ pub(crate) fn unknown_listener_errors(settings: &Settings, checked: &Settings) -
     unknown.collect()
 }
 
-/// Listeners for which one of Bitnami's own variables requires client certificates, and no key does.
+/// Returns an error for each listener on which a Bitnami-specific variable requires client certificates but
+/// `ssl.client.auth` does not. Ottla ignores these variables.
 pub(crate) fn ignored_variable_errors(config: &Config, environment: &[(String, String)]) -> Vec<ConfigError> {
     let without_mtls = config.tls.iter().filter(|(_, tls)| tls.client_auth != ClientAuth::Required);
     let errors = without_mtls.filter_map(|(listener, _)| {

@@ -2,7 +2,7 @@
 //!
 //! Kafka passes the keys under two configurable prefixes to its plugins. Their values can be credentials, so
 //! no message or `Debug` output may contain them. Earlier releases ignored these keys and the plugin classes,
-//! so a bad value does not fail the start here.
+//! so an invalid value does not prevent startup.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -71,7 +71,8 @@ pub struct RemoteStorageConfig {
     pub follower_skips_uploaded: bool,
     /// `ottla.remote.cache.bytes`: memory for downloaded blocks.
     pub cache_bytes: usize,
-    /// `ottla.remote.takeover`: the ID of another cluster's claim that this cluster may replace. Never empty.
+    /// `ottla.remote.takeover`: the ID of another cluster's ownership record in the bucket, which this
+    /// cluster may replace. Never empty.
     pub takeover: Option<String>,
     /// `ottla.remote.allow.gaps`.
     pub allows_gaps: bool,
@@ -164,7 +165,8 @@ pub(crate) fn invalid_metadata_settings(read: &Reader<'_>) -> Vec<ConfigError> {
     if read.flag(ENABLE) { invalid.collect() } else { Vec::new() }
 }
 
-/// A setting of `__remote_log_metadata`. The table of keys cannot list it, because its prefix varies.
+/// A setting of `__remote_log_metadata`. It is not in the property catalog, because its prefix is
+/// configurable.
 struct MetadataTopicKey {
     suffix: &'static str,
     default: i64,

@@ -135,7 +135,7 @@ fn plugin_values_are_never_shown() {
     for key in
         ["rsm.config.a", "my.a", "rlmm.config.ssl.protocol", "rlmm.config.remote.log.metadata.topic.min.isr"]
     {
-        // DescribeConfigs returns a value only if one of these finds its key.
+        // DescribeConfigs returns a value only if one of these two lookups finds the key.
         assert!(keys::broker(key).or(keys::of_listener_override(key)).is_none());
         for value in ["hunter2", "hunter2${env:MISSING}", "hunter2${env:invalid:path}"] {
             for is_enabled in [true, false] {

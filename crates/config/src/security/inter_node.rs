@@ -81,11 +81,12 @@ fn read_security(
 }
 
 fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLogin, ConfigError> {
-    let configured = read.text(key);
-    let password_based = Mechanism::from_name(&configured).filter(|parsed| *parsed != Mechanism::OAuthBearer);
+    let mechanism_name = read.text(key);
+    let password_based =
+        Mechanism::from_name(&mechanism_name).filter(|parsed| *parsed != Mechanism::OAuthBearer);
     let mechanism = password_based.ok_or_else(|| {
         let known = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512";
-        read.invalid(key, format!("{configured} is not supported between nodes: use one of {known}"))
+        read.invalid(key, format!("{mechanism_name} is not supported between nodes: use one of {known}"))
     })?;
 
     let (key, module) = sasl::login_module(read, listener, mechanism)?;

@@ -61,8 +61,11 @@ pub(crate) fn reads(key: &str) -> bool {
 ///
 /// # Errors
 /// No verification method is configured, or tokens issued for other services would be accepted.
-pub(crate) fn for_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<OAuth, ConfigError> {
-    let settings = effective_settings(all, listener)?;
+pub(crate) fn for_listener(
+    node_settings: &Reader<'_>,
+    listener: &ListenerName,
+) -> Result<OAuth, ConfigError> {
+    let settings = effective_settings(node_settings, listener)?;
     let read = Reader(&settings);
     if settings.text(HANDLER).is_some_and(|class| class.replace(".secured.", ".") != VALIDATOR) {
         return Err(read.invalid(HANDLER, format!("this callback handler is not supported: use {VALIDATOR}")));
@@ -94,8 +97,8 @@ fn effective_settings(read: &Reader<'_>, listener: &ListenerName) -> Result<Sett
     for key in keys::all(Scope::Broker).filter(|key| reads(key.name)) {
         let names =
             [listener.key(&format!("oauthbearer.{}", key.name)), listener.key(key.name), key.name.to_owned()];
-        let found = names.iter().find_map(|name| Some((name, read.0.get(name)?)));
-        if let Some((name, setting)) = found.filter(|(_, setting)| !setting.value.is_empty()) {
+        let most_specific = names.iter().find_map(|name| Some((name, read.0.get(name)?)));
+        if let Some((name, setting)) = most_specific.filter(|(_, setting)| !setting.value.is_empty()) {
             key.parse(&setting.value).map_err(|reason| read.invalid(name, reason))?;
             settings.set(key.name, &setting.value, setting.origin.clone());
         }

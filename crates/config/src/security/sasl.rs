@@ -100,10 +100,10 @@ fn tokens(read: &Reader<'_>) -> Option<DelegationTokens> {
 /// Whether `key` is a per-listener or per-mechanism override that this module reads.
 pub(crate) fn reads(key: &str) -> bool {
     let Some(suffix) = strip_listener_prefix(key) else { return false };
-    let bare = without_prefixes(key);
+    let unprefixed_key = without_prefixes(key);
     [MECHANISMS, MAX_REAUTH].contains(&suffix)
-        || (bare != suffix && [MAX_REAUTH, JAAS].contains(&bare))
-        || oauth::reads(bare)
+        || (unprefixed_key != suffix && [MAX_REAUTH, JAAS].contains(&unprefixed_key))
+        || oauth::reads(unprefixed_key)
 }
 
 fn for_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, ConfigError> {
@@ -203,8 +203,8 @@ fn from_file<'a, T>(
 ) -> Result<Option<T>, ConfigError> {
     let file = read.0.jaas_file.as_deref().filter(|_| !read.is_set(&jaas_key(listener, mechanism)));
     let listener_section = format!("{}.KafkaServer", listener.as_str().to_lowercase());
-    let found = file.map(|file| lookup(file, &[&listener_section, "KafkaServer"])).transpose();
-    found.map_err(|error| ConfigError::Conflict(error.to_string()))
+    let result = file.map(|file| lookup(file, &[&listener_section, "KafkaServer"])).transpose();
+    result.map_err(|error| ConfigError::Conflict(error.to_string()))
 }
 
 /// The login module for a mechanism on a listener, and the name of its `sasl.jaas.config` property.
@@ -267,7 +267,10 @@ mod tests {
         let scram = Mechanism::ScramSha512;
         assert_eq!(listener.mechanisms, [(plain, Some(Duration::from_secs(5))), (scram, None)].into());
         assert!(!format!("{sasl:?}").contains("lovelace"));
-        assert!(!warnings.iter().any(|it| it.contains("sasl") || it.contains("reauth")), "{warnings:?}");
+        assert!(
+            !warnings.iter().any(|warning| warning.contains("sasl") || warning.contains("reauth")),
+            "{warnings:?}"
+        );
 
         let overrides =
             "sasl.enabled.mechanisms=GSSAPI\nlistener.name.open.sasl.enabled.mechanisms=SCRAM-SHA-256\n";

@@ -112,8 +112,10 @@ impl ListenerProperties<'_> {
     /// The full name and the value of the effective property, unless it is unset or empty.
     fn get(&self, key: &str) -> Option<(String, &str)> {
         let listener_key = self.listener.key(key);
-        let found = self.read.0.text(&listener_key).map(|text| (listener_key, text));
-        found.or_else(|| Some((key.to_owned(), self.read.0.text(key)?))).filter(|(_, text)| !text.is_empty())
+        let listener_override = self.read.0.text(&listener_key).map(|text| (listener_key, text));
+        listener_override
+            .or_else(|| Some((key.to_owned(), self.read.0.text(key)?)))
+            .filter(|(_, text)| !text.is_empty())
     }
 
     fn text(&self, key: &str) -> Option<&str> {
@@ -152,7 +154,7 @@ impl ListenerProperties<'_> {
 
         let configured = value::list(text);
         let known: Vec<_> =
-            all.iter().copied().filter(|known| configured.iter().any(|it| it == known)).collect();
+            all.iter().copied().filter(|known| configured.iter().any(|element| element == known)).collect();
         if known.is_empty() {
             let note =
                 if key == "ssl.cipher.suites" { " (it has no CBC, DHE or static RSA suites)" } else { "" };
@@ -278,9 +280,9 @@ mod tests {
     fn listener_overrides_take_precedence_over_global_properties() {
         let overrides = "listener.name.ssl.ssl.keystore.location=/own.pem\nssl.client.auth=required\n\
             ssl.enabled.protocols=TLSv1.3,TLSv1.1\nssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_CBC_SHA\n";
-        let found = load(&format!("{KEYS}{overrides}")).unwrap();
-        let ssl = &found[&ListenerName::new("SSL")];
-        let sasl = &found[&ListenerName::new("SASL_SSL")];
+        let tls_by_listener = load(&format!("{KEYS}{overrides}")).unwrap();
+        let ssl = &tls_by_listener[&ListenerName::new("SSL")];
+        let sasl = &tls_by_listener[&ListenerName::new("SASL_SSL")];
         let file = |path: &str| Store::File { path: path.into(), password: Some(Secret("changeit".into())) };
 
         assert_eq!((&ssl.keystore, &sasl.keystore), (&file("/own.pem"), &file("/keys.jks")));
@@ -289,7 +291,7 @@ mod tests {
             (&ssl.versions[..], &ssl.cipher_suites[..]),
             (&["TLSv1.3"][..], &["TLS_AES_128_GCM_SHA256"][..])
         );
-        assert!(!format!("{found:?}").contains("changeit"));
+        assert!(!format!("{tls_by_listener:?}").contains("changeit"));
 
         let text = "ssl.keystore.type=PEM\nssl.keystore.key=K\nssl.keystore.certificate.chain=C\n";
         assert_eq!(

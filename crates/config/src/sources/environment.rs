@@ -46,9 +46,9 @@ pub(crate) fn expected_cluster_id(environment: &[(String, String)]) -> Option<&s
     variable(environment, "OTTLA_CLUSTER_ID")
 }
 
-pub(crate) fn variable<'a>(environment: &'a [(String, String)], wanted: &str) -> Option<&'a str> {
-    let found = environment.iter().find(|(name, value)| name == wanted && !value.is_empty());
-    found.map(|(_, value)| value.as_str())
+pub(crate) fn variable<'a>(environment: &'a [(String, String)], variable_name: &str) -> Option<&'a str> {
+    let entry = environment.iter().find(|(name, value)| name == variable_name && !value.is_empty());
+    entry.map(|(_, value)| value.as_str())
 }
 
 /// Classifies a variable. `prefixes` has the settings that define plugin prefixes.

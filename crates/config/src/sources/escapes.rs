@@ -44,8 +44,8 @@ fn is_valid(key: &str, value: &str) -> bool {
     match key {
         _ if key.ends_with("sasl.jaas.config") => jaas::parse(value).is_ok(),
         _ if key.ends_with("ssl.principal.mapping.rules") => crate::MappingRules::parse(value).is_ok(),
-        _ if WITHOUT_BACKSLASH.iter().any(|end| key.ends_with(end)) => !value.contains('\\'),
-        _ => keys::broker(without_prefixes(key)).is_none_or(|known| known.parse(value).is_ok()),
+        _ if WITHOUT_BACKSLASH.iter().any(|suffix| key.ends_with(suffix)) => !value.contains('\\'),
+        _ => keys::broker(without_prefixes(key)).is_none_or(|definition| definition.parse(value).is_ok()),
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_unescaped_only_if_it_is_not_valid_as_it_stands() {
+    fn unescapes_only_if_the_literal_value_is_invalid() {
         let jaas = "listener.name.a.plain.sasl.jaas.config";
         let rules = "ssl.principal.mapping.rules";
         for (key, literal, expected, warns) in [

@@ -74,12 +74,12 @@ impl Settings {
     }
 
     pub(super) fn add_text(&mut self, path: &Path, text: &[u8]) -> Result<(), ConfigError> {
-        let shared: Arc<Path> = path.into();
-        let found =
+        let shared_path: Arc<Path> = path.into();
+        let entries =
             properties::parse(text).map_err(|error| ConfigError::Properties { path: path.into(), error })?;
 
-        for property in found {
-            self.set(&property.key, &property.value, Origin::File(Arc::clone(&shared), property.line));
+        for property in entries {
+            self.set(&property.key, &property.value, Origin::File(Arc::clone(&shared_path), property.line));
         }
         Ok(())
     }

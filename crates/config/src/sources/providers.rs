@@ -166,14 +166,14 @@ impl Provider {
             )),
             Self::Environment(allowed) => {
                 // If a variable is defined twice, the last definition wins.
-                let found = environment.iter().rev().find(|(name, _)| name == variable.key);
-                Ok(found.filter(|(name, _)| allowed.is_match(name)).map(|(_, value)| value.clone()))
+                let entries = environment.iter().rev().find(|(name, _)| name == variable.key);
+                Ok(entries.filter(|(name, _)| allowed.is_match(name)).map(|(_, value)| value.clone()))
             }
             Self::File(allowed) => {
                 let Some(path) = allowed.find(variable.path) else { return Ok(None) };
-                let found = properties::parse(&read(&path)?);
-                let found = found.map_err(|error| format!("{}: {error}", path.display()))?;
-                let last = found.into_iter().rev().find(|property| property.key == variable.key);
+                let entries = properties::parse(&read(&path)?);
+                let entries = entries.map_err(|error| format!("{}: {error}", path.display()))?;
+                let last = entries.into_iter().rev().find(|property| property.key == variable.key);
                 Ok(last.map(|property| property.value))
             }
             Self::Directory(allowed) => {
@@ -196,8 +196,8 @@ impl AllowedPaths {
             _ if path.as_os_str().is_empty() => None,
             None => Some(path.to_owned()),
             Some(allowed) => {
-                let real = path.canonicalize().ok()?;
-                allowed.iter().any(|allowed| real.starts_with(allowed)).then_some(real)
+                let canonical_path = path.canonicalize().ok()?;
+                allowed.iter().any(|allowed| canonical_path.starts_with(allowed)).then_some(canonical_path)
             }
         }
     }
@@ -249,12 +249,13 @@ mod tests {
     use crate::error::Origin;
 
     fn providers(settings: &[(&str, &str)]) -> Result<(Providers, Vec<String>), String> {
-        let mut all = Settings::default();
+        let mut node_settings = Settings::default();
         for (key, value) in settings {
-            all.set(key, value, Origin::Override);
+            node_settings.set(key, value, Origin::Override);
         }
         let mut warnings = Vec::new();
-        let providers = Providers::take(&mut all, &mut warnings, false).map_err(|error| error.to_string())?;
+        let providers =
+            Providers::take(&mut node_settings, &mut warnings, false).map_err(|error| error.to_string())?;
         Ok((providers, warnings))
     }
 
@@ -329,12 +330,12 @@ mod tests {
         };
 
         for settings in [&settings[..], &limited] {
-            let found = |text| resolve(settings, text).unwrap();
-            assert_eq!(found("${f:OPEN/secrets.properties:user}!"), "you!");
-            assert_eq!(found("${f:OPEN/secrets.properties:none}"), "${f:OPEN/secrets.properties:none}");
-            assert_eq!(found("${d:OPEN:password}"), "secret\n");
+            let resolve_ok = |text| resolve(settings, text).unwrap();
+            assert_eq!(resolve_ok("${f:OPEN/secrets.properties:user}!"), "you!");
+            assert_eq!(resolve_ok("${f:OPEN/secrets.properties:none}"), "${f:OPEN/secrets.properties:none}");
+            assert_eq!(resolve_ok("${d:OPEN:password}"), "secret\n");
             assert_eq!(
-                found("${d:OPEN:none} ${d:OPEN:away} ${d:OPEN:../x} ${f:user}").matches("${").count(),
+                resolve_ok("${d:OPEN:none} ${d:OPEN:away} ${d:OPEN:../x} ${f:user}").matches("${").count(),
                 4
             );
         }

@@ -107,5 +107,5 @@ pub(crate) fn is_store_key(name: &str) -> bool {
 }
 
 fn non_empty(read: &Reader<'_>, key: &str) -> Option<String> {
-    read.optional_text(key).filter(|it| !it.is_empty())
+    read.optional_text(key).filter(|value| !value.is_empty())
 }

@@ -25,10 +25,11 @@ impl JaasFile {
     /// Reads the file specified in the JVM `options`, if any. Does blocking I/O.
     pub fn named_by(options: &str) -> Option<Self> {
         let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
-        let system: BTreeMap<_, _> =
+        let system_properties: BTreeMap<_, _> =
             words.filter_map(|word| word.strip_prefix("-D")?.split_once('=')).collect();
         // A second `=` tells Java to read no other file.
-        let path = system.get("java.security.auth.login.config")?.trim_start_matches(['=', '"', '\'']);
+        let path =
+            system_properties.get("java.security.auth.login.config")?.trim_start_matches(['=', '"', '\'']);
 
         let bytes =
             std::fs::read(path.strip_prefix("file:").unwrap_or(path)).map_err(|error| error.to_string());
@@ -38,8 +39,9 @@ impl JaasFile {
 
         let modules = sections.iter_mut().flat_map(BTreeMap::values_mut).flatten();
         let mut values: Vec<_> = modules.flat_map(|module| module.options.values_mut()).collect();
-        let expanded =
-            values.iter_mut().try_for_each(|value| expand(value, &system).map(|text| **value = text));
+        let expanded = values
+            .iter_mut()
+            .try_for_each(|value| expand(value, &system_properties).map(|text| **value = text));
         Some(Self { path: path.to_owned(), sections: expanded.and(sections) })
     }
 
@@ -48,8 +50,8 @@ impl JaasFile {
     /// The file cannot be read, or has none of these sections.
     pub fn section(&self, names: &[&str]) -> Result<&[LoginModule], JaasFileError> {
         let sections = self.sections.as_ref().map_err(|reason| self.error(reason.clone()))?;
-        let found = names.iter().find_map(|name| sections.get(*name)).map(Vec::as_slice);
-        found.ok_or_else(|| {
+        let modules = names.iter().find_map(|name| sections.get(*name)).map(Vec::as_slice);
+        modules.ok_or_else(|| {
             self.error(format!("a required section is missing: add a section {}", names.join(" or ")))
         })
     }
@@ -63,8 +65,8 @@ impl JaasFile {
         let has_user = |module: &&LoginModule| {
             ["username", "password"].iter().all(|key| module.options.contains_key(*key))
         };
-        let found = self.section(names)?.iter().find(has_user);
-        found.ok_or_else(|| {
+        let login_module = self.section(names)?.iter().find(has_user);
+        login_module.ok_or_else(|| {
             self.error(format!(
                 "the login has no credentials: add username and password to {}",
                 names.join(" or ")
@@ -85,12 +87,12 @@ impl std::fmt::Debug for JaasFile {
 
 /// Replaces `${name}` with a system property and `${/}` with a slash. An unknown name is an error, because
 /// the literal placeholder could otherwise be used as a password.
-fn expand(mut value: &str, system: &BTreeMap<&str, &str>) -> Result<String, String> {
+fn expand(mut value: &str, system_properties: &BTreeMap<&str, &str>) -> Result<String, String> {
     let mut expanded = String::new();
     while let Some((before, (name, after))) =
         value.split_once("${").and_then(|parts| Some((parts.0, parts.1.split_once('}')?)))
     {
-        let property = if name == "/" { Some("/") } else { system.get(name).copied() };
+        let property = if name == "/" { Some("/") } else { system_properties.get(name).copied() };
         let property = property.ok_or("a value refers to ${...}, which no -D option in KAFKA_OPTS sets")?;
         expanded.extend([before, property]);
         value = after;

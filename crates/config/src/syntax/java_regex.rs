@@ -63,22 +63,24 @@ impl JavaRegex {
         }
 
         let mut result = String::new();
-        let mut copied = 0;
+        let mut copied_up_to = 0;
         let mut from = 0;
         // Unlike Rust's iterators, Java also finds an empty match directly after another match.
         while let Some(groups) = self.anywhere.captures_from_pos(text, from)? {
-            let Some(found) = groups.get(0).filter(|found| found.start() >= copied) else { break };
-            result.push_str(&text[copied..found.start()]);
+            let Some(found) = groups.get(0).filter(|regex_match| regex_match.start() >= copied_up_to) else {
+                break;
+            };
+            result.push_str(&text[copied_up_to..found.start()]);
             expand(replacement, &groups, &mut result);
-            copied = found.end();
-            from = match (found.range().is_empty(), text[copied..].chars().next()) {
-                (false, _) => copied,
-                (true, Some(next)) => copied + next.len_utf8(),
+            copied_up_to = found.end();
+            from = match (found.range().is_empty(), text[copied_up_to..].chars().next()) {
+                (false, _) => copied_up_to,
+                (true, Some(next)) => copied_up_to + next.len_utf8(),
                 (true, None) => break,
             };
         }
 
-        Ok(Some(result + &text[copied..]))
+        Ok(Some(result + &text[copied_up_to..]))
     }
 }
 
@@ -94,12 +96,12 @@ fn expand(replacement: &str, groups: &Captures<'_, str>, out: &mut String) {
             }
             '$' => {
                 let mut index = None;
-                let longer = |index: Option<usize>, digit: &char| {
+                let extended_index = |index: Option<usize>, digit: &char| {
                     Some(index.unwrap_or(0) * 10 + digit.to_digit(10)? as usize)
                         .filter(|number| *number < groups.len())
                 };
-                while let Some(longer) = rest.peek().and_then(|digit| longer(index, digit)) {
-                    index = rest.next().and(Some(longer));
+                while let Some(extended_index) = rest.peek().and_then(|digit| extended_index(index, digit)) {
+                    index = rest.next().and(Some(extended_index));
                 }
                 out.push_str(
                     index.map_or("$", |index| groups.get(index).map_or("", |capture| capture.as_str())),
@@ -210,11 +212,11 @@ impl Translator<'_> {
         }
 
         // In Rust, `U` would swap greedy and lazy.
-        let kept = letters.replace(['i', 'u', 'U'], "");
-        match (kept.trim_end_matches('-'), self.rest.next_if_eq(&')').and_then(|_| self.outer.pop())) {
+        let rust_flags = letters.replace(['i', 'u', 'U'], "");
+        match (rust_flags.trim_end_matches('-'), self.rest.next_if_eq(&')').and_then(|_| self.outer.pop())) {
             ("", Some(_)) => {}
-            (kept, Some(_)) => self.out += &format!("(?{kept})"),
-            (kept, None) => self.out += &format!("(?{kept}"),
+            (rust_flags, Some(_)) => self.out += &format!("(?{rust_flags})"),
+            (rust_flags, None) => self.out += &format!("(?{rust_flags}"),
         }
 
         if letters.is_empty() && matches!(self.rest.peek(), Some('<' | 'P')) {
@@ -372,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn case_is_ignored_only_in_ascii_unless_unicode_is_asked_for() {
+    fn case_folding_is_ascii_only_without_the_unicode_flag() {
         for (expression, matched, other) in [
             ("(?i)jÜrgen", "JÜRGEN", "Jürgen"),
             ("(?iu)jÜrgen", "Jürgen", "Jurgen"),
@@ -395,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_mean_what_they_mean_to_java() {
+    fn follows_java_semantics() {
         for (expression, matched, other) in [
             (r"[\w-.]+", "a-b.c", "a,b"),
             (r"[^\s-]\W", "a-", "--"),

@@ -58,10 +58,10 @@ const BUILT_IN: [&str; 16] = [
 
 /// The security property that `name` refers to, ignoring any listener and mechanism prefix.
 fn base_key(name: &str) -> Option<&'static keys::Key> {
-    let tails = name.match_indices('.').map(|(index, _)| &name[index + 1..]);
+    let suffixes = name.match_indices('.').map(|(index, _)| &name[index + 1..]);
     let key = [name]
         .into_iter()
-        .chain(tails.filter(|_| name.starts_with(LISTENER_PREFIX)))
+        .chain(suffixes.filter(|_| name.starts_with(LISTENER_PREFIX)))
         .find_map(keys::broker)?;
     let families = ["ssl.", "sasl.", "security.providers", "principal.", "connections.max.reauth."];
     families.iter().any(|family| key.name.starts_with(family)).then_some(key)
@@ -73,8 +73,9 @@ fn is_harmless(key: &keys::Key) -> bool {
 
 /// Whether an unknown key is probably meant to require client certificates.
 pub(crate) fn misspells_client_auth(name: &str) -> bool {
-    let bare = without_prefixes(name);
-    bare.len() < 20 && (1..=2).contains(&keys::distance(bare.as_bytes(), b"ssl.client.auth"))
+    let unprefixed_name = without_prefixes(name);
+    unprefixed_name.len() < 20
+        && (1..=2).contains(&keys::distance(unprefixed_name.as_bytes(), b"ssl.client.auth"))
 }
 
 /// Returns an error if a security property cannot be applied. Does not consider other properties.
@@ -127,8 +128,9 @@ pub(crate) fn resolve_listener_names(settings: &mut Settings) {
     let mechanisms = Mechanism::ALL.map(|mechanism| format!("{}.", mechanism.name().to_lowercase()));
     let mut prefixes = Vec::new();
     for listener in &listeners {
-        let all = mechanisms.iter().map(String::as_str).chain([""]);
-        prefixes.extend(all.map(|mechanism| format!("{LISTENER_PREFIX}{listener}.{mechanism}")));
+        let mechanism_prefixes = mechanisms.iter().map(String::as_str).chain([""]);
+        prefixes
+            .extend(mechanism_prefixes.map(|mechanism| format!("{LISTENER_PREFIX}{listener}.{mechanism}")));
     }
 
     let spellings = |name: &str| {
@@ -153,25 +155,25 @@ pub(crate) fn resolve_listener_names(settings: &mut Settings) {
 /// Returns an error for each security property in `settings_to_check` whose listener does not exist, which is
 /// usually a typo. Controller-only nodes are often given the broker listeners' properties too, so they reject
 /// only names that are similar to a known listener.
-pub(crate) fn unknown_listener_errors(settings: &Settings, checked: &Settings) -> Vec<ConfigError> {
+pub(crate) fn unknown_listener_errors(settings: &Settings, settings_to_check: &Settings) -> Vec<ConfigError> {
     let listeners = listener_names(settings);
     let is_broker = settings.text("process.roles") != Some("controller");
-    let is_near = |name: &str| {
+    let is_likely_typo = |name: &str| {
         listeners
             .iter()
             .any(|known| keys::distance(known.as_bytes(), name.to_lowercase().as_bytes()) <= known.len() / 5)
     };
 
-    let unknown = checked.iter().filter_map(|(name, setting)| {
+    let errors = settings_to_check.iter().filter_map(|(name, setting)| {
         base_key(name).filter(|key| !is_harmless(key))?;
         let (listener, _) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
         let advice = "Use a name from listener.security.protocol.map in lower case, or remove the property";
         let reason =
             format!("{}{name} cannot be applied: there is no listener {listener}. {advice}", setting.origin);
-        (listeners.iter().all(|known| known != listener) && (is_broker || is_near(listener)))
+        (listeners.iter().all(|known| known != listener) && (is_broker || is_likely_typo(listener)))
             .then_some(ConfigError::Conflict(reason))
     });
-    unknown.collect()
+    errors.collect()
 }
 
 /// Returns an error for each listener on which a Bitnami-specific variable requires client certificates but

@@ -10,7 +10,7 @@ const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9
 
 fn load(lines: &str, environment: &[(&str, &str)]) -> Result<Config, String> {
     let loaded = from_file(&format!("{TUTORIAL}{LISTENERS}{lines}"), environment);
-    loaded.map(|it| it.config).map_err(|errors| errors.to_string())
+    loaded.map(|node| node.config).map_err(|errors| errors.to_string())
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn every_security_key_takes_effect_or_prevents_startup() {
     let effect = |line: &str| load(&format!("{oauth}{line}"), &[]).map(|config| (config.tls, config.sasl));
     let before = effect("").unwrap();
 
-    let mut tried = 0;
+    let mut case_count = 0;
     for key in keys::all(Scope::Broker).filter_map(|key| base_key(key.name)).filter(|key| !is_harmless(key)) {
         let value = match key.value_type {
             _ if key.name == "ssl.client.auth" => "required",
@@ -36,20 +36,20 @@ fn every_security_key_takes_effect_or_prevents_startup() {
                 key.name
             );
             assert!(effect(&line).as_ref() != Ok(&before), "{line} is ignored");
-            tried += 1;
+            case_count += 1;
         }
     }
 
-    assert!(tried > 200, "{tried}");
+    assert!(case_count > 200, "{case_count}");
 }
 
 #[test]
-fn a_java_plugin_is_refused_and_kafkas_own_class_is_not() {
+fn rejects_a_java_plugin_but_accepts_kafkas_built_in_class() {
     let key = "listener.name.sasl_ssl.plain.sasl.server.callback.handler.class";
     assert!(load(&format!("{key}=com.example.Ldap"), &[]).unwrap_err().contains("no Java plugins"));
     assert!(crate::validate_broker_config(key, "com.example.Ldap", crate::BrokerScope::Cluster).is_err());
-    let own = "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler";
-    load(&format!("{key}={own}"), &[]).unwrap();
+    let built_in_class = "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler";
+    load(&format!("{key}={built_in_class}"), &[]).unwrap();
     for key in keys::all(Scope::Broker) {
         assert_eq!(
             unsupported_setting_error(key.name, key.default_text().unwrap_or_default(), &Origin::Request),
@@ -73,7 +73,7 @@ fn typos_are_rejected_and_a_controller_ignores_the_brokers_listeners() {
 }
 
 #[test]
-fn a_listeners_own_store_wins_in_either_form() {
+fn per_listener_inline_truststore_overrides_the_global_file() {
     let tls = load("listener.name.ssl.ssl.truststore.certificates=PEM", &[]).unwrap().tls;
     assert_eq!(tls[&ListenerName::new("SSL")].truststore, Some(Store::Text(Secret("PEM".into()))));
     assert!(matches!(tls[&ListenerName::new("SASL_SSL")].truststore, Some(Store::File { .. })));

@@ -14,17 +14,25 @@ fn store_of(config: &Config) -> Vec<String> {
 }
 
 fn metadata_topic(config: &Config) -> (i32, i16, i32, i64) {
-    let it = &config.remote_storage;
-    (it.metadata_partitions, it.metadata_replication_factor, it.metadata_min_isr, it.metadata_retention_ms)
+    let remote = &config.remote_storage;
+    (
+        remote.metadata_partitions,
+        remote.metadata_replication_factor,
+        remote.metadata_min_isr,
+        remote.metadata_retention_ms,
+    )
 }
 
 #[test]
 fn tiered_storage_is_disabled_by_default() {
     let config = Config::default_single_node();
     assert_eq!(metadata_topic(&config), (50, 3, 2, -1));
-    let it = config.remote_storage;
-    assert_eq!((it.is_enabled, it.plugin_class, it.unsupported, it.takeover), (false, None, None, None));
-    assert_eq!(it.cache_bytes, 64 << 20);
+    let remote = config.remote_storage;
+    assert_eq!(
+        (remote.is_enabled, remote.plugin_class, remote.unsupported, remote.takeover),
+        (false, None, None, None)
+    );
+    assert_eq!(remote.cache_bytes, 64 << 20);
     assert!(load(&[("ottla.remote.cache.bytes", "8388607")]).is_err());
 }
 
@@ -64,7 +72,7 @@ fn the_metadata_topic_is_configured_under_its_prefix() {
 }
 
 #[test]
-fn an_invalid_metadata_setting_warns_at_start_and_fails_a_check() {
+fn invalid_metadata_setting_warns_at_startup_but_fails_strict_validation() {
     let line = "rlmm.config.remote.log.metadata.topic.num.partitions=0";
     let LoadedConfig { config, warnings } = enabled(line, &[]);
     assert_eq!(config.remote_storage.metadata_partitions, 50);
@@ -81,7 +89,7 @@ fn unused_plugin_settings_cause_a_warning() {
 }
 
 #[test]
-fn other_plugins_are_reported_without_failing_the_start() {
+fn unsupported_plugins_are_reported_without_preventing_startup() {
     let unsupported = |key, class| enabled(&format!("{key}={class}"), &[]).config.remote_storage.unsupported;
     assert_eq!(unsupported(STORE_CLASS, AIVEN_PLUGIN), None);
     for key in [STORE_CLASS, METADATA_CLASS] {
@@ -141,8 +149,8 @@ fn plugin_values_are_never_shown() {
             for is_enabled in [true, false] {
                 let file =
                     format!("{ENV_PROVIDER}\n{ENABLE}={is_enabled}\n{STORE_PREFIX}=my.\n{key}={value}");
-                let shown = format!("{:?}", from_file(&file, &[("KAFKA_MY_B", r"hunter2\n")]));
-                assert!(shown.contains(key) && !shown.contains("hunter2"), "{shown}");
+                let debug_output = format!("{:?}", from_file(&file, &[("KAFKA_MY_B", r"hunter2\n")]));
+                assert!(debug_output.contains(key) && !debug_output.contains("hunter2"), "{debug_output}");
             }
         }
     }

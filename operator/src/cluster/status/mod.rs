@@ -1,5 +1,5 @@
-//! Reports the result of a reconciliation. [`outcome`] reduces the [`Findings`] to one outcome, from which
-//! the conditions and events are derived. The status has no fields that change merely with time.
+//! Reports the result of a reconciliation. [`outcome`] reduces the [`StatusInputs`] to one outcome, from
+//! which the conditions and events are derived. The status has no fields that change merely with time.
 
 mod backup;
 mod drill;

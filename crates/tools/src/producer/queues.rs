@@ -49,7 +49,7 @@ pub struct Batch<T> {
     size: usize,
     open: Option<BatchBuilder>,
     sealed: Bytes,
-    /// The producer ID and epoch that are encoded in `sealed`.
+    /// The producer ID and epoch in the encoded batch.
     identity: Option<ProducerIdAndEpoch>,
 }
 

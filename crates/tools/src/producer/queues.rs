@@ -147,7 +147,7 @@ impl<T> RecordAccumulator<T> {
 
         let fits = queue.batches.back().is_some_and(|last| last.open.is_some() && last.size + size <= limit);
         if !fits {
-            let open = Some(BatchBuilder::new(0));
+            let new_builder = Some(BatchBuilder::new(0));
             let sealed = Bytes::new();
             queue.batches.push_back(Batch {
                 partition,
@@ -155,7 +155,7 @@ impl<T> RecordAccumulator<T> {
                 created_at: now,
                 attempts: 0,
                 size: 0,
-                open,
+                open: new_builder,
                 sealed,
                 identity: None,
             });
@@ -181,15 +181,15 @@ impl<T> RecordAccumulator<T> {
     /// leaderless partitions.
     fn sticky_partition(&mut self, size: usize) -> usize {
         let count = self.partitions.len().max(1);
-        let (current, filled) = self.sticky;
+        let (current, sticky_bytes) = self.sticky;
         let has_leader =
             |index: &usize| self.partitions.get(*index).is_some_and(|queue| queue.leader.is_some());
-        let should_switch = filled > 0 && filled + size > self.settings.batch_size;
+        let should_switch = sticky_bytes > 0 && sticky_bytes + size > self.settings.batch_size;
         let first = current % count + usize::from(should_switch);
         let chosen =
             (first..first + count).map(|index| index % count).find(has_leader).unwrap_or(first % count);
 
-        self.sticky = (chosen, if should_switch { size } else { filled + size });
+        self.sticky = (chosen, if should_switch { size } else { sticky_bytes + size });
         chosen
     }
 
@@ -205,13 +205,13 @@ impl<T> RecordAccumulator<T> {
 
     /// Dequeues the first batch of each partition on `leader`, oldest first, up to `max.request.size`.
     pub fn drain_for_leader(&mut self, leader: i32) -> anyhow::Result<Vec<Batch<T>>> {
-        let mut waiting: Vec<_> =
+        let mut leader_queues: Vec<_> =
             self.partitions.iter_mut().filter(|queue| queue.leader == Some(leader)).collect();
-        waiting.sort_by_key(|queue| queue.batches.front().map(|first| first.created_at));
+        leader_queues.sort_by_key(|queue| queue.batches.front().map(|first| first.created_at));
 
-        let mut taken = Vec::new();
+        let mut drained = Vec::new();
         let mut size = 0;
-        for queue in waiting {
+        for queue in leader_queues {
             let fits =
                 |first: &mut Batch<T>| size == 0 || size + first.size <= self.settings.max_request_size;
             let Some(mut batch) = queue.batches.pop_front_if(fits) else { continue };
@@ -220,10 +220,10 @@ impl<T> RecordAccumulator<T> {
                 queue.sequence = queue.sequence.wrapping_add(i32::try_from(batch.tags.len())?) & i32::MAX;
             }
             (size, batch.attempts) = (size + batch.size, batch.attempts.saturating_add(1));
-            taken.push(batch);
+            drained.push(batch);
         }
 
-        Ok(taken)
+        Ok(drained)
     }
 
     /// Requeues batches for a retry. They must be in send order.
@@ -275,8 +275,8 @@ mod tests {
         let batch = queues.drain_for_leader(1).unwrap().pop().unwrap();
         let parsed = ottla_wire::batch::Batch::parse(batch.bytes()).unwrap();
         parsed.verify_crc().unwrap();
-        let seen = (batch.tags[0], parsed.header.producer_id, parsed.header.base_sequence);
-        (batch, seen)
+        let summary = (batch.tags[0], parsed.header.producer_id, parsed.header.base_sequence);
+        (batch, summary)
     }
 
     #[test]

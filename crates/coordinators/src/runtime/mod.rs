@@ -169,6 +169,7 @@ impl<M: StateMachine> Runtime<M> {
 
         let committed =
             if is_enforced(Invariant::AwaitReplication) { self.log.committed()? } else { i64::MAX };
+        // A backup can pause the coordinator: newly replicated records then trigger no responses or commands.
         self.context.hold.take_if(|(_, until)| *until <= now.monotonic_ms);
         let is_held = self.context.hold.is_some() && is_enforced(Invariant::HoldCoordinators);
         Some(self.complete_pending(if is_held { i64::MIN } else { committed }, now))

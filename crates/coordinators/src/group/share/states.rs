@@ -45,8 +45,9 @@ impl ShareGroup {
         topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index))).collect()
     }
 
-    /// Records the result of an initialization. Returns false if a later one may be in flight for one of its
-    /// partitions. That partition stays unassigned, because the later request would erase its progress.
+    /// Records the result of an initialization. Returns false if a newer initialization may be in flight for
+    /// any of the partitions. Such a partition stays unassigned, because the newer request would erase its
+    /// progress.
     pub fn on_initialized(
         &mut self,
         request: &ShareInitialization,

@@ -1,6 +1,6 @@
 //! Reconciles one member with its target assignment. The member first revokes tasks. Then its epoch advances,
-//! and it gets the tasks that are free. A task that only changes its role on the member keeps its state
-//! there.
+//! and it gets the tasks that other members have released. A task that only changes its role on a member
+//! keeps its local state.
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
@@ -93,8 +93,8 @@ impl StreamsGroup {
         current.at_epoch(epoch, state, next.assigned)
     }
 
-    /// Whether no other member conflicts: by being active for an active task, or by owning the task in the
-    /// same process.
+    /// Whether the task can be assigned to this member. It cannot if that would make it active on two
+    /// members, or if another member of the same process owns it in any role.
     fn is_free(&self, id: &Str, task: &Task) -> bool {
         let process = |member: &Str| self.members.get(member).map(|metadata| &metadata.process_id);
         let owners = self.specific.owners.range((task.in_role(TaskRole::Active), Str::default())..);
